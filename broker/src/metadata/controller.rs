@@ -143,6 +143,11 @@ impl Controller {
         if self.metadata.confirm_leadership().await.ok() != Some(term) {
             return Err(());
         }
+        // That a broker is not heard may be this one's fault.
+        let fences = commands.iter().any(|command| matches!(command, Command::FenceBroker { .. }));
+        if fences && self.metadata.step_aside_if_unreachable(term).await {
+            return Err(());
+        }
         commands.iter().for_each(tell);
         // Together, or a broker that dies meanwhile is seen late.
         let outcomes = self.metadata.propose_in_term(term, &commands).await;

@@ -197,6 +197,11 @@ impl Handle {
         quorum::confirm_leadership(&self.inner.shared).await
     }
 
+    /// Whether this broker leaves the lead of this term to another one, because most voters cannot connect to it.
+    pub(super) async fn step_aside_if_unreachable(&self, term: u64) -> bool {
+        quorum::step_aside_if_unreachable(&self.inner.shared, term).await
+    }
+
     /// Makes a broker a voter, in place of the one with the same number if it is one already. Only on the leader.
     ///
     /// # Errors

@@ -310,6 +310,36 @@ async fn a_controller_at_another_address_than_it_joined_with_hears_everybody() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_controller_that_nobody_can_connect_to_steps_aside_and_fences_nobody() {
+    // On a busy machine the next one is not to miss anybody.
+    let mut cluster =
+        Cluster::new(LivenessOptions { takeover_grace: PATIENCE, ..LivenessOptions::default() });
+    cluster.start(&[1, 2, 3]).await;
+    cluster.until("all are let in", |state| live(state) == 3).await;
+    let controller = cluster.controller().await;
+    let index = cluster.running[&controller].metadata.image().index;
+    for process in cluster.running.values() {
+        let mut applied = process.heartbeats.applied_everywhere();
+        assert!(
+            timeout(PATIENCE, applied.wait_for(|applied| *applied >= index)).await.is_ok(),
+            "all are heard"
+        );
+    }
+    cluster.network.wall_in(&address(controller));
+    for process in cluster.running.values() {
+        let mut quorum = process.metadata.quorum();
+        let led = quorum.wait_for(|view| view.leader.is_some_and(|next| next.get() != controller));
+        assert!(timeout(Duration::from_secs(30), led).await.is_ok(), "another one leads");
+    }
+    cluster.create_topic().await;
+    cluster.until("all hear of the topic", |state| state.topic(topic_id(1)).is_some()).await;
+    assert_eq!(cluster.any().metadata.image().index.get(), index.get() + 1, "nothing else has happened");
+    for broker in 1..=3 {
+        cluster.kill(broker).await;
+    }
+}
+
 /// Nothing was looked over for long.
 struct AnHourLater;
 

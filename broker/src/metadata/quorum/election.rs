@@ -7,6 +7,7 @@ use super::{
     members,
     messages::{Identity, Request},
     node::{Node, lease},
+    reach::step_aside_if_unreachable,
     shared::{Shared, random_part},
 };
 use crate::{
@@ -21,13 +22,18 @@ pub(in crate::metadata) async fn run(shared: Arc<Shared>) {
     let timeout = shared.options.election_timeout;
     let mut view = shared.view.subscribe();
     let mut patience = Patience::new(timeout);
+    let mut last_led = None;
     loop {
         let node = shared.node();
         if node.is_leader() || !node.votes() {
-            if node.is_leader() {
+            if let Some(term) = node.leads() {
                 // One that is deposed begins to listen then.
                 node.hear_leader(shared.now());
                 members::finish_what_was_begun(&shared);
+                // Its own connections were enough to win, and may be the only ones that there are.
+                if last_led.replace(term) != Some(term) {
+                    step_aside_if_unreachable(&shared, term).await;
+                }
             }
             // Only a change of the view can make it a matter of this task.
             tokio::select! {

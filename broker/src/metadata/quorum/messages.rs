@@ -29,6 +29,8 @@ pub(super) enum Request {
     Propose(Forwarded),
     /// To the leader: this voter's directory is new.
     Join(NodeId, Voter),
+    /// To a voter, by the leader: can you connect to this node?
+    CallBack(NodeId, Voter),
 }
 
 /// A part of a snapshot file.
@@ -114,6 +116,10 @@ impl Request {
                 writer.u8(6).u64(*node);
                 write_voter(&mut writer, voter);
             }
+            Self::CallBack(node, voter) => {
+                writer.u8(7).u64(*node);
+                write_voter(&mut writer, voter);
+            }
         }
         writer.finish()
     }
@@ -134,6 +140,7 @@ impl Request {
             4 => Self::Identify,
             5 => Self::Propose(read_forwarded(&mut reader)?),
             6 => Self::Join(reader.u64()?, read_voter(&mut reader)?),
+            7 => Self::CallBack(reader.u64()?, read_voter(&mut reader)?),
             _ => return Err(Malformed("a question that this build does not know")),
         };
         reader.end()?;
@@ -194,6 +201,16 @@ pub(super) fn write_voter(writer: &mut Writer, voter: &Voter) {
 
 pub(super) fn read_voter(reader: &mut Reader) -> Result<Voter, Malformed> {
     Ok(Voter { broker: BrokerId(reader.u32()?), address: reader.text()? })
+}
+
+pub(super) fn encode_call_back_reply(has_reached: bool) -> Bytes {
+    let mut writer = Writer::default();
+    writer.flag(has_reached);
+    writer.finish()
+}
+
+pub(super) fn decode_call_back_reply(reply: Bytes) -> Result<bool, Malformed> {
+    Reader(reply).flag()
 }
 
 pub(super) fn encode_vote_reply(reply: &VoteResponse<NodeId>) -> Bytes {

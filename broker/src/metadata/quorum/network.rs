@@ -12,7 +12,7 @@ use crate::{
     metadata::{PeerTransport, TransportError, Voter, snapshot},
 };
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use openraft::{
     OptionalSend, RaftNetwork, RaftNetworkFactory,
     error::{Fatal, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable},
@@ -39,6 +39,14 @@ pub(in crate::metadata) struct Network {
     addresses: Addresses,
     /// The address behind the last one that led nowhere, by broker.
     begin_at: Arc<Mutex<BTreeMap<BrokerId, String>>>,
+    silence: Arc<Mutex<Silence>>,
+}
+
+/// The last time that this broker stepped aside as the leader (`reach.rs`).
+#[derive(Default)]
+struct Silence {
+    term: u64,
+    lasts: bool,
 }
 
 /// The way to one node.
@@ -50,7 +58,27 @@ pub(in crate::metadata) struct Peer {
 
 impl Network {
     pub(super) fn new(transport: Option<Arc<dyn PeerTransport>>, addresses: Addresses) -> Self {
-        Self { transport, addresses, begin_at: Arc::default() }
+        Self { transport, addresses, begin_at: Arc::default(), silence: Arc::default() }
+    }
+
+    /// Nothing that it says as the leader of this term is sent. `false`: that was tried in this term already.
+    pub(super) fn fall_silent(&self, term: u64) -> bool {
+        let mut silence = self.silence.lock();
+        let is_new = silence.term < term;
+        if is_new {
+            *silence = Silence { term, lasts: true };
+        }
+        is_new
+    }
+
+    pub(super) fn speak_again(&self, term: u64) {
+        let mut silence = self.silence.lock();
+        silence.lasts &= silence.term != term;
+    }
+
+    pub(super) fn is_silent(&self, term: u64) -> bool {
+        let silence = self.silence.lock();
+        silence.lasts && silence.term == term
     }
 
     /// Where a broker may be reached, beginning behind the address that led nowhere last: a host that is gone swallows
@@ -97,14 +125,14 @@ impl Network {
         answer
     }
 
-    /// Where a broker still answers as this node, if it does.
+    /// Where a broker still answers as this node, if it does. Addresses that lead nowhere are not waited for then.
     pub(super) async fn find(&self, node: NodeId, voter: &Voter, patience: Duration) -> Option<String> {
         let transport = self.transport.as_ref()?;
         let asked = self.addresses_of(voter).into_iter().map(|address| async move {
             let reply = transport.call(&address, Request::Identify.encode(), patience).await.ok()?;
             Identity::decode(reply).is_ok_and(|identity| identity.node == node).then_some(address)
         });
-        join_all(asked).await.into_iter().flatten().next()
+        asked.collect::<FuturesUnordered<_>>().filter_map(std::future::ready).next().await
     }
 }
 
@@ -118,6 +146,12 @@ impl RaftNetworkFactory<Types> for Network {
 
 impl Peer {
     async fn ask(&self, request: &Request, patience: Duration) -> Result<Bytes, TransportError> {
+        if let Request::Append(_, AppendEntriesRequest { vote, .. })
+        | Request::Snapshot(_, SnapshotPart { vote, .. }) = request
+            && self.network.is_silent(vote.leader_id.term)
+        {
+            return Err(TransportError::Refused("this broker leaves the lead to another one".into()));
+        }
         self.network.ask(&self.voter, request, patience).await
     }
 

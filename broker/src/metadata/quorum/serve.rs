@@ -5,6 +5,7 @@ use super::{
     members,
     messages::{self, Forwarded, Identity, LeaderReply, Request, SnapshotPart},
     node::Node,
+    reach,
     shared::Shared,
     types::{NodeId, Snapshot, SnapshotMeta, Types, Vote},
     view,
@@ -80,6 +81,9 @@ pub(in crate::metadata) async fn answer(
         Request::Identify => Ok(identity(shared, &node).encode()),
         Request::Propose(forwarded) => Ok(propose(&node, &shared.queue, taken, forwarded).encode()),
         Request::Join(id, voter) => Ok(join(shared, &node, id, voter).await.encode()),
+        Request::CallBack(id, caller) => {
+            Ok(messages::encode_call_back_reply(reach::call_back(shared, id, &caller).await))
+        }
     }
 }
 

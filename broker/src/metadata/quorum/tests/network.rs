@@ -16,6 +16,7 @@ use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 pub(in crate::metadata) struct Network {
     listening: Mutex<BTreeMap<String, Handle>>,
     isolated: Mutex<BTreeSet<String>>,
+    walled_in: Mutex<BTreeSet<String>>,
 }
 
 impl Network {
@@ -36,9 +37,14 @@ impl Network {
         }
     }
 
+    /// Nobody gets through to this address any more; its own calls are answered as before.
+    pub(in crate::metadata) fn wall_in(&self, address: &str) {
+        self.walled_in.lock().insert(address.into());
+    }
+
     fn is_cut(&self, from: &str, to: &str) -> bool {
         let isolated = self.isolated.lock();
-        isolated.contains(from) || isolated.contains(to)
+        isolated.contains(from) || isolated.contains(to) || self.walled_in.lock().contains(to)
     }
 }
 
