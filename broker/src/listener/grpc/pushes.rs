@@ -1,5 +1,6 @@
 //! The body of an answer that carries batches, to a consumer or to a follower: each message as its small fields and, behind
-//! them, the batches as they lie in the segment's map. Nothing of them is copied on the way to the socket.
+//! them, its batches. Large ones go to the socket as they lie in the segment's map. Each piece of the body costs a write of its own,
+//! which is dearer than a copy of a few: so small messages that are ready together are one piece. Nothing waits for more to come.
 
 use bytes::Bytes;
 use cairn_proto::{framing::encode_before_last_field, v1};
@@ -7,10 +8,15 @@ use http_body::Frame;
 use prost::Message;
 use std::{
     pin::Pin,
-    task::{Context, Poll, ready},
+    task::{Context, Poll},
 };
 use tokio_stream::{Stream as _, wrappers::ReceiverStream};
 use tonic::{Status, codegen::http::HeaderMap};
+
+/// Batches of one message are copied up to this size.
+const COPIED_BYTES_MAX: usize = 48 << 10;
+/// No more messages are added to a piece of this size.
+const PIECE_BYTES: usize = 256 << 10;
 
 /// A message whose last field has batches.
 pub(super) trait WithBatches: Message {
@@ -32,22 +38,48 @@ impl WithBatches for v1::FetchResponse {
 /// See the module.
 pub(super) struct Pushes<M> {
     responses: ReceiverStream<Result<M, Status>>,
-    /// They follow the response that was sent last.
+    /// Of the next piece; kept for its memory.
+    parts: Vec<Bytes>,
+    /// They follow the piece that was sent last.
     batches: Bytes,
+    /// What is told behind the last piece, once there are no more responses.
+    end: Option<Status>,
     ended: bool,
 }
 
 impl<M: WithBatches> Pushes<M> {
     pub(super) fn new(responses: ReceiverStream<Result<M, Status>>) -> Self {
-        Self { responses, batches: Bytes::new(), ended: false }
+        Self { responses, parts: Vec::new(), batches: Bytes::new(), end: None, ended: false }
     }
 
-    fn begin(&mut self, mut response: M) -> Result<Bytes, Status> {
-        let batches = response.take_batches();
-        let head = encode_before_last_field(&response, M::BATCHES_TAG, batches.len());
-        self.batches = batches;
-        head.ok_or_else(|| Status::internal("a response is longer than a message may be"))
+    /// The responses that are ready, up to the first whose batches are large. Empty if there are none.
+    fn gather(&mut self, context: &mut Context<'_>) -> Bytes {
+        let mut bytes = 0;
+        while bytes < PIECE_BYTES && self.batches.is_empty() && self.end.is_none() {
+            let Poll::Ready(next) = Pin::new(&mut self.responses).poll_next(context) else { break };
+            match next.unwrap_or_else(|| Err(Status::ok(""))).and_then(split) {
+                Ok((head, batches)) if batches.len() > COPIED_BYTES_MAX => {
+                    self.parts.push(head);
+                    self.batches = batches;
+                }
+                Ok((head, batches)) => {
+                    bytes += head.len() + batches.len();
+                    self.parts.extend([head, batches]);
+                }
+                Err(status) => self.end = Some(status),
+            }
+        }
+        let piece = self.parts.concat();
+        self.parts.clear();
+        piece.into()
     }
+}
+
+/// What stands before a message's batches, and those.
+fn split<M: WithBatches>(mut response: M) -> Result<(Bytes, Bytes), Status> {
+    let batches = response.take_batches();
+    let head = encode_before_last_field(&response, M::BATCHES_TAG, batches.len());
+    Ok((head.ok_or_else(|| Status::internal("a response is longer than a message may be"))?, batches))
 }
 
 impl<M: WithBatches> http_body::Body for Pushes<M> {
@@ -64,21 +96,52 @@ impl<M: WithBatches> http_body::Body for Pushes<M> {
         if self.ended {
             return Poll::Ready(None);
         }
-        let begun = match ready!(Pin::new(&mut self.responses).poll_next(context)) {
-            Some(response) => response.and_then(|response| self.begin(response)),
-            None => Err(Status::ok("")),
-        };
-        Poll::Ready(Some(match begun {
-            Ok(head) => Ok(Frame::data(head)),
-            Err(status) => {
-                self.ended = true;
-                let mut trailers = HeaderMap::new();
-                status.add_header(&mut trailers).map(|()| Frame::trailers(trailers))
-            }
-        }))
+        let piece = self.gather(context);
+        if !piece.is_empty() {
+            return Poll::Ready(Some(Ok(Frame::data(piece))));
+        }
+        let Some(status) = self.end.take() else { return Poll::Pending };
+        self.ended = true;
+        let mut trailers = HeaderMap::new();
+        Poll::Ready(Some(status.add_header(&mut trailers).map(|()| Frame::trailers(trailers))))
     }
 
     fn is_end_stream(&self) -> bool {
         self.ended
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cairn_proto::framing::Chunks;
+    use http_body::Body as _;
+    use std::task::Waker;
+    use tokio::sync::mpsc;
+
+    #[test]
+    fn small_messages_share_a_piece_large_batches_are_not_copied_and_an_error_comes_last() {
+        let response = |bytes| v1::FetchResponse { batches: vec![7; bytes].into(), ..Default::default() };
+        let sent = [10, 0, COPIED_BYTES_MAX, COPIED_BYTES_MAX + 1, 20, 30].map(response);
+        let (sender, receiver) = mpsc::channel(8);
+        let mut body = Pushes::new(ReceiverStream::new(receiver));
+        let mut poll = || Pin::new(&mut body).poll_frame(&mut Context::from_waker(Waker::noop()));
+        assert!(poll().is_pending());
+        for next in sent.iter().cloned().map(Ok).chain([Err(Status::aborted("over"))]) {
+            sender.try_send(next).expect("room");
+        }
+        let mut frames = Vec::new();
+        while let Poll::Ready(Some(frame)) = poll() {
+            frames.push(frame.expect("a frame"));
+        }
+        let trailers = frames.pop().and_then(|last| last.into_trailers().ok()).expect("an end");
+        assert_eq!(Status::from_header_map(&trailers).expect("a status").message(), "over");
+        let pieces: Vec<Bytes> = frames.into_iter().map(|frame| frame.into_data().expect("data")).collect();
+        assert_eq!(pieces.len(), 3);
+        assert_eq!(pieces[1].as_ptr(), sent[3].batches.as_ptr());
+        let mut chunks = Chunks::default();
+        pieces.into_iter().for_each(|piece| chunks.push(piece));
+        let next = || chunks.next_message::<v1::FetchResponse>(usize::MAX).expect("messages");
+        assert!(std::iter::from_fn(next).eq(sent));
     }
 }
