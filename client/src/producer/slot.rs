@@ -17,6 +17,9 @@ use bytes::Bytes;
 use cairn_proto::v1::{ErrorCode, ProduceResponse};
 use std::{sync::Arc, task::Waker, time::Duration, time::Instant};
 
+/// Behind a pause of this length a broker may have forgotten the producer: half of the least `producer-expiry-ms`.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
+
 /// A batch that is over and done with.
 #[derive(Debug)]
 pub(crate) struct Finished {
@@ -43,6 +46,8 @@ pub(crate) struct Slot {
     pub(crate) limits: BatchLimits,
     pub(crate) batcher: Batcher,
     pub(crate) window: Window<InFlight>,
+    /// When the newest batch of the window was begun.
+    last_opened_at: Option<Instant>,
     /// The connection on which batches are on their way, and where the partition was led then.
     pub(crate) session: u64,
     sent_to: PartitionRoute,
@@ -70,6 +75,7 @@ impl Slot {
             limits,
             batcher: Batcher::new(Arc::clone(&topic.name), partition),
             window: Window::new(IN_FLIGHT_BATCHES_MAX, identity),
+            last_opened_at: None,
             session: 0,
             sent_to: PartitionRoute::UNKNOWN,
             queued: false,
@@ -95,7 +101,12 @@ impl Slot {
             && let Some(batch) = self.batcher.take()
         {
             let records = batch.builder.record_count();
+            let pause =
+                self.last_opened_at.replace(batch.opened_at).map(|last| batch.opened_at.duration_since(last));
             self.window.admit(InFlight::new(batch), records);
+            if pause.is_some_and(|pause| pause >= FORGOTTEN_AFTER) {
+                self.window.assume_forgotten();
+            }
         }
         let identity = self.window.identity();
         let Some(entry) = self.window.next_to_send() else { return Step::Nothing };

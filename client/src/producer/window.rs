@@ -6,7 +6,7 @@
 //!   then its successors, which the broker must have refused, follow it again in order.
 //! * From the oldest unanswered batch on at most five were sent, answered or not: what a broker remembers.
 //! * Until one was appended under an identity, one is on its way at a time. A broker that does not know a producer may take any
-//!   sequence of it, and would not miss a predecessor that it refused.
+//!   sequence of it, and would not miss a predecessor that it refused. So it is behind a long pause, too.
 //! * A sequence is used once: by one batch, whose bytes do not change between attempts. What is left of a batch that was refused in part
 //!   is another one.
 //! * A batch that may have been appended is never sent under another producer id or sequence. When a gap in the
@@ -90,6 +90,11 @@ impl<B> Window<B> {
             is_known: false,
             renewal: false,
         }
+    }
+
+    /// The broker may not know the identity any more: one batch is on its way at a time, until it has appended one.
+    pub(crate) fn assume_forgotten(&mut self) {
+        self.is_known = false;
     }
 
     /// Whether batches may follow one that is not answered yet.

@@ -1,7 +1,7 @@
-//! What an answer may change when the partition that it is of has left its place to another one.
+//! What an answer may change when the partition that it is of has left its place to another one, and what a pause does.
 
 use super::*;
-use crate::{Acks, Compression, routing::RoutingTable};
+use crate::{Acks, Compression, batcher::BatchLimits, producer::slot::Step, routing::RoutingTable};
 use cairn_proto::v1::{ErrorCode, PartitionRouting, ProduceResponse, TopicRouting, WatchResponse};
 use std::time::Duration;
 
@@ -65,4 +65,38 @@ fn a_late_refusal_says_nothing_of_the_partition_that_took_the_place() {
     assert!(state.learn("b", &now, &mut effects));
     assert_eq!(state.slots.len(), 1, "the place is used again");
     assert_eq!(leaders_told(&mut state, request), 0);
+}
+
+/// A broker that has forgotten a producer would take its second batch after it has refused the first.
+#[test]
+fn behind_a_long_pause_one_batch_goes_ahead_alone() {
+    let limits = BatchLimits { batch_bytes: 1, message_bytes_max: 1_000, compression: Compression::None };
+    let table = table("a", "b");
+    let identity = Identity { producer_id: 1, epoch: 0, generation: 0 };
+    let mut slot = Slot::new(table.topic("a").expect("known"), 0, limits, Some(identity));
+    let (begun, mut batches, mut requests) = (clock::now(), 0, 0);
+    for (seconds, on_their_way) in [(0, [1, 2]), (20, [3, 0]), (40, [3, 0]), (100, [1, 2])] {
+        for _ in 0..3 {
+            batches += 1;
+            let opened = || (batches, begun + Duration::from_secs(seconds));
+            slot.batcher.append(&Record::to("a").value("v"), (0, 1), &slot.limits, opened).expect("it fits");
+        }
+        for expected in on_their_way {
+            let first = requests;
+            loop {
+                match slot.step(1) {
+                    Step::Work(number, work) => assert!(slot.worked(number, work.run()).is_none()),
+                    Step::Send(_) => {
+                        slot.sent(1, requests);
+                        requests += 1;
+                    }
+                    Step::Nothing => break,
+                }
+            }
+            assert_eq!(requests - first, expected, "at {seconds} s");
+            for request_id in first..requests {
+                assert!(slot.answered(ProduceResponse { request_id, ..Default::default() }).0.is_some());
+            }
+        }
+    }
 }
