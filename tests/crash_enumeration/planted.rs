@@ -88,6 +88,11 @@ fn finds_a_batch_in_place_whose_segments_name_was_not_synced() {
 }
 
 #[test]
+fn finds_a_backlog_that_was_not_synced() {
+    assert!(finding_in_store(StorePlant::BacklogNotSynced).contains("cut at call"));
+}
+
+#[test]
 fn finds_a_batch_in_place_that_a_start_overwrites() {
     finding_in_store(StorePlant::InPlaceReused);
 }

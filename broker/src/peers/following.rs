@@ -2,12 +2,13 @@
 //! moment; what was under way then is asked for anew, from where the logs end.
 //!
 //! ```text
-//!  leader ─► gRPC stream ─► channel ─► one thread a link: Following::receive (appends, may wait for the disk)
+//!  leader ─► gRPC stream ─► appenders, two threads a link: Following::receive (appends, may wait for the disk)
 //!  leader ◄─ gRPC stream ◄─ Following::report ◄─ bell, rung after each sync
 //! ```
 
 use super::{
     Messages,
+    appenders::Appenders,
     bell::LinkBell,
     channels::{Channels, Purpose},
     convert,
@@ -15,10 +16,7 @@ use super::{
 use crate::{
     ids::{BrokerEpoch, BrokerId, ClusterId},
     metadata::ClusterState,
-    replication::{
-        Replicas,
-        link::{Following, Push},
-    },
+    replication::{Replicas, link::Following},
 };
 use bytes::Bytes;
 use cairn_proto::internal_v1 as wire;
@@ -26,11 +24,10 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     future::poll_fn,
     sync::Arc,
-    thread,
     time::Duration,
 };
 use tokio::{
-    sync::{mpsc, oneshot, watch},
+    sync::{mpsc, watch},
     task::{AbortHandle, JoinSet},
 };
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
@@ -49,8 +46,6 @@ pub(crate) const REPLICATE_PATH: &str = "/cairn.internal.v1.Replica/Replicate";
 /// A lost link is opened again after this, and after twice as long each time that it fails at once.
 const RETRY_AFTER_MIN: Duration = Duration::from_millis(20);
 const RETRY_AFTER_MAX: Duration = Duration::from_millis(500);
-/// Pushes between the socket and the thread that appends them; the leader bounds their bytes.
-const PUSHES_QUEUED_MAX: usize = 1024;
 /// The longest push: some batches, of which the first may be as long as a batch can be.
 const PUSH_BYTES_MAX: usize = 64 << 20;
 
@@ -158,15 +153,16 @@ impl Links {
         let (replicas, leader, waker) = (self.replicas.clone(), peer.broker, Arc::clone(&bell));
         let following = tokio::task::spawn_blocking(move || replicas.follow(leader, waker)).await;
         let following = Arc::new(following.map_err(failed)?);
-        let (to_appender, appender) = append_on_a_thread(peer.broker, &following)?;
+        let taker = Arc::clone(&following);
+        let appenders = Appenders::start(peer.broker, move |pushes| taker.receive(pushes))
+            .map_err(|error| Status::resource_exhausted(format!("no thread to append on: {error}")))?;
         *lived = true;
         let ended = tokio::select! {
-            ended = receive(&mut pushes, &to_appender) => ended,
+            ended = receive(&mut pushes, &appenders) => ended,
             ended = report(&following, &bell, &reports) => ended,
         };
-        drop(to_appender);
-        // What it has in its hands is finished before a new link asks where the logs end.
-        let _ = appender.await;
+        // What they have in their hands is finished before a new link asks where the logs end.
+        appenders.finish().await;
         ended
     }
 
@@ -197,11 +193,10 @@ fn failed(error: impl Into<tonic::codegen::StdError>) -> Status {
     Status::from_error(error.into())
 }
 
-async fn receive(pushes: &mut Messages<wire::Push>, to_appender: &mpsc::Sender<Push>) -> Result<(), Status> {
+async fn receive(pushes: &mut Messages<wire::Push>, appenders: &Appenders) -> Result<(), Status> {
     while let Some(push) = pushes.message().await? {
         let push = convert::push(push).map_err(|error| Status::internal(error.to_string()))?;
-        let taken = to_appender.send(push).await;
-        taken.map_err(|_ended| Status::internal("the thread that appends has ended"))?;
+        appenders.give(push).await;
     }
     Err(Status::unavailable("the leader closed the link"))
 }
@@ -222,27 +217,4 @@ async fn report(
         };
         room.send(convert::report_message(report));
     }
-}
-
-/// Appending may wait for the disk, so it has a thread. The receiver is told when that has ended.
-fn append_on_a_thread(
-    leader: BrokerId,
-    following: &Arc<Following>,
-) -> Result<(mpsc::Sender<Push>, oneshot::Receiver<()>), Status> {
-    let (to_appender, mut pushes) = mpsc::channel::<Push>(PUSHES_QUEUED_MAX);
-    let (ended, has_ended) = oneshot::channel();
-    let following = Arc::clone(following);
-    let body = move || {
-        while let Some(push) = pushes.blocking_recv() {
-            let mut together = vec![push];
-            while let Ok(push) = pushes.try_recv() {
-                together.push(push);
-            }
-            following.receive(together);
-        }
-        let _ = ended.send(());
-    };
-    let started = thread::Builder::new().name(format!("follow-{leader}")).spawn(body);
-    started.map_err(|error| Status::resource_exhausted(format!("no thread to append on: {error}")))?;
-    Ok((to_appender, has_ended))
 }

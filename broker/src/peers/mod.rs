@@ -5,6 +5,7 @@
 //! What always holds: records never hold up a vote or a heartbeat, they have a connection of their own; a peer that does not
 //! answer costs its callers their patience and nobody else anything.
 
+mod appenders;
 mod bell;
 mod channels;
 mod convert;

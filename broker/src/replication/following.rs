@@ -96,14 +96,15 @@ impl Following {
         Some(Report { bytes_taken, positions })
     }
 
-    /// Takes what the leader pushed, in its order: appends, truncates. Blocking.
+    /// Takes what the leader pushed, in its order: appends, truncates. Blocking. Calls may run side by side where they are
+    /// about different partitions.
     pub fn receive(&self, pushes: Vec<Push>) {
         let table = &self.replicas.inner.table;
-        let mut bytes = 0;
         let mut deletes = Vec::new();
         for push in pushes {
             if let Push::Records(pushed) = &push {
-                bytes += pushed.batches.len() as u64;
+                // First: the report of their sync may leave before the append has returned, and the next one only with a tick.
+                self.queue.changes.lock().bytes_taken += pushed.batches.len() as u64;
             }
             let mut effects = Effects::default();
             if let Some(partition) = table.get(push.stretch().partition) {
@@ -120,7 +121,6 @@ impl Following {
             deletes.iter().for_each(|partition| partition.on_start_durable(&mut effects));
             effects.run();
         }
-        self.queue.changes.lock().bytes_taken += bytes;
     }
 }
 

@@ -111,6 +111,13 @@ pub struct PushedRecords {
     pub start_cause: Option<DeletionCause>,
 }
 
+impl PushedRecords {
+    /// Whether there are records, and all were committed without this follower: no producer waits for it to have them.
+    pub fn is_backlog(&self) -> bool {
+        !self.batches.is_empty() && self.next_offset <= self.high_watermark
+    }
+}
+
 /// Why a position was refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {

@@ -7,9 +7,9 @@ use super::{
     clock_watch::ClockWatch,
     commits::{Commits, JournaledEnds},
     compact::Compactor,
-    files::{OpenSegment, SegmentFiles},
+    files::SegmentFiles,
     frame::{Frame, FrameBody},
-    journal::{Journal, Queued, Room},
+    journal::{Home, Journal, Queued, Room},
     layout::LogFile,
     maintain::Upkeep,
     refusals::Refusals,
@@ -275,19 +275,18 @@ impl Engine {
         self.enqueue_frame(log, state, Frame { log, body }.into())
     }
 
-    /// Queues the frame of a batch that was written to this segment.
+    /// Queues the frame of a batch that was written to its segment.
     pub(super) fn enqueue_append(
         &self,
         log: LogId,
         state: &mut LogState,
-        (body, segment): (FrameBody, &Arc<OpenSegment>),
+        (body, home): (FrameBody, Home),
     ) -> Result<u64, StoreFailure> {
         self.note_written(log, state);
         let may_stay = state.reused_by.is_none();
         #[cfg(feature = "planted-bugs")]
         let may_stay = may_stay || self.options.plant == Some(super::options::StorePlant::InPlaceReused);
-        let segment = may_stay.then(|| Arc::downgrade(segment));
-        self.enqueue_frame(log, state, Queued { frame: Frame { log, body }, segment })
+        self.enqueue_frame(log, state, Queued { frame: Frame { log, body }, home: may_stay.then_some(home) })
     }
 
     fn enqueue_frame(&self, log: LogId, state: &mut LogState, frame: Queued) -> Result<u64, StoreFailure> {

@@ -3,6 +3,7 @@
 
 mod append;
 mod damage;
+mod follow;
 mod healing;
 mod read;
 mod start;
@@ -19,6 +20,7 @@ use bytes::Bytes;
 use cairn_proto::record::Batch;
 use std::sync::Arc;
 
+pub use follow::Urgency;
 pub use healing::{Healing, Lacking};
 pub(super) use read::Plan;
 pub(super) use truncate::{cut_index, position_of, rebuild_producers};
@@ -145,7 +147,18 @@ impl Log {
     /// # Errors
     /// As [`Log::append`], and `NotContiguous` for a batch below the end or of an older epoch.
     pub fn append_as_follower(&self, batch: &Batch) -> Result<Appended, AppendError> {
-        self.append_of_leader(batch)
+        self.append_of_leader(std::slice::from_ref(batch), Urgency::Awaited)?;
+        let (base_offset, end_offset) =
+            (Offset(batch.header().base_offset), Offset(batch.header().next_offset()));
+        Ok(Appended { base_offset, end_offset, append_time_ms: None, duplicate: false })
+    }
+
+    /// The same for several batches, in as few writes as their segments allow.
+    ///
+    /// # Errors
+    /// As [`Log::append_as_follower`]; those before the one that is refused are appended, as far as [`Log::end`] says.
+    pub fn append_all_as_follower(&self, batches: &[Batch], urgency: Urgency) -> Result<(), AppendError> {
+        self.append_of_leader(batches, urgency)
     }
 
     /// Whole batches from the one that contains `offset` on, below `bound` (exclusive, clamped to the end), at most

@@ -63,7 +63,7 @@ mod tests;
 
 pub use clock_errors::ClockErrors;
 pub use error::{AppendError, HealError, OpenError, ReadError, StoreFailure, TruncateError};
-pub use log::{Healing, Lacking, Log, Residency};
+pub use log::{Healing, Lacking, Log, Residency, Urgency};
 pub use options::{
     CompactionOptions, CompactorOptions, JournalOptions, LogOptions, ScrubOptions, StoreOptions,
 };

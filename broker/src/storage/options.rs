@@ -130,6 +130,8 @@ pub enum StorePlant {
     InPlaceNotNamed,
     /// A batch stays in place where a start may write an older one.
     InPlaceReused,
+    /// A backlog passes for durable in its segment without a sync.
+    BacklogNotSynced,
     /// Of an idempotent producer one batch too few is known.
     FourBatchesKnown,
 }

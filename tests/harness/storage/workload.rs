@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail, ensure};
 use cairn_broker::{
     clock::Clock,
     ids::{LeaderEpoch, LogId, Offset},
-    storage::{AppendError, Appended, DeletionCause, Log, Residency, TruncateError},
+    storage::{AppendError, Appended, DeletionCause, Log, Residency, TruncateError, Urgency},
 };
 use cairn_proto::record::Batch;
 use rand::{Rng, seq::IndexedRandom};
@@ -222,17 +222,26 @@ impl Run {
     }
 
     fn append_as_follower(&mut self, id: u64) -> Result<()> {
-        let sent = batch(&mut self.random, self.clock.wall_ms(), None)?;
-        self.next_leader_epoch += i32::from(self.random.random_bool(0.3));
-        let (log, state) = (self.log(id)?, self.state(id)?);
-        let epoch = self.next_leader_epoch;
-        let stamped = self.stamped(&state, &sent, epoch, false);
-        let fetched = Batch::parse(stamped.bytes.clone())?;
-        let expected = (stamped.base, stamped.end);
-        self.model.0.lock().will_append(id, stamped);
+        let (log, mut fetched) = (self.log(id)?, Vec::new());
+        for _ in 0..self.random.random_range(1..4_u8) {
+            let sent = batch(&mut self.random, self.clock.wall_ms(), None)?;
+            self.next_leader_epoch += i32::from(self.random.random_bool(0.2));
+            let stamped = self.stamped(&self.state(id)?, &sent, self.next_leader_epoch, false);
+            fetched.push(Batch::parse(stamped.bytes.clone())?);
+            self.model.0.lock().will_append(id, stamped);
+        }
         self.leading.remove(&id);
-        let result = log.append_as_follower(&fetched);
-        self.settle_append(id, expected, result)
+        let urgency = if self.random.random_bool(0.5) { Urgency::Backlog } else { Urgency::Awaited };
+        match log.append_all_as_follower(&fetched, urgency) {
+            Ok(()) => Ok(()),
+            Err(AppendError::Failed(failure)) => self.settle_failure(&failure),
+            Err(AppendError::NoSpace(_)) if self.tolerance != Tolerance::Nothing => {
+                let refused = fetched.iter().filter(|batch| batch.header().base_offset >= log.end().get());
+                refused.for_each(|_| self.model.0.lock().retract(id));
+                Ok(())
+            }
+            Err(error) => bail!("log {id}: a follower's append was refused: {error}"),
+        }
     }
 
     fn truncate(&mut self, id: u64) -> Result<()> {

@@ -1,5 +1,5 @@
 //! Following a partition's leader: a position is told, records come, the log is cut where the epochs part. Only the link's
-//! thread waits for the disk here, with appends held back as for a leader.
+//! threads wait for the disk here, with appends held back as for a leader.
 
 use super::{Effects, Partition, Role, State, View, leave_role};
 use crate::{
@@ -10,9 +10,8 @@ use crate::{
         following::FollowingQueue,
         link::{Position, Push, PushedRecords, Refusal, Stretch},
     },
-    storage::{AppendError, Log, TruncateError},
+    storage::{AppendError, Log, TruncateError, Urgency},
 };
-use bytes::Bytes;
 use cairn_proto::record::Batch;
 use std::sync::Arc;
 
@@ -194,7 +193,7 @@ impl Partition {
     ) -> bool {
         let mut last_epoch = follower.last_epoch;
         let taken = if pushed.from == follower.next_offset {
-            append_all(log, pushed.batches.clone(), &mut last_epoch)
+            append_all(log, &pushed, &mut last_epoch)
         } else {
             Err(Trouble::Again(format!("records from {} came at {}", pushed.from, follower.next_offset)))
         };
@@ -375,19 +374,24 @@ fn counted(log: &Log, durability: Durability) -> Offset {
 }
 
 /// `last_epoch` becomes that of the last batch that was taken, also where others were not.
-fn append_all(log: &Log, mut batches: Bytes, last_epoch: &mut Option<LeaderEpoch>) -> Result<(), Trouble> {
-    loop {
-        let batch = match Batch::split_first(&mut batches) {
-            Ok(Some(batch)) => batch,
-            Ok(None) => return Ok(()),
-            Err(error) => return Err(Trouble::Again(error.to_string())),
-        };
-        batch.check_crc().map_err(|error| Trouble::Again(error.to_string()))?;
-        match log.append_as_follower(&batch) {
-            Ok(_) => *last_epoch = Some(LeaderEpoch(batch.header().leader_epoch)),
-            Err(AppendError::Failed(_) | AppendError::Closed(_)) => return Err(Trouble::Over),
-            Err(AppendError::NoSpace(_)) => return Err(Trouble::Full),
-            Err(error) => return Err(Trouble::Again(error.to_string())),
-        }
+fn append_all(
+    log: &Log,
+    pushed: &PushedRecords,
+    last_epoch: &mut Option<LeaderEpoch>,
+) -> Result<(), Trouble> {
+    let (mut rest, mut batches) = (pushed.batches.clone(), Vec::new());
+    let checked = std::iter::from_fn(|| Batch::split_first(&mut rest).transpose())
+        .try_for_each(|batch| batch.and_then(|batch| batch.check_crc().map(|()| batches.push(batch))));
+    let urgency = if pushed.is_backlog() { Urgency::Backlog } else { Urgency::Awaited };
+    let end_before = log.end();
+    let appended = log.append_all_as_follower(&batches, urgency);
+    if log.end() > end_before {
+        *last_epoch = log.latest_epoch();
+    }
+    match appended {
+        Ok(()) => checked.map_err(|error| Trouble::Again(error.to_string())),
+        Err(AppendError::Failed(_) | AppendError::Closed(_)) => Err(Trouble::Over),
+        Err(AppendError::NoSpace(_)) => Err(Trouble::Full),
+        Err(error) => Err(Trouble::Again(error.to_string())),
     }
 }

@@ -6,7 +6,7 @@
 
 use super::{
     frame_codec::{IN_PLACE_BYTES, encoded_bytes},
-    queue::Queued,
+    queue::{Home, Queued},
 };
 use crate::{
     disk::{Disk, DiskCall, DiskResult},
@@ -67,7 +67,8 @@ impl InPlace {
     }
 
     fn holds(&self, queued: &Queued) -> bool {
-        !self.0.is_empty() && place_of(queued).is_some_and(|(key, ..)| self.0.contains_key(&key))
+        matches!(queued.home, Some(Home::Synced))
+            || !self.0.is_empty() && place_of(queued).is_some_and(|(key, ..)| self.0.contains_key(&key))
     }
 
     /// Bytes of the frame as it will be written.
@@ -100,10 +101,10 @@ impl InPlace {
     }
 }
 
-/// Where a batch stands that may stay there.
+/// Where a batch stands that may stay there once it is synced.
 fn place_of(queued: &Queued) -> Option<((LogId, Offset), &Weak<OpenSegment>, u64)> {
-    match (&queued.frame.body, &queued.segment) {
-        (FrameBody::Append { segment_base, position, .. }, Some(segment)) => {
+    match (&queued.frame.body, &queued.home) {
+        (FrameBody::Append { segment_base, position, .. }, Some(Home::Written(segment))) => {
             Some(((queued.frame.log, *segment_base), segment, *position))
         }
         _ => None,

@@ -30,7 +30,7 @@ mod walk;
 #[allow(unused_imports, reason = "the store's verification uses it next")]
 pub(super) use check::{JournalCheck, check};
 pub use fuzz::fuzz_journal_frame;
-pub(super) use queue::Queued;
+pub(super) use queue::{Home, Queued};
 #[allow(unused_imports, reason = "the store's recovery uses it next")]
 pub(super) use scan::{JournalDamage, Scan};
 

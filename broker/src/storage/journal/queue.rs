@@ -34,14 +34,21 @@ pub(super) enum Stage {
 /// A frame that waits.
 pub(in crate::storage) struct Queued {
     pub(in crate::storage) frame: Frame,
-    /// Of an append: the segment that has the batch already, if the frame need not hold it too. The queue keeps no file open: a
-    /// hundred thousand logs may wait in it.
-    pub(in crate::storage) segment: Option<Weak<OpenSegment>>,
+    /// Of an append: where the batch is already, if the frame need not hold it too.
+    pub(in crate::storage) home: Option<Home>,
+}
+
+/// How far a batch has come in its segment.
+pub(in crate::storage) enum Home {
+    /// It is written to this one. The queue keeps no file open: a hundred thousand logs may wait in it.
+    Written(Weak<OpenSegment>),
+    /// It is durable there, and so is the file's name.
+    Synced,
 }
 
 impl From<Frame> for Queued {
     fn from(frame: Frame) -> Self {
-        Self { frame, segment: None }
+        Self { frame, home: None }
     }
 }
 

@@ -7,7 +7,7 @@ use crate::{
     ids::{LeaderEpoch, LogId, Offset},
     storage::{
         AppendError, Appended, StoreFailure, engine::Engine, files::OpenSegment, frame::FrameBody,
-        producers::Verdict, segment::Segment, state::LogState,
+        journal::Home, producers::Verdict, segment::Segment, state::LogState,
     },
 };
 use cairn_proto::record::{Batch, StampedBatch};
@@ -52,24 +52,6 @@ impl Log {
         Ok(Appended { base_offset: end, end_offset: state.end, append_time_ms, duplicate: false })
     }
 
-    pub(super) fn append_of_leader(&self, batch: &Batch) -> Result<Appended, AppendError> {
-        self.engine.wait_for_room(batch.total_bytes())?;
-        let now_ms = self.engine.clock.wall_ms();
-        let _changing = self.core.changing.lock();
-        let mut state = self.core.state.lock();
-        check_open(&self.engine, &state)?;
-        self.check_size(batch.total_bytes(), usize::MAX)?;
-        let header = batch.header();
-        let (base_offset, leader_epoch) = (Offset(header.base_offset), LeaderEpoch(header.leader_epoch));
-        let stale = state.latest_epoch().is_some_and(|latest| leader_epoch < latest);
-        if !state.takes(header) || stale || leader_epoch.get() < 0 {
-            return Err(AppendError::NotContiguous { base_offset, leader_epoch, log_end: state.end });
-        }
-        let stamped = batch.stamp(header.base_offset, header.leader_epoch, None);
-        self.write(&mut state, stamped, now_ms)?;
-        Ok(Appended { base_offset, end_offset: state.end, append_time_ms: None, duplicate: false })
-    }
-
     pub(super) fn allocate_for(&self, bytes: usize) -> Result<(), AppendError> {
         self.engine.wait_for_room(bytes)?;
         let now_ms = self.engine.clock.wall_ms();
@@ -81,7 +63,7 @@ impl Log {
         Ok(())
     }
 
-    fn check_size(&self, bytes: usize, bytes_max: usize) -> Result<(), AppendError> {
+    pub(super) fn check_size(&self, bytes: usize, bytes_max: usize) -> Result<(), AppendError> {
         if bytes > bytes_max {
             return Err(AppendError::TooLarge { bytes, bytes_max });
         }
@@ -96,7 +78,7 @@ impl Log {
         batch: StampedBatch,
         now_ms: i64,
     ) -> Result<(), AppendError> {
-        let (engine, log) = (&self.engine, self.core.id);
+        let engine = &self.engine;
         let base = Offset(batch.header().base_offset);
         let bytes = batch.total_bytes() as u64;
         let (open, position) = self.place_for(locked, base, bytes, now_ms)?;
@@ -106,7 +88,20 @@ impl Log {
         // what stands behind its end.
         let written = MutexGuard::unlocked(locked, || open.file.write_at(position, &parts));
         written.map_err(|error| engine.fail(error))?;
-        let state = &mut **locked;
+        self.note(locked, batch, Home::Written(Arc::downgrade(&open)), now_ms)
+    }
+
+    /// Makes a batch that stands at the end of the active segment part of the log, and queues its frames.
+    pub(super) fn note(
+        &self,
+        state: &mut LogState,
+        batch: StampedBatch,
+        home: Home,
+        now_ms: i64,
+    ) -> Result<(), AppendError> {
+        let base = Offset(batch.header().base_offset);
+        let (segment_base, position) =
+            state.segments.last().map_or((base, 0), |last| (last.base, last.bytes));
         let epoch = LeaderEpoch(batch.header().leader_epoch);
         if state.latest_epoch().is_none_or(|latest| latest < epoch) {
             state.epochs.assign(epoch, base.max(state.start));
@@ -119,8 +114,11 @@ impl Log {
         if state.epoch_frame_due {
             self.queue_epoch(state)?;
         }
-        let segment_base = state.segments.last().map_or(base, |segment| segment.base);
-        engine.enqueue_append(log, state, (FrameBody::Append { segment_base, position, batch }, &open))?;
+        self.engine.enqueue_append(
+            self.core.id,
+            state,
+            (FrameBody::Append { segment_base, position, batch }, home),
+        )?;
         Ok(())
     }
 
@@ -134,7 +132,7 @@ impl Log {
     }
 
     /// The file and the position for the next batch, with its space allocated. Rolls if need be.
-    fn place_for(
+    pub(super) fn place_for(
         &self,
         state: &mut LogState,
         base: Offset,
@@ -198,6 +196,12 @@ pub(super) fn check_open(engine: &Engine, state: &LogState) -> Result<(), Append
         return Err(AppendError::Closed("the store is closed"));
     }
     Ok(())
+}
+
+/// What the segment that takes a batch of so many bytes has room for, the batch included.
+pub(super) fn segment_room_bytes(state: &LogState, bytes: u64, now_ms: i64) -> u64 {
+    let active = state.segments.last().filter(|active| !must_roll(state, active, bytes, now_ms));
+    state.options.segment_bytes.min(SEGMENT_BYTES_LIMIT) - active.map_or(0, |active| active.bytes)
 }
 
 fn must_roll(state: &LogState, active: &Segment, bytes: u64, now_ms: i64) -> bool {

@@ -7,6 +7,7 @@ mod beginning;
 mod compacting;
 mod damage;
 mod deleting;
+mod following;
 mod from_replica;
 mod healing;
 mod in_place;

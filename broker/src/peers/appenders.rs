@@ -1,0 +1,162 @@
+//! The two threads on which a link appends what it receives, since that may wait for the disk: one for records that producers wait
+//! for, one for the backlog of partitions that catch up.
+//!
+//! What always holds: the pushes of one partition are taken one after the other, in their order; and each by the thread of its kind,
+//! so that a partition which has caught up leaves the backlog's thread, however busy both are.
+
+use crate::{
+    ids::{BrokerId, TopicPartition},
+    replication::link::Push,
+};
+use parking_lot::{Condvar, Mutex};
+use std::{
+    collections::{BTreeMap, VecDeque, btree_map::Entry},
+    io,
+    sync::Arc,
+    thread,
+};
+use tokio::sync::Semaphore;
+
+/// Pushes between the socket and their logs; the leader bounds their bytes.
+const PUSHES_MAX: u32 = 4096;
+
+/// See the module. Dropping it ends the threads, behind what they have in their hands.
+pub(super) struct Appenders(Arc<Shared>);
+
+struct Shared {
+    queues: Mutex<Queues>,
+    tail_work: Condvar,
+    backlog_work: Condvar,
+    /// One permit for each push that may still come.
+    room: Semaphore,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Tail,
+    Backlog,
+}
+
+#[derive(Default)]
+struct Queues {
+    /// What no thread has taken yet. A partition that stands here is in one of the two queues, or in a thread's hands.
+    pushes: BTreeMap<TopicPartition, VecDeque<Push>>,
+    /// By the kind of their first push.
+    tail: Vec<TopicPartition>,
+    backlog: Vec<TopicPartition>,
+    ended: bool,
+}
+
+impl Appenders {
+    /// Starts the threads; each calls `take` with what has gathered for it.
+    pub(super) fn start(
+        leader: BrokerId,
+        take: impl Fn(Vec<Push>) + Clone + Send + 'static,
+    ) -> io::Result<Self> {
+        let appenders = Self(Arc::new(Shared {
+            queues: Mutex::default(),
+            tail_work: Condvar::new(),
+            backlog_work: Condvar::new(),
+            room: Semaphore::new(PUSHES_MAX as usize),
+        }));
+        for (kind, name) in [(Kind::Tail, "follow"), (Kind::Backlog, "catch-up")] {
+            let (shared, take) = (Arc::clone(&appenders.0), take.clone());
+            thread::Builder::new().name(format!("{name}-{leader}")).spawn(move || {
+                while let Some((partitions, pushes)) = shared.next(kind) {
+                    let count = pushes.len();
+                    take(pushes);
+                    shared.give_back(partitions);
+                    shared.room.add_permits(count);
+                }
+            })?;
+        }
+        Ok(appenders)
+    }
+
+    /// Takes a push, once there is room.
+    pub(super) async fn give(&self, push: Push) {
+        // Nobody closes it.
+        let Ok(room) = self.0.room.acquire().await else { return };
+        room.forget();
+        let (partition, kind) = (push.stretch().partition, Kind::of(&push));
+        let mut queues = self.0.queues.lock();
+        match queues.pushes.entry(partition) {
+            Entry::Occupied(mut waiting) => waiting.get_mut().push_back(push),
+            Entry::Vacant(place) => {
+                place.insert([push].into());
+                queues.of(kind).push(partition);
+                self.0.work(kind).notify_one();
+            }
+        }
+    }
+
+    /// Returns when everything that they were given is done.
+    pub(super) async fn finish(self) {
+        drop(self.0.room.acquire_many(PUSHES_MAX).await);
+    }
+}
+
+impl Drop for Appenders {
+    fn drop(&mut self) {
+        self.0.queues.lock().ended = true;
+        self.0.tail_work.notify_one();
+        self.0.backlog_work.notify_one();
+    }
+}
+
+impl Shared {
+    fn work(&self, kind: Kind) -> &Condvar {
+        match kind {
+            Kind::Tail => &self.tail_work,
+            Kind::Backlog => &self.backlog_work,
+        }
+    }
+
+    /// Waits for partitions whose next pushes are of this kind, and takes those. `None` at the end.
+    fn next(&self, kind: Kind) -> Option<(Vec<TopicPartition>, Vec<Push>)> {
+        let mut queues = self.queues.lock();
+        self.work(kind).wait_while(&mut queues, |queues| !queues.ended && queues.of(kind).is_empty());
+        let (partitions, mut pushes) = (std::mem::take(queues.of(kind)), Vec::new());
+        for partition in &partitions {
+            let Some(waiting) = queues.pushes.get_mut(partition) else { continue };
+            pushes.extend(std::iter::from_fn(|| waiting.pop_front_if(|push| Kind::of(push) == kind)));
+        }
+        (!queues.ended).then_some((partitions, pushes))
+    }
+
+    /// What was taken of these partitions is done: what waits behind it goes to its thread.
+    fn give_back(&self, partitions: Vec<TopicPartition>) {
+        let mut queues = self.queues.lock();
+        for partition in partitions {
+            match queues.pushes.get(&partition).and_then(VecDeque::front).map(Kind::of) {
+                Some(kind) => {
+                    queues.of(kind).push(partition);
+                    self.work(kind).notify_one();
+                }
+                None => drop(queues.pushes.remove(&partition)),
+            }
+        }
+    }
+}
+
+impl Kind {
+    fn of(push: &Push) -> Self {
+        if matches!(push, Push::Records(records) if records.is_backlog()) {
+            Self::Backlog
+        } else {
+            Self::Tail
+        }
+    }
+}
+
+impl Queues {
+    fn of(&mut self, kind: Kind) -> &mut Vec<TopicPartition> {
+        match kind {
+            Kind::Tail => &mut self.tail,
+            Kind::Backlog => &mut self.backlog,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,50 @@
+//! Which pushes overtake each other while one thread waits for the disk, and which never do.
+
+use super::*;
+use crate::{
+    ids::{LeaderEpoch, Offset, PartitionIndex, TopicId},
+    replication::link::{PushedRecords, Stretch},
+};
+use bytes::Bytes;
+use std::time::Duration;
+use tokio::{sync::mpsc, time::timeout};
+
+/// Known by its `number`.
+fn push(number: u64, partition: u32, is_backlog: bool) -> Push {
+    let partition =
+        TopicPartition { topic: TopicId(uuid::Uuid::nil()), partition: PartitionIndex(partition) };
+    Push::Records(PushedRecords {
+        stretch: Stretch { partition, leader_epoch: LeaderEpoch(0), number },
+        from: Offset(0),
+        next_offset: Offset(1),
+        batches: Bytes::from_static(b"a batch"),
+        high_watermark: Offset(is_backlog.into()),
+        log_start: Offset(0),
+        start_cause: None,
+    })
+}
+
+#[tokio::test]
+async fn a_push_overtakes_those_of_the_other_kind_but_never_one_of_its_partition() {
+    for is_backlog in [true, false] {
+        let (stall, stalled) = std::sync::mpsc::channel::<()>();
+        let (stalled, (tell, mut taken)) = (Arc::new(Mutex::new(stalled)), mpsc::unbounded_channel());
+        let take = move |pushes: Vec<Push>| {
+            for number in pushes.iter().map(|push| push.stretch().number) {
+                if number == 1 {
+                    stalled.lock().recv().expect_err("nothing is sent");
+                }
+                let is_aside = thread::current().name() == Some("catch-up-1");
+                tell.send((number, is_aside)).expect("the test listens");
+            }
+        };
+        let appenders = Appenders::start(BrokerId(1), take).expect("threads");
+        for push in [push(1, 0, is_backlog), push(2, 0, !is_backlog), push(3, 1, !is_backlog)] {
+            appenders.give(push).await;
+        }
+        assert_eq!(timeout(Duration::from_secs(30), taken.recv()).await, Ok(Some((3, !is_backlog))));
+        drop(stall);
+        appenders.finish().await;
+        assert_eq!([taken.try_recv(), taken.try_recv()], [Ok((1, is_backlog)), Ok((2, !is_backlog))]);
+    }
+}
