@@ -13,8 +13,6 @@ use std::{
 use tokio_stream::{Stream as _, wrappers::ReceiverStream};
 use tonic::{Status, codegen::http::HeaderMap};
 
-/// Batches of one message are copied up to this size.
-const COPIED_BYTES_MAX: usize = 48 << 10;
 /// No more messages are added to a piece of this size.
 const PIECE_BYTES: usize = 256 << 10;
 
@@ -22,6 +20,8 @@ const PIECE_BYTES: usize = 256 << 10;
 pub(super) trait WithBatches: Message {
     /// That field's number, the highest of all.
     const BATCHES_TAG: u32;
+    /// Batches of one message are copied up to this size.
+    const COPIED_BYTES_MAX: usize;
 
     /// Takes them out, and leaves the field unset.
     fn take_batches(&mut self) -> Bytes;
@@ -29,6 +29,8 @@ pub(super) trait WithBatches: Message {
 
 impl WithBatches for v1::FetchResponse {
     const BATCHES_TAG: u32 = 15;
+    /// Consumers are many, and may not read: what waits for them takes no memory of its own.
+    const COPIED_BYTES_MAX: usize = 0;
 
     fn take_batches(&mut self) -> Bytes {
         std::mem::take(&mut self.batches)
@@ -58,7 +60,7 @@ impl<M: WithBatches> Pushes<M> {
         while bytes < PIECE_BYTES && self.batches.is_empty() && self.end.is_none() {
             let Poll::Ready(next) = Pin::new(&mut self.responses).poll_next(context) else { break };
             match next.unwrap_or_else(|| Err(Status::ok(""))).and_then(split) {
-                Ok((head, batches)) if batches.len() > COPIED_BYTES_MAX => {
+                Ok((head, batches)) if batches.len() > M::COPIED_BYTES_MAX => {
                     self.parts.push(head);
                     self.batches = batches;
                 }
@@ -114,15 +116,15 @@ impl<M: WithBatches> http_body::Body for Pushes<M> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cairn_proto::framing::Chunks;
+    use cairn_proto::{framing::Chunks, internal_v1::Push};
     use http_body::Body as _;
     use std::task::Waker;
     use tokio::sync::mpsc;
 
     #[test]
     fn small_messages_share_a_piece_large_batches_are_not_copied_and_an_error_comes_last() {
-        let response = |bytes| v1::FetchResponse { batches: vec![7; bytes].into(), ..Default::default() };
-        let sent = [10, 0, COPIED_BYTES_MAX, COPIED_BYTES_MAX + 1, 20, 30].map(response);
+        let response = |bytes| Push { batches: vec![7; bytes].into(), ..Default::default() };
+        let sent = [10, 0, Push::COPIED_BYTES_MAX, Push::COPIED_BYTES_MAX + 1, 20, 30].map(response);
         let (sender, receiver) = mpsc::channel(8);
         let mut body = Pushes::new(ReceiverStream::new(receiver));
         let mut poll = || Pin::new(&mut body).poll_frame(&mut Context::from_waker(Waker::noop()));
@@ -141,7 +143,7 @@ mod tests {
         assert_eq!(pieces[1].as_ptr(), sent[3].batches.as_ptr());
         let mut chunks = Chunks::default();
         pieces.into_iter().for_each(|piece| chunks.push(piece));
-        let next = || chunks.next_message::<v1::FetchResponse>(usize::MAX).expect("messages");
+        let next = || chunks.next_message::<Push>(usize::MAX).expect("messages");
         assert!(std::iter::from_fn(next).eq(sent));
     }
 }

@@ -1,4 +1,4 @@
-//! The leader's side of replica links, as they are served: batches go from the segment's map to the socket, and each link has
+//! The leader's side of replica links, as they are served: large batches go from the segment's map to the socket, and each link has
 //! one task for all of its partitions.
 
 use super::InternalServices;
@@ -93,6 +93,7 @@ impl NamedService for ReplicaService {
 
 impl WithBatches for wire::Push {
     const BATCHES_TAG: u32 = 15;
+    const COPIED_BYTES_MAX: usize = 48 << 10;
 
     fn take_batches(&mut self) -> Bytes {
         std::mem::take(&mut self.batches)
