@@ -1,13 +1,15 @@
-//! A broker that costs almost nothing: what clients and machine leave to be had at best, when a comparison with peers misses its mark.
-//! It speaks enough of Kafka's protocol for producers, acknowledges everything, and forgets it. One thread a connection, as many requests
-//! a read as there are.
+//! Less than any durable broker has to do: what clients and machine leave to be had, when a comparison with peers misses its mark.
+//! It speaks enough of Kafka's protocol for producers, checks each batch's checksum and acknowledges at once. Behind that it writes as many
+//! bytes as came, in the cheapest way: large, direct, synced writes into a prewritten file, without a copy. Nothing can be read back.
+//! One thread a connection, as many requests a read as there are.
 //!
-//!     bench-floor ADDRESS
+//!     bench-floor ADDRESS DIRECTORY
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
+use cairn_benches::raw_disk::{PrewrittenFile, random_buffer};
 use cairn_proto::kafka::{
-    ApiKey, Reader, RequestBody, RequestHeader, ResponseBody,
+    ApiKey, ErrorCode, Reader, RequestBody, RequestHeader, ResponseBody,
     api_versions::ApiVersionsResponse,
     init_producer_id::InitProducerIdResponse,
     metadata::{
@@ -19,16 +21,23 @@ use cairn_proto::kafka::{
         TopicProduceResponse,
     },
 };
+use cairn_proto::record::Batch;
 use rustix::buffer::spare_capacity;
 use std::{
     io::Write as _,
     net::{SocketAddr, TcpListener, TcpStream},
+    path::Path,
+    sync::mpsc::{SyncSender, sync_channel},
 };
 
 /// Of every topic that is asked for.
 const PARTITIONS: i32 = 16;
 const SERVED: [ApiKey; 4] = [ApiKey::ApiVersions, ApiKey::Metadata, ApiKey::InitProducerId, ApiKey::Produce];
 const READ_BYTES: usize = 2 << 20;
+/// Of one write and its sync, and how many of them the disk may be behind.
+const GROUP_BYTES: usize = 4 << 20;
+const GROUPS_BEHIND_MAX: usize = 8;
+const FILE_BYTES: u64 = 256 << 20;
 /// In front of every frame.
 const LENGTH_BYTES: usize = 4;
 
@@ -38,16 +47,22 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> anyhow::Result<()> {
     let listener = TcpListener::bind(std::env::args().nth(1).context("an address to listen on")?)?;
-    let address = listener.local_addr()?;
-    for stream in listener.incoming() {
-        let stream = stream?;
-        // A client that goes away is no news.
-        std::thread::spawn(move || serve(stream, address).ok());
-    }
-    Ok(())
+    let directory = std::env::args().nth(2).context("a directory to write in")?;
+    let mut file = PrewrittenFile::new(Path::new(&directory), FILE_BYTES)?;
+    let (address, group) = (listener.local_addr()?, random_buffer(GROUP_BYTES)?);
+    let (to_disk, due) = sync_channel(GROUPS_BEHIND_MAX);
+    std::thread::spawn(move || {
+        for stream in listener.incoming().map_while(Result::ok) {
+            let to_disk = to_disk.clone();
+            // A client that goes away is no news.
+            std::thread::spawn(move || serve(stream, address, &to_disk).ok());
+        }
+    });
+    due.iter().try_for_each(|()| file.synced_write(group.as_slice()))
 }
 
-fn serve(mut stream: TcpStream, address: SocketAddr) -> anyhow::Result<()> {
+fn serve(mut stream: TcpStream, address: SocketAddr, to_disk: &SyncSender<()>) -> anyhow::Result<()> {
+    let mut unwritten_bytes = 0;
     stream.set_nodelay(true)?;
     let mut received = Vec::new();
     let mut answers = Vec::new();
@@ -59,6 +74,7 @@ fn serve(mut stream: TcpStream, address: SocketAddr) -> anyhow::Result<()> {
         }
         let mut frames = Bytes::from(std::mem::take(&mut received));
         while let Some(frame_bytes) = first_frame_bytes(&frames) {
+            unwritten_bytes += frame_bytes;
             let mut reader = Reader::new(frames.split_to(frame_bytes).slice(LENGTH_BYTES..), 1 << 20);
             let header = RequestHeader::decode(&mut reader)?;
             let api = header.api().filter(|api| SERVED.contains(api)).context("not served")?;
@@ -69,6 +85,8 @@ fn serve(mut stream: TcpStream, address: SocketAddr) -> anyhow::Result<()> {
         received.extend_from_slice(&frames);
         stream.write_all(&answers)?;
         answers.clear();
+        (0..unwritten_bytes / GROUP_BYTES).try_for_each(|_| to_disk.send(()))?;
+        unwritten_bytes %= GROUP_BYTES;
     }
 }
 
@@ -85,13 +103,19 @@ fn answer(request: RequestBody, address: SocketAddr) -> ResponseBody {
         RequestBody::InitProducerId(_) => {
             ResponseBody::InitProducerId(InitProducerIdResponse { producer_id: 1, ..Default::default() })
         }
-        _ => ResponseBody::ApiVersions(ApiVersionsResponse::advertise(SERVED)),
+        // librdkafka sends batches of version 2 only to a broker that could give them back.
+        _ => ResponseBody::ApiVersions(ApiVersionsResponse::advertise(
+            SERVED.into_iter().chain([ApiKey::Fetch]),
+        )),
     }
 }
 
 fn produce(request: ProduceRequest) -> ProduceResponse {
-    let taken =
-        |data: PartitionProduceData| PartitionProduceResponse { index: data.index, ..Default::default() };
+    let taken = |data: PartitionProduceData| {
+        let is_whole = Batch::parse(data.records.unwrap_or_default()).is_ok_and(|batch| batch.crc_ok());
+        let error_code = if is_whole { ErrorCode::NONE } else { ErrorCode::CORRUPT_MESSAGE };
+        PartitionProduceResponse { index: data.index, error_code, ..Default::default() }
+    };
     let topic = |topic: TopicProduceData| TopicProduceResponse {
         name: topic.name,
         partition_responses: topic.partition_data.into_iter().map(taken).collect(),

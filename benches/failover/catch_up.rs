@@ -4,11 +4,13 @@ use super::{probe::Probe, scene, status_with, three};
 use anyhow::{Context as _, Result, ensure};
 use cairn_benches::{
     figures::{median, percentile_us},
-    raw_disk::PrewrittenFile,
+    raw_disk::{PrewrittenFile, random_buffer},
 };
 use cairn_client::{Client, NewTopic};
 use std::{
+    path::Path,
     process::Command,
+    thread,
     time::{Duration, Instant},
 };
 use tokio::task::block_in_place;
@@ -19,6 +21,10 @@ const LIGHT: &str = "light";
 const MISSED_RECORDS: u64 = 1_000_000;
 const RAW_GROUP_BYTES: usize = 1 << 20;
 const RAW_FILE_BYTES: u64 = 256 << 20;
+/// The part of the disk's rate that catching up is to reach.
+const WANTED_SHARE: f64 = 0.7;
+const BARE_SYNCS: usize = 500;
+const BARE_SYNC_PAUSE: Duration = Duration::from_millis(5);
 const WITHIN: Duration = Duration::from_secs(300);
 
 pub(super) async fn measure(runs: usize) -> Result<String> {
@@ -56,13 +62,42 @@ pub(super) async fn measure(runs: usize) -> Result<String> {
     }
     block_in_place(|| cluster.kill_all())?;
     let (rate, raw) = (median(&rates), median(&raw_rates));
+    let bare = |share| block_in_place(|| bare_sync_p99_ms(scene.path(), share * raw * 1e6));
+    let (bare_alone, bare_beside) = (bare(0.0)?, bare(WANTED_SHARE)?);
     Ok(format!(
         "{rate:.0} MB/s from the start of its process to its last partition in sync = {:.2} x the disk ({raw:.0} MB/s synced); \
-         latency of a record p99 {:.1} ms before, {:.1} ms meanwhile",
+         latency of a record p99 {:.1} ms before, {:.1} ms meanwhile; without any broker, a synced block p99 \
+         {bare_alone:.1} ms alone, {bare_beside:.1} ms beside writes at {WANTED_SHARE} x the disk",
         rate / raw,
         percentile_us(&mut normal, 0.99) / 1e3,
         percentile_us(&mut during, 0.99) / 1e3
     ))
+}
+
+/// What the disk itself does to small syncs while another file is written at this rate.
+fn bare_sync_p99_ms(directory: &Path, bytes_per_second: f64) -> Result<f64> {
+    let own = tempfile::tempdir_in(directory)?;
+    let mut light = PrewrittenFile::new(own.path(), 4 << 20)?;
+    let (mut bulk, group) =
+        (PrewrittenFile::new(directory, RAW_FILE_BYTES)?, random_buffer(RAW_GROUP_BYTES)?);
+    let probe = thread::spawn(move || {
+        let once = |_| {
+            thread::sleep(BARE_SYNC_PAUSE);
+            light.synced_block_times(1)
+        };
+        (0..BARE_SYNCS).map(once).collect::<Result<Vec<_>>>()
+    });
+    let (begun, mut written_bytes) = (Instant::now(), 0.0);
+    while !probe.is_finished() {
+        if written_bytes < bytes_per_second * begun.elapsed().as_secs_f64() {
+            bulk.synced_write(group.as_slice())?;
+            written_bytes += RAW_GROUP_BYTES as f64;
+        } else {
+            thread::sleep(Duration::from_millis(1));
+        }
+    }
+    let mut times = probe.join().ok().context("the probe has panicked")??.concat();
+    Ok(percentile_us(&mut times, 0.99) / 1e3)
 }
 
 fn produce(address: &str) -> Result<()> {

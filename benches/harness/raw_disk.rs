@@ -65,7 +65,11 @@ impl PrewrittenFile {
         Ok(times)
     }
 
-    fn synced_write(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
+    /// Writes aligned memory at the next place of the ring, and syncs it.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn synced_write(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
         if self.position + bytes.len() as u64 > self.length {
             self.position = 0;
         }
@@ -75,7 +79,11 @@ impl PrewrittenFile {
     }
 }
 
-fn random_buffer(bytes: usize) -> anyhow::Result<AlignedBuffer> {
+/// Random bytes in memory that suits direct writes.
+///
+/// # Errors
+/// The system has none.
+pub fn random_buffer(bytes: usize) -> anyhow::Result<AlignedBuffer> {
     let mut buffer = AlignedBuffer::new(bytes)?;
     rand::rng().fill_bytes(buffer.as_mut_slice());
     Ok(buffer)

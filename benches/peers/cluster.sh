@@ -53,7 +53,7 @@ produce() { # broker, topic
 
 row_produce() {
   local round
-  for round in $(seq "$rounds"); do produce Kafka "wide-$round"; produce Cairn "wide-$round"; done
+  for round in $(seq "$rounds"); do produce Kafka "wide-$round"; produce Cairn "wide-$round"; measure_disk "$bytes"; done
 }
 summary_produce() {
   compare "producer-perf, three replicas, throughput" "Cairn, three replicas, rate" "Kafka, three replicas, rate" ">= 2"

@@ -4,14 +4,15 @@
 #
 #   KAFKA=PATH/TO/kafka benches/peers/kafka_produce.sh [RECORDS] [ROUNDS]
 #
-# Beside them the floor: what a program costs that does nothing but write the same bytes into a new file's page cache. Both brokers
-# pay it; on a virtual machine that gives unused memory back to its host it varies by several times from run to run.
+# Beside them the floor (benches/bins/floor.rs), fed by producer-perf with the same batches, for its processor time; and the rate of the
+# disk, which no broker that syncs exceeds.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source benches/peers/side_by_side.sh
 records=${1:-3000000}
 rounds=${2:-3}
 bytes=$((records * 1024))
+equal=(batch.size=262144 linger.ms=5) # Cairn's defaults
 
 run_kafka() { # topic, name, extra properties…
   local topic=$1 name=$2; shift 2
@@ -41,24 +42,27 @@ run_cairn() { # topic
 }
 
 run_floor() {
-  local used
-  used=$( { TIMEFORMAT='%U %S'; time dd if=/dev/zero of="$scratch/floor" bs=1M count=$((bytes >> 20)) status=none; } 2>&1 | awk '{ print $1 + $2 }')
-  rm "$scratch/floor"
-  keep "floor, CPU" "$(per_gigabyte "$(awk -v used="$used" -v hz="$ticks" 'BEGIN { print used * hz }')" "$bytes")" s/GB
+  local before
+  before=$(cpu_ticks "$floor_pid")
+  "$KAFKA" tool producer-perf --topic floor --num-records "$records" --record-size 1024 --throughput -1 \
+    --command-property bootstrap.servers="$floor_address" acks=all "${equal[@]}" >/dev/null
+  keep "floor, CPU" "$(per_gigabyte $(($(cpu_ticks "$floor_pid") - before)) "$bytes")" s/GB
 }
 
 start_both
+start_floor
 run_kafka warm-up "Kafka warm-up"
 for round in $(seq "$rounds"); do
   run_kafka "default-$round" "Kafka, defaults"
   run_cairn "one-$round"
-  # Cairn's defaults are 256 KiB and 5 ms.
-  run_kafka "equal-$round" "Kafka, equal" batch.size=262144 linger.ms=5
+  run_kafka "equal-$round" "Kafka, equal" "${equal[@]}"
   run_cairn "two-$round"
   run_floor
+  measure_disk "$bytes"
 done
 compare "throughput, the defaults of each" "Cairn, rate" "Kafka, defaults, rate" ">= 3"
 compare "broker CPU per GB, the defaults of each" "Cairn, CPU" "Kafka, defaults, CPU" "<= 0.25"
 compare "throughput, equal batch and linger" "Cairn, rate" "Kafka, equal, rate" ">= 3"
 compare "broker CPU per GB, equal batch and linger" "Cairn, CPU" "Kafka, equal, CPU" "<= 0.25"
-printf 'page cache alone: %.2f s/GB\n' "$(median "floor, CPU")"
+compare "the floor's CPU per GB, equal batch and linger" "floor, CPU" "Kafka, equal, CPU" "-"
+compare "the disk's rate, equal batch and linger" "disk, rate" "Kafka, equal, rate" "-"

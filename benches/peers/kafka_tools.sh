@@ -4,8 +4,7 @@
 #
 #   KAFKA=PATH/TO/kafka benches/peers/kafka_tools.sh [RECORDS] [ROUNDS] [ROW…]     rows: produce consume end-to-end librdkafka
 #
-# Producers also run against the floor (benches/bins/floor.rs), which acknowledges and forgets: more than that no broker gets out of
-# them on this machine.
+# Producers also run against the floor (benches/bins/floor.rs), which does less than any durable broker has to.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source benches/peers/side_by_side.sh
@@ -30,13 +29,16 @@ delete() { # broker, topic
   "$KAFKA" tool topics --bootstrap-server "$(address_of "$1")" --delete --topic "$2" >/dev/null
 }
 
-# Runs a command, keeps the CPU seconds per GB that it cost the broker, and leaves its output in $output.
+# Runs a command, keeps the CPU seconds per GB that it cost the broker, and leaves its output in $output and the time that it took
+# in $took_ms.
 measured() { # broker, name, command…
-  local broker=$1 name=$2 pid before after; shift 2
+  local broker=$1 name=$2 pid before after begun_ms; shift 2
   pid=$(pid_of "$broker")
   settle_disk
   before=$(cpu_ticks "$pid")
+  begun_ms=$(date +%s%3N)
   output=$("$@")
+  took_ms=$(($(date +%s%3N) - begun_ms))
   after=$(cpu_ticks "$pid")
   keep "$name, CPU" "$(per_gigabyte $((after - before)) "$bytes")" s/GB
 }
@@ -114,11 +116,8 @@ kcat_produce() { # broker, topic
 }
 
 librdkafka() { # broker, topic
-  local before after
-  before=$(date +%s.%N)
   measured "$1" "$1 librdkafka" kcat_produce "$1" "$2"
-  after=$(date +%s.%N)
-  keep "$1 librdkafka, rate" "$(awk -v a="$before" -v b="$after" -v bytes="$bytes" 'BEGIN { print bytes / (b - a) / 1048576 }')" MiB/s
+  keep "$1 librdkafka, rate" "$((bytes * 1000 / took_ms >> 20))" MiB/s
 }
 
 row_librdkafka() {
@@ -138,10 +137,7 @@ summary_librdkafka() {
 }
 
 start_both --group-initial-rebalance-delay-ms 0 # as the launcher sets it for Kafka
-floor_address=127.0.0.1:19593
-"$floor_program" "$floor_address" &
-floor_pid=$!
-broker_pids+=("$floor_pid")
+start_floor
 create Kafka warm-up 16
 echo "warm-up, not counted:"
 produce Kafka warm-up "Kafka warm-up"

@@ -38,9 +38,27 @@ start_both() { # further arguments of Cairn's broker…
   exit 1
 }
 
+# Less than any durable broker does: benches/bins/floor.rs.
+start_floor() {
+  floor_address=127.0.0.1:19593
+  "$floor_program" "$floor_address" "$scratch" &
+  floor_pid=$!
+  broker_pids+=("$floor_pid")
+}
+
 # Before each run: writes what earlier ones left in memory. A broker that does not sync would have it written during the next one's
 # run, and at its expense.
 settle_disk() { sync -f "$scratch"; }
+
+# Keeps the rate at which the disk takes so many bytes into a new file: large direct writes, one sync.
+measure_disk() {
+  local begun_ms
+  settle_disk
+  begun_ms=$(date +%s%3N)
+  dd if=/dev/zero of="$scratch/raw" bs=4M count=$(($1 >> 22)) oflag=direct conv=fdatasync status=none
+  keep "disk, rate" "$(($1 * 1000 / ($(date +%s%3N) - begun_ms) >> 20))" MiB/s
+  rm "$scratch/raw"
+}
 
 # Processor ticks that a process has used, its own and the kernel's for it.
 cpu_ticks() { awk '{ print $14 + $15 }' "/proc/$1/stat"; }
