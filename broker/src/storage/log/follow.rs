@@ -1,7 +1,7 @@
 //! A follower's append. Batches come from the leader in runs, and a run is one write. Much of a backlog is synced in its segment by
 //! whoever brings it, before the journal hears of it: so no group of the journal waits for it, and it is written once.
 //!
-//! What always holds: the log, its segments and its frames are what they would be had the batches come one by one.
+//! What always holds: the log and its segments are what they would be had the batches come one by one.
 
 use super::{
     Log,
