@@ -93,6 +93,11 @@ fn finds_a_backlog_that_was_not_synced() {
 }
 
 #[test]
+fn finds_a_tail_that_a_sync_left_in_memory() {
+    assert!(finding_in_store(StorePlant::TailNotSynced).contains("cut at call"));
+}
+
+#[test]
 fn finds_a_batch_in_place_that_a_start_overwrites() {
     finding_in_store(StorePlant::InPlaceReused);
 }

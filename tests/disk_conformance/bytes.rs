@@ -146,3 +146,24 @@ fn a_small_file_is_replaced_whole_and_read_up_to_a_limit() {
         assert_eq!(error.kind, DiskErrorKind::TooLarge);
     });
 }
+
+#[test]
+fn an_uncached_write_is_read_by_who_had_its_pages_cached_and_follows_no_name() {
+    everywhere(|place| {
+        let create = || place.disk.open(&place.at("file"), OpenMode::CreateNew, Caching::Buffered).unwrap();
+        let file = create();
+        file.allocate(0, 3 * 4096).unwrap();
+        file.write_at(0, &[&[1; 5000]]).unwrap();
+        file.prefault(0, 3 * 4096).unwrap();
+        let held = file.slice(0, 4096).unwrap();
+        place.disk.remove_file(&place.at("file")).unwrap();
+        let successor = create();
+        let mut blocks = AlignedBuffer::new(2 * 4096).unwrap();
+        blocks.as_mut_slice().fill(2);
+        assert!(file.write_uncached(4097, blocks.as_slice()).is_err());
+        file.write_uncached(4096, blocks.as_slice()).unwrap();
+        assert_eq!(file.slice(4096, 2 * 4096).unwrap(), blocks.as_slice());
+        assert_eq!(held[..], [1; 4096]);
+        assert!(successor.is_empty().unwrap());
+    });
+}

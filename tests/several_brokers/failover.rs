@@ -130,3 +130,42 @@ async fn a_group_goes_on_when_its_coordinator_is_killed() -> Result<()> {
     client.close().await;
     Ok(())
 }
+
+/// So much that followers write it past the page cache. One of them is killed in the middle of it, the leader behind it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn followers_have_all_of_a_bulk_load_that_nobody_read_from_them() -> Result<()> {
+    const RECORDS: usize = 2000;
+    let value = |number: usize| format!("{number:09} ").repeat(1000);
+    let scene = scene()?;
+    let mut cluster = three(&scene)?;
+    let client = cluster.client().await?;
+    replicated(&client, "t", 1).await?;
+    let first = leader(&client, "t").await?;
+    let follower = first % 3 + 1;
+    let producer = client.producer().batch_bytes(30_000).build().await?;
+    for number in 0..RECORDS {
+        let delivery = producer.send(Record::to("t").value(value(number))).await?;
+        if number % 10 == 9 {
+            ensure!(delivery.await?.offset == i64::try_from(number)?, "record {number} is elsewhere");
+        }
+        if number == RECORDS / 2 {
+            cluster.kill(follower)?;
+            cluster.start_one(follower)?;
+        }
+    }
+    leader(&client, "t").await?;
+    cluster.kill(first)?;
+    let mut consumer = client.consumer().assign("t", [0]).from(StartAt::Beginning).build().await?;
+    for expected in 0..RECORDS {
+        let record = tokio::time::timeout(WITHIN, consumer.next_record()).await?.context("open")??;
+        ensure!(record.value.as_deref() == Some(value(expected).as_bytes()), "record {expected} differs");
+    }
+    client.close().await;
+    cluster.kill_all()?;
+    for id in cluster.ids() {
+        let mut verify = std::process::Command::new(env!("CARGO_BIN_EXE_test-cairn"));
+        let verified = verify.args(["verify", "--data-dir"]).arg(cluster.data(id)?).output()?;
+        ensure!(verified.status.success(), "broker {id}: {verified:?}");
+    }
+    Ok(())
+}

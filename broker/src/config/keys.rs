@@ -121,6 +121,7 @@ pub const KEYS: &[Key] = &[
     key("journal-group-bytes-max", Kind::Number(64 * KIB, 256 * MIB), "8388608", "Bytes that one write and sync of the journal covers"),
     key("journal-in-place-bytes-min", Kind::Number(64 * KIB, GIB), "1048576", "A group of so many bytes is synced in the segments and not written twice"),
     key("journal-queue-bytes-max", Kind::Number(64 * KIB, GIB), "33554432", "Bytes waiting for the journal; beyond it appends wait"),
+    key("cache-bypass", Kind::OneOf(&["followers", "unread", "off"]), "followers", "Which busy replicas are written past the page cache while nobody reads them; unread: leaders too"),
     key("checkpoint-after-bytes", Kind::Number(MIB, 16 * GIB), "67108864", "Journal bytes after which a checkpoint begins"),
     key("index-interval-bytes", Kind::Number(4 * KIB, 16 * MIB), "16384", "One index entry per so many bytes of a segment"),
     key("reserve-bytes", Kind::Number(0, GIB), "4194304", "Space held back so that a full disk can still be started on and deleted from"),

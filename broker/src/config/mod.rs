@@ -47,6 +47,18 @@ pub enum LogFormat {
     Json,
 }
 
+/// Which replicas are written past the page cache, while they take much and nobody reads them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum CacheBypass {
+    /// Those that follow.
+    Followers,
+    /// Those that lead as well: a consumer that comes later reads from the disk.
+    Unread,
+    /// None.
+    Off,
+}
+
 /// All values. What each one is for, its default and its range stand in [`KEYS`]; the names are the same.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
@@ -114,6 +126,7 @@ pub struct Config {
     pub journal_group_bytes_max: usize,
     pub journal_in_place_bytes_min: usize,
     pub journal_queue_bytes_max: usize,
+    pub cache_bypass: CacheBypass,
     pub checkpoint_after_bytes: u64,
     pub index_interval_bytes: u64,
     pub reserve_bytes: u64,

@@ -138,6 +138,12 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Writes all the parts one after the other from `position`, in as few system calls as it takes.
     /// On an error any subset of the pages may have been written.
     fn write_at(&self, position: u64, parts: &[&[u8]]) -> DiskResult<()>;
+    /// As [`DiskFile::write_at`] of a buffered file, past the page cache where that can be done; reads find it all the same. Position,
+    /// length and memory are multiples of [`DiskFile::block_bytes`], and no other write of the file is under way.
+    fn write_uncached(&self, position: u64, blocks: &[u8]) -> DiskResult<()> {
+        check_alignment("write", self.path(), self.block_bytes(), position, blocks)?;
+        self.write_at(position, &[blocks])
+    }
     /// Allocates `[position, position + length)` and extends the length over it; bytes never written read as zero.
     /// `NoSpace` here is a refusal and changes nothing. File systems that cannot preallocate extend the length.
     fn allocate(&self, position: u64, length: u64) -> DiskResult<()>;

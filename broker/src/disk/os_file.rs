@@ -8,7 +8,7 @@ use super::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rustix::{
-    fs::{FallocateFlags, OFlags},
+    fs::{FallocateFlags, Mode, OFlags},
     io::{Errno, IoSlice, pwritev, retry_on_intr},
 };
 use std::{
@@ -16,6 +16,7 @@ use std::{
     io::ErrorKind,
     num::NonZeroU64,
     ops::Range,
+    os::fd::AsRawFd as _,
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -110,6 +111,15 @@ impl OsFile {
         flags.and_then(|flags| rustix::fs::fcntl_setfl(&self.file, flags - OFlags::DIRECT)).is_ok()
     }
 
+    /// The same file once more, for direct writes: by its descriptor, since its name may be another file's by now. `None` where that is
+    /// refused, for whatever reason.
+    fn direct_twin(&self) -> Option<Self> {
+        let own = self.writable.then(|| format!("/proc/self/fd/{}", self.file.as_raw_fd()))?;
+        let twin =
+            rustix::fs::open(own, OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC, Mode::empty()).ok()?;
+        Some(Self::new(twin.into(), &self.path, true, Caching::Direct, true))
+    }
+
     /// Writes all parts; they are consumed as the system takes them.
     fn write_all(&self, position: u64, mut rest: &mut [IoSlice<'_>]) -> DiskResult<()> {
         let mut position = position;
@@ -182,6 +192,11 @@ impl DiskFile for OsFile {
         }
         let mut slices: Vec<IoSlice<'_>> = parts.iter().map(|part| IoSlice::new(part)).collect();
         self.write_all(position, &mut slices)
+    }
+
+    fn write_uncached(&self, position: u64, blocks: &[u8]) -> DiskResult<()> {
+        check_alignment("write", &self.path, self.block_bytes, position, blocks)?;
+        self.direct_twin().as_ref().unwrap_or(self).write_all(position, &mut [IoSlice::new(blocks)])
     }
 
     fn allocate(&self, position: u64, length: u64) -> DiskResult<()> {

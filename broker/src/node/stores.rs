@@ -3,12 +3,13 @@
 use super::StartError;
 use crate::{
     clock::SharedClock,
-    config::Config,
+    config::{CacheBypass, Config},
     disk::{DataDirectory, LastShutdown, SharedDisk},
     ids::{BrokerId, DirectoryId, LogId},
     metadata::{Handle, METADATA_DIRECTORY, MetadataOptions, MetadataSetup, PeerTransport, Voter},
     replication::{
         CommitDriver, Lanes, RecoveryReport, Replicas, ReplicasOptions, ReplicasSetup, StoreOptions,
+        TailOptions,
     },
     storage::{CompactorOptions, JournalOptions, ScrubOptions},
 };
@@ -148,6 +149,11 @@ fn replicas_options(config: &Config) -> ReplicasOptions {
             },
             checkpoint_after_bytes: config.checkpoint_after_bytes,
             index_interval_bytes: config.index_interval_bytes,
+            tail: match config.cache_bypass {
+                CacheBypass::Followers => TailOptions::default(),
+                CacheBypass::Unread => TailOptions { for_leaders: true, ..TailOptions::default() },
+                CacheBypass::Off => TailOptions::none(),
+            },
             open_segments_max: config.segment_open_max,
             reserve_bytes: config.reserve_bytes,
             compaction: CompactorOptions {

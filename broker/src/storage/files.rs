@@ -6,6 +6,7 @@ use super::{
     StoreOptions,
     index::Index,
     layout::{LogFile, SegmentId, log_directory},
+    tail::{Seat, TailedFile, Tails},
 };
 #[cfg(feature = "planted-bugs")]
 use crate::storage::options::StorePlant;
@@ -28,6 +29,8 @@ use std::{
 /// An open segment file.
 pub(super) struct OpenSegment {
     pub(super) file: Arc<dyn DiskFile>,
+    /// The same, for appends that go past the page cache.
+    pub(super) tailed: Arc<TailedFile>,
     /// The whole index of a sealed segment, once somebody needed it.
     pub(super) index: OnceLock<Arc<Index>>,
     used: AtomicBool,
@@ -47,6 +50,7 @@ pub(super) struct SegmentFiles {
     /// The smallest and the largest step in which space is allocated.
     pub(super) allocate_bytes: (u64, u64),
     pub(super) index_interval_bytes: u64,
+    pub(super) tails: Tails,
     open_max: usize,
     generations: AtomicU32,
     open: Mutex<VecDeque<Arc<OpenSegment>>>,
@@ -62,6 +66,7 @@ impl SegmentFiles {
             path: path.to_path_buf(),
             allocate_bytes: (step_min, options.allocate_bytes_max.max(step_min)),
             index_interval_bytes: options.index_interval_bytes,
+            tails: Tails::new(&options.tail),
             open_max: options.open_segments_max.max(1),
             generations: AtomicU32::new(0),
             open: Mutex::new(VecDeque::new()),
@@ -85,16 +90,26 @@ impl SegmentFiles {
         self.directory(log).join(file.name())
     }
 
+    /// Opens a segment for the caller alone. It has all that was appended so far.
+    pub(super) fn open_apart(
+        &self,
+        log: LogId,
+        id: SegmentId,
+        mode: OpenMode,
+    ) -> DiskResult<Arc<dyn DiskFile>> {
+        let path = self.file(log, LogFile::Segment(id));
+        self.tails.end_at(&path)?;
+        self.disk.open(&path, mode, Caching::Buffered)
+    }
+
     /// Opens an existing segment.
     pub(super) fn open_segment(&self, log: LogId, id: SegmentId) -> DiskResult<Arc<OpenSegment>> {
-        let path = self.file(log, LogFile::Segment(id));
-        Ok(self.keep(self.disk.open(&path, OpenMode::ReadWrite, Caching::Buffered)?))
+        Ok(self.keep(self.open_apart(log, id, OpenMode::ReadWrite)?))
     }
 
     /// Creates an empty segment. A file of that name is one that nobody knows of: it is emptied.
     pub(super) fn create_segment(&self, log: LogId, id: SegmentId) -> DiskResult<Arc<OpenSegment>> {
-        let path = self.file(log, LogFile::Segment(id));
-        Ok(self.keep(self.disk.open(&path, OpenMode::CreateOrTruncate, Caching::Buffered)?))
+        Ok(self.keep(self.open_apart(log, id, OpenMode::CreateOrTruncate)?))
     }
 
     /// Ends of the producer snapshots that a log has on disk, ascending.
@@ -153,8 +168,13 @@ impl SegmentFiles {
 
     /// Second chance: the oldest file that nobody used since it was last looked at goes.
     fn keep(&self, file: Arc<dyn DiskFile>) -> Arc<OpenSegment> {
+        let tailed = TailedFile::new(file);
+        #[cfg(feature = "planted-bugs")]
+        let tailed = tailed.planted(self.plant == Some(StorePlant::TailNotSynced));
+        let tailed = Arc::new(tailed);
         let opened = Arc::new(OpenSegment {
-            file,
+            file: Arc::clone(&tailed) as _,
+            tailed,
             index: OnceLock::new(),
             used: AtomicBool::new(true),
             is_named: AtomicBool::new(false),
@@ -178,6 +198,14 @@ impl OpenSegment {
     /// Notes a use, so that the file stays open.
     pub(super) fn touch(&self) {
         self.used.store(true, Ordering::Relaxed);
+    }
+
+    /// Writes at the log's end: with a seat to its tail, else to the page cache.
+    pub(super) fn append(&self, seat: Option<Arc<Seat>>, position: u64, parts: &[&[u8]]) -> DiskResult<()> {
+        match seat {
+            Some(seat) => seat.append(position, parts),
+            None => self.file.write_at(position, parts),
+        }
     }
 
     /// Makes the file's bytes durable.

@@ -51,6 +51,7 @@ impl Engine {
             return Err(failure);
         }
         let mut busy = self.write_back().map_err(|error| self.fail(error))?;
+        busy |= self.files.tails.maintain(self.clock.now()).map_err(|error| self.fail(error))?;
         let mut refused = false;
         if self.checkpoint_is_due() {
             let written = self.write_checkpoint()?;

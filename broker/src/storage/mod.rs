@@ -1,7 +1,7 @@
 //! The storage engine of one directory: many logs, one journal, one checkpoint. Plain blocking code without a runtime.
 //!
 //! ```text
-//!  Log::append ─► segment file (positioned write; readers use its map)
+//!  Log::append ─► segment file (positioned write, or through its tail; readers use its map)
 //!        └──────► Journal::enqueue ─► writer thread: gather ─► one aligned write ─► one sync ─► durable ends advance
 //!  Store::maintain ─► checkpoint: segments fdatasync'd ─► checkpoint file ─► journal files recycled; retention; files prepared
 //!  Store::open ─► checkpoint ─► journal tail replayed ─► a higher lap begun
@@ -55,6 +55,7 @@ mod state_codec;
 mod status;
 mod store;
 mod sweep;
+mod tail;
 mod verify;
 mod walk;
 
@@ -65,7 +66,7 @@ pub use clock_errors::ClockErrors;
 pub use error::{AppendError, HealError, OpenError, ReadError, StoreFailure, TruncateError};
 pub use log::{Healing, Lacking, Log, Residency, Urgency};
 pub use options::{
-    CompactionOptions, CompactorOptions, JournalOptions, LogOptions, ScrubOptions, StoreOptions,
+    CompactionOptions, CompactorOptions, JournalOptions, LogOptions, ScrubOptions, StoreOptions, TailOptions,
 };
 pub use producers::ProducerFacts;
 pub use status::{

@@ -73,6 +73,40 @@ impl Default for ScrubOptions {
     }
 }
 
+/// Of appends that go past the page cache: they gather in a buffer, the tail of their segment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TailOptions {
+    /// Segments that have a tail at a time, each with two buffers at most; 0: none.
+    pub files_max: usize,
+    /// Of one buffer.
+    pub buffer_bytes: usize,
+    /// A log that takes less has none.
+    pub bytes_per_second_min: u64,
+    /// Nor has one that was read less than this ago.
+    pub unread_for: Duration,
+    /// Whether a leader's appends go there too, not only a follower's. Consumers that come later read them from the disk.
+    pub for_leaders: bool,
+}
+
+impl TailOptions {
+    /// Everything goes through the page cache.
+    pub fn none() -> Self {
+        Self { files_max: 0, ..Self::default() }
+    }
+}
+
+impl Default for TailOptions {
+    fn default() -> Self {
+        Self {
+            files_max: 32,
+            buffer_bytes: 2 << 20,
+            bytes_per_second_min: 1 << 20,
+            unread_for: Duration::from_secs(60),
+            for_leaders: false,
+        }
+    }
+}
+
 /// The largest window that an append fills with zeros.
 pub const WINDOW_BYTES_MAX: usize = 32 << 10;
 
@@ -93,6 +127,8 @@ pub struct StoreOptions {
     /// a window as one piece, and the appends that follow cost it half of what single pages do. At most
     /// [`WINDOW_BYTES_MAX`]; 0: none.
     pub window_bytes: usize,
+    /// What goes past the page cache.
+    pub tail: TailOptions,
     /// Open segment files (and maps) kept.
     pub open_segments_max: usize,
     /// Size of the reserve file that a full disk's checkpoint, truncation or start may use up.
@@ -132,6 +168,8 @@ pub enum StorePlant {
     InPlaceReused,
     /// A backlog passes for durable in its segment without a sync.
     BacklogNotSynced,
+    /// A sync of a segment leaves its tail in memory.
+    TailNotSynced,
     /// Of an idempotent producer one batch too few is known.
     FourBatchesKnown,
 }
@@ -145,6 +183,7 @@ impl Default for StoreOptions {
             allocate_bytes_min: 64 << 10,
             allocate_bytes_max: 16 << 20,
             window_bytes: WINDOW_BYTES_MAX,
+            tail: TailOptions::default(),
             open_segments_max: 400,
             reserve_bytes: 4 << 20,
             reserve_for_appends: false,

@@ -53,7 +53,7 @@ pub(super) struct Segment {
     pub(super) synced_bytes: u64,
     /// Published bytes whose write-back was asked for.
     pub(super) written_back: u64,
-    /// Bytes from here on were written in this process life.
+    /// Bytes from here on were written to the page cache in this process life.
     pub(super) fresh_from: u64,
     /// Rises with each file that takes this segment's name.
     pub(super) generation: u32,

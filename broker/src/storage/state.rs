@@ -3,7 +3,7 @@
 
 use super::{
     DamagedRange, LogOptions, epochs::EpochCache, frame::FrameBody, hole::Hole, layout::SegmentId,
-    producers::Producers, segment::Segment,
+    producers::Producers, segment::Segment, tail::Demand,
 };
 use crate::ids::{LeaderEpoch, Offset};
 use cairn_proto::record::BatchHeader;
@@ -52,6 +52,7 @@ pub(super) struct LogState {
     pub(super) touched: bool,
     /// Whether the next round of background work asks for its write-back.
     pub(super) write_back_due: bool,
+    pub(super) demand: Demand,
     /// Names made or removed in the log's directory, and how many of them a sync has covered.
     pub(super) names_changed: u32,
     pub(super) names_synced: u32,
@@ -92,6 +93,7 @@ impl LogState {
             suspect: false,
             touched: false,
             write_back_due: false,
+            demand: Demand::default(),
             names_changed: 0,
             names_synced: 0,
             has_directory: false,

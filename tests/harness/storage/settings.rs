@@ -1,7 +1,7 @@
 //! Sizes so small that rolls, laps, checkpoints and full rings happen in every run.
 
 use cairn_broker::storage::{
-    CompactionOptions, CompactorOptions, JournalOptions, LogOptions, ScrubOptions, StoreOptions,
+    CompactionOptions, CompactorOptions, JournalOptions, LogOptions, ScrubOptions, StoreOptions, TailOptions,
 };
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
@@ -42,6 +42,14 @@ pub fn small_store_options() -> StoreOptions {
         allocate_bytes_min: 4 << 10,
         allocate_bytes_max: 16 << 10,
         window_bytes: 1 << 10,
+        // Fewer than there are logs: both ways to a segment are taken.
+        tail: TailOptions {
+            files_max: 2,
+            buffer_bytes: 4 << 10,
+            bytes_per_second_min: 0,
+            unread_for: Duration::ZERO,
+            for_leaders: true,
+        },
         open_segments_max: 3,
         reserve_bytes: 48 << 10,
         reserve_for_appends: false,

@@ -16,6 +16,7 @@ use crate::{
     metadata::{MetadataError, MetadataSetup, Voter, snapshot},
     storage::{
         JournalOptions, Log, LogOptions, RecoveryReport, ScrubOptions, Store, StoreOptions, StoreSetup,
+        TailOptions,
     },
 };
 use openraft::EntryPayload;
@@ -41,6 +42,7 @@ pub(in crate::metadata) struct Opened {
 
 fn store_options(scrub: ScrubOptions) -> StoreOptions {
     StoreOptions {
+        tail: TailOptions::none(),
         journal: JournalOptions {
             ring_bytes_max: 64 << 20,
             file_bytes_first: 1 << 20,

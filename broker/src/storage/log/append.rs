@@ -7,7 +7,7 @@ use crate::{
     ids::{LeaderEpoch, LogId, Offset},
     storage::{
         AppendError, Appended, StoreFailure, engine::Engine, files::OpenSegment, frame::FrameBody,
-        journal::Home, producers::Verdict, segment::Segment, state::LogState,
+        journal::Home, producers::Verdict, segment::Segment, state::LogState, tail::Seat,
     },
 };
 use cairn_proto::record::{Batch, StampedBatch};
@@ -82,13 +82,36 @@ impl Log {
         let base = Offset(batch.header().base_offset);
         let bytes = batch.total_bytes() as u64;
         let (open, position) = self.place_for(locked, base, bytes, now_ms)?;
-        let padding = locked.segments.last_mut().map(|last| last.padding(bytes, engine.options.window_bytes));
+        let may_bypass = engine.options.tail.for_leaders;
+        let seat = may_bypass.then(|| self.seat_for(locked, &open, bytes)).flatten();
+        let padded = locked.segments.last_mut().filter(|_| seat.is_none());
+        let padding = padded.map(|last| last.padding(bytes, engine.options.window_bytes));
         let parts: [&[u8]; 3] = [batch.header_bytes(), batch.body(), padding.unwrap_or_default()];
         // Without the lock: readers need not wait for the disk with it. Nobody else changes the log meanwhile, and nobody knows of
         // what stands behind its end.
-        let written = MutexGuard::unlocked(locked, || open.file.write_at(position, &parts));
+        let written = MutexGuard::unlocked(locked, || open.append(seat, position, &parts));
         written.map_err(|error| engine.fail(error))?;
         self.note(locked, batch, Home::Written(Arc::downgrade(&open)), now_ms)
+    }
+
+    /// What so many bytes at the end of the active segment need to go past the page cache; `None`: they go into it.
+    pub(super) fn seat_for(
+        &self,
+        state: &mut LogState,
+        open: &Arc<OpenSegment>,
+        bytes: u64,
+    ) -> Option<Arc<Seat>> {
+        let (engine, now) = (&self.engine, self.engine.clock.now());
+        let is_wanted = state.demand.on_append(bytes, now, &engine.options.tail);
+        let active = state.segments.last_mut().filter(|_| is_wanted)?;
+        let end = active.bytes + bytes;
+        if end.next_multiple_of(open.file.block_bytes() as u64) > active.allocated {
+            return None;
+        }
+        let seat = engine.files.tails.seat(&open.tailed, Arc::clone(open) as _, now)?;
+        // Whoever reads them gets them from the disk.
+        active.fresh_from = end;
+        Some(seat)
     }
 
     /// Makes a batch that stands at the end of the active segment part of the log, and queues its frames.

@@ -73,12 +73,13 @@ impl Log {
         let (open, position) = self.place_for(state, base, bytes as u64, now_ms)?;
         let is_much = bytes >= engine.options.journal.in_place_bytes_min / SYNCED_PART;
         let syncs = urgency == Urgency::Backlog && is_much && state.reused_by.is_none();
-        let padded = state.segments.last_mut().filter(|_| !syncs);
+        let seat = self.seat_for(state, &open, bytes as u64);
+        let padded = state.segments.last_mut().filter(|_| !syncs && seat.is_none());
         let padding = padded.map(|last| last.padding(bytes as u64, engine.options.window_bytes));
         let parts: Vec<&[u8]> = run.iter().map(|batch| &**batch.bytes()).chain(padding).collect();
         // Without the lock, as a leader's append.
         let written = MutexGuard::unlocked(state, || {
-            open.file.write_at(position, &parts)?;
+            open.append(seat, position, &parts)?;
             #[cfg(feature = "planted-bugs")]
             let syncs =
                 syncs && engine.options.plant != Some(crate::storage::options::StorePlant::BacklogNotSynced);

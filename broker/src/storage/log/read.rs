@@ -84,13 +84,14 @@ impl Log {
 
     /// `None`: there is nothing below the bound.
     fn plan(&self, wanted: Wanted, paging: Paging) -> Result<Option<Plan>, ReadError> {
-        let state = match paging {
+        let mut state = match paging {
             Paging::Resident => self.core.state_at_once().ok_or(ReadError::WouldBlock)?,
             Paging::Read => self.core.state.lock(),
         };
         if state.closed {
             return Err(ReadError::Closed);
         }
+        state.demand.on_read();
         let Wanted { offset, bound, .. } = wanted;
         let (start, end) = (state.start, state.end);
         if offset < start || offset > end {
@@ -182,7 +183,10 @@ impl Log {
         let open = self.engine.files.open_segment(self.core.id, plan.id).map_err(WalkError::Disk)?;
         let mut state = self.core.state.lock();
         let segment = state.segment_of_base(plan.base);
-        if let Some(segment) = segment.filter(|segment| segment.generation == plan.generation) {
+        // An append may have opened it meanwhile, and its tail is found by that handle alone.
+        if let Some(segment) = segment.filter(|segment| segment.generation == plan.generation)
+            && segment.open.strong_count() == 0
+        {
             segment.open = Arc::downgrade(&open);
         }
         Ok(open)

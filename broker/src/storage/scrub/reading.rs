@@ -3,13 +3,12 @@
 
 use super::passing::Passing;
 use crate::{
-    disk::{Caching, DiskErrorKind, DiskResult, OpenMode},
+    disk::{DiskErrorKind, DiskResult, OpenMode},
     ids::Offset,
     storage::{
         DamagedRange,
         engine::{Engine, LogCore},
         epochs::EpochCache,
-        layout::LogFile,
         log::{Log, Plan},
         rewrite::Source,
         segment::Segment,
@@ -88,8 +87,7 @@ impl Reading {
         let plan = Plan::new(&state, segment, Paging::Read, |_| (base, 0), base);
         let epochs = state.epochs.clone();
         drop(state);
-        let path = engine.files.file(core.id, LogFile::Segment(source.id));
-        let file = engine.files.disk.open(&path, OpenMode::Read, Caching::Buffered).map(Passing::new);
+        let file = engine.files.open_apart(core.id, source.id, OpenMode::Read).map(Passing::new);
         Some(Self {
             core: Arc::clone(core),
             source,

@@ -16,6 +16,7 @@ mod removing;
 mod rounds;
 mod scrubbing;
 mod stalling;
+mod tails;
 mod truncating;
 mod verifying;
 
