@@ -1,7 +1,7 @@
 //! Brokers on hosts of their own, in a sandbox: what is cut off is cut off silently, and comes back.
 
 use super::scene;
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use cairn_client::{NewTopic, Record};
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions, Host},
@@ -10,6 +10,7 @@ use cairn_tests::{
 use std::time::Duration;
 
 const ANSWERED_WITHIN: Duration = Duration::from_secs(20);
+const REPLACED_WITHIN: Duration = Duration::from_secs(30);
 const SILENT_FOR: Duration = Duration::from_millis(700);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -37,5 +38,38 @@ async fn a_broker_on_a_host_of_its_own_can_be_cut_off() -> Result<()> {
         set(true)?;
         tokio::time::timeout(ANSWERED_WITHIN, sent).await??;
     }
+    Ok(())
+}
+
+/// The controller hears everybody and fences nobody: the leader has to give up by itself, with the settings that it has by default.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_cut_off_from_its_followers_alone_is_replaced_in_time() -> Result<()> {
+    if !sandbox::enter("hosts::a_leader_cut_off_from_its_followers_alone_is_replaced_in_time")? {
+        return Ok(());
+    }
+    let scene = scene()?;
+    let options = ClusterOptions { hosts: true, arguments: Vec::new(), ..ClusterOptions::of(5) };
+    let cluster = tokio::task::block_in_place(|| Cluster::start(&scene, &options.expecting_warnings()))?;
+    let client = cluster.client().await?;
+    client.admin().create_topic(NewTopic::named("bridge").partitions(10).replication_factor(3)).await?;
+    let controller = client.admin().cluster_status().await?.controller.context("a controller")?;
+    let partitions = client.admin().describe_topic("bridge").await?.partitions;
+    let apart = partitions.iter().find(|one| !one.replicas.contains(&controller));
+    let apart = apart.context("a partition without the controller")?;
+    let leader = apart.leader.context("a leader")?;
+    let producer = client.producer().build().await?;
+    let record = || Record::to("bridge").partition(apart.partition).value("x");
+    producer.send(record()).await?.await?;
+    for follower in apart.replicas.iter().filter(|replica| **replica != leader) {
+        cluster.one_way(
+            Host::Broker(u8::try_from(*follower)?),
+            Host::Broker(u8::try_from(leader)?),
+            false,
+        )?;
+    }
+    let mut sent = producer.send(record()).await?;
+    ensure!(tokio::time::timeout(SILENT_FOR, &mut sent).await.is_err(), "nothing was cut off");
+    let acknowledged = tokio::time::timeout(REPLACED_WITHIN - SILENT_FOR, sent).await;
+    ensure!(acknowledged.context("no other leader in time")??.offset == 1, "the record is there twice");
     Ok(())
 }

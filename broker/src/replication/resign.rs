@@ -4,7 +4,7 @@
 use super::leader::{LeaderState, Moment, Progress};
 use crate::{clock::Monotonic, ids::Offset};
 
-/// A leader gives up after so many lag times.
+/// A leader gives up after so many lag times in which its disk stood still, or nobody fetched.
 const LAG_TIMES: u32 = 2;
 
 /// Since when a leader cannot do its work.
@@ -29,7 +29,11 @@ impl LeaderState {
         let stall = &mut self.stall;
         stall.own = own;
         let mut is_over = false;
-        for (since, holds) in [(&mut stall.stands_since, stands), (&mut stall.alone_since, is_alone)] {
+        // Who counts as not fetching has been silent for one of them already (decision 022).
+        let alone_limit = limit - moment.lag_time;
+        for (since, holds, limit) in
+            [(&mut stall.stands_since, stands, limit), (&mut stall.alone_since, is_alone, alone_limit)]
+        {
             *since = if holds { since.or(Some(moment.now)) } else { None };
             is_over |= since.is_some_and(|since| moment.now.since(since) >= limit);
         }
@@ -115,8 +119,7 @@ mod tests {
 
     #[test]
     fn a_leader_from_which_nobody_fetches_gives_up_below_the_minimum() {
-        // Who was heard within the last lag time still counts as fetching.
-        assert_eq!(gives_up(&mut leader(1), |_, _| 5), Some(31));
+        assert_eq!(gives_up(&mut leader(1), |_, _| 5), Some(21), "two lag times after the last fetch");
         assert_eq!(gives_up(&mut leader(2), |_, _| 5), None, "the minimum is in sync");
         let fetches = |state: &mut LeaderState, second: u64| {
             let (broker, broker_epoch) = (BrokerId(2), BrokerEpoch(1));
