@@ -57,8 +57,9 @@ impl Follower {
 
     /// Copies that are damaged and not known to be, and the other way round.
     fn fitness(&mut self, image: &ClusterState, record: &BrokerRecord) -> Vec<Command> {
-        for log in self.links.take_doubtful() {
-            self.doubtful.extend(self.table.by_log(log).map(|partition| partition.id));
+        for partition in self.links.take_doubtful().into_iter().filter_map(|log| self.table.by_log(log)) {
+            partition.on_damage_changed();
+            self.doubtful.insert(partition.id);
         }
         let (broker, broker_epoch) = (self.broker, record.epoch);
         let mut commands = Vec::new();

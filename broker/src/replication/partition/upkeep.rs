@@ -1,6 +1,6 @@
 //! What the background thread and people ask of a partition: retention, and how it is.
 
-use super::{Partition, Role};
+use super::{Effects, Partition, Role};
 use crate::{
     ids::{LeaderEpoch, Offset},
     metadata::BrokerSet,
@@ -31,6 +31,16 @@ impl Partition {
         if let Role::Leader(leading) = &mut self.state.lock().role {
             self.watch(leading);
         }
+    }
+
+    /// Damage was found or is gone, and with it changes what a follower counts for. It says so: damage that is healed before the
+    /// metadata hears of it leads to no new record, which would have it speak.
+    pub(in crate::replication) fn on_damage_changed(self: &Arc<Self>) {
+        let mut effects = Effects::default();
+        if let Role::Follower(followed) = &mut self.state.lock().role {
+            self.report_moved(followed, &mut effects);
+        }
+        effects.run();
     }
 
     /// For people.

@@ -104,3 +104,22 @@ fn a_damaged_leader_gives_way_and_is_healed_by_the_next_one() {
     assert!(cluster.record(partition).isr.contains(wanted));
     assert!(cluster.read(old, partition, 0).is_ok());
 }
+
+#[test]
+fn a_follower_that_is_healed_before_the_metadata_knows_of_its_damage_counts_again() {
+    let mut cluster = Cluster::start(3);
+    let partition = cluster.create(9, 3, &[("min.insync.replicas", "2")]);
+    cluster.produce(partition, Acks::All, batch(&["to be damaged"]));
+    cluster.settle();
+    let follower = cluster.followers(partition)[0];
+    cluster.damage(follower, partition);
+    cluster.pass_time(Duration::from_millis(200));
+    assert!(matches!(cluster.read(follower, partition, 0), Err(FetchError::Healing { .. })));
+    let answer = cluster.produce(partition, Acks::All, batch(&["the last one"]));
+    while cluster.exchange() | cluster.sync() {}
+    assert_eq!(cluster.status(cluster.leader(partition), partition).high_watermark, Offset(1));
+    assert!(!cluster.member(follower).replicas.heal(&cluster.state, &Others(&cluster)));
+    cluster.follow_images();
+    cluster.settle();
+    assert_eq!(base(&answer), 1);
+}
