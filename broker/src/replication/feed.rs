@@ -21,6 +21,8 @@ use std::{
 
 /// Bytes of one partition in a row; then it is another one's turn.
 const TURN_BYTES: usize = 1 << 20;
+/// The same of one that is far behind: half of what may be under way, so that the follower has the next turn while it syncs one.
+const BEHIND_TURN_BYTES: usize = 512 << 10;
 /// Catching up may make up for so much time in which it did less than it may.
 const SAVED_MAX: Duration = Duration::from_millis(100);
 
@@ -278,7 +280,8 @@ impl Feed {
         let (mut pushes, mut bytes) = (Vec::new(), 0);
         while bytes < bytes_max {
             let Some((place, standing)) = self.queue.next_turn(&mut pushes) else { break };
-            let turn_bytes = TURN_BYTES.min(bytes_max - bytes);
+            let turn_bytes = if standing == Standing::Behind { BEHIND_TURN_BYTES } else { TURN_BYTES };
+            let turn_bytes = turn_bytes.min(bytes_max - bytes);
             match place.partition.turn((&self.queue, place.number), turn_bytes, Residency::Required) {
                 Turn::Push { push, bytes: sent, more } => {
                     bytes += sent;
@@ -310,6 +313,7 @@ impl Feed {
             self.queue.waker.wake();
         }
         let links = &self.replicas.inner.links;
+        let bytes_max = bytes_max.min(BEHIND_TURN_BYTES);
         while let Some(place) = self.queue.next_cold(links.clock.now()) {
             match place.partition.turn((&self.queue, place.number), bytes_max, Residency::MayBlock) {
                 Turn::Push { push, bytes, more } => {

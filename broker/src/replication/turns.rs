@@ -5,8 +5,8 @@
 use std::collections::VecDeque;
 
 /// Partitions that are far behind get no further turn while so much of them is under way: whatever else the follower syncs stands
-/// behind it. With half of this the follower's disk waited for the next turn, and catching up took a fifth longer.
-const BEHIND_BYTES_MAX: u64 = 2 << 20;
+/// behind it. Where three brokers shared a disk, 4 MiB made other records wait three times as long, and saved a tenth of the time.
+const BEHIND_BYTES_MAX: u64 = 1 << 20;
 /// So much of the others goes first while one of them waits.
 const AHEAD_BYTES_MAX: u64 = 4 << 20;
 
