@@ -58,6 +58,9 @@ row_produce() {
 summary_produce() {
   compare "producer-perf, three replicas, throughput" "Cairn, three replicas, rate" "Kafka, three replicas, rate" ">= 2"
   compare "all brokers' CPU per GB" "Cairn, three replicas, CPU" "Kafka, three replicas, CPU" "<= 0.25"
+  # Three brokers write small batches twice each, to one disk.
+  keep "disk, a sixth of its rate" "$(median "disk, rate" | awk '{ print $1 / 6 }')" MiB/s
+  compare "a sixth of the disk's rate" "disk, a sixth of its rate" "Kafka, three replicas, rate" "-"
 }
 
 failover() { # broker, topic

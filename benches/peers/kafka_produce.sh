@@ -4,8 +4,8 @@
 #
 #   KAFKA=PATH/TO/kafka benches/peers/kafka_produce.sh [RECORDS] [ROUNDS]
 #
-# Beside them the floor (benches/bins/floor.rs), fed by producer-perf with the same batches, for its processor time; and the rate of the
-# disk, which no broker that syncs exceeds.
+# Beside them a Cairn that writes past the page cache; the floor (benches/bins/floor.rs), fed by producer-perf with the same batches, for
+# its processor time; and the rate of the disk, which no broker that syncs exceeds.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source benches/peers/side_by_side.sh
@@ -28,17 +28,25 @@ run_kafka() { # topic, name, extra properties…
   "$KAFKA" tool topics --bootstrap-server "$kafka_address" --delete --topic "$topic" >/dev/null
 }
 
-run_cairn() { # topic
-  local topic=$1 before after rate
-  "$cairn" --broker "$cairn_address" topic create "$topic" --partitions 16 >/dev/null
+run_cairn() { # topic, name, address, process
+  local topic=$1 name=$2 address=$3 pid=$4 before after rate
+  "$cairn" --broker "$address" topic create "$topic" --partitions 16 >/dev/null
   settle_disk
-  before=$(cpu_ticks "$broker_pid")
-  rate=$("$cairn" --broker "$cairn_address" --output json bench produce "$topic" --records "$records" |
+  before=$(cpu_ticks "$pid")
+  rate=$("$cairn" --broker "$address" --output json bench produce "$topic" --records "$records" |
     sed -n 's/.*"mib_per_second": *\([0-9.]*\).*/\1/p')
-  after=$(cpu_ticks "$broker_pid")
-  keep "Cairn, rate" "$rate" MiB/s
-  keep "Cairn, CPU" "$(per_gigabyte $((after - before)) "$bytes")" s/GB
-  "$cairn" --broker "$cairn_address" topic delete "$topic" >/dev/null
+  after=$(cpu_ticks "$pid")
+  keep "$name, rate" "$rate" MiB/s
+  keep "$name, CPU" "$(per_gigabyte $((after - before)) "$bytes")" s/GB
+  "$cairn" --broker "$address" topic delete "$topic" >/dev/null
+}
+
+start_uncached() {
+  uncached_address=127.0.0.1:19594
+  env -u CAIRN_BENCH_DIR "$broker_program" --data-dir "$scratch/uncached" --cache-bypass unread --listen-grpc "$uncached_address" \
+    --listen-kafka off --listen-internal off --listen-http off >"$scratch/log-uncached" 2>&1 &
+  uncached_pid=$!
+  broker_pids+=("$uncached_pid")
 }
 
 run_floor() {
@@ -50,13 +58,14 @@ run_floor() {
 }
 
 start_both
+start_uncached
 start_floor
 run_kafka warm-up "Kafka warm-up"
 for round in $(seq "$rounds"); do
   run_kafka "default-$round" "Kafka, defaults"
-  run_cairn "one-$round"
+  run_cairn "one-$round" Cairn "$cairn_address" "$broker_pid"
   run_kafka "equal-$round" "Kafka, equal" "${equal[@]}"
-  run_cairn "two-$round"
+  run_cairn "two-$round" "Cairn, uncached" "$uncached_address" "$uncached_pid"
   run_floor
   measure_disk "$bytes"
 done
@@ -64,5 +73,9 @@ compare "throughput, the defaults of each" "Cairn, rate" "Kafka, defaults, rate"
 compare "broker CPU per GB, the defaults of each" "Cairn, CPU" "Kafka, defaults, CPU" "<= 0.25"
 compare "throughput, equal batch and linger" "Cairn, rate" "Kafka, equal, rate" ">= 3"
 compare "broker CPU per GB, equal batch and linger" "Cairn, CPU" "Kafka, equal, CPU" "<= 0.25"
+for batches in defaults equal; do
+  compare "cache-bypass=unread, throughput, $batches" "Cairn, uncached, rate" "Kafka, $batches, rate" ">= 3"
+  compare "cache-bypass=unread, CPU per GB, $batches" "Cairn, uncached, CPU" "Kafka, $batches, CPU" "<= 0.25"
+done
 compare "the floor's CPU per GB, equal batch and linger" "floor, CPU" "Kafka, equal, CPU" "-"
 compare "the disk's rate, equal batch and linger" "disk, rate" "Kafka, equal, rate" "-"
