@@ -275,7 +275,7 @@ async fn says_that_it_is_full(client: &Client) -> Result<()> {
     Ok(())
 }
 
-/// The broker's log says it, however many records were refused; its lines arrive here a little later.
+/// The broker's log says it, however many records were refused; it may do so after it has answered.
 async fn is_told_once(broker: &BrokerProcess, text: &str) -> Result<()> {
     let told = || broker.said().matches(text).count();
     let began = Instant::now();

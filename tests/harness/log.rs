@@ -1,65 +1,86 @@
-//! What a process prints: read for ever, because a full pipe would stop it, and kept, because a warning that nobody
-//! expected fails a test.
+//! What a process prints: kept, because a warning that nobody expected fails a test.
+//!
+//! What always holds: a line that the process has written to standard error is in the log at once. So a test that has seen what a
+//! broker did after it logged may look for the line without waiting. A pipe would not do: whoever empties it can be late.
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
+use rustix::fs::{MemfdFlags, OFlags};
 use std::{
-    io::{BufRead as _, BufReader, Read},
-    process::Child,
+    fs::File,
+    io::{self, BufRead as _, BufReader},
+    os::unix::fs::FileExt as _,
+    process::{Child, ChildStdout, Command, Stdio},
     sync::{Arc, mpsc},
     thread::JoinHandle,
 };
 
-/// Both outputs of a process, line by line.
+/// In place of a log that cannot be read, which must not pass for one without complaints.
+const UNREADABLE: &str = "standard error cannot be read";
+
+/// Both outputs of a process.
 #[derive(Debug)]
 pub(crate) struct Log {
-    lines: Arc<Mutex<Vec<String>>>,
-    readers: Vec<JoinHandle<()>>,
+    output: Arc<Mutex<String>>,
+    output_reader: Option<JoinHandle<()>>,
+    /// In memory: a broker that logs never waits for the disk that a test keeps busy.
+    errors: File,
 }
 
 impl Log {
-    /// Begins to read. Lines of standard output also go to `output_lines`, as long as somebody listens there.
-    pub(crate) fn of(child: &mut Child, output_lines: mpsc::Sender<String>) -> anyhow::Result<Self> {
-        let output = child.stdout.take().context("standard output is piped")?;
-        let errors = child.stderr.take().context("standard error is piped")?;
-        let lines = Arc::new(Mutex::new(Vec::new()));
-        let readers = vec![
-            keep(output, Arc::clone(&lines), Some(output_lines)),
-            keep(errors, Arc::clone(&lines), None),
-        ];
-        Ok(Self { lines, readers })
+    /// Starts a process. Lines of its standard output also go to `output_lines`, as long as somebody listens there.
+    pub(crate) fn spawn(
+        mut command: Command,
+        output_lines: mpsc::Sender<String>,
+    ) -> anyhow::Result<(Child, Self)> {
+        let errors = File::from(rustix::fs::memfd_create("standard-error", MemfdFlags::CLOEXEC)?);
+        rustix::fs::fcntl_setfl(&errors, OFlags::APPEND)?;
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(errors.try_clone()?);
+        let mut child =
+            command.spawn().with_context(|| format!("starting {}", command.get_program().display()))?;
+        let output = Arc::default();
+        let output_reader = child.stdout.take().map(|pipe| keep(pipe, Arc::clone(&output), output_lines));
+        Ok((child, Self { output, output_reader, errors }))
     }
 
-    /// Everything so far.
+    /// Everything so far: standard output, then standard error.
     pub(crate) fn text(&self) -> String {
-        self.lines.lock().join("\n")
+        let errors = self.errors().unwrap_or_else(|error| format!("{UNREADABLE}: {error}"));
+        format!("{}{errors}", self.output.lock())
     }
 
     /// The lines that say that something is wrong.
     pub(crate) fn complaints(&self) -> Vec<String> {
-        self.lines.lock().iter().filter(|line| is_complaint(line)).cloned().collect()
+        self.text()
+            .lines()
+            .filter(|line| is_complaint(line) || line.starts_with(UNREADABLE))
+            .map(String::from)
+            .collect()
     }
 
-    /// Both outputs are closed: the process has ended.
+    /// Standard output is closed: the process has ended.
     pub(crate) fn wait_for_the_end(&mut self) {
-        for reader in self.readers.drain(..) {
+        if let Some(reader) = self.output_reader.take() {
             let _ = reader.join();
         }
     }
+
+    fn errors(&self) -> io::Result<String> {
+        let mut bytes = vec![0; usize::try_from(self.errors.metadata()?.len()).map_err(io::Error::other)?];
+        self.errors.read_exact_at(&mut bytes, 0)?;
+        // A `kill -9` can end a write between two pages, and half a warning would not be known for an expected one.
+        bytes.truncate(bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1));
+        Ok(String::from_utf8_lossy(&bytes).into_owned())
+    }
 }
 
-fn keep(
-    output: impl Read + Send + 'static,
-    lines: Arc<Mutex<Vec<String>>>,
-    also_to: Option<mpsc::Sender<String>>,
-) -> JoinHandle<()> {
+/// Reads for ever, because a full pipe would stop the process.
+fn keep(pipe: ChildStdout, kept: Arc<Mutex<String>>, also_to: mpsc::Sender<String>) -> JoinHandle<()> {
     std::thread::spawn(move || {
-        for line in BufReader::new(output).split(b'\n').map_while(Result::ok) {
+        for line in BufReader::new(pipe).split(b'\n').map_while(Result::ok) {
             let line = String::from_utf8_lossy(&line).into_owned();
-            if let Some(sender) = &also_to {
-                let _ = sender.send(line.clone());
-            }
-            lines.lock().push(line);
+            kept.lock().extend([line.as_str(), "\n"]);
+            let _ = also_to.send(line);
         }
     })
 }
@@ -72,6 +93,19 @@ fn is_complaint(line: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn whole_lines_that_were_written_are_there_without_waiting() -> anyhow::Result<()> {
+        let mut command = Command::new("sh");
+        command.args(["-c", r"seq 100000 >&2; printf 'panicked at last\npanicked at' >&2; echo written"]);
+        let (to_lines, lines) = mpsc::channel();
+        let (mut child, log) = Log::spawn(command, to_lines)?;
+        assert_eq!(lines.recv()?, "written");
+        assert_eq!(log.complaints(), ["panicked at last"]);
+        assert!(log.text().starts_with("written\n1\n2\n"));
+        assert!(child.wait()?.success());
+        Ok(())
+    }
 
     #[test]
     fn warnings_errors_and_panics_are_complaints() {

@@ -8,7 +8,7 @@ use std::{
     ffi::OsString,
     os::unix::process::ExitStatusExt as _,
     path::{Path, PathBuf},
-    process::{Child, Command, ExitStatus, Stdio},
+    process::{Child, Command, ExitStatus},
     sync::mpsc,
     time::{Duration, Instant},
 };
@@ -114,9 +114,8 @@ impl BrokerCommand {
     /// As [`Self::start`].
     pub fn start_at(&self, grpc_address: &str) -> anyhow::Result<BrokerProcess> {
         let started = Instant::now();
-        let mut child = self.command(grpc_address)?.spawn().context("starting the broker")?;
         let (to_lines, lines) = mpsc::channel();
-        let log = Log::of(&mut child, to_lines)?;
+        let (child, log) = Log::spawn(self.command(grpc_address)?, to_lines)?;
         let mut process = BrokerProcess {
             child,
             grpc_address: String::new(),
@@ -135,8 +134,7 @@ impl BrokerCommand {
     /// # Errors
     /// It cannot be started, or ended by itself.
     pub fn start_and_kill_after(&self, grpc_address: &str, after: Duration) -> anyhow::Result<()> {
-        let mut child = self.command(grpc_address)?.spawn().context("starting the broker")?;
-        let mut log = Log::of(&mut child, mpsc::channel().0)?;
+        let (mut child, mut log) = Log::spawn(self.command(grpc_address)?, mpsc::channel().0)?;
         std::thread::sleep(after);
         let ended = child.try_wait()?;
         child.kill()?;
@@ -151,8 +149,7 @@ impl BrokerCommand {
     /// # Errors
     /// It did not end within the given time.
     pub fn refused(&self, grpc_address: &str, within: Duration) -> anyhow::Result<(ExitStatus, String)> {
-        let mut child = self.command(grpc_address)?.spawn().context("starting the broker")?;
-        let mut log = Log::of(&mut child, mpsc::channel().0)?;
+        let (mut child, mut log) = Log::spawn(self.command(grpc_address)?, mpsc::channel().0)?;
         let deadline = Instant::now() + within;
         while Instant::now() < deadline {
             if let Some(status) = child.try_wait()? {
@@ -193,10 +190,7 @@ impl BrokerCommand {
                 "json",
             ])
             .args(&self.arguments)
-            .envs(self.environment.iter().map(|(name, value)| (name, value)))
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
+            .envs(self.environment.iter().map(|(name, value)| (name, value)));
         Ok(command)
     }
 }
