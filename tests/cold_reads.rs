@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
 use cairn_broker::{
     clock::SystemClock,
-    disk::{Caching, OpenMode, OsDisk},
+    disk::{AlignedBuffer, Caching, OpenMode, OsDisk},
     ids::{LeaderEpoch, LogId, Offset},
     storage::{
         CommitDriver, Log, LogOptions, ReadError, Residency, Store, StoreFailure, StoreListener,
@@ -216,4 +216,22 @@ async fn a_consumer_of_cold_segments_gets_every_byte() -> Result<()> {
     println!("{cold} reads waited for the disk");
     ensure!(cold > 0, "no read waited for the disk: nothing was cold");
     tokio::task::block_in_place(|| stop_cleanly(broker))
+}
+
+/// Such a write falls back to the page cache without a word, so nothing else would show that it always does.
+#[test]
+fn an_uncached_write_leaves_its_pages_cold() -> Result<()> {
+    const BYTES: usize = 1 << 20;
+    let directory = directory()?;
+    let create =
+        |name| OsDisk::shared().open(&directory.path().join(name), OpenMode::CreateNew, Caching::Buffered);
+    let (cached, uncached) = (create("cached")?, create("uncached")?);
+    let mut blocks = AlignedBuffer::new(BYTES)?;
+    blocks.as_mut_slice().fill(7);
+    cached.write_at(0, &[blocks.as_slice()])?;
+    ensure!(cached.is_resident(0, BYTES)?, "an ordinary write is not seen in the page cache");
+    uncached.write_uncached(0, blocks.as_slice())?;
+    ensure!(!uncached.is_resident(0, BYTES)?, "the write went through the page cache");
+    ensure!(uncached.slice(0, BYTES)? == blocks.as_slice(), "other bytes are read");
+    Ok(())
 }
