@@ -25,7 +25,7 @@ const LAYERS: &[&[&str]] = &[
 ];
 
 /// Every layer may use these; they use nothing of ours but each other.
-const FOR_ALL: &[&str] = &["ids", "clock", "telemetry"];
+const FOR_ALL: &[&str] = &["ids", "levels", "clock", "telemetry"];
 
 /// The node and the command line read it; it knows no layer.
 const FOR_NODE: &[&str] = &["config"];

@@ -1,7 +1,8 @@
 //! The Cairn broker as a library. `main` parses the command line and calls [`node`]; everything else is a layer that
 //! imports only what stands to its right:
 //!
-//! `node → {listener, http} → peers → service → replication → metadata → storage → disk`; `ids`, `clock` and `telemetry` serve all.
+//! `node → {listener, http} → peers → service → replication → metadata → storage → disk`; `ids`, `levels`, `clock` and
+//! `telemetry` serve all.
 
 pub mod clock;
 pub mod command_line;
@@ -10,6 +11,7 @@ pub mod coordinator;
 pub mod disk;
 pub mod http;
 pub mod ids;
+pub mod levels;
 pub mod listener;
 pub mod metadata;
 pub mod node;

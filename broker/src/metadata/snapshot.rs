@@ -18,6 +18,7 @@ use super::{
 use crate::{
     disk::{Disk, DiskError, DiskErrorKind, read_file, replace_file},
     ids::{BrokerId, ClusterId, LogId, MetadataIndex, ProducerId},
+    levels::FeatureLevel,
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, path::Path, sync::Arc};
@@ -41,7 +42,7 @@ const NUMBER_MAX: u64 = 1 << 62;
 struct Outgoing<'a> {
     cluster: Option<ClusterId>,
     index: MetadataIndex,
-    feature_level: u32,
+    feature_level: FeatureLevel,
     next_log: LogId,
     next_producer: ProducerId,
     brokers: BTreeMap<BrokerId, &'a BrokerRecord>,
@@ -56,7 +57,7 @@ struct Outgoing<'a> {
 struct Incoming {
     cluster: Option<ClusterId>,
     index: MetadataIndex,
-    feature_level: u32,
+    feature_level: FeatureLevel,
     next_log: LogId,
     next_producer: ProducerId,
     brokers: BTreeMap<BrokerId, BrokerRecord>,

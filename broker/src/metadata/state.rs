@@ -5,7 +5,10 @@ use super::{
     BrokerRecord, Command, DeletedTopic, Outcome, PartitionRecord, Rejection, Topic, command::Rules,
     topic_name,
 };
-use crate::ids::{BrokerId, ClusterId, LogId, MetadataIndex, ProducerId, TopicId, TopicPartition};
+use crate::{
+    ids::{BrokerId, ClusterId, LogId, MetadataIndex, ProducerId, TopicId, TopicPartition},
+    levels::FeatureLevel,
+};
 use imbl::OrdMap;
 use std::sync::Arc;
 
@@ -33,8 +36,8 @@ pub struct ClusterState {
     pub next_log: LogId,
     /// The next producer's number.
     pub next_producer: ProducerId,
-    /// What all brokers understand; 1 is the first.
-    pub feature_level: u32,
+    /// Which features every broker supports. Test one with [`FeatureLevel::allows`].
+    pub feature_level: FeatureLevel,
     /// Sum over all topics.
     pub partition_count: usize,
     /// Names as metrics see them: two topics must not share one.
@@ -64,7 +67,7 @@ impl ClusterState {
             deleted: OrdMap::new(),
             next_log: LogId(1),
             next_producer: ProducerId(0),
-            feature_level: 1,
+            feature_level: FeatureLevel::FIRST,
             partition_count: 0,
             collisions: OrdMap::new(),
             rules: Rules::default(),

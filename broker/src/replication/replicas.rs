@@ -15,6 +15,7 @@ use crate::{
     clock::{Monotonic, SharedClock},
     disk::DiskResult,
     ids::{BrokerEpoch, BrokerId, LeaderEpoch, MetadataIndex, Offset, TopicPartition},
+    levels::FeatureLevel,
     metadata::{ClusterState, Command},
     storage::{ClockErrors, Log, ProducerFacts, RecoveryReport, Residency, Store, StoreListener, StoreSetup},
 };
@@ -121,6 +122,16 @@ impl Replicas {
     /// leads no more.
     pub fn set_epoch(&self, epoch: BrokerEpoch) {
         self.inner.follower.lock().epoch = Some(epoch);
+    }
+
+    /// The level whose formats this broker may store. It lags the cluster's level until `cairn.meta` records that one.
+    pub fn level(&self) -> FeatureLevel {
+        self.inner.store.level()
+    }
+
+    /// Allows the stored formats of `level`. The caller must first have recorded that level durably in `cairn.meta`.
+    pub fn raise_level(&self, level: FeatureLevel) {
+        self.inner.store.raise_level(level);
     }
 
     /// Follows an image: creates logs that were never created here, deletes those of topics recorded as deleted, leads

@@ -21,6 +21,7 @@ use crate::{
     clock::{Monotonic, SharedClock},
     disk::{DiskError, DiskErrorKind, DiskResult},
     ids::{LogId, Offset},
+    levels::AtomicLevel,
 };
 use parking_lot::{Mutex, RwLock};
 use std::{
@@ -95,6 +96,8 @@ pub(super) struct Doomed {
 pub(super) struct Engine {
     pub(super) files: SegmentFiles,
     pub(super) options: StoreOptions,
+    /// The level whose formats may be written. It can rise at any time, so read it once for each file.
+    pub(super) level: AtomicLevel,
     pub(super) clock: SharedClock,
     pub(super) driver: CommitDriver,
     pub(super) journal: Journal,

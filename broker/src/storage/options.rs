@@ -1,6 +1,7 @@
 //! Every size and time that the storage engine is given, with its default. Tests shrink them so that rolls, laps and
 //! checkpoints happen in every test.
 
+use crate::levels::FeatureLevel;
 use std::time::Duration;
 
 /// Of the journal's ring.
@@ -141,6 +142,8 @@ pub struct StoreOptions {
     pub compaction: CompactorOptions,
     /// How the scrubber works.
     pub scrub: ScrubOptions,
+    /// The level whose file formats the store may write, from recovery until [`Store::raise_level`](super::Store::raise_level).
+    pub feature_level: FeatureLevel,
     /// What is wrong on purpose.
     #[cfg(feature = "planted-bugs")]
     pub plant: Option<StorePlant>,
@@ -187,6 +190,7 @@ impl Default for StoreOptions {
             open_segments_max: 400,
             reserve_bytes: 4 << 20,
             reserve_for_appends: false,
+            feature_level: FeatureLevel::FIRST,
             producer_expiry_ms: 24 * 60 * 60 * 1000,
             compaction: CompactorOptions::default(),
             scrub: ScrubOptions::default(),

@@ -27,6 +27,7 @@ use super::{
 use crate::{
     disk::{Disk, DiskError, DiskErrorKind, read_file},
     ids::{LogId, Offset},
+    levels::AtomicLevel,
 };
 use parking_lot::{Mutex, RwLock};
 use std::{
@@ -86,6 +87,7 @@ pub(super) fn open(setup: StoreSetup) -> Result<(Arc<Engine>, RecoveryReport), O
         compactor: Compactor::new(&options.compaction, clock.now()),
         scrubber: Scrubber::new(&options.scrub, clock.now()),
         clock_watch: Mutex::new(ClockWatch::new(&*clock)),
+        level: AtomicLevel::new(options.feature_level),
         options,
         clock,
         driver,

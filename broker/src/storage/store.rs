@@ -11,6 +11,7 @@ use crate::{
     clock::{Monotonic, SharedClock},
     disk::{DiskResult, SharedDisk},
     ids::{LogId, Offset},
+    levels::FeatureLevel,
 };
 use std::{
     path::PathBuf,
@@ -69,6 +70,16 @@ impl Store {
     #[cfg(test)]
     pub(super) fn engine(&self) -> &Arc<Engine> {
         &self.engine
+    }
+
+    /// The level whose file formats the store may write.
+    pub fn level(&self) -> FeatureLevel {
+        self.engine.level.get()
+    }
+
+    /// Allows the file formats of `level`. The caller must first have recorded that level durably in `cairn.meta`.
+    pub fn raise_level(&self, level: FeatureLevel) {
+        self.engine.level.raise(level);
     }
 
     /// Every log, ascending.

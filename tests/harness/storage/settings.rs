@@ -53,6 +53,7 @@ pub fn small_store_options() -> StoreOptions {
         open_segments_max: 3,
         reserve_bytes: 48 << 10,
         reserve_for_appends: false,
+        feature_level: cairn_broker::levels::FeatureLevel::LATEST,
         producer_expiry_ms: 24 * 60 * 60 * 1000,
         // A map of 16 keys at least; pieces of 64 KiB, so that other things happen in between.
         scrub: ScrubOptions { bytes_per_second: 1 << 20, interval: Duration::from_secs(1) },

@@ -1,0 +1,82 @@
+//! Feature levels: which formats and messages a cluster may use. `docs/upgrades.md` describes them.
+//!
+//! * A build reads everything it knows at any level, but writes and sends only what the cluster's level allows.
+//! * A released level never changes its meaning. All features added since the last release share the next level.
+//! * A cluster's level never falls.
+
+use serde::{Deserialize, Serialize};
+use std::{
+    fmt,
+    sync::atomic::{AtomicU32, Ordering},
+};
+
+/// A set of features that all brokers of a cluster support. Each level includes the lower ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct FeatureLevel(pub u32);
+
+/// Something stored or sent between brokers that a build of a lower level cannot read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Feature {
+    /// Metadata commands and snapshots of format 3, and `level_max` in registrations.
+    MetadataFormat3,
+}
+
+impl Feature {
+    /// The lowest level that allows this feature. This is the only table of levels.
+    pub const fn level(self) -> FeatureLevel {
+        FeatureLevel(match self {
+            Self::MetadataFormat3 => 2,
+        })
+    }
+}
+
+impl FeatureLevel {
+    /// The level of the first release, and of every cluster until it is raised.
+    pub const FIRST: Self = Self(1);
+    /// The highest level that this build supports.
+    pub const LATEST: Self = Self(2);
+
+    /// The number itself.
+    pub const fn get(self) -> u32 {
+        self.0
+    }
+
+    /// Whether `feature` may be written or sent at this level.
+    pub const fn allows(self, feature: Feature) -> bool {
+        self.0 >= feature.level().0
+    }
+}
+
+impl Default for FeatureLevel {
+    fn default() -> Self {
+        Self::FIRST
+    }
+}
+
+impl fmt::Display for FeatureLevel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.0, f)
+    }
+}
+
+/// A level that threads share and that only rises.
+#[derive(Debug)]
+pub struct AtomicLevel(AtomicU32);
+
+impl AtomicLevel {
+    /// Starts at `level`.
+    pub fn new(level: FeatureLevel) -> Self {
+        Self(AtomicU32::new(level.0))
+    }
+
+    /// The current level.
+    pub fn get(&self) -> FeatureLevel {
+        FeatureLevel(self.0.load(Ordering::Acquire))
+    }
+
+    /// Raises the level. A lower `level` has no effect.
+    pub fn raise(&self, level: FeatureLevel) {
+        self.0.fetch_max(level.0, Ordering::AcqRel);
+    }
+}
