@@ -12,6 +12,7 @@ pub mod nemesis;
 pub mod process;
 pub mod process_status;
 pub mod reading;
+pub mod relay;
 pub mod sandbox;
 pub mod scene;
 pub mod seed;
