@@ -12,6 +12,8 @@ mod failover;
 mod full_disk;
 #[path = "several_brokers/healing.rs"]
 mod healing;
+#[path = "several_brokers/health.rs"]
+mod health;
 #[path = "several_brokers/kafka.rs"]
 mod kafka;
 #[path = "several_brokers/kafka_group.rs"]

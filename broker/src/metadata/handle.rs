@@ -5,7 +5,7 @@ use super::{
     BoxStream, ClusterState, Command, ConversationKind, ConversationServer, LeadershipError, MembershipError,
     MetadataError, MetadataFailure, Outcome, PeerTransport, ProposeError, QuorumLoss, QuorumView, Voter,
     conversation::{Conversation, Servers},
-    quorum::{self, Proposal, Shared, Started, Taken},
+    quorum::{self, Proposal, RollCall, Shared, Started, Taken},
 };
 use crate::{
     clock::{Monotonic, SharedClock},
@@ -181,6 +181,21 @@ impl Handle {
     /// Whether this broker has lost the quorum: its image and its view are then what was known last.
     pub async fn quorum_loss(&self) -> Option<QuorumLoss> {
         quorum::loss(&self.inner.shared).await
+    }
+
+    /// Contacts every voter to find out whether the quorum works right now. Takes about one election timeout at most.
+    pub async fn roll_call(&self) -> RollCall {
+        quorum::roll_call(&self.inner.shared).await
+    }
+
+    /// Contacts `brokers` and returns those that do not respond within the election timeout.
+    pub async fn unresponsive(&self, brokers: &[BrokerId]) -> Vec<BrokerId> {
+        quorum::unresponsive(&self.inner.shared, brokers).await
+    }
+
+    /// Whether this broker is a voter that started with an empty directory and has not regained its vote yet.
+    pub fn awaits_vote(&self) -> bool {
+        quorum::awaits_vote(&self.inner.shared)
     }
 
     /// Whether this broker hears of what most voters decide, as far as it knows without asking anybody.

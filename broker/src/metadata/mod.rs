@@ -63,6 +63,7 @@ pub use joining::{DrainError, JoinError, Joined, drain, enter, join};
 pub use leaderless::{Fitness, KnownLogEnd, Leaderless, LogEnd};
 pub use liveness::{Heartbeat, Liveness, LivenessOptions, Presence};
 pub use outcome::Outcome;
+pub use quorum::{Attendance, RollCall};
 pub use quorum_view::{QuorumLoss, QuorumView, Voter};
 pub use record::{
     BrokerRecord, DeletedTopic, DiskCondition, Durability, Endpoints, FsyncUnconfirmed, LossCause, LossEvent,

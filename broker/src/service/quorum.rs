@@ -3,7 +3,7 @@
 use super::{Broker, Context, Refusal, within};
 use crate::{
     ids::{BrokerId, MetadataIndex},
-    metadata::{ClusterState, Handle, MembershipError, QuorumView, Voter},
+    metadata::{Attendance, ClusterState, Handle, MembershipError, QuorumView, RollCall, Voter},
 };
 
 /// The quorum, and who follows it without a vote.
@@ -128,6 +128,21 @@ pub(super) fn absent_voters(image: &ClusterState, view: &QuorumView) -> Vec<Stri
         )
     };
     away.map(problem).collect()
+}
+
+/// The problems that a roll call by broker `own` found. [`absent_voters`] reports the voters that are fenced.
+pub(super) fn roll_call_problems(own: BrokerId, image: &ClusterState, roll: &RollCall) -> Vec<String> {
+    let no_quorum = (!roll.has_quorum()).then(|| {
+        format!("broker {own} finds no leader of the metadata quorum that has a majority: if this lasts, check that most voters run and reach each other")
+    });
+    let is_unfenced = |broker: &BrokerId| image.broker(*broker).is_none_or(|record| !record.fenced);
+    let silent = roll.with(Attendance::Silent).filter(is_unfenced).map(|broker| {
+        format!("broker {broker} votes on the metadata and does not respond to broker {own}: start it, or check the network between them")
+    });
+    let without_vote = roll.with(Attendance::WithoutVote).map(|broker| {
+        format!("broker {broker} has a new data directory and has not regained its vote: wait before you stop another voter")
+    });
+    no_quorum.into_iter().chain(silent).chain(without_vote).collect()
 }
 
 #[cfg(test)]

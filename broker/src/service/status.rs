@@ -1,7 +1,10 @@
 //! How the broker is: what `cairn cluster status`, `/readyz` and `/metrics` show. A problem is a sentence that says what is
 //! wrong and what to do.
 
-use super::{Broker, Context, Refusal, quorum::absent_voters};
+use super::{
+    Broker, Context, Refusal,
+    quorum::{absent_voters, roll_call_problems},
+};
 use crate::{
     disk::SharedDisk,
     ids::{BrokerId, DirectoryId, PartitionIndex, TopicPartition},
@@ -108,6 +111,20 @@ impl Broker {
         let status = tokio::task::spawn_blocking(move || broker.status_blocking()).await;
         let status = status.map_err(|_cancelled| Refusal::ShuttingDown)?;
         Ok(status.with_quorum_loss(quorum_loss))
+    }
+
+    /// [`Self::status`], after contacting every voter: a quorum that lost its leader a moment ago is reported too.
+    ///
+    /// # Errors
+    /// The broker is shutting down.
+    pub async fn checked_status(&self, context: &Context) -> Result<ClusterStatus, Refusal> {
+        let (status, roll) = tokio::join!(self.status(context), self.metadata().roll_call());
+        let mut status = status?;
+        if status.quorum_loss.is_none() {
+            status.problems.extend(roll_call_problems(self.id(), &status.image, &roll));
+            status.quorum.leader = roll.leader.filter(|_| roll.has_quorum());
+        }
+        Ok(status)
     }
 
     /// Why this broker is not ready; `None` when it is.

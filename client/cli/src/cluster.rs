@@ -1,6 +1,7 @@
 //! `cairn cluster`: the brokers, their disks, what is wrong and what to do; and what an operator does with brokers.
 
 mod drain;
+pub(crate) mod health;
 mod remove;
 pub(crate) mod up;
 mod voters;
@@ -23,6 +24,8 @@ const NAMES_SHOWN_MAX: usize = 8;
 pub(crate) enum ClusterCommand {
     /// Brokers, their disks, who votes, and what is wrong and what to do
     Status,
+    /// Exit 0 if the quorum has a leader, all brokers are up and all replicas are in sync; otherwise print why and exit 1
+    Health(health::HealthArgs),
     /// Move everything away from a broker, so that it can be removed
     Drain(drain::DrainArgs),
     /// Forget a broker that is stopped for good, once it is drained and has no vote
@@ -55,8 +58,8 @@ pub(crate) async fn run(command: &ClusterCommand, session: &Session) -> Result<(
         ClusterCommand::RemoveBroker { number } => remove::run(*number, session).await,
         ClusterCommand::AddVoter { number } => voters::change(*number, true, session).await,
         ClusterCommand::RemoveVoter { number } => voters::change(*number, false, session).await,
-        // It needs no session: there is nobody yet to connect to.
-        ClusterCommand::Up(_) => Ok(()),
+        // These run without a session, because no broker may be reachable yet.
+        ClusterCommand::Up(_) | ClusterCommand::Health(_) => Ok(()),
     }
 }
 
@@ -80,7 +83,7 @@ fn status_json(status: &ClusterStatus) -> Value {
         "moving_partitions": status.moving_partitions,
         "quorum": voters::json(&status.quorum),
         "quorum_loss": status.quorum_loss.as_ref().map(loss_json),
-        "problems": status.problems,
+        "problems": problems(status),
         "brokers": status.brokers.iter().map(|broker| broker_json(broker, status)).collect::<Vec<_>>(),
     })
 }
@@ -167,14 +170,20 @@ fn status_text(status: &ClusterStatus) -> String {
         let _ = writeln!(text, "\non their way to other brokers: {}", status.moving_partitions);
     }
     text.push_str(&degraded_text(status));
-    if status.problems.is_empty() && status.degraded_partitions == 0 && status.quorum_loss.is_none() {
+    let problems = problems(status);
+    if problems.is_empty() && status.degraded_partitions == 0 && status.quorum_loss.is_none() {
         text.push_str("\nno problems\n");
     }
-    for problem in &status.problems {
+    for problem in &problems {
         // Writing into a String cannot fail.
         let _ = writeln!(text, "\nproblem: {}", table::printable(problem));
     }
     text
+}
+
+/// The problems that brokers reported, preceded by a missing quorum leader.
+fn problems(status: &ClusterStatus) -> Vec<String> {
+    health::missing_leader(status).into_iter().chain(status.problems.iter().cloned()).collect()
 }
 
 /// Stands before everything else, which is of no use to whoever does not know this.
@@ -184,8 +193,8 @@ fn loss_text(loss: &QuorumLoss) -> String {
     format!("problem: {reason}\n  {advice}\n\nWhat follows was known {ago} ago, and may be wrong by now.\n\n")
 }
 
-/// Partitions with the same trouble stand together: a broker that is down would else fill the screen.
-fn degraded_text(status: &ClusterStatus) -> String {
+/// Groups degraded partitions as (reason, advice, names), so that one stopped broker does not fill the screen.
+fn causes(status: &ClusterStatus) -> Vec<(&str, &str, Vec<String>)> {
     let mut causes: Vec<(&str, &str, Vec<String>)> = Vec::new();
     for one in &status.degraded {
         let name = format!("{}/{}", one.topic, one.partition);
@@ -194,16 +203,22 @@ fn degraded_text(status: &ClusterStatus) -> String {
             None => causes.push((&one.reason, &one.advice, vec![name])),
         }
     }
+    causes
+}
+
+fn partition_names(names: &[String]) -> String {
+    let shown = names.iter().take(NAMES_SHOWN_MAX).cloned().collect::<Vec<_>>().join(" ");
+    match names.len().saturating_sub(NAMES_SHOWN_MAX) {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
+    }
+}
+
+fn degraded_text(status: &ClusterStatus) -> String {
     let mut text = String::new();
-    for (reason, advice, names) in causes {
-        let shown = names.iter().take(NAMES_SHOWN_MAX).cloned().collect::<Vec<_>>().join(" ");
-        let more = match names.len().saturating_sub(NAMES_SHOWN_MAX) {
-            0 => String::new(),
-            more => format!(" and {more} more"),
-        };
-        let text_of = [reason, advice, &shown].map(table::printable);
-        let [reason, advice, shown] = text_of;
-        let _ = writeln!(text, "\ndegraded: {reason}\n  {advice}\n  partitions: {shown}{more}");
+    for (reason, advice, names) in causes(status) {
+        let [reason, advice, shown] = [reason, advice, &partition_names(&names)].map(table::printable);
+        let _ = writeln!(text, "\ndegraded: {reason}\n  {advice}\n  partitions: {shown}");
     }
     text
 }
@@ -274,7 +289,7 @@ mod tests {
         DegradedPartition { topic: "orders".into(), partition, reason, advice }
     }
 
-    fn sample() -> ClusterStatus {
+    pub(super) fn sample() -> ClusterStatus {
         let directory = DirectoryStatus {
             directory_id: "d".into(),
             path: "/data".into(),

@@ -28,7 +28,12 @@ type Row = (Exit, u8, &'static str, &'static str);
 
 const TABLE: &[Row] = &[
     (Exit::Done, 0, "done", "done; for produce: every line is acknowledged"),
-    (Exit::Failed, 1, "failed", "refused or failed; for verify: damage was found"),
+    (
+        Exit::Failed,
+        1,
+        "failed",
+        "refused or failed; for verify: damage was found; for cluster health: not healthy",
+    ),
     (Exit::Usage, 2, "usage", "the command line is wrong; nothing was tried"),
     (Exit::Unreachable, 3, "broker-unreachable", "no broker answered at the addresses given"),
     (Exit::NotFound, 4, "not-found", "the topic, partition or group does not exist"),

@@ -108,6 +108,12 @@ async fn connected(line: &CommandLine) -> Result<(), Failure> {
     }
     let mut tasks = JoinSet::new();
     let interrupt = Interrupt::listen(&mut tasks);
+    if let Command::Cluster(ClusterCommand::Health(args)) = &line.command {
+        return tokio::select! {
+            done = cluster::health::run(args, &line.global.broker, Output::new(line.global.output)) => done,
+            () = interrupt.pressed() => Err(Failure::interrupted()),
+        };
+    }
     let session = Session::connect(&line.global, interrupt).await?;
     match command(&line.command, &session).await {
         Ok(()) => Ok(()),

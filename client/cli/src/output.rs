@@ -37,6 +37,15 @@ impl Output {
         if self.is_json() { print_bytes(&json_line(value)?) } else { print_bytes(text().as_bytes()) }
     }
 
+    /// Prints a line of progress on standard error where no progress bar is drawn, such as in a CI log. With JSON output, standard
+    /// error is reserved for the error object.
+    pub(crate) fn print_progress(self, line: &str) {
+        if !self.is_json() && !progress_is_visible() {
+            // Lost progress must not fail the command.
+            let _ = writeln!(io::stderr(), "{line}");
+        }
+    }
+
     /// Prints a failure on standard error. Nothing more can be done where that fails too.
     pub(crate) fn print_failure(self, failure: &Failure) {
         if !failure.is_silent() {

@@ -80,7 +80,8 @@ impl Session {
     }
 }
 
-async fn connect(addresses: &[String]) -> Result<Client, Failure> {
+/// Connects a client to the first of `addresses` that responds.
+pub(crate) async fn connect(addresses: &[String]) -> Result<Client, Failure> {
     Ok(Client::builder(addresses).client_id("cairn-cli").build().await?)
 }
 

@@ -13,10 +13,12 @@ use cairn_proto::v1::{
     StatusRequest, admin_client::AdminClient,
 };
 use std::time::Duration;
-use tonic::{Response, Status, transport::Channel};
+use tonic::{Request, Response, Status, metadata::MetadataValue, transport::Channel};
 
 /// So long a broker is waited for when others have answered.
 const OTHERS_WITHIN: Duration = Duration::from_secs(2);
+/// Makes the broker contact every voter before it responds, instead of reporting the last known leader.
+const CHECK_QUORUM_HEADER: &str = "cairn-check-quorum";
 
 impl Admin {
     /// How the cluster is.
@@ -26,12 +28,17 @@ impl Admin {
     pub async fn cluster_status(&self) -> Result<ClusterStatus, AdminError> {
         let core = &self.handle.core;
         let ask = core
-            .ask_any(true, |channel| async move { cluster_client(channel).status(StatusRequest {}).await });
+            .ask_any(true, |channel| async move { cluster_client(channel).status(checked_status()).await });
         let mut status = tokio::select! {
             () = core.stop.cancelled() => return Err(AdminError::Closed),
             reply = ask => reply.map_err(|error| unanswered(&error))?,
         };
         decided("", status.error, status.message.clone())?;
+        if status.is_waiting && status.quorum_loss.is_none() {
+            status.problems.push(
+                "the broker that responded is still starting, so its metadata may be out of date".into(),
+            );
+        }
         // Without an address it takes no clients like this one, and cannot be asked.
         let is_silent = |broker: &&v1::BrokerStatus| {
             broker.version.is_empty() && !broker.fenced && !broker.grpc_address.is_empty()
@@ -54,7 +61,7 @@ impl Admin {
     async fn ask_status(&self, address: &str) -> Option<v1::StatusResponse> {
         let channel = self.handle.core.connections.channel(address).ok()?;
         let mut client = cluster_client(channel);
-        call(address, OTHERS_WITHIN, client.status(StatusRequest {})).await.ok()
+        call(address, OTHERS_WITHIN, client.status(checked_status())).await.ok()
     }
 
     /// Who votes on the cluster's metadata.
@@ -151,13 +158,23 @@ pub(super) fn takes_no_clients(what: &str) -> String {
     format!("{what}, and takes no clients like this one: start it again with listen-grpc")
 }
 
-/// Takes over what a broker says of itself; and the rest, if it is in contact with the quorum and the first one is not.
+fn checked_status() -> Request<StatusRequest> {
+    let mut request = Request::new(StatusRequest {});
+    request.metadata_mut().insert(CHECK_QUORUM_HEADER, MetadataValue::from_static("1"));
+    request
+}
+
+/// Adds what a broker reports about itself. Its view of the cluster replaces the current one if it is in contact with the quorum and
+/// the current view is either older or from a broker that is not.
 fn merge(status: &mut v1::StatusResponse, mut told: v1::StatusResponse) {
-    if told.quorum_loss.is_none()
-        && code_of(told.error) == ErrorCode::None
-        && let Some(loss) = status.quorum_loss.take()
-    {
+    if code_of(told.error) != ErrorCode::None {
+        return status.problems.push(format!("a broker did not report its status: {}", told.message));
+    }
+    let is_better = status.quorum_loss.is_some() || told.metadata_index > status.metadata_index;
+    if told.quorum_loss.is_none() && is_better {
         std::mem::swap(status, &mut told);
+    }
+    if let Some(loss) = told.quorum_loss.take().filter(|_| status.quorum_loss.is_none()) {
         told.problems.push(format!("{}. {}", loss.reason, loss.advice));
     }
     for own in told.brokers.into_iter().filter(|broker| !broker.version.is_empty()) {
@@ -171,5 +188,31 @@ fn merge(status: &mut v1::StatusResponse, mut told: v1::StatusResponse) {
         if !status.problems.contains(&problem) {
             status.problems.push(problem);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn response(metadata_index: u64, degraded_partitions: u64) -> v1::StatusResponse {
+        v1::StatusResponse { metadata_index, degraded_partitions, ..v1::StatusResponse::default() }
+    }
+
+    #[test]
+    fn newest_metadata_wins_a_merge() {
+        let mut status = response(7, 0);
+        merge(&mut status, response(9, 3));
+        merge(&mut status, response(8, 0));
+        assert_eq!((status.metadata_index, status.degraded_partitions), (9, 3));
+    }
+
+    #[test]
+    fn quorum_loss_of_a_later_broker_is_a_problem() {
+        let mut status = response(7, 0);
+        let loss =
+            v1::QuorumLoss { reason: "no majority".into(), advice: "Start 2.".into(), ..Default::default() };
+        merge(&mut status, v1::StatusResponse { quorum_loss: Some(loss), ..response(7, 0) });
+        assert_eq!(status.problems, ["no majority. Start 2."]);
     }
 }

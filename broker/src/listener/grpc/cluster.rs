@@ -17,6 +17,10 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
+/// A `Status` request with this header makes the broker contact every voter. Clients also call `Status` to connect, which must not
+/// wait for an unreachable voter.
+const CHECK_QUORUM_HEADER: &str = "cairn-check-quorum";
+
 type ToClient = mpsc::Sender<Result<v1::WatchResponse, Status>>;
 
 #[tonic::async_trait]
@@ -47,7 +51,11 @@ impl Cluster for Services {
         request: Request<v1::StatusRequest>,
     ) -> Result<Response<v1::StatusResponse>, Status> {
         let context = self.call(request.metadata());
-        let response = match self.broker.status(&context).await {
+        let status = match request.metadata().contains_key(CHECK_QUORUM_HEADER) {
+            true => self.broker.checked_status(&context).await,
+            false => self.broker.status(&context).await,
+        };
+        let response = match status {
             Ok(status) => status_response(self.broker.id(), status),
             Err(error) => {
                 let (error, message) = error.parts();

@@ -32,6 +32,7 @@ mod opening;
 mod point;
 mod proposals;
 mod reach;
+mod roll_call;
 mod runtime;
 mod serve;
 mod shared;
@@ -50,6 +51,8 @@ pub(super) use members::{add as add_voter, confirm_leadership, remove as remove_
 pub(super) use point::LogPoint;
 pub(super) use proposals::Proposal;
 pub(super) use reach::step_aside_if_unreachable;
+pub use roll_call::{Attendance, RollCall};
+pub(super) use roll_call::{awaits_vote, take as roll_call, unresponsive};
 pub(super) use runtime::{Started, start};
 pub(super) use serve::{Taken, answer};
 pub(super) use shared::Shared;
