@@ -118,7 +118,7 @@ impl Batch {
     /// Whether this is what a producer may send: correct checksum, base offset 0, at least one record, the records
     /// framed exactly to the last byte with offset deltas 0, 1, 2, …, no control or append-time bit, a consistent
     /// producer id, epoch and sequence, and a max timestamp that is the records' greatest. Compressed records are
-    /// decompressed under `limit`, only to check them.
+    /// decompressed under `limit`, only to check them, and must be in a form that the common Kafka clients can read.
     ///
     /// # Errors
     /// The first of these that does not hold.

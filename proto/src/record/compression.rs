@@ -38,9 +38,9 @@ pub struct DecompressLimit {
 #[error("unknown compression {0:?}: use none, gzip, snappy, lz4 or zstd")]
 pub struct UnknownCompressionName(pub String);
 
-const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
+pub(super) const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 /// Version 1, readable by version 1.
-const XERIAL_VERSIONS: [u8; 8] = [0, 0, 0, 1, 0, 0, 0, 1];
+pub(super) const XERIAL_VERSIONS: [u8; 8] = [0, 0, 0, 1, 0, 0, 0, 1];
 const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
 /// Snappy's densest element is 3 bytes for 64, so that no valid input expands more than this.
 const SNAPPY_EXPANSION_MAX: usize = 22;
@@ -100,15 +100,7 @@ impl Compression {
         Ok(packed)
     }
 
-    /// Whether every client can read it, as far as that can be seen without decompressing.
-    pub(super) fn check_common(self, packed: &[u8]) -> Result<(), BatchError> {
-        match self {
-            Self::Lz4 => lz4::check_common(packed).map_err(|unpack| self.problem(unpack, usize::MAX)),
-            Self::None | Self::Gzip | Self::Snappy | Self::Zstd => Ok(()),
-        }
-    }
-
-    fn problem(self, unpack: Unpack, bytes_max: usize) -> BatchError {
+    pub(super) fn problem(self, unpack: Unpack, bytes_max: usize) -> BatchError {
         match unpack {
             Unpack::TooLarge => BatchError::DecompressedTooLarge { compression: self, bytes_max },
             Unpack::Invalid(reason) => BatchError::Decompress { compression: self, reason },
@@ -174,7 +166,11 @@ pub(super) fn reserve(out: &mut Vec<u8>, more_bytes: usize, bytes_max: usize) ->
 }
 
 /// Reads a decoder to its end. The first allocation follows the size of the input.
-fn read_all(mut decoder: impl Read, packed_bytes: usize, limit: DecompressLimit) -> Result<Vec<u8>, Unpack> {
+pub(super) fn read_all(
+    mut decoder: impl Read,
+    packed_bytes: usize,
+    limit: DecompressLimit,
+) -> Result<Vec<u8>, Unpack> {
     let mut out = Vec::new();
     reserve(&mut out, packed_bytes.saturating_mul(4).min(limit.bytes_max), limit.bytes_max)?;
     let mut chunk = [0; 16 * 1024];
@@ -203,7 +199,7 @@ fn zstd_compress(plain: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
 
 /// In one pass into the output itself, so that no window is allocated, whatever size the frame declares. When the
 /// output proves too small, again with twice as much, up to the cap.
-fn zstd_decompress(packed: &[u8], limit: DecompressLimit) -> Result<Vec<u8>, Unpack> {
+pub(super) fn zstd_decompress(packed: &[u8], limit: DecompressLimit) -> Result<Vec<u8>, Unpack> {
     check_zstd_frames(packed)?;
     let mut context = zstd_safe::DCtx::try_create().ok_or_else(|| Unpack::invalid("out of memory"))?;
     let mut capacity = zstd_first_guess(packed).min(limit.bytes_max);
@@ -271,7 +267,7 @@ fn snappy_compress(plain: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
     Ok(())
 }
 
-fn snappy_decompress(packed: &[u8], limit: DecompressLimit) -> Result<Vec<u8>, Unpack> {
+pub(super) fn snappy_decompress(packed: &[u8], limit: DecompressLimit) -> Result<Vec<u8>, Unpack> {
     let mut out = Vec::new();
     let Some(framed) = packed.strip_prefix(&XERIAL_MAGIC) else {
         snappy_block(packed, &mut out, limit)?;

@@ -1,6 +1,6 @@
 //! LZ4 frames (LZ4 frame format 1.6) as Kafka clients write them: one frame, blocks independent or linked. Blocks are
-//! decompressed straight into the output, so that no size in the frame header reserves memory. The frame's own optional
-//! checksums are stepped over: the batch's CRC-32C covers every byte of the frame.
+//! decompressed straight into the output, so that no size in the frame header reserves memory. The frame's own
+//! checksums are verified on produce only: once a batch is stored, its CRC-32C covers every byte of the frame.
 
 use super::compression::{Unpack, reserve};
 use lz4_flex::{
@@ -8,6 +8,7 @@ use lz4_flex::{
     frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo},
 };
 use std::io::{self, Write};
+use twox_hash::XxHash32;
 
 const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 const VERSION_MASK: u8 = 0b1100_0000;
@@ -20,7 +21,8 @@ const DICTIONARY_BIT: u8 = 1;
 const RESERVED_FLAG_BIT: u8 = 1 << 1;
 const RESERVED_DESCRIPTOR_BITS: u8 = 0b1000_1111;
 const UNCOMPRESSED_BIT: u32 = 1 << 31;
-const CHECKSUM_BYTES: usize = 4;
+/// The block format requires this many literals at the end of a block.
+const LAST_LITERALS: usize = 5;
 /// How far back a match in a linked block may reach.
 const WINDOW_BYTES: usize = 64 * 1024;
 /// A run-length byte stands for at most 255 bytes; nothing in a block is denser.
@@ -34,54 +36,70 @@ pub(super) fn compress(plain: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
     encoder.finish().map_err(io::Error::other).map(drop)
 }
 
-/// Whether the frame is of the kind that every client reads: Java's refuses linked blocks and bits that have no meaning yet.
-pub(super) fn check_common(packed: &[u8]) -> Result<(), Unpack> {
-    let (frame, _) = Frame::parse(packed)?;
+/// The content of the one frame in `packed`, at most `bytes_max` bytes.
+pub(super) fn decompress(packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, Unpack> {
+    let (frame, blocks) = Frame::parse(packed)?;
+    frame.unpack(blocks, bytes_max, Checks::Stored)
+}
+
+/// Like [`decompress`], but also rejects frames that liblz4 or the Java client cannot read.
+pub(super) fn decompress_portable(packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, Unpack> {
+    let (frame, blocks) = Frame::parse(packed)?;
     if frame.linked {
         return Err(Unpack::invalid(
             "the frame's blocks are linked, which not every client can read: send independent ones",
         ));
     }
-    match packed {
-        [_, _, _, _, flags, block_descriptor, ..]
-            if flags & RESERVED_FLAG_BIT == 0 && block_descriptor & RESERVED_DESCRIPTOR_BITS == 0 =>
-        {
-            Ok(())
-        }
-        _ => Err(Unpack::invalid("the frame's header has bits without a meaning")),
+    let header = packed.get(MAGIC.len()..packed.len() - blocks.len()).unwrap_or_default();
+    let (stored, descriptor) = header.split_last().ok_or_else(cut)?;
+    let [flags, block_descriptor] = *descriptor.first_chunk().ok_or_else(cut)?;
+    if flags & RESERVED_FLAG_BIT != 0 || block_descriptor & RESERVED_DESCRIPTOR_BITS != 0 {
+        return Err(Unpack::invalid("the frame's header has bits without a meaning"));
     }
+    let [_, computed, ..] = XxHash32::oneshot(0, descriptor).to_le_bytes();
+    if *stored != computed {
+        return Err(Unpack::invalid("the frame's header checksum is wrong"));
+    }
+    frame.unpack(blocks, bytes_max, Checks::Portable)
 }
 
-/// The content of the one frame in `packed`, at most `bytes_max` bytes.
-pub(super) fn decompress(packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, Unpack> {
-    let (frame, mut rest) = Frame::parse(packed)?;
-    let mut out = Vec::new();
-    loop {
-        let size = u32::from_le_bytes(*chunk(&mut rest)?);
-        if size == 0 {
-            break;
+/// How strictly a frame's blocks are checked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Checks {
+    /// Only as far as decompression requires.
+    Stored,
+    /// As strictly as consumers check them.
+    Portable,
+}
+
+impl Checks {
+    /// Consumes the checksum of `data` from `rest`.
+    fn checksum(self, rest: &mut &[u8], data: &[u8], name: &str) -> Result<(), Unpack> {
+        let stored = u32::from_le_bytes(*chunk(rest)?);
+        if self == Self::Portable && stored != XxHash32::oneshot(0, data) {
+            return Err(Unpack::invalid(format!("the frame's {name} checksum is wrong")));
         }
-        let length = (size & !UNCOMPRESSED_BIT) as usize;
-        if length > frame.block_bytes_max {
-            return Err(Unpack::invalid("a block is larger than the frame allows"));
+        Ok(())
+    }
+
+    /// Checks one block against its content. `rest` is the input after the block and its checksum.
+    fn block(self, block: &[u8], content: &[u8], rest: &[u8]) -> Result<(), Unpack> {
+        if self == Self::Stored {
+            return Ok(());
         }
-        let block = slice(&mut rest, length)?;
-        if size & UNCOMPRESSED_BIT == 0 {
-            frame.unpack_block(block, &mut out, bytes_max)?;
-        } else {
-            reserve(&mut out, length, bytes_max)?;
-            out.extend_from_slice(block);
+        if content.is_empty() && !rest.starts_with(&[0; 4]) {
+            return Err(Unpack::invalid(
+                "data follows an empty block, which the Java client takes for the end",
+            ));
         }
-        slice(&mut rest, if frame.block_checksums { CHECKSUM_BYTES } else { 0 })?;
+        // Literals are stored verbatim, so a valid block ends like its content. Comparing the ends avoids a second pass over
+        // the block's sequences.
+        let last_literals = content.get(content.len().saturating_sub(LAST_LITERALS)..).unwrap_or_default();
+        if !block.ends_with(last_literals) {
+            return Err(Unpack::invalid("a block does not end with five literals"));
+        }
+        Ok(())
     }
-    slice(&mut rest, if frame.content_checksum { CHECKSUM_BYTES } else { 0 })?;
-    if !rest.is_empty() {
-        return Err(Unpack::invalid(format!("{} bytes follow the frame", rest.len())));
-    }
-    if frame.content_bytes.is_some_and(|declared| declared != out.len() as u64) {
-        return Err(Unpack::invalid("the content is not as long as the frame says"));
-    }
-    Ok(out)
 }
 
 /// What a frame's header says about its blocks.
@@ -128,6 +146,42 @@ impl Frame {
             block_bytes_max,
         };
         Ok((frame, rest))
+    }
+
+    /// Decompresses the blocks in `rest`, which must end with the frame.
+    fn unpack(&self, mut rest: &[u8], bytes_max: usize, checks: Checks) -> Result<Vec<u8>, Unpack> {
+        let mut out = Vec::new();
+        loop {
+            let size = u32::from_le_bytes(*chunk(&mut rest)?);
+            if size == 0 {
+                break;
+            }
+            let length = (size & !UNCOMPRESSED_BIT) as usize;
+            if length > self.block_bytes_max {
+                return Err(Unpack::invalid("a block is larger than the frame allows"));
+            }
+            let (block, start) = (slice(&mut rest, length)?, out.len());
+            if size & UNCOMPRESSED_BIT == 0 {
+                self.unpack_block(block, &mut out, bytes_max)?;
+            } else {
+                reserve(&mut out, length, bytes_max)?;
+                out.extend_from_slice(block);
+            }
+            if self.block_checksums {
+                checks.checksum(&mut rest, block, "block")?;
+            }
+            checks.block(block, out.get(start..).unwrap_or_default(), rest)?;
+        }
+        if self.content_checksum {
+            checks.checksum(&mut rest, &out, "content")?;
+        }
+        if !rest.is_empty() {
+            return Err(Unpack::invalid(format!("{} bytes follow the frame", rest.len())));
+        }
+        if self.content_bytes.is_some_and(|declared| declared != out.len() as u64) {
+            return Err(Unpack::invalid("the content is not as long as the frame says"));
+        }
+        Ok(out)
     }
 
     /// Decompresses one block behind `out`, which is what a linked block refers back to.

@@ -24,6 +24,7 @@ mod error;
 mod header;
 mod headers;
 mod lz4;
+mod portable;
 mod records;
 mod retain;
 mod stamp;

@@ -33,8 +33,7 @@ pub(super) fn produced(batch: &Batch, limit: DecompressLimit, rules: RecordRules
     let header = batch.header();
     let compression = header.compression()?;
     check_header(header)?;
-    compression.check_common(&batch.body())?;
-    let records = batch.plain_records(limit)?;
+    let records = compression.decompress_portable(&batch.body(), limit)?;
     check_records(header, &records, rules)
 }
 

@@ -46,7 +46,7 @@ fn what_the_reference_tools_write() {
             Compression::Zstd,
             "28b52ffd0468250100d281060bd03d94a4235912ac16c25b0615bb55cf598ad0b7922de9e1070100f10055390118ebb79a",
         ),
-        // Independent blocks with a content checksum; then linked blocks with block checksums too.
+        // Independent blocks with a content checksum; then with block checksums too.
         (
             Compression::Lz4,
             "04224d186440a729000000ff0e6120636169726e20697320612070696c65206f662073746f6e65733b201d00ff28506e6573\
@@ -60,6 +60,7 @@ fn what_the_reference_tools_write() {
     ];
     for (codec, hex) in fixtures {
         assert_eq!(unpack(codec, unhex(hex), 1000), Ok(Bytes::from(PHRASE.repeat(12))), "{codec}");
+        assert_eq!(codec.decompress_portable(&unhex(hex), LIMIT), Ok(Bytes::from(PHRASE.repeat(12))));
         let too_large = BatchError::DecompressedTooLarge { compression: codec, bytes_max: 347 };
         assert_eq!(unpack(codec, unhex(hex), 347), Err(too_large));
         assert_eq!(unpack(codec, unhex(hex), 348).map(|plain| plain.len()), Ok(348));
@@ -223,6 +224,8 @@ proptest! {
         for codec in Compression::ALL {
             let packed = pack(codec, &plain);
             prop_assert_eq!(unpack(codec, packed.clone(), plain.len()), Ok(Bytes::from(plain.clone())), "{}", codec);
+            let portable = codec.decompress_portable(&packed.clone().into(), LIMIT);
+            prop_assert_eq!(portable, Ok(Bytes::from(plain.clone())), "{}", codec);
             if let Some(bytes_max) = plain.len().checked_sub(1) {
                 let too_large = BatchError::DecompressedTooLarge { compression: codec, bytes_max };
                 prop_assert_eq!(unpack(codec, packed, bytes_max), Err(too_large));
@@ -241,7 +244,8 @@ proptest! {
         let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
         encoder.write_all(&plain).unwrap();
         let packed = encoder.finish().unwrap();
-        prop_assert_eq!(Compression::Lz4.check_common(&packed).is_err(), linked, "Java reads independent blocks alone");
+        let portable = Compression::Lz4.decompress_portable(&packed.clone().into(), LIMIT);
+        prop_assert_eq!(portable.is_err(), linked, "Java reads independent blocks alone");
         let cut = packed[..cut.index(packed.len())].to_vec();
         prop_assert_eq!(unpack(Compression::Lz4, packed, plain.len()), Ok(Bytes::from(plain)));
         prop_assert!(unpack(Compression::Lz4, cut, 1 << 30).is_err());

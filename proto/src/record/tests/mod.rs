@@ -5,6 +5,7 @@ mod codecs;
 mod damage;
 mod golden;
 mod oracle;
+mod portable;
 mod refusals;
 mod retain;
 mod samples;
