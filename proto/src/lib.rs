@@ -6,6 +6,7 @@
 pub mod framing;
 pub mod fuzz;
 pub mod kafka;
+pub mod keepalive;
 pub mod record;
 
 /// The public protobuf API, version 1: services `Log`, `Admin`, `Cluster`, `Groups`.
