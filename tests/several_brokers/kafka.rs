@@ -230,3 +230,24 @@ async fn topics_that_cannot_be_made_now_are_told_so_together_and_are_asked_for_a
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stopped_broker_is_not_listed_once_its_process_has_ended() -> Result<()> {
+    let scene = scene()?;
+    let mut cluster = three(&scene)?;
+    let client = cluster.client().await?;
+    replicated(&client, "t", 6).await?;
+    // The controller is the hard case: nobody can fence it until the next one is elected.
+    let stopped = client.admin().cluster_status().await?.controller.context("a controller")?;
+    cluster.stop(stopped.try_into()?)?;
+    let others: Vec<i32> = (1..=3).filter(|other| i64::from(*other) != i64::from(stopped)).collect();
+    for other in &others {
+        let mut connection = connect(&cluster, usize::try_from(*other)?).await?;
+        let described = connection.call(1, &DescribeClusterRequest::default()).await?;
+        assert_eq!(described.brokers.iter().map(|broker| broker.broker_id).collect::<Vec<_>>(), others);
+        let metadata = connection.call(12, &about("t")).await?;
+        assert_eq!(metadata.brokers.iter().map(|broker| broker.node_id).collect::<Vec<_>>(), others);
+        assert!(others.contains(&metadata.controller_id), "{metadata:?}");
+    }
+    Ok(())
+}

@@ -15,7 +15,7 @@ const SUCCESSORS_WITHIN: Duration = Duration::from_secs(1);
 /// Clients may notice the loss of a leader, and ask, so much sooner than this broker does.
 const LOSS_IS_NOTICED_WITHIN: Duration = Duration::from_millis(10);
 /// So long clients are told of a broker that was lost. librdkafka takes a partition's new leader only with its next look, a second
-/// later, if the answer that names it does not know the old one any more.
+/// later, if the answer that names it does not know the old one any more. This is not applied after a controlled shutdown.
 const LOST_IS_NAMED_FOR: Duration = Duration::from_secs(30);
 
 /// The leader as the metadata has it.

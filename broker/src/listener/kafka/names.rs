@@ -60,12 +60,16 @@ pub(super) fn kafka_brokers(
     kafka_brokers_with(image, &[])
 }
 
-/// The same, and these whether they are fenced or not.
+/// The same, and `others` even if they are fenced. A broker that has begun a controlled shutdown is never listed: it leads nothing, and
+/// clients that read from it as a follower return to the leader only once it is gone from the list.
 pub(super) fn kafka_brokers_with<'a>(
     image: &'a ClusterState,
     others: &'a [BrokerId],
 ) -> impl Iterator<Item = (i32, &'a BrokerRecord, String, i32)> + 'a {
-    let known = image.brokers.iter().filter(|(id, record)| !record.fenced || others.contains(*id));
+    let known = image
+        .brokers
+        .iter()
+        .filter(|(id, record)| !record.shutting_down && (!record.fenced || others.contains(*id)));
     known.filter_map(|(id, record)| {
         let (host, port) = host_and_port(record.endpoints.kafka.as_deref()?)?;
         Some((broker_number(*id), record, host, port))
@@ -79,11 +83,12 @@ pub(super) fn host_and_port(address: &str) -> Option<(String, i32)> {
     Some((host.to_owned(), port.parse::<u16>().ok()?.into()))
 }
 
-/// The broker to send administrative requests to: the controller, if clients can reach it; else this one, which hands them on.
+/// The broker to send administrative requests to: the controller if it is listed, else this broker, else any listed one. Every broker
+/// forwards them.
 pub(super) fn controller_number(broker: &Broker, image: &ClusterState) -> i32 {
-    let controller = broker.controller().map(broker_number);
-    let reachable = controller.filter(|number| kafka_brokers(image).any(|(known, ..)| known == *number));
-    reachable.unwrap_or_else(|| broker_number(broker.id()))
+    let (own, listed) = (broker_number(broker.id()), || kafka_brokers(image).map(|(number, ..)| number));
+    let mut preferred = broker.controller().map(broker_number).into_iter().chain([own]);
+    preferred.find(|number| listed().any(|known| known == *number)).or_else(|| listed().next()).unwrap_or(own)
 }
 
 pub(super) fn cluster_id(image: &ClusterState) -> String {
