@@ -18,6 +18,8 @@ mod health;
 mod kafka;
 #[path = "several_brokers/kafka_group.rs"]
 mod kafka_group;
+#[path = "several_brokers/probes.rs"]
+mod probes;
 #[path = "several_brokers/stuck.rs"]
 mod stuck;
 #[path = "several_brokers/truncation.rs"]

@@ -1,57 +1,94 @@
-//! HTTP connections with two limits: how many at a time, and how long each may live.
+//! Admits a small, fixed number of HTTP connections. When all slots are taken, a new connection evicts the one that has been idle
+//! longest, so idle or stalled clients cannot keep a probe waiting. A connection whose request is being handled is never evicted.
 
+use crate::clock::{Monotonic, SharedClock};
+use axum::{
+    extract::{ConnectInfo, Request, connect_info::Connected},
+    middleware::Next,
+    response::Response,
+    serve::IncomingStream,
+};
+use parking_lot::Mutex;
 use std::{
     io,
     net::SocketAddr,
     pin::Pin,
-    sync::Arc,
-    task::{Context, Poll},
+    sync::{Arc, Weak},
+    task::{Context, Poll, Waker},
     time::Duration,
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::{TcpListener, TcpStream},
     sync::{OwnedSemaphorePermit, Semaphore},
-    time::{Sleep, sleep},
+    time::{Sleep, sleep, timeout},
 };
 
-/// At a time; more wait.
-const CONNECTIONS_MAX: usize = 64;
-/// Then it is closed; a scraper connects anew.
+/// Connections that are served at a time. One more may be accepted and wait for a slot.
+pub(super) const CONNECTIONS_MAX: usize = 16;
+/// A connection is closed after this time, and its client connects again.
 const LIFETIME_MAX: Duration = Duration::from_secs(60);
-/// After a failed accept, the next one is tried this much later.
+/// A connection must be idle this long before it is evicted, which gives a new connection time to deliver its request.
+const IDLE_MIN: Duration = Duration::from_millis(10);
+/// The pause after a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// A listening socket with a limit.
+/// A listening socket that enforces the connection limit.
 pub(super) struct LimitedListener {
     listener: TcpListener,
-    permits: Arc<Semaphore>,
+    clock: SharedClock,
+    slots: Arc<Semaphore>,
+    open: Vec<Weak<Mutex<Usage>>>,
 }
 
 impl LimitedListener {
-    pub(super) fn new(listener: TcpListener) -> Self {
-        Self { listener, permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)) }
+    pub(super) fn new(listener: TcpListener, clock: SharedClock) -> Self {
+        Self { listener, clock, slots: Arc::new(Semaphore::new(CONNECTIONS_MAX)), open: Vec::new() }
+    }
+
+    async fn admit(&mut self, stream: TcpStream) -> LimitedConnection {
+        let slot = loop {
+            if self.slots.available_permits() == 0 {
+                self.evict_longest_idle();
+            }
+            if let Ok(Ok(slot)) = timeout(IDLE_MIN / 4, Arc::clone(&self.slots).acquire_owned()).await {
+                break slot;
+            }
+        };
+        let usage = Usage { idle_since: Some(self.clock.now()), is_evicted: false, waker: None };
+        let activity = Activity { usage: Arc::new(Mutex::new(usage)), clock: Arc::clone(&self.clock) };
+        self.open.retain(|usage| usage.strong_count() > 0);
+        self.open.push(Arc::downgrade(&activity.usage));
+        LimitedConnection { stream, activity, end: Box::pin(sleep(LIFETIME_MAX)), _slot: slot }
+    }
+
+    fn evict_longest_idle(&self) {
+        let now = self.clock.now();
+        let idle = self.open.iter().filter_map(Weak::upgrade).filter_map(|usage| {
+            let since = usage.lock().idle_since?;
+            (now.since(since) >= IDLE_MIN).then_some((since, usage))
+        });
+        let Some((_, usage)) = idle.min_by_key(|(since, _)| *since) else { return };
+        let mut usage = usage.lock();
+        usage.is_evicted = true;
+        if let Some(waker) = usage.waker.take() {
+            waker.wake();
+        }
     }
 }
 
 impl axum::serve::Listener for LimitedListener {
-    type Io = MortalConnection;
+    type Io = LimitedConnection;
     type Addr = SocketAddr;
 
-    async fn accept(&mut self) -> (MortalConnection, SocketAddr) {
+    async fn accept(&mut self) -> (LimitedConnection, SocketAddr) {
         loop {
-            let permit = Arc::clone(&self.permits).acquire_owned().await;
-            match (permit, self.listener.accept().await) {
-                (Ok(permit), Ok((stream, peer))) => {
-                    let end = Box::pin(sleep(LIFETIME_MAX));
-                    return (MortalConnection { stream, end, _permit: permit }, peer);
-                }
-                (_, Err(error)) => {
+            match self.listener.accept().await {
+                Ok((stream, peer)) => return (self.admit(stream).await, peer),
+                Err(error) => {
                     tracing::warn!("an HTTP connection could not be accepted, trying again: {error}");
                     sleep(ACCEPT_PAUSE).await;
                 }
-                // Nobody closes the semaphore.
-                (Err(_closed), Ok(_)) => std::future::pending().await,
             }
         }
     }
@@ -61,41 +98,95 @@ impl axum::serve::Listener for LimitedListener {
     }
 }
 
-/// A connection with an end.
-pub(super) struct MortalConnection {
-    stream: TcpStream,
-    end: Pin<Box<Sleep>>,
-    _permit: OwnedSemaphorePermit,
+struct Usage {
+    /// When the connection was accepted, or last made progress with a response. `None` while a handler runs. Reading part of a request
+    /// does not count as progress.
+    idle_since: Option<Monotonic>,
+    /// The connection closes as soon as its socket would block.
+    is_evicted: bool,
+    waker: Option<Waker>,
 }
 
-impl MortalConnection {
-    fn check(&mut self, context: &mut Context<'_>) -> io::Result<()> {
-        if self.end.as_mut().poll(context).is_ready() {
-            return Err(io::Error::new(io::ErrorKind::TimedOut, "the connection has lived long enough"));
-        }
-        Ok(())
+/// The usage of one connection, shared by its socket and its requests.
+#[derive(Clone)]
+pub(super) struct Activity {
+    usage: Arc<Mutex<Usage>>,
+    clock: SharedClock,
+}
+
+impl Connected<IncomingStream<'_, LimitedListener>> for Activity {
+    fn connect_info(stream: IncomingStream<'_, LimitedListener>) -> Self {
+        stream.io().activity.clone()
     }
 }
 
-impl AsyncRead for MortalConnection {
+/// Middleware that protects a connection from eviction while its request is handled.
+pub(super) async fn track_request(
+    ConnectInfo(activity): ConnectInfo<Activity>,
+    request: Request,
+    next: Next,
+) -> Response {
+    activity.usage.lock().idle_since = None;
+    let response = next.run(request).await;
+    activity.usage.lock().idle_since = Some(activity.clock.now());
+    response
+}
+
+/// A connection that fails its reads and writes once it is evicted or too old.
+pub(super) struct LimitedConnection {
+    stream: TcpStream,
+    activity: Activity,
+    end: Pin<Box<Sleep>>,
+    _slot: OwnedSemaphorePermit,
+}
+
+impl LimitedConnection {
+    fn poll_io<T>(
+        &mut self,
+        context: &mut Context<'_>,
+        operation: impl FnOnce(Pin<&mut TcpStream>, &mut Context<'_>) -> Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        let closed = |reason| Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, reason)));
+        if self.end.as_mut().poll(context).is_ready() {
+            return closed("the connection reached its maximum lifetime");
+        }
+        let polled = operation(Pin::new(&mut self.stream), context);
+        let mut usage = self.activity.usage.lock();
+        if polled.is_ready() {
+            // A request may have arrived just as the connection was chosen.
+            usage.is_evicted = false;
+        } else if usage.is_evicted && usage.idle_since.is_some() {
+            return closed("the idle connection was evicted for a new one");
+        } else {
+            usage.waker = Some(context.waker().clone());
+        }
+        polled
+    }
+}
+
+impl AsyncRead for LimitedConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.check(context)?;
-        Pin::new(&mut self.stream).poll_read(context, buffer)
+        self.poll_io(context, |stream, context| stream.poll_read(context, buffer))
     }
 }
 
-impl AsyncWrite for MortalConnection {
+impl AsyncWrite for LimitedConnection {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.check(context)?;
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+        let written = self.poll_io(context, |stream, context| stream.poll_write(context, bytes));
+        if written.is_ready()
+            && let Some(since) = &mut self.activity.usage.lock().idle_since
+        {
+            *since = self.activity.clock.now();
+        }
+        written
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

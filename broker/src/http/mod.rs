@@ -1,24 +1,30 @@
-//! Health and metrics over plain HTTP/1: for supervisors, load balancers and Prometheus. Answers from the first moment on,
-//! also while the broker is still recovering. A connection lives for a minute at most, so that a slow client holds nothing
-//! for long.
+//! Probes and metrics over plain HTTP/1, for supervisors, load balancers and Prometheus. The listener responds from the start of the
+//! process, also while the broker recovers its data.
 
 mod connection;
 
-use crate::service::{Broker, Readiness};
+use crate::{
+    clock::SystemClock,
+    service::{Broker, Readiness},
+};
 use axum::{
     Router,
-    extract::State,
+    extract::{Query, State},
     http::{StatusCode, header::CONTENT_TYPE},
+    middleware,
     response::{IntoResponse, Response},
     routing::get,
 };
-use connection::LimitedListener;
+use connection::{Activity, CONNECTIONS_MAX, LimitedListener, track_request};
+use serde::Deserialize;
 use std::sync::{Arc, OnceLock};
-use tokio::net::TcpListener;
+use tokio::{net::TcpListener, sync::Semaphore};
 use tokio_util::sync::CancellationToken;
 
 /// The text format of OpenMetrics.
 const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+/// Concurrent `/safe-to-stop` checks. Each may wait seconds for other brokers, so they must not occupy all connections.
+const STOP_CHECKS_MAX: usize = CONNECTIONS_MAX / 4;
 
 /// What is answered from.
 #[derive(Clone, Debug, Default)]
@@ -34,12 +40,16 @@ pub struct HttpState {
 /// # Errors
 /// The listener failed as a whole, in words.
 pub async fn serve(listener: TcpListener, state: HttpState, stop: CancellationToken) -> Result<(), String> {
+    let stop_checks = Arc::new(Semaphore::new(STOP_CHECKS_MAX));
     let router = Router::new()
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics))
+        .route("/safe-to-stop", get(safe_to_stop).with_state((state.clone(), stop_checks)))
+        .layer(middleware::from_fn(track_request))
         .with_state(state);
-    axum::serve(LimitedListener::new(listener), router)
+    let listener = LimitedListener::new(listener, SystemClock::shared());
+    axum::serve(listener, router.into_make_service_with_connect_info::<Activity>())
         .with_graceful_shutdown(stop.cancelled_owned())
         .await
         .map_err(|error| format!("the HTTP listener failed: {error}"))
@@ -59,6 +69,29 @@ async fn readyz(State(state): State<HttpState>) -> Response {
         None => "ready\n".into_response(),
         Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")).into_response(),
     }
+}
+
+/// The query parameters of `/safe-to-stop`.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+struct StopQuery {
+    allow_downtime: bool,
+}
+
+async fn safe_to_stop(
+    State((state, checks)): State<(HttpState, Arc<Semaphore>)>,
+    Query(query): Query<StopQuery>,
+) -> Response {
+    let reasons = match (state.broker.get(), checks.try_acquire()) {
+        (None, _) => vec![state.readiness.obstacle().unwrap_or_else(|| "starting".into())],
+        (Some(_), Err(_)) => vec![format!("{STOP_CHECKS_MAX} checks are running already: retry later")],
+        (Some(broker), Ok(_permit)) => broker.reasons_not_to_stop(query.allow_downtime).await,
+    };
+    if reasons.is_empty() {
+        return "safe to stop\n".into_response();
+    }
+    let lines = reasons.iter().map(|reason| ["not safe to stop: ", reason, "\n"].concat());
+    (StatusCode::SERVICE_UNAVAILABLE, lines.collect::<String>()).into_response()
 }
 
 async fn metrics(State(state): State<HttpState>) -> Response {

@@ -1,9 +1,14 @@
-//! What `/readyz` answers: a broker is ready while it serves and its data directory takes appends. (The gRPC health service
-//! says only whether it serves: clients of other brokers' partitions need nothing more.) The reason it is not is always a
-//! sentence that a person can act on.
+//! The state behind `/readyz`: a broker is ready while it serves, has caught up since its start, and its data directory accepts appends.
+//! The gRPC health service reports only whether the broker serves, because clients need nothing more.
 
 use parking_lot::Mutex;
-use std::{borrow::Cow, sync::Arc};
+use std::{
+    borrow::Cow,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 /// Where the broker is in its life.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,11 +25,15 @@ pub enum Phase {
 #[derive(Clone, Debug)]
 pub struct Readiness {
     phase: Arc<Mutex<Phase>>,
+    caught_up: Arc<AtomicBool>,
 }
 
 impl Default for Readiness {
     fn default() -> Self {
-        Self { phase: Arc::new(Mutex::new(Phase::Starting("opening the data directory".into()))) }
+        Self {
+            phase: Arc::new(Mutex::new(Phase::Starting("opening the data directory".into()))),
+            caught_up: Arc::default(),
+        }
     }
 }
 
@@ -37,6 +46,15 @@ impl Readiness {
     /// The phase now.
     pub fn phase(&self) -> Phase {
         self.phase.lock().clone()
+    }
+
+    /// Records that the broker has caught up since its start. This is never undone.
+    pub(super) fn set_caught_up(&self) {
+        self.caught_up.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn has_caught_up(&self) -> bool {
+        self.caught_up.load(Ordering::Relaxed)
     }
 
     /// Why it is not ready as far as the phase goes; `None` while serving.

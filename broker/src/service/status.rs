@@ -1,6 +1,9 @@
 //! How the broker is: what `cairn cluster status`, `/readyz` and `/metrics` show. A problem is a sentence that says what is
 //! wrong and what to do.
 
+mod catch_up;
+mod safe_to_stop;
+
 use super::{
     Broker, Context, Refusal,
     quorum::{absent_voters, roll_call_problems},
@@ -130,7 +133,8 @@ impl Broker {
     /// Why this broker is not ready; `None` when it is.
     pub async fn obstacle(&self) -> Option<String> {
         let broker = self.clone();
-        let asked = tokio::task::spawn_blocking(move || broker.replicas().status().failure).await;
+        let check = move || broker.replicas().status().failure.or_else(|| broker.catch_up_obstacle());
+        let asked = tokio::task::spawn_blocking(check).await;
         self.readiness().obstacle().or_else(|| asked.unwrap_or_else(|_| Some("shutting down".into())))
     }
 
@@ -179,7 +183,9 @@ impl Broker {
         }
         let compaction = status.store.compaction;
         Scrape {
-            ready: self.readiness().obstacle().is_none() && status.failure.is_none(),
+            ready: self.readiness().obstacle().is_none()
+                && status.failure.is_none()
+                && self.catch_up_obstacle().is_none(),
             directory_healthy: status.failure.is_none(),
             hears_quorum: self.metadata().hears_quorum(),
             uptime_ms: milliseconds(self.clock().now().since(self.inner.started)),
@@ -243,6 +249,17 @@ pub(super) fn describe(replicas: &Replicas, setting: Setting<'_>) -> ClusterStat
         quorum,
         quorum_loss: None,
         problems,
+    }
+}
+
+/// Names the first few of `partitions` and counts the rest.
+fn partition_list(image: &ClusterState, partitions: &[TopicPartition]) -> String {
+    const NAMED_MAX: usize = 5;
+    let name = |id: &TopicPartition| Some(format!("{}/{}", image.topic(id.topic)?.name, id.partition));
+    let names = partitions.iter().take(NAMED_MAX).filter_map(name).collect::<Vec<_>>().join(", ");
+    match partitions.len().saturating_sub(NAMED_MAX) {
+        0 => names,
+        more => format!("{names} and {more} more"),
     }
 }
 

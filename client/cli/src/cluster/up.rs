@@ -21,10 +21,15 @@ use data::DataDirectory;
 use ports::Ports;
 use serde_json::json;
 use std::{fmt::Write as _, path::PathBuf, time::Duration};
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+    signal::unix::{SignalKind, signal},
+};
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const READY_WITHIN: Duration = Duration::from_secs(60);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Somebody who kills a broker wants to see what happens then.
 const START_AGAIN_AFTER: Duration = Duration::from_secs(3);
 /// A broker that ends so soon is not started for ever.
@@ -128,11 +133,12 @@ async fn supervise(
     }
 }
 
-/// Waits until every broker is in the cluster and may lead.
+/// Waits until every broker is in the cluster and passes `/readyz`, so that any one of them can be killed. Brokers that serve clients but
+/// still catch up when the time is over are no reason to end the cluster.
 async fn ready(brokers: &mut [Broker], ports: &Ports) -> Result<(), Failure> {
     let clock = Stopwatch::start();
     let addresses: Vec<String> = brokers.iter().map(|broker| ports.grpc(broker.number)).collect();
-    let mut client = None;
+    let (mut client, mut all_serve) = (None, false);
     while clock.elapsed() < READY_WITHIN {
         for broker in brokers.iter_mut() {
             if let Some(end) = broker.look()? {
@@ -147,12 +153,34 @@ async fn ready(brokers: &mut [Broker], ports: &Ports) -> Result<(), Failure> {
             && let Ok(status) = client.admin().cluster_status().await
             && status.brokers.iter().filter(|broker| !broker.fenced).count() == brokers.len()
         {
-            return Ok(());
+            all_serve = true;
+            if all_pass_readyz(brokers, ports).await {
+                return Ok(());
+            }
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
+    if all_serve {
+        return Ok(());
+    }
     let words: String = brokers.iter().map(Broker::last_words).collect();
     Err(Failure::failed(format!("the cluster is not ready after {} s", READY_WITHIN.as_secs())).advise(words))
+}
+
+async fn all_pass_readyz(brokers: &[Broker], ports: &Ports) -> bool {
+    for broker in brokers {
+        let probe = async {
+            let mut connection = TcpStream::connect(ports.http(broker.number)).await?;
+            connection.write_all(b"GET /readyz HTTP/1.0\r\n\r\n").await?;
+            let mut response = String::new();
+            connection.read_to_string(&mut response).await?;
+            std::io::Result::Ok(response.split(' ').nth(1) == Some("200"))
+        };
+        if !matches!(tokio::time::timeout(PROBE_TIMEOUT, probe).await, Ok(Ok(true))) {
+            return false;
+        }
+    }
+    true
 }
 
 fn greeting(brokers: &[Broker], ports: &Ports, data: &DataDirectory) -> String {

@@ -1,0 +1,97 @@
+//! Holds back readiness after a start until this broker is in the ISR of its partitions and, if it is a voter, has its vote.
+//!
+//! Partitions without a leader do not count: their leader may be a broker that has not started yet. Once the broker has caught up, the
+//! check is never made again, so later lag or a new replica does not make it unready.
+
+use super::partition_list;
+use crate::{
+    ids::{BrokerId, TopicPartition},
+    metadata::ClusterState,
+    service::Broker,
+};
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// This broker's replicas of partitions that have a leader.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Progress {
+    in_sync: usize,
+    behind: Vec<TopicPartition>,
+}
+
+fn progress(image: &ClusterState, broker: BrokerId) -> Progress {
+    let mut progress = Progress::default();
+    for (id, topic) in &image.topics {
+        for (partition, record) in topic.numbered() {
+            // A reassignment keeps the old replicas until the added ones are in sync.
+            let counts = record.replicas.contains(broker) && !record.adding.contains(broker);
+            if record.isr.contains(broker) {
+                progress.in_sync += 1;
+            } else if counts && record.leader.is_some() {
+                progress.behind.push(TopicPartition { topic: *id, partition });
+            }
+        }
+    }
+    progress
+}
+
+impl Broker {
+    /// Checks until the broker has caught up, so that it becomes ready at that moment even if no probe is running.
+    pub async fn watch_catch_up(self, stop: CancellationToken) {
+        let caught_up = async {
+            while self.catching_up().is_some() {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+        stop.run_until_cancelled(caught_up).await;
+    }
+
+    /// Describes what the broker still waits for since its start; `None` once it has caught up. May block on a log's lock.
+    pub(super) fn catch_up_obstacle(&self) -> Option<String> {
+        let Progress { in_sync, behind } = self.catching_up()?;
+        if behind.is_empty() {
+            return Some(
+                "catching up: this voter has a new data directory and has not regained its vote".into(),
+            );
+        }
+        let logs = behind.iter().filter_map(|partition| self.replicas().describe(*partition));
+        let bytes: u64 = logs.map(|log| log.size_bytes).sum();
+        let (total, names) = (in_sync + behind.len(), partition_list(&self.metadata().image(), &behind));
+        Some(format!(
+            "catching up: {in_sync} of {total} replicas are in sync; waiting for {names} ({bytes} bytes so far)"
+        ))
+    }
+
+    /// Returns the progress while the broker catches up, and records the moment when it is done.
+    fn catching_up(&self) -> Option<Progress> {
+        if self.readiness().has_caught_up() {
+            return None;
+        }
+        let progress = progress(&self.metadata().image(), self.id());
+        if progress.behind.is_empty() && !self.metadata().awaits_vote() {
+            self.readiness().set_caught_up();
+            return None;
+        }
+        Some(progress)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service::scene::{PARTITION, fence, three_brokers};
+
+    #[test]
+    fn only_replicas_of_partitions_with_a_leader_are_awaited() {
+        let mut state = three_brokers();
+        assert_eq!(progress(&state, BrokerId(3)), Progress { in_sync: 1, behind: vec![] });
+        fence(&mut state, 3);
+        assert_eq!(progress(&state, BrokerId(3)), Progress { in_sync: 0, behind: vec![PARTITION] });
+        assert_eq!(progress(&state, BrokerId(4)), Progress::default(), "it holds no replica");
+        fence(&mut state, 2);
+        fence(&mut state, 1);
+        assert_eq!(progress(&state, BrokerId(3)), Progress::default(), "there is no leader to copy from");
+    }
+}
