@@ -24,6 +24,8 @@ mod partitions;
 mod poison;
 #[path = "kafka_listener/producing.rs"]
 mod producing;
+#[path = "kafka_listener/sequences.rs"]
+mod sequences;
 #[path = "kafka_listener/topics.rs"]
 mod topics;
 #[path = "kafka_listener/traps.rs"]

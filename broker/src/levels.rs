@@ -20,13 +20,17 @@ pub struct FeatureLevel(pub u32);
 pub enum Feature {
     /// Metadata commands and snapshots of format 3, and `level_max` in registrations.
     MetadataFormat3,
+    /// Stored producer state has the highest forgotten producer id instead of a flag.
+    HighestForgottenProducer,
+    /// A topic records which producers may have written to a deleted topic of the same name.
+    RecreatedTopics,
 }
 
 impl Feature {
     /// The lowest level that allows this feature. This is the only table of levels.
     pub const fn level(self) -> FeatureLevel {
         FeatureLevel(match self {
-            Self::MetadataFormat3 => 2,
+            Self::MetadataFormat3 | Self::HighestForgottenProducer | Self::RecreatedTopics => 2,
         })
     }
 }

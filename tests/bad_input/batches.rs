@@ -144,6 +144,23 @@ async fn a_batch_that_swells_a_thousandfold_costs_little() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn transactional_and_control_batches_of_a_real_producer_are_rejected() -> Result<()> {
+    const TRANSACTIONAL: u8 = 1 << 4;
+    const CONTROL: u8 = 1 << 5;
+    let attack = Attack::begin().await?;
+    let (producer_id, producer_epoch) = producer_id(&attack.channel).await?;
+    let options = BatchOptions { producer_id, producer_epoch, base_sequence: 0, ..BatchOptions::default() };
+    for attributes in [TRANSACTIONAL, CONTROL, TRANSACTIONAL | CONTROL] {
+        let mut bytes = batch(options, &[b"one"])?;
+        bytes[ATTRIBUTES + 1] |= attributes;
+        repair_checksum(&mut bytes);
+        refused(&attack, &format!("attributes {attributes:#x}"), bytes, &[InvalidRecord]).await?;
+    }
+    ensure!(end_offset(&attack.channel, attack.topic_id.clone()).await? == 0, "something was appended");
+    attack.end().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sequences_are_held_to_their_order() -> Result<()> {
     let attack = Attack::begin().await?;
     let (producer_id, producer_epoch) = producer_id(&attack.channel).await?;

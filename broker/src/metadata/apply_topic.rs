@@ -11,7 +11,10 @@ use super::{
     state::{CLUSTER_PARTITIONS_MAX, TOPIC_PARTITIONS_MAX},
     topic_config, topic_name,
 };
-use crate::ids::{BrokerEpoch, BrokerId, LeaderEpoch, LogId, PartitionEpoch, TopicId};
+use crate::{
+    ids::{BrokerEpoch, BrokerId, LeaderEpoch, LogId, PartitionEpoch, ProducerId, TopicId},
+    levels::Feature,
+};
 use imbl::Vector;
 use std::sync::Arc;
 
@@ -60,6 +63,7 @@ impl ClusterState {
             internal: *internal,
             replication_factor,
             configs: configs.clone(),
+            earlier_producers_below: self.earlier_producers_below(),
             partitions: Vector::new(),
         };
         self.add_partitions(&mut topic, *partitions, assignment, &config)?;
@@ -69,6 +73,23 @@ impl ClusterState {
         }
         self.put_topic(Arc::new(topic));
         Ok(Outcome::TopicCreated { topic: *id, partitions: *partitions, replication_factor })
+    }
+
+    /// [`Topic::earlier_producers_below`] of a topic that is created now. The names of deleted topics are not kept, so after any
+    /// deletion every new topic counts as recreated.
+    fn earlier_producers_below(&self) -> ProducerId {
+        let is_recorded = self.feature_level.allows(Feature::RecreatedTopics);
+        if is_recorded && self.has_deleted_any_topic() { self.next_producer } else { ProducerId(0) }
+    }
+
+    /// Whether every topic must be treated as recreated, because the feature level does not record which ones may be.
+    pub fn any_topic_may_be_recreated(&self) -> bool {
+        !self.feature_level.allows(Feature::RecreatedTopics) && self.has_deleted_any_topic()
+    }
+
+    /// Log ids count up from 1, one for each partition ever created.
+    fn has_deleted_any_topic(&self) -> bool {
+        usize::try_from(self.next_log.get()).is_ok_and(|next_log| next_log > self.partition_count + 1)
     }
 
     fn check_new_name(&self, id: TopicId, name: &str) -> Result<(), Rejection> {

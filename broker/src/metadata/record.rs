@@ -4,7 +4,7 @@
 use super::{BrokerSet, Leaderless};
 use crate::ids::{
     BrokerEpoch, BrokerId, DirectoryId, IncarnationId, LeaderEpoch, LogId, MetadataIndex, PartitionEpoch,
-    PartitionIndex, TopicId,
+    PartitionIndex, ProducerId, TopicId,
 };
 use imbl::Vector;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -251,6 +251,10 @@ pub struct Topic {
     /// What was set, by name; the rest are defaults ([`TopicConfig::parse`](super::TopicConfig::parse)).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub configs: BTreeMap<String, String>,
+    /// Producers with a lower id may have written to a deleted topic of the same name, and continue here in mid-sequence.
+    /// Always 0 below feature level 2.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub earlier_producers_below: ProducerId,
     /// By partition number. One that changes is copied alone.
     #[serde(serialize_with = "write_partitions", deserialize_with = "read_partitions")]
     pub partitions: Vector<Arc<PartitionRecord>>,

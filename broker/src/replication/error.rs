@@ -87,9 +87,22 @@ pub enum ProduceError {
         sequence: i32,
         /// What would have followed.
         expected: i32,
-        /// Whether the log has anything of this producer.
+        /// Whether the log knows this producer, or this broker has rejected an earlier batch of it.
         is_known: bool,
     },
+    /// The log has no state for a producer that continues in mid-sequence. Nothing was appended; the retry is accepted.
+    #[error(
+        "the partition has no state for producer {producer_id} and cannot check sequence {sequence}: retry, starting with the oldest unacknowledged batch"
+    )]
+    SequenceUnconfirmed {
+        /// The producer's id.
+        producer_id: i64,
+        /// The first sequence of the batch.
+        sequence: i32,
+    },
+    /// The batch is part of a transaction.
+    #[error("transactions are not supported: send the batch without the transactional attribute")]
+    Transactional,
     /// The producer was replaced.
     #[error("producer {producer_id} epoch {producer_epoch} is fenced by epoch {current_epoch}")]
     ProducerFenced {
@@ -154,9 +167,11 @@ impl ProduceError {
             | Self::StorageFailed(_)
             | Self::Offline(_)
             | Self::Overloaded { .. }
+            | Self::SequenceUnconfirmed { .. }
             | Self::ShuttingDown => true,
             Self::Invalid(_)
             | Self::InternalTopic
+            | Self::Transactional
             | Self::TooLarge { .. }
             | Self::BeyondJournal { .. }
             | Self::InvalidTimestamp { .. }

@@ -17,12 +17,15 @@ use super::{
     table::ReplicaTable,
 };
 use crate::{
-    ids::{BrokerEpoch, BrokerId, LogId, MetadataIndex, Offset, TopicId, TopicPartition},
+    ids::{BrokerEpoch, BrokerId, LogId, MetadataIndex, Offset, ProducerId, TopicId, TopicPartition},
     metadata::{BrokerRecord, ClusterState, Command, PartitionRecord, Topic, TopicConfig},
     storage::{AppendError, DeletionCause, Log, LogOptions, Store},
 };
 use imbl::ordmap::DiffItem;
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, atomic::Ordering},
+};
 
 /// What was applied, and what waits for the metadata to answer.
 pub(super) struct Follower {
@@ -98,6 +101,7 @@ impl Follower {
             self.links.set_brokers(&image.brokers);
             self.table.all().iter().for_each(Partition::on_brokers);
         }
+        self.links.any_topic_may_be_recreated.store(image.any_topic_may_be_recreated(), Ordering::Relaxed);
         let deletion = self.delete_logs(image, &last, record);
         for change in last.topics.diff(&image.topics) {
             match change {
@@ -185,7 +189,9 @@ impl Follower {
                 return;
             }
         };
-        let settings = Arc::new(Settings::of(&config));
+        let settings = Arc::new(Settings::of(&config, topic.earlier_producers_below));
+        // A partition that has lost records may have lost any producer's state with them.
+        let after_loss = Arc::new(Settings::of(&config, ProducerId(i64::MAX)));
         let changed: Vec<_> = match before.filter(|before| before.configs == topic.configs) {
             Some(before) => topic.changed_since(before).collect(),
             None => topic.numbered().collect(),
@@ -193,7 +199,8 @@ impl Follower {
         for (index, partition) in changed {
             let id = TopicPartition { topic: id, partition: index };
             if partition.replicas.contains(self.broker) {
-                self.follow(id, partition, &settings, record);
+                let settings = if partition.loss_events.is_empty() { &settings } else { &after_loss };
+                self.follow(id, partition, settings, record);
             } else {
                 self.leave(id, partition.log);
             }

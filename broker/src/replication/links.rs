@@ -3,20 +3,22 @@
 
 use super::{
     ReplicasOptions, feed::FeedQueue, following::FollowingQueue, leader::Moment, partition::Partition,
+    rejections::Rejections,
 };
 use crate::{
     clock::{Monotonic, SharedClock},
-    ids::{BrokerEpoch, BrokerId, LogId},
+    ids::{BrokerEpoch, BrokerId, LogId, TopicPartition},
     metadata::{BrokerRecord, DiskCondition},
     storage::StoreFailure,
 };
+use cairn_proto::record::BatchHeader;
 use imbl::OrdMap;
 use parking_lot::{Mutex, RwLock};
 use std::{
     collections::BTreeMap,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -36,6 +38,9 @@ pub(super) struct Links {
     pub(super) catch_up_bytes_per_second: Option<u64>,
     #[cfg(feature = "planted-bugs")]
     pub(super) plant: Option<super::ReplicationPlant>,
+    pub(super) rejections: Mutex<Rejections>,
+    /// See [`ClusterState::any_topic_may_be_recreated`](crate::metadata::ClusterState::any_topic_may_be_recreated).
+    pub(super) any_topic_may_be_recreated: AtomicBool,
     brokers: RwLock<OrdMap<BrokerId, BrokerRecord>>,
     feeds: RwLock<BTreeMap<BrokerId, Arc<FeedQueue>>>,
     followings: RwLock<BTreeMap<BrokerId, Arc<FollowingQueue>>>,
@@ -76,6 +81,8 @@ impl Links {
             catch_up_bytes_per_second: options.catch_up_bytes_per_second,
             #[cfg(feature = "planted-bugs")]
             plant: None,
+            rejections: Mutex::default(),
+            any_topic_may_be_recreated: AtomicBool::new(false),
             brokers: RwLock::default(),
             feeds: RwLock::default(),
             followings: RwLock::default(),
@@ -99,6 +106,16 @@ impl Links {
     /// Takes the brokers of an image.
     pub(super) fn set_brokers(&self, brokers: &OrdMap<BrokerId, BrokerRecord>) {
         *self.brokers.write() = brokers.clone();
+    }
+
+    /// Whether the cluster has no other broker.
+    pub(super) fn is_only_broker(&self) -> bool {
+        self.brokers.read().len() == 1
+    }
+
+    /// Records that a batch was not appended. Call it before the producer's next batch is handled.
+    pub(super) fn record_rejection(&self, partition: Option<TopicPartition>, batch: &BatchHeader) {
+        self.rejections.lock().record(partition, batch, self.clock.now());
     }
 
     /// As a broker registered last.

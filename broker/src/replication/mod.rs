@@ -30,6 +30,7 @@ mod links;
 mod partition;
 mod produce;
 mod read;
+mod rejections;
 mod replicas;
 mod request;
 mod resign;

@@ -6,6 +6,7 @@ mod append;
 mod followed;
 mod leading;
 mod ranges;
+mod resume;
 mod settings;
 mod streams;
 mod upkeep;
@@ -21,7 +22,7 @@ use super::{
     waiters::{AckWaiters, Completion, FetchWaiters, Outbox, Parked, Wake},
 };
 use crate::{
-    ids::{BrokerId, LeaderEpoch, LogId, Offset, TopicPartition},
+    ids::{BrokerId, LeaderEpoch, LogId, Offset, ProducerId, TopicPartition},
     storage::{Log, LogOptions},
 };
 use followed::Followed;
@@ -101,8 +102,6 @@ pub(super) struct Partition {
     noted: AtomicBool,
     /// Whether the high watermark moved since the log was told.
     advanced: AtomicBool,
-    /// Whether batches were ever refused here that their producers send again.
-    had_shortage: AtomicBool,
     appending: Mutex<()>,
     state: Mutex<State>,
 }
@@ -121,6 +120,7 @@ impl Partition {
             deletes: true,
             timestamp_after_max_ms: None,
             timestamp_before_max_ms: None,
+            earlier_producers_below: ProducerId(0),
         };
         Self::with_role(id, (log_id, None), Arc::new(settings), (links, Role::Offline(reason)))
     }
@@ -134,9 +134,9 @@ impl Partition {
         let (acks, fetches, outbox) = (AckWaiters::default(), FetchWaiters::default(), Arc::default());
         let last_high_watermark = log.as_ref().map_or(Offset::ZERO, Log::stored_high_watermark);
         let state = State { role, last_high_watermark, settings, acks, outbox, fetches };
-        let [noted, advanced, had_shortage] = [false; 3].map(AtomicBool::new);
+        let [noted, advanced] = [false; 2].map(AtomicBool::new);
         let (appending, state) = (Mutex::new(()), Mutex::new(state));
-        Self { id, log_id, log, links, noted, advanced, had_shortage, appending, state }
+        Self { id, log_id, log, links, noted, advanced, appending, state }
     }
 
     /// The topic's settings, as they are now.

@@ -12,7 +12,9 @@ use crate::{
     storage::{Store, TruncateError},
 };
 use bytes::Bytes;
-use cairn_proto::record::{Batch, BatchError, DecompressLimit, NO_TIMESTAMP_MS, ProducedProblem};
+use cairn_proto::record::{
+    Batch, BatchError, BatchHeader, DecompressLimit, NO_TIMESTAMP_MS, ProducedProblem,
+};
 use std::sync::Arc;
 
 /// Records that a refusal names at most.
@@ -27,6 +29,11 @@ pub(super) enum Job {
 impl Job {
     /// Answers without doing it: the lane is full with so many, or closed.
     pub(super) fn refuse(self, full: Option<usize>) {
+        if let Self::Produce { partition, request, .. } = &self
+            && let Ok(header) = BatchHeader::parse(&request.batch)
+        {
+            partition.record_rejection(&header);
+        }
         match (self, full) {
             (Self::Produce { done, .. }, Some(waiting)) => done(Err(ProduceError::Overloaded { waiting })),
             (Self::Produce { done, .. }, None) => done(Err(ProduceError::ShuttingDown)),
@@ -59,13 +66,19 @@ impl LaneWork {
 
     fn produce(&self, partition: &Arc<Partition>, request: ProduceRequest, done: OnProduced) {
         let settings = partition.settings();
+        let header = BatchHeader::parse(&request.batch);
         let batch = self.validate(&settings, request.batch);
         match batch.and_then(|batch| self.recompress(&settings, batch)) {
             Ok(batch) => {
                 partition.append(&batch, request.leader_epoch, request.acks, done);
                 self.table.note_records_of(partition);
             }
-            Err(error) => done(Err(partition.refusal(error))),
+            Err(error) => {
+                if let Ok(header) = &header {
+                    partition.record_rejection(header);
+                }
+                done(Err(error));
+            }
         }
     }
 
@@ -75,6 +88,10 @@ impl LaneWork {
             return Err(ProduceError::TooLarge { bytes: bytes.len(), bytes_max });
         }
         let batch = Batch::parse(bytes).map_err(ProduceError::Corrupt)?;
+        if batch.header().is_transactional() {
+            batch.check_crc().map_err(ProduceError::Corrupt)?;
+            return Err(ProduceError::Transactional);
+        }
         // Before anything is decompressed.
         self.check_not_ahead(settings, &batch)?;
         let now_ms = settings.timestamp_before_max_ms.map(|_| self.clock.wall_ms());

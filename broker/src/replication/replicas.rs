@@ -19,7 +19,7 @@ use crate::{
     metadata::{ClusterState, Command},
     storage::{ClockErrors, Log, ProducerFacts, RecoveryReport, Residency, Store, StoreListener, StoreSetup},
 };
-use cairn_proto::record::DecompressLimit;
+use cairn_proto::record::{BatchHeader, DecompressLimit};
 use parking_lot::Mutex;
 use std::{
     sync::{
@@ -170,7 +170,17 @@ impl Replicas {
         }
         match self.inner.table.get(request.partition) {
             Some(partition) => self.submit(&partition.clone(), Job::Produce { partition, request, done }),
-            None => done(Err(ProduceError::UnknownPartition)),
+            None => {
+                self.record_rejection(&request.batch);
+                done(Err(ProduceError::UnknownPartition));
+            }
+        }
+    }
+
+    /// Records that a batch was rejected before it reached a partition, so that no later batch of its producer is appended first.
+    pub fn record_rejection(&self, batch: &[u8]) {
+        if let Ok(header) = BatchHeader::parse(batch) {
+            self.inner.links.record_rejection(None, &header);
         }
     }
 
@@ -178,10 +188,7 @@ impl Replicas {
         let Some(lanes) = &self.inner.lanes else { return self.inner.work.run(job) };
         match lanes.submit(partition.log_id.get(), job) {
             Ok(()) => {}
-            Err(Refused::Full(job)) => {
-                partition.note_shortage();
-                job.refuse(Some(lanes.jobs_max()));
-            }
+            Err(Refused::Full(job)) => job.refuse(Some(lanes.jobs_max())),
             Err(Refused::Closed(job)) => job.refuse(None),
         }
     }

@@ -55,6 +55,10 @@ pub enum ReplicationPlant {
     LogStartCopied,
     /// A leader forgets a change of the ISR when it does not hear whether it was made.
     ChangeForgotten,
+    /// A log with deleted records accepts any sequence from an unknown producer.
+    AnySequenceAfterDeletion,
+    /// A producer that may have written before continues at any sequence, even if an earlier batch was rejected.
+    RejectionsIgnored,
 }
 
 impl Default for ReplicasOptions {

@@ -57,6 +57,11 @@ impl Broker {
         Ok(PendingBatches { shared, complete })
     }
 
+    /// Records that a listener rejected a batch, so that no later batch of its producer is appended before it.
+    pub fn record_rejection(&self, batch: &[u8]) {
+        self.replicas().record_rejection(batch);
+    }
+
     fn note_outcome(&self, shared: &Mutex<Shared>, (index, outcome): (usize, Outcome), admitted: Monotonic) {
         if let Some(histogram) = &self.metrics().produce_seconds {
             histogram.observe(self.clock().now().since(admitted).as_secs_f64());

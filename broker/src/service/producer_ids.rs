@@ -2,8 +2,8 @@
 
 use super::{Broker, Context, Refusal, within};
 use crate::{
-    ids::ProducerId,
-    metadata::{Command, Outcome, ProposeError},
+    ids::{LogId, ProducerId},
+    metadata::{ClusterState, Command, Outcome, ProposeError},
 };
 use std::{
     ops::Range,
@@ -19,9 +19,32 @@ const PRODUCER_EPOCH_MAX: i16 = i16::MAX - 1;
 /// What is left of the current block.
 #[derive(Debug, Default)]
 pub(super) struct ProducerIds {
-    block: Mutex<Range<i64>>,
+    block: Mutex<Block>,
     /// The end of the blocks that this broker was given: the published image may lag behind them for a moment.
     given_below: AtomicI64,
+}
+
+#[derive(Debug, Default)]
+struct Block {
+    ids: Range<i64>,
+    /// The image's `next_log` when `ids` was last compared with the topics. It rises with every new topic.
+    checked_at: LogId,
+}
+
+impl Block {
+    /// Whether a topic would take a new producer from this block for one that wrote to its predecessor. Such a producer is safe,
+    /// but its first batches get the weaker of the two sequence checks.
+    fn predates_a_topic(&mut self, image: &ClusterState) -> bool {
+        if self.checked_at == image.next_log {
+            return false;
+        }
+        let predates =
+            image.topics.values().any(|topic| topic.earlier_producers_below.get() > self.ids.start);
+        if !predates {
+            self.checked_at = image.next_log;
+        }
+        predates
+    }
 }
 
 /// Who a producer is.
@@ -101,7 +124,8 @@ impl Broker {
 
     async fn next_producer_id(&self) -> Result<ProducerId, ProposeError> {
         let mut block = self.producer_ids().block.lock().await;
-        if let Some(id) = block.next() {
+        let is_outdated = block.predates_a_topic(&self.image()) && self.metadata().hears_quorum();
+        if !is_outdated && let Some(id) = block.ids.next() {
             return Ok(ProducerId(id));
         }
         let allocated = self.metadata().propose(Command::AllocateProducerIds { count: BLOCK }).await?;
@@ -110,8 +134,8 @@ impl Broker {
         };
         let first = first.get();
         // What is not handed out before a restart is lost, never given twice.
-        *block = first + 1..first + i64::from(count);
-        self.producer_ids().given_below.fetch_max(block.end, Ordering::AcqRel);
+        block.ids = first + 1..first + i64::from(count);
+        self.producer_ids().given_below.fetch_max(block.ids.end, Ordering::AcqRel);
         Ok(ProducerId(first))
     }
 }

@@ -160,6 +160,7 @@ impl Engine {
             (self.options.producer_expiry_ms, self.clock_watch.lock().steady_since_ms());
         if let Some(now_ms) = now_ms.filter(|now_ms| now_ms.saturating_sub(steady_since_ms) >= expiry_ms) {
             state.producers.expire(now_ms, expiry_ms);
+            state.producers.limit_to(self.level.get());
         }
         let mut plan = Plan {
             log: core.id,

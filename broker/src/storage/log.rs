@@ -129,7 +129,7 @@ impl Log {
     /// # Errors
     /// Nothing was appended, except after [`AppendError::Failed`], which leaves the outcome open.
     pub fn append(&self, batch: &Batch, epoch: LeaderEpoch) -> Result<Appended, AppendError> {
-        self.append_as_leader(batch, epoch)
+        self.append_checked(batch, epoch, false)
     }
 
     /// Makes room for an append of so many bytes at the end, so that it will not be refused for want of space. Blocks while

@@ -5,12 +5,17 @@
 mod snapshot;
 
 use super::AppendError;
-use crate::ids::Offset;
+use crate::{
+    ids::Offset,
+    levels::{Feature, FeatureLevel},
+};
 use cairn_proto::record::{BatchHeader, TimestampType};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Batches of each producer that a retry may repeat; a client has at most as many in flight.
 const BATCHES_MAX: usize = 5;
+/// Stands for the highest forgotten producer id where that is not known.
+const ANY_ID: i64 = i64::MAX;
 
 /// What to do with a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,26 +90,27 @@ pub struct ProducerFacts {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Producers {
     by_id: BTreeMap<i64, Producer>,
-    /// Whether any producer was ever forgotten here: an unknown one may then be in the middle of its sequence.
-    any_expired: bool,
+    /// No forgotten producer has a higher id. `None` if none was forgotten; [`ANY_ID`] if the ids are not known.
+    forgotten_max: Option<i64>,
 }
 
 impl Producers {
-    /// Whether a batch is the next one of its producer, a repetition, or neither. `state_may_be_gone`: records were deleted from
-    /// the log (its start is above 0, or it was compacted), so that an unknown producer need not be a new one.
+    /// The state of a log whose earlier producers are not known.
+    pub(super) fn lost() -> Self {
+        Self { by_id: BTreeMap::new(), forgotten_max: Some(ANY_ID) }
+    }
+
+    /// Whether a batch is the next one of its producer, a repetition, or neither. An unknown producer must start at sequence 0,
+    /// unless it `resumes`.
     ///
     /// # Errors
     /// `ProducerFenced`, or `OutOfOrderSequence`: nothing may be appended.
-    pub(super) fn check(
-        &self,
-        header: &BatchHeader,
-        state_may_be_gone: bool,
-    ) -> Result<Verdict, AppendError> {
+    pub(super) fn check(&self, header: &BatchHeader, resumes: bool) -> Result<Verdict, AppendError> {
         if header.producer_id < 0 {
             return Ok(Verdict::Append);
         }
         let Some(producer) = self.by_id.get(&header.producer_id) else {
-            let accepted = header.is_control() || state_may_be_gone || self.any_expired;
+            let accepted = header.is_control() || resumes;
             return if accepted { Ok(Verdict::Append) } else { in_sequence(header, 0, false) };
         };
         if header.producer_epoch < producer.epoch {
@@ -182,10 +188,34 @@ impl Producers {
     pub(super) fn known_at(&self, end: Offset, producers_max: usize) -> Self {
         let known = self.by_id.iter().filter_map(|(id, producer)| Some((*id, producer.known_at(end)?)));
         let mut newest: Vec<(i64, Producer)> = known.collect();
-        let any_expired = self.any_expired || newest.len() > producers_max;
+        let forgotten_max = if newest.len() > producers_max { Some(ANY_ID) } else { self.forgotten_max };
         newest.sort_by_key(|(_, producer)| std::cmp::Reverse(producer.end_offset));
         newest.truncate(producers_max);
-        Self { by_id: newest.into_iter().collect(), any_expired }
+        Self { by_id: newest.into_iter().collect(), forgotten_max }
+    }
+
+    /// [`Producers::known_at`] for a replica that will never see the batches before `end`. A producer that wrote there, but
+    /// whose five cached batches are all later, counts as forgotten.
+    pub(super) fn for_replica_starting_at(&self, end: Offset, producers_max: usize) -> Self {
+        let mut known = self.known_at(end, producers_max);
+        let has_history =
+            |producer: &Producer| producer.batches.front().is_some_and(|first| first.base_sequence != 0);
+        let left_out =
+            self.by_id.iter().rev().find(|(id, producer)| !known.know(**id) && has_history(producer));
+        known.forgotten_max = known.forgotten_max.max(left_out.map(|(id, _)| *id));
+        known
+    }
+
+    /// Whether an unknown producer with this id may have written to the log.
+    pub(super) fn may_have_forgotten(&self, producer_id: i64) -> bool {
+        Some(producer_id) <= self.forgotten_max
+    }
+
+    /// Reduces the state to what may be stored at `level`: level 1 has only a flag for forgotten producers.
+    pub(super) fn limit_to(&mut self, level: FeatureLevel) {
+        if !level.allows(Feature::HighestForgottenProducer) {
+            self.forgotten_max = self.forgotten_max.and(Some(ANY_ID));
+        }
     }
 
     /// Takes over what another state of the same log knows better, because the batches that said it are deleted.
@@ -196,18 +226,21 @@ impl Producers {
                 self.by_id.insert(id, producer);
             }
         }
-        self.any_expired |= other.any_expired;
+        self.forgotten_max = self.forgotten_max.max(other.forgotten_max);
     }
 
     /// Forgets the producers that recorded nothing for `expiry_ms` and have no open transaction. Says how many.
     pub(super) fn expire(&mut self, now_ms: i64, expiry_ms: i64) -> usize {
         let before = self.by_id.len();
-        self.by_id.retain(|_, producer| {
-            producer.transaction_start.is_some() || now_ms.saturating_sub(producer.recorded_ms) <= expiry_ms
+        self.by_id.retain(|id, producer| {
+            let stays = producer.transaction_start.is_some()
+                || now_ms.saturating_sub(producer.recorded_ms) <= expiry_ms;
+            if !stays {
+                self.forgotten_max = self.forgotten_max.max(Some(*id));
+            }
+            stays
         });
-        let forgotten = before - self.by_id.len();
-        self.any_expired |= forgotten > 0;
-        forgotten
+        before - self.by_id.len()
     }
 
     /// A bug on purpose.
@@ -254,7 +287,7 @@ impl Producers {
 
     /// Whether no producer is known and none was forgotten: there is nothing to persist.
     pub(super) fn is_empty(&self) -> bool {
-        self.by_id.is_empty() && !self.any_expired
+        self.by_id.is_empty() && self.forgotten_max.is_none()
     }
 }
 

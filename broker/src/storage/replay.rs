@@ -162,7 +162,7 @@ impl Replay<'_> {
     fn known(&mut self, producers: Bytes, (log, sequence): (LogId, u64), at: Offset) -> Producers {
         Producers::decode_snapshot(&producers, at).unwrap_or_else(|problem| {
             self.problems.push(format!("journal frame {sequence} of log {log}: {problem}"));
-            Producers::default()
+            Producers::lost()
         })
     }
 

@@ -135,11 +135,6 @@ impl LogState {
         }
     }
 
-    /// Whether an idempotent producer's state may be gone with the batches that it came from.
-    pub(super) fn may_lack_producers(&self) -> bool {
-        self.start > Offset::ZERO || self.compacted_to > self.start
-    }
-
     /// Bytes of all segments.
     pub(super) fn size_bytes(&self) -> u64 {
         self.segments.iter().map(|segment| segment.bytes).sum()

@@ -41,7 +41,15 @@ fn cluster_with(name: &str) -> ClusterState {
     let mut image = ClusterState::new();
     image.names.insert(name.clone(), id);
     let (configs, partitions) = (BTreeMap::new(), Default::default());
-    let topic = Topic { id, name, internal: false, replication_factor: 1, configs, partitions };
+    let topic = Topic {
+        id,
+        name,
+        internal: false,
+        replication_factor: 1,
+        configs,
+        earlier_producers_below: Default::default(),
+        partitions,
+    };
     image.topics.insert(id, Arc::new(topic));
     image
 }

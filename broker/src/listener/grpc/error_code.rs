@@ -46,7 +46,7 @@ impl Coded for ProduceError {
             Self::Corrupt(BatchError::UnknownCompression { .. })
             | Self::Invalid(BatchError::UnknownCompression { .. }) => ErrorCode::UnsupportedCompression,
             Self::Corrupt(_) => ErrorCode::CorruptBatch,
-            Self::Invalid(_) => ErrorCode::InvalidRecord,
+            Self::Invalid(_) | Self::Transactional => ErrorCode::InvalidRecord,
             Self::TooLarge { .. } | Self::BeyondJournal { .. } => ErrorCode::BatchTooLarge,
             Self::InvalidTimestamp { .. } | Self::TimestampTooOld(..) => ErrorCode::InvalidTimestamp,
             Self::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequence,
@@ -56,7 +56,7 @@ impl Coded for ProduceError {
             Self::OutcomeUnknown(_) => ErrorCode::OutcomeUnknown,
             Self::StorageFull(_) => ErrorCode::StorageFull,
             Self::StorageFailed(_) => ErrorCode::StorageFailed,
-            Self::Overloaded { .. } => ErrorCode::Throttled,
+            Self::Overloaded { .. } | Self::SequenceUnconfirmed { .. } => ErrorCode::Throttled,
             Self::ShuttingDown => ErrorCode::ShuttingDown,
         }
     }

@@ -60,12 +60,15 @@ impl Coded for ProduceError {
             Self::Invalid(_) => ErrorCode::INVALID_RECORD,
             Self::TooLarge { .. } | Self::BeyondJournal { .. } => ErrorCode::MESSAGE_TOO_LARGE,
             Self::InvalidTimestamp { .. } | Self::TimestampTooOld(..) => ErrorCode::INVALID_TIMESTAMP,
-            // Clients whose topic was deleted and made again begin anew then, and give up at the other code.
+            Self::Transactional => ErrorCode::INVALID_TXN_STATE,
+            // Clients restart their sequence on this code, and give up on the next one.
             Self::OutOfOrderSequence { is_known: false, .. } => ErrorCode::UNKNOWN_PRODUCER_ID,
             Self::OutOfOrderSequence { .. } => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
             Self::ProducerFenced { .. } => ErrorCode::INVALID_PRODUCER_EPOCH,
             // Certainly not appended, and every client tries again a little later.
-            Self::NotEnoughReplicas { .. } | Self::Overloaded { .. } => ErrorCode::NOT_ENOUGH_REPLICAS,
+            Self::NotEnoughReplicas { .. } | Self::Overloaded { .. } | Self::SequenceUnconfirmed { .. } => {
+                ErrorCode::NOT_ENOUGH_REPLICAS
+            }
             Self::NotEnoughReplicasAfterAppend => ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
             // Perhaps appended, and every client tries again with the same sequence.
             Self::OutcomeUnknown(_) => ErrorCode::REQUEST_TIMED_OUT,

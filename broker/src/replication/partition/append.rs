@@ -9,8 +9,8 @@ use crate::{
     },
     storage::{AppendError, Appended, Log},
 };
-use cairn_proto::record::Batch;
-use std::sync::{Arc, atomic::Ordering};
+use cairn_proto::record::{Batch, BatchHeader};
+use std::sync::Arc;
 
 impl Partition {
     /// Appends a batch that was validated, in the order of calls, and answers or parks it.
@@ -24,35 +24,19 @@ impl Partition {
         let _appending = self.appending.lock();
         match self.try_append(batch, sent, acks) {
             Ok((appended, epoch, log)) => self.answer(&appended, epoch, log, (acks, done)),
-            Err(error) => done(Err(self.refusal(error))),
-        }
-    }
-
-    /// A batch is refused now that its producer sends again: those behind it come too early.
-    pub(in crate::replication) fn note_shortage(&self) {
-        self.had_shortage.store(true, Ordering::Relaxed);
-    }
-
-    /// What a producer is told. That the log does not know it means nothing once batches were refused for a while: the one that
-    /// would have told the log of it may be among them.
-    pub(in crate::replication) fn refusal(&self, error: ProduceError) -> ProduceError {
-        use ProduceError::{NotEnoughReplicas, OutOfOrderSequence, Overloaded, StorageFull};
-        match error {
-            NotEnoughReplicas { .. } | Overloaded { .. } | StorageFull(_) => self.note_shortage(),
-            OutOfOrderSequence { producer_id, producer_epoch, sequence, expected, .. }
-                if self.had_shortage.load(Ordering::Relaxed) =>
-            {
-                return OutOfOrderSequence {
-                    producer_id,
-                    producer_epoch,
-                    sequence,
-                    expected,
-                    is_known: true,
-                };
+            Err(error) => {
+                // A sequence error says nothing about which batch is the producer's oldest.
+                if !matches!(error, ProduceError::OutOfOrderSequence { .. }) {
+                    self.record_rejection(batch.header());
+                }
+                done(Err(error));
             }
-            _ => {}
         }
-        error
+    }
+
+    /// Records that a batch for this partition was not appended.
+    pub(in crate::replication) fn record_rejection(&self, batch: &BatchHeader) {
+        self.links.record_rejection(Some(self.id), batch);
     }
 
     fn try_append(
@@ -63,7 +47,10 @@ impl Partition {
     ) -> Result<(Appended, LeaderEpoch, &Log), ProduceError> {
         let epoch = self.admit(sent, acks)?;
         let log = self.log.as_ref().ok_or(ProduceError::NotLeader)?;
-        let appended = log.append(batch, epoch).map_err(produce_error)?;
+        let appended = match log.append(batch, epoch) {
+            Err(AppendError::OutOfOrderSequence { is_known: false, .. }) => self.resume(log, batch, epoch)?,
+            result => result.map_err(produce_error)?,
+        };
         Ok((appended, epoch, log))
     }
 
@@ -124,7 +111,7 @@ impl Partition {
     }
 }
 
-fn produce_error(error: AppendError) -> ProduceError {
+pub(super) fn produce_error(error: AppendError) -> ProduceError {
     match error {
         // The append was under way: its frame may have reached the disk.
         AppendError::Failed(failure) => ProduceError::OutcomeUnknown(failure.to_string()),

@@ -1,6 +1,7 @@
 //! What a topic's settings mean to its partitions.
 
 use crate::{
+    ids::ProducerId,
     metadata::{TimestampType, TopicConfig},
     storage::{CompactionOptions, LogOptions},
 };
@@ -18,10 +19,12 @@ pub(in crate::replication) struct Settings {
     pub(in crate::replication) timestamp_after_max_ms: Option<i64>,
     /// Those further behind are refused; `None` for any, and where the broker stamps.
     pub(in crate::replication) timestamp_before_max_ms: Option<i64>,
+    /// Producers with a lower id may have written to an earlier log under this topic's name.
+    pub(in crate::replication) earlier_producers_below: ProducerId,
 }
 
 impl Settings {
-    pub(in crate::replication) fn of(config: &TopicConfig) -> Self {
+    pub(in crate::replication) fn of(config: &TopicConfig, earlier_producers_below: ProducerId) -> Self {
         let stamped = config.timestamp_type == TimestampType::LogAppendTime;
         let cleanup = config.cleanup;
         let compaction = cleanup.compact.then_some(CompactionOptions {
@@ -49,6 +52,7 @@ impl Settings {
             deletes: cleanup.delete,
             timestamp_after_max_ms: (!stamped).then_some(config.timestamp_after_max_ms),
             timestamp_before_max_ms: config.timestamp_before_max_ms.filter(|_| !stamped),
+            earlier_producers_below,
         }
     }
 

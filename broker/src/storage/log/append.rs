@@ -18,10 +18,25 @@ use std::sync::Arc;
 const SEGMENT_BYTES_LIMIT: u64 = u32::MAX as u64;
 
 impl Log {
-    pub(super) fn append_as_leader(
+    /// Like [`Log::append`], but a producer that the log does not know may continue at any sequence. The caller must have made
+    /// sure that no earlier batch of that producer is missing.
+    ///
+    /// # Errors
+    /// As [`Log::append`].
+    pub fn append_resumed(&self, batch: &Batch, epoch: LeaderEpoch) -> Result<Appended, AppendError> {
+        self.append_checked(batch, epoch, true)
+    }
+
+    /// Whether a producer that the log does not know may have written to it: its state expired or was lost. May block.
+    pub fn may_have_forgotten(&self, producer_id: i64) -> bool {
+        self.core.state.lock().producers.may_have_forgotten(producer_id)
+    }
+
+    pub(super) fn append_checked(
         &self,
         batch: &Batch,
         epoch: LeaderEpoch,
+        resumes: bool,
     ) -> Result<Appended, AppendError> {
         self.engine.wait_for_room(batch.total_bytes())?;
         let now_ms = self.engine.clock.wall_ms();
@@ -39,7 +54,7 @@ impl Log {
             state.producers.forget_fifth_batches();
         }
         if let Verdict::Duplicate { base_offset, end_offset, append_time_ms } =
-            state.producers.check(header, state.may_lack_producers())?
+            state.producers.check(header, resumes)?
         {
             return Ok(Appended { base_offset, end_offset, append_time_ms, duplicate: true });
         }

@@ -29,7 +29,8 @@ impl Log {
     /// The start, and what is known of producers from below it.
     pub(super) fn start_with_producers(&self) -> (Offset, Bytes) {
         let state = self.core.state.lock();
-        let known = state.producers.known_at(state.start, PRODUCERS_TOLD_MAX);
+        let mut known = state.producers.for_replica_starting_at(state.start, PRODUCERS_TOLD_MAX);
+        known.limit_to(self.engine.level.get());
         (state.start, known.encode_snapshot(state.start).into())
     }
 
@@ -43,10 +44,12 @@ impl Log {
             self.truncate_to(start)?;
         }
         let (engine, log) = (&*self.engine, self.core.id);
-        let known = Producers::decode_snapshot(&producers, start).unwrap_or_else(|problem| {
+        let mut known = Producers::decode_snapshot(&producers, start).unwrap_or_else(|problem| {
             tracing::error!(%log, %start, %problem, "a log begins anew without knowing earlier producers");
-            Producers::default()
+            Producers::lost()
         });
+        // The leader may have learned of a higher level first.
+        known.limit_to(engine.level.get());
         let producers: Bytes = known.encode_snapshot(start).into();
         engine.wait_for_room(producers.len()).map_err(|error| match error {
             AppendError::Failed(failure) => TruncateError::Failed(failure),

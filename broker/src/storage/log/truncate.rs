@@ -328,7 +328,8 @@ fn for_each_batch(
 
 /// Producer state at `end` built again, before the log is cut there: from the newest snapshot that can be read, the batches
 /// behind it, and what the present state knows of batches that are deleted. Batches that are damaged are passed over: their
-/// producers may then repeat one, which is told from the damage being reported.
+/// producers may then repeat one, which is told from the damage being reported. If any batch is unavailable, any producer counts
+/// as possibly forgotten.
 pub(in crate::storage) fn rebuild_producers(
     files: &SegmentFiles,
     log: LogId,
@@ -336,11 +337,14 @@ pub(in crate::storage) fn rebuild_producers(
     (end, now_ms): (Offset, i64),
 ) -> DiskResult<Producers> {
     let (mut producers, from) = newest_snapshot(files, log, state, end);
+    let first_stored = state.segments.first().map_or(state.start, |first| first.base);
+    let mut is_complete = from >= first_stored && state.compacted_to <= from.max(state.start);
     let is_needed = |segment: &&mut Segment| segment.end > from && segment.base < end;
     for segment in state.segments.iter_mut().filter(is_needed) {
         let open = match segment.file(files, log) {
             Err(error) if error.kind == DiskErrorKind::NotFound => {
                 tracing::error!(%log, %error, "producer state is built without a missing segment");
+                is_complete = false;
                 continue;
             }
             other => other?,
@@ -353,7 +357,11 @@ pub(in crate::storage) fn rebuild_producers(
         })?;
         if let Some(BadBatch { position, offset, detail, .. }) = damage.filter(|bad| bad.offset < end) {
             tracing::error!(%log, %offset, position, detail, "producer state is built without the damaged batches");
+            is_complete = false;
         }
+    }
+    if !is_complete {
+        producers.complete(Producers::lost());
     }
     producers.complete(state.producers.known_at(end, usize::MAX));
     Ok(producers)

@@ -1,7 +1,7 @@
 //! Producer state on disk: a whole snapshot file, and what changed since one for the checkpoint. What was written is read
 //! back equal, or refused; the state can always be built again from the batches.
 
-use super::{BATCHES_MAX, CachedBatch, Producer, Producers};
+use super::{ANY_ID, BATCHES_MAX, CachedBatch, Producer, Producers};
 use crate::{
     ids::Offset,
     storage::decode::{Cursor, DecodeError, count_of, seal, unseal},
@@ -14,6 +14,10 @@ const FILE_VERSION: u8 = 1;
 const PRODUCER_BYTES_MIN: usize = 8 + 2 + 8 + 8 + 8 + 1;
 /// For an offset or a time that is not there.
 const NONE: i64 = -1;
+/// The values of the byte that describes forgotten producers. The last needs feature level 2, and the id follows it.
+const NONE_FORGOTTEN: u8 = 0;
+const ANY_FORGOTTEN: u8 = 1;
+const FORGOTTEN_UP_TO: u8 = 2;
 
 impl Producers {
     /// The snapshot file of the state at the log end `end`.
@@ -54,7 +58,14 @@ impl Producers {
     /// that expired in between (they expire again). No checksum of its own.
     pub(in crate::storage) fn encode_since(&self, since: Offset, out: &mut Vec<u8>) {
         let changed = || self.by_id.iter().filter(|(_, producer)| producer.end_offset > since);
-        out.push(u8::from(self.any_expired));
+        match self.forgotten_max {
+            None => out.push(NONE_FORGOTTEN),
+            Some(ANY_ID) => out.push(ANY_FORGOTTEN),
+            Some(id) => {
+                out.push(FORGOTTEN_UP_TO);
+                out.extend_from_slice(&id.to_le_bytes());
+            }
+        }
         out.extend_from_slice(&count_of(changed().count()));
         for (id, producer) in changed() {
             out.extend_from_slice(&id.to_le_bytes());
@@ -67,11 +78,13 @@ impl Producers {
     /// # Errors
     /// The bytes end early or describe an impossible state. A part may have been laid over then.
     pub(in crate::storage) fn decode_onto(&mut self, bytes: &mut Cursor<'_>) -> Result<(), DecodeError> {
-        match bytes.u8()? {
-            0 => {}
-            1 => self.any_expired = true,
-            _ => return Err(bytes.error("a flag is neither 0 nor 1")),
-        }
+        let forgotten_max = match bytes.u8()? {
+            NONE_FORGOTTEN => None,
+            ANY_FORGOTTEN => Some(ANY_ID),
+            FORGOTTEN_UP_TO => Some(bytes.i64()?),
+            _ => return Err(bytes.error("the byte that describes forgotten producers is not 0, 1 or 2")),
+        };
+        self.forgotten_max = self.forgotten_max.max(forgotten_max);
         let count = bytes.count(PRODUCER_BYTES_MIN)?;
         let mut last_id = NONE;
         for _ in 0..count {

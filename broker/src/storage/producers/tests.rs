@@ -126,17 +126,36 @@ fn epochs_fence_and_begin_anew() {
 }
 
 #[test]
-fn an_unknown_producer_begins_at_zero_unless_its_state_may_be_gone() {
-    let mut producers = Producers::default();
+fn unknown_producer_starts_at_zero_unless_it_resumes() {
+    let producers = Producers::default();
     assert_eq!(expected_sequence(producers.check(&header(7, 0, 5, 1), false)), 0);
     assert!(is_new(producers.check(&header(7, 0, 5, 1), true)));
+}
+
+#[test]
+fn expiry_keeps_the_highest_forgotten_id_from_level_2_on() {
+    let mut producers = Producers::default();
     producers.record(&at(0, header(8, 0, 0, 1)), 1_000);
     assert_eq!(producers.expire(1_500, 500), 0, "exactly as old as allowed");
-    assert_eq!(expected_sequence(producers.check(&header(7, 0, 5, 1), false)), 0);
+    assert!(!producers.may_have_forgotten(0));
     assert_eq!(producers.expire(1_501, 500), 1);
-    assert_eq!(producers.len(), 0);
-    assert!(!producers.is_empty(), "that one was forgotten must be remembered");
-    assert!(is_new(producers.check(&header(8, 0, 5, 1), false)));
+    assert!(producers.len() == 0 && !producers.is_empty(), "the forgotten id must be stored");
+    for (level, flag, is_bounded) in [(FeatureLevel(2), 2, true), (FeatureLevel::FIRST, 1, false)] {
+        producers.limit_to(level);
+        let file = producers.encode_snapshot(Offset(1));
+        assert_eq!(file[13], flag);
+        let read = Producers::decode_snapshot(&file, Offset(1)).unwrap();
+        assert_eq!([8, 9].map(|id| read.may_have_forgotten(id)), [true, !is_bounded]);
+    }
+}
+
+#[test]
+fn new_replica_counts_producers_without_known_history_as_forgotten() {
+    let mut producers = Producers::default();
+    (0..6).for_each(|sequence| producers.record(&at(sequence.into(), header(4, 0, sequence, 1)), 0));
+    producers.record(&at(6, header(9, 0, 0, 1)), 0);
+    let replica = producers.for_replica_starting_at(Offset(1), 10);
+    assert_eq!([4, 9].map(|id| replica.may_have_forgotten(id)), [true, false]);
 }
 
 #[test]
@@ -271,7 +290,7 @@ fn what_was_known_at_an_offset_makes_up_for_deleted_batches() {
     assert!(!known.reaches_beyond(Offset(3)));
     let newest = producers.known_at(Offset(4), 1);
     assert!(
-        newest.any_expired && newest.know(2) && !newest.know(1),
+        newest.may_have_forgotten(1) && newest.know(2) && !newest.know(1),
         "the newest one, and that others were there"
     );
 

@@ -63,12 +63,16 @@ pub(in crate::listener::kafka) fn start(
     for topic in request.topic_data {
         let wire::TopicProduceData { name, partition_data } = topic;
         let mut one = |data: wire::PartitionProduceData| {
+            let records = data.records.unwrap_or_default();
             let outcome = acks.clone().and_then(|acks| {
                 let partition = place(&image, &name, data.index)?;
-                let batch = rules.check(data.records.unwrap_or_default())?;
+                let batch = rules.check(records.clone())?;
                 batches.push(ProduceRequest { partition, leader_epoch: None, acks, batch });
                 Ok(partition)
             });
+            if outcome.is_err() {
+                broker.record_rejection(&records);
+            }
             (data.index, outcome)
         };
         let partitions = partition_data.into_iter().map(&mut one).collect();
@@ -205,7 +209,7 @@ fn answered(index: i32, outcome: Option<Result<Produced, ProduceError>>) -> Part
 fn not_appended(index: i32, code: ErrorCode, error: &ProduceError) -> PartitionProduceResponse {
     PartitionProduceResponse {
         record_errors: record_errors(error),
-        // Java's client asks again until it is told. Only a log that has all its records refuses unknown producers.
+        // Java's client asks again until it is told. With 0 it treats the producer's state as lost and starts again.
         log_start_offset: if code == ErrorCode::UNKNOWN_PRODUCER_ID { 0 } else { -1 },
         ..failed(index, code, error.to_string())
     }

@@ -1,5 +1,8 @@
 //! Who is in sync, what that means to producers, and what else waits for the followers.
 
+#[path = "sequences.rs"]
+mod sequences;
+
 use super::*;
 use crate::{
     metadata::{DiskCondition, Fitness},
