@@ -72,6 +72,18 @@ fn finds_a_memory_of_one_batch_too_few() {
 }
 
 #[test]
+fn finds_any_sequence_accepted_after_records_were_deleted() {
+    let plant =
+        |options: &mut ReplicasOptions| options.plant = Some(ReplicationPlant::AnySequenceAfterDeletion);
+    finds_in(Storm::Disks, Plants { replicas: Some(plant), ..Plants::default() });
+}
+
+#[test]
+fn finds_a_producer_resumed_after_a_rejected_batch() {
+    finds_in_replicas(|options| options.plant = Some(ReplicationPlant::RejectionsIgnored));
+}
+
+#[test]
 fn finds_a_divergence_that_is_looked_at_too_late() {
     finds_in_replicas(|options| options.plant = Some(ReplicationPlant::StateBeforeDivergence));
 }

@@ -3,6 +3,7 @@
 use super::{
     consumer::Consumer,
     event::Event,
+    pipelined_producer::PipelinedProducer,
     producer::Producer,
     proposals::Purpose,
     world::{Client, World, partitions_of},
@@ -26,6 +27,7 @@ impl World {
     /// Does one thing, through any broker that runs.
     pub(super) fn administrate(&mut self) -> Result<()> {
         self.stage.between(200, 800, Event::Administration);
+        self.delete_first_topic()?;
         self.add_clients();
         let latest = self.stage.quorum.latest();
         let wants_topic = latest.topics.len() < usize::try_from(self.stage.settings.topics)?;
@@ -46,6 +48,33 @@ impl World {
         Ok(())
     }
 
+    /// In some worlds, gives out all producer ids, then creates a topic and deletes it before clients see it.
+    fn delete_first_topic(&mut self) -> Result<()> {
+        let latest = self.stage.quorum.latest();
+        let can_place = latest.brokers.values().any(|record| record.is_live());
+        if !self.stage.deletes_a_topic || latest.next_producer.get() > 0 || !can_place {
+            return Ok(());
+        }
+        let topic = TopicId(Uuid::from_u128(self.stage.random.random()));
+        let create = Command::CreateTopic {
+            topic,
+            name: "topic-0".into(),
+            partitions: 1,
+            replication_factor: 1,
+            assignment: Vec::new(),
+            configs: BTreeMap::new(),
+            internal: false,
+        };
+        if self.stage.quorum.foresee(&create).is_ok() {
+            for command in
+                [Command::AllocateProducerIds { count: u32::MAX }, create, Command::DeleteTopic { topic }]
+            {
+                self.stage.quorum.commit(&command)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Every partition has its clients from the first moment that it is known.
     fn add_clients(&mut self) {
         let latest = self.stage.quorum.latest();
@@ -59,7 +88,9 @@ impl World {
             self.stage.truth.partition(partition).is_compacted = is_compacted;
             for number in 0..wanted {
                 let client = self.clients.len();
-                self.clients.push(if number < self.stage.settings.producers {
+                self.clients.push(if number == 0 {
+                    Client::Pipelined(PipelinedProducer::new(client, partition, &self.stage))
+                } else if number < self.stage.settings.producers {
                     Client::Producer(Producer::new(client, partition, &mut self.stage))
                 } else {
                     Client::Consumer(Consumer::new(client, partition))

@@ -52,11 +52,12 @@ impl World {
         for (number, client) in self.clients.iter().enumerate() {
             let done = match client {
                 Client::Producer(producer) => producer.is_done(),
+                Client::Pipelined(producer) => producer.is_done(),
                 Client::Consumer(consumer) => consumer.is_done(&self.stage),
             };
             if !done {
                 let what = match client {
-                    Client::Producer(_) => "waits for an answer".to_string(),
+                    Client::Producer(_) | Client::Pipelined(_) => "waits for an answer".to_string(),
                     Client::Consumer(consumer) => format!("is at {}", consumer.position()),
                 };
                 let _ = write!(missing, "c{number} {what}; ");

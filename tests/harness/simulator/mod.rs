@@ -27,6 +27,7 @@ mod liveness;
 mod machine;
 mod nemesis;
 mod network;
+mod pipelined_producer;
 mod process;
 mod producer;
 mod proposals;

@@ -10,7 +10,7 @@ use super::{
 use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
 use cairn_broker::{
-    ids::{Offset, TopicPartition},
+    ids::TopicPartition,
     metadata::ClusterState,
     replication::{Acks, ProduceError},
 };
@@ -19,8 +19,8 @@ use rand::{Rng, RngCore, seq::IndexedRandom};
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 /// From the oldest unanswered batch on, answered or not: what a broker remembers.
-const IN_FLIGHT_MAX: u32 = 5;
-const TIMEOUT: Duration = Duration::from_millis(2_000);
+pub(super) const IN_FLIGHT_MAX: u32 = 5;
+pub(super) const TIMEOUT: Duration = Duration::from_millis(2_000);
 /// Of a compacted topic: so few that most records are superseded soon.
 const KEYS: u8 = 8;
 
@@ -74,7 +74,9 @@ impl Producer {
         // Slowly enough that there are records under way during the whole storm.
         while self.left > 0 && self.has_room() && stage.random.random_bool(0.15) {
             let left = self.left;
-            let batch = self.make_batch(stage)?;
+            self.left -= 1;
+            let producer = (self.producer_id, self.producer_epoch, &mut self.next_sequence);
+            let batch = make_batch(self.session.partition, producer, stage)?;
             self.pending.push_back(Pending { batch, left, request: None });
         }
         if self.pending.is_empty() || !self.session.connect(image, stage) {
@@ -91,34 +93,6 @@ impl Producer {
 
     fn has_room(&self) -> bool {
         self.pending.front().is_none_or(|oldest| oldest.left - self.left < IN_FLIGHT_MAX)
-    }
-
-    fn make_batch(&mut self, stage: &mut Stage) -> Result<Bytes> {
-        self.left -= 1;
-        let options = BatchOptions {
-            producer_id: self.producer_id,
-            producer_epoch: self.producer_epoch,
-            base_sequence: self.next_sequence,
-            ..BatchOptions::default()
-        };
-        let mut builder = BatchBuilder::new(options);
-        let timestamp_ms = 1_700_000_000_000 + i64::try_from(stage.now().as_millis())?;
-        let is_compacted = stage.truth.partition(self.session.partition).is_compacted;
-        let key = is_compacted.then(|| stage.random.random_range(0..KEYS));
-        for _ in 0..stage.random.random_range(1..=3_u8) {
-            let mut value = vec![0; stage.random.random_range(8..400)];
-            stage.random.fill_bytes(&mut value);
-            builder.append(timestamp_ms, key.as_ref().map(std::slice::from_ref), Some(&value), &[])?;
-            self.next_sequence += 1;
-        }
-        let batch = builder.finish()?;
-        let header = BatchHeader::parse(&batch)?;
-        if let Some(id) = batch_id(&batch) {
-            let partition = stage.truth.partition(self.session.partition);
-            partition.sent.insert(id, header.crc);
-            partition.keys.extend(key.map(|key| (id, key)));
-        }
-        Ok(batch)
     }
 
     /// On a new connection everything that is not answered is sent again, in order.
@@ -144,15 +118,9 @@ impl Producer {
                 self.pending.remove(index);
             }
             Err(ProduceError::OutOfOrderSequence { sequence, expected, .. }) if index == 0 => {
-                // Everything before it was acknowledged: it must be there. Only of who has nothing there a log takes any sequence
-                // where records were deleted, also one in front of which others were refused (decision 011).
-                let partition = stage.truth.partition(self.session.partition);
-                let (id, epoch) = (self.producer_id, self.producer_epoch);
-                let has_none = partition.places.range((id, epoch, 0)..(id, epoch, sequence)).next().is_none();
+                // Everything before it was acknowledged, so it must be in the log.
                 ensure!(
-                    self.acks != Acks::All
-                        || partition.losses > 0
-                        || (has_none && partition.deleted_below > Offset::ZERO),
+                    self.acks != Acks::All || stage.truth.partition(self.session.partition).losses > 0,
                     "I21: a producer with acks=all sent {sequence}, and the leader expects {expected}"
                 );
                 self.begin_anew();
@@ -172,4 +140,36 @@ impl Producer {
         self.next_sequence = 0;
         self.pending.clear();
     }
+}
+
+/// Makes a producer's next batch, advances its sequence, and records the batch as sent.
+pub(super) fn make_batch(
+    partition: TopicPartition,
+    (producer_id, producer_epoch, next_sequence): (i64, i16, &mut i32),
+    stage: &mut Stage,
+) -> Result<Bytes> {
+    let options = BatchOptions {
+        producer_id,
+        producer_epoch,
+        base_sequence: *next_sequence,
+        ..BatchOptions::default()
+    };
+    let mut builder = BatchBuilder::new(options);
+    let timestamp_ms = 1_700_000_000_000 + i64::try_from(stage.now().as_millis())?;
+    let is_compacted = stage.truth.partition(partition).is_compacted;
+    let key = is_compacted.then(|| stage.random.random_range(0..KEYS));
+    for _ in 0..stage.random.random_range(1..=3_u8) {
+        let mut value = vec![0; stage.random.random_range(8..400)];
+        stage.random.fill_bytes(&mut value);
+        builder.append(timestamp_ms, key.as_ref().map(std::slice::from_ref), Some(&value), &[])?;
+        *next_sequence += 1;
+    }
+    let batch = builder.finish()?;
+    let header = BatchHeader::parse(&batch)?;
+    if let Some(id) = batch_id(&batch) {
+        let truth = stage.truth.partition(partition);
+        truth.sent.insert(id, header.crc);
+        truth.keys.extend(key.map(|key| (id, key)));
+    }
+    Ok(batch)
 }

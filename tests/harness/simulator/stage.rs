@@ -23,6 +23,8 @@ pub(super) struct Stage {
     pub(super) trace: Trace,
     pub(super) truth: Truth,
     pub(super) settings: Settings,
+    /// Whether a topic is deleted before the others are created, so that producers may have outlived it.
+    pub(super) deletes_a_topic: bool,
 }
 
 impl Stage {

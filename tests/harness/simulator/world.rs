@@ -11,6 +11,7 @@ use super::{
     machine::Machine,
     nemesis::Nemesis,
     network::{ConnectionId, Network},
+    pipelined_producer::PipelinedProducer,
     producer::Producer,
     quorum::Quorum,
     settings::Settings,
@@ -37,6 +38,7 @@ use uuid::Uuid;
 /// Somebody outside the cluster.
 pub(super) enum Client {
     Producer(Producer),
+    Pipelined(PipelinedProducer),
     Consumer(Consumer),
 }
 
@@ -62,6 +64,7 @@ impl World {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let settings = Settings::sample(&mut random, scenario);
         let mut stage = Stage {
+            deletes_a_topic: random.random_bool(0.25),
             agenda: Agenda::new(),
             random,
             network: Network::new(),
@@ -222,6 +225,9 @@ impl World {
             Some(Client::Producer(producer)) if producer.session.is_on(connection) => {
                 producer.receive(number, reply, stage)
             }
+            Some(Client::Pipelined(producer)) if producer.session.is_on(connection) => {
+                producer.receive(number, reply, stage)
+            }
             Some(Client::Consumer(consumer)) if consumer.session.is_on(connection) => {
                 consumer.receive(number, reply, stage)
             }
@@ -233,6 +239,9 @@ impl World {
         match self.clients.get_mut(client) {
             Some(Client::Producer(producer)) if producer.session.is_on(connection) => {
                 producer.broken(&mut self.stage);
+            }
+            Some(Client::Pipelined(producer)) if producer.session.is_on(connection) => {
+                producer.reconnect(&mut self.stage);
             }
             Some(Client::Consumer(consumer)) if consumer.session.is_on(connection) => {
                 consumer.broken(&mut self.stage);
@@ -248,6 +257,7 @@ impl World {
         let image = running.choose(&mut self.stage.random).map(|process| Arc::clone(&process.image));
         match self.clients.get_mut(client) {
             Some(Client::Producer(producer)) => producer.work(image.as_ref(), &mut self.stage),
+            Some(Client::Pipelined(producer)) => producer.work(image.as_ref(), &mut self.stage),
             Some(Client::Consumer(consumer)) => {
                 consumer.work(image.as_ref(), &mut self.stage);
                 Ok(())
