@@ -31,6 +31,15 @@ pub trait PeerTransport: Send + Sync + 'static {
         outgoing: mpsc::Receiver<Bytes>,
     ) -> BoxStream<Result<Bytes, TransportError>>;
 
+    /// Like [`PeerTransport::converse`], for a conversation that carries so much data that it must not delay heartbeats and votes.
+    fn converse_bulk(
+        &self,
+        address: &str,
+        outgoing: mpsc::Receiver<Bytes>,
+    ) -> BoxStream<Result<Bytes, TransportError>> {
+        self.converse(address, outgoing)
+    }
+
     /// Whether the host answers that nobody listens at this address: the process that did has ended. Silence is no answer.
     fn is_closed(&self, address: &str) -> BoxFuture<bool>;
 }

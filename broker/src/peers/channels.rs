@@ -17,6 +17,8 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) enum Purpose {
     /// The quorum's messages and heartbeats.
     Metadata,
+    /// Large metadata messages: snapshots, batches of entries, and the stream that brokers outside the quorum follow.
+    BulkMetadata,
     /// Records on their way to this broker.
     Records,
 }
@@ -28,7 +30,7 @@ impl Purpose {
     fn keep_alive_timeout(self) -> Duration {
         match self {
             Self::Metadata => Duration::from_secs(2),
-            Self::Records => Duration::from_secs(6),
+            Self::BulkMetadata | Self::Records => Duration::from_secs(6),
         }
     }
 }

@@ -13,6 +13,8 @@ use tonic::{Code, Status, transport::Channel};
 
 /// The longest message: one part of a snapshot, or a command.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
+/// Larger messages use a connection of their own, so that heartbeats and votes do not queue behind them.
+const SMALL_MESSAGE_BYTES_MAX: usize = 32 << 10;
 
 /// See the module.
 #[derive(Clone, Debug, Default)]
@@ -21,12 +23,31 @@ pub struct GrpcTransport {
 }
 
 impl GrpcTransport {
-    fn client(&self, address: &str) -> Result<PeerClient<Channel>, TransportError> {
-        let channel =
-            self.channels.to(address, Purpose::Metadata).map_err(|detail| unreachable(address, detail))?;
+    fn client(&self, address: &str, purpose: Purpose) -> Result<PeerClient<Channel>, TransportError> {
+        let channel = self.channels.to(address, purpose).map_err(|detail| unreachable(address, detail))?;
         Ok(PeerClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
+    }
+
+    fn open_stream(
+        &self,
+        address: &str,
+        purpose: Purpose,
+        outgoing: mpsc::Receiver<Bytes>,
+    ) -> BoxStream<Result<Bytes, TransportError>> {
+        let (this, address) = (self.clone(), address.to_owned());
+        let opened = async move {
+            let mut client = this.client(&address, purpose)?;
+            let outgoing = ReceiverStream::new(outgoing).map(|payload| Envelope { payload });
+            let answers = client.converse(outgoing).await.map_err(|status| failure(&address, &status))?;
+            let answers = answers.into_inner().map(move |answer| match answer {
+                Ok(envelope) => Ok(envelope.payload),
+                Err(status) => Err(failure(&address, &status)),
+            });
+            Ok(answers)
+        };
+        Box::pin(stream::once(opened).try_flatten())
     }
 }
 
@@ -39,7 +60,9 @@ impl PeerTransport for GrpcTransport {
     ) -> BoxFuture<Result<Bytes, TransportError>> {
         let (this, address) = (self.clone(), address.to_owned());
         Box::pin(async move {
-            let mut client = this.client(&address)?;
+            let is_small = message.len() <= SMALL_MESSAGE_BYTES_MAX;
+            let purpose = if is_small { Purpose::Metadata } else { Purpose::BulkMetadata };
+            let mut client = this.client(&address, purpose)?;
             let answer = client.call(Envelope { payload: message });
             match tokio::time::timeout(patience, answer).await {
                 Ok(Ok(answer)) => Ok(answer.into_inner().payload),
@@ -57,18 +80,15 @@ impl PeerTransport for GrpcTransport {
         address: &str,
         outgoing: mpsc::Receiver<Bytes>,
     ) -> BoxStream<Result<Bytes, TransportError>> {
-        let (this, address) = (self.clone(), address.to_owned());
-        let opened = async move {
-            let mut client = this.client(&address)?;
-            let outgoing = ReceiverStream::new(outgoing).map(|payload| Envelope { payload });
-            let answers = client.converse(outgoing).await.map_err(|status| failure(&address, &status))?;
-            let answers = answers.into_inner().map(move |answer| match answer {
-                Ok(envelope) => Ok(envelope.payload),
-                Err(status) => Err(failure(&address, &status)),
-            });
-            Ok(answers)
-        };
-        Box::pin(stream::once(opened).try_flatten())
+        self.open_stream(address, Purpose::Metadata, outgoing)
+    }
+
+    fn converse_bulk(
+        &self,
+        address: &str,
+        outgoing: mpsc::Receiver<Bytes>,
+    ) -> BoxStream<Result<Bytes, TransportError>> {
+        self.open_stream(address, Purpose::BulkMetadata, outgoing)
     }
 
     fn is_closed(&self, address: &str) -> BoxFuture<bool> {

@@ -3,7 +3,7 @@
 
 use super::{
     entry::PROPOSED_HEADER_BYTES,
-    log_store::ENTRY_BYTES_MAX,
+    messages::BATCH_BYTES,
     shared::Shared,
     types::{Group, Proposed},
 };
@@ -69,7 +69,7 @@ pub(in crate::metadata) async fn run(shared: Arc<Shared>, mut submissions: Submi
         };
         let (mut group, mut bytes) = (Group { term: first.term, commands: first.proposed }, first.bytes);
         while let Ok(next) = submissions.receiver.try_recv() {
-            if next.term != group.term || bytes + next.bytes > ENTRY_BYTES_MAX {
+            if next.term != group.term || bytes + next.bytes > BATCH_BYTES {
                 held = Some(next);
                 break;
             }

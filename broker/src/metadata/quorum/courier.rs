@@ -2,8 +2,7 @@
 //! number, so that the leader takes it once; one that certainly was not taken goes back to those that wait.
 
 use super::{
-    log_store::ENTRY_BYTES_MAX,
-    messages::{Forwarded, LeaderReply, Request},
+    messages::{BATCH_BYTES, Forwarded, LeaderReply, Request},
     shared::Shared,
     types::Proposed,
 };
@@ -24,7 +23,7 @@ pub(in crate::metadata) async fn run(shared: Arc<Shared>, life: u64) {
         };
         let due = shared.audience.proposals.lock().expire(shared.now());
         if let Some(leader) = leader {
-            let proposed = shared.audience.proposals.lock().take_unsent(term, is_leader, ENTRY_BYTES_MAX);
+            let proposed = shared.audience.proposals.lock().take_unsent(term, is_leader, BATCH_BYTES);
             if !proposed.is_empty() && is_leader {
                 if !shared.queue.submit(term, proposed.clone()) {
                     shared.audience.proposals.lock().refused(&proposed, &ProposeError::Busy { waiting: 0 });

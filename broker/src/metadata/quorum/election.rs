@@ -1,7 +1,8 @@
 //! When a voter asks for votes. A leader that was silent for the election timeout, and a random time more, is given up; one
 //! whose process is gone, as its closed port or its successor says, as soon as its lease is over. Nobody asks for votes while
 //! most others are content with their leader, so that a broker which was cut off does not disturb them when it returns. Times
-//! are drawn anew for every attempt: two candidates do not meet again and again.
+//! are drawn anew for every attempt: two candidates do not meet again and again. The random delay grows with the measured round
+//! trip, so that split votes stay rare on a slow link.
 
 use super::{
     members,
@@ -9,13 +10,17 @@ use super::{
     node::{Node, lease},
     reach::step_aside_if_unreachable,
     shared::{Shared, random_part},
+    types::NodeId,
 };
 use crate::{
     clock::Monotonic,
     metadata::{TransportError, Voter},
 };
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use std::{sync::Arc, time::Duration};
-use tokio::task::JoinSet;
+
+/// After the pre-vote, a candidate waits for a random time of up to this many round trips.
+const JITTER_ROUND_TRIPS: u32 = 3;
 
 /// Runs as long as the quorum does.
 pub(in crate::metadata) async fn run(shared: Arc<Shared>) {
@@ -48,17 +53,24 @@ pub(in crate::metadata) async fn run(shared: Arc<Shared>) {
             tokio::time::sleep(wait.min(lease(timeout)) - silence).await;
             continue;
         }
-        if silence < wait && !is_gone(&shared, &node).await {
-            tokio::time::sleep((wait - silence).min(timeout / 5)).await;
+        if silence < wait && !is_gone(&shared, &node, wait - silence).await {
+            let silence = shared.now().since(*node.heard.lock());
+            tokio::time::sleep(wait.saturating_sub(silence).min(timeout / 5)).await;
             continue;
         }
         // Whoever else noticed the same does not ask in the same moment.
         tokio::time::sleep(random_part(timeout / 5)).await;
         let began = *node.heard.lock();
-        if shared.now().since(began) < patience.without || !is_wanted(&shared, &node).await {
+        let is_due = shared.now().since(began) >= patience.without;
+        let wanted = if is_due { pre_vote(&shared, &node).await } else { None };
+        let Some(round_trip) = wanted else {
             tokio::time::sleep(timeout / 10).await;
             continue;
-        }
+        };
+        let jitter = (round_trip * JITTER_ROUND_TRIPS).min(timeout * 3 / 2);
+        // A node that lost to a newer log lets that voter go first. Otherwise the two can block each other term after term.
+        let head_start = if shared.network.take_saw_newer_log() { jitter } else { Duration::ZERO };
+        tokio::time::sleep(head_start + random_part(jitter)).await;
         ask(&shared, &node, began).await;
         patience = Patience::new(timeout);
     }
@@ -80,7 +92,7 @@ impl Patience {
 async fn ask(shared: &Shared, node: &Node, began: Monotonic) {
     {
         let mut heard = node.heard.lock();
-        if *heard != began {
+        if *heard != began || node.is_leader() {
             return;
         }
         *heard = shared.now();
@@ -91,37 +103,45 @@ async fn ask(shared: &Shared, node: &Node, began: Monotonic) {
 }
 
 /// Nobody listens where the leader was, or it has forgotten that it led: a process leads for one life only.
-async fn is_gone(shared: &Shared, node: &Node) -> bool {
+async fn is_gone(shared: &Shared, node: &Node, within: Duration) -> bool {
     let Some(leader) = node.leader() else { return false };
-    let asked = shared.ask(&leader, &Request::Identify, shared.options.election_timeout / 5).await;
+    let asked = shared.ask(&leader, &Request::Identify, within).await;
     match asked.map(Identity::decode) {
         Ok(identity) => identity.is_ok_and(|identity| !identity.leads),
         Err(error) => matches!(error, TransportError::Unreachable { .. }),
     }
 }
 
-/// Whether most voters, this one among them, are there and have no leader either.
-async fn is_wanted(shared: &Arc<Shared>, node: &Node) -> bool {
+/// Checks that a majority of the voters, including this one, is reachable and has no leader. Returns the round trip to the voter
+/// that completed the majority, or `None` if there is no such majority within one election timeout.
+async fn pre_vote(shared: &Shared, node: &Node) -> Option<Duration> {
     let members = node.members();
-    let voters: Vec<Voter> =
-        members.voter_ids().filter_map(|id| members.membership().get_node(&id).cloned()).collect();
-    let most = voters.len() / 2 + 1;
-    let mut asked = JoinSet::new();
-    for voter in voters.into_iter().filter(|voter| voter.broker != shared.me.broker) {
-        let shared = Arc::clone(shared);
-        asked.spawn(async move {
-            let patience = shared.options.election_timeout / 5;
-            let reply = shared.ask(&voter, &Request::Identify, patience).await;
-            reply.ok().and_then(|reply| Identity::decode(reply).ok())
-        });
-    }
-    let mut wanting = 1;
-    while wanting < most {
-        match asked.join_next().await {
-            Some(Ok(Some(identity))) if !identity.content => wanting += 1,
-            Some(_) => {}
-            None => return false,
+    let others = members.voter_ids().filter(|id| *id != node.id);
+    let others = others.filter_map(|id| Some((id, members.membership().get_node(&id)?)));
+    let mut polls: FuturesUnordered<_> =
+        others.map(|(id, voter)| until_leaderless(shared, id, voter)).collect();
+    let needed = members.voter_ids().count() / 2;
+    let majority = async {
+        let mut round_trip = Duration::ZERO;
+        for _ in 0..needed {
+            round_trip = polls.next().await?;
         }
+        Some(round_trip)
+    };
+    tokio::time::timeout(shared.options.election_timeout, majority).await.ok()?
+}
+
+/// Polls a voter until it reports that it has no leader, and returns the round trip of that poll. A broker with a new directory is
+/// another node and cannot vote, so its response does not count.
+async fn until_leaderless(shared: &Shared, id: NodeId, voter: &Voter) -> Duration {
+    let timeout = shared.options.election_timeout;
+    loop {
+        let sent = shared.now();
+        // Expires before the pre-vote does, so that the next poll tries the voter's next address.
+        let identity = shared.identify(voter, timeout * 9 / 10).await;
+        if identity.is_some_and(|identity| identity.node == id && !identity.content) {
+            return shared.now().since(sent);
+        }
+        tokio::time::sleep(timeout / 10).await;
     }
-    true
 }

@@ -3,7 +3,7 @@
 
 use super::{
     machine::Machine,
-    messages::SNAPSHOT_PART_BYTES,
+    messages::BATCH_BYTES,
     node::Node,
     shared::Shared,
     stream::{Frame, Opening},
@@ -17,8 +17,6 @@ use tokio_stream::wrappers::ReceiverStream;
 
 /// Frames that a slow follower leaves waiting.
 const FRAMES_MAX: usize = 4;
-/// Entries in one frame, about.
-const FRAME_BYTES: usize = 1 << 20;
 
 type Frames = mpsc::Sender<Result<Bytes, String>>;
 
@@ -59,7 +57,7 @@ async fn tell(shared: &Shared, opening: &Opening, frames: &Frames) -> Result<(),
         let end = *applied.borrow_and_update();
         while next.is_none_or(|next| next < end) {
             let entries = match next {
-                Some(next) => node.log.read(next, end, FRAME_BYTES).map_err(|error| error.to_string())?,
+                Some(next) => node.log.read(next, end, BATCH_BYTES).map_err(|error| error.to_string())?,
                 None => Vec::new(),
             };
             let follows = entries.first().is_some_and(|first| Some(first.log_id.index) == next);
@@ -111,8 +109,8 @@ async fn send_snapshot(node: &Node, frames: &Frames) -> Result<Option<u64>, Stri
     });
     let file = encoded.await.map_err(|error| error.to_string())?;
     let total = file.len();
-    for offset in (0..total).step_by(SNAPSHOT_PART_BYTES) {
-        let bytes = file.slice(offset..total.min(offset + SNAPSHOT_PART_BYTES));
+    for offset in (0..total).step_by(BATCH_BYTES) {
+        let bytes = file.slice(offset..total.min(offset + BATCH_BYTES));
         let part = Frame::Snapshot { offset: offset as u64, total: total as u64, bytes };
         if !send(frames, &part).await {
             return Ok(None);

@@ -79,7 +79,7 @@ impl Follower {
         let opening = Opening { last: self.machine.last, cluster: self.machine.state.cluster };
         let opening = ConversationKind::Follow.opening(&opening.encode());
         outgoing.send(opening).await.map_err(|error| error.to_string())?;
-        let mut frames = transport.converse(address, messages);
+        let mut frames = transport.converse_bulk(address, messages);
         loop {
             let frame = match tokio::time::timeout(timeout * 3, frames.next()).await {
                 Ok(Some(frame)) => frame.map_err(|error| error.to_string())?,

@@ -13,6 +13,7 @@ use crate::{
     ids::BrokerId,
     metadata::{MetadataFailure, MetadataOptions, Voter},
 };
+use futures_util::future::join_all;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -115,14 +116,11 @@ fn rival_patience(options: &MetadataOptions) -> Duration {
 
 async fn step(shared: &Arc<Shared>, node: &Node) -> Step {
     let identity = super::serve::identity(shared, node);
-    let mut heard = Vec::new();
-    for voter in shared.listed.iter().filter(|voter| voter.broker != shared.me.broker) {
-        let patience = shared.options.election_timeout / 2;
-        let asked = shared.ask(voter, &Request::Identify, patience).await;
-        if let Ok(Ok(other)) = asked.map(Identity::decode) {
-            heard.push((voter.clone(), other));
-        }
-    }
+    let others = shared.listed.iter().filter(|voter| voter.broker != shared.me.broker);
+    let asked =
+        join_all(others.clone().map(|voter| shared.identify(voter, shared.options.election_timeout))).await;
+    let heard: Vec<_> =
+        others.zip(asked).filter_map(|(voter, other)| Some((voter.clone(), other?))).collect();
     decide((&identity, &shared.me), &shared.listed, &heard)
 }
 
@@ -142,7 +140,8 @@ async fn join(shared: &Shared, node: &Node, mut knowing: Vec<Voter>) -> Joining 
     let mut asked = 0;
     while let Some(voter) = knowing.pop() {
         asked += 1;
-        match shared.ask_leader(&voter, &request, shared.options.election_timeout).await {
+        // Before it responds, the leader probes for a rival process for up to one election timeout.
+        match shared.ask_leader(&voter, &request, shared.options.election_timeout * 2).await {
             // It takes a while; the members say when it is done.
             Ok(LeaderReply::Done(_)) => {
                 tokio::time::sleep(shared.options.election_timeout).await;

@@ -9,6 +9,7 @@ mod cutting;
 use super::{
     entry::{self, PROPOSED_HEADER_BYTES},
     flushes::Flushes,
+    messages::BATCH_BYTES,
     types::{Entry, LogId, StorageError, Types, Vote, log_id, next_index},
     upkeep::Upkeep,
     voter_file::VoterRecord,
@@ -36,8 +37,6 @@ use std::{
 
 /// The largest entry: what all its commands take together.
 pub(in crate::metadata) const ENTRY_BYTES_MAX: usize = (2 << 20) + PROPOSED_HEADER_BYTES;
-/// Entries that are read at once for another voter, about.
-const READ_BYTES: usize = 2 << 20;
 /// What waits for space on a full disk looks so often.
 const SPACE_RETRY: Duration = Duration::from_millis(200);
 
@@ -275,7 +274,7 @@ impl RaftLogReader<Types> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
-        self.read(start, end, READ_BYTES)
+        self.read(start, end, BATCH_BYTES)
     }
 }
 

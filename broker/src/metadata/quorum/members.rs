@@ -95,8 +95,7 @@ pub(super) async fn rival(shared: &Shared, id: NodeId, voter: &Voter) -> Option<
         if *other == node.id {
             return Some(runs(&shared.me.address));
         }
-        let patience = shared.options.election_timeout / 2;
-        if let Some(address) = shared.network.find(*other, known, patience).await {
+        if let Some(address) = shared.network.find(*other, known, shared.options.election_timeout).await {
             return Some(runs(&address));
         }
     }

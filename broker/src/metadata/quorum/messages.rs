@@ -11,8 +11,9 @@ use crate::{ids::BrokerId, metadata::Voter};
 use bytes::Bytes;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 
-/// A part of a snapshot is at most so large.
-pub(super) const SNAPSHOT_PART_BYTES: usize = 1 << 20;
+/// Target size of a message that carries entries, proposals or part of a snapshot. It occupies a 10 Mbit/s link for 0.2 s. Only a
+/// single larger command exceeds it.
+pub(super) const BATCH_BYTES: usize = 256 << 10;
 
 /// A question.
 #[derive(Debug)]

@@ -1,8 +1,10 @@
 //! How the quorum's core reaches the other voters: its questions as messages over the [`PeerTransport`]. A message names the
 //! node it is for, so that a broker with a new directory never answers for the old one.
+//!
+//! An RPC may take one election timeout, plus the time that its bytes need on a slow link.
 
 use super::{
-    messages::{self, Identity, Request, SNAPSHOT_PART_BYTES, SnapshotPart},
+    messages::{self, BATCH_BYTES, Identity, Request, SnapshotPart},
     point::LogPoint,
     types::{NodeId, Snapshot, Types, Vote},
     wire::Malformed,
@@ -20,7 +22,16 @@ use openraft::{
     raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse},
 };
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, future::Future, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    future::Future,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 use uuid::Uuid;
 
 /// A voter that cannot be reached is tried again after so long.
@@ -28,6 +39,8 @@ const BACKOFF: Duration = Duration::from_millis(100);
 /// A part of a snapshot, and the last one with its installation.
 const PART_PATIENCE: Duration = Duration::from_secs(5);
 const INSTALL_PATIENCE: Duration = Duration::from_secs(60);
+/// Deadlines allow for a link of 1 Mbit/s, because several transfers and the partitions' replication may share a faster one.
+const TRANSFER_TIME_PER_BYTE: Duration = Duration::from_micros(8);
 
 /// Where a broker may be reached now, the likeliest address first.
 pub(in crate::metadata) type Addresses = Arc<dyn Fn(&Voter) -> Vec<String> + Send + Sync>;
@@ -40,6 +53,9 @@ pub(in crate::metadata) struct Network {
     /// The address behind the last one that led nowhere, by broker.
     begin_at: Arc<Mutex<BTreeMap<BrokerId, String>>>,
     silence: Arc<Mutex<Silence>>,
+    election_timeout: Duration,
+    /// A voter answered a vote request with a log that is more up to date than this node's.
+    saw_newer_log: Arc<AtomicBool>,
 }
 
 /// The last time that this broker stepped aside as the leader (`reach.rs`).
@@ -57,8 +73,18 @@ pub(in crate::metadata) struct Peer {
 }
 
 impl Network {
-    pub(super) fn new(transport: Option<Arc<dyn PeerTransport>>, addresses: Addresses) -> Self {
-        Self { transport, addresses, begin_at: Arc::default(), silence: Arc::default() }
+    pub(super) fn new(
+        transport: Option<Arc<dyn PeerTransport>>,
+        addresses: Addresses,
+        election_timeout: Duration,
+    ) -> Self {
+        let (begin_at, silence, saw_newer_log) = (Arc::default(), Arc::default(), Arc::default());
+        Self { transport, addresses, begin_at, silence, election_timeout, saw_newer_log }
+    }
+
+    /// Returns whether a vote request has met a more up-to-date log since the last call.
+    pub(super) fn take_saw_newer_log(&self) -> bool {
+        self.saw_newer_log.swap(false, Ordering::Relaxed)
     }
 
     /// Nothing that it says as the leader of this term is sent. `false`: that was tried in this term already.
@@ -100,7 +126,8 @@ impl Network {
         }
     }
 
-    /// Asks a broker at the first of its addresses where somebody listens.
+    /// Asks a broker at the first of its addresses where somebody listens. The deadline is `patience` plus the transfer time of
+    /// the request.
     pub(super) async fn ask(
         &self,
         voter: &Voter,
@@ -113,6 +140,7 @@ impl Network {
         };
         let Some(transport) = &self.transport else { return Err(nowhere("there is no transport")) };
         let (message, mut answer) = (request.encode(), Err(nowhere("it has no address")));
+        let patience = patience + TRANSFER_TIME_PER_BYTE * u32::try_from(message.len()).unwrap_or(u32::MAX);
         for address in self.addresses_of(voter) {
             answer = transport.call(&address, message.clone(), patience).await;
             if answer.is_err() {
@@ -155,6 +183,20 @@ impl Peer {
         self.network.ask(&self.voter, request, patience).await
     }
 
+    /// Sends empty appends until it is dropped. openraft sends no heartbeat while an append is in flight, so a large one on a slow
+    /// link would make the voter start an election.
+    async fn keep_alive(&self, vote: Vote) -> Infallible {
+        let timeout = self.network.election_timeout;
+        let empty =
+            AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+        let heartbeat = Request::Append(self.node, empty);
+        tokio::time::sleep(timeout / 5).await;
+        loop {
+            // The append in flight reports a failure or a higher vote.
+            let _ = tokio::join!(self.ask(&heartbeat, timeout), tokio::time::sleep(timeout / 5));
+        }
+    }
+
     async fn send_snapshot(
         &self,
         vote: Vote,
@@ -170,7 +212,7 @@ impl Peer {
         let total = file.len();
         let mut offset = 0;
         loop {
-            let end = total.min(offset + SNAPSHOT_PART_BYTES);
+            let end = total.min(offset + BATCH_BYTES);
             let part = SnapshotPart {
                 vote,
                 transfer,
@@ -220,20 +262,29 @@ impl RaftNetwork<Types> for Peer {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<AppendEntriesResponse<NodeId>, CallError> {
-        let reply =
-            self.ask(&Request::Append(self.node, rpc), option.hard_ttl()).await.map_err(call_error)?;
+        let (vote, has_entries) = (rpc.vote, !rpc.entries.is_empty());
+        let request = Request::Append(self.node, rpc);
+        let reply = tokio::select! {
+            reply = self.ask(&request, self.network.election_timeout) => reply.map_err(call_error)?,
+            never = self.keep_alive(vote), if has_entries => match never {},
+        };
         messages::decode_append_reply(reply).map_err(reply_error)
     }
 
     async fn vote(
         &mut self,
         rpc: VoteRequest<NodeId>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<NodeId>, CallError> {
-        let reply = self.ask(&Request::Vote(self.node, rpc), option.hard_ttl()).await.map_err(call_error)?;
-        messages::decode_vote_reply(reply).map_err(reply_error)
+        let own_last = rpc.last_log_id;
+        let reply = self.ask(&Request::Vote(self.node, rpc), self.network.election_timeout).await;
+        let reply = messages::decode_vote_reply(reply.map_err(call_error)?).map_err(reply_error)?;
+        if reply.last_log_id > own_last {
+            self.network.saw_newer_log.store(true, Ordering::Relaxed);
+        }
+        Ok(reply)
     }
 
     async fn full_snapshot(

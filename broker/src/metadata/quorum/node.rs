@@ -66,7 +66,7 @@ fn config(alone: bool, options: &MetadataOptions) -> Config {
     Config {
         cluster_name: "metadata".into(),
         heartbeat_interval: ms(timeout / 5),
-        // As long a candidate waits for votes; the other one is the leader's lease.
+        // The maximum is the leader's lease. None of these three is an RPC deadline: `network.rs` sets those.
         election_timeout_min: ms(lease(timeout)),
         election_timeout_max: ms(lease(timeout)) + 1,
         install_snapshot_timeout: 60_000,

@@ -97,7 +97,7 @@ async fn open(
     let (queue, submissions) = commit::queue();
     // The quorum's core looks addresses up in what exists only once it runs.
     let shared_later: Arc<std::sync::OnceLock<std::sync::Weak<Shared>>> = Arc::default();
-    let network = network(setup.transport, Arc::clone(&shared_later));
+    let network = network(setup.transport, Arc::clone(&shared_later), setup.options.election_timeout);
     let node = Node::start(parts, network.clone(), &setup.options, now).await?;
     let shared = Arc::new(Shared {
         me,
@@ -147,12 +147,13 @@ fn begin(shared: &Arc<Shared>, submissions: Submissions, life: u64) {
 fn network(
     transport: Option<Arc<dyn crate::metadata::PeerTransport>>,
     shared: Arc<std::sync::OnceLock<std::sync::Weak<Shared>>>,
+    election_timeout: Duration,
 ) -> Network {
     let addresses = move |voter: &Voter| match shared.get().and_then(std::sync::Weak::upgrade) {
         Some(shared) => shared.addresses_of(voter),
         None => vec![voter.address.clone()],
     };
-    Network::new(transport, Arc::new(addresses))
+    Network::new(transport, Arc::new(addresses), election_timeout)
 }
 
 /// Those under way are answered, everything is made durable.

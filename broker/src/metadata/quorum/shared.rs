@@ -4,7 +4,7 @@ use super::{
     commit::Queue,
     flushes::Flushes,
     machine::Audience,
-    messages::{LeaderReply, Request},
+    messages::{Identity, LeaderReply, Request},
     network::Network,
     node::Node,
 };
@@ -78,6 +78,11 @@ impl Shared {
         patience: Duration,
     ) -> Result<Bytes, TransportError> {
         self.network.ask(voter, request, patience).await
+    }
+
+    /// Requests the identity of the broker at a voter's address. Returns `None` if no valid response arrives in time.
+    pub(super) async fn identify(&self, voter: &Voter, timeout: Duration) -> Option<Identity> {
+        Identity::decode(self.ask(voter, &Request::Identify, timeout).await.ok()?).ok()
     }
 
     /// Asks for something that only the leader does.

@@ -1,8 +1,10 @@
 //! What the quorum's library is told of us: the kinds of its entries, members and snapshots. One term has one leader.
 
+mod async_runtime;
+
 use super::super::{ClusterState, Voter};
 use bytes::Bytes;
-use openraft::{CommittedLeaderId, TokioRuntime, impls::OneshotResponder};
+use openraft::{CommittedLeaderId, impls::OneshotResponder};
 
 /// A metadata directory, at random when it begins to take part. A broker whose disk was wiped comes back as another node.
 pub(in crate::metadata) type NodeId = u64;
@@ -28,7 +30,7 @@ impl openraft::RaftTypeConfig for Types {
     type Node = Voter;
     type Entry = Entry;
     type SnapshotData = ClusterState;
-    type AsyncRuntime = TokioRuntime;
+    type AsyncRuntime = async_runtime::LongTimeouts;
     type Responder = OneshotResponder<Types>;
 }
 
