@@ -5,6 +5,8 @@
 
 #[path = "bad_input/batches.rs"]
 mod batches;
+#[path = "bad_input/compression.rs"]
+mod compression;
 #[path = "bad_input/connections.rs"]
 mod connections;
 #[path = "bad_input/floods.rs"]
