@@ -4,6 +4,9 @@
 
 #![cfg(test)]
 
+#[path = "client_library/slow_link.rs"]
+mod slow_link;
+
 use anyhow::{Context as _, Result, bail, ensure};
 use cairn_client::{
     Client, Compression, ConsumeError, Consumer, NewTopic, ProduceError, Producer, Record, StartAt,

@@ -5,7 +5,7 @@ use crate::{
     Addresses, Admin, ConnectError, ConsumerBuilder, ProducerBuilder,
     answer::Answer,
     clock,
-    config::REQUEST_TIMEOUT_DEFAULT,
+    config::{REQUEST_TIMEOUT_DEFAULT, SILENCE_TIMEOUT_MIN, Timeouts},
     connection::{CallError, Connections, call, check_address, cluster_client},
     hedge::{PATIENCE, first_answer},
     retry::Backoff,
@@ -153,6 +153,7 @@ pub struct ClientBuilder {
     addresses: Addresses,
     client_id: String,
     request_timeout: Duration,
+    timeouts: Timeouts,
     wait: Duration,
 }
 
@@ -172,6 +173,7 @@ impl Client {
             addresses: addresses.into(),
             client_id: concat!("cairn-client/", env!("CARGO_PKG_VERSION")).to_owned(),
             request_timeout: REQUEST_TIMEOUT_DEFAULT,
+            timeouts: Timeouts::default(),
             wait: Duration::ZERO,
         }
     }
@@ -217,6 +219,22 @@ impl ClientBuilder {
         self
     }
 
+    /// Sets how long a TCP handshake may take. Default 3 s.
+    pub fn connect_timeout(mut self, timeout: Duration) -> Self {
+        self.timeouts.connect = timeout;
+        self
+    }
+
+    /// Sets how long a connection may deliver no bytes before the client closes it and reconnects. Default 2.5 s, at least 0.5 s.
+    ///
+    /// The client sends a ping after half of this time. A slow connection stays open as long as bytes arrive. If the TCP handshake
+    /// shows a long round trip, the client waits for twelve round trips instead, up to 30 s. A higher value tolerates longer stalls
+    /// of the link, and delays failover from a broker that vanishes without closing its connections.
+    pub fn silence_timeout(mut self, timeout: Duration) -> Self {
+        self.timeouts.silence = timeout.clamp(SILENCE_TIMEOUT_MIN, clock::FOR_EVER);
+        self
+    }
+
     /// How long `build` goes on trying while no broker answers. Default: one round through the addresses.
     pub fn wait_for_broker(mut self, wait: Duration) -> Self {
         self.wait = wait;
@@ -236,7 +254,7 @@ impl ClientBuilder {
         let runtime = runtime::Handle::current();
         let core = Arc::new(Core {
             options: ClientOptions { addresses, request_timeout: self.request_timeout },
-            connections: Connections::new(self.client_id, runtime.clone()),
+            connections: Connections::new(self.client_id, self.timeouts, runtime.clone()),
             routing: Routing::new(),
             tasks: TaskTracker::new(),
             runtime,

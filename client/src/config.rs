@@ -17,8 +17,8 @@ pub(crate) const DELIVERY_TIMEOUT_DEFAULT: Duration = Duration::from_secs(120);
 pub(crate) const FETCH_BUFFER_BYTES_DEFAULT: usize = 16 * 1024 * 1024;
 /// For one unary call.
 pub(crate) const REQUEST_TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
-/// For the TCP connection and the HTTP/2 handshake.
-pub(crate) const CONNECT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(3);
+/// A shorter silence timeout would expire between two keepalive replies of a broker.
+pub(crate) const SILENCE_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 
 /// One message of the protocol: a request's worth of batches and its frame.
 pub(crate) const DECODED_MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -26,6 +26,26 @@ pub(crate) const DECODED_MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub(crate) const DECOMPRESSED_BATCH_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// What a record costs in the producer's buffer beyond its key, value and headers.
 pub(crate) const RECORD_OVERHEAD_BYTES: usize = 64;
+
+/// The timeouts of each connection; [`ClientBuilder`](crate::ClientBuilder) documents them.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timeouts {
+    pub(crate) connect: Duration,
+    pub(crate) silence: Duration,
+}
+
+impl Default for Timeouts {
+    fn default() -> Self {
+        Self { connect: Duration::from_secs(3), silence: Duration::from_millis(2500) }
+    }
+}
+
+impl Timeouts {
+    /// How often a live broker is made to send something. The rest of the silence timeout is left for the round trip.
+    pub(crate) fn keepalive_interval(self) -> Duration {
+        self.silence / 2
+    }
+}
 
 /// What must have happened before a send is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]

@@ -6,7 +6,9 @@
 
 use crate::{
     ConnectError,
-    config::{CONNECT_TIMEOUT_DEFAULT, DECODED_MESSAGE_BYTES_MAX},
+    clock::FOR_EVER,
+    config::{DECODED_MESSAGE_BYTES_MAX, Timeouts},
+    socket::Connector,
 };
 use cairn_proto::v1::{
     admin_client::AdminClient, cluster_client::ClusterClient, groups_client::GroupsClient,
@@ -30,19 +32,25 @@ use tonic::{
 const FRAME_BYTES_MAX: u32 = 1024 * 1024;
 const STREAM_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
-/// A peer that vanished without a word is noticed after these two together, on every connection: another broker may have
-/// taken its place long before.
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(1500);
-const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Streams that stay, on one connection. A single one that waits to open holds up all requests of its connection, short calls
 /// too; and HTTP/2 advises every peer to allow a hundred.
 const STREAMS_PER_CONNECTION_MAX: usize = 64;
 
-/// The connections to one broker.
+/// What a connection carries. Each kind has its own connections: on a slow link, a heartbeat or an acknowledgement would
+/// otherwise wait for minutes behind batches in the socket buffers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Traffic {
+    /// Unary calls, group heartbeats and the routing watch.
+    Control,
+    Produce,
+    Fetch,
+}
+
+/// The connections to one broker for one kind of traffic.
 #[derive(Debug)]
 struct Channels {
-    /// For all short calls, and for streams as long as they are few.
+    /// For unary calls, and for streams as long as they are few.
     first: Arc<Channel>,
     /// Each ends with the last stream on it.
     further: Vec<Weak<Channel>>,
@@ -52,29 +60,40 @@ struct Channels {
 #[derive(Debug)]
 pub(crate) struct Connections {
     client_id: String,
+    pub(crate) timeouts: Timeouts,
     /// Where the tasks of the connections run.
     runtime: Handle,
-    channels: Mutex<HashMap<String, Channels>>,
+    channels: Mutex<HashMap<(String, Traffic), Channels>>,
     /// Who answered last: the first to be asked next time.
     answering: Mutex<Option<String>>,
 }
 
 impl Connections {
-    pub(crate) fn new(client_id: String, runtime: Handle) -> Self {
-        Self { client_id, runtime, channels: Mutex::new(HashMap::new()), answering: Mutex::new(None) }
+    pub(crate) fn new(client_id: String, timeouts: Timeouts, runtime: Handle) -> Self {
+        Self {
+            client_id,
+            timeouts,
+            runtime,
+            channels: Mutex::new(HashMap::new()),
+            answering: Mutex::new(None),
+        }
     }
 
     /// The channel to this address for short calls. It connects when it is first used, and again when it was lost.
     pub(crate) fn channel(&self, address: &str) -> Result<Channel, ConnectError> {
-        self.with_channels(address, |channels| Ok(Channel::clone(&channels.first)))
+        self.with_channels(address, Traffic::Control, |channels| Ok(Channel::clone(&channels.first)))
     }
 
     /// A channel to this address for a stream that stays, or for calls that wait at the broker: there is room for it as long as
     /// the caller keeps this.
-    pub(crate) fn channel_for_stream(&self, address: &str) -> Result<Arc<Channel>, ConnectError> {
+    pub(crate) fn channel_for_stream(
+        &self,
+        address: &str,
+        traffic: Traffic,
+    ) -> Result<Arc<Channel>, ConnectError> {
         // Whoever holds one for another reason counts as well: a stream less or two does no harm.
         let has_room = |channel: &Arc<Channel>| Arc::strong_count(channel) <= STREAMS_PER_CONNECTION_MAX;
-        self.with_channels(address, |channels| {
+        self.with_channels(address, traffic, |channels| {
             channels.further.retain(|channel| channel.strong_count() > 0);
             let further = channels.further.iter().filter_map(Weak::upgrade);
             if let Some(channel) = once(Arc::clone(&channels.first)).chain(further).find(has_room) {
@@ -89,20 +108,26 @@ impl Connections {
     fn with_channels<T>(
         &self,
         address: &str,
+        traffic: Traffic,
         choose: impl FnOnce(&mut Channels) -> Result<T, ConnectError>,
     ) -> Result<T, ConnectError> {
+        let key = (address.to_owned(), traffic);
         let mut all = self.channels.lock();
-        if let Some(channels) = all.get_mut(address) {
+        if let Some(channels) = all.get_mut(&key) {
             return choose(channels);
         }
         let first = Arc::new(self.connect(address)?);
-        choose(all.entry(address.to_owned()).or_insert(Channels { first, further: Vec::new() }))
+        choose(all.entry(key).or_insert(Channels { first, further: Vec::new() }))
     }
 
     fn connect(&self, address: &str) -> Result<Channel, ConnectError> {
-        let endpoint = endpoint(address, &self.client_id)?;
+        // The socket detects a silent broker, so an unanswered ping needs no timeout.
+        let endpoint = endpoint(address, &self.client_id)?
+            .http2_keep_alive_interval(self.timeouts.keepalive_interval())
+            .keep_alive_timeout(FOR_EVER)
+            .keep_alive_while_idle(true);
         let _entered = self.runtime.enter();
-        Ok(endpoint.connect_lazy())
+        Ok(endpoint.connect_with_connector_lazy(Connector::new(address, self.timeouts)))
     }
 
     /// Who answered last, unless it has failed since.
@@ -146,14 +171,9 @@ fn endpoint(address: &str, client_id: &str) -> Result<Endpoint, ConnectError> {
         Endpoint::from_shared(format!("http://{address}")).map_err(|error| invalid(error.to_string()))?;
     let endpoint = endpoint.user_agent(client_id).map_err(|error| invalid(error.to_string()))?;
     Ok(endpoint
-        .tcp_nodelay(true)
-        .connect_timeout(CONNECT_TIMEOUT_DEFAULT)
         .max_frame_size(FRAME_BYTES_MAX)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
-        .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
-        .keep_alive_while_idle(true))
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES))
 }
 
 pub(crate) fn log_client(channel: Channel) -> LogClient<Channel> {
@@ -265,8 +285,8 @@ mod tests {
 
     #[tokio::test]
     async fn streams_share_a_connection_as_long_as_they_are_few() {
-        let connections = Connections::new("test".to_owned(), Handle::current());
-        let open = || connections.channel_for_stream("127.0.0.1:1").unwrap();
+        let connections = Connections::new("test".to_owned(), Timeouts::default(), Handle::current());
+        let open = || connections.channel_for_stream("127.0.0.1:1", Traffic::Control).unwrap();
         let mut streams: Vec<Arc<Channel>> = (0..3 * STREAMS_PER_CONNECTION_MAX).map(|_| open()).collect();
         let on_the_same = |one: &Arc<Channel>| streams.iter().filter(|other| Arc::ptr_eq(one, other)).count();
         assert!(streams.iter().all(|stream| on_the_same(stream) <= STREAMS_PER_CONNECTION_MAX));
@@ -284,7 +304,9 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         drop(listener);
-        let channel = Connections::new("test".to_owned(), Handle::current()).channel(&address).unwrap();
+        let channel = Connections::new("test".to_owned(), Timeouts::default(), Handle::current())
+            .channel(&address)
+            .unwrap();
         let mut client = cluster_client(channel);
         let status = client.status(cairn_proto::v1::StatusRequest {});
         match call(&address, Duration::from_secs(5), status).await {

@@ -6,7 +6,7 @@ use crate::{
     answer::Answer,
     client::Core,
     clock,
-    connection::{CallError, call, groups_client},
+    connection::{CallError, Traffic, call, groups_client},
     retry::{Backoff, code_name, refused_for_now},
 };
 use cairn_proto::v1::{
@@ -133,7 +133,7 @@ impl Coordinator {
             );
             return Err(Attempt::Again(text));
         }
-        let channel = self.core.connections.channel_for_stream(&address);
+        let channel = self.core.connections.channel_for_stream(&address, Traffic::Control);
         let found = (address, channel.map_err(|error| Attempt::Again(error.to_string()))?);
         *self.found.lock() = Some(found.clone());
         Ok(found)

@@ -25,6 +25,8 @@
 //! whatever cannot be known is said ([`ProduceError::OutcomeUnknown`]), never guessed. While a broker restarts the
 //! application sees latency, not errors, until its own timeout. All tasks belong to the client and end with it.
 //!
+//! The client logs through `tracing`: a warning gives the reason for each reconnect.
+//!
 //! A [`Client`] needs a Tokio runtime with I/O and time, the one in which it is connected, and that has to outlive it: its tasks and
 //! connections run there, also when it is used from another one.
 
@@ -43,9 +45,11 @@ mod error;
 mod hedge;
 mod partitioner;
 mod producer;
+mod reconnect_log;
 mod record;
 mod retry;
 mod routing;
+mod socket;
 
 pub use admin::{
     Admin, BrokerStatus, ClusterStatus, ConfigEntry, ConfigSource, CreatedTopic, DegradedPartition,

@@ -2,7 +2,7 @@
 
 use crate::{
     bench::BenchCommand, cluster::ClusterCommand, consume::ConsumeArgs, exit, group::GroupCommand,
-    output::OutputFormat, produce::ProduceArgs, topic::TopicCommand, verify::VerifyArgs,
+    output::OutputFormat, produce::ProduceArgs, span::Span, topic::TopicCommand, verify::VerifyArgs,
 };
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
@@ -52,6 +52,15 @@ pub(crate) struct GlobalArgs {
         value_name = "FORMAT"
     )]
     pub(crate) output: OutputFormat,
+    /// How long a TCP handshake may take [default: 3s]
+    #[arg(long, global = true, help_heading = "For every command", value_name = "DURATION")]
+    pub(crate) connect_timeout: Option<Span>,
+    /// Reconnect after receiving nothing from a broker for this long [default: 2.5 seconds, more on links with a long round trip]
+    #[arg(long, global = true, help_heading = "For every command", value_name = "DURATION")]
+    pub(crate) silence_timeout: Option<Span>,
+    /// How long one request may take [default: 30s]
+    #[arg(long, global = true, help_heading = "For every command", value_name = "DURATION")]
+    pub(crate) request_timeout: Option<Span>,
 }
 
 /// What to do.

@@ -31,6 +31,7 @@ mod suggest;
 mod table;
 mod topic;
 mod verify;
+mod warnings;
 pub mod workload;
 
 use clap::{CommandFactory, Parser};
@@ -106,11 +107,12 @@ async fn connected(line: &CommandLine) -> Result<(), Failure> {
     if let Command::Cluster(ClusterCommand::Up(args)) = &line.command {
         return cluster::up::run(args, Output::new(line.global.output)).await;
     }
+    warnings::show(Output::new(line.global.output));
     let mut tasks = JoinSet::new();
     let interrupt = Interrupt::listen(&mut tasks);
     if let Command::Cluster(ClusterCommand::Health(args)) = &line.command {
         return tokio::select! {
-            done = cluster::health::run(args, &line.global.broker, Output::new(line.global.output)) => done,
+            done = cluster::health::run(args, &line.global, Output::new(line.global.output)) => done,
             () = interrupt.pressed() => Err(Failure::interrupted()),
         };
     }

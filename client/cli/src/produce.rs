@@ -4,6 +4,7 @@
 mod input;
 mod record;
 mod tally;
+mod window;
 
 use crate::{
     command_line::key_value,
@@ -26,11 +27,14 @@ use input::Input;
 use record::LineParser;
 use std::{ops::ControlFlow, path::PathBuf, time::Duration};
 use tally::{Stop, Tally};
+use window::Window;
 
 /// Deliveries that may be unsettled, so that empty lines cannot use up memory.
 const UNSETTLED_MAX: usize = 256 * 1024;
 /// Lines between two looks at what was acknowledged.
 const SETTLE_EVERY_LINES: u64 = 256;
+/// The approximate size of a record's framing in a batch.
+const RECORD_FRAMING_BYTES: usize = 10;
 /// How long Ctrl-C waits for the answers to what was sent.
 const INTERRUPTED_WAIT: Duration = Duration::from_secs(5);
 
@@ -79,6 +83,7 @@ pub(crate) async fn run(args: &ProduceArgs, session: &Session) -> Result<(), Fai
     }
     let producer = args.sending.producer(&session.client, batching).await?;
     let progress = input.shows_progress.then(|| Progress::bytes(input.size_bytes));
+    let header_bytes: usize = args.header.iter().map(|(name, value)| name.len() + value.len() + 2).sum();
     let mut run = Run {
         producer,
         parser: LineParser::new(&args.topic)
@@ -87,6 +92,10 @@ pub(crate) async fn run(args: &ProduceArgs, session: &Session) -> Result<(), Fai
             .headers(&args.header)
             .partition(args.partition),
         in_flight: InFlight::new(),
+        // Waiting for acknowledgements would hold back the records that a lingering batch waits for.
+        window: (batching.linger_ms.unwrap_or(0) == 0).then(Window::default),
+        record_overhead_bytes: RECORD_FRAMING_BYTES + header_bytes,
+        started,
         tally: Tally::default(),
         line_bytes_max,
         progress,
@@ -110,6 +119,10 @@ struct Run {
     parser: LineParser,
     /// By line number.
     in_flight: InFlight<u64, Delivery>,
+    window: Option<Window>,
+    /// What each record adds to its line on the wire.
+    record_overhead_bytes: usize,
+    started: Stopwatch,
     tally: Tally,
     line_bytes_max: usize,
     progress: Option<Progress>,
@@ -142,7 +155,9 @@ impl Run {
     }
 
     async fn send_block(&mut self, block: Bytes) -> Result<(), Stop> {
+        let mut wire_bytes = block.len();
         for line in Lines::new(block, self.line_bytes_max) {
+            wire_bytes += self.record_overhead_bytes;
             let line = line.map_err(|error| self.input_stop(error))?;
             let number = self.tally.lines_sent + 1;
             let record = self.parser.record(line).map_err(|error| Stop::BadLine { number, error })?;
@@ -156,7 +171,21 @@ impl Run {
                 self.settle().await?;
             }
         }
+        self.wait_for_window(wire_bytes).await;
         self.settle().await
+    }
+
+    /// Adds the block that was just sent to the window, and waits until there is room for another or a delivery has failed.
+    async fn wait_for_window(&mut self, block_bytes: usize) {
+        let Self { window: Some(window), in_flight, tally, started, .. } = self else { return };
+        window.sent(tally.lines_sent, block_bytes);
+        while tally.is_all_well()
+            && let Some(line) = window.line_to_await(started.elapsed())
+        {
+            let later_lines = usize::try_from(tally.lines_sent - line).unwrap_or(usize::MAX);
+            in_flight.settle_down_to(later_lines, |line, outcome| tally.settle(line, outcome)).await;
+            window.acknowledged(started.elapsed());
+        }
     }
 
     /// Settles what is answered, and waits where too much is not.

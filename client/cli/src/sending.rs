@@ -1,6 +1,6 @@
 //! The options that `produce` and `bench produce` share, by the names that users know, and the producer they make.
 
-use crate::failure::Failure;
+use crate::{failure::Failure, span::Span};
 use cairn_client::{Acks, Client, Compression, Producer};
 use clap::{Args, ValueEnum};
 use std::time::Duration;
@@ -53,6 +53,9 @@ pub(crate) struct BatchingArgs {
     /// The size in bytes at which a batch is sent [default: 262144]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=16_777_216))]
     pub(crate) batch_bytes: Option<u32>,
+    /// How long a record may take from being read to being acknowledged, retries included [default: 2m]
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) delivery_timeout: Option<Span>,
 }
 
 impl SendingArgs {
@@ -81,6 +84,9 @@ impl SendingArgs {
         }
         if let Some(batch_bytes) = batching.batch_bytes.and_then(|bytes| usize::try_from(bytes).ok()) {
             builder = builder.batch_bytes(batch_bytes);
+        }
+        if let Some(Span(timeout)) = batching.delivery_timeout {
+            builder = builder.delivery_timeout(timeout);
         }
         Ok(builder.build().await?)
     }

@@ -1,7 +1,8 @@
 //! What every command that talks to a broker has: the connection, the output, and Ctrl-C.
 
 use crate::{
-    command_line::GlobalArgs, exit::Exit, failure::Failure, interrupt::Interrupt, output::Output, suggest,
+    command_line::GlobalArgs, exit::Exit, failure::Failure, interrupt::Interrupt, output::Output, span::Span,
+    suggest,
 };
 use cairn_client::{Client, TopicDescription};
 use serde_json::Value;
@@ -13,8 +14,8 @@ const SUGGESTION_WAIT: Duration = Duration::from_secs(2);
 /// A connection with what a command needs beside it.
 #[derive(Debug)]
 pub(crate) struct Session {
-    /// The addresses given, for further connections.
-    addresses: Vec<String>,
+    /// The addresses and timeouts, for further connections.
+    global: GlobalArgs,
     /// The connection.
     pub(crate) client: Client,
     /// Where results go.
@@ -27,16 +28,16 @@ impl Session {
     /// Connects to the first broker that answers.
     pub(crate) async fn connect(global: &GlobalArgs, interrupt: Interrupt) -> Result<Self, Failure> {
         let client = tokio::select! {
-            client = connect(&global.broker) => client?,
+            client = connect(global) => client?,
             () = interrupt.pressed() => return Err(Failure::interrupted()),
         };
         let output = Output::new(global.output);
-        Ok(Self { addresses: global.broker.clone(), client, output, interrupt })
+        Ok(Self { global: global.clone(), client, output, interrupt })
     }
 
     /// One more connection to the same brokers.
     pub(crate) async fn another_client(&self) -> Result<Client, Failure> {
-        connect(&self.addresses).await
+        connect(&self.global).await
     }
 
     /// Does `work` unless Ctrl-C comes first.
@@ -80,9 +81,19 @@ impl Session {
     }
 }
 
-/// Connects a client to the first of `addresses` that responds.
-pub(crate) async fn connect(addresses: &[String]) -> Result<Client, Failure> {
-    Ok(Client::builder(addresses).client_id("cairn-cli").build().await?)
+/// Connects a client to the first of the given brokers that responds.
+pub(crate) async fn connect(global: &GlobalArgs) -> Result<Client, Failure> {
+    let mut builder = Client::builder(global.broker.as_slice()).client_id("cairn-cli");
+    if let Some(Span(timeout)) = global.connect_timeout {
+        builder = builder.connect_timeout(timeout);
+    }
+    if let Some(Span(timeout)) = global.silence_timeout {
+        builder = builder.silence_timeout(timeout);
+    }
+    if let Some(Span(timeout)) = global.request_timeout {
+        builder = builder.request_timeout(timeout);
+    }
+    Ok(builder.build().await?)
 }
 
 fn advice_for<'a>(topic: &str, known: impl Iterator<Item = &'a str> + Clone) -> String {

@@ -8,10 +8,7 @@ pub(crate) struct Stopwatch(Instant);
 
 impl Stopwatch {
     /// Starts now.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the command line measures real time; nothing is decided by it"
-    )]
+    #[expect(clippy::disallowed_methods, reason = "this is the clock of the command line")]
     pub(crate) fn start() -> Self {
         Self(Instant::now())
     }

@@ -7,11 +7,23 @@ use super::{
     received::{Received, parse},
     state::Then,
 };
-use crate::{clock, connection::describe, retry::Backoff};
+use crate::{
+    clock,
+    connection::{Traffic, describe},
+    reconnect_log::ReconnectLog,
+    retry::Backoff,
+};
 use cairn_proto::v1::{FetchRequest, FetchResponse};
-use std::{collections::HashMap, future::pending, sync::Arc};
-use tokio::sync::{Notify, mpsc};
+use std::{collections::HashMap, future::pending, sync::Arc, time::Duration};
+use tokio::{
+    sync::{Notify, mpsc},
+    time::{MissedTickBehavior, interval_at},
+};
 use tonic::transport::Channel;
+
+/// An empty request is sent this often. On a slow link the broker's ping waits behind batches, and a consumer that only receives
+/// would look dead to the broker.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs until the consumer ends; then the stream ends.
 pub(super) async fn run(shared: Arc<Shared>) {
@@ -69,13 +81,13 @@ async fn lane(shared: Arc<Shared>, broker: u32, changed: Arc<Notify>) {
 }
 
 async fn serve(shared: &Arc<Shared>, broker: u32, changed: &Notify) {
-    let mut backoff = Backoff::connecting();
+    let (mut backoff, mut log) = (Backoff::connecting(), ReconnectLog::default());
     loop {
         while !shared.state.lock().is_wanted(broker) {
             changed.notified().await;
         }
-        let reason = connect(shared, broker, changed, &mut backoff).await;
-        tracing::debug!(broker, %reason, "the fetch stream ended");
+        let reason = connect(shared, broker, changed, &mut backoff, &mut log).await;
+        log.failed("fetch", &reason);
         let news = shared.core.routing.refresh_and_hear();
         // News may say that it is back, or that nothing is read from it any more.
         let _ = tokio::time::timeout(backoff.wait(rand::random()), news).await;
@@ -107,11 +119,17 @@ impl Shared {
 }
 
 /// Returns why the connection ended.
-async fn connect(shared: &Arc<Shared>, broker: u32, changed: &Notify, backoff: &mut Backoff) -> String {
+async fn connect(
+    shared: &Arc<Shared>,
+    broker: u32,
+    changed: &Notify,
+    backoff: &mut Backoff,
+    log: &mut ReconnectLog,
+) -> String {
     let Some(address) = shared.core.routing.table().address(broker).cloned() else {
         return format!("broker {broker} has no address");
     };
-    let channel = match shared.core.connections.channel_for_stream(&address) {
+    let channel = match shared.core.connections.channel_for_stream(&address, Traffic::Fetch) {
         Ok(channel) => channel,
         Err(error) => return error.to_string(),
     };
@@ -124,6 +142,8 @@ async fn connect(shared: &Arc<Shared>, broker: u32, changed: &Notify, backoff: &
         Ok(pushes) => pushes,
         Err(status) => return describe(&address, &status),
     };
+    let mut keepalive = interval_at(clock::after(KEEPALIVE_INTERVAL).into(), KEEPALIVE_INTERVAL);
+    keepalive.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let retry_at = shared.state.lock().next_retry(broker);
         let retry = async {
@@ -136,6 +156,7 @@ async fn connect(shared: &Arc<Shared>, broker: u32, changed: &Notify, backoff: &
             push = pushes.message() => match push {
                 Ok(Some(push)) => {
                     backoff.reset();
+                    log.recovered();
                     let batches = parse(push.batches.clone());
                     shared.take(broker, &push, batches);
                 }
@@ -144,6 +165,8 @@ async fn connect(shared: &Arc<Shared>, broker: u32, changed: &Notify, backoff: &
             },
             () = changed.notified() => {}
             () = retry => shared.state.lock().retry(broker),
+            // If the stream has ended, the next read returns the reason.
+            _ = keepalive.tick() => drop(requests.send(FetchRequest::default())),
         }
         let request = shared.state.lock().plan(broker, clock::now());
         if let Some(request) = request

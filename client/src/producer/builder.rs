@@ -92,6 +92,9 @@ impl ProducerBuilder {
     }
 
     /// From a record's send to its last possible answer. Default 2 minutes.
+    ///
+    /// This includes the time in the buffer. If the application can send faster than the link carries, keep
+    /// [`buffer_bytes`](Self::buffer_bytes) below what the link carries in this time.
     pub fn delivery_timeout(mut self, timeout: Duration) -> Self {
         self.options.delivery_timeout = timeout;
         self

@@ -4,10 +4,11 @@
 use super::{Effects, Shared, state::Job};
 use crate::{
     clock,
-    connection::{describe, log_client},
+    connection::{Traffic, describe, log_client},
+    reconnect_log::ReconnectLog,
     retry::Backoff,
 };
-use cairn_proto::v1::ProduceRequest;
+use cairn_proto::{keepalive, v1::ProduceRequest};
 use futures_core::Stream;
 use std::{
     future::poll_fn,
@@ -15,7 +16,7 @@ use std::{
     sync::Arc,
     task::{Context, Poll},
 };
-use tonic::transport::Channel;
+use tonic::{Request, transport::Channel};
 
 /// Looks after one broker until the producer ends.
 pub(super) async fn run(shared: Arc<Shared>, broker: u32) {
@@ -27,7 +28,7 @@ pub(super) async fn run(shared: Arc<Shared>, broker: u32) {
 }
 
 async fn serve(shared: &Arc<Shared>, broker: u32) {
-    let mut backoff = Backoff::connecting();
+    let (mut backoff, mut log) = (Backoff::connecting(), ReconnectLog::default());
     loop {
         poll_fn(|context| {
             if shared.state.lock().has_work(broker, context.waker()) {
@@ -38,8 +39,7 @@ async fn serve(shared: &Arc<Shared>, broker: u32) {
         })
         .await;
         let session = shared.state.lock().begin_session(broker);
-        let reason = connect(shared, broker, session, &mut backoff).await;
-        tracing::debug!(broker, %reason, "the produce stream ended");
+        let reason = connect(shared, broker, session, &mut backoff, &mut log).await;
         let closed = shared.change(|state, effects| {
             state.end_session(broker, session, &reason, effects);
             state.is_closed()
@@ -47,6 +47,7 @@ async fn serve(shared: &Arc<Shared>, broker: u32) {
         if closed {
             return;
         }
+        log.failed("produce", &reason);
         let news = shared.core.routing.refresh_and_hear();
         // News may say that it is back, or that there is nothing more to do for it.
         let _ = tokio::time::timeout(backoff.wait(rand::random()), news).await;
@@ -54,23 +55,35 @@ async fn serve(shared: &Arc<Shared>, broker: u32) {
 }
 
 /// Returns why the connection ended.
-async fn connect(shared: &Arc<Shared>, broker: u32, session: u64, backoff: &mut Backoff) -> String {
+async fn connect(
+    shared: &Arc<Shared>,
+    broker: u32,
+    session: u64,
+    backoff: &mut Backoff,
+    log: &mut ReconnectLog,
+) -> String {
     let Some(address) = shared.core.routing.table().address(broker).cloned() else {
         return format!("broker {broker} has no address");
     };
-    let channel = match shared.core.connections.channel_for_stream(&address) {
+    let channel = match shared.core.connections.channel_for_stream(&address, Traffic::Produce) {
         Ok(channel) => channel,
         Err(error) => return error.to_string(),
     };
-    let requests = Requests { shared: Arc::clone(shared), broker, session };
+    let mut requests = Request::new(Requests { shared: Arc::clone(shared), broker, session });
+    let interval_ms = shared.core.connections.timeouts.keepalive_interval().as_millis();
+    requests
+        .metadata_mut()
+        .insert(keepalive::INTERVAL_HEADER, u64::try_from(interval_ms).unwrap_or(u64::MAX).into());
     let mut answers = match log_client(Channel::clone(&channel)).produce(requests).await {
         Ok(response) => response.into_inner(),
         Err(status) => return describe(&address, &status),
     };
     loop {
         match answers.message().await {
+            Ok(Some(answer)) if answer.request_id == keepalive::REQUEST_ID => {}
             Ok(Some(answer)) => {
                 backoff.reset();
+                log.recovered();
                 shared.change(|state, effects| state.answered(broker, answer, clock::now(), effects));
             }
             Ok(None) => return format!("{address} ended the stream"),

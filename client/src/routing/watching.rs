@@ -5,7 +5,7 @@ use super::Wishes;
 use crate::{
     client::Core,
     clock,
-    connection::{cluster_client, describe},
+    connection::{Traffic, cluster_client, describe},
     hedge::{PATIENCE, first_answer},
     retry::Backoff,
 };
@@ -102,7 +102,7 @@ async fn follow(core: &Core, watch: &mut Option<Watch>) {
                 core.routing.publish(|table| table.apply(news, None));
             }
             Err(trouble) => {
-                tracing::debug!(%trouble, "the routing watch ended");
+                tracing::warn!("metadata stream failed, reconnecting: {trouble}");
                 core.connections.note(&telling.address, false);
                 *watch = None;
             }
@@ -142,7 +142,8 @@ async fn open(core: &Core, old: &mut Option<Watch>) -> Result<Watch, String> {
 }
 
 async fn open_at(core: &Core, address: String, wishes: &Wishes) -> Result<(Watch, WatchResponse), String> {
-    let channel = core.connections.channel_for_stream(&address).map_err(|error| error.to_string())?;
+    let channel =
+        core.connections.channel_for_stream(&address, Traffic::Control).map_err(|error| error.to_string())?;
     let timeout = core.options.request_timeout;
     let names = wishes.names.iter().cloned().collect();
     let opening = async {

@@ -9,6 +9,8 @@ use tonic::{Status, metadata::MetadataMap};
 const CLIENT_ID_HEADER: &str = "cairn-client-id";
 /// The standard header of gRPC deadlines.
 const TIMEOUT_HEADER: &str = "grpc-timeout";
+/// Bounds the work that one idle stream can cause.
+const KEEPALIVE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Longer names are cut.
 const CLIENT_ID_CHARACTERS_MAX: usize = 255;
 
@@ -34,6 +36,12 @@ impl Services {
             deadline: None,
         }
     }
+}
+
+/// The interval of keepalive replies that the client requests, if any.
+pub(super) fn keepalive_interval(metadata: &MetadataMap) -> Option<Duration> {
+    let interval_ms: u32 = header(metadata, cairn_proto::keepalive::INTERVAL_HEADER)?.parse().ok()?;
+    Some(Duration::from_millis(interval_ms.into()).max(KEEPALIVE_INTERVAL_MIN))
 }
 
 fn header<'a>(metadata: &'a MetadataMap, name: &str) -> Option<&'a str> {

@@ -1,6 +1,7 @@
-//! One gRPC client's connection: a socket with its place among the connections that are allowed, and a deadline until it has
-//! said what it speaks.
+//! One gRPC client's connection: a socket with its place among the connections that are allowed, a deadline for the HTTP/2
+//! preface, and a silence timeout.
 
+use super::silence::Silence;
 use crate::listener::Place;
 use std::{
     io,
@@ -22,6 +23,7 @@ const PREFACE_BYTES: usize = 24;
 pub(super) struct Connection {
     stream: TcpStream,
     handshake: Option<Handshake>,
+    silence: Option<Silence>,
     _place: Place,
 }
 
@@ -35,7 +37,26 @@ impl Connection {
     pub(super) fn new((stream, place): (TcpStream, Place), handshake_timeout: Duration) -> Self {
         let deadline = Box::pin(tokio::time::sleep(handshake_timeout));
         let handshake = Some(Handshake { deadline, bytes_missing: PREFACE_BYTES });
-        Self { stream, handshake, _place: place }
+        Self { stream, handshake, silence: None, _place: place }
+    }
+
+    /// Makes pending reads and writes fail once the client has been silent for `timeout`.
+    pub(super) fn with_silence_timeout(self, timeout: Duration) -> Self {
+        Self { silence: Some(Silence::new(timeout)), ..self }
+    }
+
+    fn after_write(
+        &mut self,
+        polled: Poll<io::Result<usize>>,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<usize>> {
+        if let Some(silence) = &mut self.silence {
+            silence.wrote(polled.is_pending());
+            if polled.is_pending() {
+                silence.check(&self.stream, context)?;
+            }
+        }
+        polled
     }
 }
 
@@ -47,7 +68,13 @@ impl AsyncRead for Connection {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         let polled = Pin::new(&mut self.stream).poll_read(context, buffer);
-        let Some(handshake) = &mut self.handshake else { return polled };
+        let Self { stream, handshake, silence, .. } = &mut *self;
+        match silence {
+            Some(silence) if polled.is_ready() => silence.read(),
+            Some(silence) if handshake.is_none() => silence.check(stream, context)?,
+            _ => {}
+        }
+        let Some(handshake) = handshake else { return polled };
         let read = buffer.filled().len().saturating_sub(before);
         if read >= handshake.bytes_missing {
             self.handshake = None;
@@ -67,7 +94,8 @@ impl AsyncWrite for Connection {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+        let polled = Pin::new(&mut self.stream).poll_write(context, bytes);
+        self.after_write(polled, context)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -83,7 +111,8 @@ impl AsyncWrite for Connection {
         context: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
+        let polled = Pin::new(&mut self.stream).poll_write_vectored(context, parts);
+        self.after_write(polled, context)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -14,6 +14,7 @@ pub mod internal;
 mod log;
 mod produce;
 mod pushes;
+mod silence;
 mod streams;
 mod waiting;
 
@@ -45,6 +46,8 @@ const HEADER_BYTES_MAX: u32 = 16 << 10;
 /// What another broker may send before it is taken.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+/// In effect no timeout for an unanswered ping: [`Connection`] detects silent clients.
+const PING_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
 
 /// Limits and times of this listener; each has a configuration key, where its default and range stand.
 #[derive(Clone, Debug)]
@@ -106,7 +109,7 @@ fn server(options: &GrpcOptions) -> Server {
         .initial_connection_window_size(options.connection_window_bytes)
         .max_concurrent_streams(options.streams_per_connection_max)
         .http2_keepalive_interval(Some(options.keepalive_interval))
-        .http2_keepalive_timeout(Some(options.keepalive_timeout))
+        .http2_keepalive_timeout(Some(PING_TIMEOUT))
         .http2_max_header_list_size(HEADER_BYTES_MAX)
         .max_frame_size(FRAME_BYTES_MAX)
 }
@@ -119,7 +122,9 @@ fn incoming(
     let refusal = connection::refusal(options.connections.connections_max);
     let accepted = Accept::new(vec![listener], options.connections, refusal, metrics);
     let handshake_timeout = options.connections.handshake_timeout;
-    accepted.map(move |accepted| accepted.map(|one| Connection::new(one, handshake_timeout)))
+    let silence_timeout = options.keepalive_interval + options.keepalive_timeout;
+    let connection = move |one| Connection::new(one, handshake_timeout).with_silence_timeout(silence_timeout);
+    accepted.map(move |accepted| accepted.map(connection))
 }
 
 async fn announce(health: &HealthReporter, status: ServingStatus) {

@@ -3,7 +3,7 @@
 
 use super::{
     Services,
-    call::{refused, shutting_down},
+    call::{keepalive_interval, refused, shutting_down},
     convert,
     convert::Invalid,
     elsewhere::{Directed, directed},
@@ -15,13 +15,17 @@ use crate::{
     replication::{Acks, ProduceError, ProduceRequest, Produced},
     service::{Broker, ProduceSession, Refusal, ReplyPlace},
 };
-use cairn_proto::v1;
+use cairn_proto::{keepalive, v1};
 use std::{
     pin::Pin,
     sync::{Arc, OnceLock},
     task::{Context, Poll, ready},
+    time::Duration,
 };
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::{
+    sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
+    time::{Sleep, sleep},
+};
 use tokio_stream::Stream;
 use tonic::{Status, metadata::MetadataMap};
 
@@ -33,14 +37,30 @@ pub(super) struct ProduceReplies {
     replies: UnboundedReceiver<Reply>,
     end: Arc<OnceLock<Status>>,
     ended: bool,
+    /// The interval and timer of [`keepalive`] replies, if the client requested them.
+    keepalive: Option<(Duration, Pin<Box<Sleep>>)>,
+}
+
+impl ProduceReplies {
+    fn poll_keepalive(&mut self, context: &mut Context<'_>) -> Poll<v1::ProduceResponse> {
+        let Some((interval, timer)) = &mut self.keepalive else { return Poll::Pending };
+        ready!(timer.as_mut().poll(context));
+        timer.set(sleep(*interval));
+        Poll::Ready(v1::ProduceResponse {
+            request_id: keepalive::REQUEST_ID,
+            ..v1::ProduceResponse::default()
+        })
+    }
 }
 
 impl Stream for ProduceReplies {
     type Item = Result<v1::ProduceResponse, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if let Some((reply, _place)) = ready!(self.replies.poll_recv(context)) {
-            return Poll::Ready(Some(Ok(reply)));
+        match self.replies.poll_recv(context) {
+            Poll::Ready(Some((reply, _place))) => return Poll::Ready(Some(Ok(reply))),
+            Poll::Pending => return self.poll_keepalive(context).map(|reply| Some(Ok(reply))),
+            Poll::Ready(None) => {}
         }
         // All replies are out. An end that the client did not ask for has a reason, told once.
         if std::mem::replace(&mut self.ended, true) {
@@ -68,7 +88,8 @@ pub(super) fn open(
             let _ = reason.set(status);
         }
     });
-    Ok(ProduceReplies { replies, end, ended: false })
+    let keepalive = keepalive_interval(metadata).map(|interval| (interval, Box::pin(sleep(interval))));
+    Ok(ProduceReplies { replies, end, ended: false, keepalive })
 }
 
 struct Reader {

@@ -19,9 +19,9 @@ const FRAME_BYTES_MIN: usize = 8;
 const READ_AHEAD_BYTES: usize = 16 << 10;
 /// A longer length is none: something else than the protocol. No configuration allows a request of that size.
 const LENGTH_MAX: usize = 1 << 30;
-/// A client that has sent so much more of a large frame has time for the next: slow lines have such ones too, and who stops
-/// sending holds its memory no longer than others.
-const PROGRESS_BYTES: usize = 1 << 20;
+/// The frame timeout restarts after each so many bytes. With the default of 30 s a client needs 35 kbit/s, and one that stops
+/// sending holds its memory for one timeout.
+const PROGRESS_BYTES: usize = 128 << 10;
 /// The largest request that carries no batches.
 pub(super) const CALL_BYTES_MAX: usize = 4 << 20;
 

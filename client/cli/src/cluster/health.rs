@@ -2,6 +2,7 @@
 
 use super::{causes, partition_names};
 use crate::{
+    command_line::GlobalArgs,
     exit::Exit,
     failure::Failure,
     output::Output,
@@ -36,13 +37,13 @@ struct Problem {
     message: String,
 }
 
-/// Checks the cluster at `addresses`, prints the result, and fails unless the cluster is healthy.
-pub(crate) async fn run(args: &HealthArgs, addresses: &[String], output: Output) -> Result<(), Failure> {
+/// Checks the cluster that `global` names, prints the result, and fails unless the cluster is healthy.
+pub(crate) async fn run(args: &HealthArgs, global: &GlobalArgs, output: Output) -> Result<(), Failure> {
     let (clock, wait) = (Stopwatch::start(), args.wait.map_or(Duration::ZERO, |span| span.0));
     let progress = args.wait.map(|span| Progress::duration(span.0));
     let mut last_summary = String::new();
     let result = loop {
-        let result = check(addresses).await;
+        let result = check(global).await;
         let summary = match &result {
             Ok(status) => problems(status).into_iter().next().map(|problem| problem.message),
             Err(failure) if failure.exit == Exit::Usage => None,
@@ -65,15 +66,15 @@ pub(crate) async fn run(args: &HealthArgs, addresses: &[String], output: Output)
 }
 
 /// Uses a new client each time, so that no reconnect backoff delays the result after a broker has started.
-async fn check(addresses: &[String]) -> Result<ClusterStatus, Failure> {
+async fn check(global: &GlobalArgs) -> Result<ClusterStatus, Failure> {
     let status = async {
-        let client = session::connect(addresses).await?;
+        let client = session::connect(global).await?;
         let status = client.admin().cluster_status().await;
         client.close().await;
         Ok(status?)
     };
     tokio::time::timeout(CHECK_TIMEOUT, status).await.unwrap_or_else(|_elapsed| {
-        let (addresses, seconds) = (addresses.join(", "), CHECK_TIMEOUT.as_secs());
+        let (addresses, seconds) = (global.broker.join(", "), CHECK_TIMEOUT.as_secs());
         let message = format!("no broker responded within {seconds} s at {addresses}");
         Err(cairn_client::AdminError::Unreachable(message).into())
     })
