@@ -118,10 +118,10 @@ fn a_directory_of_a_newer_format_is_refused_and_left_alone() -> Result<()> {
     stop_cleanly(scene.broker().start()?)?;
     let meta = scene.data().join("cairn.meta");
     let text = fs::read_to_string(&meta)?;
-    let body = text.rsplit_once("crc32 = ").context("a sealed file")?.0.replace("format 1\n", "format 2\n");
+    let body = text.rsplit_once("crc32 = ").context("a sealed file")?.0.replace("format 2\n", "format 9\n");
     fs::write(&meta, format!("{body}crc32 = {:08x}\n", crc32fast::hash(body.as_bytes())))?;
     let before = listing(&scene.data())?;
-    refuses(&scene.broker(), FREE_PORT, 3, &["cairn.meta", "format 2", "newer"])?;
+    refuses(&scene.broker(), FREE_PORT, 3, &["cairn.meta", "format 9", "newer"])?;
     let verified = scene.verify(&scene.data())?.expect_code(1)?;
     ensure!(verified.errors.contains("refuses to start on this directory"), "{}", verified.errors);
     ensure!(listing(&scene.data())? == before, "a refused directory was changed");

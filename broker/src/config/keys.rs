@@ -64,6 +64,7 @@ pub const KEYS: &[Key] = &[
     key("insecure", Kind::Switch, "false", "Allow listeners beyond loopback although nobody is authenticated"),
     key("quorum", Kind::Voters, "", "Who decides in a new cluster: ID@HOST:PORT of one, three or five brokers, their internal addresses, with commas; nothing for this broker alone"),
     key("rack", Kind::Name, "", "Where this broker stands: replicas of a partition are spread over racks"),
+    key("feature-level-max", Kind::Number(0, 1_000), "0", "Holds the cluster at this feature level, so that an upgrade can be rolled back; it never lowers the level; 0: no limit"),
     key("stop-with-stdin", Kind::Switch, "false", "Stop, as at SIGTERM, when standard input ends: whoever started this broker is gone"),
     key("log-format", Kind::OneOf(&["text", "json"]), "text", "Format of the log on stderr"),
     key("log-level", Kind::Text, "info", "What is logged: a level, or directives such as info,cairn_broker=debug"),

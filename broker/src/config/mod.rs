@@ -77,6 +77,7 @@ pub struct Config {
     pub stop_with_stdin: bool,
     pub quorum: String,
     pub rack: String,
+    pub feature_level_max: u32,
     pub log_format: LogFormat,
     pub log_level: String,
     pub default_partitions: u32,

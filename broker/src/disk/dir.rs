@@ -12,7 +12,10 @@ use super::{
     DirectoryLock, Disk, DiskResult, LOCK_FILE, SharedDisk, replace_file, replace_files,
     sealed_text::SealedText,
 };
-use crate::ids::{BrokerEpoch, BrokerId, ClusterId, DirectoryId};
+use crate::{
+    ids::{BrokerEpoch, BrokerId, ClusterId, DirectoryId},
+    levels::FeatureLevel,
+};
 use small_files::{
     broker_epoch_from, clean_shutdown_from, encode_broker_epoch, encode_clean_shutdown, encode_meta,
     meta_from, read_small,
@@ -29,8 +32,8 @@ pub const CLEAN_SHUTDOWN_FILE: &str = "clean-shutdown";
 /// The broker's last registration.
 pub const BROKER_EPOCH_FILE: &str = "broker-epoch";
 
-/// The data-directory format that this build writes, and the newest that it reads.
-pub const FORMAT: u32 = 1;
+/// The newest data-directory format that this build reads. The format of `cairn.meta` is the directory's feature level.
+pub const FORMAT: u32 = FeatureLevel::LATEST.get();
 /// Names that a directory may hold without being anybody's: a mount point's, and what a first start leaves that was cut
 /// short before its meta file stood.
 const NOBODYS: &[&str] = &["lost+found", LOCK_FILE, "cairn.meta.tmp"];
@@ -94,7 +97,8 @@ impl DataDirectory {
                 meta
             }
             None => {
-                let meta = DirectoryMeta { directory: identity, broker, cluster: None };
+                let meta =
+                    DirectoryMeta { directory: identity, broker, cluster: None, level: FeatureLevel::FIRST };
                 replace_file(&*disk, path, META_FILE, &encode_meta(meta))?;
                 meta
             }
@@ -108,9 +112,14 @@ impl DataDirectory {
         &self.path
     }
 
-    /// What its meta file says.
+    /// What its meta file says, except for a level that a [`LevelFile`] has written since.
     pub fn meta(&self) -> DirectoryMeta {
         self.meta
+    }
+
+    /// Writes feature levels into `cairn.meta`. Call it after [`Self::write_registration`], which may add the cluster there.
+    pub fn level_file(&self) -> LevelFile {
+        LevelFile { disk: self.disk.clone(), directory: self.path.clone(), meta: self.meta }
     }
 
     /// Makes a registration durable: the cluster, where it is new, and the broker's epoch, before the broker acts upon
@@ -183,6 +192,25 @@ impl DataDirectory {
         let file = self.path.join(BROKER_EPOCH_FILE);
         let text = read_small(&*self.disk, &self.path, BROKER_EPOCH_FILE)?;
         text.map(|text| broker_epoch_from(&file, text)).transpose()
+    }
+}
+
+/// Records the feature level of an open data directory.
+#[derive(Clone)]
+pub struct LevelFile {
+    disk: SharedDisk,
+    directory: PathBuf,
+    meta: DirectoryMeta,
+}
+
+impl LevelFile {
+    /// Durably replaces `cairn.meta` with one of this level. Builds of a lower level then refuse the directory.
+    ///
+    /// # Errors
+    /// The disk's. The file is the old or the new one.
+    pub fn write(&self, level: FeatureLevel) -> DiskResult<()> {
+        let file = encode_meta(DirectoryMeta { level, ..self.meta });
+        replace_file(&*self.disk, &self.directory, META_FILE, &file)
     }
 }
 

@@ -36,7 +36,7 @@ mod os_file;
 pub mod planted;
 mod sealed_text;
 
-pub use dir::{CleanShutdown, DataDirectory, DirectoryError, DirectoryMeta, LastShutdown};
+pub use dir::{CleanShutdown, DataDirectory, DirectoryError, DirectoryMeta, LastShutdown, LevelFile};
 pub use error::{DiskError, DiskErrorKind, DiskResult};
 pub use map::AlignedBuffer;
 pub use os::OsDisk;

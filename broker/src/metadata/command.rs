@@ -2,14 +2,20 @@
 //! wrote is read for ever; a format or command that is not known refuses to start.
 
 use super::{BrokerSet, DiskCondition, Durability, Fitness, LogEnd, Registration};
-use crate::ids::{
-    BrokerEpoch, BrokerId, ClusterId, LeaderEpoch, LogId, PartitionEpoch, TopicId, TopicPartition,
+use crate::{
+    ids::{BrokerEpoch, BrokerId, ClusterId, LeaderEpoch, LogId, PartitionEpoch, TopicId, TopicPartition},
+    levels::{Feature, FeatureLevel},
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The format that this build writes, and the newest that it reads.
-pub(super) const COMMAND_FORMAT: u32 = 2;
+/// The newest format that this build reads.
+const COMMAND_FORMAT: u32 = format_at(FeatureLevel::LATEST);
+
+/// The format of commands and snapshots at a level. Each level has its own, so that builds of lower levels stop at it.
+pub(super) const fn format_at(level: FeatureLevel) -> u32 {
+    if level.allows(Feature::MetadataFormat3) { 3 } else { 2 }
+}
 
 /// By which rules a logged command changes the state: those of the build that wrote it. By others a start would make another state of
 /// the same log than the one that was acted on.
@@ -17,7 +23,7 @@ pub(super) const COMMAND_FORMAT: u32 = 2;
 pub(super) enum Rules {
     /// Of format 1. A move looks at the ISR alone, and says how many replicas later partitions get.
     First,
-    /// Of format 2.
+    /// Of formats 2 and 3.
     #[default]
     Second,
 }
@@ -243,6 +249,13 @@ pub enum Command {
         /// Refused without it: acknowledged records may be lost, and the loss is on record for ever.
         accept_data_loss: bool,
     },
+    /// Raises the cluster's feature level.
+    RaiseLevel {
+        /// The new level.
+        level: FeatureLevel,
+        /// The registrations that reported it, ascending. Rejected unless they are exactly the current ones.
+        brokers: Vec<(BrokerId, BrokerEpoch)>,
+    },
 }
 
 /// How a command stands in the log.
@@ -270,9 +283,13 @@ pub(super) enum CommandProblem {
 }
 
 impl Command {
-    /// As it is logged.
-    pub(super) fn encode(&self) -> Vec<u8> {
-        let envelope = Envelope { format: COMMAND_FORMAT, command: self };
+    /// As it is logged in a cluster at `level`. [`Command::RaiseLevel`] has the format of the level that it raises to.
+    pub(super) fn encode(&self, level: FeatureLevel) -> Vec<u8> {
+        let level = match self {
+            Self::RaiseLevel { level: raised, .. } => *raised,
+            _ => level,
+        };
+        let envelope = Envelope { format: format_at(level), command: self };
         match serde_json::to_vec(&envelope) {
             Ok(bytes) => bytes,
             Err(error) => panic!("a command always has a JSON form: {error}"),
@@ -294,7 +311,7 @@ impl Command {
         // Not by way of a generic value: the body may be large.
         match serde_json::from_slice::<Envelope<Command>>(bytes) {
             Ok(Envelope { format: 1, command }) => Ok((command, Rules::First)),
-            Ok(Envelope { format: COMMAND_FORMAT, command }) => Ok((command, Rules::Second)),
+            Ok(Envelope { format: 2..=COMMAND_FORMAT, command }) => Ok((command, Rules::Second)),
             Ok(envelope) => Err(CommandProblem::NewerFormat { found: envelope.format }),
             Err(error) => match serde_json::from_slice::<FormatOnly>(bytes) {
                 Ok(FormatOnly { format: found }) if found > COMMAND_FORMAT => {

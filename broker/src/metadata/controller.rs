@@ -5,7 +5,7 @@
 use super::{
     ClusterState, Command, ConversationKind, Handle, Liveness, LivenessOptions, PeerTransport, ProposeError,
     heartbeat::Receiver,
-    plan::{plan_brokers, plan_partitions},
+    plan::{plan_brokers, plan_level, plan_partitions},
 };
 use crate::{
     clock::{Monotonic, SharedClock},
@@ -168,7 +168,7 @@ impl Controller {
 
     /// What is to be done, and how long nothing will be if that is nothing.
     fn plan(&mut self, image: &ClusterState) -> (Vec<Command>, Duration) {
-        let now = self.clock.now();
+        let (now, voters) = (self.clock.now(), self.metadata.voter_ids());
         let mut guard = self.receiver.liveness.lock();
         let Some(liveness) = guard.as_mut() else { return (Vec::new(), RETRY_AFTER) };
         liveness.look(image, now);
@@ -177,6 +177,10 @@ impl Controller {
             self.reviewed = now;
             commands = plan_partitions(image, liveness, now);
             liveness.returns.note(image, &commands, now);
+        }
+        if let Some(raise) = plan_level(image, &voters, liveness, now) {
+            // First, so that a new cluster is at its level by the time its last broker is unfenced.
+            commands.insert(0, raise);
         }
         let look_every = liveness.look_every();
         let until = liveness.next_expiry(image).map_or(look_every, |expiry| expiry.since(now));
@@ -191,6 +195,9 @@ fn tell(command: &Command) {
             tracing::warn!(%broker, %epoch, "the broker is gone: others take over what it led");
         }
         Command::UnfenceBroker { broker, epoch } => tracing::info!(%broker, %epoch, "the broker is back"),
+        Command::RaiseLevel { level, .. } => {
+            tracing::info!("every broker supports feature level {level}: raising the cluster to it");
+        }
         _ => {}
     }
 }

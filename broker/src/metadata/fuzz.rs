@@ -2,14 +2,14 @@
 //! decoded again. Each answers whether anything decoded. Property tests and fuzz targets call them.
 
 use super::{ClusterState, Command, quorum::LogPoint, snapshot};
+use crate::levels::FeatureLevel;
 
 /// Bytes as a snapshot file; also with its head put right, so that the JSON is read too.
 pub fn metadata_snapshot(data: &[u8]) -> bool {
     let mut decoded = false;
     let json = data.get(snapshot::HEADER_BYTES..).unwrap_or_default();
-    for file in
-        [data.to_vec(), snapshot::file_of(1, json), snapshot::file_of(2, json), snapshot::file_of(1, data)]
-    {
+    let reframed = (1..=snapshot::SNAPSHOT_FORMAT).map(|format| snapshot::file_of(format, json));
+    for file in reframed.chain([data.to_vec(), snapshot::file_of(1, data)]) {
         if let Ok((state, log)) = snapshot::decode(&file) {
             comes_back(&state, log.as_ref());
             decoded = true;
@@ -21,7 +21,7 @@ pub fn metadata_snapshot(data: &[u8]) -> bool {
 /// Bytes as a logged command. One that decodes is applied or refused, and the state that it leads to can be stored.
 pub fn metadata_command(data: &[u8]) -> bool {
     let Ok(command) = Command::decode(data) else { return false };
-    let again = Command::decode(&command.encode());
+    let again = Command::decode(&command.encode(FeatureLevel::LATEST));
     assert_eq!(again.ok().as_ref(), Some(&command), "a command says the same after a round trip");
     let mut state = sample_state();
     let index = state.index.next();

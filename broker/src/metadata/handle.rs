@@ -11,6 +11,7 @@ use crate::{
     clock::{Monotonic, SharedClock},
     disk::SharedDisk,
     ids::{BrokerId, MetadataIndex},
+    levels::FeatureLevel,
     storage::{CommitDriver, ScrubOptions},
 };
 use bytes::Bytes;
@@ -49,6 +50,8 @@ pub struct MetadataOptions {
     pub proposal_timeout: Duration,
     /// How its log is read again to find damage: a snapshot takes the place of damaged entries.
     pub scrub: ScrubOptions,
+    /// The highest feature level that this broker reports, unless the cluster's is higher already.
+    pub level_limit: FeatureLevel,
 }
 
 impl Default for MetadataOptions {
@@ -62,6 +65,7 @@ impl Default for MetadataOptions {
             session_timeout: Duration::from_secs(2),
             proposal_timeout: Duration::from_secs(10),
             scrub: ScrubOptions::default(),
+            level_limit: FeatureLevel::LATEST,
         }
     }
 }
@@ -166,6 +170,16 @@ impl Handle {
     /// What this broker knows of the quorum, and every later view. Never a reason to act: see [`QuorumView`].
     pub fn quorum(&self) -> watch::Receiver<QuorumView> {
         self.inner.shared.view.subscribe()
+    }
+
+    /// The voters in the current view, ascending. Empty until the quorum is known.
+    pub fn voter_ids(&self) -> Vec<BrokerId> {
+        self.inner.shared.view.borrow().voters.iter().map(|voter| voter.broker).collect()
+    }
+
+    /// See [`MetadataOptions::level_limit`].
+    pub fn level_limit(&self) -> FeatureLevel {
+        self.inner.shared.options.level_limit
     }
 
     /// Where a voter may be reached now, the likeliest address first.
@@ -343,7 +357,7 @@ impl Handle {
         if let Some(failure) = failures.borrow().clone() {
             return Err(ProposeError::Failed(failure));
         }
-        let bytes = command.encode();
+        let bytes = self.image().encode_proposal(command)?;
         if bytes.len() > COMMAND_BYTES_MAX {
             return Err(ProposeError::TooLarge { bytes: bytes.len(), bytes_max: COMMAND_BYTES_MAX });
         }

@@ -113,11 +113,15 @@ async fn try_to_join(
 
 /// Follows the life before, whichever that was: who asks is alive.
 async fn register(metadata: &Handle, mut registration: Registration) -> Result<Committed, ProposeError> {
+    let level_max = || metadata.image().level_to_register(metadata.level_limit());
     loop {
+        registration.level_max = level_max();
         match metadata.propose(Command::RegisterBroker(registration.clone())).await {
             Err(ProposeError::Rejected(Rejection::RegisteredMeanwhile { epoch, .. })) => {
                 registration.follows = Some(epoch);
             }
+            // The cluster's level is higher than this broker's image showed. The image has caught up with the rejection.
+            Err(ProposeError::Rejected(_)) if registration.level_max != level_max() => {}
             answer => return answer,
         }
     }

@@ -6,6 +6,7 @@ use super::{ClusterState, DiskCondition, returns::Returns};
 use crate::{
     clock::Monotonic,
     ids::{BrokerEpoch, BrokerId, MetadataIndex},
+    levels::FeatureLevel,
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, time::Duration};
@@ -43,6 +44,9 @@ pub struct Heartbeat {
     /// What it can do with its data directory.
     #[serde(default)]
     pub disk: DiskCondition,
+    /// The highest feature level that it accepts. Builds of level 1 omit the field, and ignore it.
+    #[serde(default)]
+    pub level_max: FeatureLevel,
 }
 
 /// Whether a broker is there.

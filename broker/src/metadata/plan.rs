@@ -6,6 +6,8 @@
 //! leaders that cannot write while others in sync can, away from brokers that are being emptied, also where they were only on their
 //! way there, and the broker's own topics to as many replicas as new ones get. And moves are ended that nothing else ends.
 
+pub use super::state::feature_level::{plan_level, plan_level_alone};
+
 use super::{
     ClusterState, Command, DiskCondition, Liveness, PartitionRecord, Presence, placement::Places,
     standing::Standing,

@@ -1,7 +1,10 @@
 //! What a broker says of itself when its process life begins: enough to judge how the life before ended.
 
 use super::Endpoints;
-use crate::ids::{BrokerEpoch, BrokerId, DirectoryId, IncarnationId, LogId};
+use crate::{
+    ids::{BrokerEpoch, BrokerId, DirectoryId, IncarnationId, LogId},
+    levels::FeatureLevel,
+};
 use serde::{Deserialize, Serialize};
 
 /// What a broker says of itself at every start.
@@ -35,4 +38,7 @@ pub struct Registration {
     /// Logs of which recovery cannot exclude that it lost what was synced.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub suspect_logs: Vec<LogId>,
+    /// The highest feature level that the broker accepts. Absent at level 1, required from level 2 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub level_max: Option<FeatureLevel>,
 }

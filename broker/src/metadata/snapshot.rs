@@ -9,11 +9,11 @@
 //!       24..    the JSON, to the end of the file
 //! ```
 //! Numbers are big-endian. Format 1 is a snapshot of a log whose indexes are the commands' own; format 2 says where in the
-//! quorum's log it stands, and who its members were.
+//! quorum's log it stands, and who its members were. Format 3 is written from feature level 2 on.
 
 use super::{
     BrokerRecord, ClusterState, DamagedFile, DeletedTopic, MetadataError, PartitionRecord, Topic,
-    TopicConfig, quorum::LogPoint, topic_name,
+    TopicConfig, command::format_at, quorum::LogPoint, topic_name,
 };
 use crate::{
     disk::{Disk, DiskError, DiskErrorKind, read_file, replace_file},
@@ -25,8 +25,8 @@ use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 /// The two copies, in the metadata directory.
 pub(super) const SNAPSHOT_FILES: [&str; 2] = ["snapshot", "snapshot.copy"];
-/// The format that this build writes, and the newest that it reads.
-pub(super) const SNAPSHOT_FORMAT: u32 = 2;
+/// The newest format that this build reads.
+pub(super) const SNAPSHOT_FORMAT: u32 = format_at(FeatureLevel::LATEST);
 /// That of the first version, without its place in the quorum's log.
 const FORMAT_WITHOUT_POINT: u32 = 1;
 
@@ -76,7 +76,12 @@ pub(super) enum SnapshotProblem {
     Damaged(String),
 }
 
-/// The whole file. Without a point it has the first format.
+/// The format of a snapshot at this level, with or without its place in the quorum's log.
+fn format_of(level: FeatureLevel, has_point: bool) -> u32 {
+    if has_point || level > FeatureLevel::FIRST { format_at(level) } else { FORMAT_WITHOUT_POINT }
+}
+
+/// The whole file.
 pub(super) fn encode(state: &ClusterState, log: Option<&LogPoint>) -> Vec<u8> {
     let outgoing = Outgoing {
         cluster: state.cluster,
@@ -93,7 +98,7 @@ pub(super) fn encode(state: &ClusterState, log: Option<&LogPoint>) -> Vec<u8> {
     if let Err(error) = serde_json::to_writer(&mut json, &outgoing) {
         panic!("a state always has a JSON form: {error}");
     }
-    file_of(if log.is_some() { SNAPSHOT_FORMAT } else { FORMAT_WITHOUT_POINT }, &json)
+    file_of(format_of(state.feature_level, log.is_some()), &json)
 }
 
 /// The file that holds this JSON.
@@ -148,7 +153,13 @@ pub(super) fn decode(file: &[u8]) -> Result<Placed, SnapshotProblem> {
     let mut incoming: Incoming =
         serde_json::from_slice(json).map_err(|error| SnapshotProblem::Damaged(error.to_string()))?;
     let log = incoming.log.take();
-    if log.is_some() != (format == SNAPSHOT_FORMAT) || log.as_ref().is_some_and(|log| !log.is_possible()) {
+    let level = incoming.feature_level;
+    if !(FeatureLevel::FIRST..=FeatureLevel::LATEST).contains(&level)
+        || format != format_of(level, log.is_some())
+    {
+        return Err(damaged("its format does not match its feature level and its place in the log"));
+    }
+    if log.as_ref().is_some_and(|log| !log.is_possible()) {
         return Err(damaged("its place in the log cannot be"));
     }
     Ok((build(incoming).map_err(SnapshotProblem::Damaged)?, log))

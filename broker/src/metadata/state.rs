@@ -1,6 +1,8 @@
 //! The cluster's state as a value. Commands change it in [`ClusterState::apply`] and nowhere else; whoever applies the
 //! same commands has the same state. Clones share everything that did not change.
 
+pub(super) mod feature_level;
+
 use super::{
     BrokerRecord, Command, DeletedTopic, Outcome, PartitionRecord, Rejection, Topic, command::Rules,
     topic_name,
@@ -137,6 +139,7 @@ impl ClusterState {
         if self.cluster.is_none() {
             return Err(Rejection::NotFormed);
         }
+        self.check_level(command)?;
         match command {
             Command::FormCluster { .. } => Err(Rejection::AlreadyFormed),
             Command::RegisterBroker(registration) => self.register_broker(registration),
@@ -152,6 +155,7 @@ impl ClusterState {
             Command::AllocateProducerIds { count } => self.allocate_producer_ids(*count),
             Command::ChangePartition { .. } => self.change_partition(command),
             Command::ConfirmDurability { .. } => self.confirm_durability(command),
+            Command::RaiseLevel { level, brokers } => self.raise_level(*level, brokers),
             _ => self.change_more(command),
         }
     }
@@ -231,6 +235,14 @@ pub enum MetadataPlant {
     EligibleKept,
     /// A replica joins the ISR whatever process life it caught up in.
     BrokerEpochUnchecked,
+    /// The feature level rises without a report from a fenced broker.
+    FencedNotCounted,
+    /// Commands get the newest format, whatever the cluster's level.
+    NewestFormatStamped,
+    /// A topic setting is accepted below its feature level.
+    SettingNotGated,
+    /// The store may write a level's formats before `cairn.meta` records that level.
+    DirectoryMarkedLate,
 }
 
 impl ClusterState {

@@ -2,6 +2,7 @@
 //! refused with the nearest name it has; what is out of range is answered with the range.
 
 use super::Durability;
+use crate::levels::{Feature, FeatureLevel};
 use cairn_proto::record::Compression;
 use std::collections::BTreeMap;
 
@@ -43,6 +44,8 @@ pub struct Setting {
     pub default: &'static str,
     /// One sentence, with the unit.
     pub documentation: &'static str,
+    /// The feature that a cluster needs for this setting; `None` for the settings of level 1.
+    pub feature: Option<Feature>,
 }
 
 /// A week.
@@ -76,6 +79,9 @@ const FLUSH_MS: &str = "flush.ms";
 const COMPRESSION_TYPE: &str = "compression.type";
 /// Also decides the partitions' records.
 pub const DURABILITY: &str = "durability";
+/// Exists only in unit tests, which need a setting above level 1.
+#[cfg(test)]
+pub(crate) const LEVEL_TWO_SETTING: &str = "test.level.two";
 
 /// All settings.
 pub const SETTINGS: &[Setting] = &[
@@ -84,108 +90,134 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Number { min: -1, max: i64::MAX },
         default: WEEK_MS,
         documentation: "Segments are deleted once their newest record is older than this, in milliseconds; -1 for never.",
+        feature: None,
     },
     Setting {
         name: RETENTION_BYTES,
         kind: Kind::Number { min: -1, max: i64::MAX },
         default: "-1",
         documentation: "The oldest segments of a partition are deleted while it is larger than this, in bytes; -1 for no limit.",
+        feature: None,
     },
     Setting {
         name: SEGMENT_BYTES,
         kind: Kind::Number { min: 64 << 10, max: i32::MAX as i64 },
         default: "268435456",
         documentation: "A new segment is begun before one would exceed this, in bytes.",
+        feature: None,
     },
     Setting {
         name: SEGMENT_MS,
         kind: Kind::Number { min: 1, max: i64::MAX },
         default: WEEK_MS,
         documentation: "A new segment is begun by the first append after the oldest record of one is older than this, in milliseconds.",
+        feature: None,
     },
     Setting {
         name: MAX_MESSAGE_BYTES,
         kind: Kind::Number { min: 1024, max: MAX_MESSAGE_BYTES_MAX as i64 },
         default: "1048576",
         documentation: "The largest record batch that is accepted, in bytes as sent.",
+        feature: None,
     },
     Setting {
         name: MIN_INSYNC_REPLICAS,
         kind: Kind::Number { min: 1, max: i32::MAX as i64 },
         default: MIN_INSYNC_REPLICAS_DEFAULT,
         documentation: "With acks=all, how many replicas must be in sync; more than there are replicas count as all of them.",
+        feature: None,
     },
     Setting {
         name: TIMESTAMP_TYPE,
         kind: Kind::Choice(&["CreateTime", "LogAppendTime"]),
         default: "CreateTime",
         documentation: "Whether records keep the producer's timestamps or get the broker's at append.",
+        feature: None,
     },
     Setting {
         name: TIMESTAMP_AFTER_MAX_MS,
         kind: Kind::Number { min: 0, max: i64::MAX },
         default: "3600000",
         documentation: "Records stamped by the producer further than this ahead of the broker's clock are refused, in milliseconds.",
+        feature: None,
     },
     Setting {
         name: TIMESTAMP_BEFORE_MAX_MS,
         kind: Kind::Number { min: 0, max: i64::MAX },
         default: FOREVER,
         documentation: "Records stamped by the producer further than this behind the broker's clock are refused, in milliseconds.",
+        feature: None,
     },
     Setting {
         name: CLEANUP_POLICY,
         kind: Kind::List(&["delete", "compact"]),
         default: "delete",
         documentation: "What happens to old records: delete removes old segments by age and size, compact keeps the last record of each key; both may be given.",
+        feature: None,
     },
     Setting {
         name: DELETE_RETENTION_MS,
         kind: Kind::Number { min: 0, max: i64::MAX },
         default: "86400000",
         documentation: "In a compacted topic a record without a value stays at least this long behind the compaction that removed what it deletes, in milliseconds.",
+        feature: None,
     },
     Setting {
         name: MIN_CLEANABLE_DIRTY_RATIO,
         kind: Kind::Ratio,
         default: "0.5",
         documentation: "A partition is compacted once more than this share of the bytes in its closed segments was never compacted.",
+        feature: None,
     },
     Setting {
         name: MIN_COMPACTION_LAG_MS,
         kind: Kind::Number { min: 0, max: i64::MAX },
         default: "0",
         documentation: "Records younger than this are not compacted, in milliseconds since their append.",
+        feature: None,
     },
     Setting {
         name: MAX_COMPACTION_LAG_MS,
         kind: Kind::Number { min: 1, max: i64::MAX },
         default: FOREVER,
         documentation: "A partition is compacted, whatever its share, once a record that never was is older than this, in milliseconds since its append.",
+        feature: None,
     },
     Setting {
         name: COMPRESSION_TYPE,
         kind: Kind::Choice(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]),
         default: "producer",
         documentation: "Which compression batches are stored with: with producer as they were sent, which costs the broker nothing.",
+        feature: None,
     },
     Setting {
         name: FLUSH_MESSAGES,
         kind: Kind::Number { min: 1, max: i64::MAX },
         default: FOREVER,
         documentation: "Records are synced at least once in so many. If it is set, each is synced as soon as the disk can, which is more often; 1 asks for durability=fsync.",
+        feature: None,
     },
     Setting {
         name: FLUSH_MS,
         kind: Kind::Number { min: 0, max: i64::MAX },
         default: FOREVER,
         documentation: "Records are synced at least this often, in milliseconds. If it is set, each is synced as soon as the disk can, which is more often.",
+        feature: None,
     },
     Setting {
         name: DURABILITY,
         kind: Kind::Choice(&["fsync", "async"]),
         default: "fsync",
         documentation: "Whether an acknowledgement waits until the record is synced, or only until it is written: then it is synced within a fifth of a second.",
+        feature: None,
+    },
+    #[cfg(test)]
+    Setting {
+        name: LEVEL_TWO_SETTING,
+        kind: Kind::Ratio,
+        default: "0",
+        documentation: "Has no effect.",
+        feature: Some(Feature::MetadataFormat3),
     },
 ];
 
@@ -209,6 +241,18 @@ pub enum ConfigError {
         value: String,
         /// What it may be.
         allowed: String,
+    },
+    /// The cluster's feature level is too low for the setting.
+    #[error(
+        "{name} needs feature level {needed}, but the cluster is at level {level}: finish the upgrade (cairn cluster status names the brokers that hold it back)"
+    )]
+    NeedsLevel {
+        /// The setting.
+        name: &'static str,
+        /// The lowest level that has it.
+        needed: FeatureLevel,
+        /// The cluster's level.
+        level: FeatureLevel,
     },
     /// Two settings that cannot both be met.
     #[error("{name} = {value} and {other} = {other_value} cannot both be met: {reason}")]
@@ -292,6 +336,16 @@ pub fn setting(name: &str) -> Result<&'static Setting, ConfigError> {
         })
         .map_or("", |setting| setting.name);
     Err(ConfigError::Unknown { name: shown, nearest })
+}
+
+/// Rejects a setting that `level` does not allow. Unknown names pass: [`setting`] rejects them.
+pub(super) fn check_level(name: &str, level: FeatureLevel) -> Result<(), ConfigError> {
+    match SETTINGS.iter().find(|setting| setting.name == name) {
+        Some(Setting { name, feature: Some(feature), .. }) if !level.allows(*feature) => {
+            Err(ConfigError::NeedsLevel { name, needed: feature.level(), level })
+        }
+        _ => Ok(()),
+    }
 }
 
 impl Setting {

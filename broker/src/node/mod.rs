@@ -25,7 +25,7 @@ use crate::{
     listener::{grpc, kafka},
     metadata::{self, Handle, Heartbeats, MetadataFailure},
     replication::Replicas,
-    service::{Applier, Broker, MaintenanceThread, Phase, WaitingBroker},
+    service::{Applier, Broker, LevelFollower, MaintenanceThread, Phase, WaitingBroker},
     telemetry::metrics::Metrics,
 };
 use company::{Company, Member};
@@ -133,7 +133,8 @@ impl Node {
         state.readiness.set(Phase::Starting("waiting for the controller to let the broker in".into()));
         let Opened { metadata, replicas, .. } = opened;
         let Registered { directory, epoch, image } = registered;
-        let (applier, images) = Applier::start(metadata.clone(), replicas.clone(), image).await;
+        let level = LevelFollower::new(directory.meta().broker, epoch, directory.level_file());
+        let (applier, images) = Applier::start(metadata.clone(), replicas.clone(), level, image).await;
         followers.spawn(applier.run(follow.clone()));
         let member =
             Member { metadata: &metadata, replicas: &replicas, epoch, images: &images, stop: &follow };

@@ -56,6 +56,7 @@ pub(super) async fn register(
         disk_epoch: directory.broker_epoch().map_err(StartError::Directory)?,
         boot_id: opened.boot_id.clone(),
         suspect_logs: suspect_logs(opened),
+        level_max: None,
     };
     let Joined { cluster, epoch } =
         join(&opened.metadata, &registration, &directory, readiness, session_timeout).await?;

@@ -6,6 +6,7 @@ use crate::{
     config::{CacheBypass, Config},
     disk::{DataDirectory, LastShutdown, SharedDisk},
     ids::{BrokerId, DirectoryId, LogId},
+    levels::FeatureLevel,
     metadata::{Handle, METADATA_DIRECTORY, MetadataOptions, MetadataSetup, PeerTransport, Voter},
     replication::{
         CommitDriver, Lanes, RecoveryReport, Replicas, ReplicasOptions, ReplicasSetup, StoreOptions,
@@ -76,7 +77,7 @@ pub(super) async fn open_stores(
         disk,
         path: directory.path().join("data"),
         broker: directory.meta().broker,
-        options: replicas_options(config),
+        options: replicas_options(config, directory.meta().level),
         clock,
         driver: CommitDriver::Thread,
         lanes: Lanes::Threads(config.append_lanes),
@@ -102,6 +103,10 @@ fn metadata_setup(opening: &Opening<'_>) -> MetadataSetup {
             scrub: scrub_options(config),
             election_timeout: Duration::from_millis(config.election_timeout_ms),
             session_timeout: Duration::from_millis(config.session_timeout_ms),
+            level_limit: match config.feature_level_max {
+                0 => FeatureLevel::LATEST,
+                limit => FeatureLevel(limit),
+            },
             ..MetadataOptions::default()
         },
         clock: Arc::clone(clock),
@@ -136,7 +141,7 @@ async fn open_replicas(setup: ReplicasSetup) -> Result<(Replicas, RecoveryReport
     .await
 }
 
-fn replicas_options(config: &Config) -> ReplicasOptions {
+fn replicas_options(config: &Config, feature_level: FeatureLevel) -> ReplicasOptions {
     ReplicasOptions {
         store: StoreOptions {
             journal: JournalOptions {
@@ -163,6 +168,7 @@ fn replicas_options(config: &Config) -> ReplicasOptions {
             },
             scrub: scrub_options(config),
             producer_expiry_ms: config.producer_expiry_ms,
+            feature_level,
             ..StoreOptions::default()
         },
         lag_time: Duration::from_millis(config.replica_lag_time_ms),

@@ -2,7 +2,7 @@
 //! to everybody else. Whoever sees an image here can rely on this broker acting on it. What the replicas have done is told
 //! to the metadata, so that a log that vanishes later is missed.
 
-use super::offsets_topic;
+use super::{LevelFollower, offsets_topic};
 use crate::{
     metadata::{ClusterState, Command, Handle},
     replication::Replicas,
@@ -23,6 +23,7 @@ pub type AppliedImages = watch::Receiver<Arc<ClusterState>>;
 pub struct Applier {
     metadata: Handle,
     replicas: Replicas,
+    level: LevelFollower,
     applied: watch::Sender<Arc<ClusterState>>,
     /// The metadata did not take all that it was told: it is told again after a while.
     untold: bool,
@@ -33,10 +34,11 @@ impl Applier {
     pub async fn start(
         metadata: Handle,
         replicas: Replicas,
+        level: LevelFollower,
         first: Arc<ClusterState>,
     ) -> (Self, AppliedImages) {
         let (applied, images) = watch::channel(Arc::clone(&first));
-        let mut applier = Self { metadata, replicas, applied, untold: false };
+        let mut applier = Self { metadata, replicas, level, applied, untold: false };
         applier.apply(first).await;
         (applier, images)
     }
@@ -49,16 +51,16 @@ impl Applier {
         news.mark_changed();
         let mut own_news = self.replicas.news();
         loop {
-            let mut has_own = false;
+            let (mut has_own, must_retry) = (false, self.untold || self.level.is_failing());
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = news.changed() => if changed.is_err() { return },
                 Ok(()) = own_news.changed() => has_own = true,
-                () = tokio::time::sleep(TELL_AGAIN_AFTER), if self.untold => {}
+                () = tokio::time::sleep(TELL_AGAIN_AFTER), if must_retry => {}
             }
             let image = news.borrow_and_update().clone();
             let newer = image.index > self.applied.borrow().index;
-            if newer || has_own || self.untold {
+            if newer || has_own || must_retry {
                 self.apply(image).await;
             }
         }
@@ -68,6 +70,7 @@ impl Applier {
     /// and only then is the image shown. What the metadata does not take is offered again later.
     async fn apply(&mut self, mut image: Arc<ClusterState>) {
         loop {
+            image = self.level.follow(&self.metadata, &self.replicas, image).await;
             let (replicas, next) = (self.replicas.clone(), Arc::clone(&image));
             let Ok(mut news) = tokio::task::spawn_blocking(move || replicas.apply_image(&next)).await else {
                 // Only when the process ends.

@@ -70,7 +70,11 @@ impl ConfigChanges {
             Self::Replace(values) => {
                 all_different(values.iter().map(|(name, _)| name))?;
                 set.extend(values);
-                let settings = topic_config::SETTINGS.iter().map(|setting| setting.name);
+                // Even a reset is rejected below a setting's feature level, so a gated one is named only if it is set.
+                let settings = topic_config::SETTINGS
+                    .iter()
+                    .filter(|setting| setting.feature.is_none() || present.contains_key(setting.name))
+                    .map(|setting| setting.name);
                 reset.extend(settings.filter(|name| !set.contains_key(*name)).map(str::to_owned));
             }
             Self::Each(changes) => {
@@ -192,8 +196,18 @@ mod tests {
         let values = vec![("retention.ms".to_owned(), "1".to_owned())];
         let (set, reset) = ConfigChanges::Replace(values).resolve(&map(&[])).expect("changes");
         assert_eq!(set, map(&[("retention.ms", "1")]));
-        assert_eq!(reset.len(), topic_config::SETTINGS.len() - 1);
+        let ungated = topic_config::SETTINGS.iter().filter(|setting| setting.feature.is_none());
+        assert_eq!(reset.len(), ungated.count() - 1);
         assert!(!reset.contains(&"retention.ms".to_owned()) && reset.contains(&"segment.ms".to_owned()));
+    }
+
+    #[test]
+    fn replacing_resets_a_gated_setting_only_if_it_is_set() {
+        let gated = topic_config::LEVEL_TWO_SETTING;
+        for (present, is_reset) in [(map(&[]), false), (map(&[(gated, "1")]), true)] {
+            let (_, reset) = ConfigChanges::Replace(Vec::new()).resolve(&present).expect("changes");
+            assert_eq!(reset.iter().any(|name| name == gated), is_reset);
+        }
     }
 
     #[test]

@@ -199,6 +199,10 @@ mod tests {
         let known = |name: &str| BROKER_NAMES.iter().any(|(topic, _)| *topic == name);
         let unknown: Vec<_> =
             topic_config::SETTINGS.iter().map(|setting| setting.name).filter(|name| !known(name)).collect();
-        assert_eq!(unknown, ["durability"], "settings that Kafka does not have at the broker");
+        assert_eq!(
+            unknown,
+            ["durability", topic_config::LEVEL_TWO_SETTING],
+            "settings that Kafka does not have at the broker"
+        );
     }
 }

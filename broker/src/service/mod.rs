@@ -8,6 +8,7 @@ mod config_changes;
 mod configs;
 mod disk_reports;
 mod elections;
+mod feature_level;
 mod fetch;
 mod fetch_once;
 mod groups;
@@ -41,6 +42,7 @@ pub use configs::{
 };
 pub use disk_reports::DiskReports;
 pub use elections::{ElectionError, LossyElection, NamedPartition};
+pub use feature_level::{LevelFollower, record_level};
 pub use fetch::{FetchSession, Push, Subscription};
 pub use fetch_once::FetchOnce;
 pub use groups::GroupCallError;

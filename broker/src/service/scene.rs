@@ -36,6 +36,7 @@ pub(super) fn registration(broker: u32) -> Registration {
         disk_epoch: None,
         boot_id: None,
         suspect_logs: Vec::new(),
+        level_max: None,
     }
 }
 

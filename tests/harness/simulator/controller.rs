@@ -6,7 +6,7 @@ use cairn_broker::{
     ids::BrokerId,
     metadata::{
         ClusterState, Command, Heartbeat, Liveness, LivenessOptions,
-        plan::{plan_brokers, plan_partitions},
+        plan::{plan_brokers, plan_level, plan_partitions},
     },
 };
 use std::time::Duration;
@@ -45,6 +45,7 @@ impl Controller {
     pub(super) fn decide(
         &mut self,
         image: &ClusterState,
+        voters: &[BrokerId],
         now: Monotonic,
         is_closed: impl Fn(BrokerId) -> bool,
     ) -> Vec<Command> {
@@ -54,11 +55,11 @@ impl Controller {
                 self.liveness.closed(broker, epoch);
             }
         }
-        let commands = plan_brokers(image, &self.liveness, now);
-        if !commands.is_empty() || now.since(self.reviewed) < REVIEW_EVERY {
-            return commands;
+        let mut commands = plan_brokers(image, &self.liveness, now);
+        if commands.is_empty() && now.since(self.reviewed) >= REVIEW_EVERY {
+            self.reviewed = now;
+            commands = plan_partitions(image, &self.liveness, now);
         }
-        self.reviewed = now;
-        plan_partitions(image, &self.liveness, now)
+        plan_level(image, voters, &self.liveness, now).into_iter().chain(commands).collect()
     }
 }

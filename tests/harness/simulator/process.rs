@@ -22,6 +22,7 @@ use cairn_broker::{
     ids::{BrokerEpoch, BrokerId, DirectoryId, IncarnationId, LogId, MetadataIndex, Offset, TopicPartition},
     metadata::{ClusterState, Command, Endpoints, Registration},
     replication::{Acks, CommitDriver, Lanes, Produced, RecoveryReport, Replicas, ReplicasSetup, Residency},
+    service::record_level,
 };
 use parking_lot::Mutex;
 use rand::{Rng, seq::IndexedRandom};
@@ -89,11 +90,13 @@ impl Process {
         let disk = stage.settings.disk_plant.map_or(disk.clone(), |plant| plant.over(disk));
         let (directory, last) = open_directory(disk.clone(), id, &mut stage.random)?;
         let disk_epoch = directory.broker_epoch()?;
+        let mut options = stage.settings.replicas.clone();
+        options.store.feature_level = directory.meta().level;
         let (replicas, report) = Replicas::open(ReplicasSetup {
             disk,
             path: directory.path().join("data"),
             broker: id,
-            options: stage.settings.replicas.clone(),
+            options,
             clock: Arc::new(machine.clock.clone()),
             driver: CommitDriver::Stepped,
             lanes: Lanes::Inline,
@@ -112,6 +115,7 @@ impl Process {
             disk_epoch,
             boot_id: Some(machine.boot.to_string()),
             suspect_logs: suspect_logs(&replicas, &report),
+            level_max: None,
         };
         stage
             .note(format_args!("b{id} starts: life {}, disk epoch {disk_epoch:?}, {report:?}", machine.life));
@@ -225,6 +229,8 @@ impl Process {
             None if !self.proposals.is_open(&Purpose::Register) => {
                 let known = self.image.broker(self.id).map_or(BrokerEpoch(0), |record| record.epoch);
                 self.registration.follows.get_or_insert(known);
+                self.registration.level_max =
+                    self.image.level_to_register(stage.settings.level_limit(stage.now()));
                 let command = Command::RegisterBroker(self.registration.clone());
                 self.propose(command, Purpose::Register, stage);
             }
@@ -279,8 +285,9 @@ impl Process {
 
     fn follow_image(&mut self, stage: &mut Stage) {
         self.image_news.mark_unchanged();
+        let recorded = record_level(&self.directory.level_file(), &self.replicas, &self.image);
         let commands = self.replicas.apply_image(&self.image);
-        self.tells = !commands.is_empty();
+        self.tells = !commands.is_empty() || recorded.is_err();
         for command in commands {
             self.propose(command, Purpose::Tell, stage);
         }

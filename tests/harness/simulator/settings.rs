@@ -2,7 +2,7 @@
 
 use super::{Scenario, Storm};
 use crate::storage::{planted::DiskPlant, small_store_options};
-use cairn_broker::replication::ReplicasOptions;
+use cairn_broker::{levels::FeatureLevel, replication::ReplicasOptions};
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use std::time::Duration;
@@ -28,11 +28,18 @@ pub(super) struct Settings {
     pub(super) stormy: Duration,
     /// How long it may take behind the last fault until all is well.
     pub(super) healing: Duration,
+    /// Brokers hold feature level 1 until then, so that some worlds raise it in the middle of their faults.
+    level_held_until: Duration,
     pub(super) replicas: ReplicasOptions,
     pub(super) disk_plant: Option<DiskPlant>,
 }
 
 impl Settings {
+    /// Every broker's `--feature-level-max` at this time.
+    pub(super) fn level_limit(&self, now: Duration) -> FeatureLevel {
+        if now < self.level_held_until { FeatureLevel::FIRST } else { FeatureLevel::LATEST }
+    }
+
     pub(super) fn sample(random: &mut ChaCha8Rng, scenario: &Scenario) -> Self {
         let Scenario { plants, storm, .. } = scenario;
         let mut replicas = ReplicasOptions {
@@ -60,6 +67,11 @@ impl Settings {
             sync_ms_max: 250,
             stormy: Duration::from_secs(random.random_range(10..=25)),
             healing: Duration::from_secs(60),
+            level_held_until: Duration::from_secs(if random.random_bool(0.3) {
+                random.random_range(1..=10)
+            } else {
+                0
+            }),
             replicas,
             disk_plant: plants.disk,
         }

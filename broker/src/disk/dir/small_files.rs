@@ -8,12 +8,15 @@ use crate::{
         sealed_text::{self, Damage, SealedText},
     },
     ids::{BrokerEpoch, BrokerId, ClusterId, DirectoryId},
+    levels::FeatureLevel,
 };
 use std::{fmt::Debug, path::Path, str::FromStr};
 use uuid::Uuid;
 
 /// No small file is longer.
 const SMALL_FILE_BYTES_MAX: usize = 4096;
+/// The format of `clean-shutdown` and `broker-epoch`, at every feature level.
+const EPOCH_FILES_FORMAT: u32 = 1;
 
 /// What `cairn.meta` says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +27,8 @@ pub struct DirectoryMeta {
     pub broker: BrokerId,
     /// `None` until the broker has formed or joined a cluster.
     pub cluster: Option<ClusterId>,
+    /// The highest level whose formats the stores may contain. It is stored as the file's format number.
+    pub level: FeatureLevel,
 }
 
 /// Left by a clean shutdown, after everything else was durable.
@@ -61,16 +66,18 @@ pub(super) fn read_small(
 pub(super) fn encode_meta(meta: DirectoryMeta) -> Vec<u8> {
     let mut lines = vec![("directory", meta.directory.to_string()), ("broker", meta.broker.to_string())];
     lines.extend(meta.cluster.map(|cluster| ("cluster", cluster.to_string())));
-    sealed_text::encode(META_FILE, FORMAT, &lines)
+    sealed_text::encode(META_FILE, meta.level.get(), &lines)
 }
 
 /// What `cairn.meta` says.
 pub(super) fn meta_from(file: &Path, text: SealedText) -> Result<DirectoryMeta, DirectoryError> {
+    let level = FeatureLevel(text.format).max(FeatureLevel::FIRST);
     let mut lines = Lines::of(file, text);
     let meta = DirectoryMeta {
         directory: DirectoryId(lines.required::<Uuid>("directory")?),
         broker: BrokerId(lines.required("broker")?),
         cluster: lines.optional::<Uuid>("cluster")?.map(ClusterId),
+        level,
     };
     lines.nothing_more()?;
     Ok(meta)
@@ -80,7 +87,7 @@ pub(super) fn meta_from(file: &Path, text: SealedText) -> Result<DirectoryMeta, 
 pub(super) fn encode_clean_shutdown(clean: &CleanShutdown) -> Vec<u8> {
     let mut lines = vec![("broker-epoch", clean.broker_epoch.to_string())];
     lines.extend(clean.boot_id.clone().map(|boot_id| ("boot", boot_id)));
-    sealed_text::encode(CLEAN_SHUTDOWN_FILE, FORMAT, &lines)
+    sealed_text::encode(CLEAN_SHUTDOWN_FILE, EPOCH_FILES_FORMAT, &lines)
 }
 
 /// What `clean-shutdown` says.
@@ -96,7 +103,7 @@ pub(super) fn clean_shutdown_from(file: &Path, text: SealedText) -> Result<Clean
 
 /// The bytes of `broker-epoch`.
 pub(super) fn encode_broker_epoch(epoch: BrokerEpoch) -> Vec<u8> {
-    sealed_text::encode(BROKER_EPOCH_FILE, FORMAT, &[("broker-epoch", epoch.to_string())])
+    sealed_text::encode(BROKER_EPOCH_FILE, EPOCH_FILES_FORMAT, &[("broker-epoch", epoch.to_string())])
 }
 
 /// What `broker-epoch` says.

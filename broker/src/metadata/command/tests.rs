@@ -54,7 +54,7 @@ fn what_was_logged_is_read_for_ever() {
         let command = Command::decode(entry.as_bytes()).unwrap_or_else(|problem| panic!("{line}: {problem}"));
         let earlier = Command::decode_logged(earlier.as_bytes()).expect("still read");
         assert_eq!(earlier, (command.clone(), Rules::First));
-        assert_eq!(String::from_utf8_lossy(&command.encode()), entry);
+        assert_eq!(String::from_utf8_lossy(&command.encode(FeatureLevel::FIRST)), entry);
         if let Command::ReassignPartition { replicas, .. } = &command {
             assert_eq!(replicas, &set(&[2, 3]));
         }

@@ -189,6 +189,7 @@ fn registration(broker: u32, disk_epoch: Option<BrokerEpoch>, internal: Option<S
         disk_epoch,
         boot_id: None,
         suspect_logs: Vec::new(),
+        level_max: None,
     }
 }
 
@@ -379,7 +380,13 @@ async fn what_is_planned_together_is_written_together() {
         let index = metadata.propose(registered).await.expect("registered").index;
         let epoch = BrokerEpoch(index.get());
         metadata.propose(Command::UnfenceBroker { broker, epoch }).await.expect("registered");
-        let heartbeat = Heartbeat { broker, epoch, applied: index, disk: DiskCondition::Healthy };
+        let heartbeat = Heartbeat {
+            broker,
+            epoch,
+            applied: index,
+            disk: DiskCondition::Healthy,
+            level_max: crate::levels::FeatureLevel::FIRST,
+        };
         liveness.heard(u64::from(broker.get()), heartbeat, clock.now());
     }
     let create = Command::CreateTopic {

@@ -50,6 +50,7 @@ fn register(life: u128) -> Command {
         disk_epoch: None,
         boot_id: None,
         suspect_logs: Vec::new(),
+        level_max: None,
     })
 }
 
@@ -204,7 +205,7 @@ fn commands_larger_than_the_first_journal_file_do_not_wait_for_one_another() {
                 panic!("a registration")
             };
             let command = Command::RegisterBroker(Registration { suspect_logs: suspects, ..registration });
-            assert!(command.encode().len() > 512 << 10);
+            assert!(command.encode(crate::levels::FeatureLevel::FIRST).len() > 512 << 10);
             let _ = done.send(handle.propose_blocking(command));
         });
     }

@@ -184,7 +184,8 @@ impl Task {
     fn heartbeat(&mut self) -> Heartbeat {
         let HeartbeatsSetup { broker, epoch, .. } = self.setup;
         let applied = self.setup.applied.borrow_and_update().index;
-        Heartbeat { broker, epoch, applied, disk: *self.disk.borrow_and_update() }
+        let level_max = self.setup.metadata.image().level_to_report(self.setup.metadata.level_limit());
+        Heartbeat { broker, epoch, applied, disk: *self.disk.borrow_and_update(), level_max }
     }
 
     fn note(&self, answer: &[u8]) -> Result<(), String> {

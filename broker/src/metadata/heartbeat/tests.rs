@@ -47,6 +47,7 @@ async fn register(metadata: &Handle, broker: u32) -> BrokerEpoch {
         disk_epoch: None,
         boot_id: None,
         suspect_logs: Vec::new(),
+        level_max: None,
     };
     let committed = metadata.propose(Command::RegisterBroker(registration)).await.expect("accepted");
     let Outcome::Registered { epoch } = committed.outcome else { panic!("{committed:?}") };
@@ -87,7 +88,13 @@ async fn a_lost_connection_fences_and_a_new_one_lets_in() {
     fenced(&metadata, 1, false).await;
 
     let applied = metadata.image().index;
-    let heartbeat = Heartbeat { broker: BrokerId(2), epoch: two, applied, disk: DiskCondition::Healthy };
+    let heartbeat = Heartbeat {
+        broker: BrokerId(2),
+        epoch: two,
+        applied,
+        disk: DiskCondition::Healthy,
+        level_max: crate::levels::FeatureLevel::FIRST,
+    };
     let connect = || {
         let (outgoing, incoming) = mpsc::channel(4);
         outgoing.try_send(ConversationKind::Heartbeats.opening(&encode(&heartbeat))).expect("room");

@@ -34,6 +34,7 @@ fn state() -> ClusterState {
             disk_epoch: None,
             boot_id: None,
             suspect_logs: Vec::new(),
+            level_max: None,
         }));
         apply(&Command::UnfenceBroker { broker, epoch });
     }
@@ -58,7 +59,13 @@ impl Watched {
 
     fn heard(&mut self, link: u64, broker: BrokerId, ms: u64) {
         let epoch = self.epoch(broker);
-        let heartbeat = Heartbeat { broker, epoch, applied: MetadataIndex(ms), disk: DiskCondition::Healthy };
+        let heartbeat = Heartbeat {
+            broker,
+            epoch,
+            applied: MetadataIndex(ms),
+            disk: DiskCondition::Healthy,
+            level_max: crate::levels::FeatureLevel::FIRST,
+        };
         self.liveness.heard(link, heartbeat, at(ms));
     }
 
@@ -138,10 +145,22 @@ fn an_earlier_life_says_nothing_of_this_one() {
     let epoch = BrokerEpoch(99);
     watched.liveness.heard(
         2,
-        Heartbeat { broker: ONE, epoch, applied: MetadataIndex(0), disk: DiskCondition::Full },
+        Heartbeat {
+            broker: ONE,
+            epoch,
+            applied: MetadataIndex(0),
+            disk: DiskCondition::Full,
+            level_max: crate::levels::FeatureLevel::FIRST,
+        },
         at(200),
     );
-    let late = Heartbeat { broker: ONE, epoch: old, applied: MetadataIndex(0), disk: DiskCondition::Healthy };
+    let late = Heartbeat {
+        broker: ONE,
+        epoch: old,
+        applied: MetadataIndex(0),
+        disk: DiskCondition::Healthy,
+        level_max: crate::levels::FeatureLevel::FIRST,
+    };
     watched.liveness.heard(1, late, at(300));
     assert_eq!(watched.liveness.presence(ONE, epoch, at(300)), Presence::Here);
     assert_eq!(watched.liveness.last_heartbeat(ONE, old), None);

@@ -32,7 +32,13 @@ impl Scene {
 
     fn heard_of_disk(&mut self, broker: u32, disk: DiskCondition, ms: u64) {
         let (link, epoch) = (u64::from(broker), self.cluster.epoch(broker));
-        let heartbeat = Heartbeat { broker: BrokerId(broker), epoch, applied: MetadataIndex(u64::MAX), disk };
+        let heartbeat = Heartbeat {
+            broker: BrokerId(broker),
+            epoch,
+            applied: MetadataIndex(u64::MAX),
+            disk,
+            level_max: crate::levels::FeatureLevel::FIRST,
+        };
         self.liveness.heard(link, heartbeat, at(ms));
     }
 
@@ -98,8 +104,13 @@ fn who_does_not_know_of_its_registration_stays_fenced() {
     scene.cluster.fence(2);
     scene.heard(&[1], 0);
     let (broker, epoch) = (BrokerId(2), scene.cluster.epoch(2));
-    let behind =
-        Heartbeat { broker, epoch, applied: MetadataIndex(epoch.get() - 1), disk: DiskCondition::Full };
+    let behind = Heartbeat {
+        broker,
+        epoch,
+        applied: MetadataIndex(epoch.get() - 1),
+        disk: DiskCondition::Full,
+        level_max: crate::levels::FeatureLevel::FIRST,
+    };
     scene.liveness.heard(7, behind, at(0));
     let commands = scene.plan(1);
     assert!(

@@ -132,13 +132,15 @@ mod tests {
         super::types::{Proposed, log_id},
         *,
     };
-    use crate::ids::ClusterId;
+    use crate::{ids::ClusterId, levels::FeatureLevel};
     use uuid::Uuid;
 
     fn entry(index: u64, term: u64, said: u64) -> Entry {
         let command = Command::FormCluster { cluster: ClusterId(Uuid::from_u128(index.into())) };
-        let command =
-            Proposed { id: ProposalId { life: 1, number: index }, command: command.encode().into() };
+        let command = Proposed {
+            id: ProposalId { life: 1, number: index },
+            command: command.encode(FeatureLevel::FIRST).into(),
+        };
         let group = Group { term: said, commands: vec![command.clone(), command] };
         Entry { log_id: log_id(term, index), payload: EntryPayload::Normal(group) }
     }

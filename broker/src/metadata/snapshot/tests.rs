@@ -27,6 +27,7 @@ fn sample() -> ClusterState {
         disk_epoch: None,
         boot_id: None,
         suspect_logs: Vec::new(),
+        level_max: None,
     }));
     apply(&Command::UnfenceBroker { broker: BrokerId(3), epoch: crate::ids::BrokerEpoch(2) });
     for (number, name) in [(5, "one"), (6, "two")] {
@@ -74,7 +75,7 @@ fn the_json_is_as_documented() {
         r#"{"format":2,"command":{"create_topic":{"topic":"00000000-0000-0000-0000-000000000005","#,
         r#""name":"one","partitions":2,"replication_factor":1}}}"#
     );
-    assert_eq!(String::from_utf8_lossy(&command.encode()), json);
+    assert_eq!(String::from_utf8_lossy(&command.encode(FeatureLevel::FIRST)), json);
     assert_eq!(Command::decode(json.as_bytes()).expect("a command"), command);
 }
 
@@ -100,13 +101,13 @@ fn every_flipped_bit_and_every_cut_is_found() {
 #[test]
 fn a_newer_format_is_told_apart_from_damage() {
     let mut file = encode(&sample(), None);
-    file[8..12].copy_from_slice(&3u32.to_be_bytes());
+    file[8..12].copy_from_slice(&9u32.to_be_bytes());
     let crc = checksum(&file[8..20], &file[HEADER_BYTES..]);
     file[20..24].copy_from_slice(&crc.to_be_bytes());
-    assert_eq!(decode(&file), Err(SnapshotProblem::NewerFormat(3)));
-    let newer = br#"{"format":3,"command":{"enchant":{}}}"#;
+    assert_eq!(decode(&file), Err(SnapshotProblem::NewerFormat(9)));
+    let newer = br#"{"format":9,"command":{"enchant":{}}}"#;
     let refused = Command::decode(newer).expect_err("newer").to_string();
-    assert!(refused.contains("format 3"), "{refused}");
+    assert!(refused.contains("format 9"), "{refused}");
     for unknown in [&br#"{"format":2,"command":{"enchant":{}}}"#[..], b"", b"{}", b"[]", b"\xff"] {
         Command::decode(unknown).expect_err("not a command");
     }

@@ -60,6 +60,7 @@ impl Cluster {
             disk_epoch: known.and_then(|known| known.disk_epoch),
             boot_id: Some("boot".into()),
             suspect_logs: Vec::new(),
+            level_max: None,
         }
     }
 

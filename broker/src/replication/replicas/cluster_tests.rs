@@ -164,6 +164,7 @@ impl Cluster {
             disk_epoch,
             boot_id: None,
             suspect_logs: self.suspect.clone(),
+            level_max: None,
         }))
         .expect("registered");
         BrokerEpoch(self.state.index.get())

@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     clock::SystemClock,
-    disk::OsDisk,
+    disk::{DataDirectory, OsDisk},
     ids::{BrokerId, ClusterId, DirectoryId, IncarnationId, TopicId},
     metadata::{Endpoints, MetadataOptions, MetadataSetup, Registration},
     replication::{CommitDriver, Lanes, ReplicasOptions, ReplicasSetup},
@@ -55,6 +55,7 @@ fn registration() -> Registration {
         disk_epoch: None,
         boot_id: None,
         suspect_logs: Vec::new(),
+        level_max: None,
     }
 }
 
@@ -88,6 +89,9 @@ fn unconfirmed(image: &ClusterState) -> usize {
 #[tokio::test]
 async fn all_partitions_of_a_topic_confirm_a_switch_together() {
     let directory = tempfile::tempdir().expect("a directory");
+    let identity = DirectoryId(Uuid::from_u128(1));
+    let data = DataDirectory::open_or_create(OsDisk::shared(), directory.path(), BROKER, identity)
+        .expect("it opens");
     let (metadata, replicas) = (metadata(directory.path()), replicas(directory.path()));
     let form = Command::FormCluster { cluster: ClusterId(Uuid::from_u128(1)) };
     for command in [form, Command::RegisterBroker(registration())] {
@@ -103,7 +107,8 @@ async fn all_partitions_of_a_topic_confirm_a_switch_together() {
     assert_eq!(unconfirmed(&first), 30);
 
     let (mut images, mut written) = (metadata.watch(), 0);
-    let mut starting = pin!(Applier::start(metadata.clone(), replicas, first));
+    let level = LevelFollower::new(BROKER, epoch, data.level_file());
+    let mut starting = pin!(Applier::start(metadata.clone(), replicas, level, first));
     let _started = loop {
         tokio::select! {
             biased;

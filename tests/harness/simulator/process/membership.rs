@@ -12,7 +12,7 @@ use anyhow::Result;
 use cairn_broker::{
     clock::Clock,
     disk::CleanShutdown,
-    ids::BrokerEpoch,
+    ids::{BrokerEpoch, BrokerId},
     metadata::{Command, Committed, DiskCondition, Heartbeat, Outcome, ProposeError, Rejection},
 };
 
@@ -59,7 +59,8 @@ impl Process {
             self.heartbeats = connection.map(|connection| (leader, connection));
         }
         let disk = if self.has_failed() { DiskCondition::Failed } else { DiskCondition::Healthy };
-        let heartbeat = Heartbeat { broker: self.id, epoch, applied: self.image.index, disk };
+        let level_max = self.image.level_to_report(stage.settings.level_limit(stage.now()));
+        let heartbeat = Heartbeat { broker: self.id, epoch, applied: self.image.index, disk, level_max };
         if let Some((_, connection)) = self.heartbeats {
             stage.send(connection, self.place(), Message::Heartbeat(heartbeat));
         }
@@ -76,7 +77,8 @@ impl Process {
         let controller = self.controller.get_or_insert_with(|| Controller::new(term, now));
         let here = Place::Broker(self.id);
         let is_closed = |broker| stage.network.refuses(here, Place::Broker(broker));
-        for command in controller.decide(&self.image, now, is_closed) {
+        let voters: Vec<_> = (1..=stage.settings.brokers).map(BrokerId).collect();
+        for command in controller.decide(&self.image, &voters, now, is_closed) {
             self.propose(command, Purpose::Control(term), stage);
         }
     }

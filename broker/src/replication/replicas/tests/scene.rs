@@ -61,6 +61,7 @@ impl Node {
             disk_epoch: known.and_then(|known| known.disk_epoch),
             boot_id: None,
             suspect_logs: Vec::new(),
+            level_max: None,
         }));
         let epoch = BrokerEpoch(self.state.index.get());
         self.replicas.set_epoch(epoch);

@@ -61,6 +61,7 @@ fn registration(broker: u32) -> Registration {
         disk_epoch: None,
         boot_id: None,
         suspect_logs: Vec::new(),
+        level_max: None,
     }
 }
 
