@@ -10,6 +10,7 @@ mod in_sync;
 mod losing;
 mod moving;
 mod replacing;
+mod sequences;
 mod stalling;
 
 use super::*;

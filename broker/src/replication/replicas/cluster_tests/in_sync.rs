@@ -1,8 +1,5 @@
 //! Who is in sync, what that means to producers, and what else waits for the followers.
 
-#[path = "sequences.rs"]
-mod sequences;
-
 use super::*;
 use crate::{
     metadata::{DiskCondition, Fitness},
