@@ -46,6 +46,13 @@ impl BrokerCommand {
         }
     }
 
+    /// Runs another broker program, such as an earlier release.
+    #[must_use]
+    pub fn program(mut self, program: impl Into<PathBuf>) -> Self {
+        self.program = program.into();
+        self
+    }
+
     /// A program (with its arguments) that runs the broker, `strace` say. Signals then go to the wrapper.
     #[must_use]
     pub fn wrapped_in<S: Into<OsString>>(mut self, wrapper: impl IntoIterator<Item = S>) -> Self {

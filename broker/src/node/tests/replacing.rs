@@ -33,7 +33,7 @@ fn a_process_ends_once_another_one_has_taken_its_place() {
             disk_epoch: None,
             boot_id: None,
             suspect_logs: Vec::new(),
-            level_max: None,
+            level_max: Some(crate::levels::FeatureLevel::LATEST),
         };
         let registration = Command::RegisterBroker(registration);
         node.metadata.propose(registration).await.expect("another one is this broker now");
