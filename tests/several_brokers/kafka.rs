@@ -251,3 +251,34 @@ async fn stopped_broker_is_not_listed_once_its_process_has_ended() -> Result<()>
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stopping_leader_redirects_a_consumer_before_it_closes_the_connection() -> Result<()> {
+    let scene = scene()?;
+    let cluster = three(&scene)?;
+    let client = cluster.client().await?;
+    replicated(&client, "t", 1).await?;
+    let leader = super::failover::leader(&client, "t").await?;
+    let mut consumer = connect(&cluster, leader.into()).await?;
+    let fetch = Fetch {
+        topic: "t",
+        topic_id: Uuid::nil(),
+        offset: 0,
+        min_bytes: 1,
+        max_wait_ms: 50,
+        max_bytes: 1024,
+    };
+    consumer.fetch(12, &fetch).await?;
+
+    cluster.broker(leader)?.signal(rustix::process::Signal::TERM)?;
+    while consumer.fetch(12, &fetch).await?.error_code != ErrorCode::NOT_LEADER_OR_FOLLOWER {}
+    // A consumer that was between two requests during the handover.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let late = consumer.fetch(12, &fetch).await?;
+    assert_eq!(late.error_code, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    assert!(
+        late.current_leader.leader_id > 0 && late.current_leader.leader_id != i32::from(leader),
+        "{late:?}"
+    );
+    Ok(())
+}

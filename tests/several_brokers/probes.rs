@@ -68,6 +68,28 @@ async fn emptied_broker_is_ready_only_once_it_is_in_sync_and_votes() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn broker_that_has_caught_up_once_stays_ready_while_it_lags() -> Result<()> {
+    let scene = scene()?;
+    let options =
+        ClusterOptions::of(3).expecting_warnings().argument("--catch-up-bytes-per-second", "1000000");
+    let cluster = block_in_place(|| Cluster::start(&scene, &options))?;
+    let client = cairn_client::Client::connect(cluster.broker(1)?.grpc_address()).await?;
+    replicated(&client, "orders", 1).await?;
+    let isr = async || anyhow::Ok(client.admin().describe_topic("orders").await?.partitions.remove(0).isr);
+    // Broker 3 has not been probed yet, so it must have noticed by itself that it was ready.
+    cluster.pause(3, true)?;
+    eventually("broker 3 leaves the ISR", async || Ok((!isr().await?.contains(&3)).then_some(()))).await?;
+    let producer = client.producer().build().await?;
+    for _ in 0..40 {
+        producer.send(Record::to("orders").value(vec![7; 200_000])).await?.await?;
+    }
+    cluster.pause(3, false)?;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert_eq!(get(&cluster, 3, "/readyz").await?, (200, "ready\n".into()));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn majority_becomes_ready_after_a_cold_start_without_the_last_broker() -> Result<()> {
     let scene = scene()?;
     let mut cluster = block_in_place(|| three(&scene))?;

@@ -29,7 +29,7 @@ pub(super) fn ready(node: &Node) -> String {
         let _ = writeln!(text, "  peers {address}  (other brokers)");
     }
     if let Some(address) = node.http_address() {
-        let _ = writeln!(text, "  http  {address}  (/livez, /readyz, /metrics)");
+        let _ = writeln!(text, "  http  {address}  (/livez, /readyz, /safe-to-stop, /metrics)");
     }
     let _ = writeln!(text, "  data  {}", node.data_dir().display());
     if let Some(command) = next_command(node.grpc_address(), node.kafka_address()) {

@@ -57,7 +57,7 @@ pub const KEYS: &[Key] = &[
     key("listen-grpc", Kind::Listen, "127.0.0.1:9095", "Address for clients over gRPC, or off"),
     key("listen-kafka", Kind::Listen, "127.0.0.1:9092", "Address for Kafka clients, or off"),
     key("listen-internal", Kind::Listen, "127.0.0.1:9096", "Address for other brokers, or off"),
-    key("listen-http", Kind::Listen, "127.0.0.1:9644", "Address for /livez, /readyz and /metrics, or off"),
+    key("listen-http", Kind::Listen, "127.0.0.1:9644", "Address for /livez, /readyz, /safe-to-stop and /metrics, or off"),
     key("advertise-grpc", Kind::Advertise, "", "Address told to gRPC clients; the listener's own if empty"),
     key("advertise-kafka", Kind::Advertise, "", "Address told to Kafka clients; the listener's own if empty"),
     key("advertise-internal", Kind::Advertise, "", "Address told to other brokers; the listener's own if empty"),

@@ -9,6 +9,7 @@
 mod broker_settings;
 mod company;
 mod error;
+mod linger;
 mod parts;
 mod registration;
 mod sockets;
@@ -151,6 +152,7 @@ impl Node {
             metrics,
         })?;
         followers.spawn(groups.run(stop.clone(), follow.clone()));
+        followers.spawn(broker.clone().watch_catch_up(follow.clone()));
         serve_clients(&mut listeners, (bound.grpc, bound.kafka), &broker, &config, &stop);
         // Nobody else sets it.
         let _ = state.broker.set(broker.clone());
@@ -230,8 +232,9 @@ impl Node {
         broker.readiness().set(Phase::ShuttingDown);
         let left =
             metadata::drain(&metadata, &self.heartbeats, broker.id(), self.epoch, self.shutdown_timeout);
-        if let Err(error) = left.await {
-            tracing::warn!("this broker leaves without having handed over: {error}");
+        match left.await {
+            Ok(()) => linger::for_consumers(&broker, &metadata, self.shutdown_timeout).await,
+            Err(error) => tracing::warn!("this broker leaves without having handed over: {error}"),
         }
         replicas.begin_shutdown();
         broker.admission().close();

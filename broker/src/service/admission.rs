@@ -5,7 +5,7 @@
 use crate::clock::{Monotonic, SharedClock};
 use bytes::Bytes;
 use std::{fmt, sync::Arc, time::Duration};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError, watch};
 use tokio_util::sync::CancellationToken;
 
 /// Who calls. Today everybody is anonymous; authentication will fill this in.
@@ -130,6 +130,8 @@ pub struct Admission {
     call_memory: Arc<Semaphore>,
     cold_reads: Arc<Semaphore>,
     draining: CancellationToken,
+    /// Has one receiver per connection of a Kafka consumer.
+    consumers: watch::Sender<()>,
 }
 
 impl fmt::Debug for Admission {
@@ -149,6 +151,7 @@ impl Admission {
             limits: Arc::new(limits),
             clock,
             draining: CancellationToken::new(),
+            consumers: watch::Sender::new(()),
         }
     }
 
@@ -213,6 +216,16 @@ impl Admission {
     /// Closes the door: everything new is refused, streams end once their replies are out.
     pub fn close(&self) {
         self.draining.cancel();
+    }
+
+    /// Counts a connection as a Kafka consumer's until the result is dropped.
+    pub fn track_consumer(&self) -> watch::Receiver<()> {
+        self.consumers.subscribe()
+    }
+
+    /// Returns when no tracked consumer connection is open.
+    pub async fn consumers_disconnected(&self) {
+        self.consumers.closed().await;
     }
 
     /// Ends when the door closes.

@@ -84,6 +84,11 @@ pub(super) struct Call {
 }
 
 impl Call {
+    /// Whether this is a request that a consumer repeats for as long as it runs.
+    pub(super) fn is_from_consumer(&self) -> bool {
+        matches!(self.body, RequestBody::Fetch(_) | RequestBody::Heartbeat(_) | RequestBody::OffsetCommit(_))
+    }
+
     /// Takes a request apart; batches are handed to their partitions before this returns.
     pub(super) fn decode(
         shared: &Arc<Shared>,

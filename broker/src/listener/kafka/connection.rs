@@ -10,7 +10,7 @@ use super::{
 use crate::service::Refusal;
 use bytes::{BufMut as _, BytesMut};
 use std::{collections::VecDeque, io, net::SocketAddr, sync::Arc};
-use tokio::{io::AsyncWriteExt as _, net::TcpStream, time::timeout};
+use tokio::{io::AsyncWriteExt as _, net::TcpStream, sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 /// Produce requests under way at a time; beyond it reading pauses.
@@ -52,6 +52,8 @@ pub(super) struct Connection {
     frames: FrameReader,
     pending: VecDeque<PendingProduce>,
     draining: CancellationToken,
+    /// Set once the client has acted as a consumer, which makes a controlled shutdown wait for it.
+    consumer: Option<watch::Receiver<()>>,
 }
 
 /// What happened first.
@@ -72,7 +74,7 @@ impl Connection {
         let frames = FrameReader::new(limits, options.connections.handshake_timeout);
         let draining = shared.broker.admission().draining().clone();
         let peer = stream.peer_addr().ok();
-        Self { shared, stream, peer, frames, pending: VecDeque::new(), draining }
+        Self { shared, stream, peer, frames, pending: VecDeque::new(), draining, consumer: None }
     }
 
     /// Serves the client to the end of its connection.
@@ -128,6 +130,9 @@ impl Connection {
                 Ok(())
             }
             Reply::Asked(call) => {
+                if self.consumer.is_none() && call.is_from_consumer() {
+                    self.consumer = Some(self.shared.broker.admission().track_consumer());
+                }
                 self.reply_to_all().await?;
                 let reply = tokio::select! {
                     biased;
