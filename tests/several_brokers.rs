@@ -22,6 +22,8 @@ mod kafka_group;
 mod probes;
 #[path = "several_brokers/stuck.rs"]
 mod stuck;
+#[path = "several_brokers/tombstones.rs"]
+mod tombstones;
 #[path = "several_brokers/truncation.rs"]
 mod truncation;
 

@@ -115,6 +115,11 @@ fn finds_a_compaction_that_drops_the_last_of_a_key() {
 }
 
 #[test]
+fn finds_a_cleaning_floor_taken_over_the_isr() {
+    finds_in_replicas(|options| options.plant = Some(ReplicationPlant::FloorOverIsr));
+}
+
+#[test]
 fn finds_a_stale_tail_that_is_alive_again() {
     finds(Plants { disk: Some(DiskPlant::AgelessFrames), ..Plants::default() });
 }

@@ -35,7 +35,8 @@ pub(super) fn broker(foundation: Foundation<'_>) -> Result<(Broker, MaintenanceT
     let meta = foundation.directory.meta();
     let maintenance = Maintenance::default();
     let (coordinator, worker) = coordinator(&foundation, &maintenance);
-    let replicas = foundation.replicas.clone();
+    let (replicas, waker) = (foundation.replicas.clone(), maintenance.clone());
+    replicas.wake_on_pushes(move || waker.wake());
     let thread = maintenance
         .start(move || replicas.maintain())
         .map_err(|error| StartError::Process(format!("cannot start the maintenance thread: {error}")))?;

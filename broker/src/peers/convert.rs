@@ -4,7 +4,7 @@
 use crate::{
     ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition},
     replication::link::{Position, Push, PushedRecords, Refusal, Report, Stretch},
-    storage::DeletionCause,
+    storage::{Cleaning, DeletionCause},
 };
 use cairn_proto::internal_v1::{self as wire, StartCause};
 
@@ -46,6 +46,7 @@ pub(crate) fn report_message(report: Report) -> wire::Report {
         counted: position.counted.get(),
         log_start: position.log_start.get(),
         pauses: position.pauses,
+        compacted_to: position.compacted_to.get(),
     };
     let positions = report.positions.into_iter().map(position).collect();
     wire::Report { opening: None, bytes_taken: report.bytes_taken, positions }
@@ -68,6 +69,7 @@ pub(crate) fn report(message: wire::Report) -> Result<Report, Invalid> {
             counted: offset("counted", position.counted)?,
             log_start: offset("log_start", position.log_start)?,
             pauses: position.pauses,
+            compacted_to: offset("compacted_to", position.compacted_to)?,
         })
     };
     let positions = message.positions.into_iter().map(position).collect::<Result<_, Invalid>>()?;
@@ -85,6 +87,9 @@ pub(crate) fn push_message(push: Push) -> wire::Push {
                 high_watermark: records.high_watermark.get(),
                 log_start: records.log_start.get(),
                 start_cause: cause_message(records.start_cause).into(),
+                cleaning_floor: records.cleaning.floor.get(),
+                cleaning_target: records.cleaning.target.get(),
+                tombstones_dropped_below: records.cleaning.dropped_below.get(),
             };
             (records.stretch, What::Records(what), records.batches)
         }
@@ -130,6 +135,11 @@ pub(crate) fn push(message: wire::Push) -> Result<Push, Invalid> {
             high_watermark: offset("high_watermark", records.high_watermark)?,
             log_start: offset("log_start", records.log_start)?,
             start_cause: cause(records.start_cause())?,
+            cleaning: Cleaning {
+                floor: offset("cleaning_floor", records.cleaning_floor)?,
+                target: offset("cleaning_target", records.cleaning_target)?,
+                dropped_below: offset("tombstones_dropped_below", records.tombstones_dropped_below)?,
+            },
         }),
         What::Diverging(diverging) => Push::Diverging {
             stretch,
@@ -196,9 +206,22 @@ mod tests {
             counted: Offset(8),
             log_start: Offset(2),
             pauses: true,
+            compacted_to: Offset(6),
         };
         let sent = Report { bytes_taken: 100, positions: vec![position] };
         assert_eq!(report(report_message(sent.clone())), Ok(sent));
+    }
+
+    #[test]
+    fn cleaning_offsets_arrive_as_sent_and_are_zero_when_absent() {
+        let records = wire::Records::default();
+        let what = Some(wire::push::What::Records(records));
+        let old = wire::Push { stretch: Some(stretch_message(&STRETCH)), what, batches: bytes::Bytes::new() };
+        let Ok(Push::Records(received)) = push(old) else { panic!("records were sent") };
+        assert_eq!(received.cleaning, Cleaning::default());
+        let cleaning = Cleaning { floor: Offset(3), target: Offset(4), dropped_below: Offset(5) };
+        let sent = Push::Records(PushedRecords { cleaning, ..received });
+        assert_eq!(push(push_message(sent.clone())), Ok(sent));
     }
 
     #[test]

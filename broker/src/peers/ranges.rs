@@ -48,7 +48,8 @@ impl RangeSource for Ranges {
         if range.next_offset < request.from.get() {
             return Err("it answered with an offset before the first one".into());
         }
-        Ok(Range { batches: range.batches, next_offset: Offset(range.next_offset) })
+        let (next_offset, compacted_to) = (Offset(range.next_offset), Offset(range.compacted_to));
+        Ok(Range { batches: range.batches, next_offset, compacted_to })
     }
 }
 

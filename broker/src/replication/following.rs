@@ -115,6 +115,9 @@ impl Following {
             }
             effects.run();
         }
+        if let Some(wake) = table.on_pushes.get() {
+            wake();
+        }
         // Somebody waits for the deletion of records: it counts once it is durable.
         if !deletes.is_empty() && self.replicas.inner.store.sync().is_ok() {
             let mut effects = Effects::default();
@@ -132,6 +135,12 @@ impl Drop for Following {
 }
 
 impl Replicas {
+    /// Registers the function that schedules [`Replicas::maintain`] after a leader's pushes. Without it, a broker that only
+    /// follows would never compact, and would hold the cleaning floor back. Only the first call counts.
+    pub fn wake_on_pushes(&self, wake: impl Fn() + Send + Sync + 'static) {
+        self.inner.table.on_pushes.get_or_init(|| Box::new(wake));
+    }
+
     /// Begins the follower's end of a link to a leader: each partition that this broker follows there begins anew with a
     /// position. An earlier one to the same leader is ended.
     pub fn follow(&self, leader: BrokerId, waker: Arc<dyn LinkWaker>) -> Following {

@@ -3,7 +3,7 @@
 //! What always holds: offsets that are committed come from any replica in sync, the rest from the leader only, always in the
 //! leader epoch of the image; the log itself takes nothing but exactly what it lacks.
 
-use super::{FetchError, Replicas};
+use super::{FetchError, Replicas, floor::RepairSources};
 use crate::{
     ids::{BrokerId, LeaderEpoch, Offset, TopicPartition},
     metadata::{ClusterState, PartitionRecord},
@@ -39,6 +39,8 @@ pub struct Range {
     pub batches: Bytes,
     /// Where to ask on.
     pub next_offset: Offset,
+    /// How far the replica's log was compacted when it was read.
+    pub compacted_to: Offset,
 }
 
 /// How other brokers are asked. Blocking.
@@ -113,8 +115,15 @@ impl Asked<'_> {
     fn heal(&self, log: &Log) -> Result<(), Unhealed> {
         for _ in 0..PARTS_MAX {
             let Some(mut healing) = log.heal()? else { return Ok(()) };
+            let mut sources = RepairSources::default();
             while let Some(lacking) = healing.lacks() {
-                self.ask(lacking, &mut |range| healing.give(range.batches, range.next_offset))?;
+                self.ask(lacking, &mut |range| {
+                    if !sources.admit((lacking.from, lacking.to), range.compacted_to) {
+                        let detail = "its log is compacted further than the offsets copied so far".into();
+                        return Err(HealError::Refused { offset: lacking.from, detail });
+                    }
+                    healing.give(range.batches, range.next_offset)
+                })?;
             }
             match healing.finish() {
                 // It begins anew.

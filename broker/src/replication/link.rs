@@ -16,7 +16,7 @@ use super::{Replicas, feed::FeedQueue, following::FollowingQueue};
 use crate::{
     ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, TopicPartition},
     metadata::Command,
-    storage::DeletionCause,
+    storage::{Cleaning, DeletionCause},
 };
 use bytes::Bytes;
 use std::sync::Arc;
@@ -47,6 +47,8 @@ pub struct Position {
     pub log_start: Offset,
     /// It could not take what came. It drops everything before it begins anew, so nothing is sent until then.
     pub pauses: bool,
+    /// Its input to the cleaning floor: [`Log::checkpointed_compacted_to`](crate::storage::Log::checkpointed_compacted_to).
+    pub compacted_to: Offset,
 }
 
 /// Follower to leader: everything that changed since the last report.
@@ -61,7 +63,7 @@ pub struct Report {
 /// Leader to follower, about one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Push {
-    /// Records, or only a new high watermark or log start.
+    /// Records, or only a new high watermark, log start or cleaning floor.
     Records(PushedRecords),
     /// The follower's log has records that the leader's has not: where they part, at the latest.
     Diverging {
@@ -109,6 +111,8 @@ pub struct PushedRecords {
     pub log_start: Offset,
     /// Why it is not 0.
     pub start_cause: Option<DeletionCause>,
+    /// The partition's cleaning floor, and the offsets that go with it.
+    pub cleaning: Cleaning,
 }
 
 impl PushedRecords {

@@ -17,6 +17,7 @@
 
 mod error;
 mod feed;
+mod floor;
 mod follower;
 mod following;
 mod healing;

@@ -123,7 +123,13 @@ mod tests {
         assert_eq!(gives_up(&mut leader(2), |_, _| 5), None, "the minimum is in sync");
         let fetches = |state: &mut LeaderState, second: u64| {
             let (broker, broker_epoch) = (BrokerId(2), BrokerEpoch(1));
-            let facts = FollowerFacts { broker, broker_epoch, counted: Offset(1), log_start: Offset(0) };
+            let facts = FollowerFacts {
+                broker,
+                broker_epoch,
+                counted: Offset(1),
+                log_start: Offset(0),
+                compacted_to: Offset(0),
+            };
             state.on_follower(facts, Offset(5), at(second));
             5
         };

@@ -55,6 +55,8 @@ pub enum ReplicationPlant {
     LogStartCopied,
     /// A leader forgets a change of the ISR when it does not hear whether it was made.
     ChangeForgotten,
+    /// The cleaning floor waits for the ISR only, not for all assigned replicas.
+    FloorOverIsr,
     /// A log with deleted records accepts any sequence from an unknown producer.
     AnySequenceAfterDeletion,
     /// A producer that may have written before continues at any sequence, even if an earlier batch was rejected.

@@ -12,7 +12,7 @@ use crate::{
 use parking_lot::{Mutex, RwLock};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, OnceLock},
 };
 use tokio::sync::watch;
 
@@ -24,6 +24,8 @@ pub(super) struct ReplicaTable {
     with_records: Mutex<BTreeSet<LogId>>,
     /// Rises when damage is found.
     pub(super) damage_news: watch::Sender<u64>,
+    /// See [`Replicas::wake_on_pushes`](super::Replicas::wake_on_pushes).
+    pub(super) on_pushes: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
 #[derive(Default)]
@@ -35,7 +37,13 @@ struct Maps {
 impl ReplicaTable {
     pub(super) fn new(links: Arc<Links>) -> Self {
         let damage_news = watch::Sender::new(0);
-        Self { maps: RwLock::default(), links, with_records: Mutex::default(), damage_news }
+        Self {
+            maps: RwLock::default(),
+            links,
+            with_records: Mutex::default(),
+            damage_news,
+            on_pushes: OnceLock::new(),
+        }
     }
 
     pub(super) fn get(&self, id: TopicPartition) -> Option<Arc<Partition>> {
@@ -127,6 +135,12 @@ impl StoreListener for ReplicaTable {
 
     fn damage_gone(&self, log: LogId) {
         self.links.note_doubtful(log);
+    }
+
+    fn cleaning_changed(&self, log: LogId) {
+        if let Some(partition) = self.by_log(log) {
+            partition.on_log_changed();
+        }
     }
 
     fn store_failed(&self, failure: &StoreFailure) {

@@ -178,6 +178,7 @@ impl Engine {
         self.plan_indexes(&mut state, &mut plan);
         self.plan_snapshot(&mut state, &mut plan);
         plan.sync_names |= !plan.small.is_empty();
+        state.plan_cleaning();
         plan.entry = state.encode();
         plan
     }
@@ -316,7 +317,12 @@ impl Engine {
                 state.names_changed += 1;
                 self.touch(plan.log, &mut state);
             }
+            let is_cleaning_changed = state.settle_cleaning();
+            core.cleaning.publish(&state);
             drop(state);
+            if is_cleaning_changed {
+                self.commits.notify_cleaning(plan.log);
+            }
             for id in &plan.replaced {
                 self.files.remove(plan.log, LogFile::Segment(*id))?;
                 self.files.remove(plan.log, LogFile::Index(*id))?;

@@ -133,6 +133,11 @@ impl Commits {
         self.listener.damage_gone(log);
     }
 
+    /// Notifies the listener that a log's input to the cleaning floor changed. The log's state is not locked.
+    pub(super) fn notify_cleaning(&self, log: LogId) {
+        self.listener.cleaning_changed(log);
+    }
+
     /// Whether the listener is told what is written of this log.
     pub(super) fn count_written(&self, log: LogId, wanted: bool) {
         // Not while it is being removed.

@@ -4,6 +4,7 @@
 use super::{
     AppendError, CommitDriver, DeletionCause, StoreFailure, StoreOptions, TruncateError,
     checkpoint::Checkpoint,
+    cleaning::CleaningMarks,
     clock_watch::ClockWatch,
     commits::{Commits, JournaledEnds},
     compact::Compactor,
@@ -48,6 +49,7 @@ pub(super) struct LogCore {
     /// The first damaged offset; `i64::MAX`: none.
     pub(super) first_damaged: AtomicI64,
     pub(super) journaled: Arc<JournaledEnds>,
+    pub(super) cleaning: CleaningMarks,
     /// What the opening found.
     pub(super) stored_high_watermark: AtomicI64,
     /// Held by whoever changes the log, before its state is locked: a truncation lets go of the state while its frame is
@@ -59,7 +61,7 @@ pub(super) struct LogCore {
 }
 
 impl LogCore {
-    pub(super) fn new(id: LogId, state: LogState) -> Arc<Self> {
+    pub(super) fn new(id: LogId, mut state: LogState) -> Arc<Self> {
         Arc::new(Self {
             id,
             start: AtomicI64::new(state.start.get()),
@@ -67,6 +69,7 @@ impl LogCore {
             first_damaged: AtomicI64::new(state.first_damaged().get()),
             journaled: JournaledEnds::new(state.end),
             stored_high_watermark: AtomicI64::new(state.high_watermark.get()),
+            cleaning: CleaningMarks::of(&mut state),
             changing: Mutex::new(()),
             state: Mutex::new(state),
             is_held_up: AtomicBool::new(false),
@@ -79,6 +82,7 @@ impl LogCore {
         self.end.store(state.end.get(), Ordering::Release);
         let (before, first_damaged) = (load(&self.first_damaged), state.first_damaged());
         self.first_damaged.store(first_damaged.get(), Ordering::Release);
+        self.cleaning.publish(state);
         before < first_damaged
     }
 }

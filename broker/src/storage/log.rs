@@ -2,6 +2,7 @@
 //! that asking for them never waits.
 
 mod append;
+mod cleaning;
 mod damage;
 mod follow;
 mod healing;

@@ -17,6 +17,7 @@
 mod behind;
 mod checkpoint;
 mod checkpointer;
+mod cleaning;
 mod clock_errors;
 mod clock_watch;
 mod commits;
@@ -62,6 +63,7 @@ mod walk;
 #[cfg(test)]
 mod tests;
 
+pub use cleaning::Cleaning;
 pub use clock_errors::ClockErrors;
 pub use error::{AppendError, HealError, OpenError, ReadError, StoreFailure, TruncateError};
 pub use log::{Healing, Lacking, Log, Residency, Urgency};
@@ -140,6 +142,9 @@ pub trait StoreListener: Send + Sync + 'static {
     /// There is less damage, or none: healed, deleted, cut off, or it can be read again. This may take no lock that anybody holds
     /// while looking at a log.
     fn damage_gone(&self, _log: LogId) {}
+    /// [`Log::checkpointed_compacted_to`] or [`Log::floor_wanted`] may have changed. Called by the thread that compacts or
+    /// writes a checkpoint, without the log's state locked.
+    fn cleaning_changed(&self, _log: LogId) {}
     /// The directory is fenced from now on.
     fn store_failed(&self, failure: &StoreFailure);
 }

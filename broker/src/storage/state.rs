@@ -2,8 +2,8 @@
 //! truncation, replay and checkpoints all change a log through here, so that recovery cannot drift from the live path.
 
 use super::{
-    DamagedRange, LogOptions, epochs::EpochCache, frame::FrameBody, hole::Hole, layout::SegmentId,
-    producers::Producers, segment::Segment, tail::Demand,
+    DamagedRange, LogOptions, cleaning::CleaningState, epochs::EpochCache, frame::FrameBody, hole::Hole,
+    layout::SegmentId, producers::Producers, segment::Segment, tail::Demand,
 };
 use crate::ids::{LeaderEpoch, Offset};
 use cairn_proto::record::BatchHeader;
@@ -22,6 +22,7 @@ pub(super) struct LogState {
     pub(super) compacted_to: Offset,
     /// Where the last round came to in this process life, though it may have left damaged segments alone.
     pub(super) round_to: Offset,
+    pub(super) cleaning: CleaningState,
     /// The highest version that a new file of this log was given in this process life.
     pub(super) version_given: u32,
     /// The next append begins a new segment, whatever the size of the active one.
@@ -78,6 +79,7 @@ impl LogState {
             segments: Vec::new(),
             compacted_to: start,
             round_to: start,
+            cleaning: CleaningState::default(),
             version_given: 0,
             roll_due: false,
             replaced: Vec::new(),
@@ -230,8 +232,7 @@ impl LogState {
         }
         self.end = end;
         self.high_watermark = self.high_watermark.min(end);
-        self.compacted_to = self.compacted_to.min(end);
-        self.round_to = self.round_to.min(end);
+        self.rewind_compaction(end);
         self.epochs.truncate_from_end(end);
         self.epoch_frame_due = false;
         self.snapshots_due.retain(|(at, _)| *at <= end);

@@ -124,7 +124,11 @@ impl World {
         ]);
         if random.random_bool(0.2) {
             configs.insert("cleanup.policy".to_string(), "compact".to_string());
-            configs.insert("min.cleanable.dirty.ratio".to_string(), "0".to_string());
+            let ratio = if random.random_bool(0.7) { "0" } else { "0.5" };
+            configs.insert("min.cleanable.dirty.ratio".to_string(), ratio.to_string());
+            // So short that a tombstone expires while a replica is away.
+            configs.insert("delete.retention.ms".to_string(), random.random_range(0..500_u32).to_string());
+            configs.insert("segment.ms".to_string(), random.random_range(200..3_000_u32).to_string());
         }
         Some(Command::CreateTopic {
             topic: TopicId(Uuid::from_u128(random.random())),

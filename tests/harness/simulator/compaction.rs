@@ -1,20 +1,36 @@
 //! What compaction may make of a partition's batches: they may be missing or emptied, never others or moved, and of each key the
-//! last committed one keeps a record. Where the topic is not compacted everything stays.
+//! last committed one keeps a record, unless it is a tombstone. Where the topic is not compacted everything stays.
 
-use super::truth::PartitionTruth;
+use super::truth::{BatchId, PartitionTruth};
 use anyhow::{Result, ensure};
 use cairn_broker::ids::Offset;
 use cairn_proto::record::BatchHeader;
 use std::collections::BTreeSet;
 
 impl PartitionTruth {
+    fn id_at(&self, base: i64) -> Option<BatchId> {
+        self.committed
+            .get(&base)
+            .map(|header| (header.producer_id, header.producer_epoch, header.base_sequence))
+    }
+
+    /// Returns the key of the committed batch at this offset.
+    pub(super) fn key_at(&self, base: i64) -> Option<u8> {
+        self.keys.get(&self.id_at(base)?).copied()
+    }
+
+    /// Returns whether the committed batch at this offset deletes its key.
+    pub(super) fn is_tombstone(&self, base: i64) -> bool {
+        self.id_at(base).is_some_and(|id| self.tombstones.contains(&id))
+    }
+
     /// Holds the batches that somebody has from `from` to `to` against those that are committed there.
     pub(super) fn check(&self, found: &[BatchHeader], from: Offset, to: Offset) -> Result<()> {
         let committed: Vec<_> = self.batches(from, to).copied().collect();
         let with_records = found.iter().filter(|header| header.record_count > 0);
         let with_records: BTreeSet<i64> = with_records.map(|header| header.base_offset).collect();
         let mut newest = self.newest.values().filter(|base| (from.get()..to.get()).contains(*base));
-        let has_newest = newest.all(|base| with_records.contains(base));
+        let has_newest = newest.all(|base| with_records.contains(base) || self.is_tombstone(*base));
         ensure!(
             has_newest && self.may_be_left(found, &committed),
             "found is {found:?}, committed is {committed:?}, the last of their keys begin at {:?}",
@@ -37,12 +53,13 @@ impl PartitionTruth {
     }
 }
 
-/// Whether a batch is another one without some of its records. Without any it may have lost its producer, too.
+/// Whether a batch is another one without some of its records, or with a delete horizon. Without any it may have lost its producer, too.
 fn is_less(header: &BatchHeader, original: &BatchHeader) -> bool {
     let place = |one: &BatchHeader| (one.base_offset, one.last_offset_delta, one.leader_epoch);
     let producer = |one: &BatchHeader| (one.producer_id, one.producer_epoch, one.base_sequence);
     let is_emptied = header.record_count == 0;
-    (is_emptied || header.record_count < original.record_count)
+    let is_stamped = header.has_delete_horizon() && header.record_count == original.record_count;
+    (is_emptied || is_stamped || header.record_count < original.record_count)
         && place(header) == place(original)
         && (producer(header) == producer(original) || (is_emptied && producer(header) == (-1, -1, -1)))
 }

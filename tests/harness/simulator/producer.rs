@@ -157,11 +157,15 @@ pub(super) fn make_batch(
     let mut builder = BatchBuilder::new(options);
     let timestamp_ms = 1_700_000_000_000 + i64::try_from(stage.now().as_millis())?;
     let is_compacted = stage.truth.partition(partition).is_compacted;
-    let key = is_compacted.then(|| stage.random.random_range(0..KEYS));
+    // The keys in use move on every second, so that some tombstones stay the last record of their key.
+    let first_key = u8::try_from(stage.now().as_secs() % 200)?;
+    let key = is_compacted.then(|| first_key + stage.random.random_range(0..KEYS));
+    let is_tombstone = is_compacted && stage.random.random_bool(0.3);
     for _ in 0..stage.random.random_range(1..=3_u8) {
         let mut value = vec![0; stage.random.random_range(8..400)];
         stage.random.fill_bytes(&mut value);
-        builder.append(timestamp_ms, key.as_ref().map(std::slice::from_ref), Some(&value), &[])?;
+        let value = (!is_tombstone).then_some(value.as_slice());
+        builder.append(timestamp_ms, key.as_ref().map(std::slice::from_ref), value, &[])?;
         *next_sequence += 1;
     }
     let batch = builder.finish()?;
@@ -170,6 +174,7 @@ pub(super) fn make_batch(
         let truth = stage.truth.partition(partition);
         truth.sent.insert(id, header.crc);
         truth.keys.extend(key.map(|key| (id, key)));
+        truth.tombstones.extend(is_tombstone.then_some(id));
     }
     Ok(batch)
 }

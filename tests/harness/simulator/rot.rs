@@ -150,6 +150,7 @@ impl World {
                     found.into_iter().filter(|header| header.base_offset >= start.get()).collect();
                 view.truth.check(&found, start, end).with_context(|| format!("I37: b{}", replica.broker))
             })?;
+            super::invariants::check_deleted_keys(&view)?;
         }
         Ok(())
     }

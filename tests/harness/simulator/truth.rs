@@ -7,7 +7,7 @@ use cairn_broker::{
     replication::Produced,
 };
 use cairn_proto::record::BatchHeader;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How a producer numbers a batch: its id, its epoch, the first sequence.
 pub(super) type BatchId = (i64, i16, i32);
@@ -33,6 +33,10 @@ pub(super) struct PartitionTruth {
     pub(super) is_compacted: bool,
     /// Where it is: the key of all records of a batch.
     pub(super) keys: BTreeMap<BatchId, u8>,
+    /// The batches whose records have no value.
+    pub(super) tombstones: BTreeSet<BatchId>,
+    /// For the check of deleted keys: the changes that it has seen, and how many replicas ran at the last one.
+    pub(super) deleted_keys_checked: (u64, usize),
     /// The last committed batch of each key, by its base offset. Not known where the last one was lost: the one before may be gone.
     pub(super) newest: BTreeMap<u8, i64>,
     /// Acknowledged with acks=all, and not yet compared with what is committed.

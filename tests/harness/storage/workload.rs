@@ -302,6 +302,9 @@ impl Run {
         let durable = log.durable();
         self.model.0.lock().note_committed(id, durable.get());
         log.note_high_watermark(durable);
+        // As on a broker alone: no other replica holds the floor back.
+        let floor = log.checkpointed_compacted_to();
+        log.set_cleaning(cairn_broker::storage::Cleaning { floor, ..Default::default() });
         durable
     }
 

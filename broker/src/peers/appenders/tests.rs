@@ -21,6 +21,7 @@ fn push(number: u64, partition: u32, is_backlog: bool) -> Push {
         high_watermark: Offset(is_backlog.into()),
         log_start: Offset(0),
         start_cause: None,
+        cleaning: crate::storage::Cleaning::default(),
     })
 }
 

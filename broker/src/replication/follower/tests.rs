@@ -86,6 +86,7 @@ fn a_log_start_is_taken_over_with_a_cause_and_up_to_what_is_committed() {
         from: Offset(10),
         next_offset: Offset(10),
         batches: bytes::Bytes::new(),
+        cleaning: crate::storage::Cleaning::default(),
         high_watermark: Offset(10),
         log_start: Offset(log_start),
         start_cause,

@@ -58,7 +58,7 @@ impl Follower {
     /// Copies that are damaged and not known to be, and the other way round.
     fn fitness(&mut self, image: &ClusterState, record: &BrokerRecord) -> Vec<Command> {
         for partition in self.links.take_doubtful().into_iter().filter_map(|log| self.table.by_log(log)) {
-            partition.on_damage_changed();
+            partition.on_log_changed();
             self.doubtful.insert(partition.id);
         }
         let (broker, broker_epoch) = (self.broker, record.epoch);

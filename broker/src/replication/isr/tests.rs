@@ -47,7 +47,8 @@ fn moment(seconds: u64) -> Moment<'static> {
 fn fetched(state: &mut LeaderState, follower: u32, counted: i64, log_end: i64, seconds: u64) {
     let broker_epoch = BrokerEpoch(7);
     let (broker, counted) = (BrokerId(follower), Offset(counted));
-    let facts = FollowerFacts { broker, broker_epoch, counted, log_start: Offset(0) };
+    let facts =
+        FollowerFacts { broker, broker_epoch, counted, log_start: Offset(0), compacted_to: Offset(0) };
     state.on_follower(facts, Offset(log_end), moment(seconds));
 }
 
@@ -86,6 +87,7 @@ fn who_is_unfit_fenced_or_registered_anew_does_not_join() {
             broker_epoch: BrokerEpoch(7),
             counted: Offset(10),
             log_start: Offset(0),
+            compacted_to: Offset(0),
         };
         let live = |broker: BrokerId| if broker == BrokerId(3) { epoch } else { Some(BrokerEpoch(7)) };
         state.on_follower(

@@ -16,6 +16,8 @@ pub(in crate::replication) struct FollowerFacts {
     pub(in crate::replication) counted: Offset,
     /// Its durable log start.
     pub(in crate::replication) log_start: Offset,
+    /// How far its log is durably compacted.
+    pub(in crate::replication) compacted_to: Offset,
 }
 
 /// One follower of a leader, in one leader epoch.

@@ -36,6 +36,7 @@ fn fetched(state: &mut LeaderState, follower: u32, counted: i64, log_end: i64) -
         broker_epoch: BrokerEpoch(1),
         counted: Offset(counted),
         log_start: Offset(0),
+        compacted_to: Offset(0),
     };
     let moment = Moment {
         now: Monotonic::default(),

@@ -6,11 +6,12 @@ use crate::{
     ids::{LeaderEpoch, Offset},
     metadata::{Durability, PartitionRecord},
     replication::{
+        floor::may_have_missed_tombstones,
         follower::{Cut, FollowerState},
         following::FollowingQueue,
         link::{Position, Push, PushedRecords, Refusal, Stretch},
     },
-    storage::{AppendError, Log, TruncateError, Urgency},
+    storage::{AppendError, Cleaning, Log, TruncateError, Urgency},
 };
 use cairn_proto::record::Batch;
 use std::sync::Arc;
@@ -64,6 +65,8 @@ impl Partition {
             _ => {}
         }
         leave_role(&mut state, Role::Idle, &mut effects, "another broker leads the partition now");
+        // After an unclean election, offsets below the old floor may get new records.
+        log.set_cleaning(Cleaning::default());
         let known = state.last_high_watermark.max(log.start());
         if let Some(follower) = FollowerState::of(record, known.min(log.end())) {
             let queue = self.links.following(follower.leader);
@@ -159,6 +162,7 @@ impl Partition {
             counted: counted.min(next_offset),
             log_start: followed.log_start,
             pauses: followed.pauses,
+            compacted_to: log.checkpointed_compacted_to(),
         })
     }
 
@@ -172,7 +176,19 @@ impl Partition {
             _ => return false,
         };
         match push {
-            Push::Records(pushed) => return self.take_records(log, &follower, pushed, effects),
+            Push::Records(pushed) => {
+                let (start, end) = (log.start(), log.end());
+                if !may_have_missed_tombstones(&pushed, start..end, log.cleaning().dropped_below) {
+                    log.set_cleaning(pushed.cleaning);
+                    return self.take_records(log, &follower, pushed, effects);
+                }
+                tracing::info!(
+                    "{}: log ends at offset {end} and the leader may have dropped tombstones below {}, replicating it again from offset {start}",
+                    self.id,
+                    pushed.cleaning.dropped_below
+                );
+                self.after_cut(log, start, log.truncate(start), effects);
+            }
             Push::Diverging { epoch, end, .. } => {
                 let cut = follower.cut((epoch, end), log.start(), |epoch| log.end_offset_for(epoch));
                 if let Some(end) = self.end_of(log, &follower, cut, effects) {

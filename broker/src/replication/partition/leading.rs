@@ -102,6 +102,7 @@ impl Partition {
             self.become_leader((&mut state, &mut effects), terms, (ends, log.start()), now);
         }
         if renewal == Renewal::NewEpoch {
+            log.limit_cleaning_to_end();
             if let Role::Leader(leading) = &mut state.role {
                 leading.streams.clear();
                 leading.fail_deletes(&DeleteRecordsError::NotLeader, &mut effects);
@@ -145,6 +146,7 @@ impl Partition {
     fn after_change(self: &Arc<Self>, state: &mut State, effects: &mut Effects) {
         settle(state, effects);
         let Role::Leader(leading) = &mut state.role else { return };
+        self.update_floor(leading);
         if leading.state.is_change_due() || leading.state.is_resignation_due() {
             self.links.note_change(self);
         }
@@ -278,6 +280,7 @@ impl Partition {
             broker_epoch: feed.epoch,
             counted: position.counted.min(position.next_offset).min(log_end),
             log_start: position.log_start,
+            compacted_to: position.compacted_to.min(position.next_offset),
         };
         let advanced = self.links.at(now, |moment| leading.state.on_follower(facts, log_end, moment));
         if advanced.is_some() {

@@ -20,7 +20,11 @@ impl Partition {
         if to > bound {
             return Err(FetchError::NotAvailable);
         }
+        let compacted_to = log.compacted_to();
         let run = log.read(from, to, bytes_max, Residency::MayBlock).map_err(fetch_error)?;
-        Ok(Range { batches: run.bytes, next_offset: run.next_offset })
+        if log.compacted_to() != compacted_to {
+            return Err(FetchError::NotAvailable);
+        }
+        Ok(Range { batches: run.bytes, next_offset: run.next_offset, compacted_to })
     }
 }

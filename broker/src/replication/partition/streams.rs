@@ -9,12 +9,12 @@ use crate::{
         link::{Position, Push, PushedRecords, Refusal, Stretch},
         turns::Standing,
     },
-    storage::{DeletionCause, Log, ReadError, ReadRun, Residency},
+    storage::{Cleaning, DeletionCause, Log, ReadError, ReadRun, Residency},
 };
 use std::sync::Arc;
 
-/// High watermark and log start.
-type Marks = (Offset, Offset);
+/// High watermark, log start and cleaning floor.
+type Marks = (Offset, Offset, Cleaning);
 
 /// To one follower.
 pub(super) struct Stream {
@@ -93,13 +93,14 @@ impl Partition {
         }
     }
 
-    /// Tells followers a high watermark or log start that no records have carried along. Whether there was anybody.
+    /// Tells followers a high watermark, log start or cleaning floor that no records have carried along. Whether there was anybody.
     pub(super) fn push_marks(
         self: &Arc<Self>,
         leading: &mut Leading,
-        marks: Marks,
+        (high_watermark, log_start): (Offset, Offset),
         effects: &mut Effects,
     ) -> bool {
+        let marks = (high_watermark, log_start, self.log.as_ref().map(Log::cleaning).unwrap_or_default());
         let untold = |stream: &&mut Stream| stream.told != Some(marks) && !stream.queued;
         let mut any = false;
         for stream in leading.streams.iter_mut().filter(untold) {
@@ -157,7 +158,9 @@ impl Partition {
             // It began anew meanwhile, and has another place in the queue.
             return Turn::Nothing;
         }
-        let marks = (high_watermark, log_start);
+        // After the read: `dropped_below` must cover every tombstone that the batches lack.
+        let cleaning = log.cleaning();
+        let marks = (high_watermark, log_start, cleaning);
         // Looked at under the lock: what is appended behind this finds the stream in no queue, and puts it there.
         let has_more = next_offset < log.end();
         let is_news = has_more || !batches.is_empty() || stream.told != Some(marks);
@@ -173,8 +176,16 @@ impl Partition {
             return Turn::Nothing;
         }
         let bytes = batches.len();
-        let push =
-            PushedRecords { stretch, from, next_offset, batches, high_watermark, log_start, start_cause };
+        let push = PushedRecords {
+            stretch,
+            from,
+            next_offset,
+            batches,
+            high_watermark,
+            log_start,
+            start_cause,
+            cleaning,
+        };
         Turn::Push { push: Push::Records(push), bytes, more }
     }
 

@@ -1,11 +1,11 @@
 //! What the background thread and people ask of a partition: retention, and how it is.
 
-use super::{Effects, Partition, Role};
+use super::{Effects, Partition, Role, leading::Leading};
 use crate::{
     ids::{LeaderEpoch, Offset},
     metadata::BrokerSet,
     replication::PartitionStatus,
-    storage::Log,
+    storage::{Cleaning, Log},
 };
 use std::sync::{Arc, atomic::Ordering};
 
@@ -33,14 +33,26 @@ impl Partition {
         }
     }
 
-    /// Damage was found or is gone, and with it changes what a follower counts for. It says so: damage that is healed before the
-    /// metadata hears of it leads to no new record, which would have it speak.
-    pub(in crate::replication) fn on_damage_changed(self: &Arc<Self>) {
+    /// Corruption was found or repaired, or compaction advanced. A follower reports its position and a leader updates the cleaning
+    /// floor: no new record may follow that would trigger either.
+    pub(in crate::replication) fn on_log_changed(self: &Arc<Self>) {
         let mut effects = Effects::default();
-        if let Role::Follower(followed) = &mut self.state.lock().role {
-            self.report_moved(followed, &mut effects);
+        match &mut self.state.lock().role {
+            Role::Follower(followed) => self.report_moved(followed, &mut effects),
+            Role::Leader(leading) => self.update_floor(leading),
+            _ => {}
         }
         effects.run();
+    }
+
+    /// Sets the log's cleaning floor from the replicas' reports. The next tick pushes a change to the followers.
+    pub(super) fn update_floor(self: &Arc<Self>, leading: &mut Leading) {
+        let Some(log) = &self.log else { return };
+        let floor = leading.state.cleaning_floor(log.checkpointed_compacted_to());
+        let cleaning = Cleaning { floor, target: log.floor_wanted(), dropped_below: floor };
+        if log.set_cleaning(cleaning) && !leading.streams.is_empty() {
+            self.watch(leading);
+        }
     }
 
     /// For people.

@@ -1,9 +1,10 @@
 //! Which part of a log may be compacted, whether it is time, and whether segments become one: pure, so that no clock and no
 //! disk decides.
 
+use super::Tombstones;
 use crate::{
     ids::Offset,
-    storage::{CompactionOptions, state::LogState},
+    storage::{Cleaning, CompactionOptions, state::LogState},
 };
 
 /// A log that is due. The greatest goes first.
@@ -13,8 +14,17 @@ pub(super) struct Due {
     is_late: bool,
     /// Share of uncompacted bytes, in millionths.
     dirty_millionths: u32,
-    /// Everything below may be compacted: the end of a closed segment.
+    /// Everything below may be compacted: the end of a segment.
     pub(super) end: Offset,
+    /// The job only reads, to find the tombstones below `end`.
+    pub(super) is_survey: bool,
+}
+
+impl Due {
+    /// Returns work of the lowest priority.
+    fn last(end: Offset, is_survey: bool) -> Self {
+        Self { is_late: false, dirty_millionths: 0, end, is_survey }
+    }
 }
 
 /// Whether a log is to be compacted.
@@ -23,7 +33,7 @@ pub(super) enum Verdict {
     Due(Due),
     /// Time or the high watermark may make it due.
     Later,
-    /// Only another segment may make it due.
+    /// Only another segment, floor or target may make it due.
     Idle,
 }
 
@@ -37,10 +47,13 @@ struct Facts {
 }
 
 /// Of a log as it is. `now_ms` is `None` while the wall clock is not to be trusted.
-pub(super) fn verdict(state: &LogState, now_ms: Option<i64>) -> Verdict {
+pub(super) fn verdict(state: &LogState, cleaning: Cleaning, now_ms: Option<i64>) -> Verdict {
     let Some(options) = &state.options.compaction else { return Verdict::Idle };
-    let Some((_active, closed)) = state.segments.split_last() else { return Verdict::Idle };
-    let facts: Vec<Facts> = closed
+    let Some((active, closed)) = state.segments.split_last() else { return Verdict::Idle };
+    // Replicas roll at different offsets. On an idle partition the active segment would hold the floor back indefinitely.
+    let takes_active =
+        active.bytes > 0 && cleaning.target.max(state.compacted_to) > active.base.max(state.start);
+    let facts: Vec<Facts> = (if takes_active { state.segments.as_slice() } else { closed })
         .iter()
         .map(|segment| Facts {
             end: segment.end,
@@ -51,10 +64,57 @@ pub(super) fn verdict(state: &LogState, now_ms: Option<i64>) -> Verdict {
         .collect();
     let stable = state.producers.first_open_transaction().unwrap_or(Offset(i64::MAX));
     let compacted_to = state.compacted_to.max(state.round_to);
-    verdict_on(&facts, (compacted_to, state.high_watermark.min(stable)), options, now_ms)
+    let range = (compacted_to, state.high_watermark.min(stable));
+    let by_records = verdict_on(&facts, range, options, now_ms);
+    if matches!(by_records, Verdict::Due(_)) {
+        return by_records;
+    }
+    let ready_to = ready(&facts, range, options, now_ms).last().map_or(Offset::ZERO, |last| last.end);
+    let tombstones = state.cleaning.tombstones.as_ref();
+    let expired = tombstones.and_then(|tombstones| tombstones.first_expired(now_ms));
+    let can_drop = expired.is_some_and(|first| first < drop_limit(state, cleaning).min(ready_to));
+    if can_drop || compacted_to < cleaning.target.min(ready_to) {
+        return Verdict::Due(Due::last(ready_to, false));
+    }
+    match tombstones {
+        None if state.compacted_to > state.start => Verdict::Due(Due::last(state.compacted_to, true)),
+        Some(tombstones) if tombstones.waits_for_time(now_ms) => Verdict::Later,
+        _ => by_records,
+    }
 }
 
-/// `closed` are the segments but the active one, oldest first; `compacted_to` is where the last round came to, `bound` what
+/// Returns the offset below which a round may drop tombstones. The log's last record always stays: some clients cannot get past
+/// an empty batch at the end of a log.
+pub(super) fn drop_limit(state: &LogState, cleaning: Cleaning) -> Offset {
+    cleaning.floor.min(state.compacted_to).min(Offset(state.end.get() - 1))
+}
+
+/// Returns the floor that the log's first expired tombstone needs; 0 if there is none.
+pub(super) fn floor_wanted(state: &LogState, now_ms: Option<i64>) -> Offset {
+    let tombstones = state.cleaning.tombstones.as_ref().filter(|_| state.options.compaction.is_some());
+    let first = tombstones.and_then(|tombstones| Tombstones::first_expired(tombstones, now_ms));
+    first.map(|first| first.advance(1)).filter(|wanted| *wanted < state.end).unwrap_or_default()
+}
+
+fn is_older(append_ms: i64, than_ms: i64, now_ms: Option<i64>) -> bool {
+    now_ms.is_some_and(|now_ms| now_ms.saturating_sub(append_ms) >= than_ms)
+}
+
+/// Returns the first segments that a round may compact now. The arguments are those of [`verdict_on`].
+fn ready<'a>(
+    closed: &'a [Facts],
+    (compacted_to, bound): (Offset, Offset),
+    options: &CompactionOptions,
+    now_ms: Option<i64>,
+) -> &'a [Facts] {
+    let may_go = |facts: &&Facts| {
+        let is_young = options.lag_min_ms > 0 && !is_older(facts.last_append_ms, options.lag_min_ms, now_ms);
+        facts.end <= bound && (facts.end <= compacted_to || !is_young)
+    };
+    closed.get(..closed.iter().take_while(may_go).count()).unwrap_or_default()
+}
+
+/// `closed` are the segments that a round may replace, oldest first; `compacted_to` is where the last round came to, `bound` what
 /// is committed.
 fn verdict_on(
     closed: &[Facts],
@@ -62,14 +122,7 @@ fn verdict_on(
     options: &CompactionOptions,
     now_ms: Option<i64>,
 ) -> Verdict {
-    let is_older = |append_ms: i64, than_ms: i64| {
-        now_ms.is_some_and(|now_ms| now_ms.saturating_sub(append_ms) >= than_ms)
-    };
-    let may_go = |facts: &&Facts| {
-        let is_young = options.lag_min_ms > 0 && !is_older(facts.last_append_ms, options.lag_min_ms);
-        facts.end <= bound && (facts.end <= compacted_to || !is_young)
-    };
-    let ready = closed.get(..closed.iter().take_while(may_go).count()).unwrap_or_default();
+    let ready = ready(closed, (compacted_to, bound), options, now_ms);
     let is_blocked = ready.len() < closed.len();
     let (clean, dirty) = ready.split_at(ready.partition_point(|facts| facts.end <= compacted_to));
     let bytes = |facts: &[Facts]| facts.iter().map(|facts| u128::from(facts.bytes)).sum::<u128>();
@@ -78,9 +131,10 @@ fn verdict_on(
     };
     let share = bytes(dirty) * 1_000_000 / (bytes(clean) + bytes(dirty)).max(1);
     let dirty_millionths = u32::try_from(share).unwrap_or(u32::MAX);
-    let is_late = options.lag_max_ms.is_some_and(|lag_max_ms| is_older(first.first_append_ms, lag_max_ms));
+    let is_late =
+        options.lag_max_ms.is_some_and(|lag_max_ms| is_older(first.first_append_ms, lag_max_ms, now_ms));
     if is_late || dirty_millionths > options.dirty_ratio_min_millionths {
-        Verdict::Due(Due { is_late, dirty_millionths, end: last.end })
+        Verdict::Due(Due { is_late, dirty_millionths, end: last.end, is_survey: false })
     } else if is_blocked || options.lag_max_ms.is_some() {
         Verdict::Later
     } else {

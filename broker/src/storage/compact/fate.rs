@@ -19,6 +19,8 @@ pub(super) struct Round {
     pub(super) delete_retention_ms: i64,
     /// Something in front was not looked into, and may hold what a record without a value deletes: they all stay.
     pub(super) keeps_tombstones: bool,
+    /// Tombstones at or above this offset stay, whatever their age.
+    pub(super) floor: Offset,
 }
 
 impl Round {
@@ -46,11 +48,21 @@ impl Round {
         batch.retain(DECOMPRESSED, horizon_ms, |record| self.stays(record, drops_tombstones))
     }
 
+    /// Returns whether a batch that this round keeps may hold tombstones that a later round can drop. One without a delete horizon
+    /// holds none, unless this round could not give it one.
+    pub(super) fn may_drop_later(&self, kept: &Batch) -> bool {
+        let (header, known_to) = (kept.header(), self.known_to.get());
+        let lacks_horizon = self.now_ms.is_none() || header.next_offset() > known_to;
+        !self.keeps_tombstones
+            && header.base_offset < known_to
+            && (header.has_delete_horizon() || lacks_horizon)
+    }
+
     fn stays(&self, record: KeyedRecord<'_>, drops_tombstones: bool) -> bool {
         // From before the topic was compacted: nothing supersedes it.
         let Some(key) = record.key else { return true };
         let is_superseded = self.newest.newest(key).is_some_and(|newest| newest.get() > record.offset);
-        let is_obeyed = record.is_tombstone && drops_tombstones;
+        let is_obeyed = record.is_tombstone && drops_tombstones && record.offset < self.floor.get();
         !(is_superseded || is_obeyed)
     }
 }

@@ -2,12 +2,15 @@
 //! from the oldest to the last that the map of keys knows something of. It may end early anywhere: what was put in place
 //! until then stays right.
 
+mod bounds;
 mod reading;
+mod survey;
 
 use super::{
+    Tombstones,
     choose::joins,
     fate::{DECOMPRESSED, Round},
-    offset_map::{Noted, OffsetMap},
+    offset_map::Noted,
     recent::RecentBatches,
 };
 use crate::{
@@ -32,6 +35,8 @@ pub(super) enum Progress {
     Working,
     /// Everything was done.
     Finished,
+    /// A survey has found the log's tombstones.
+    Surveyed,
     /// It ends here: the log has changed or is gone, or there is no space.
     Ended,
 }
@@ -62,8 +67,15 @@ struct Rewriting {
 pub(super) struct Job {
     core: Arc<LogCore>,
     sources: Vec<Source>,
-    /// Where the uncompacted part begins.
-    compacted_to: Offset,
+    /// Where the keys are collected from: the beginning of the uncompacted part, unless `is_resumed`.
+    keys_from: Offset,
+    /// It continues a round that skipped a segment and filled its key map, so it does not know all uncompacted keys.
+    is_resumed: bool,
+    is_survey: bool,
+    /// The log's count of truncations and repairs when the job began.
+    rewinds: u32,
+    /// The tombstones that stay, and that a later round may drop.
+    tombstones: Tombstones,
     segment_bytes_max: u64,
     round: Round,
     recent: RecentBatches,
@@ -78,41 +90,6 @@ pub(super) struct Job {
 }
 
 impl Job {
-    /// Over the closed segments of a log up to `end`; `None` if it has changed in the meantime.
-    pub(super) fn begin(
-        engine: &Engine,
-        core: Arc<LogCore>,
-        end: Offset,
-        now_ms: Option<i64>,
-    ) -> Option<Self> {
-        let state = core.state.lock();
-        let options = state.options.compaction.clone()?;
-        let (_active, closed) = state.segments.split_last()?;
-        let sources: Vec<Source> =
-            closed.iter().take_while(|segment| segment.end <= end).map(Source::of).collect();
-        let known_to = sources.last()?.end;
-        let compacted_to = state.compacted_to.max(state.start);
-        let records_max = u64::try_from(known_to.get().saturating_sub(compacted_to.get())).unwrap_or(0);
-        let (segment_bytes_max, log) = (state.options.segment_bytes, core.id);
-        drop(state);
-        tracing::debug!(%log, from = %compacted_to, to = %known_to, segments = sources.len(), "compaction begins");
-        let newest = OffsetMap::new(engine.options.compaction.memory_bytes, records_max);
-        let delete_retention_ms = options.delete_retention_ms;
-        Some(Self {
-            core,
-            sources,
-            compacted_to,
-            segment_bytes_max,
-            round: Round { newest, known_to, now_ms, delete_retention_ms, keeps_tombstones: false },
-            recent: RecentBatches::default(),
-            reading: None,
-            collecting: Some(0),
-            left_alone: BTreeSet::new(),
-            is_map_full: false,
-            rewriting: Rewriting { from: 0, at: 0, output: None, is_changed: false },
-        })
-    }
-
     /// Goes on for so many bytes, and to the end of a batch. How many were read and written, and how far it is.
     ///
     /// # Errors
@@ -130,6 +107,8 @@ impl Job {
             };
             let done = if is_over {
                 Err(Stop::Overtaken)
+            } else if self.is_survey {
+                self.survey(engine, &mut used_bytes)
             } else if self.collecting.is_some() {
                 self.collect(engine, &mut used_bytes).map(|()| Progress::Working)
             } else {
@@ -194,7 +173,7 @@ impl Job {
             self.begin_rewriting();
             return Ok(());
         };
-        let from = self.compacted_to;
+        let from = self.keys_from;
         let next = if source.end <= from { None } else { self.next_batch(engine, &source, from)? };
         let Some(batch) = next else {
             (self.reading, self.collecting) = (None, Some(at + 1));
@@ -249,9 +228,7 @@ impl Job {
         let at = self.rewriting.at;
         let Some(source) = self.sources.get(at).copied() else {
             self.end_group(engine)?;
-            // With a full map it has to go on: the next one would come no further.
-            let is_whole = self.left_alone.is_empty() || self.is_map_full;
-            engine.note_compacted(&self.core, self.round.known_to, is_whole);
+            self.finish(engine);
             return Ok(Progress::Finished);
         };
         if !self.goes_into_the_group(at, &source) {
@@ -325,6 +302,10 @@ impl Job {
             Retained::Nothing if self.begins_an_epoch(batch) => Some(batch.emptied().of_nobody()),
             Retained::Nothing => None,
         };
+        if let Some(stays) = stays.as_ref().filter(|stays| self.round.may_drop_later(stays)) {
+            let added = self.tombstones.add_batch(stays);
+            added.map_err(|error| Stop::Damaged(format!("segment {}: {error}", source.id.base)))?;
+        }
         let Rewriting { output: Some(output), is_changed, .. } = &mut self.rewriting else { return Ok(0) };
         *is_changed |= stays.as_ref().is_none_or(|stays| stays.bytes() != batch.bytes());
         match stays {

@@ -11,7 +11,9 @@
 //!   nothing refers to them. Both say the same of every key, and the journal knows neither.
 //! * A file is never changed: readers keep the bytes that they hold.
 //! * Segments are replaced oldest first. So a record without a value never goes before what it deletes.
-//! * The active segment, and whatever the high watermark or an open transaction does not cover, is left alone.
+//! * A tombstone is dropped only after its delete horizon, and only below the cleaning floor (`storage/cleaning.rs`).
+//! * Whatever the high watermark or an open transaction does not cover is left alone. So is the active segment, unless the
+//!   cleaning target lies in it: then the round closes it.
 //! * Of each producer that is known the last five batches stay, empty if need be, and so do the first one of every leader epoch, from
 //!   which a copy learns where it began, and the last one of every segment: every offset lies in or before a batch of its segment.
 //! * Segments with lost offsets between them do not become one: every file that holds an offset can tell whether it is readable.
@@ -24,6 +26,9 @@ mod job;
 mod offset_map;
 mod recent;
 mod refusal;
+mod tombstones;
+
+pub(super) use tombstones::Tombstones;
 
 use super::{
     CompactionStatus, CompactorOptions, StoreFailure,
@@ -31,7 +36,7 @@ use super::{
     pace::Pace,
 };
 use crate::{clock::Monotonic, ids::LogId};
-use choose::{Due, Verdict, verdict};
+use choose::{Due, Verdict, floor_wanted, verdict};
 use job::{Job, Progress};
 use parking_lot::Mutex;
 use refusal::Refusal;
@@ -46,7 +51,7 @@ use std::{
 
 /// Of one store.
 pub(super) struct Compactor {
-    /// Logs that may be due. One that cannot become due without a new segment is not among them.
+    /// Logs that may be due. One that cannot become due without [`Compactor::note`] is not among them.
     waiting: Mutex<BTreeSet<LogId>>,
     /// Logs whose last round found no space.
     refusals: Mutex<BTreeMap<LogId, Refusal>>,
@@ -78,7 +83,7 @@ impl Compactor {
         Self { waiting: Mutex::default(), refusals: Mutex::default(), work, done: Done::default() }
     }
 
-    /// A log with compaction has another segment, or other options. Its state is locked.
+    /// A log with compaction has another segment, or other options, floor or target. Call it after the change.
     pub(super) fn note(&self, log: LogId) {
         self.waiting.lock().insert(log);
     }
@@ -119,6 +124,9 @@ impl Engine {
             if progress != Progress::Working {
                 *running = None;
             }
+            if progress == Progress::Surveyed {
+                *look_at = now;
+            }
             if progress == Progress::Finished {
                 self.compactor.done.rounds.fetch_add(1, Ordering::Relaxed);
                 // Another log may be due, or the rest of this one.
@@ -147,19 +155,10 @@ impl Engine {
             if self.is_refused_still(log) {
                 continue;
             }
-            let state = core.state.lock();
-            match verdict(&state, now_ms) {
-                Verdict::Idle => {
-                    // Under the log's lock, as [`Compactor::note`]: no new segment is missed.
-                    self.compactor.waiting.lock().remove(&log);
-                }
-                Verdict::Later => {}
-                Verdict::Due(due) => {
-                    drop(state);
-                    if most.as_ref().is_none_or(|(most, _)| *most < due) {
-                        most = Some((due, core));
-                    }
-                }
+            if let Verdict::Due(due) = self.examine(&core, now_ms)
+                && most.as_ref().is_none_or(|(most, _)| *most < due)
+            {
+                most = Some((due, core));
             }
         }
         let (due, core) = most?;
@@ -168,7 +167,24 @@ impl Engine {
             return None;
         }
         self.compactor.refusals.lock().remove(&core.id);
-        Job::begin(self, core, due.end, now_ms)
+        Job::begin(self, core, due, now_ms)
+    }
+
+    /// Decides whether a log is due and stays among the waiting ones, and publishes the floor that it needs.
+    fn examine(&self, core: &LogCore, now_ms: Option<i64>) -> Verdict {
+        let state = core.state.lock();
+        // The marks change without the log's lock. Holding this one, no concurrent [`Compactor::note`] is lost.
+        let mut waiting = self.compactor.waiting.lock();
+        let verdict = verdict(&state, core.cleaning.get(), now_ms);
+        if verdict == Verdict::Idle {
+            waiting.remove(&core.id);
+        }
+        let is_changed = core.cleaning.set_wanted(floor_wanted(&state, now_ms));
+        drop((waiting, state));
+        if is_changed {
+            self.commits.notify_cleaning(core.id);
+        }
+        verdict
     }
 
     /// A round has found no space, and has given back what it had taken.

@@ -93,6 +93,10 @@ impl Log {
         }
         state.damaged.retain(|range| !known.contains(range));
         state.holes.retain(|hole| !known.iter().any(|range| range.from <= hole.from && hole.to <= range.to));
+        // Compaction may have skipped the segment.
+        let compacted_to = state.compacted_to;
+        state.rewind_compaction(compacted_to);
+        self.engine.compactor.note(self.core.id);
         self.engine.touch(self.core.id, &mut state);
         self.engine.publish(&self.core, &state);
         tracing::info!(log = %self.core.id, segment = %source.id.base, "damaged batches can be read again");

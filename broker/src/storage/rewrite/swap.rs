@@ -2,13 +2,10 @@
 //! the new one.
 
 use super::Source;
-use crate::{
-    ids::Offset,
-    storage::{
-        engine::{Engine, LogCore},
-        segment::Segment,
-        state::LogState,
-    },
+use crate::storage::{
+    engine::{Engine, LogCore},
+    segment::Segment,
+    state::LogState,
 };
 use std::ops::Range;
 
@@ -43,26 +40,12 @@ impl Engine {
         self.touch(core.id, &mut state);
         true
     }
-
-    /// A round has come to its end. If it looked into every segment, the next one need not look there for keys; otherwise it has to,
-    /// since what was left alone may still have records that they supersede.
-    pub(in crate::storage) fn note_compacted(&self, core: &LogCore, to: Offset, is_whole: bool) {
-        let _changing = core.changing.lock();
-        let mut state = core.state.lock();
-        if state.closed || to > state.end {
-            return;
-        }
-        state.round_to = state.round_to.max(to);
-        // At the start itself it would say that nothing ever was.
-        let known_to = if is_whole { to } else { Offset(state.start.get() + 1).min(to) };
-        state.compacted_to = state.compacted_to.max(known_to);
-        self.touch(core.id, &mut state);
-    }
 }
 
 /// Whether all of these segments are still there as they were, closed, one behind the other.
 fn place_of(state: &LogState, group: &[Source]) -> Option<Range<usize>> {
-    let (first, closed) = (group.first()?, state.segments.len().checked_sub(1)?);
+    // The last segment counts as closed once the next append has to begin a new one.
+    let (first, closed) = (group.first()?, state.segments.len().checked_sub(usize::from(!state.roll_due))?);
     let from = state.segments.iter().position(|segment| segment.id() == first.id)?;
     let place = from..from + group.len();
     let same =

@@ -1,5 +1,6 @@
 //! Compaction on a real file system: what stays, what a restart finds, who is not disturbed.
 
+mod floor;
 mod full_disk;
 mod lost_offsets;
 
@@ -55,6 +56,11 @@ fn compact(store: &Store, log: &Log) {
         store.maintain();
     }
     assert_eq!(store.status().compaction.logs_waiting, 0, "nothing is due any more");
+}
+
+/// Sets the cleaning floor, as a leader does.
+fn set_floor(log: &Log, floor: i64) {
+    log.set_cleaning(Cleaning { floor: Offset(floor), ..Cleaning::default() });
 }
 
 /// Offset and value of every record there is; batches come in order.
@@ -132,7 +138,7 @@ fn the_last_record_of_each_key_stays_where_it_was() {
     assert_eq!(check(&log), found);
     assert_eq!(store.status().compaction.rounds, 0);
     compact(&store, &log);
-    assert_eq!(store.status().compaction.bytes_read, 0, "what was compacted is not compacted again");
+    assert_eq!(store.status().compaction.rounds, 0, "what was compacted is not compacted again");
     store.checkpoint().expect("a checkpoint");
     let names = files(&path);
     assert_eq!(names.iter().filter(|name| name.ends_with(".log")).count(), 2, "{names:?}");
@@ -238,6 +244,7 @@ fn a_tombstone_outlives_what_it_deletes() {
     let found = read_all(&log);
     assert_eq!(found.get(&deleted), Some(&None), "the first round that passes over it leaves it");
     assert!(!found.contains_key(&38), "and obeys it");
+    set_floor(&log, i64::MAX);
     for _ in 0..100 {
         log.append(&keyed("another", Some(&"x".repeat(100))), EPOCH).expect("appended");
     }
@@ -264,6 +271,7 @@ fn a_damaged_segment_is_left_alone_and_tombstones_behind_it_stay() {
     std::fs::write(&segment, &bytes).expect("damaged");
     drop((log, store));
     let (store, log) = start(&path);
+    set_floor(&log, i64::MAX);
     compact(&store, &log);
     assert!(store.status().compaction.segments_left_alone > 0);
     assert_eq!(std::fs::read(&segment).expect("still there"), bytes);

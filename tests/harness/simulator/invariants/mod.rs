@@ -3,6 +3,7 @@
 
 mod candidate_completeness;
 mod committed_by_leaders;
+mod deleted_keys;
 mod durable_acknowledgement;
 mod high_watermark_gate;
 mod leader_completeness;
@@ -12,6 +13,8 @@ mod losses_on_record;
 mod one_leader_per_epoch;
 mod quorum_superset;
 mod recovered_prefix;
+
+pub(super) use deleted_keys::check_now as check_deleted_keys;
 
 use super::view::View;
 use anyhow::{Context, Result};
@@ -32,6 +35,7 @@ const CHECKS: &[Check] = &[
     ("I1 leader completeness", leader_completeness::check),
     ("I2 candidate completeness", candidate_completeness::check),
     ("I39 log start", log_start::check),
+    ("deleted keys stay deleted", deleted_keys::check),
 ];
 
 /// All of them.

@@ -133,6 +133,7 @@ impl Peer for InternalServices {
         let read = tokio::task::spawn_blocking(move || replicas.range(&request)).await;
         let read = read.map_err(|error| Status::internal(error.to_string()))?;
         let range = read.map_err(|error| Status::failed_precondition(error.to_string()))?;
-        Ok(Response::new(wire::Range { batches: range.batches, next_offset: range.next_offset.get() }))
+        let (next_offset, compacted_to) = (range.next_offset.get(), range.compacted_to.get());
+        Ok(Response::new(wire::Range { batches: range.batches, next_offset, compacted_to }))
     }
 }

@@ -1,5 +1,7 @@
 //! Records that somebody was told are deleted stay deleted, whoever leads next.
 
+mod tombstones;
+
 use super::{in_sync::delete, *};
 
 /// Whoever was in sync last may lead next, and has the records still.

@@ -69,7 +69,7 @@ fn young_records_wait_and_old_ones_do_not() {
 
 #[test]
 fn who_is_late_goes_first_and_then_the_largest_share() {
-    let due = |is_late, dirty_millionths| Due { is_late, dirty_millionths, end: Offset(1) };
+    let due = |is_late, dirty_millionths| Due { is_late, dirty_millionths, end: Offset(1), is_survey: false };
     assert!(due(true, 1) > due(false, 900_000) && due(false, 3) > due(false, 2));
 }
 

@@ -33,6 +33,7 @@ fn round(noted: &[(&str, i64)], known_to: i64) -> Round {
         now_ms: Some(50_000),
         delete_retention_ms: 10_000,
         keeps_tombstones: false,
+        floor: Offset(known_to),
     }
 }
 
@@ -77,6 +78,10 @@ fn a_tombstone_stays_until_its_horizon_has_passed() {
     for (now_ms, offsets) in [(Some(59_999), vec![10, 11]), (None, vec![10, 11]), (Some(60_000), vec![11])] {
         later.now_ms = now_ms;
         assert_eq!(left(&later, &stamped), offsets, "at {now_ms:?}");
+    }
+    for (floor, offsets) in [(10, vec![10, 11]), (11, vec![11])] {
+        later.floor = Offset(floor);
+        assert_eq!(left(&later, &stamped), offsets, "with the floor at {floor}");
     }
     later.keeps_tombstones = true;
     assert_eq!(left(&later, &stamped), [10, 11], "something in front was not looked into");

@@ -68,6 +68,10 @@ impl Healing {
             }
             self.replace(&mut state, place);
         }
+        // Compaction may have skipped the corrupt part.
+        let compacted_to = state.compacted_to;
+        state.rewind_compaction(compacted_to);
+        log.engine.compactor.note(log.core.id);
         for begun in &self.epochs_found {
             state.epochs.refine(*begun);
         }
@@ -79,7 +83,7 @@ impl Healing {
     }
 
     fn replace(&mut self, state: &mut LogState, place: Range<usize>) {
-        let (engine, log) = (&self.log.engine, self.log.core.id);
+        let engine = &self.log.engine;
         let Lacking { from, to } = self.offsets();
         let mut healed = self.outputs.hand_over();
         if let Some(last) = healed.last_mut() {
@@ -97,12 +101,8 @@ impl Healing {
             state.replaced.push(SegmentId::appended(from));
         }
         state.names_changed += 1;
-        if from < state.compacted_to {
-            // Another copy may have been compacted less. Not at the start itself, which would say that nothing ever was.
-            state.compacted_to = from.max(Offset(state.start.get() + 1)).min(state.compacted_to);
-            state.round_to = state.round_to.min(state.compacted_to);
-            engine.compactor.note(log);
-        }
+        // Another copy may have been compacted less. Not at the start itself, which would say that nothing ever was.
+        state.rewind_compaction(from.max(Offset(state.start.get() + 1)));
     }
 
     /// Where it belongs; `None`: the log has changed there.

@@ -36,6 +36,7 @@ fn offsets_that_are_lost_between_segments_stay_lost_and_what_deletes_them_stays(
     state.holes.push(hole);
     engine.publish(&core, &state);
     drop(state);
+    set_floor(&log, i64::MAX);
 
     compact(&store, &log);
     place(&[(11, "e", Some("11")), (12, "f", Some("12"))]);
@@ -43,7 +44,7 @@ fn offsets_that_are_lost_between_segments_stay_lost_and_what_deletes_them_stays(
     let status = store.status();
     assert!(status.compaction.rounds > 1 && status.scrub.passes > 1, "{status:?}");
     assert_eq!(core.state.lock().segments[0].end, lost.0, "only what lies in front of them is joined");
-    assert_eq!(log.first_damaged(), Some(lost.0));
+    assert_eq!((log.first_damaged(), log.checkpointed_compacted_to()), (Some(lost.0), lost.0));
     let read = log.read(Offset(5), log.end(), 1, Residency::MayBlock);
     assert!(matches!(read, Err(ReadError::Damaged { from, to, .. }) if (from, to) == lost), "{read:?}");
     let tombstone = log.read(lost.1, log.end(), 1, Residency::MayBlock).expect("readable");
