@@ -17,6 +17,8 @@ mod groups;
 mod idle;
 #[path = "bad_input/limits.rs"]
 mod limits;
+#[path = "bad_input/open_files.rs"]
+mod open_files;
 #[path = "bad_input/requests.rs"]
 mod requests;
 

@@ -19,14 +19,14 @@ const SPARE: usize = 200;
 const EXTRA_BYTES_MAX: u64 = 200 << 20;
 const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
 
-/// Half as many connections as this process may have files, if that is less. The broker's own limit is the same, and it keeps the
-/// other half for its data where there are few.
+/// Fewer connections under a low limit of open files. The broker has the same limit, and needs most of a low one for storage and
+/// other brokers.
 fn connections() -> usize {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
     let allowed = setrlimit(Resource::Nofile, raised).map_or(limit.current, |()| limit.maximum);
     let allowed = allowed.map_or(usize::MAX, |files| usize::try_from(files).unwrap_or(usize::MAX));
-    CONNECTIONS.min(allowed / 2)
+    if allowed >= 16_384 { CONNECTIONS } else { allowed / 4 }
 }
 
 /// A connection whose handshake is over, and that says nothing more.

@@ -73,7 +73,7 @@ fn serve(resolved: &Resolved) -> Exit {
         greeting::complain(&problem);
         return Exit::Usage;
     }
-    descriptors::allow(config.connections_max, config.other_files_max());
+    descriptors::raise_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(config.async_threads)
         .max_blocking_threads(config.blocking_threads_max)

@@ -101,7 +101,7 @@ pub const KEYS: &[Key] = &[
     key("cold-reads-max", Kind::Number(1, 512), "4", "Reads from disk at a time, all clients together"),
     key("request-timeout-ms", Kind::Number(1, 3_600_000), "30000", "A call without a deadline of its own gets this one"),
     key("keepalive-interval-ms", Kind::Number(100, 3_600_000), "30000", "A silent connection is asked for a sign of life this often"),
-    key("keepalive-timeout-ms", Kind::Number(100, 3_600_000), "20000", "A connection that gives none for this long is closed"),
+    key("keepalive-timeout-ms", Kind::Number(100, 3_600_000), "20000", "A gRPC connection that then makes no progress for this long is closed"),
     key("handshake-timeout-ms", Kind::Number(100, 600_000), "10000", "A connection that has not said what it speaks after this is closed"),
     key("shutdown-timeout-ms", Kind::Number(0, 3_600_000), "10000", "Graceful shutdown waits this long for what is in flight"),
 
@@ -116,7 +116,7 @@ pub const KEYS: &[Key] = &[
     key("blocking-threads-max", Kind::Number(2, 512), "16", "Threads for calls that may wait for the disk"),
     key("append-lanes", Kind::Number(1, 64), "2", "Threads that validate and append batches; a partition keeps to one"),
 
-    key("segment-open-max", Kind::Number(16, 60_000), "400", "Segment files kept open, with their maps"),
+    key("segment-open-max", Kind::Number(16, 60_000), "400", "Segment files kept open, with their maps; fewer under a low limit of open files"),
     key("journal-ring-bytes-max", Kind::Number(8 * MIB, 64 * GIB), "1073741824", "All journal files together"),
     key("journal-file-bytes-max", Kind::Number(2 * MIB, GIB), "67108864", "One journal file; no batch can be larger than one file"),
     key("journal-group-bytes-max", Kind::Number(64 * KIB, 256 * MIB), "8388608", "Bytes that one write and sync of the journal covers"),

@@ -4,7 +4,6 @@
 
 use crate::telemetry::metrics::Metrics;
 use prometheus_client::metrics::gauge::Gauge;
-use rustix::process::{Resource, getrlimit};
 use std::{
     io,
     net::SocketAddr,
@@ -25,12 +24,14 @@ use tokio_stream::Stream;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Limits of a listener's connections.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct ConnectionLimits {
     /// At a time.
     pub connections_max: usize,
-    /// Open files that it leaves to everything else, but at most half of those that this process may have.
-    pub files_kept: usize,
+    /// Each connection also takes a permit from this pool, which listeners may share.
+    pub pool: Arc<Semaphore>,
+    /// No connection is accepted while the process has this many files open.
+    pub open_files_max: usize,
     /// Until the client has said what it speaks.
     pub handshake_timeout: Duration,
 }
@@ -41,8 +42,6 @@ pub struct Accept {
     limits: ConnectionLimits,
     refusal: Vec<u8>,
     permits: Arc<Semaphore>,
-    /// With so many open files no connection is taken.
-    files_max: usize,
     has_warned: bool,
     metrics: Metrics,
     pause: Option<Pin<Box<Sleep>>>,
@@ -57,8 +56,7 @@ impl Accept {
         metrics: Metrics,
     ) -> Self {
         let permits = Arc::new(Semaphore::new(limits.connections_max));
-        let files_max = files_with_connections(getrlimit(Resource::Nofile).current, limits.files_kept);
-        Self { listeners, limits, refusal, permits, files_max, has_warned: false, metrics, pause: None }
+        Self { listeners, limits, refusal, permits, has_warned: false, metrics, pause: None }
     }
 
     /// From whichever socket has one.
@@ -69,29 +67,24 @@ impl Accept {
 
     /// Whether enough files are left with this connection. The system gives each the lowest number that is free: so many are open.
     fn leaves_files(&mut self, stream: &TcpStream) -> bool {
-        let is_enough = usize::try_from(stream.as_raw_fd()).is_ok_and(|number| number < self.files_max);
+        let is_enough =
+            usize::try_from(stream.as_raw_fd()).is_ok_and(|number| number < self.limits.open_files_max);
         if !is_enough && !std::mem::replace(&mut self.has_warned, true) {
             tracing::warn!(
                 "connections are refused: {} files are open, and the rest of what this process may open is kept for the data; raise the limit (ulimit -n)",
-                self.files_max
+                self.limits.open_files_max
             );
         }
         is_enough
     }
 }
 
-/// How many files may be open, connections among them, while connections are taken.
-fn files_with_connections(limit: Option<u64>, files_kept: usize) -> usize {
-    // `None` is no limit.
-    let limit = limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
-    limit.saturating_sub(files_kept).max(limit / 2)
-}
-
 /// A connection's place among those that are allowed, counted as long as it is held.
 #[derive(Debug)]
 pub struct Place {
     open: Gauge,
-    _permit: OwnedSemaphorePermit,
+    /// From the listener and from the pool.
+    _permits: (OwnedSemaphorePermit, OwnedSemaphorePermit),
 }
 
 impl Drop for Place {
@@ -118,12 +111,13 @@ impl Stream for Accept {
                 }
             };
             let leaves_files = self.leaves_files(&stream);
-            let permit = Arc::clone(&self.permits).try_acquire_owned().ok();
-            let Some(permit) = permit.filter(|_| leaves_files) else {
+            let acquire = |permits: &Arc<Semaphore>| Arc::clone(permits).try_acquire_owned().ok();
+            let permits = acquire(&self.permits).zip(acquire(&self.limits.pool));
+            let Some(permits) = permits.filter(|_| leaves_files) else {
                 self.metrics.connections_refused.inc();
                 // As much as the socket takes at once; a client that has sent something already may not see it.
                 let _ = stream.try_write(&self.refusal);
-                tracing::debug!(%peer, leaves_files, "connection closed: connections-max is {}", self.limits.connections_max);
+                tracing::debug!(%peer, leaves_files, "connection rejected: this listener accepts at most {}", self.limits.connections_max);
                 continue;
             };
             if let Err(error) = stream.set_nodelay(true) {
@@ -132,7 +126,7 @@ impl Stream for Accept {
             }
             let open = self.metrics.connections.clone();
             open.inc();
-            return Poll::Ready(Some(Ok((stream, Place { open, _permit: permit }))));
+            return Poll::Ready(Some(Ok((stream, Place { open, _permits: permits }))));
         }
     }
 }
@@ -143,20 +137,17 @@ mod tests {
     use tokio::io::AsyncReadExt as _;
     use tokio_stream::StreamExt as _;
 
-    #[test]
-    fn connections_leave_files_to_the_data() {
-        assert_eq!(files_with_connections(Some(16_384), 1_600), 14_784);
-        assert_eq!(files_with_connections(Some(1_024), 1_600), 512, "or else nobody would be served");
-        assert!(files_with_connections(None, 1_600) > 1 << 30);
-    }
-
     #[tokio::test]
     async fn with_too_many_open_files_a_connection_is_told_and_closed() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
         let address = listener.local_addr().expect("bound");
-        let limits = ConnectionLimits { connections_max: 10, files_kept: 0, handshake_timeout: ACCEPT_PAUSE };
+        let limits = ConnectionLimits {
+            connections_max: 10,
+            pool: Arc::new(Semaphore::new(10)),
+            open_files_max: 0,
+            handshake_timeout: ACCEPT_PAUSE,
+        };
         let mut accept = Accept::new(vec![listener], limits, b"too many".to_vec(), Metrics::new());
-        let files_max = std::mem::replace(&mut accept.files_max, 0);
         let mut refused = TcpStream::connect(address).await.expect("connected");
         let mut told = Vec::new();
         tokio::select! {
@@ -164,7 +155,7 @@ mod tests {
             read = refused.read_to_end(&mut told) => assert_eq!(read.expect("closed"), 8),
         }
         assert_eq!(told, b"too many");
-        accept.files_max = files_max;
+        accept.limits.open_files_max = usize::MAX;
         let _client = TcpStream::connect(address).await.expect("connected");
         let taken = accept.next().await.expect("it has no end");
         assert_eq!(taken.expect("taken").0.local_addr().expect("an address"), address);

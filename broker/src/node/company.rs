@@ -1,6 +1,7 @@
 //! What a broker does for and with the others of its cluster, put together: the listener for them, links to them, and what its
 //! leaders want of their in-sync replicas. A broker alone has all of it, asleep.
 
+use super::descriptors::Budget;
 use super::registration::SAY_EVERY;
 use crate::{
     clock::SharedClock,
@@ -58,6 +59,7 @@ impl Company {
         &self,
         listener: TcpListener,
         metadata: Handle,
+        budget: Budget,
     ) -> impl Future<Output = Result<(), String>> + use<> {
         let services = InternalServices {
             broker: self.broker,
@@ -65,7 +67,11 @@ impl Company {
             replicas: Arc::clone(&self.replicas),
             links: TaskTracker::new(),
         };
-        internal::serve(listener, services, self.metrics.clone(), self.stop.clone())
+        let limits = internal::PeerLimits {
+            connections_max: budget.peer_connections,
+            open_files_max: budget.open_files_max,
+        };
+        internal::serve(listener, services, limits, self.metrics.clone(), self.stop.clone())
     }
 
     /// Followers may ask from here on.

@@ -8,6 +8,7 @@
 
 mod broker_settings;
 mod company;
+mod descriptors;
 mod error;
 mod linger;
 mod parts;
@@ -30,6 +31,7 @@ use crate::{
     telemetry::metrics::Metrics,
 };
 use company::{Company, Member};
+use descriptors::Budget;
 use registration::{Arrival, Registered};
 use sockets::Sockets;
 use std::{convert::Infallible, net::SocketAddr, path::Path, sync::Arc, time::Duration};
@@ -91,6 +93,8 @@ impl Node {
     #[expect(clippy::too_many_lines, reason = "the order of a start is its content, and stands in one place")]
     pub async fn start_on(disk: SharedDisk, config: Config) -> Result<Self, StartError> {
         let config = Arc::new(config);
+        let budget = Budget::of_process(&config)?;
+        let options = parts::listener_options(&config, budget);
         let sockets = Sockets::of(&config).await?;
         let (directory, last) = stores::open_directory(Arc::clone(&disk), Arc::clone(&config)).await?;
         let mut bound = sockets.bind().await?;
@@ -107,6 +111,7 @@ impl Node {
         let opening = Opening {
             disk: Arc::clone(&disk),
             config: &config,
+            budget,
             clock: Arc::clone(&clock),
             directory: &directory,
             internal_address: bound.endpoints.internal.clone().unwrap_or_default(),
@@ -115,7 +120,7 @@ impl Node {
         let mut peers = JoinSet::new();
         let opened = stores::open_stores(opening, |metadata| {
             if let Some(listener) = bound.internal.take() {
-                peers.spawn(company.serve(listener, metadata.clone()));
+                peers.spawn(company.serve(listener, metadata.clone(), budget));
             }
         })
         .await?;
@@ -129,7 +134,7 @@ impl Node {
         let arrival = Arrival { directory, last, endpoints: bound.endpoints.clone(), rack, session_timeout };
         let registered = tokio::select! {
             registered = registration::register(&opened, arrival, &state.readiness) => registered?,
-            never = answer_meanwhile(bound.grpc.as_ref(), waiting, &config, &metrics) => match never {},
+            never = answer_meanwhile(bound.grpc.as_ref(), waiting, options.0.clone(), &metrics) => match never {},
         };
         state.readiness.set(Phase::Starting("waiting for the controller to let the broker in".into()));
         let Opened { metadata, replicas, .. } = opened;
@@ -153,7 +158,7 @@ impl Node {
         })?;
         followers.spawn(groups.run(stop.clone(), follow.clone()));
         followers.spawn(broker.clone().watch_catch_up(follow.clone()));
-        serve_clients(&mut listeners, (bound.grpc, bound.kafka), &broker, &config, &stop);
+        serve_clients(&mut listeners, (bound.grpc, bound.kafka), &broker, options, &stop);
         // Nobody else sets it.
         let _ = state.broker.set(broker.clone());
         state.readiness.set(Phase::Serving);
@@ -290,13 +295,12 @@ fn listener_failure(ended: Result<Result<(), String>, JoinError>) -> NodeFailure
 async fn answer_meanwhile(
     listener: Option<&TcpListener>,
     broker: WaitingBroker,
-    config: &Config,
+    options: grpc::GrpcOptions,
     metrics: &Metrics,
 ) -> Infallible {
     if let Some(listener) = listener {
         tokio::time::sleep(registration::SAY_EVERY).await;
         broker.lost_quorum().await;
-        let options = parts::grpc_options(config);
         if let Err(problem) = grpc::serve_waiting(listener, broker, options, metrics.clone()).await {
             tracing::warn!("{problem}");
         }
@@ -309,16 +313,14 @@ fn serve_clients(
     listeners: &mut JoinSet<Result<(), String>>,
     (grpc, kafka): (Option<TcpListener>, Vec<TcpListener>),
     broker: &Broker,
-    config: &Config,
+    (grpc_options, kafka_options): (grpc::GrpcOptions, kafka::KafkaOptions),
     stop: &CancellationToken,
 ) {
     if let Some(listener) = grpc {
-        let options = parts::grpc_options(config);
-        listeners.spawn(grpc::serve(listener, broker.clone(), options, stop.clone()));
+        listeners.spawn(grpc::serve(listener, broker.clone(), grpc_options, stop.clone()));
     }
     if !kafka.is_empty() {
-        let options = parts::kafka_options(config);
-        listeners.spawn(kafka::serve(kafka, broker.clone(), options, stop.clone()));
+        listeners.spawn(kafka::serve(kafka, broker.clone(), kafka_options, stop.clone()));
     }
 }
 

@@ -1,6 +1,6 @@
 //! How each component is built from the configuration. Plain wiring: what goes where, and on which thread.
 
-use super::{StartError, broker_settings, stores::Opened};
+use super::{StartError, broker_settings, descriptors::Budget, stores::Opened};
 use crate::{
     clock::SharedClock,
     config::Config,
@@ -16,6 +16,7 @@ use crate::{
     telemetry::metrics::Metrics,
 };
 use std::{sync::Arc, time::Duration};
+use tokio::sync::Semaphore;
 
 /// What a [`Broker`] stands on.
 pub(super) struct Foundation<'a> {
@@ -119,19 +120,21 @@ fn limits(config: &Config) -> Limits {
     }
 }
 
-/// Those of each listener for clients.
-fn connection_limits(config: &Config) -> ConnectionLimits {
-    ConnectionLimits {
-        connections_max: config.connections_max,
-        files_kept: config.other_files_max(),
+/// The options of the two client listeners, which share one pool of connections.
+pub(super) fn listener_options(config: &Config, budget: Budget) -> (GrpcOptions, KafkaOptions) {
+    let limits = ConnectionLimits {
+        connections_max: budget.connections_per_listener,
+        pool: Arc::new(Semaphore::new(budget.client_connections)),
+        open_files_max: budget.open_files_max,
         handshake_timeout: Duration::from_millis(config.handshake_timeout_ms),
-    }
+    };
+    (grpc_options(config, limits.clone()), kafka_options(config, limits))
 }
 
 /// The Kafka listener's.
-pub(super) fn kafka_options(config: &Config) -> KafkaOptions {
+fn kafka_options(config: &Config, connections: ConnectionLimits) -> KafkaOptions {
     KafkaOptions {
-        connections: connection_limits(config),
+        connections,
         request_bytes_max: config.kafka_request_bytes_max,
         request_timeout: Duration::from_millis(config.request_timeout_ms),
         idle_timeout: Duration::from_millis(config.kafka_idle_timeout_ms),
@@ -140,9 +143,9 @@ pub(super) fn kafka_options(config: &Config) -> KafkaOptions {
 }
 
 /// The gRPC listener's.
-pub(super) fn grpc_options(config: &Config) -> GrpcOptions {
+fn grpc_options(config: &Config, connections: ConnectionLimits) -> GrpcOptions {
     GrpcOptions {
-        connections: connection_limits(config),
+        connections,
         streams_per_connection_max: config.streams_per_connection_max,
         request_bytes_max: config.request_bytes_max,
         stream_window_bytes: config.stream_window_bytes,

@@ -1,6 +1,6 @@
 //! What is opened before a broker is one: its data directory, the metadata and the partitions.
 
-use super::StartError;
+use super::{StartError, descriptors::Budget};
 use crate::{
     clock::SharedClock,
     config::{CacheBypass, Config},
@@ -56,6 +56,7 @@ pub(super) async fn open_directory(
 pub(super) struct Opening<'a> {
     pub(super) disk: SharedDisk,
     pub(super) config: &'a Config,
+    pub(super) budget: Budget,
     pub(super) clock: SharedClock,
     pub(super) directory: &'a DataDirectory,
     /// Where other brokers reach this one; empty where they cannot.
@@ -72,12 +73,12 @@ pub(super) async fn open_stores(
 ) -> Result<Opened, StartError> {
     let boot_id = opening.disk.boot_id();
     let metadata = metadata_setup(&opening);
-    let Opening { disk, config, clock, directory, .. } = opening;
+    let Opening { disk, config, budget, clock, directory, .. } = opening;
     let replicas = ReplicasSetup {
         disk,
         path: directory.path().join("data"),
         broker: directory.meta().broker,
-        options: replicas_options(config, directory.meta().level),
+        options: replicas_options(config, budget, directory.meta().level),
         clock,
         driver: CommitDriver::Thread,
         lanes: Lanes::Threads(config.append_lanes),
@@ -94,7 +95,7 @@ pub(super) async fn open_stores(
 }
 
 fn metadata_setup(opening: &Opening<'_>) -> MetadataSetup {
-    let Opening { disk, config, clock, directory, internal_address, transport } = opening;
+    let Opening { disk, config, clock, directory, internal_address, transport, .. } = opening;
     let voter = |(broker, address)| Voter { broker: BrokerId(broker), address };
     MetadataSetup {
         disk: Arc::clone(disk),
@@ -141,7 +142,8 @@ async fn open_replicas(setup: ReplicasSetup) -> Result<(Replicas, RecoveryReport
     .await
 }
 
-fn replicas_options(config: &Config, feature_level: FeatureLevel) -> ReplicasOptions {
+fn replicas_options(config: &Config, budget: Budget, feature_level: FeatureLevel) -> ReplicasOptions {
+    let tails = TailOptions { files_max: budget.tails, ..TailOptions::default() };
     ReplicasOptions {
         store: StoreOptions {
             journal: JournalOptions {
@@ -155,11 +157,11 @@ fn replicas_options(config: &Config, feature_level: FeatureLevel) -> ReplicasOpt
             checkpoint_after_bytes: config.checkpoint_after_bytes,
             index_interval_bytes: config.index_interval_bytes,
             tail: match config.cache_bypass {
-                CacheBypass::Followers => TailOptions::default(),
-                CacheBypass::Unread => TailOptions { for_leaders: true, ..TailOptions::default() },
+                CacheBypass::Followers => tails,
+                CacheBypass::Unread => TailOptions { for_leaders: true, ..tails },
                 CacheBypass::Off => TailOptions::none(),
             },
-            open_segments_max: config.segment_open_max,
+            open_segments_max: budget.segments,
             reserve_bytes: config.reserve_bytes,
             compaction: CompactorOptions {
                 memory_bytes: config.compaction_memory_bytes,

@@ -120,7 +120,7 @@ fn incoming(
     metrics: Metrics,
 ) -> impl Stream<Item = io::Result<Connection>> + use<> {
     let refusal = connection::refusal(options.connections.connections_max);
-    let accepted = Accept::new(vec![listener], options.connections, refusal, metrics);
+    let accepted = Accept::new(vec![listener], options.connections.clone(), refusal, metrics);
     let handshake_timeout = options.connections.handshake_timeout;
     let silence_timeout = options.keepalive_interval + options.keepalive_timeout;
     let connection = move |one| Connection::new(one, handshake_timeout).with_silence_timeout(silence_timeout);

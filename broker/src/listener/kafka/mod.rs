@@ -77,7 +77,7 @@ pub async fn serve(
 ) -> Result<(), String> {
     // There is no reply to a request that has not been made: one too many is just closed.
     let refusal = Vec::new();
-    let mut accepted = Accept::new(listeners, options.connections, refusal, broker.metrics().clone());
+    let mut accepted = Accept::new(listeners, options.connections.clone(), refusal, broker.metrics().clone());
     let (fetch_sessions, told_at) = (FetchSessions::default(), Mutex::new(None));
     let shared = Arc::new(Shared { broker, options, fetch_sessions, told_at });
     let mut connections = JoinSet::new();

@@ -26,17 +26,13 @@ use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
-use tokio::net::TcpListener;
+use tokio::{net::TcpListener, sync::Semaphore};
 use tokio_stream::StreamExt as _;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{Request, Response, Status, Streaming, transport::Server};
 
 /// One part of a snapshot, or a command.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
-/// Other brokers, with some connections each.
-const CONNECTIONS_MAX: usize = 1000;
-/// Fewer than the listeners for clients keep: other brokers come in when these take nobody any more.
-const FILES_KEPT: usize = 200;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// A slow line needs seconds for the records behind which a sign of life stands. Nobody learns of a death here: the controller counts
@@ -56,6 +52,15 @@ pub struct InternalServices {
     pub links: TaskTracker,
 }
 
+/// This listener's share of the process's open files.
+#[derive(Clone, Copy, Debug)]
+pub struct PeerLimits {
+    /// Connections at a time.
+    pub connections_max: usize,
+    /// See [`ConnectionLimits::open_files_max`].
+    pub open_files_max: usize,
+}
+
 /// Serves until `stop` is cancelled and the last call has ended.
 ///
 /// # Errors
@@ -63,15 +68,14 @@ pub struct InternalServices {
 pub async fn serve(
     listener: TcpListener,
     services: InternalServices,
+    PeerLimits { connections_max, open_files_max }: PeerLimits,
     metrics: Metrics,
     stop: CancellationToken,
 ) -> Result<(), String> {
-    let limits = ConnectionLimits {
-        connections_max: CONNECTIONS_MAX,
-        files_kept: FILES_KEPT,
-        handshake_timeout: HANDSHAKE_TIMEOUT,
-    };
-    let accepted = Accept::new(vec![listener], limits, connection::refusal(CONNECTIONS_MAX), metrics);
+    let pool = Arc::new(Semaphore::new(connections_max));
+    let limits =
+        ConnectionLimits { connections_max, pool, open_files_max, handshake_timeout: HANDSHAKE_TIMEOUT };
+    let accepted = Accept::new(vec![listener], limits, connection::refusal(connections_max), metrics);
     let incoming = accepted.map(|accepted| accepted.map(|one| Connection::new(one, HANDSHAKE_TIMEOUT)));
     let peer = PeerServer::new(services.clone())
         .max_decoding_message_size(MESSAGE_BYTES_MAX)

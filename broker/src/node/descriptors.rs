@@ -1,0 +1,177 @@
+//! Divides the process's limit of open files (`ulimit -n`) between storage, other brokers and clients. Configured maximums are
+//! upper bounds: a low limit reduces them.
+
+use super::StartError;
+use crate::{
+    config::{Config, Listen},
+    replication::TailOptions,
+};
+use rustix::process::{Resource, getrlimit};
+
+/// Standard streams, event queues, listening sockets, locks and reserve files.
+const PROCESS_FILES: usize = 20;
+/// The metadata store's journal and segments.
+const METADATA_FILES: usize = 28;
+/// The HTTP listener's connections.
+const HTTP_FILES: usize = 20;
+/// Open for a moment: for checkpoints, compaction, scrubbing, repair and directory syncs.
+const BACKGROUND_FILES: usize = 16;
+/// The journal's first files are smaller than `journal-file-bytes-max`.
+const SMALL_JOURNAL_FILES: usize = 5;
+
+/// Incoming connections of other brokers. As many are reserved for outgoing ones.
+const PEER_CONNECTIONS: std::ops::RangeInclusive<usize> = 16..=1000;
+/// A checkpoint keeps the segments that it syncs open while the cache replaces them, and so does a commit group.
+const FILES_PER_SEGMENT: usize = 3;
+/// A segment with a direct I/O write buffer stays open outside the cache and has a second descriptor.
+const FILES_PER_TAIL: usize = 2;
+/// Eight segments, and as many descriptors for clients.
+const STORAGE_AND_CLIENT_FILES_MIN: usize = 2 * 8 * FILES_PER_SEGMENT;
+
+/// What each part of the broker may keep open.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Budget {
+    /// The size of the segment cache.
+    pub(super) segments: usize,
+    /// Segments with a direct I/O write buffer.
+    pub(super) tails: usize,
+    /// Incoming connections of other brokers.
+    pub(super) peer_connections: usize,
+    /// Connections of both client listeners together.
+    pub(super) client_connections: usize,
+    /// Connections of one client listener. Less than the total if both are on, so that neither can lock out the other.
+    pub(super) connections_per_listener: usize,
+    /// Listeners reject connections while this many files are open. This protects storage if the program that embeds the node
+    /// opens files of its own.
+    pub(super) open_files_max: usize,
+}
+
+/// The limit is below what the configuration needs.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the limit of open files is {limit}, and this broker needs at least {needed}: raise it with `ulimit -n` or systemd's LimitNOFILE"
+)]
+struct LimitTooLow {
+    limit: usize,
+    needed: usize,
+}
+
+impl Budget {
+    /// Divides the current soft limit, and logs a warning if that reduces a configured maximum.
+    pub(super) fn of_process(config: &Config) -> Result<Self, StartError> {
+        let limit = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
+        let limit = limit.unwrap_or(usize::MAX);
+        let budget = Self::divide(limit, config).map_err(|error| StartError::Process(error.to_string()))?;
+        if budget.segments < config.segment_open_max
+            || budget.connections_per_listener < config.connections_max
+        {
+            tracing::warn!(
+                "the limit of open files is {limit}: this broker keeps {} segments open (segment-open-max is {}) and accepts {} \
+                 connections per client listener (connections-max is {}); raise the limit with `ulimit -n`",
+                budget.segments,
+                config.segment_open_max,
+                budget.connections_per_listener,
+                config.connections_max
+            );
+        }
+        Ok(budget)
+    }
+
+    fn divide(limit: usize, config: &Config) -> Result<Self, LimitTooLow> {
+        let is_on = |listen: &Listen| *listen != Listen::Off;
+        let fixed = fixed_files(config);
+        let peer_connections = match is_on(&config.listen_internal) {
+            true => {
+                (limit.saturating_sub(fixed) / 16).clamp(*PEER_CONNECTIONS.start(), *PEER_CONNECTIONS.end())
+            }
+            false => 0,
+        };
+        let reserved = fixed + 2 * peer_connections;
+        let needed = reserved + STORAGE_AND_CLIENT_FILES_MIN;
+        if limit < needed {
+            return Err(LimitTooLow { limit, needed });
+        }
+        let available = limit - reserved;
+        // Storage gets half, or what the configured connections leave if that is more.
+        let listeners = usize::from(is_on(&config.listen_grpc)) + usize::from(is_on(&config.listen_kafka));
+        let storage = (available / 2).max(available.saturating_sub(listeners * config.connections_max));
+        let tails = TailOptions::default().files_max.min(storage / 32);
+        let segments = config.segment_open_max.min((storage - tails * FILES_PER_TAIL) / FILES_PER_SEGMENT);
+        let clients = available - tails * FILES_PER_TAIL - segments * FILES_PER_SEGMENT;
+        let client_connections = clients.min(listeners * config.connections_max);
+        let kept_for_other_listener = if listeners > 1 { (client_connections / 8).min(256) } else { 0 };
+        Ok(Self {
+            segments,
+            tails,
+            peer_connections,
+            client_connections,
+            connections_per_listener: config
+                .connections_max
+                .min(client_connections - kept_for_other_listener),
+            open_files_max: limit - transient_files(config),
+        })
+    }
+}
+
+/// Files that storage opens and closes again.
+fn transient_files(config: &Config) -> usize {
+    BACKGROUND_FILES + config.blocking_threads_max + config.append_lanes
+}
+
+/// Files whose number does not depend on the limit.
+fn fixed_files(config: &Config) -> usize {
+    let journal = config.journal_ring_bytes_max.div_ceil(config.journal_file_bytes_max.max(1));
+    let journal = usize::try_from(journal).unwrap_or(usize::MAX / 2) + SMALL_JOURNAL_FILES;
+    let http = if config.listen_http == Listen::Off { 0 } else { HTTP_FILES };
+    PROCESS_FILES + METADATA_FILES + http + journal + transient_files(config)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn budgets_never_exceed_the_limit() {
+        let config = Config::default();
+        for limit in (203..30_000).chain([usize::MAX]) {
+            let budget = Budget::divide(limit, &config).unwrap();
+            let storage = budget.segments * FILES_PER_SEGMENT + budget.tails * FILES_PER_TAIL;
+            let connections = 2 * budget.peer_connections + budget.client_connections;
+            assert!(fixed_files(&config) + storage + connections <= limit, "{limit}: {budget:?}");
+            assert!(budget.segments >= 8 && budget.connections_per_listener >= 16, "{limit}: {budget:?}");
+            assert!(budget.connections_per_listener < budget.client_connections, "{limit}: {budget:?}");
+        }
+    }
+
+    /// The table in the operations guide.
+    #[test]
+    fn default_configuration_under_common_limits() {
+        let row = |limit| {
+            let budget = Budget::divide(limit, &Config::default()).unwrap();
+            (budget.segments, budget.client_connections, budget.connections_per_listener)
+        };
+        assert_eq!(
+            [256, 1024, 4096, 16_384, 65_536].map(row),
+            [(16, 51, 45), (123, 396, 347), (400, 2213, 1957), (400, 12_997, 10_000), (400, 20_000, 10_000)]
+        );
+    }
+
+    #[test]
+    fn configured_maximums_are_upper_bounds_and_free_the_rest() {
+        let divide = |config| Budget::divide(1024, &config).unwrap();
+        let default = divide(Config::default());
+        let few_segments = divide(Config { segment_open_max: 16, ..Config::default() });
+        assert_eq!(few_segments.segments, 16);
+        assert!(few_segments.client_connections > default.client_connections);
+        let few_clients = divide(Config { connections_max: 2, ..Config::default() });
+        assert_eq!((few_clients.connections_per_listener, few_clients.client_connections), (2, 4));
+        assert!(few_clients.segments > default.segments);
+    }
+
+    #[test]
+    fn limit_below_the_minimum_is_rejected() {
+        for limit in [0, 64, 202] {
+            assert_eq!(Budget::divide(limit, &Config::default()), Err(LimitTooLow { limit, needed: 203 }));
+        }
+    }
+}
