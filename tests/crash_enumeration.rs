@@ -12,6 +12,8 @@ mod full_start;
 mod new_directory;
 #[path = "crash_enumeration/planted.rs"]
 mod planted;
+#[path = "crash_enumeration/quorum_recovery.rs"]
+mod quorum_recovery;
 
 use cairn_tests::storage::{CrashReport, CrashTest, Settings, enumerate_crashes};
 use parking_lot::Mutex;

@@ -122,8 +122,22 @@ impl BrokerCommand {
     pub fn start_at(&self, grpc_address: &str) -> anyhow::Result<BrokerProcess> {
         let started = Instant::now();
         let (to_lines, lines) = mpsc::channel();
+        let mut process = self.spawn(grpc_address, to_lines)?;
+        process.wait_until_ready(started, &lines)?;
+        Ok(process)
+    }
+
+    /// Starts it without waiting until it is ready. The returned process does not know its addresses.
+    ///
+    /// # Errors
+    /// It cannot be started.
+    pub fn launch_at(&self, grpc_address: &str) -> anyhow::Result<BrokerProcess> {
+        self.spawn(grpc_address, mpsc::channel().0)
+    }
+
+    fn spawn(&self, grpc_address: &str, to_lines: mpsc::Sender<String>) -> anyhow::Result<BrokerProcess> {
         let (child, log) = Log::spawn(self.command(grpc_address)?, to_lines)?;
-        let mut process = BrokerProcess {
+        Ok(BrokerProcess {
             child,
             grpc_address: String::new(),
             kafka_address: String::new(),
@@ -131,9 +145,7 @@ impl BrokerCommand {
             ready_after: Duration::ZERO,
             log,
             expected_complaints: self.expected_complaints.clone(),
-        };
-        process.wait_until_ready(started, &lines)?;
-        Ok(process)
+        })
     }
 
     /// Starts a broker and kills it (SIGKILL) after this time, whatever it is doing.

@@ -3,6 +3,7 @@
 
 use super::{
     BrokerRecord, BrokerSet, ClusterState, DiskCondition, LossCause, Outcome, Registration, Rejection,
+    recovery::Generation,
     settle::{Change, settle},
     unclean_stop::Stop,
 };
@@ -155,13 +156,21 @@ impl ClusterState {
         Ok(Outcome::Done)
     }
 
-    /// Whether a process life of a broker has ended as far as the cluster is concerned: another one has registered since, or the
-    /// broker was removed. One that has yet to show here has not.
+    /// Whether a process life of a broker has ended as far as the cluster is concerned: another one has registered since, the
+    /// broker was removed, or the cluster was recovered. One that has yet to show here has not.
     pub fn has_ended(&self, broker: BrokerId, epoch: BrokerEpoch) -> bool {
+        if self.was_recovered_after(epoch) {
+            return true;
+        }
         match self.broker(broker) {
             Some(record) => record.epoch > epoch,
             None => self.index.get() >= epoch.get(),
         }
+    }
+
+    /// Whether the cluster was recovered after this registration.
+    pub fn was_recovered_after(&self, epoch: BrokerEpoch) -> bool {
+        Generation::of(self.index.get()) > Generation::of(epoch.get())
     }
 
     /// The broker's record, if the command comes from its present process life.

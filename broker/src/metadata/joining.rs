@@ -1,7 +1,10 @@
 //! How a broker's process life begins and ends, as the cluster sees it: it registers until it is let in, and takes its leave
 //! until others have taken over. What must be on disk in between is its caller's duty.
 
-use super::{Command, Committed, Handle, Heartbeats, Outcome, ProposeError, Registration, Rejection};
+use super::{
+    Command, Committed, Handle, Heartbeats, Outcome, ProposeError, Registration, Rejection,
+    recovery::Generation,
+};
 use crate::ids::{BrokerEpoch, BrokerId, ClusterId};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -37,6 +40,16 @@ pub enum JoinError {
         /// As the quorum says.
         found: ClusterId,
     },
+    /// The voters that this broker reaches are from before a recovery that its directory has seen.
+    #[error(
+        "this directory belongs to generation {known} of the cluster, but the quorum is still in generation {found}: stop the voters that run on old directories (docs/recovery.md)"
+    )]
+    OlderQuorum {
+        /// The generation of the directory's last registration.
+        known: Generation,
+        /// The generation of the quorum.
+        found: Generation,
+    },
     /// The metadata said no, or nothing.
     #[error(transparent)]
     Propose(#[from] ProposeError),
@@ -56,6 +69,7 @@ pub async fn join(
 ) -> Result<Joined, JoinError> {
     if let Some(known) = known {
         compare_cluster(metadata, known, patience).await?;
+        compare_generation(metadata, registration.disk_epoch, patience).await?;
     }
     let attempt = || try_to_join(metadata, registration.clone(), known.is_none(), new);
     let registered = match repeat(attempt, patience).await {
@@ -85,6 +99,22 @@ async fn compare_cluster(metadata: &Handle, known: ClusterId, patience: Duration
     match metadata.image().cluster.filter(|found| *found != known) {
         Some(found) => Err(JoinError::OtherCluster { known, found }),
         None => Ok(()),
+    }
+}
+
+/// A broker of a recovered cluster must not register with old voters that have formed a quorum again.
+async fn compare_generation(
+    metadata: &Handle,
+    disk_epoch: Option<BrokerEpoch>,
+    patience: Duration,
+) -> Result<(), JoinError> {
+    let known = Generation::of(disk_epoch.map_or(0, BrokerEpoch::get));
+    let mut images = metadata.watch();
+    // The first image may come from a single stale voter. A timeout is handled below.
+    let _ = timeout(patience, images.wait_for(|image| Generation::of(image.index.get()) >= known)).await;
+    match Generation::of(metadata.image().index.get()) {
+        found if found < known => Err(JoinError::OlderQuorum { known, found }),
+        _ => Ok(()),
     }
 }
 

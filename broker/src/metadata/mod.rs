@@ -39,6 +39,7 @@ pub mod plan;
 mod quorum;
 mod quorum_view;
 mod record;
+pub mod recovery;
 mod registration;
 mod returns;
 mod settle;

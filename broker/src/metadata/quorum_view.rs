@@ -45,39 +45,71 @@ pub struct QuorumLoss {
     pub silent_for: Duration,
     /// Voters that do not answer it.
     pub silent: Vec<BrokerId>,
+    /// Voters that respond but have an empty data directory. They cannot vote until the quorum has a leader again.
+    pub empty: Vec<BrokerId>,
+    /// If no broker that responds knows a cluster: why a new one cannot form.
+    pub unformed: Option<String>,
     /// All voters, as far as it knows.
     pub voters: Vec<BrokerId>,
 }
 
 impl QuorumLoss {
-    /// Whether most voters answer.
+    /// Whether most voters respond and can vote.
     pub fn has_majority(&self) -> bool {
-        self.silent.len() * 2 < self.voters.len()
+        (self.silent.len() + self.empty.len()) * 2 < self.voters.len()
     }
 
     /// What is wrong.
     pub fn reason(&self) -> String {
         let (asked, voters, seconds) = (self.asked, list(&self.voters), self.silent_for.as_secs());
+        if let Some(why) = &self.unformed {
+            return format!(
+                "a new cluster forms only when all of its voters (brokers {voters}) are present: {why}"
+            );
+        }
         if self.has_majority() {
             return format!("the metadata quorum (brokers {voters}) has had no leader for {seconds} s");
         }
-        let silent = list(&self.silent);
-        format!(
-            "the metadata quorum (brokers {voters}) has no majority: broker {asked} has had no answer from {silent} for {seconds} s"
-        )
+        let mut causes = Vec::new();
+        if !self.empty.is_empty() {
+            causes.push(format!(
+                "{} came back with an empty data directory and cannot vote",
+                named(&self.empty)
+            ));
+        }
+        if !self.silent.is_empty() {
+            causes.push(format!(
+                "broker {asked} has had no answer from {} for {seconds} s",
+                list(&self.silent)
+            ));
+        }
+        format!("the metadata quorum (brokers {voters}) has no majority: {}", causes.join(", and "))
     }
 
     /// What to do about it.
     pub fn advice(&self) -> String {
-        let what = match self.has_majority() {
-            true => "Most of them answer: see whether they reach one another. With --log-level info,openraft=info their logs say why they elect none.".to_owned(),
-            false => {
-                let noun = if self.silent.len() == 1 { "broker" } else { "brokers" };
-                format!("Start {noun} {}, or mend the network in between.", list(&self.silent))
-            }
+        let recover = "stop all brokers and run `cairn cluster recover --data-dir DIR` on a voter that kept its data (docs/recovery.md)";
+        if self.unformed.is_some() {
+            return format!(
+                "Start every voter with the same --quorum. If a cluster existed and most voters lost their data, {recover}."
+            );
+        }
+        let what = if self.has_majority() {
+            "Most of them answer: see whether they reach one another. With --log-level info,openraft=info their logs say why they elect none.".to_owned()
+        } else if self.empty.len() * 2 >= self.voters.len() {
+            format!("If the old directories still exist, restart these brokers on them. Otherwise {recover}.")
+        } else {
+            format!(
+                "Start {}, or mend the network in between. If their data is lost permanently, {recover}.",
+                named(&self.silent)
+            )
         };
         format!("{what} Until then no partition gets another leader, and nothing can be created or changed.")
     }
+}
+
+fn named(brokers: &[BrokerId]) -> String {
+    format!("broker{} {}", if brokers.len() == 1 { "" } else { "s" }, list(brokers))
 }
 
 fn list(brokers: &[BrokerId]) -> String {
@@ -95,6 +127,8 @@ mod tests {
             asked: BrokerId(2),
             silent_for: Duration::from_secs(31),
             silent: brokers(&[3, 4]),
+            empty: Vec::new(),
+            unformed: None,
             voters: brokers(&[2, 3, 4]),
         };
         let reason = "the metadata quorum (brokers 2, 3, 4) has no majority: broker 2 has had no answer from 3, 4 for 31 s";
@@ -102,5 +136,12 @@ mod tests {
         assert!(loss.advice().starts_with("Start brokers 3, 4, or "), "{}", loss.advice());
         loss.silent.pop();
         assert!(loss.has_majority() && loss.reason().ends_with("has had no leader for 31 s"));
+
+        loss.empty = brokers(&[4]);
+        let causes = "broker 4 came back with an empty data directory and cannot vote, and broker 2 has had no answer from 3";
+        assert!(!loss.has_majority() && loss.reason().contains(causes), "{}", loss.reason());
+        assert!(loss.advice().starts_with("Start broker 3, or "), "waiting loses nothing: {}", loss.advice());
+        (loss.silent, loss.empty) = (Vec::new(), brokers(&[3, 4]));
+        assert!(loss.advice().contains("cairn cluster recover") && !loss.advice().contains("network"));
     }
 }

@@ -93,6 +93,10 @@ pub(super) async fn replaced(metadata: &Handle, broker: BrokerId, epoch: BrokerE
         std::future::pending::<()>().await;
     }
     let image = metadata.image();
+    if image.was_recovered_after(epoch) {
+        return "the cluster was recovered while this broker ran, so this process ends: start it again"
+            .into();
+    }
     let Some(record) = image.broker(broker) else {
         return format!(
             "broker {broker} was removed from the cluster, so this process ends: start it again only if it is to join anew"

@@ -2,6 +2,7 @@
 //! rely on. What is wrong is listed with file and position; what a crash may leave behind and a start repairs is a note.
 
 mod in_place;
+mod inventory;
 mod segment;
 mod store;
 

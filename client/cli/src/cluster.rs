@@ -2,6 +2,7 @@
 
 mod drain;
 pub(crate) mod health;
+pub(crate) mod recover;
 mod remove;
 pub(crate) mod up;
 mod voters;
@@ -46,6 +47,8 @@ pub(crate) enum ClusterCommand {
         #[arg(value_name = "BROKER")]
         number: u32,
     },
+    /// Rebuild the metadata quorum from one stopped voter, after most voters lost their data; a dry run by default
+    Recover(recover::RecoverArgs),
     /// Start a cluster on this machine, for development, until Ctrl-C
     Up(up::UpArgs),
 }
@@ -59,7 +62,7 @@ pub(crate) async fn run(command: &ClusterCommand, session: &Session) -> Result<(
         ClusterCommand::AddVoter { number } => voters::change(*number, true, session).await,
         ClusterCommand::RemoveVoter { number } => voters::change(*number, false, session).await,
         // These run without a session, because no broker may be reachable yet.
-        ClusterCommand::Up(_) | ClusterCommand::Health(_) => Ok(()),
+        ClusterCommand::Up(_) | ClusterCommand::Health(_) | ClusterCommand::Recover(_) => Ok(()),
     }
 }
 

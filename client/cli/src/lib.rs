@@ -81,6 +81,7 @@ fn answer(error: &clap::Error) -> Exit {
 fn execute(line: &CommandLine, output: Output) -> Result<(), Failure> {
     match &line.command {
         Command::Verify(args) if args.running.is_none() => verify::run(args, output),
+        Command::Cluster(ClusterCommand::Recover(args)) => cluster::recover::run(args, output),
         Command::Completions { shell } => completions(*shell),
         Command::Consume(args) => args.check(output).and_then(|()| with_runtime(line)),
         _ => with_runtime(line),

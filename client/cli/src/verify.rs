@@ -81,7 +81,7 @@ fn what_follows(report: &VerifyReport) -> &'static str {
     }
 }
 
-fn require_data_directory(disk: &dyn Disk, directory: &Path) -> Result<(), Failure> {
+pub(crate) fn require_data_directory(disk: &dyn Disk, directory: &Path) -> Result<(), Failure> {
     match disk.exists(&directory.join(META_FILE)) {
         Ok(true) => Ok(()),
         Ok(false) => Err(Failure::failed(format!(

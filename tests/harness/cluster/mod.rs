@@ -11,6 +11,7 @@ pub use network::Host;
 
 use crate::{
     process::{BrokerCommand, BrokerProcess},
+    relay::Relay,
     sandbox::tool,
     scene::{ENDS_WITHIN, SMALL, Scene},
 };
@@ -35,6 +36,8 @@ pub struct ClusterOptions {
     pub disk_bytes: Option<u64>,
     /// Whether each stands in a rack of its own, `rack-1` and so on.
     pub racks: bool,
+    /// If set, brokers reach each other through relays with this round trip. Only on the loopback interface.
+    pub round_trip: Option<Duration>,
     /// Flags for every broker: `("--checkpoint-after-bytes", "1048576")`.
     pub arguments: Vec<(String, String)>,
     /// What a broker may complain of in its log.
@@ -49,6 +52,7 @@ impl ClusterOptions {
             hosts: false,
             disk_bytes: None,
             racks: false,
+            round_trip: None,
             arguments: SMALL.map(|(name, value)| (name.into(), value.into())).into(),
             complaints: Vec::new(),
         }
@@ -98,6 +102,7 @@ pub struct Cluster {
     // Before the network: a broker ends before its host.
     members: Vec<Member>,
     place: Place,
+    relays: Vec<Relay>,
 }
 
 impl Cluster {
@@ -106,14 +111,26 @@ impl Cluster {
     /// # Errors
     /// One of them is not; what it said is in the error.
     pub fn start(scene: &Scene, options: &ClusterOptions) -> anyhow::Result<Self> {
+        let mut cluster = Self::stopped(scene, options)?;
+        cluster.start_all()?;
+        Ok(cluster)
+    }
+
+    /// Prepares the brokers' addresses and commands without starting any.
+    ///
+    /// # Errors
+    /// The addresses or disks cannot be set up.
+    pub fn stopped(scene: &Scene, options: &ClusterOptions) -> anyhow::Result<Self> {
         let place = match options.hosts {
             true => Place::Hosts(Network::with_hosts(options.brokers)?),
             false => Place::Loopback(Loopback::claim()?),
         };
         let ids = 1..=options.brokers;
-        let voters: Vec<_> = ids.clone().map(|id| format!("{id}@{}:9096", place.address(id))).collect();
-        let mut cluster = Self { members: Vec::new(), place };
-        for id in ids {
+        let mut cluster = Self { members: Vec::new(), place, relays: Vec::new() };
+        let advertised = ids.clone().map(|id| cluster.advertised_internal(id, options.round_trip));
+        let advertised = advertised.collect::<anyhow::Result<Vec<_>>>()?;
+        let voters: Vec<_> = ids.clone().zip(&advertised).map(|(id, at)| format!("{id}@{at}")).collect();
+        for (id, advertised) in ids.zip(advertised) {
             let address = cluster.place.address(id);
             let mut command = cluster
                 .command(scene, options, id)?
@@ -124,10 +141,24 @@ impl Cluster {
                 command =
                     command.internal_address(format!("{address}:9096")).argument("--quorum").argument(quorum);
             }
+            if options.round_trip.is_some() {
+                command = command.argument("--advertise-internal").argument(advertised);
+            }
             cluster.members.push(Member { id, command, address, process: None });
         }
-        cluster.start_all()?;
         Ok(cluster)
+    }
+
+    /// Returns where other brokers reach broker `id`. Starts a relay for it if there is a round trip to simulate.
+    fn advertised_internal(&mut self, id: u8, round_trip: Option<Duration>) -> anyhow::Result<String> {
+        let direct = format!("{}:9096", self.place.address(id));
+        let Some(round_trip) = round_trip else { return Ok(direct) };
+        let relay = Relay::start()?;
+        relay.set_target(&direct)?;
+        relay.set_round_trip(round_trip);
+        let address = relay.address().to_string();
+        self.relays.push(relay);
+        Ok(address)
     }
 
     fn command(&self, scene: &Scene, options: &ClusterOptions, id: u8) -> anyhow::Result<BrokerCommand> {
@@ -296,6 +327,15 @@ impl Cluster {
     /// There is no such broker.
     pub fn command_of(&self, id: u8) -> anyhow::Result<BrokerCommand> {
         Ok(self.member(id)?.command.clone())
+    }
+
+    /// Replaces the command that starts a broker.
+    ///
+    /// # Errors
+    /// There is no such broker.
+    pub fn set_command(&mut self, id: u8, command: BrokerCommand) -> anyhow::Result<()> {
+        self.member_mut(id)?.command = command;
+        Ok(())
     }
 
     /// From its next start on, other brokers reach this one at another port.

@@ -1,12 +1,7 @@
 //! Who of the quorum answers this broker. What it can tell of the cluster is as old as what it last heard of the quorum; and a leader
 //! has to know who is there before it changes who votes.
 
-use super::{
-    messages::{Identity, Request},
-    node::Node,
-    shared::Shared,
-    types::NodeId,
-};
+use super::{formation, messages::Identity, node::Node, serve, shared::Shared, types::NodeId};
 use crate::{
     ids::BrokerId,
     metadata::{QuorumLoss, Voter},
@@ -30,25 +25,58 @@ pub(in crate::metadata) async fn loss(shared: &Arc<Shared>) -> Option<QuorumLoss
         // Nobody has told this broker anything since its start: it can only go by its configuration.
         voters.clone_from(&shared.listed);
     }
-    let asked = join_all(voters.iter().map(|voter| answers(shared, voter))).await;
-    let silent = voters.iter().zip(asked).filter(|(_, answered)| !answered).map(|(voter, _)| voter.broker);
+    let (asked, own) = (shared.me.broker, serve::identity(shared, &shared.node()));
+    let others: Vec<&Voter> = voters.iter().filter(|voter| voter.broker != asked).collect();
+    let replies = join_all(others.iter().map(|voter| shared.identify(voter, timeout * 3 / 4))).await;
+    let heard: Vec<(Voter, Identity)> =
+        others.iter().zip(replies).filter_map(|(voter, reply)| Some(((*voter).clone(), reply?))).collect();
+    let is_voter = others.len() < voters.len();
+    let present = heard.iter().filter(|(voter, identity)| identity.broker == voter.broker);
+    let present: Vec<&Identity> =
+        present.map(|(_, identity)| identity).chain(is_voter.then_some(&own)).collect();
+    let has_cluster = shared.audience.images.borrow().cluster.is_some()
+        || present.iter().any(|identity| identity.knows_cluster);
+    let voters: Vec<BrokerId> = voters.iter().map(|voter| voter.broker).collect();
     let loss = QuorumLoss {
-        asked: shared.me.broker,
+        asked,
         silent_for,
-        silent: silent.collect(),
-        voters: voters.iter().map(|voter| voter.broker).collect(),
+        silent: voters
+            .iter()
+            .copied()
+            .filter(|broker| present.iter().all(|one| one.broker != *broker))
+            .collect(),
+        empty: if has_cluster { empty_voters(&shared.node(), &present) } else { Vec::new() },
+        unformed: if has_cluster || present.is_empty() { None } else { formation::obstacle(shared, &heard) },
+        voters,
     };
-    (!loss.has_majority() || silent_for > timeout * 5).then_some(loss)
+    let is_certain = !loss.has_majority() || (loss.unformed.is_some() && !loss.silent.is_empty());
+    (is_certain || silent_for > timeout * 5).then_some(loss)
 }
 
-async fn answers(shared: &Shared, voter: &Voter) -> bool {
-    let patience: Duration = shared.options.election_timeout / 2;
-    let is_it = |identity: Identity| identity.broker == voter.broker;
-    voter.broker == shared.me.broker
-        || match shared.ask(voter, &Request::Identify, patience).await {
-            Ok(reply) => Identity::decode(reply).is_ok_and(is_it),
-            Err(_) => false,
+/// The voters that lost their metadata and cannot vote. With a leader there are none to report, because it gives their votes back.
+fn empty_voters(node: &Node, present: &[&Identity]) -> Vec<BrokerId> {
+    if present.iter().any(|identity| identity.leads && identity.content) {
+        return Vec::new();
+    }
+    let members = node.members();
+    // A founding member that has no entry yet can vote.
+    let is_empty =
+        |identity: &Identity| !identity.knows_cluster && members.voter_ids().all(|id| id != identity.node);
+    let mut empty: Vec<BrokerId> = present.iter().filter(|one| is_empty(one)).map(|one| one.broker).collect();
+    empty.sort_unstable();
+    empty
+}
+
+/// Logs a warning if the quorum is down and other voters are empty than those in `reported`.
+pub(super) async fn report_empty_voters(shared: &Arc<Shared>, reported: &mut Vec<BrokerId>) {
+    match loss(shared).await.filter(|loss| !loss.empty.is_empty() && !loss.has_majority()) {
+        Some(loss) if loss.empty == *reported => {}
+        Some(loss) => {
+            tracing::warn!("{}. {}", loss.reason(), loss.advice());
+            *reported = loss.empty;
         }
+        None => reported.clear(),
+    }
 }
 
 /// Those of these members that do not answer. Who has begun anew, with another directory, does not answer as the node that votes.

@@ -3,6 +3,7 @@
 //! a snapshot.
 
 use super::{
+    fencing::{self, generation_of},
     machine::Machine,
     node::lease,
     shared::{Shared, random_part},
@@ -10,7 +11,10 @@ use super::{
     types::next_index,
     view,
 };
-use crate::metadata::{ConversationKind, PeerTransport, snapshot};
+use crate::{
+    ids::ClusterId,
+    metadata::{Answers, ConversationKind, PeerTransport, snapshot},
+};
 use bytes::Bytes;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc;
@@ -26,7 +30,8 @@ pub(in crate::metadata) async fn run(shared: Arc<Shared>) {
     let Some(transport) = shared.network.transport.clone() else { return };
     let timeout = shared.options.election_timeout;
     let mut views = shared.view.subscribe();
-    let mut follower = Follower { machine: shared.node().machine.machine(), coming: Vec::new() };
+    let mut follower =
+        Follower { machine: shared.node().machine.machine(), coming: SnapshotParts::default() };
     loop {
         let node = shared.node();
         if node.is_fed(shared.now(), timeout) {
@@ -62,8 +67,7 @@ pub(in crate::metadata) async fn run(shared: Arc<Shared>) {
 
 struct Follower {
     machine: Machine,
-    /// The snapshot that is coming in.
-    coming: Vec<u8>,
+    coming: SnapshotParts,
 }
 
 impl Follower {
@@ -75,34 +79,31 @@ impl Follower {
         address: &str,
     ) -> Result<(), String> {
         let timeout = shared.options.election_timeout;
-        let (outgoing, messages) = mpsc::channel(1);
         let opening = Opening { last: self.machine.last, cluster: self.machine.state.cluster };
-        let opening = ConversationKind::Follow.opening(&opening.encode());
-        outgoing.send(opening).await.map_err(|error| error.to_string())?;
-        let mut frames = transport.converse_bulk(address, messages);
-        loop {
-            let frame = match tokio::time::timeout(timeout * 3, frames.next()).await {
-                Ok(Some(frame)) => frame.map_err(|error| error.to_string())?,
-                Ok(None) => return Ok(()),
-                Err(_) => return Err("it is silent".into()),
-            };
+        let mut feed = Feed::open(transport, address, &opening)?;
+        while let Some(frame) = feed.next(timeout).await? {
             self.take(shared, frame)?;
             *shared.told.lock() = shared.now();
             let node = shared.node();
             node.hear_members(&self.machine.members);
             let reached = *node.machine.applied().borrow() >= next_index(self.machine.last.as_ref());
             if reached && node.is_fed(shared.now(), timeout) {
-                return Ok(());
+                break;
             }
         }
+        Ok(())
     }
 
-    fn take(&mut self, shared: &Shared, frame: Bytes) -> Result<(), String> {
-        match Frame::decode(frame).map_err(|problem| problem.to_string())? {
+    fn take(&mut self, shared: &Shared, frame: Frame) -> Result<(), String> {
+        match frame {
             // One that knows no leader, or still takes this broker for it, has nothing to tell but that it lives.
             Frame::View(view) if view.leader.is_none_or(|leader| leader == shared.me.broker) => {}
             Frame::View(view) => view::update(shared, view),
-            Frame::Snapshot { offset, total, bytes } => self.take_part(shared, (offset, total), &bytes)?,
+            Frame::Snapshot { offset, total, bytes } => {
+                if let Some(machine) = self.coming.add(offset, total, &bytes)? {
+                    self.take_snapshot(shared, machine)?;
+                }
+            }
             Frame::Entries(entries) => {
                 let mut outcomes = Vec::new();
                 for entry in &entries {
@@ -119,33 +120,86 @@ impl Follower {
         Ok(())
     }
 
-    fn take_part(
-        &mut self,
-        shared: &Shared,
-        (offset, total): (u64, u64),
-        bytes: &[u8],
-    ) -> Result<(), String> {
-        if offset == 0 {
-            self.coming.clear();
-        }
-        if offset != self.coming.len() as u64 || total > SNAPSHOT_BYTES_MAX {
-            return Err("a part of a snapshot does not follow".into());
-        }
-        self.coming.extend_from_slice(bytes);
-        if (self.coming.len() as u64) < total {
-            return Ok(());
-        }
-        let file = std::mem::take(&mut self.coming);
-        let (state, point) = snapshot::decode(&file).map_err(|problem| format!("{problem:?}"))?;
-        let machine = Machine::of(state, point.as_ref());
+    fn take_snapshot(&mut self, shared: &Shared, machine: Machine) -> Result<(), String> {
         let ours = self.machine.state.cluster;
         if ours.is_some() && machine.state.cluster != ours {
             return Err("it belongs to another cluster".into());
         }
+        // The error ends the stream, before this broker takes the sender's leader for its own.
+        if generation_of(machine.last) < generation_of(self.machine.last) {
+            return Err("its metadata is from before a recovery of the cluster".into());
+        }
+        fencing::check_snapshot(shared, &machine)?;
         if machine.last >= self.machine.last {
             self.machine = machine;
             shared.audience.jump(&self.machine);
         }
         Ok(())
+    }
+}
+
+/// Fetches the committed state of the voter at `address`, without applying it.
+pub(super) async fn fetch_snapshot(
+    shared: &Shared,
+    address: &str,
+    cluster: Option<ClusterId>,
+) -> Result<Machine, String> {
+    let transport = shared.network.transport.as_deref().ok_or("there is no transport")?;
+    let mut feed = Feed::open(transport, address, &Opening { last: None, cluster })?;
+    let mut parts = SnapshotParts::default();
+    while let Some(Frame::Snapshot { offset, total, bytes }) =
+        feed.next(shared.options.election_timeout).await?
+    {
+        if let Some(machine) = parts.add(offset, total, &bytes)? {
+            return Ok(machine);
+        }
+    }
+    Err("it sent no complete snapshot".into())
+}
+
+/// The stream of committed metadata from one voter.
+struct Feed {
+    frames: Answers,
+    /// Dropping it ends the stream.
+    _outgoing: mpsc::Sender<Bytes>,
+}
+
+impl Feed {
+    fn open(transport: &dyn PeerTransport, address: &str, opening: &Opening) -> Result<Self, String> {
+        let (outgoing, messages) = mpsc::channel(1);
+        outgoing
+            .try_send(ConversationKind::Follow.opening(&opening.encode()))
+            .map_err(|error| error.to_string())?;
+        Ok(Self { frames: transport.converse_bulk(address, messages), _outgoing: outgoing })
+    }
+
+    async fn next(&mut self, election_timeout: Duration) -> Result<Option<Frame>, String> {
+        let next =
+            tokio::time::timeout(election_timeout * 3, self.frames.next()).await.or(Err("it is silent"))?;
+        let frame = next.transpose().map_err(|error| error.to_string())?;
+        frame.map(Frame::decode).transpose().map_err(|problem| problem.to_string())
+    }
+}
+
+/// The parts of a snapshot that have arrived.
+#[derive(Default)]
+struct SnapshotParts(Vec<u8>);
+
+impl SnapshotParts {
+    /// Adds the next part. Returns the snapshot once it is complete.
+    fn add(&mut self, offset: u64, total: u64, bytes: &[u8]) -> Result<Option<Machine>, String> {
+        if offset == 0 {
+            self.0.clear();
+        }
+        if offset != self.0.len() as u64 || total > SNAPSHOT_BYTES_MAX {
+            return Err("a part of a snapshot does not follow".into());
+        }
+        self.0.extend_from_slice(bytes);
+        if (self.0.len() as u64) < total {
+            return Ok(None);
+        }
+        let file = std::mem::take(&mut self.0);
+        let (state, point) = snapshot::decode(&file).map_err(|problem| format!("{problem:?}"))?;
+        Ok(Some(Machine::of(state, point.as_ref())))
     }
 }

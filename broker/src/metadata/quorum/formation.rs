@@ -71,6 +71,15 @@ fn decide(me: (&Identity, &Voter), listed: &[Voter], heard: &[(Voter, Identity)]
     Step::Begin(nodes)
 }
 
+/// Why a new cluster cannot form, given the other voters' responses. `None` if it can, or if one of them knows a cluster.
+pub(super) fn obstacle(shared: &Shared, heard: &[(Voter, Identity)]) -> Option<String> {
+    let identity = super::serve::identity(shared, &shared.node());
+    match decide((&identity, &shared.me), &shared.listed, heard) {
+        Step::Wait(why) => Some(why),
+        Step::Begin(_) | Step::Join(_) => None,
+    }
+}
+
 /// Runs until this broker votes, or is told that it does not.
 pub(in crate::metadata) async fn run(shared: Arc<Shared>) {
     let (mut rounds, mut rivalled) = (0, None);

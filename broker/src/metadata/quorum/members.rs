@@ -6,6 +6,7 @@ use super::{
     contact,
     messages::{Identity, Request},
     node::{Node, NodeParts},
+    reset::seat_of,
     shared::Shared,
     types::{NodeId, StoredMembership},
     view,
@@ -64,7 +65,7 @@ pub(super) async fn replace(
     if next_voters(&node.members()).any(|voting| voting == id) {
         return finish(&node).await.map_err(|error| deposed(&node, error));
     }
-    if returns && !node.has_voter(broker) {
+    if returns && !node.may_rejoin(broker) {
         return Err(MembershipError::Refused(format!("broker {broker} is not a voter any more")));
     }
     if let Some(why) = rival(shared, id, &voter).await {
@@ -78,7 +79,17 @@ pub(super) async fn replace(
     let mut voters: BTreeSet<NodeId> =
         next_voters(&members).filter(|voting| of_broker(voting) != Some(broker)).collect();
     voters.insert(id);
-    change(&node, voters).await.map_err(|error| deposed(&node, error))
+    change(&node, voters).await.map_err(|error| deposed(&node, error))?;
+    release_seat(&node, broker).await.map_err(|error| deposed(&node, error))
+}
+
+/// Removes the seat that a recovery reserved for the broker, if there is one.
+async fn release_seat(node: &Node, broker: BrokerId) -> Result<(), MembershipError> {
+    if !node.has_seat(broker) {
+        return Ok(());
+    }
+    let seat = ChangeMembers::RemoveNodes(BTreeSet::from([seat_of(broker)]));
+    node.raft.change_membership(seat, false).await.map(drop).map_err(unknown)
 }
 
 /// Says so if another process has the broker's number and still runs: two may have been started with the same one, and the second is
@@ -125,6 +136,11 @@ async fn remove_now(shared: &Arc<Shared>, broker: BrokerId) -> Result<(), Member
     let _one_at_a_time = shared.changing.lock().await;
     let node = shared.node();
     let term = node.leads().ok_or(MembershipError::NotLeader)?;
+    let has_only_seat = node.has_seat(broker) && !node.has_voter(broker);
+    release_seat(&node, broker).await?;
+    if has_only_seat {
+        return Ok(());
+    }
     let members = node.members();
     let of_broker = |node: &NodeId| members.membership().get_node(node).map(|known| known.broker);
     let voters: BTreeSet<NodeId> =

@@ -5,6 +5,7 @@ use super::{
     log_store::LogStore,
     messages::SnapshotPart,
     network::Network,
+    reset::seat_of,
     state_machine::StateMachine,
     types::{NodeId, Raft, StoredMembership},
 };
@@ -106,6 +107,16 @@ impl Node {
         let members = self.members();
         let of_broker = |id| members.membership().get_node(&id).is_some_and(|known| known.broker == broker);
         members.voter_ids().any(of_broker)
+    }
+
+    /// Whether a recovery reserved a vote for the broker, which has not taken it yet.
+    pub(super) fn has_seat(&self, broker: BrokerId) -> bool {
+        self.members().membership().get_node(&seat_of(broker)).is_some_and(|known| known.broker == broker)
+    }
+
+    /// Whether the broker may take a vote when it starts with an empty directory.
+    pub(super) fn may_rejoin(&self, broker: BrokerId) -> bool {
+        self.has_voter(broker) || self.has_seat(broker)
     }
 
     pub(super) fn votes(&self) -> bool {

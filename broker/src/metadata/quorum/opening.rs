@@ -3,16 +3,18 @@
 //! that of a lone voter, and goes on as one.
 
 use super::{
+    fencing,
     flushes::Flushes,
     log_store::{LogParts, LogStore, offset_of},
     machine::{Audience, Machine},
+    reset,
     state_machine::StateMachine,
     types::{Entry, LogId, Membership, NodeId, Vote, log_id, next_index},
     voter_file::VoterRecord,
 };
 use crate::{
     disk::DiskErrorKind,
-    ids::{LogId as StoreLogId, Offset},
+    ids::{ClusterId, LogId as StoreLogId, Offset},
     metadata::{MetadataError, MetadataSetup, Voter, snapshot},
     storage::{
         JournalOptions, Log, LogOptions, RecoveryReport, ScrubOptions, Store, StoreOptions, StoreSetup,
@@ -38,6 +40,8 @@ pub(in crate::metadata) struct Opened {
     pub(in crate::metadata) machine: StateMachine,
     /// The only member of its quorum: everything in its log is committed, and it leads from the first moment.
     pub(in crate::metadata) alone: bool,
+    /// The cluster that the snapshot or the log names.
+    pub(in crate::metadata) cluster: Option<ClusterId>,
 }
 
 fn store_options(scrub: ScrubOptions) -> StoreOptions {
@@ -61,7 +65,7 @@ fn store_options(scrub: ScrubOptions) -> StoreOptions {
     }
 }
 
-fn log_options() -> LogOptions {
+pub(super) fn log_options() -> LogOptions {
     LogOptions {
         segment_bytes: 4 << 20,
         segment_ms: None,
@@ -80,7 +84,7 @@ pub(super) struct Found {
     /// Of the snapshot, if there is one.
     kept: Option<Machine>,
     /// It with every entry behind it.
-    full: Machine,
+    pub(super) full: Machine,
     has_record: bool,
 }
 
@@ -90,6 +94,8 @@ pub(in crate::metadata) fn open(
     audience: &Arc<Audience>,
 ) -> Result<Opened, MetadataError> {
     let Found { log, kept, mut full, has_record } = find(setup, flushes)?;
+    fencing::refuse_fenced(setup, full.last)?;
+    let cluster = full.state.cluster;
     let damaged = |detail: &str| damaged(&setup.path, detail.into());
     let members = full.members.membership();
     let is_new = members.get_joint_config().is_empty();
@@ -120,10 +126,10 @@ pub(in crate::metadata) fn open(
     let applied = if alone { full } else { kept.clone().unwrap_or_default() };
     let place = (Arc::clone(&setup.disk), setup.path.clone());
     let machine = StateMachine::new(applied, kept, Arc::clone(audience), log.clone(), place);
-    Ok(Opened { id, log, machine, alone })
+    Ok(Opened { id, log, machine, alone, cluster })
 }
 
-fn new_node() -> NodeId {
+pub(super) fn new_node() -> NodeId {
     Uuid::new_v4().as_u64_pair().0.max(1)
 }
 
@@ -174,19 +180,27 @@ fn damaged(path: &Path, detail: String) -> MetadataError {
     MetadataError::Damaged { file: path.to_path_buf(), detail }
 }
 
-pub(super) fn find(setup: &MetadataSetup, flushes: &Arc<Flushes>) -> Result<Found, MetadataError> {
-    let (disk, path) = (&setup.disk, &setup.path);
-    disk.create_dir(path)?;
-    let found = snapshot::read(&**disk, path)?;
-    let record = VoterRecord::read(&**disk, path)?;
-    let (store, report) = Store::open(StoreSetup {
-        disk: Arc::clone(disk),
-        path: path.clone(),
+pub(super) fn open_store(
+    setup: &MetadataSetup,
+    flushes: &Arc<Flushes>,
+) -> Result<(Store, RecoveryReport), MetadataError> {
+    Ok(Store::open(StoreSetup {
+        disk: Arc::clone(&setup.disk),
+        path: setup.path.clone(),
         options: store_options(setup.options.scrub.clone()),
         clock: Arc::clone(&setup.clock),
         driver: setup.driver,
         listener: Arc::clone(flushes) as Arc<dyn crate::storage::StoreListener>,
-    })?;
+    })?)
+}
+
+pub(super) fn find(setup: &MetadataSetup, flushes: &Arc<Flushes>) -> Result<Found, MetadataError> {
+    let (disk, path) = (&setup.disk, &setup.path);
+    disk.create_dir(path)?;
+    reset::finish(setup, flushes)?;
+    let found = snapshot::read(&**disk, path)?;
+    let record = VoterRecord::read(&**disk, path)?;
+    let (store, report) = open_store(setup, flushes)?;
     refuse_suspect(path, &report)?;
     let mut log = match store.log_ids().last().and_then(|last| store.log(*last)) {
         Some(log) => log,

@@ -4,6 +4,7 @@
 use super::{
     commit::{self, Submissions},
     courier, election,
+    fencing::{self, Fencing},
     flushes::Flushes,
     follow, formation,
     machine::Audience,
@@ -92,6 +93,7 @@ async fn open(
     let flushes = Arc::new(Flushes::new(failures));
     let opened = opening::open(&setup, &flushes, &audience)?;
     let (alone, now) = (opened.alone, setup.clock.now());
+    let fencing = Fencing::new(&setup, opened.cluster);
     let parts = NodeParts { id: opened.id, log: opened.log, machine: opened.machine, alone };
     let me = Voter { broker: setup.broker, address: setup.address };
     let (queue, submissions) = commit::queue();
@@ -107,6 +109,7 @@ async fn open(
         clock: setup.clock,
         audience,
         flushes,
+        fencing,
         view: watch::Sender::new(QuorumView::default()),
         told: Mutex::new(now),
         node: watch::Sender::new(Arc::new(node)),
@@ -138,6 +141,7 @@ fn begin(shared: &Arc<Shared>, submissions: Submissions, life: u64) {
     if shared.network.transport.is_none() {
         return;
     }
+    shared.spawn(fencing::run(Arc::clone(shared)));
     shared.spawn(election::run(Arc::clone(shared)));
     shared.spawn(follow::run(Arc::clone(shared)));
     // Listed or not: who votes is what the metadata says, and any voter may have lost its disk.

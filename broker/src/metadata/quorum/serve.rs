@@ -202,7 +202,7 @@ async fn join(shared: &Arc<Shared>, node: &Node, id: NodeId, voter: Voter) -> Le
     if !node.is_leader() {
         return LeaderReply::NotLeader(node.leader());
     }
-    if !node.has_voter(voter.broker) {
+    if !node.may_rejoin(voter.broker) {
         return LeaderReply::Refused(format!("broker {} is not a voter: add it first", voter.broker));
     }
     if let Some(why) = members::rival(shared, id, &voter).await {

@@ -2,6 +2,7 @@
 
 use super::{
     commit::Queue,
+    fencing::Fencing,
     flushes::Flushes,
     machine::Audience,
     messages::{Identity, LeaderReply, Request},
@@ -28,6 +29,7 @@ pub(in crate::metadata) struct Shared {
     pub(in crate::metadata) clock: SharedClock,
     pub(in crate::metadata) audience: Arc<Audience>,
     pub(in crate::metadata) flushes: Arc<Flushes>,
+    pub(in crate::metadata) fencing: Fencing,
     pub(in crate::metadata) view: watch::Sender<QuorumView>,
     /// When a voter in contact with the leader told this broker something last.
     pub(in crate::metadata) told: parking_lot::Mutex<Monotonic>,
