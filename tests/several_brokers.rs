@@ -20,6 +20,10 @@ mod kafka;
 mod kafka_group;
 #[path = "several_brokers/probes.rs"]
 mod probes;
+#[path = "several_brokers/recovery.rs"]
+mod recovery;
+#[path = "several_brokers/slow_quorum.rs"]
+mod slow_quorum;
 #[path = "several_brokers/stuck.rs"]
 mod stuck;
 #[path = "several_brokers/tombstones.rs"]

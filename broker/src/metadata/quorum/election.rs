@@ -21,6 +21,9 @@ use std::{sync::Arc, time::Duration};
 
 /// After the pre-vote, a candidate waits for a random time of up to this many round trips.
 const JITTER_ROUND_TRIPS: u32 = 3;
+/// A candidate that met a newer log stays out of elections for this many election timeouts, or until there is a leader. Otherwise
+/// it can keep its term ahead of the only voter that is able to win.
+const ABSTAIN_TIMEOUTS: u32 = 4;
 
 /// Runs as long as the quorum does.
 pub(in crate::metadata) async fn run(shared: Arc<Shared>) {
@@ -28,8 +31,13 @@ pub(in crate::metadata) async fn run(shared: Arc<Shared>) {
     let mut view = shared.view.subscribe();
     let mut patience = Patience::new(timeout);
     let mut last_led = None;
+    let mut abstains_since = None;
     loop {
         let node = shared.node();
+        let saw_newer_log = shared.network.take_saw_newer_log().then(|| shared.now());
+        abstains_since = saw_newer_log.or(abstains_since).filter(|since| {
+            node.leader().is_none() && shared.now().since(*since) < timeout * ABSTAIN_TIMEOUTS
+        });
         if node.is_leader() || !node.votes() {
             if let Some(term) = node.leads() {
                 // One that is deposed begins to listen then.
@@ -61,16 +69,14 @@ pub(in crate::metadata) async fn run(shared: Arc<Shared>) {
         // Whoever else noticed the same does not ask in the same moment.
         tokio::time::sleep(random_part(timeout / 5)).await;
         let began = *node.heard.lock();
-        let is_due = shared.now().since(began) >= patience.without;
+        let is_due = abstains_since.is_none() && shared.now().since(began) >= patience.without;
         let wanted = if is_due { pre_vote(&shared, &node).await } else { None };
         let Some(round_trip) = wanted else {
             tokio::time::sleep(timeout / 10).await;
             continue;
         };
         let jitter = (round_trip * JITTER_ROUND_TRIPS).min(timeout * 3 / 2);
-        // A node that lost to a newer log lets that voter go first. Otherwise the two can block each other term after term.
-        let head_start = if shared.network.take_saw_newer_log() { jitter } else { Duration::ZERO };
-        tokio::time::sleep(head_start + random_part(jitter)).await;
+        tokio::time::sleep(random_part(jitter)).await;
         ask(&shared, &node, began).await;
         patience = Patience::new(timeout);
     }
@@ -92,7 +98,7 @@ impl Patience {
 async fn ask(shared: &Shared, node: &Node, began: Monotonic) {
     {
         let mut heard = node.heard.lock();
-        if *heard != began || node.is_leader() {
+        if *heard != began || node.is_leader() || shared.fencing.is_checking() {
             return;
         }
         *heard = shared.now();

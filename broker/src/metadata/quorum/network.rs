@@ -183,8 +183,8 @@ impl Peer {
         self.network.ask(&self.voter, request, patience).await
     }
 
-    /// Sends empty appends until it is dropped. openraft sends no heartbeat while an append is in flight, so a large one on a slow
-    /// link would make the voter start an election.
+    /// Sends empty appends until it is dropped. openraft sends no heartbeat while an append or a snapshot is in flight, so a
+    /// long transfer would make the voter start an election.
     async fn keep_alive(&self, vote: Vote) -> Infallible {
         let timeout = self.network.election_timeout;
         let empty =
@@ -192,7 +192,7 @@ impl Peer {
         let heartbeat = Request::Append(self.node, empty);
         tokio::time::sleep(timeout / 5).await;
         loop {
-            // The append in flight reports a failure or a higher vote.
+            // The transfer in flight reports a failure or a higher vote.
             let _ = tokio::join!(self.ask(&heartbeat, timeout), tokio::time::sleep(timeout / 5));
         }
     }
@@ -296,6 +296,7 @@ impl RaftNetwork<Types> for Peer {
     ) -> Result<SnapshotResponse<NodeId>, StreamingError<Types, Fatal<NodeId>>> {
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
+            never = self.keep_alive(vote) => match never {},
             sent = self.send_snapshot(vote, snapshot) => {
                 sent.map_err(|error| StreamingError::Unreachable(Unreachable::new(&error)))
             }
