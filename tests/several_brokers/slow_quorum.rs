@@ -6,7 +6,7 @@ use cairn_broker::{
     clock::SystemClock,
     disk::OsDisk,
     ids::BrokerId,
-    listener::grpc::internal::{self, InternalServices},
+    listener::grpc::internal::{self, InternalServices, PeerLimits},
     metadata::{Command, Handle, MetadataOptions, MetadataSetup, Voter},
     peers::GrpcTransport,
     storage::CommitDriver,
@@ -101,7 +101,8 @@ impl Quorum {
                 replicas: Arc::default(),
                 links: Default::default(),
             };
-            listeners.spawn(internal::serve(listener, services, Metrics::new(), Default::default()));
+            let limits = PeerLimits { connections_max: 100, open_files_max: usize::MAX };
+            listeners.spawn(internal::serve(listener, services, limits, Metrics::new(), Default::default()));
             voters.push((metadata, relay));
         }
         let quorum = Self { voters, _listeners: listeners };
