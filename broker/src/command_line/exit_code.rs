@@ -18,7 +18,7 @@ pub enum Exit {
     Metadata = 4,
     /// A listener's address is in use or does not exist.
     Listener = 5,
-    /// Another process runs as this broker, or the cluster has removed it.
+    /// Another process runs as this broker, the cluster has removed it, or the cluster was recovered without it.
     Replaced = 6,
 }
 
@@ -31,7 +31,7 @@ Exit codes:
   3  the data directory cannot be used: in use, damaged, of a newer version or another cluster, or not Cairn's
   4  the metadata journal failed; what was acknowledged is safe, look at the disk before the next start
   5  a listener could not be bound
-  6  another process runs with the same --broker-id, or the broker was removed from the cluster
+  6  another process runs with the same --broker-id, the broker was removed from the cluster, or the cluster was recovered without it
 
 Every flag is also an environment variable (--listen-grpc: CAIRN_LISTEN_GRPC) and a key of the TOML file (listen-grpc).
 Flags win over the environment, the environment over the file. --print-config shows the outcome.";
