@@ -53,10 +53,10 @@ mod socket;
 
 pub use admin::{
     Admin, BrokerStatus, ClusterStatus, ConfigEntry, ConfigSource, CreatedTopic, DegradedPartition,
-    DirectoryStatus, DrainProgress, GroupDescription, GroupKind, GroupLag, GroupMember, GroupOffset,
-    GroupSummary, LossEvent, LossyElection, NewTopic, OffsetAt, OngoingReassignment, PartitionDescription,
-    PartitionOffset, PartitionOutcome, Placement, PlacementLimits, QuorumDescription, QuorumLoss,
-    Reassignment, TopicAlteration, TopicDescription, TopicSummary, Voter,
+    DirectoryStatus, DrainProgress, FeatureLevelStatus, GroupDescription, GroupKind, GroupLag, GroupMember,
+    GroupOffset, GroupSummary, LevelHold, LossEvent, LossyElection, NewTopic, OffsetAt, OngoingReassignment,
+    PartitionDescription, PartitionOffset, PartitionOutcome, Placement, PlacementLimits, QuorumDescription,
+    QuorumLoss, Reassignment, TopicAlteration, TopicDescription, TopicSummary, Voter,
 };
 pub use cairn_proto::record::{Compression, Header, Headers};
 pub use client::{Client, ClientBuilder};

@@ -1,13 +1,22 @@
 //! This broker's part in raising the feature level: it records the cluster's level in its data directory, and proposes the
 //! raise itself when there is no other broker.
 
+use super::Broker;
 use crate::{
     disk::{DiskResult, LevelFile},
     ids::{BrokerEpoch, BrokerId},
+    levels::FeatureLevel,
     metadata::{ClusterState, Handle, ProposeError, plan::plan_level_alone},
     replication::Replicas,
 };
 use std::sync::Arc;
+
+impl Broker {
+    /// The level at which this broker's configuration holds the cluster.
+    pub fn level_limit(&self) -> FeatureLevel {
+        self.metadata().level_limit()
+    }
+}
 
 /// Records the image's level durably in `cairn.meta`, and only then lets the store write that level's formats. An older build
 /// therefore refuses the directory before it can meet such a file. Uses the reserve on a full disk. Blocking.

@@ -1,6 +1,7 @@
 //! `cairn cluster`: the brokers, their disks, what is wrong and what to do; and what an operator does with brokers.
 
 mod drain;
+mod feature_level;
 pub(crate) mod health;
 pub(crate) mod recover;
 mod remove;
@@ -68,8 +69,12 @@ pub(crate) async fn run(command: &ClusterCommand, session: &Session) -> Result<(
 
 /// Prints the status.
 async fn status(session: &Session) -> Result<(), Failure> {
-    let status = session.client.admin().cluster_status().await?;
-    session.output.print(&status_json(&status), || status_text(&status))
+    let (status, level) = session.client.admin().cluster_status_and_level().await?;
+    let mut value = status_json(&status);
+    if let Some(fields) = value.as_object_mut() {
+        fields.insert("feature_level".into(), feature_level::json(&level));
+    }
+    session.output.print(&value, || status_text(&status, &feature_level::text(&level)))
 }
 
 fn status_json(status: &ClusterStatus) -> Value {
@@ -149,14 +154,14 @@ fn state(broker: &BrokerStatus, status: &ClusterStatus) -> &'static str {
     }
 }
 
-fn status_text(status: &ClusterStatus) -> String {
+fn status_text(status: &ClusterStatus, level_line: &str) -> String {
     let controller =
         status.controller.map_or_else(|| "none".into(), |controller| format!("broker {controller}"));
     let mut text = status.quorum_loss.as_ref().map(loss_text).unwrap_or_default();
     let _ = write!(
         text,
         "cluster {}   controller {controller}   metadata index {}\ntopics {}   partitions {}   without leader {}   \
-         under min ISR {}\n\n",
+         under min ISR {}\n{level_line}\n",
         table::printable(&status.cluster_id),
         status.metadata_index,
         status.topics,
@@ -336,7 +341,7 @@ mod tests {
 
     #[test]
     fn the_text_shows_state_disk_and_problems() {
-        let text = status_text(&sample());
+        let text = status_text(&sample(), "");
         assert!(text.contains("controller broker 1"), "{text}");
         assert!(
             text.contains("1  leaving  127.0.0.1:9095  off    a         2      3  0.1.0    1m 1s\n"),
@@ -352,7 +357,7 @@ mod tests {
         );
         let healthy =
             ClusterStatus { problems: vec![], degraded: vec![], degraded_partitions: 0, ..sample() };
-        assert!(status_text(&healthy).ends_with("no problems\n"));
+        assert!(status_text(&healthy, "").ends_with("no problems\n"));
     }
 
     #[test]
@@ -370,7 +375,7 @@ mod tests {
             degraded_partitions: 0,
             ..sample()
         };
-        let text = status_text(&status);
+        let text = status_text(&status, "");
         assert!(
             text.starts_with("problem: no majority\n  Start brokers 3, 4.\n\nWhat follows was known 31s ago"),
             "{text}"
@@ -383,7 +388,7 @@ mod tests {
         assert_eq!(value["brokers"][0]["state"], "silent");
         status.brokers[0].grpc_address.clear();
         assert_eq!(status_json(&status)["brokers"][0]["state"], "leaving", "it was not asked");
-        assert!(status_text(&status).contains("1  leaving  off   off "), "{}", status_text(&status));
+        assert!(status_text(&status, "").contains("1  leaving  off   off "), "{}", status_text(&status, ""));
         assert_eq!(status_json(&sample())["quorum_loss"], Value::Null);
     }
 

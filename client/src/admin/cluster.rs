@@ -1,7 +1,9 @@
 //! The cluster as a whole. Some things only each broker knows of itself (its disks), so all of them are asked, at the same time;
 //! one that does not answer soon is told without them.
 
-use super::{Admin, ClusterStatus, QuorumDescription, convert, decided, unanswered};
+use super::{
+    Admin, ClusterStatus, FeatureLevelStatus, QuorumDescription, convert, decided, feature_level, unanswered,
+};
 use crate::{
     AdminError, clock,
     connection::{CallError, admin_client, call, cluster_client},
@@ -26,6 +28,20 @@ impl Admin {
     /// # Errors
     /// See [`AdminError`].
     pub async fn cluster_status(&self) -> Result<ClusterStatus, AdminError> {
+        self.merged_status().await.map(convert::cluster)
+    }
+
+    /// Returns the cluster's status together with its feature level, from the same responses.
+    ///
+    /// # Errors
+    /// See [`AdminError`].
+    pub async fn cluster_status_and_level(&self) -> Result<(ClusterStatus, FeatureLevelStatus), AdminError> {
+        let status = self.merged_status().await?;
+        let level = feature_level::of(&status);
+        Ok((convert::cluster(status), level))
+    }
+
+    async fn merged_status(&self) -> Result<v1::StatusResponse, AdminError> {
         let core = &self.handle.core;
         let ask = core
             .ask_any(true, |channel| async move { cluster_client(channel).status(checked_status()).await });
@@ -55,7 +71,7 @@ impl Admin {
                 )),
             }
         }
-        Ok(convert::cluster(status))
+        Ok(status)
     }
 
     async fn ask_status(&self, address: &str) -> Option<v1::StatusResponse> {
@@ -182,6 +198,8 @@ fn merge(status: &mut v1::StatusResponse, mut told: v1::StatusResponse) {
             known.version = own.version;
             known.uptime_ms = own.uptime_ms;
             known.directories = own.directories;
+            known.feature_level_supported = own.feature_level_supported;
+            known.feature_level_max = own.feature_level_max;
         }
     }
     for problem in told.problems {

@@ -3,6 +3,7 @@
 
 mod cluster;
 mod convert;
+mod feature_level;
 mod groups;
 mod lag;
 mod leaders;
@@ -10,6 +11,7 @@ mod moves;
 mod offsets;
 mod types;
 
+pub use feature_level::{FeatureLevelStatus, LevelHold};
 pub use groups::{GroupDescription, GroupKind, GroupMember, GroupOffset, GroupSummary};
 pub use lag::GroupLag;
 pub use moves::{

@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     ids::{BrokerId, MetadataIndex, PartitionIndex},
+    levels::FeatureLevel,
     metadata::{BrokerRecord, ClusterState, QuorumLoss, QuorumView, Reason, Topic, TopicConfig, Voter},
     service::{ClusterStatus, News, WatchSession},
 };
@@ -56,7 +57,7 @@ impl Cluster for Services {
             false => self.broker.status(&context).await,
         };
         let response = match status {
-            Ok(status) => status_response(self.broker.id(), status),
+            Ok(status) => status_response(self.broker.id(), self.broker.level_limit(), status),
             Err(error) => {
                 let (error, message) = error.parts();
                 v1::StatusResponse { error, message, controller: -1, ..v1::StatusResponse::default() }
@@ -134,7 +135,11 @@ fn max_message_bytes(topic: &Topic) -> u32 {
 }
 
 /// `told_by`: who says so; only it knows how its own disk is.
-pub(super) fn status_response(told_by: BrokerId, status: ClusterStatus) -> v1::StatusResponse {
+pub(super) fn status_response(
+    told_by: BrokerId,
+    level_limit: FeatureLevel,
+    status: ClusterStatus,
+) -> v1::StatusResponse {
     let image = &status.image;
     let held = held(image);
     let brokers = image.brokers.iter().map(|(id, record)| {
@@ -153,6 +158,8 @@ pub(super) fn status_response(told_by: BrokerId, status: ClusterStatus) -> v1::S
         if *id == told_by {
             env!("CARGO_PKG_VERSION").clone_into(&mut broker.version);
             broker.uptime_ms = status.uptime_ms;
+            broker.feature_level_supported = FeatureLevel::LATEST.get();
+            broker.feature_level_max = image.level_to_report(level_limit).get();
             broker.directories = vec![directory(&status)];
         }
         broker
@@ -175,6 +182,7 @@ pub(super) fn status_response(told_by: BrokerId, status: ClusterStatus) -> v1::S
         moving_partitions: status.degraded.moving,
         quorum_loss: status.quorum_loss.as_ref().map(quorum_loss),
         is_waiting: false,
+        feature_level: image.feature_level.get(),
     }
 }
 

@@ -82,6 +82,7 @@ impl Cluster for WaitingBroker {
 
     async fn status(&self, _request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         let status = self.status().await.ok_or_else(not_yet)?;
-        Ok(Response::new(StatusResponse { is_waiting: true, ..status_response(self.id, status) }))
+        let response = status_response(self.id, self.metadata.level_limit(), status);
+        Ok(Response::new(StatusResponse { is_waiting: true, ..response }))
     }
 }
