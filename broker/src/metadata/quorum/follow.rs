@@ -13,7 +13,10 @@ use super::{
 };
 use crate::{
     ids::ClusterId,
-    metadata::{Answers, ConversationKind, PeerTransport, snapshot},
+    metadata::{
+        Answers, ConversationKind, PeerTransport,
+        snapshot::{self, SNAPSHOT_FORMAT, SnapshotProblem},
+    },
 };
 use bytes::Bytes;
 use std::{sync::Arc, time::Duration};
@@ -183,23 +186,51 @@ impl Feed {
 
 /// The parts of a snapshot that have arrived.
 #[derive(Default)]
-struct SnapshotParts(Vec<u8>);
+struct SnapshotParts {
+    file: Vec<u8>,
+    /// A snapshot of a newer format has arrived and was logged.
+    is_outdated: bool,
+}
 
 impl SnapshotParts {
     /// Adds the next part. Returns the snapshot once it is complete.
     fn add(&mut self, offset: u64, total: u64, bytes: &[u8]) -> Result<Option<Machine>, String> {
         if offset == 0 {
-            self.0.clear();
+            self.file.clear();
         }
-        if offset != self.0.len() as u64 || total > SNAPSHOT_BYTES_MAX {
+        if offset != self.file.len() as u64 || total > SNAPSHOT_BYTES_MAX {
             return Err("a part of a snapshot does not follow".into());
         }
-        self.0.extend_from_slice(bytes);
-        if (self.0.len() as u64) < total {
+        self.file.extend_from_slice(bytes);
+        if (self.file.len() as u64) < total {
             return Ok(None);
         }
-        let file = std::mem::take(&mut self.0);
-        let (state, point) = snapshot::decode(&file).map_err(|problem| format!("{problem:?}"))?;
-        Ok(Some(Machine::of(state, point.as_ref())))
+        let file = std::mem::take(&mut self.file);
+        match snapshot::decode(&file) {
+            Ok((state, point)) => Ok(Some(Machine::of(state, point.as_ref()))),
+            Err(SnapshotProblem::Damaged(detail)) => Err(format!("its snapshot is damaged: {detail}")),
+            Err(SnapshotProblem::NewerFormat(format)) => {
+                let why = format!(
+                    "the cluster's metadata has format {format}, this build reads up to {SNAPSHOT_FORMAT}: start a newer version"
+                );
+                // Otherwise the operator would see only that this broker waits for the quorum.
+                if !std::mem::replace(&mut self.is_outdated, true) {
+                    tracing::error!("{why}");
+                }
+                Err(why)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn snapshot_of_a_higher_level_asks_for_a_newer_version() {
+        let (mut parts, file) = (SnapshotParts::default(), snapshot::file_of(SNAPSHOT_FORMAT + 1, b"{}"));
+        let why = parts.add(0, file.len() as u64, &file).expect_err("newer");
+        assert!(parts.is_outdated && why.ends_with("start a newer version"), "{why}");
     }
 }
