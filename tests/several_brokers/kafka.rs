@@ -118,6 +118,11 @@ async fn partitions_move_and_preferred_leaders_lead_again() -> Result<()> {
     let cluster = three(&scene)?;
     let client = cluster.client().await?;
     client.admin().create_topic(cairn_client::NewTopic::named("t").replication_factor(1)).await?;
+    eventually("broker 2 knows the topic", async || {
+        let all = MetadataRequest { topics: None, ..Default::default() };
+        Ok(connect(&cluster, 2).await?.call(12, &all).await?.topics.pop())
+    })
+    .await?;
     let mut connection = connect(&cluster, 2).await?;
     let partition = ReassignablePartition { partition_index: 0, replicas: Some(vec![3, 1]) };
     let topic = ReassignableTopic { name: "t".into(), partitions: vec![partition] };
@@ -237,12 +242,17 @@ async fn stopped_broker_is_not_listed_once_its_process_has_ended() -> Result<()>
     let mut cluster = three(&scene)?;
     let client = cluster.client().await?;
     replicated(&client, "t", 6).await?;
-    // The controller is the hard case: nobody can fence it until the next one is elected.
+    // The controller is the hard case: no other broker can fence it until the next one is elected.
     let stopped = client.admin().cluster_status().await?.controller.context("a controller")?;
     cluster.stop(stopped.try_into()?)?;
     let others: Vec<i32> = (1..=3).filter(|other| i64::from(*other) != i64::from(stopped)).collect();
     for other in &others {
         let mut connection = connect(&cluster, usize::try_from(*other)?).await?;
+        // The last commit may reach this broker only with the next leader of the quorum.
+        let begun = Instant::now();
+        while connection.call(12, &about("t")).await?.brokers.len() > 2
+            && begun.elapsed() < Duration::from_secs(10)
+        {}
         let described = connection.call(1, &DescribeClusterRequest::default()).await?;
         assert_eq!(described.brokers.iter().map(|broker| broker.broker_id).collect::<Vec<_>>(), others);
         let metadata = connection.call(12, &about("t")).await?;

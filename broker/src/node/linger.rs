@@ -1,23 +1,44 @@
-//! The pause of a controlled shutdown between handing over leadership and closing the client connections.
+//! The part of a controlled shutdown between handing over leadership and closing the client connections.
 //!
-//! A Kafka consumer learns that its leader or coordinator has moved from the response to its next request, and then moves silently. If it
+//! A Kafka client learns that its leader or coordinator has moved from the response to its next request, and then moves silently. If it
 //! finds the connection closed instead, some clients (sarama) report an error to the application and rejoin their group.
 
-use crate::{metadata::Handle, service::Broker};
-use std::time::Duration;
+use crate::{
+    ids::BrokerEpoch,
+    metadata::{BrokerRecord, ClusterState, Command, Handle},
+    service::Broker,
+};
+use std::{sync::Arc, time::Duration};
+use tokio::time::{sleep, timeout};
 
 /// Covers the default heartbeat interval of Kafka clients, 3 s, which is the longest gap between a group member's requests.
 const LINGER_MAX: Duration = Duration::from_millis(3500);
+/// The broker stays in Metadata responses this long after the handover. librdkafka refreshes its metadata about 100 ms after a
+/// rejection, and stalls for up to a second if the response that names the new leader no longer lists the old one.
+const LISTED_FOR: Duration = Duration::from_millis(500);
+/// If the quorum takes longer, the controller fences the broker after its process has ended.
+const FENCE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Keeps serving until no Kafka consumer is connected, no other broker is left for them to move to, or the time is over. `limit`
-/// shortens that time.
+/// Fences this broker, which removes it from Metadata responses, and keeps serving until no Kafka consumer is connected. Returns early
+/// after `limit`, or when no other broker is left for clients to move to.
 pub(super) async fn for_consumers(broker: &Broker, metadata: &Handle, limit: Duration) {
+    let leaving = metadata.image().broker(broker.id()).filter(|own| own.shutting_down).map(|own| own.epoch);
+    let Some(epoch) = leaving else { return };
     let mut images = metadata.watch();
-    let is_last = images
-        .wait_for(|image| !image.brokers.iter().any(|(id, record)| *id != broker.id() && record.is_live()));
+    let is_last = |image: &Arc<ClusterState>| !image.brokers.values().any(BrokerRecord::is_live);
     tokio::select! {
-        () = broker.admission().consumers_disconnected() => {}
-        _ = is_last => {}
-        () = tokio::time::sleep(limit.min(LINGER_MAX)) => {}
+        () = leave(broker, metadata, epoch) => {}
+        _ = images.wait_for(is_last) => {}
+        () = sleep(limit.min(LINGER_MAX)) => {}
     }
+}
+
+async fn leave(broker: &Broker, metadata: &Handle, epoch: BrokerEpoch) {
+    sleep(LISTED_FOR).await;
+    let fenced =
+        timeout(FENCE_TIMEOUT, metadata.propose(Command::FenceBroker { broker: broker.id(), epoch }));
+    if !matches!(fenced.await, Ok(Ok(_))) {
+        tracing::debug!("this broker could not fence itself; the controller will once the process has ended");
+    }
+    broker.admission().consumers_disconnected().await;
 }

@@ -60,8 +60,8 @@ pub(super) fn kafka_brokers(
     kafka_brokers_with(image, &[])
 }
 
-/// The same, and `others` even if they are fenced. A broker that has begun a controlled shutdown is never listed: it leads nothing, and
-/// clients that read from it as a follower return to the leader only once it is gone from the list.
+/// The same, and `others` even if they are fenced, unless that was by a controlled shutdown: clients have had time to move then, and
+/// those that read from the broker as a follower keep returning to it while it is listed.
 pub(super) fn kafka_brokers_with<'a>(
     image: &'a ClusterState,
     others: &'a [BrokerId],
@@ -69,7 +69,7 @@ pub(super) fn kafka_brokers_with<'a>(
     let known = image
         .brokers
         .iter()
-        .filter(|(id, record)| !record.shutting_down && (!record.fenced || others.contains(*id)));
+        .filter(|(id, record)| !record.fenced || (others.contains(*id) && !record.shutting_down));
     known.filter_map(|(id, record)| {
         let (host, port) = host_and_port(record.endpoints.kafka.as_deref()?)?;
         Some((broker_number(*id), record, host, port))
