@@ -82,6 +82,14 @@ impl ClusterState {
         if is_recorded && self.has_deleted_any_topic() { self.next_producer } else { ProducerId(0) }
     }
 
+    /// Sets [`Topic::earlier_producers_below`] of the topics that were created before the feature level recorded it.
+    pub(super) fn record_earlier_producers(&mut self) {
+        let earlier_producers_below = self.earlier_producers_below();
+        for topic in self.topics.clone().values() {
+            self.put_topic(Arc::new(Topic { earlier_producers_below, ..Topic::clone(topic) }));
+        }
+    }
+
     /// Whether every topic must be treated as recreated, because the feature level does not record which ones may be.
     pub fn any_topic_may_be_recreated(&self) -> bool {
         !self.feature_level.allows(Feature::RecreatedTopics) && self.has_deleted_any_topic()

@@ -101,7 +101,6 @@ impl Follower {
             self.links.set_brokers(&image.brokers);
             self.table.all().iter().for_each(Partition::on_brokers);
         }
-        self.links.any_topic_may_be_recreated.store(image.any_topic_may_be_recreated(), Ordering::Relaxed);
         let deletion = self.delete_logs(image, &last, record);
         for change in last.topics.diff(&image.topics) {
             match change {
@@ -113,6 +112,8 @@ impl Follower {
                 DiffItem::Remove(..) => {}
             }
         }
+        // After the topics: when the flag is cleared, their settings have already taken its place.
+        self.links.any_topic_may_be_recreated.store(image.any_topic_may_be_recreated(), Ordering::Relaxed);
         self.follow_confirmed(image, record);
         self.replace_parted(image, record);
         let mut commands = self.news(image, record);
@@ -192,7 +193,10 @@ impl Follower {
         let settings = Arc::new(Settings::of(&config, topic.earlier_producers_below));
         // A partition that has lost records may have lost any producer's state with them.
         let after_loss = Arc::new(Settings::of(&config, ProducerId(i64::MAX)));
-        let changed: Vec<_> = match before.filter(|before| before.configs == topic.configs) {
+        let has_same_settings = |before: &&Arc<Topic>| {
+            before.configs == topic.configs && before.earlier_producers_below == topic.earlier_producers_below
+        };
+        let changed: Vec<_> = match before.filter(has_same_settings) {
             Some(before) => topic.changed_since(before).collect(),
             None => topic.numbered().collect(),
         };

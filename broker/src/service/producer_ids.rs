@@ -3,6 +3,7 @@
 use super::{Broker, Context, Refusal, within};
 use crate::{
     ids::{LogId, ProducerId},
+    levels::FeatureLevel,
     metadata::{ClusterState, Command, Outcome, ProposeError},
 };
 use std::{
@@ -27,21 +28,21 @@ pub(super) struct ProducerIds {
 #[derive(Debug, Default)]
 struct Block {
     ids: Range<i64>,
-    /// The image's `next_log` when `ids` was last compared with the topics. It rises with every new topic.
-    checked_at: LogId,
+    /// The image's `next_log`, which rises with every new topic, and its level when `ids` was last compared with the topics.
+    checked_at: (LogId, FeatureLevel),
 }
 
 impl Block {
     /// Whether a topic would take a new producer from this block for one that wrote to its predecessor. Such a producer is safe,
     /// but its first batches get the weaker of the two sequence checks.
     fn predates_a_topic(&mut self, image: &ClusterState) -> bool {
-        if self.checked_at == image.next_log {
+        if self.checked_at == (image.next_log, image.feature_level) {
             return false;
         }
         let predates =
             image.topics.values().any(|topic| topic.earlier_producers_below.get() > self.ids.start);
         if !predates {
-            self.checked_at = image.next_log;
+            self.checked_at = (image.next_log, image.feature_level);
         }
         predates
     }

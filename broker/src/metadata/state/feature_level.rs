@@ -127,6 +127,9 @@ impl ClusterState {
             )));
         }
         self.feature_level = level;
+        if !current.allows(Feature::RecreatedTopics) {
+            self.record_earlier_producers();
+        }
         Ok(Outcome::Done)
     }
 

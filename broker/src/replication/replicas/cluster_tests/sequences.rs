@@ -73,3 +73,18 @@ fn only_broker_accepts_a_producer_that_outlived_its_topic_at_once() {
     let leader = cluster.leader(partition);
     send(&mut cluster, leader, partition, 40).expect("appended");
 }
+
+#[test]
+fn topic_recreated_at_level_1_still_accepts_its_earlier_producers_at_level_2() {
+    let mut cluster = Cluster::start(1);
+    let partition = recreated(&mut cluster, 1);
+    let brokers = cluster.state.brokers.iter().map(|(broker, record)| (*broker, record.epoch)).collect();
+    cluster
+        .propose(Command::RaiseLevel { level: crate::levels::FeatureLevel(2), brokers })
+        .expect("accepted");
+    cluster.follow_images();
+    let leader = cluster.leader(partition);
+    let new_producer = cluster.produce(partition, Acks::All, sequenced(&["a"], Some((10, 0, 40))));
+    assert!(matches!(new_producer.lock()[..], [Err(ProduceError::OutOfOrderSequence { expected: 0, .. })]));
+    send(&mut cluster, leader, partition, 40).expect("appended");
+}
