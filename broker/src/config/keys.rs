@@ -1,11 +1,11 @@
-//! Every configuration key of the broker, in one table: its name, what it takes, its default and what it is for. Flags,
-//! environment variables, the file, `--print-config` and the help text are all made from it, so that they cannot differ.
+//! Every configuration key of the broker, in one table: its name, its type, its default and its purpose. Flags,
+//! environment variables, the file, `--print-config`, the help text and `docs/configuration.md` are all generated from it.
 //! No key is required; at most 80 exist.
 
 use figment::value::Value;
 use std::collections::BTreeSet;
 
-/// What a key takes.
+/// The type of a key's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Any text.
@@ -14,11 +14,11 @@ pub enum Kind {
     Path,
     /// `HOST:PORT`, or `off`.
     Listen,
-    /// `HOST:PORT`, or nothing.
+    /// `HOST:PORT`, or empty.
     Advertise,
-    /// The voters of the quorum, `ID@HOST:PORT` each, or nothing.
+    /// The voters of the quorum, `ID@HOST:PORT` each, or empty.
     Voters,
-    /// A short name without white space, or nothing.
+    /// A short name without white space, or empty.
     Name,
     /// true or false.
     Switch,
@@ -31,13 +31,13 @@ pub enum Kind {
 /// One key.
 #[derive(Debug)]
 pub struct Key {
-    /// As in the file and behind `--`; `CAIRN_` and capitals with underscores in the environment.
+    /// The name in the file and after `--`. See [`Key::variable`] for the environment.
     pub name: &'static str,
-    /// What it takes.
+    /// The type of its value.
     pub kind: Kind,
     /// The default, as it would be typed.
     pub default: &'static str,
-    /// For people.
+    /// The description in `--help`.
     pub help: &'static str,
 }
 
@@ -49,93 +49,93 @@ const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
 
-/// All of them, in the order of `--help`.
+/// All keys, in the order of `--help`.
 #[rustfmt::skip]
 pub const KEYS: &[Key] = &[
-    key("data-dir", Kind::Path, "./cairn-data", "Where everything durable lives; one broker at a time"),
-    key("broker-id", Kind::Number(0, i32::MAX as u64), "1", "This broker's number in its cluster; a data directory keeps it"),
-    key("listen-grpc", Kind::Listen, "127.0.0.1:9095", "Address for clients over gRPC, or off"),
+    key("data-dir", Kind::Path, "./cairn-data", "Directory for all durable data; only one broker can use it at a time"),
+    key("broker-id", Kind::Number(0, i32::MAX as u64), "1", "This broker's id in its cluster; it is recorded in the data directory"),
+    key("listen-grpc", Kind::Listen, "127.0.0.1:9095", "Address for gRPC clients, or off"),
     key("listen-kafka", Kind::Listen, "127.0.0.1:9092", "Address for Kafka clients, or off"),
     key("listen-internal", Kind::Listen, "127.0.0.1:9096", "Address for other brokers, or off"),
     key("listen-http", Kind::Listen, "127.0.0.1:9644", "Address for /livez, /readyz, /safe-to-stop and /metrics, or off"),
-    key("advertise-grpc", Kind::Advertise, "", "Address told to gRPC clients; the listener's own if empty"),
-    key("advertise-kafka", Kind::Advertise, "", "Address told to Kafka clients; the listener's own if empty"),
-    key("advertise-internal", Kind::Advertise, "", "Address told to other brokers; the listener's own if empty"),
-    key("insecure", Kind::Switch, "false", "Allow listeners beyond loopback although nobody is authenticated"),
-    key("quorum", Kind::Voters, "", "Who decides in a new cluster: ID@HOST:PORT of one, three or five brokers, their internal addresses, with commas; nothing for this broker alone"),
-    key("rack", Kind::Name, "", "Where this broker stands: replicas of a partition are spread over racks"),
+    key("advertise-grpc", Kind::Advertise, "", "Address advertised to gRPC clients; the listener's address if empty"),
+    key("advertise-kafka", Kind::Advertise, "", "Address advertised to Kafka clients; the listener's address if empty"),
+    key("advertise-internal", Kind::Advertise, "", "Address advertised to other brokers; the listener's address if empty"),
+    key("insecure", Kind::Switch, "false", "Allow listeners beyond loopback, although there is no authentication or encryption"),
+    key("quorum", Kind::Voters, "", "Voters of a new cluster: comma-separated ID@HOST:PORT of one, three or five brokers, with their internal addresses; empty for a single broker"),
+    key("rack", Kind::Name, "", "This broker's rack; the replicas of a partition are spread over racks"),
     key("feature-level-max", Kind::Number(0, 1_000), "0", "Holds the cluster at this feature level, so that an upgrade can be rolled back; it never lowers the level; 0: no limit"),
-    key("stop-with-stdin", Kind::Switch, "false", "Stop, as at SIGTERM, when standard input ends: whoever started this broker is gone"),
+    key("stop-with-stdin", Kind::Switch, "false", "Shut down as on SIGTERM when standard input closes, for example because the parent process exited"),
     key("log-format", Kind::OneOf(&["text", "json"]), "text", "Format of the log on stderr"),
-    key("log-level", Kind::Text, "info", "What is logged: a level, or directives such as info,cairn_broker=debug"),
+    key("log-level", Kind::Text, "info", "Log filter: a level, or directives such as info,cairn_broker=debug"),
 
-    key("default-partitions", Kind::Number(1, 10_000), "1", "Partitions of a topic that asks for none"),
-    key("default-replication-factor", Kind::Number(0, 9), "0", "Replicas of a topic that asks for none; 0: three in a cluster of three brokers or more, else one"),
-    key("partitions-per-topic-max", Kind::Number(1, 1_000_000), "10000", "Partitions that one topic may have"),
-    key("partitions-max", Kind::Number(1, 10_000_000), "200000", "Partitions of all topics together"),
+    key("default-partitions", Kind::Number(1, 10_000), "1", "Partitions of a topic that does not specify a number"),
+    key("default-replication-factor", Kind::Number(0, 9), "0", "Replicas of a topic that does not specify a number; 0: three in a cluster of three or more brokers, otherwise one"),
+    key("partitions-per-topic-max", Kind::Number(1, 1_000_000), "10000", "Maximum number of partitions in one topic"),
+    key("partitions-max", Kind::Number(1, 10_000_000), "200000", "Maximum number of partitions in all topics together"),
 
-    key("auto-create-topics", Kind::Switch, "true", "Make a topic that a Kafka client asks for and that does not exist"),
+    key("auto-create-topics", Kind::Switch, "true", "Create a topic when a Kafka client requests one that does not exist"),
 
-    key("offsets-topic-partitions", Kind::Number(1, 10_000), "50", "Partitions of the internal topic of consumer groups; fixed once it is made"),
-    key("offsets-retention-ms", Kind::Number(60_000, i64::MAX as u64), "604800000", "A group without members and commits for this long is forgotten, with its offsets"),
-    key("group-initial-rebalance-delay-ms", Kind::Number(0, 600_000), "3000", "A group's first member waits this long for more of them"),
-    key("group-session-timeout-min-ms", Kind::Number(1, 86_400_000), "6000", "The shortest session that a group member may ask for"),
-    key("group-session-timeout-max-ms", Kind::Number(1, 86_400_000), "1800000", "The longest session that a group member may ask for"),
-    key("group-members-max", Kind::Number(1, 1_000_000), "10000", "Members of one group"),
+    key("offsets-topic-partitions", Kind::Number(1, 10_000), "50", "Partitions of the internal topic for consumer groups; fixed once the topic exists"),
+    key("offsets-retention-ms", Kind::Number(60_000, i64::MAX as u64), "604800000", "A group with no members and no commits for this long is deleted, with its offsets"),
+    key("group-initial-rebalance-delay-ms", Kind::Number(0, 600_000), "3000", "How long a group's first rebalance waits for more members"),
+    key("group-session-timeout-min-ms", Kind::Number(1, 86_400_000), "6000", "Shortest session timeout that a group member may request"),
+    key("group-session-timeout-max-ms", Kind::Number(1, 86_400_000), "1800000", "Longest session timeout that a group member may request"),
+    key("group-members-max", Kind::Number(1, 1_000_000), "10000", "Maximum number of members in one group"),
 
-    key("connections-max", Kind::Number(1, 1_000_000), "10000", "Connections of each client listener at a time, as far as this process may have open files; more are closed at once"),
-    key("kafka-idle-timeout-ms", Kind::Number(100, 86_400_000), "600000", "A Kafka connection on which nothing happens for this long is closed"),
-    key("streams-per-connection-max", Kind::Number(1, 100_000), "256", "Concurrent calls on one connection; more wait in the client"),
-    key("stream-window-bytes", Kind::Number(64 * KIB, GIB), "1048576", "Bytes of one call that a client may send before they are taken"),
-    key("connection-window-bytes", Kind::Number(64 * KIB, GIB), "4194304", "The same for all calls of one connection"),
-    key("request-bytes-max", Kind::Number(64 * KIB, GIB), "16777216", "The largest request over gRPC; larger ones are refused"),
-    key("kafka-request-bytes-max", Kind::Number(64 * KIB, GIB), "104857600", "The largest request of a Kafka client; larger ones are refused"),
-    key("request-memory-bytes-max", Kind::Number(64 * KIB, 2 * GIB), "33554432", "Bytes of batches from all clients that are not in their logs yet; beyond it reading pauses. Requests larger than half of it share as much as the largest one may have"),
-    key("produce-stream-bytes-max", Kind::Number(64 * KIB, 2 * GIB), "16777216", "Unanswered bytes of one produce stream; beyond it reading pauses"),
-    key("produce-stream-requests-max", Kind::Number(1, 1_000_000), "10000", "Unanswered requests of one produce stream; beyond it reading pauses"),
-    key("subscriptions-per-stream-max", Kind::Number(1, 1_000_000), "100000", "Subscriptions of one fetch stream; a Kafka consumer may ask for offsets of as many partitions at a time"),
-    key("fetch-response-bytes", Kind::Number(KIB, 64 * MIB), "1048576", "Bytes of batches in one fetch response when the client does not say"),
-    key("fetch-response-bytes-max", Kind::Number(KIB, 256 * MIB), "8388608", "Bytes of batches in one fetch response at most, one batch excepted"),
-    key("offset-queries-max", Kind::Number(1, 1_000_000), "10000", "Topics, partitions or queries that one request may name"),
-    key("watch-topics-max", Kind::Number(1, 1_000_000), "10000", "Topics that one watch may name"),
-    key("cold-reads-max", Kind::Number(1, 512), "4", "Reads from disk at a time, all clients together"),
-    key("request-timeout-ms", Kind::Number(1, 3_600_000), "30000", "A call without a deadline of its own gets this one"),
-    key("keepalive-interval-ms", Kind::Number(100, 3_600_000), "30000", "A silent connection is asked for a sign of life this often"),
-    key("keepalive-timeout-ms", Kind::Number(100, 3_600_000), "20000", "A gRPC connection that then makes no progress for this long is closed"),
-    key("handshake-timeout-ms", Kind::Number(100, 600_000), "10000", "A connection that has not said what it speaks after this is closed"),
-    key("shutdown-timeout-ms", Kind::Number(0, 3_600_000), "10000", "Graceful shutdown waits this long for what is in flight"),
+    key("connections-max", Kind::Number(1, 1_000_000), "10000", "Maximum connections on each client listener, fewer under a low limit of open files; further ones are closed immediately"),
+    key("kafka-idle-timeout-ms", Kind::Number(100, 86_400_000), "600000", "A Kafka connection that is idle for this long is closed"),
+    key("streams-per-connection-max", Kind::Number(1, 100_000), "256", "Maximum concurrent gRPC calls on one connection; further calls wait in the client"),
+    key("stream-window-bytes", Kind::Number(64 * KIB, GIB), "1048576", "HTTP/2 flow-control window of one gRPC call"),
+    key("connection-window-bytes", Kind::Number(64 * KIB, GIB), "4194304", "HTTP/2 flow-control window of one gRPC connection"),
+    key("request-bytes-max", Kind::Number(64 * KIB, GIB), "16777216", "Largest gRPC request; larger ones are rejected"),
+    key("kafka-request-bytes-max", Kind::Number(64 * KIB, GIB), "104857600", "Largest Kafka request; larger ones are rejected"),
+    key("request-memory-bytes-max", Kind::Number(64 * KIB, 2 * GIB), "33554432", "Memory for batches from all clients that are not yet appended; the broker stops reading above it. Requests larger than half of it share a separate budget, the size of the largest allowed request"),
+    key("produce-stream-bytes-max", Kind::Number(64 * KIB, 2 * GIB), "16777216", "Unacknowledged bytes of one gRPC produce stream; the broker stops reading above it"),
+    key("produce-stream-requests-max", Kind::Number(1, 1_000_000), "10000", "Unacknowledged requests of one gRPC produce stream; the broker stops reading above it"),
+    key("subscriptions-per-stream-max", Kind::Number(1, 1_000_000), "100000", "Maximum subscriptions of one fetch stream, and partitions in one offset request of a Kafka consumer"),
+    key("fetch-response-bytes", Kind::Number(KIB, 64 * MIB), "1048576", "Bytes of batches in one fetch response if the client sets no limit"),
+    key("fetch-response-bytes-max", Kind::Number(KIB, 256 * MIB), "8388608", "Maximum bytes of batches in one fetch response; a single larger batch is still returned"),
+    key("offset-queries-max", Kind::Number(1, 1_000_000), "10000", "Maximum number of topics, partitions or queries in one request"),
+    key("watch-topics-max", Kind::Number(1, 1_000_000), "10000", "Maximum number of topics in one metadata watch"),
+    key("cold-reads-max", Kind::Number(1, 512), "4", "Maximum concurrent reads from disk, for all clients together"),
+    key("request-timeout-ms", Kind::Number(1, 3_600_000), "30000", "Timeout for a request that has no deadline of its own"),
+    key("keepalive-interval-ms", Kind::Number(100, 3_600_000), "30000", "Interval between keepalive probes on an idle connection"),
+    key("keepalive-timeout-ms", Kind::Number(100, 3_600_000), "20000", "A gRPC connection that makes no progress for this long after a keepalive probe is closed"),
+    key("handshake-timeout-ms", Kind::Number(100, 600_000), "10000", "A new connection that has not begun its protocol within this time is closed"),
+    key("shutdown-timeout-ms", Kind::Number(0, 3_600_000), "10000", "How long a controlled shutdown waits for requests in flight"),
 
-    key("election-timeout-ms", Kind::Number(50, 600_000), "1000", "Voters that hear nothing from the quorum's leader for one to two times this elect another"),
-    key("session-timeout-ms", Kind::Number(100, 600_000), "2000", "A broker that is silent for this long leads nothing any more"),
-    key("reconnect-grace-ms", Kind::Number(0, 600_000), "250", "A broker whose connection was lost and does not come back within this leads nothing any more"),
-    key("replica-lag-time-ms", Kind::Number(100, 3_600_000), "10000", "A replica that was not caught up for this long leaves the in-sync set"),
-    key("replica-window-bytes", Kind::Number(8 * MIB, GIB), "33554432", "Bytes of records on their way to each other broker; beyond it a leader waits for it"),
-    key("catch-up-bytes-per-second", Kind::Number(0, i64::MAX as u64), "0", "Bytes that are read from disk in a second for each broker that has to catch up; 0: as fast as it goes"),
+    key("election-timeout-ms", Kind::Number(50, 600_000), "1000", "Voters start an election after one to two times this long without contact with the quorum's leader"),
+    key("session-timeout-ms", Kind::Number(100, 600_000), "2000", "A broker that sends no heartbeat for this long is fenced and loses its leaderships"),
+    key("reconnect-grace-ms", Kind::Number(0, 600_000), "250", "A broker that loses its connection to the controller is fenced unless it reconnects within this time"),
+    key("replica-lag-time-ms", Kind::Number(100, 3_600_000), "10000", "A replica that has not caught up for this long leaves the ISR"),
+    key("replica-window-bytes", Kind::Number(8 * MIB, GIB), "33554432", "Maximum bytes of records in flight to each other broker"),
+    key("catch-up-bytes-per-second", Kind::Number(0, i64::MAX as u64), "0", "Rate limit on disk reads for each broker that is catching up; 0: no limit"),
 
     key("async-threads", Kind::Number(1, 256), "2", "Threads that serve connections"),
-    key("blocking-threads-max", Kind::Number(2, 512), "16", "Threads for calls that may wait for the disk"),
-    key("append-lanes", Kind::Number(1, 64), "2", "Threads that validate and append batches; a partition keeps to one"),
+    key("blocking-threads-max", Kind::Number(2, 512), "16", "Maximum threads for requests that may block on disk I/O"),
+    key("append-lanes", Kind::Number(1, 64), "2", "Threads that validate and append batches; a partition always uses the same one"),
 
-    key("segment-open-max", Kind::Number(16, 60_000), "400", "Segment files kept open, with their maps; fewer under a low limit of open files"),
-    key("journal-ring-bytes-max", Kind::Number(8 * MIB, 64 * GIB), "1073741824", "All journal files together"),
-    key("journal-file-bytes-max", Kind::Number(2 * MIB, GIB), "67108864", "One journal file; no batch can be larger than one file"),
-    key("journal-group-bytes-max", Kind::Number(64 * KIB, 256 * MIB), "8388608", "Bytes that one write and sync of the journal covers"),
-    key("journal-in-place-bytes-min", Kind::Number(64 * KIB, GIB), "1048576", "A group of so many bytes is synced in the segments and not written twice"),
-    key("journal-queue-bytes-max", Kind::Number(64 * KIB, GIB), "33554432", "Bytes waiting for the journal; beyond it appends wait"),
-    key("cache-bypass", Kind::OneOf(&["followers", "unread", "off"]), "followers", "Which busy replicas are written past the page cache while nobody reads them; unread: leaders too"),
-    key("checkpoint-after-bytes", Kind::Number(MIB, 16 * GIB), "67108864", "Journal bytes after which a checkpoint begins"),
-    key("index-interval-bytes", Kind::Number(4 * KIB, 16 * MIB), "16384", "One index entry per so many bytes of a segment"),
-    key("reserve-bytes", Kind::Number(0, GIB), "4194304", "Space held back so that a full disk can still be started on and deleted from"),
+    key("segment-open-max", Kind::Number(16, 60_000), "400", "Maximum segment files kept open and mapped; fewer under a low limit of open files"),
+    key("journal-ring-bytes-max", Kind::Number(8 * MIB, 64 * GIB), "1073741824", "Maximum size of all journal files together"),
+    key("journal-file-bytes-max", Kind::Number(2 * MIB, GIB), "67108864", "Maximum size of one journal file, and so of one batch"),
+    key("journal-group-bytes-max", Kind::Number(64 * KIB, 256 * MIB), "8388608", "Maximum bytes in one commit group, which is one write and sync of the journal"),
+    key("journal-in-place-bytes-min", Kind::Number(64 * KIB, GIB), "1048576", "A commit group of at least this size is synced in the segments instead of being written twice"),
+    key("journal-queue-bytes-max", Kind::Number(64 * KIB, GIB), "33554432", "Maximum bytes queued for the journal; appends wait above it"),
+    key("cache-bypass", Kind::OneOf(&["followers", "unread", "off"]), "followers", "Which busy replicas bypass the page cache while no consumer reads them; unread includes leaders"),
+    key("checkpoint-after-bytes", Kind::Number(MIB, 16 * GIB), "67108864", "Bytes written to the journal before a checkpoint starts"),
+    key("index-interval-bytes", Kind::Number(4 * KIB, 16 * MIB), "16384", "Bytes of a segment between two index entries"),
+    key("reserve-bytes", Kind::Number(0, GIB), "4194304", "Disk space reserved so that the broker can start and delete data on a full disk"),
     key("compaction-memory-bytes", Kind::Number(64 * KIB, 16 * GIB), "16777216", "Memory for the keys of the one partition that is being compacted; each key takes 30 bytes"),
-    key("compaction-bytes-per-second", Kind::Number(64 * KIB, i64::MAX as u64), "67108864", "Bytes that compaction reads and writes in a second at most"),
-    key("compaction-interval-ms", Kind::Number(10, 86_400_000), "15000", "How often partitions that may be due are looked at for compaction"),
-    key("scrub-bytes-per-second", Kind::Number(0, i64::MAX as u64), "16777216", "Bytes of records that are read again in a second at most, to find damage early; 0: none"),
-    key("scrub-interval-ms", Kind::Number(10, 31_536_000_000), "604800000", "From the end of one such pass over all records to the next"),
-    key("producer-expiry-ms", Kind::Number(60_000, i64::MAX as u64), "86400000", "Idempotent producers that wrote nothing for this long are forgotten"),
+    key("compaction-bytes-per-second", Kind::Number(64 * KIB, i64::MAX as u64), "67108864", "Rate limit on the reads and writes of compaction"),
+    key("compaction-interval-ms", Kind::Number(10, 86_400_000), "15000", "How often the broker checks whether partitions need compaction"),
+    key("scrub-bytes-per-second", Kind::Number(0, i64::MAX as u64), "16777216", "Rate limit of the scrubber, which rereads records to find corruption early; 0: no scrubbing"),
+    key("scrub-interval-ms", Kind::Number(10, 31_536_000_000), "604800000", "Time between the end of one scrub pass and the start of the next"),
+    key("producer-expiry-ms", Kind::Number(60_000, i64::MAX as u64), "86400000", "An idempotent producer that writes nothing for this long is forgotten"),
 ];
 
 impl Key {
-    /// The key of a name.
+    /// Finds a key by name.
     pub fn named(name: &str) -> Option<&'static Key> {
         KEYS.iter().find(|key| key.name == name)
     }
@@ -145,7 +145,7 @@ impl Key {
         format!("CAIRN_{}", self.name.to_uppercase().replace('-', "_"))
     }
 
-    /// What may be given, for help and errors.
+    /// Describes the allowed values, for help and errors.
     pub fn allowed(&self) -> String {
         match self.kind {
             Kind::Text => "text".into(),
@@ -160,12 +160,12 @@ impl Key {
         }
     }
 
-    /// Whether values stand in quotes in the file.
+    /// Whether values are quoted in the file.
     pub fn takes_text(&self) -> bool {
         !matches!(self.kind, Kind::Switch | Kind::Number(..))
     }
 
-    /// Takes a value as it was typed; `None` when it is not allowed here.
+    /// Parses a value as typed. Returns `None` if this key does not allow it.
     pub fn parse(&self, text: &str) -> Option<Value> {
         match self.kind {
             Kind::Text | Kind::Path => (!text.is_empty()).then(|| text.into()),
@@ -194,7 +194,7 @@ pub(super) fn voters(text: &str) -> Option<Vec<(u32, String)>> {
     (distinct.len() == voters.len() && matches!(voters.len(), 1 | 3 | 5)).then_some(voters)
 }
 
-/// `HOST:PORT`, an IPv6 host in brackets. Whether the host exists is asked when it is bound.
+/// `HOST:PORT`, an IPv6 host in brackets. Whether the host exists is checked when it is bound.
 fn is_address(text: &str) -> bool {
     let Some((host, port)) = text.rsplit_once(':') else { return false };
     let bracketed = host.starts_with('[') && host.ends_with(']');

@@ -289,4 +289,6 @@ fn from_flags(flags: &[(String, String)]) -> Result<Vec<sources::Setting>, Confi
 }
 
 #[cfg(test)]
+mod reference_tests;
+#[cfg(test)]
 mod tests;
