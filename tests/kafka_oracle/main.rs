@@ -5,8 +5,9 @@
 //! ```text
 //! cases/*.rs ─► Side (Apache Kafka) ─► replies, normalised ─┐
 //!          └──► Side (Cairn)        ─► replies, normalised ─┴► differences ── wanted.txt ─► none may be left
-//!                                                                               └► docs/kafka-differences.md
 //! ```
+//!
+//! `docs/kafka-differences.md` describes the differences that a user can meet: update it together with `wanted.txt`.
 //!
 //! Not compared: texts of errors, addresses, times, and ids that a broker makes up; ids are compared in so far as the same
 //! one must come back in the same places.
@@ -18,7 +19,6 @@
 
 mod cases;
 mod comparison;
-mod document;
 mod peer;
 mod reply;
 mod side;
@@ -68,20 +68,4 @@ async fn every_reply_is_that_of_apache_kafka_or_a_wanted_difference() -> Result<
     let never_asked = never_asked(&theirs);
     ensure!(cases::only().is_some() || never_asked.is_empty(), "no scene asks for {never_asked:?}");
     tokio::task::block_in_place(|| stop_cleanly(broker))
-}
-
-/// The committed document is the one that follows from the list.
-#[test]
-fn the_document_says_what_the_list_says() -> Result<()> {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/kafka-differences.md");
-    let generated = document::generate(&wanted::list()?);
-    if std::env::var_os("KAFKA_ORACLE_WRITE").is_some() {
-        std::fs::write(path, &generated)?;
-    }
-    let committed = std::fs::read_to_string(path).unwrap_or_default();
-    ensure!(
-        committed == generated,
-        "docs/kafka-differences.md is not what follows from the list: run this test with KAFKA_ORACLE_WRITE=1, and commit it"
-    );
-    Ok(())
 }
