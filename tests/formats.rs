@@ -3,8 +3,23 @@
 //! `fixtures/data-v1` holds its files without the zeros at their ends; `lengths.txt` says how long each was. The same
 //! function that this test runs against today's build made it: with `WRITE_FIXTURE=DIRECTORY` in the environment it
 //! leaves the directory there.
+//!
+//! The modules test feature levels, with the directories of the level-1 release in `fixtures/level-1` (`docs/upgrades.md`).
 
 #![cfg(test)]
+
+#[path = "formats/archive.rs"]
+mod archive;
+#[path = "formats/brokers.rs"]
+mod brokers;
+#[path = "formats/content.rs"]
+mod content;
+#[path = "formats/level_one.rs"]
+mod level_one;
+#[path = "formats/raise_faults.rs"]
+mod raise_faults;
+#[path = "formats/release.rs"]
+mod release;
 
 use anyhow::{Context as _, Result, ensure};
 use cairn_tests::{

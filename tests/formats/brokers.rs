@@ -1,0 +1,174 @@
+//! Clusters whose brokers change their version, and what the tests ask them about their feature level.
+
+use super::archive::{StoredFile, contains};
+use anyhow::{Context as _, Result, ensure};
+use cairn_client::{Client, LevelHold};
+use cairn_tests::{
+    cluster::{Cluster, ClusterOptions},
+    process::BrokerCommand,
+    scene::Scene,
+};
+use std::{
+    fs,
+    ops::{Deref, DerefMut},
+    path::PathBuf,
+    time::{Duration, Instant},
+};
+
+const WITHIN: Duration = Duration::from_secs(90);
+/// Stored fixtures age, so nothing in them may expire.
+const CENTURY_MS: &str = "3153600000000";
+
+/// What a broker runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Version {
+    /// The level-1 release.
+    Release,
+    /// This build with `--feature-level-max 1`.
+    Held,
+    /// This build.
+    Current,
+}
+
+/// A program of the level-1 release.
+pub(super) fn release_program(name: &str) -> Result<PathBuf> {
+    let directory =
+        std::env::var_os("CAIRN_RELEASE_BIN").context("run this test with .ci/extended upgrade")?;
+    Ok(PathBuf::from(directory).join(name))
+}
+
+/// A cluster in which each broker can be given a [`Version`] for its next start.
+pub(super) struct Brokers {
+    cluster: Cluster,
+    /// How this build starts each broker.
+    commands: Vec<BrokerCommand>,
+    /// Dropped after the brokers.
+    pub(super) scene: Scene,
+}
+
+impl Brokers {
+    /// None of them is running yet.
+    pub(super) fn new(count: u8) -> Result<Self> {
+        let options = ClusterOptions::of(count)
+            .expecting_warnings()
+            .argument("--reserve-bytes", "65536")
+            .argument("--offsets-topic-partitions", "2")
+            .argument("--offsets-retention-ms", CENTURY_MS)
+            .argument("--producer-expiry-ms", CENTURY_MS)
+            .argument("--group-initial-rebalance-delay-ms", "0")
+            .argument("--compaction-interval-ms", "100");
+        let scene = super::scene()?;
+        let cluster = Cluster::stopped(&scene, &options)?;
+        let commands = cluster.ids().into_iter().map(|id| cluster.command_of(id)).collect::<Result<_>>()?;
+        Ok(Self { cluster, commands, scene })
+    }
+
+    pub(super) fn set_version(&mut self, id: u8, version: Version) -> Result<()> {
+        let command = self.commands[usize::from(id) - 1].clone();
+        let command = match version {
+            Version::Release => command.program(release_program("cairn-broker")?),
+            Version::Held => command.argument("--feature-level-max").argument("1"),
+            Version::Current => command,
+        };
+        self.cluster.set_command(id, command)
+    }
+
+    /// Starts all of them with this version.
+    pub(super) fn start_as(&mut self, version: Version) -> Result<()> {
+        self.ids().into_iter().try_for_each(|id| self.set_version(id, version))?;
+        tokio::task::block_in_place(|| self.start_all())
+    }
+
+    /// Stops all of them with SIGTERM.
+    pub(super) fn stop_all(&mut self) -> Result<()> {
+        tokio::task::block_in_place(|| self.ids().into_iter().try_for_each(|id| self.stop(id)))
+    }
+
+    /// Waits until the cluster is at level 2 and every `cairn.meta` records that.
+    pub(super) async fn wait_until_raised(&self) -> Result<()> {
+        wait_for_level(&self.client().await?, 2, &[]).await?;
+        eventually("format 2 in every cairn.meta", async || {
+            for id in self.ids() {
+                ensure!(meta_level(&fs::read(self.data(id)?.join("cairn.meta"))?)? == 2, "broker {id}");
+            }
+            Ok(())
+        })
+        .await
+    }
+}
+
+impl Deref for Brokers {
+    type Target = Cluster;
+
+    fn deref(&self) -> &Cluster {
+        &self.cluster
+    }
+}
+
+impl DerefMut for Brokers {
+    fn deref_mut(&mut self) -> &mut Cluster {
+        &mut self.cluster
+    }
+}
+
+/// Repeats an attempt until it succeeds.
+pub(super) async fn eventually<T>(what: &str, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
+    let begun = Instant::now();
+    loop {
+        match attempt().await {
+            Err(_) if begun.elapsed() < WITHIN => tokio::time::sleep(Duration::from_millis(50)).await,
+            result => return result.with_context(|| format!("waiting for {what}")),
+        }
+    }
+}
+
+/// Waits until the status shows this level and exactly these brokers holding it.
+pub(super) async fn wait_for_level(client: &Client, level: u32, held_by: &[(u32, LevelHold)]) -> Result<()> {
+    eventually(&format!("level {level}, held by {held_by:?}"), async || {
+        let (_, found) = client.admin().cluster_status_and_level().await?;
+        ensure!(found.level == level && found.held_by == held_by, "{found:?}");
+        Ok(())
+    })
+    .await
+}
+
+/// Waits until all brokers are unfenced and every replica is in sync. Returns the controller.
+pub(super) async fn wait_until_in_sync(client: &Client) -> Result<u8> {
+    eventually("all replicas in sync", async || {
+        let status = client.admin().cluster_status().await?;
+        ensure!(
+            status.degraded_partitions == 0 && status.brokers.iter().all(|broker| !broker.fenced),
+            "{status:?}"
+        );
+        Ok(u8::try_from(status.controller.context("no controller")?)?)
+    })
+    .await
+}
+
+/// The format number in the first line of `cairn.meta`.
+pub(super) fn meta_level(file: &[u8]) -> Result<u32> {
+    let line = std::str::from_utf8(file)?.lines().next().context("a line")?;
+    Ok(line.strip_prefix("cairn.meta format ").context("a format")?.parse()?)
+}
+
+/// Fails if the file has a format number, or holds a metadata command, that level 1 cannot read.
+pub(super) fn check_level_1(file: &StoredFile) -> Result<()> {
+    let StoredFile { broker, path, bytes } = file;
+    let name = path.file_name().context("a name")?.to_string_lossy();
+    let is_readable = match name.as_ref() {
+        "cairn.meta" | "broker-epoch" | "clean-shutdown" => {
+            bytes.starts_with(format!("{name} format 1\n").as_bytes())
+        }
+        "checkpoint" => bytes[8..12] == 1u32.to_le_bytes(),
+        "snapshot" | "snapshot.copy" => bytes[8..12] <= 2u32.to_be_bytes()[..],
+        name if name.ends_with(".producers") || name.ends_with(".index") => {
+            bytes.get(4).is_none_or(|version| *version <= 1)
+        }
+        name if name.ends_with(".log") && path.starts_with("metadata") => {
+            !contains(bytes, br#"{"format":3"#) && !contains(bytes, b"level_max")
+        }
+        _ => true,
+    };
+    ensure!(is_readable, "broker {broker}: level 1 cannot read {}", path.display());
+    Ok(())
+}

@@ -1,0 +1,189 @@
+//! This build together with the programs of the level-1 release. `.ci/extended upgrade` builds those and runs these tests.
+
+use super::{
+    archive,
+    brokers::{Brokers, Version, release_program, wait_for_level, wait_until_in_sync},
+    content::{self, BATCHES, Ending},
+    level_one::hold_then_raise,
+};
+use anyhow::{Context as _, Result, ensure};
+use cairn_cli::{
+    history::Recorder,
+    workload::{self, Workload, WorkloadOptions},
+};
+use cairn_client::{Client, LevelHold};
+use cairn_tests::{command_line::CommandLine, kafka_load::KafkaLoad, scene::judge};
+use std::{path::Path, time::Duration};
+use tokio::task::block_in_place;
+
+const FIXTURES: [(&str, u8, Ending); 4] = [
+    ("one-clean", 1, Ending::Clean),
+    ("one-killed", 1, Ending::Killed),
+    ("three-clean", 3, Ending::Clean),
+    ("three-killed", 3, Ending::Killed),
+];
+
+/// Producers, consumers and a group over both protocols, whose whole history is checked at the end.
+struct Load {
+    client: Client,
+    recorder: Recorder,
+    workload: Workload,
+    kafka: KafkaLoad,
+}
+
+impl Load {
+    async fn start(brokers: &Brokers) -> Result<Self> {
+        let (client, recorder) = (brokers.client().await?, Recorder::default());
+        wait_until_in_sync(&client).await?;
+        let options = WorkloadOptions { records_per_second: 200, ..WorkloadOptions::to("load") };
+        client.admin().create_topic(workload::topic(&options)).await?;
+        let kafka = KafkaLoad::start(brokers.kafka_addresses(), "load", options.partitions, 100, &recorder);
+        let workload = Workload::start(&client, options, &recorder).await?;
+        Ok(Self { client, recorder, workload, kafka })
+    }
+
+    /// Waits until all replicas are in sync and more records are acknowledged. Returns the controller.
+    async fn settle(&self) -> Result<u8> {
+        wait_until_in_sync(&self.client).await?;
+        let before = self.recorder.acknowledged();
+        super::brokers::eventually("acknowledgements", async || {
+            ensure!(self.recorder.acknowledged() > before + 500, "the load stands still");
+            Ok(())
+        })
+        .await?;
+        wait_until_in_sync(&self.client).await
+    }
+
+    async fn finish(self) -> Result<()> {
+        self.settle().await?;
+        self.kafka.finish().await?;
+        let report = judge(self.workload, &self.recorder).await?;
+        ensure!(report.produce_errors.is_empty(), "producers got errors: {report:?}");
+        println!("{} records acknowledged, longest pause {:?}", report.acknowledged, report.longest_silence);
+        self.client.close().await;
+        Ok(())
+    }
+}
+
+fn restart(brokers: &mut Brokers, id: u8, version: Version) -> Result<()> {
+    brokers.set_version(id, version)?;
+    block_in_place(|| brokers.stop(id).and_then(|()| brokers.start_one(id)))
+}
+
+async fn rolling_upgrade(controller_first: bool) -> Result<()> {
+    let mut brokers = Brokers::new(3)?;
+    brokers.start_as(Version::Release)?;
+    let load = Load::start(&brokers).await?;
+    let mut old = brokers.ids();
+    while !old.is_empty() {
+        let controller = load.settle().await?;
+        let position = old.iter().position(|id| (*id == controller) == controller_first);
+        restart(&mut brokers, old.remove(position.unwrap_or(0)), Version::Current)?;
+        let held_by: Vec<_> = old.iter().map(|id| (u32::from(*id), LevelHold::OlderVersion)).collect();
+        wait_for_level(&load.client, if old.is_empty() { 2 } else { 1 }, &held_by).await?;
+    }
+    brokers.wait_until_raised().await?;
+    load.settle().await?;
+    brokers.stop(2)?;
+    block_in_place(|| {
+        release_refuses(&mut brokers, 2, &["cairn.meta", "format 2", "start the newer version"])
+    })?;
+    brokers.set_version(2, Version::Current)?;
+    block_in_place(|| brokers.start_one(2))?;
+    load.finish().await?;
+    brokers.kill_all()
+}
+
+/// Starts the release on a stopped broker's directory, and expects exit code 3 with these words.
+fn release_refuses(brokers: &mut Brokers, id: u8, words: &[&str]) -> Result<()> {
+    brokers.set_version(id, Version::Release)?;
+    let (status, said) = brokers.command_of(id)?.refused("127.0.0.1:0", Duration::from_secs(60))?;
+    ensure!(status.code() == Some(3) && words.iter().all(|word| said.contains(word)), "{status}: {said}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the release's programs: .ci/extended upgrade"]
+async fn rolling_upgrade_with_the_controller_first() -> Result<()> {
+    rolling_upgrade(true).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the release's programs: .ci/extended upgrade"]
+async fn rolling_upgrade_with_the_controller_last() -> Result<()> {
+    rolling_upgrade(false).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the release's programs: .ci/extended upgrade"]
+async fn rolling_upgrade_and_rollback_with_the_level_held() -> Result<()> {
+    let mut brokers = Brokers::new(3)?;
+    brokers.start_as(Version::Release)?;
+    let load = Load::start(&brokers).await?;
+    for id in brokers.ids() {
+        load.settle().await?;
+        restart(&mut brokers, id, Version::Held)?;
+    }
+    wait_for_level(&load.client, 1, &[1, 2, 3].map(|id| (id, LevelHold::Configured))).await?;
+    // The release takes over after a crash of this build, and after a clean stop.
+    load.settle().await?;
+    brokers.kill(1)?;
+    brokers.set_version(1, Version::Release)?;
+    block_in_place(|| brokers.start_one(1))?;
+    for id in [2, 3] {
+        load.settle().await?;
+        restart(&mut brokers, id, Version::Release)?;
+    }
+    load.finish().await?;
+    brokers.kill_all()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the release's programs: .ci/extended upgrade"]
+async fn release_opens_what_this_build_writes_at_level_1() -> Result<()> {
+    let cairn = CommandLine::new(release_program("cairn")?, "127.0.0.1:1");
+    for (name, count, ending) in FIXTURES {
+        let mut brokers = Brokers::new(count)?;
+        content::write(&mut brokers, Version::Held, ending).await.context(name)?;
+        for id in brokers.ids() {
+            cairn
+                .run(["verify", "--data-dir", &brokers.data(id)?.to_string_lossy()])?
+                .expect_code(0)
+                .context(name)?;
+        }
+        brokers.start_as(Version::Release)?;
+        content::check(&brokers, BATCHES).await.context(name)?;
+        brokers.kill_all()?;
+    }
+    Ok(())
+}
+
+/// With `WRITE_FIXTURE=DIRECTORY` in the environment, this test also stores the directories there.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the release's programs: .ci/extended upgrade"]
+async fn this_build_opens_what_the_release_writes() -> Result<()> {
+    for (name, count, ending) in FIXTURES {
+        let mut brokers = Brokers::new(count)?;
+        content::write(&mut brokers, Version::Release, ending).await.context(name)?;
+        if let Some(directory) = std::env::var_os("WRITE_FIXTURE") {
+            archive::write(&brokers, &Path::new(&directory).join(format!("{name}.zst")))?;
+        }
+        hold_then_raise(&mut brokers).await.context(name)?;
+    }
+    Ok(())
+}
+
+/// As after a crash between the raise and the mark: the command's format alone stops the release.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the release's programs: .ci/extended upgrade"]
+async fn release_refuses_a_raised_log_in_an_unmarked_directory() -> Result<()> {
+    let mut brokers = Brokers::new(1)?;
+    archive::restore("one-killed", &brokers)?;
+    let meta = brokers.data(1)?.join("cairn.meta");
+    let unmarked = std::fs::read(&meta)?;
+    brokers.start_as(Version::Current)?;
+    brokers.kill_all()?;
+    std::fs::write(&meta, unmarked)?;
+    std::fs::remove_dir_all(brokers.data(1)?.join("data"))?;
+    release_refuses(&mut brokers, 1, &["format 3", "start the newer version"])
+}
