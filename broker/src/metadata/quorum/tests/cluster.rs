@@ -2,6 +2,7 @@
 //! come back with everything, with little, and with nothing.
 
 mod full_disk;
+mod recovered;
 mod strangers;
 mod voters;
 

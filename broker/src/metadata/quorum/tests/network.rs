@@ -42,6 +42,10 @@ impl Network {
         self.walled_in.lock().insert(address.into());
     }
 
+    pub(in crate::metadata) fn remove_walls(&self) {
+        self.walled_in.lock().clear();
+    }
+
     fn is_cut(&self, from: &str, to: &str) -> bool {
         let isolated = self.isolated.lock();
         isolated.contains(from) || isolated.contains(to) || self.walled_in.lock().contains(to)

@@ -49,7 +49,7 @@ async fn a_voter_that_lost_its_disk_takes_its_place_at_another_address() {
     cluster.works_everywhere().await;
 }
 
-fn registration(broker: u32) -> Registration {
+pub(super) fn registration(broker: u32) -> Registration {
     Registration {
         broker: BrokerId(broker),
         incarnation: IncarnationId(Uuid::from_u128(1)),
