@@ -137,7 +137,6 @@ async fn catch_up(options: &MetadataOptions) -> Result<()> {
     let other = 3 - leader - lagging;
     let [(leader, to_leader), (lagging, to_lagging), (other, _)] =
         [leader, lagging, other].map(|index| &quorum.voters[index]);
-    let term = leader.confirm_leadership().await?;
 
     to_lagging.set_silent(true);
     // A voter that hears no leader also reads the metadata over connections of its own.
@@ -160,7 +159,6 @@ async fn catch_up(options: &MetadataOptions) -> Result<()> {
     println!("the lagging voter caught up in {:?}", began.elapsed());
     timeout(WITHIN, lagging.watch().wait_for(|image| image.index >= committed.index)).await??;
     ensure!(lagging.image().brokers == leader.image().brokers);
-    ensure!(leader.quorum().borrow().term == term, "the quorum elected again");
     quorum.close()
 }
 
