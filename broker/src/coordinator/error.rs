@@ -1,50 +1,50 @@
-//! Why a group request is refused.
+//! Errors that the group coordinator returns.
 
 use super::{group::GroupError, groups::DeleteGroupError, native::NativeError};
 use crate::replication::ProduceError;
 use thiserror::Error;
 
-/// Why a group request is refused.
+/// Why the coordinator rejected a group request.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum CoordinatorError {
     /// Another broker coordinates the group.
-    #[error("this broker does not coordinate the group: ask for its coordinator again")]
+    #[error("this broker is not the group's coordinator: look up the coordinator again")]
     NotCoordinator,
-    /// The groups are being read.
-    #[error("the coordinator is reading its groups: retry")]
+    /// The coordinator is still loading its groups from the offsets topic.
+    #[error("the coordinator is loading its groups: retry")]
     Loading,
-    /// Nobody coordinates it now: the internal topic is missing or has no leader.
-    #[error("the group has no coordinator at the moment ({0}): retry")]
+    /// No broker can coordinate the group now, for example because the offsets topic is missing or has no leader.
+    #[error("the group's coordinator is not available ({0}): retry")]
     NotAvailable(String),
-    /// It was written, and whether it stays is not known.
+    /// The record was appended, but it may or may not be committed.
     #[error("outcome unknown, the group may have changed ({0}): retry")]
     OutcomeUnknown(String),
-    /// An empty group name, or one that is too long.
-    #[error("a group's name has between 1 and {max} bytes, not {given}")]
+    /// The group name is empty or too long.
+    #[error("a group name must be 1 to {max} bytes long, got {given}")]
     InvalidName {
-        /// Bytes given.
+        /// Length of the name in bytes.
         given: usize,
-        /// The longest allowed.
+        /// Maximum length in bytes.
         max: usize,
     },
-    /// More text with an offset than is kept.
-    #[error("a note of {given} bytes with an offset, at most {max} are kept (offset.metadata.max.bytes)")]
+    /// The metadata string of a committed offset is too long.
+    #[error("offset metadata of {given} bytes exceeds the limit of {max} bytes (offset.metadata.max.bytes)")]
     MetadataTooLong {
-        /// Bytes given.
+        /// Length of the metadata in bytes.
         given: usize,
-        /// The longest allowed.
+        /// Maximum length in bytes.
         max: usize,
     },
-    /// More than one record batch takes.
-    #[error("the request is larger than a batch of the internal topic may be: send fewer at a time")]
+    /// The request's records do not fit in one batch.
+    #[error("the request exceeds the batch size limit of the offsets topic: split it into smaller requests")]
     TooLarge,
-    /// What the group itself says.
+    /// A classic group rejected the request.
     #[error(transparent)]
     Group(#[from] GroupError),
-    /// What the group of clients over gRPC says.
+    /// A native (gRPC) group rejected the request.
     #[error(transparent)]
     Native(#[from] NativeError),
-    /// What a deletion says.
+    /// The group or its offsets cannot be deleted or reset.
     #[error(transparent)]
     Delete(#[from] DeleteGroupError),
 }

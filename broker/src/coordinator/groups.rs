@@ -1,10 +1,10 @@
-//! All groups of one coordinator, with what they have committed: requests, time and records go in, answers and records to
-//! write come out. Still without clock, lock or disk.
+//! All groups of one coordinator shard, with their committed offsets. Takes requests, the time and replayed records;
+//! returns responses and records to write. Uses no clock, lock or disk.
 //!
-//! What always holds:
-//! * An offset is told to nobody before its record is durable, and it is forgotten only through a record that says so.
-//! * What [`Groups::replay`] makes of all records is what the groups were when the last of them was written; it takes them in
-//!   any order, repeated, and without those that compaction removed.
+//! Invariants:
+//! * An offset is visible only after its record is durable, and only a tombstone removes it.
+//! * Replaying all records with [`Groups::replay`] restores the groups as they were at the last write. Replay tolerates
+//!   any order, duplicates, and records that compaction removed.
 
 mod administration;
 mod of_natives;
@@ -28,52 +28,52 @@ use std::{
     time::Duration,
 };
 
-/// A topic's name and a partition's index.
+/// A topic name and a partition index.
 pub type Place = (String, i32);
 
-/// A record to write: a key, and a value, or none where the key is to be forgotten.
+/// A record to append to the offsets topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Of what.
+    /// The encoded [`Key`].
     pub key: Bytes,
-    /// What is true of it from now on.
+    /// The key's new value, or `None` for a tombstone.
     pub value: Option<Bytes>,
 }
 
-/// Who commits.
+/// Identifies the sender of an offset commit or a heartbeat.
 #[derive(Clone, Debug)]
 pub struct Committer {
-    /// Its id; empty outside any generation.
+    /// The member id. Empty if the client is not a group member.
     pub member_id: String,
-    /// Its name across restarts.
+    /// The group instance id of a static member.
     pub instance_id: Option<String>,
-    /// Its generation; negative outside any.
+    /// The member's generation. Negative if the client is not a group member.
     pub generation: i32,
 }
 
-/// What groups want done, each effect with its group's name.
+/// Effects for the caller to perform, each with the name of its group.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Effects {
-    /// By groups of the classic protocol.
+    /// Effects of classic groups.
     pub classic: Vec<(String, Effect)>,
-    /// By groups of clients over gRPC.
+    /// Effects of native (gRPC) groups.
     pub native: Vec<(String, NativeEffect)>,
 }
 
-/// A name with all that is known of it. At most one of its two groups has members.
+/// All state for one group name. At most one of `group` and `native` has members.
 struct Entry {
     group: Group,
     native: NativeGroup,
-    /// Whose members it has, or had last.
+    /// The protocol of the current members, or of the last ones if the group is empty.
     kind: GroupKind,
     offsets: BTreeMap<Place, CommittedOffset>,
-    /// Under which moment it stands among the deadlines.
+    /// The deadline under which this group is stored in `Groups::deadlines`.
     deadline: Option<Monotonic>,
-    /// Since when it has no member, by the wall clock, in ms.
+    /// Wall-clock time at which the group became empty, in ms.
     empty_since_ms: Option<i64>,
 }
 
-/// See the module.
+/// The groups of one shard, indexed by name and by next deadline.
 pub struct Groups {
     options: GroupOptions,
     groups: BTreeMap<String, Entry>,
@@ -81,12 +81,12 @@ pub struct Groups {
 }
 
 impl Groups {
-    /// No groups.
+    /// Creates an empty set of groups.
     pub fn new(options: GroupOptions) -> Self {
         Self { options, groups: BTreeMap::new(), deadlines: BTreeSet::new() }
     }
 
-    /// A client joins; the group is made if there is none.
+    /// Handles a join request. Creates the group if it does not exist.
     pub fn join(&mut self, group: &str, request: JoinRequest, now: Monotonic) -> Vec<Effect> {
         let options = &self.options;
         self.groups.entry(group.to_string()).or_insert_with(|| Entry::new(options));
@@ -103,14 +103,14 @@ impl Groups {
         joined.unwrap_or_default()
     }
 
-    /// A member syncs.
+    /// Handles a sync request.
     pub fn sync(&mut self, group: &str, request: SyncRequest, now: Monotonic) -> Vec<Effect> {
         let waiter = request.waiter;
         let effects = self.with(group, |entry| entry.group.sync(request, now));
         effects.unwrap_or_else(|| vec![Effect::Synced(waiter, Err(GroupError::UnknownMember))])
     }
 
-    /// A member says that it lives.
+    /// Handles a heartbeat.
     ///
     /// # Errors
     /// See [`Group::heartbeat`].
@@ -120,7 +120,7 @@ impl Groups {
             .unwrap_or(Err(GroupError::UnknownMember))
     }
 
-    /// Members leave.
+    /// Removes members from a group. Returns one result per member, and the effects.
     pub fn leave(
         &mut self,
         group: &str,
@@ -131,14 +131,14 @@ impl Groups {
         self.with(group, |entry| entry.group.leave(leavers, now)).unwrap_or_else(unknown)
     }
 
-    /// The group's record for [`Effect::Write`] and [`Effect::WriteReplaced`], as it is now.
+    /// Encodes the group's current state, for [`Effect::Write`] and [`Effect::WriteReplaced`].
     pub fn record_of(&self, group: &str, now_ms: i64) -> Option<Record> {
         let entry = self.groups.get(group)?;
         let key = encode_key(&Key::Group(group.to_string()));
         Some(Record { key, value: Some(encode_group(&entry.group.describe(), now_ms)) })
     }
 
-    /// What [`Effect::Write`] asked for is durable, or could not be written.
+    /// Reports the result of an [`Effect::Write`].
     pub fn written(
         &mut self,
         group: &str,
@@ -152,13 +152,13 @@ impl Groups {
         effects.unwrap_or_default()
     }
 
-    /// What [`Effect::WriteReplaced`] asked for is durable, or could not be written.
+    /// Reports the result of an [`Effect::WriteReplaced`].
     pub fn replaced(&mut self, group: &str, waiter: Waiter, is_durable: bool) -> Option<Effect> {
         self.with(group, |entry| entry.group.replaced(waiter, is_durable)).flatten()
     }
 
-    /// Records that commit these offsets, once it was checked that the committer may; when they are durable,
-    /// [`Groups::committed`] makes them visible. A group that only commits is made by that.
+    /// Validates an offset commit and returns the records to write. Once they are durable, the caller makes the offsets
+    /// visible with [`Groups::committed`], which also creates a group that has never had members.
     ///
     /// # Errors
     /// See [`Group::check_commit`].
@@ -172,19 +172,19 @@ impl Groups {
         let instance = who.instance_id.as_deref();
         let checked = self.with(group, |entry| match entry.native.is_empty() {
             true => entry.group.check_commit(&who.member_id, instance, who.generation, now),
-            // Only its members commit for such a group.
+            // Only its own members may commit for a native group.
             false => Err(GroupError::UnknownMember),
         });
         match checked {
             Some(result) => result?,
-            // A generation of a group that is not there is one that was forgotten.
+            // The client has a generation but the group does not exist, so the group was deleted.
             None if who.generation >= 0 => return Err(GroupError::IllegalGeneration { current: -1 }),
             None => {}
         }
         Ok(offset_records(group, offsets))
     }
 
-    /// Their records are durable.
+    /// Makes offsets visible after their records became durable.
     pub fn committed(&mut self, group: &str, offsets: BTreeMap<Place, CommittedOffset>, now_ms: i64) {
         let options = &self.options;
         let entry = self.groups.entry(group.to_string()).or_insert_with(|| Entry::new(options));
@@ -194,18 +194,19 @@ impl Groups {
         entry.offsets.extend(offsets);
     }
 
-    /// How far the group has read.
+    /// Returns the group's committed offset for one partition.
     pub fn offset(&self, group: &str, place: &Place) -> Option<&CommittedOffset> {
         self.groups.get(group)?.offsets.get(place)
     }
 
-    /// Everything that the group has committed.
+    /// Returns all committed offsets of the group.
     pub fn offsets(&self, group: &str) -> impl Iterator<Item = (&Place, &CommittedOffset)> {
         self.groups.get(group).into_iter().flat_map(|entry| &entry.offsets)
     }
 
-    /// The records are durable: these offsets are gone for good, and the group, unless somebody has joined meanwhile. An
-    /// offset that was being committed when the group was deleted stays, as in the log.
+    /// Applies a group deletion after its tombstones became durable. Removes the given offsets, and the group too
+    /// unless a member has joined since. An offset whose commit was in flight during the deletion stays, as it does in
+    /// the log.
     pub fn forget(&mut self, group: &str, places: &[Place]) {
         self.forget_offsets(group, places.iter());
         let options = self.options.clone();
@@ -225,13 +226,13 @@ impl Groups {
         }
     }
 
-    /// Records that forget offsets; when they are durable, [`Groups::forget_offsets`] follows.
+    /// Returns tombstones for these offsets. Once they are durable, the caller calls [`Groups::forget_offsets`].
     pub fn delete_offsets<'a>(&self, group: &str, places: impl Iterator<Item = &'a Place>) -> Vec<Record> {
         let known = |place: &&Place| self.offset(group, place).is_some();
         tombstones(group, places.filter(known))
     }
 
-    /// They are forgotten.
+    /// Removes offsets after their tombstones became durable.
     pub fn forget_offsets<'a>(&mut self, group: &str, places: impl Iterator<Item = &'a Place>) {
         if let Some(entry) = self.groups.get_mut(group) {
             for place in places {
@@ -240,8 +241,8 @@ impl Groups {
         }
     }
 
-    /// Groups whose offsets nobody has used for so long: they have had no member since, and no commit. `age_ms` says how old
-    /// something with a stamp of the wall clock is.
+    /// Returns the groups that have had no member and no commit for `retention`. `age_ms` converts a wall-clock
+    /// timestamp to an age.
     pub fn expired(&self, retention: Duration, age_ms: impl Fn(i64) -> i64) -> Vec<String> {
         let retention_ms = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
         let is_old = |stamp_ms: i64| age_ms(stamp_ms) >= retention_ms;
@@ -253,7 +254,7 @@ impl Groups {
         expired.map(|(group, _)| group.clone()).collect()
     }
 
-    /// What each group has committed for topics that are not there.
+    /// Returns, per group, the partitions with committed offsets whose topic no longer exists.
     pub fn offsets_without_topic(&self, is_there: impl Fn(&str) -> bool) -> Vec<(String, Vec<Place>)> {
         let of_group = |(group, entry): (&String, &Entry)| {
             let places = entry.offsets.keys().filter(|(topic, _)| !is_there(topic));
@@ -263,16 +264,16 @@ impl Groups {
         self.groups.iter().filter_map(of_group).collect()
     }
 
-    /// When [`Groups::tick`] has something to do, if nothing happens before.
+    /// Returns when [`Groups::tick`] must be called next, unless another event comes first.
     pub fn next_deadline(&self) -> Option<Monotonic> {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
 
-    /// Time has passed for these groups.
+    /// Processes all deadlines that are due at `now`.
     pub fn tick(&mut self, now: Monotonic) -> Effects {
         let mut effects = Effects::default();
         while let Some((deadline, group)) = self.deadlines.first().cloned().filter(|(at, _)| *at <= now) {
-            // Taken out first: what the group has to do next, perhaps at this very moment, is put in again.
+            // Remove the deadline first. `with` inserts the group's next one, which may be this same instant.
             self.deadlines.remove(&(deadline, group.clone()));
             if let Some(entry) = self.groups.get_mut(&group) {
                 entry.deadline = None;
@@ -285,8 +286,8 @@ impl Groups {
         effects
     }
 
-    /// Does something with a group and puts it in its place among the deadlines. One of which nothing is left goes: a
-    /// request that is refused leaves no group behind.
+    /// Runs `act` on a group and updates the deadline index. Removes the group if it has no state left, so that a
+    /// rejected request does not create one.
     fn with<T>(&mut self, group: &str, act: impl FnOnce(&mut Entry) -> T) -> Option<T> {
         let entry = self.groups.get_mut(group)?;
         let outcome = act(entry);
@@ -315,7 +316,7 @@ impl Entry {
         self.group.is_empty() && self.native.is_empty()
     }
 
-    /// Remembers since when it has no member.
+    /// Records when the group became empty, or clears that time if it has members.
     fn note_members(&mut self, now_ms: i64) {
         let is_empty = self.has_no_member();
         self.empty_since_ms = is_empty.then(|| self.empty_since_ms.unwrap_or(now_ms));
@@ -332,7 +333,7 @@ impl Entry {
         self.group.next_deadline().into_iter().chain(self.native.next_deadline()).min()
     }
 
-    /// Nobody could tell it from a group that was never there.
+    /// Whether the entry is indistinguishable from a group that never existed.
     fn is_blank(&self) -> bool {
         let is_new = self.group.generation() == 0 && self.native.epoch() == 0;
         self.offsets.is_empty() && self.has_no_member() && is_new

@@ -1,5 +1,5 @@
-//! What the broker asks of the coordinator. Each call finds the group's shard, lets the groups decide under its lock, and waits
-//! outside of it.
+//! The coordinator's API for the rest of the broker. Each call finds the group's shard, runs the state machine under
+//! the shard's lock, and waits for the response after releasing the lock.
 
 use super::{
     error::CoordinatorError,
@@ -13,19 +13,20 @@ use parking_lot::RwLock;
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::{Notify, oneshot, watch};
 
-/// A group's name has at most so many bytes.
+/// Maximum length of a group name in bytes.
 const GROUP_BYTES_MAX: usize = 249;
-/// The note with an offset has at most so many (Kafka: `offset.metadata.max.bytes`).
+/// Maximum length of an offset's metadata string in bytes (Kafka's `offset.metadata.max.bytes`).
 pub const METADATA_BYTES_MAX: usize = 4096;
 
-/// Shards by the partition whose records they are. `partitions`: how many there are, 0 until the topic is there.
+/// The shards that this broker leads, by partition of the offsets topic. `partitions` is that topic's partition count,
+/// or 0 until the topic exists.
 #[derive(Default)]
 pub(super) struct Shards {
     pub(super) partitions: u32,
     pub(super) led: BTreeMap<PartitionIndex, Arc<Shard>>,
 }
 
-/// The coordinator. Cheap to clone.
+/// A handle to the group coordinator. Cheap to clone.
 #[derive(Clone)]
 pub struct Coordinator {
     pub(super) inner: Arc<Inner>,
@@ -34,9 +35,9 @@ pub struct Coordinator {
 pub(super) struct Inner {
     pub(super) tools: Tools,
     pub(super) shards: RwLock<Shards>,
-    /// A deadline may have come nearer.
+    /// Wakes the worker when the next deadline has moved earlier.
     pub(super) hurry: Notify,
-    /// The shards are others now, or one of them was read.
+    /// Signals that the set of shards changed or that a shard finished loading.
     pub(super) news: watch::Sender<()>,
 }
 
@@ -48,23 +49,23 @@ impl std::fmt::Debug for Coordinator {
 
 mod of_natives;
 
-/// A committed offset, or why there is none to be told.
+/// Committed offsets by topic and partition.
 pub type FoundOffsets = BTreeMap<Place, CommittedOffset>;
 
-/// What became of offsets that were to be forgotten. Of a partition that the group had none for, it says nothing.
+/// The result of an offset deletion. Omits partitions that had no committed offset and are not in use.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ForgottenOffsets {
-    /// They are gone.
+    /// Partitions whose offsets were deleted.
     pub gone: Vec<Place>,
-    /// They stay: members read the topic.
+    /// Partitions that were skipped because members subscribe to their topic.
     pub in_use: Vec<Place>,
 }
 
 impl Coordinator {
-    /// Waits until this broker can answer for a group.
+    /// Waits until this broker has loaded the group's shard.
     ///
     /// # Errors
-    /// See [`CoordinatorError`]: it will not be able to.
+    /// The name is invalid or this broker is not the group's coordinator. See [`CoordinatorError`].
     pub async fn ready(&self, group: &str) -> Result<(), CoordinatorError> {
         let mut news = self.inner.news.subscribe();
         loop {
@@ -80,10 +81,11 @@ impl Coordinator {
         }
     }
 
-    /// A client joins a group, which knows of it when this returns; the answer follows.
+    /// Submits a join request and sets its `waiter`. The group has received the request when this returns; the returned
+    /// future yields the response.
     ///
     /// # Errors
-    /// See [`CoordinatorError`]. The waiter of the request is set here.
+    /// See [`CoordinatorError`].
     pub fn join(
         &self,
         group: &str,
@@ -97,10 +99,11 @@ impl Coordinator {
         Ok(answer_of(answered))
     }
 
-    /// A member asks for its share; its group knows of it when this returns, and the answer follows.
+    /// Submits a sync request and sets its `waiter`. The group has received the request when this returns; the returned
+    /// future yields the member's assignment.
     ///
     /// # Errors
-    /// See [`CoordinatorError`]. The waiter of the request is set here.
+    /// See [`CoordinatorError`].
     pub fn sync(
         &self,
         group: &str,
@@ -114,7 +117,7 @@ impl Coordinator {
         Ok(answer_of(answered))
     }
 
-    /// A member says that it lives.
+    /// Handles a classic member's heartbeat.
     ///
     /// # Errors
     /// See [`CoordinatorError`].
@@ -124,10 +127,10 @@ impl Coordinator {
         Ok(beat?)
     }
 
-    /// Members leave.
+    /// Removes members from a classic group. Returns one result per member.
     ///
     /// # Errors
-    /// See [`CoordinatorError`]; each member has an outcome of its own.
+    /// See [`CoordinatorError`].
     pub fn leave(
         &self,
         group: &str,
@@ -150,7 +153,7 @@ impl Coordinator {
         self.store(group, offsets, |groups, offsets| Ok(groups.commit(group, who, offsets, now)?)).await
     }
 
-    /// Says where a group without members shall go on; the offsets are durable when this returns.
+    /// Resets the offsets of an empty group. They are durable when this returns.
     ///
     /// # Errors
     /// See [`CoordinatorError`].
@@ -180,7 +183,7 @@ impl Coordinator {
         answer_of(answered).await
     }
 
-    /// How far a group has read: the wanted partitions, or all that it has committed.
+    /// Returns a group's committed offsets for the `wanted` partitions, or all of them if `wanted` is `None`.
     ///
     /// # Errors
     /// See [`CoordinatorError`].
@@ -198,7 +201,7 @@ impl Coordinator {
         })
     }
 
-    /// Deletes a group without members, with everything it committed.
+    /// Deletes an empty group and all its committed offsets.
     ///
     /// # Errors
     /// See [`CoordinatorError`].
@@ -213,8 +216,8 @@ impl Coordinator {
         all_of(answers).await
     }
 
-    /// Forgets what a group committed for some partitions, but for those of topics that its members read. Nobody reads a topic
-    /// that was deleted, whatever members say.
+    /// Deletes a group's committed offsets for these partitions, except in topics that its members subscribe to. A
+    /// subscription to a deleted topic does not count.
     ///
     /// # Errors
     /// See [`CoordinatorError`].
@@ -241,7 +244,7 @@ impl Coordinator {
         Ok(forgotten)
     }
 
-    /// A group for an administrator; `None`: there is none.
+    /// Describes a group. Returns `None` if it does not exist.
     ///
     /// # Errors
     /// See [`CoordinatorError`].
@@ -255,7 +258,7 @@ impl Coordinator {
     /// All groups that this broker coordinates, by name.
     ///
     /// # Errors
-    /// Some are still being read.
+    /// A shard is still loading.
     pub fn list(&self) -> Result<BTreeMap<String, Description>, CoordinatorError> {
         let shards: Vec<_> = self.inner.shards.read().led.values().cloned().collect();
         let mut all = BTreeMap::new();
@@ -267,10 +270,10 @@ impl Coordinator {
         Ok(all)
     }
 
-    /// The partition of the internal topic that a group's state lies in; `None` until the topic is there.
+    /// Returns the partition of the offsets topic that stores the group, or `None` until that topic exists.
     ///
     /// # Errors
-    /// The name is none.
+    /// The group name is empty or too long.
     pub fn partition_of(&self, group: &str) -> Result<Option<PartitionIndex>, CoordinatorError> {
         let (given, max) = (group.len(), GROUP_BYTES_MAX);
         if given == 0 || given > max {
@@ -281,12 +284,12 @@ impl Coordinator {
 
     fn shard(&self, group: &str) -> Result<Arc<Shard>, CoordinatorError> {
         let Some(partition) = self.partition_of(group)? else {
-            return Err(CoordinatorError::NotAvailable("its internal topic is not there yet".into()));
+            return Err(CoordinatorError::NotAvailable("the offsets topic does not exist yet".into()));
         };
         self.inner.shards.read().led.get(&partition).cloned().ok_or(CoordinatorError::NotCoordinator)
     }
 
-    /// Lets the groups decide, and carries out what they want.
+    /// Runs `act` under the shard's lock and performs the effects that it returns.
     fn decide<T>(
         &self,
         group: &str,
@@ -303,7 +306,7 @@ impl Coordinator {
         Ok(outcome)
     }
 
-    /// Wakes the worker when a deadline has come nearer.
+    /// Wakes the worker if the next deadline has moved earlier.
     fn hurry_if_nearer(&self, before: Option<Monotonic>, after: Option<Monotonic>) {
         if after.is_some_and(|after| before.is_none_or(|before| after < before)) {
             self.inner.hurry.notify_one();
@@ -319,7 +322,7 @@ fn check_metadata(offsets: &FoundOffsets) -> Result<(), CoordinatorError> {
     Ok(())
 }
 
-/// As Kafka places groups: by Java's hash of the name.
+/// Maps a group to a partition as Kafka does, by Java's `String.hashCode` of the name.
 fn partition_of(group: &str, partitions: u32) -> Option<PartitionIndex> {
     let hash =
         group.encode_utf16().fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
@@ -327,7 +330,7 @@ fn partition_of(group: &str, partitions: u32) -> Option<PartitionIndex> {
     Some(PartitionIndex(positive.checked_rem(partitions)?))
 }
 
-/// Success is that of all.
+/// Waits for all responses. Returns the first error.
 async fn all_of(answers: Vec<Answered<()>>) -> Result<(), CoordinatorError> {
     for answered in answers {
         answer_of(answered).await?;
@@ -336,7 +339,7 @@ async fn all_of(answers: Vec<Answered<()>>) -> Result<(), CoordinatorError> {
 }
 
 async fn answer_of<T>(answered: Answered<T>) -> Result<T, CoordinatorError> {
-    // A shard that is dropped with somebody waiting was given up.
+    // A dropped sender means that this broker has unloaded the shard.
     answered.await.unwrap_or(Err(CoordinatorError::NotCoordinator))
 }
 
@@ -345,8 +348,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_lie_where_kafka_would_look_for_them() {
-        // "abc".hashCode() is 96354 in Java; "polygenelubricants".hashCode() is the smallest number.
+    fn group_partition_matches_kafka_hash() {
+        // In Java, "abc".hashCode() is 96354 and "polygenelubricants".hashCode() is Integer.MIN_VALUE.
         assert_eq!(partition_of("abc", 50), Some(PartitionIndex(96_354 % 50)));
         assert_eq!(partition_of("polygenelubricants", 50), Some(PartitionIndex(0)));
         assert_eq!(partition_of("abc", 0), None);

@@ -1,6 +1,7 @@
-//! Consumer groups: who shares the partitions of a topic, and how far each group has read. [`group`] decides and knows
-//! neither time nor disk; [`groups`] keeps all of them with their offsets; [`record`] is what is written of both. A
-//! [`Coordinator`] is the thin rest: it finds the shard, takes its lock, and waits.
+//! The group coordinator: consumer group membership, partition assignment and committed offsets. [`group`] is the state
+//! machine of one classic group and uses no clock or disk. [`groups`] holds all groups with their offsets, and
+//! [`record`] defines how both are stored. [`Coordinator`] is a thin layer on top: it finds the shard, takes its lock
+//! and waits for the response.
 
 mod batch;
 mod error;

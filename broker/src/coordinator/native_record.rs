@@ -1,13 +1,13 @@
-//! A native group as it is written to the internal topic; its key stands in `record`.
+//! The value format of a native group's record in the offsets topic. `record` defines the key.
 //!
 //! ```text
-//! value  1 (2), epoch (4), when, ms (8), count (4), each topic: id (16), name;
+//! value  1 (2), epoch (4), time, ms (8), count (4), each topic: id (16), name;
 //!        count (4), each member: id, instance id?, client id, host, rebalance timeout, ms (4), session timeout, ms (4),
-//!        epoch (4), count (4), each wanted topic: name; count (4), each assigned partition: topic id (16), index (4), its
-//!        epoch (4); count (4), each partition to give up: the same
+//!        epoch (4), count (4), each subscribed topic: name; count (4), each assigned partition: topic id (16), index (4), its
+//!        epoch (4); count (4), each partition to release: the same fields
 //! ```
 //!
-//! Numbers and strings are as in `record`.
+//! Numbers and strings are encoded as in `record`.
 
 use super::{
     native::{Held, Profile, WrittenGroup, WrittenMember},
@@ -28,7 +28,7 @@ const MEMBER_BYTES_MIN: usize = 4 * 2 + 3 * 4 + 3 * 4;
 const NAME_BYTES_MIN: usize = 2;
 const PARTITION_BYTES: usize = 16 + 4 + 4;
 
-/// A group as bytes.
+/// Encodes a native group.
 pub(super) fn encode_native(group: &WrittenGroup, now_ms: i64) -> Bytes {
     let mut out = BytesMut::new();
     out.put_i16(VERSION);
@@ -62,17 +62,17 @@ pub(super) fn encode_native(group: &WrittenGroup, now_ms: i64) -> Bytes {
     out.freeze()
 }
 
-/// Reads a group.
+/// Decodes a native group.
 ///
 /// # Errors
-/// It is of another version, ends early, or says that two members hold one partition.
+/// The value has an unsupported version, is truncated or malformed, or gives a partition two owners.
 pub(super) fn decode_native(bytes: &Bytes) -> Result<WrittenGroup, RecordError> {
     let mut bytes = bytes.clone();
     if take_i16(&mut bytes)? != VERSION {
-        return Err(RecordError("a native group of another version"));
+        return Err(RecordError("unsupported native group version"));
     }
     let epoch = take_i32(&mut bytes)?;
-    bytes.try_get_i64().map_err(|_short| RecordError("it ends early"))?;
+    bytes.try_get_i64().map_err(|_short| RecordError("truncated"))?;
     let mut names = BTreeMap::new();
     for _ in 0..take_count(&mut bytes, TOPIC_BYTES_MIN)? {
         names.insert(take_topic(&mut bytes)?, take_text(&mut bytes)?);
@@ -83,7 +83,7 @@ pub(super) fn decode_native(bytes: &Bytes) -> Result<WrittenGroup, RecordError> 
         members.push(take_member(&mut bytes)?);
     }
     let group = WrittenGroup { epoch, names, members };
-    if group.is_consistent() { Ok(group) } else { Err(RecordError("a partition is held twice")) }
+    if group.is_consistent() { Ok(group) } else { Err(RecordError("duplicate member or partition owner")) }
 }
 
 fn take_member(bytes: &mut Bytes) -> Result<WrittenMember, RecordError> {
@@ -103,22 +103,22 @@ fn take_held(bytes: &mut Bytes) -> Result<Held, RecordError> {
     let mut held = Held::new();
     for _ in 0..take_count(bytes, PARTITION_BYTES)? {
         let topic = take_topic(bytes)?;
-        let index = bytes.try_get_u32().map_err(|_short| RecordError("it ends early"))?;
+        let index = bytes.try_get_u32().map_err(|_short| RecordError("truncated"))?;
         held.insert(TopicPartition { topic, partition: PartitionIndex(index) }, take_i32(bytes)?);
     }
     Ok(held)
 }
 
 fn take_topic(bytes: &mut Bytes) -> Result<TopicId, RecordError> {
-    let id = bytes.try_get_u128().map_err(|_short| RecordError("it ends early"))?;
+    let id = bytes.try_get_u128().map_err(|_short| RecordError("truncated"))?;
     Ok(TopicId(Uuid::from_u128(id)))
 }
 
-/// How many of something follow; no more than there are bytes for.
+/// Reads an element count and checks that the remaining bytes can hold that many elements.
 fn take_count(bytes: &mut Bytes, bytes_min: usize) -> Result<usize, RecordError> {
     let count = usize::try_from(take_i32(bytes)?).unwrap_or(usize::MAX);
     if count > bytes.remaining() / bytes_min {
-        return Err(RecordError("a count that nothing stands behind"));
+        return Err(RecordError("count exceeds the remaining bytes"));
     }
     Ok(count)
 }
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back_and_nothing_less() {
+    fn native_group_round_trips_and_truncation_is_an_error() {
         let bytes = encode_native(&group(), 5);
         assert_eq!(decode_native(&bytes), Ok(group()));
         for end in 0..bytes.len() {
@@ -161,13 +161,16 @@ mod tests {
     }
 
     #[test]
-    fn two_members_with_one_partition_are_no_group() {
+    fn duplicate_owner_and_oversized_count_are_rejected() {
         let mut twice = group();
         twice.members.push(member("m-3", [(partition(1, 2), 1)].into(), Held::new()));
-        assert_eq!(decode_native(&encode_native(&twice, 5)), Err(RecordError("a partition is held twice")));
+        assert_eq!(
+            decode_native(&encode_native(&twice, 5)),
+            Err(RecordError("duplicate member or partition owner"))
+        );
         let mut counted = BytesMut::from(&encode_native(&WrittenGroup { members: vec![], ..group() }, 5)[..]);
         let at = counted.len() - 4;
         counted[at..].copy_from_slice(&i32::MAX.to_be_bytes());
-        assert!(decode_native(&counted.freeze()).is_err(), "a count that nothing stands behind");
+        assert!(decode_native(&counted.freeze()).is_err(), "count exceeds the remaining bytes");
     }
 }

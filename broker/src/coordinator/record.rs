@@ -1,19 +1,20 @@
-//! What the coordinator writes to its internal topic, record by record: the layout that Kafka's own tools read in
-//! `__consumer_offsets`. A key names a group or a group's offset of one partition; no value means that it is gone.
+//! The record formats of the offsets topic, in the layout that Kafka's tools expect in `__consumer_offsets`. A key
+//! identifies a group, or a group's offset for one partition. A record without a value is a tombstone.
 //!
 //! ```text
 //! offset  key    1 (2), group, topic, partition (4)
-//!         value  4 (2), offset (8), leader epoch or -1 (4), metadata!, when, ms (8), 1 (1), 0 (1), 16 (1), topic id (16)
+//!         value  4 (2), offset (8), leader epoch or -1 (4), metadata!, time, ms (8), 1 (1), 0 (1), 16 (1), topic id (16)
 //! group   key    2 (2), group
-//!         value  3 (2), protocol type, generation (4), protocol?, leader?, when, ms (8), count (4), each: member id,
+//!         value  3 (2), protocol type, generation (4), protocol?, leader?, time, ms (8), count (4), each: member id,
 //!                instance id?, client id, host, rebalance timeout, ms (4), session timeout, ms (4), metadata, assignment
-//! native  key    1000 (2), group: Kafka has no such record, its tools pass it over
+//! native  key    1000 (2), group: Kafka has no such record, and its tools skip it
 //!         value  see `native_record`
 //! ```
 //!
-//! Numbers are big-endian; a string is its length (2) and its bytes, one that may be missing (`?`) has length -1 then, and one
-//! with `!` has its length and 1 more as a varint; metadata and assignment of a member have a length of 4 bytes. The topic id
-//! is a tagged field: 1 of them, with tag 0 and 16 bytes.
+//! Sizes in parentheses are bytes, and numbers are big-endian. A string is a length (2) followed by its bytes. A
+//! nullable string (`?`) has length -1 when null. A compact string (`!`) has its length plus 1 as a varint. A member's
+//! metadata and assignment each have a 4-byte length. The topic id is the only tagged field: field count 1, tag 0, size
+//! 16.
 
 use super::group::{Assignor, DescribedMember, Description, GroupKind, Member};
 use crate::{clock::Monotonic, ids::TopicId};
@@ -29,50 +30,50 @@ const OFFSET_VALUE: i16 = 4;
 const GROUP_VALUE: i16 = 3;
 /// One tagged field, with tag 0 and 16 bytes.
 const TOPIC_ID_TAG: [u8; 3] = [1, 0, 16];
-/// A member is at least five lengths, two numbers and two more lengths.
+/// Minimum encoded size of a member: four string lengths, two timeouts and two byte-array lengths.
 const MEMBER_BYTES_MIN: usize = 4 * 2 + 2 * 4 + 2 * 4;
 
-/// What a record is about.
+/// The key of a record in the offsets topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Key {
-    /// How far a group has read a partition.
+    /// A group's committed offset for one partition.
     Offset {
-        /// The group.
+        /// The group name.
         group: String,
         /// The topic's name.
         topic: String,
         /// The partition's index.
         partition: i32,
     },
-    /// A group and its members.
+    /// The state and members of the named classic group.
     Group(String),
-    /// A group of clients over gRPC and its members.
+    /// The state and members of the named native (gRPC) group.
     Native(String),
-    /// Of a later version, which this one passes over.
+    /// A key type from a newer version. Replay skips it.
     Unknown(i16),
 }
 
-/// How far a group has read a partition.
+/// A group's committed offset for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedOffset {
-    /// Of which topic: of a later one with the same name nothing is committed.
+    /// The topic id. The offset does not apply to a later topic with the same name.
     pub topic: TopicId,
     /// The next offset to read.
     pub offset: i64,
-    /// Of the record before it, if the client said so.
+    /// Leader epoch of the record before `offset`, if the client supplied it.
     pub leader_epoch: Option<i32>,
-    /// The client's own note.
+    /// Free-form metadata from the client.
     pub metadata: String,
-    /// When it was committed, by the wall clock, in ms.
+    /// Wall-clock time of the commit, in ms.
     pub committed_ms: i64,
 }
 
-/// Bytes that are no such record.
+/// A record of the offsets topic cannot be decoded.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-#[error("no coordinator record: {0}")]
+#[error("invalid coordinator record: {0}")]
 pub struct RecordError(pub(super) &'static str);
 
-/// A key as bytes.
+/// Encodes a key.
 pub fn encode_key(key: &Key) -> Bytes {
     let mut out = BytesMut::new();
     match key {
@@ -95,10 +96,10 @@ pub fn encode_key(key: &Key) -> Bytes {
     out.freeze()
 }
 
-/// Reads a key.
+/// Decodes a key.
 ///
 /// # Errors
-/// It ends early.
+/// The key is truncated or malformed.
 pub fn decode_key(bytes: &Bytes) -> Result<Key, RecordError> {
     let mut bytes = bytes.clone();
     match take_i16(&mut bytes)? {
@@ -112,7 +113,7 @@ pub fn decode_key(bytes: &Bytes) -> Result<Key, RecordError> {
     }
 }
 
-/// An offset as bytes.
+/// Encodes the value of an offset record.
 pub fn encode_offset(committed: &CommittedOffset) -> Bytes {
     let mut out = BytesMut::new();
     out.put_i16(OFFSET_VALUE);
@@ -126,23 +127,23 @@ pub fn encode_offset(committed: &CommittedOffset) -> Bytes {
     out.freeze()
 }
 
-/// Reads an offset.
+/// Decodes the value of an offset record.
 ///
 /// # Errors
-/// It is of another version, or ends early.
+/// The value has an unsupported version, or is truncated or malformed.
 pub fn decode_offset(bytes: &Bytes) -> Result<CommittedOffset, RecordError> {
     let mut bytes = bytes.clone();
     if take_i16(&mut bytes)? != OFFSET_VALUE {
-        return Err(RecordError("an offset of another version"));
+        return Err(RecordError("unsupported offset version"));
     }
     let (offset, epoch) = (take_i64(&mut bytes)?, take_i32(&mut bytes)?);
-    let length = take_varint(&mut bytes)?.checked_sub(1).ok_or(RecordError("a text is missing"))?;
+    let length = take_varint(&mut bytes)?.checked_sub(1).ok_or(RecordError("unexpected null string"))?;
     let metadata = text_of(&take_slice(&mut bytes, length)?)?;
     let committed_ms = take_i64(&mut bytes)?;
     if take_slice(&mut bytes, TOPIC_ID_TAG.len())? != TOPIC_ID_TAG[..] {
-        return Err(RecordError("an offset without its topic's id"));
+        return Err(RecordError("offset has no topic id"));
     }
-    let topic = bytes.try_get_u128().map_err(|_short| RecordError("it ends early"))?;
+    let topic = bytes.try_get_u128().map_err(|_short| RecordError("truncated"))?;
     Ok(CommittedOffset {
         topic: TopicId(Uuid::from_u128(topic)),
         offset,
@@ -152,7 +153,7 @@ pub fn decode_offset(bytes: &Bytes) -> Result<CommittedOffset, RecordError> {
     })
 }
 
-/// A group as bytes.
+/// Encodes the value of a classic group record.
 pub fn encode_group(group: &Description, now_ms: i64) -> Bytes {
     let mut out = BytesMut::new();
     out.put_i16(GROUP_VALUE);
@@ -178,21 +179,21 @@ pub fn encode_group(group: &Description, now_ms: i64) -> Bytes {
     out.freeze()
 }
 
-/// Reads a group.
+/// Decodes the value of a classic group record.
 ///
 /// # Errors
-/// It is of another version, or ends early.
+/// The value has an unsupported version, or is truncated or malformed.
 pub fn decode_group(bytes: &Bytes) -> Result<Description, RecordError> {
     let mut bytes = bytes.clone();
     if take_i16(&mut bytes)? != GROUP_VALUE {
-        return Err(RecordError("a group of another version"));
+        return Err(RecordError("unsupported group version"));
     }
     let (protocol_type, generation) = (take_text(&mut bytes)?, take_i32(&mut bytes)?);
     let (protocol, leader) = (take_optional(&mut bytes)?, take_optional(&mut bytes)?);
     take_i64(&mut bytes)?;
     let count = usize::try_from(take_i32(&mut bytes)?).unwrap_or(usize::MAX);
     if count > bytes.remaining() / MEMBER_BYTES_MIN {
-        return Err(RecordError("more members than there are bytes for"));
+        return Err(RecordError("member count exceeds the remaining bytes"));
     }
     let mut members = Vec::with_capacity(count);
     for _ in 0..count {
@@ -227,7 +228,8 @@ pub(super) fn put_length(out: &mut BytesMut, length: usize) {
     out.put_i32(i32::try_from(length).unwrap_or(i32::MAX));
 }
 
-/// Longer text than a length can say is cut: every name was checked long before.
+/// Writes a string, truncated to the 32,767 bytes that its length field allows. Names are validated before they get
+/// here.
 pub(super) fn put_text(out: &mut BytesMut, text: &str) {
     let end = text.floor_char_boundary(text.len().min(32_767));
     let text = text.get(..end).unwrap_or_default();
@@ -243,31 +245,31 @@ pub(super) fn put_optional(out: &mut BytesMut, text: Option<&str>) {
 }
 
 pub(super) fn take_i16(bytes: &mut Bytes) -> Result<i16, RecordError> {
-    bytes.try_get_i16().map_err(|_short| RecordError("it ends early"))
+    bytes.try_get_i16().map_err(|_short| RecordError("truncated"))
 }
 
 pub(super) fn take_i32(bytes: &mut Bytes) -> Result<i32, RecordError> {
-    bytes.try_get_i32().map_err(|_short| RecordError("it ends early"))
+    bytes.try_get_i32().map_err(|_short| RecordError("truncated"))
 }
 
 fn take_i64(bytes: &mut Bytes) -> Result<i64, RecordError> {
-    bytes.try_get_i64().map_err(|_short| RecordError("it ends early"))
+    bytes.try_get_i64().map_err(|_short| RecordError("truncated"))
 }
 
 pub(super) fn take_ms(bytes: &mut Bytes) -> Result<Duration, RecordError> {
-    let ms = u64::try_from(take_i32(bytes)?).map_err(|_negative| RecordError("a negative time"))?;
+    let ms = u64::try_from(take_i32(bytes)?).map_err(|_negative| RecordError("negative timeout"))?;
     Ok(Duration::from_millis(ms))
 }
 
 fn take_slice(bytes: &mut Bytes, length: usize) -> Result<Bytes, RecordError> {
     if length > bytes.remaining() {
-        return Err(RecordError("it ends early"));
+        return Err(RecordError("truncated"));
     }
     Ok(bytes.split_to(length))
 }
 
 fn take_bytes(bytes: &mut Bytes) -> Result<Bytes, RecordError> {
-    let length = usize::try_from(take_i32(bytes)?).map_err(|_negative| RecordError("a negative length"))?;
+    let length = usize::try_from(take_i32(bytes)?).map_err(|_negative| RecordError("negative length"))?;
     take_slice(bytes, length)
 }
 
@@ -278,11 +280,11 @@ pub(super) fn take_optional(bytes: &mut Bytes) -> Result<Option<String>, RecordE
 }
 
 fn text_of(bytes: &[u8]) -> Result<String, RecordError> {
-    let text = std::str::from_utf8(bytes).map_err(|_error| RecordError("text that is not UTF-8"))?;
+    let text = std::str::from_utf8(bytes).map_err(|_error| RecordError("string is not valid UTF-8"))?;
     Ok(text.to_string())
 }
 
-/// Seven bits in each byte, the lowest first; the highest bit says that there is more.
+/// Writes an unsigned varint: 7 bits per byte, lowest first, with the high bit set if more bytes follow.
 fn put_varint(out: &mut BytesMut, mut number: usize) {
     while number > 0x7f {
         out.put_u8(u8::try_from(number & 0x7f).unwrap_or_default() | 0x80);
@@ -294,17 +296,17 @@ fn put_varint(out: &mut BytesMut, mut number: usize) {
 fn take_varint(bytes: &mut Bytes) -> Result<usize, RecordError> {
     let mut number = 0;
     for shift in [0, 7, 14, 21] {
-        let byte = bytes.try_get_u8().map_err(|_short| RecordError("it ends early"))?;
+        let byte = bytes.try_get_u8().map_err(|_short| RecordError("truncated"))?;
         number |= usize::from(byte & 0x7f) << shift;
         if byte & 0x80 == 0 {
             return Ok(number);
         }
     }
-    Err(RecordError("a length beyond all bounds"))
+    Err(RecordError("varint is longer than 4 bytes"))
 }
 
 pub(super) fn take_text(bytes: &mut Bytes) -> Result<String, RecordError> {
-    take_optional(bytes)?.ok_or(RecordError("a text is missing"))
+    take_optional(bytes)?.ok_or(RecordError("unexpected null string"))
 }
 
 #[cfg(test)]
@@ -331,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn keys_and_values_round_trip() {
         let offset = Key::Offset { group: "g".into(), topic: "t".into(), partition: 3 };
         for key in [offset, Key::Group("grüppe".into()), Key::Native("g".into())] {
             assert_eq!(decode_key(&encode_key(&key)), Ok(key));
@@ -355,14 +357,14 @@ mod tests {
     }
 
     #[test]
-    fn a_key_has_the_bytes_that_other_tools_expect() {
+    fn key_encoding_matches_kafka() {
         let key = Key::Offset { group: "g1".into(), topic: "tp".into(), partition: 2 };
         assert_eq!(encode_key(&key), Bytes::from(&b"\0\x01\0\x02g1\0\x02tp\0\0\0\x02"[..]));
         assert_eq!(encode_key(&Key::Group("g1".into())), Bytes::from(&b"\0\x02\0\x02g1"[..]));
     }
 
     #[test]
-    fn bytes_that_end_early_are_an_error_and_later_versions_are_passed_over() {
+    fn truncated_group_is_an_error_and_unknown_key_version_is_not() {
         let whole = encode_group(&group(), 5);
         for end in 0..whole.len() {
             assert!(decode_group(&whole.slice(..end)).is_err(), "{end} of {} bytes", whole.len());
@@ -371,6 +373,6 @@ mod tests {
         let mut many = BytesMut::from(&encode_group(&Description { members: Vec::new(), ..group() }, 5)[..]);
         let at = many.len() - 4;
         many[at..].copy_from_slice(&i32::MAX.to_be_bytes());
-        assert!(decode_group(&many.freeze()).is_err(), "a count that nothing stands behind");
+        assert!(decode_group(&many.freeze()).is_err(), "count exceeds the remaining bytes");
     }
 }

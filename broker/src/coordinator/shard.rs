@@ -1,8 +1,8 @@
-//! The groups whose state lies in one partition of the internal topic, with everybody who waits for an answer. Lives as long
+//! A shard: the groups stored in one partition of the offsets topic, and their pending requests. A shard lives as long
 //! as this broker leads the partition in one leader epoch.
 //!
-//! What always holds: the records of a partition are handed to it in the order in which the groups changed, because both
-//! happen under this lock; nothing under it waits or calls back.
+//! Invariant: records are submitted to the partition in the order in which the groups changed, because both happen
+//! under the shard's lock. No code blocks or calls back while it holds that lock.
 
 use super::{
     batch::batch_of,
@@ -23,46 +23,46 @@ use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::{mpsc::UnboundedSender, oneshot, watch};
 
 type Answer<T> = oneshot::Sender<Result<T, CoordinatorError>>;
-/// Where an answer comes.
+/// The receiving end of a response.
 pub(super) type Answered<T> = oneshot::Receiver<Result<T, CoordinatorError>>;
 
-/// Offsets that one batch forgets: with the longest names it takes half of what a topic accepts.
+/// Maximum tombstones per batch. With the longest names, such a batch is half the topic's size limit.
 const FORGOTTEN_AT_ONCE: usize = 1000;
 
-/// What is to be done once records are durable, or could not be written.
+/// What to do when a write has become durable or has failed.
 pub(super) enum Then {
-    /// A group's state was written.
+    /// Report the write of a classic group's state.
     Group { group: String, generation: i32 },
-    /// It was written for a static member that took its old place.
+    /// Report the write of a static member's new member id.
     Replaced { group: String, waiter: Waiter },
-    /// A native group's state was written.
+    /// Report the write of a native group's state.
     Native { group: String, version: u64 },
-    /// Offsets become visible.
+    /// Make committed offsets visible.
     Commit { group: String, offsets: BTreeMap<Place, CommittedOffset>, answer: Answer<()> },
-    /// A group is forgotten.
+    /// Remove a deleted group.
     Forget { group: String, places: Vec<Place>, answer: Answer<()> },
-    /// Offsets are forgotten.
+    /// Remove deleted offsets.
     ForgetOffsets { group: String, places: Vec<Place>, answer: Answer<()> },
 }
 
-/// An outcome on its way back to its shard.
+/// The result of a write, which the worker passes back to the shard.
 pub(super) struct Outcome {
     pub(super) shard: Arc<Shard>,
     pub(super) then: Then,
     pub(super) result: Result<(), ProduceError>,
 }
 
-/// See the module.
+/// The groups of one partition of the offsets topic, for one leader epoch.
 pub(super) struct Shard {
     pub(super) partition: TopicPartition,
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) state: Mutex<ShardState>,
 }
 
-/// Behind the lock.
+/// The state that the shard's lock protects.
 pub(super) struct ShardState {
     pub(super) groups: Groups,
-    /// Everything written before this leader epoch is part of it.
+    /// Whether all records from before this leader epoch have been replayed.
     pub(super) is_loaded: bool,
     joins: BTreeMap<Waiter, Answer<Joined>>,
     syncs: BTreeMap<Waiter, Answer<Synced>>,
@@ -70,7 +70,7 @@ pub(super) struct ShardState {
     next_waiter: u64,
 }
 
-/// What a shard works with.
+/// The dependencies that all shards share.
 #[derive(Clone)]
 pub(super) struct Tools {
     pub(super) replicas: Replicas,
@@ -93,7 +93,7 @@ impl Shard {
         Arc::new(Self { partition, leader_epoch, state: Mutex::new(state) })
     }
 
-    /// Carries out what a group asked for. The state is locked.
+    /// Performs the effects of classic groups. The caller holds the lock.
     pub(super) fn perform(
         self: &Arc<Self>,
         state: &mut ShardState,
@@ -102,7 +102,7 @@ impl Shard {
     ) {
         for (group, effect) in effects {
             match effect {
-                // Whoever does not wait any more needs no answer.
+                // Drop the response if the requester is no longer waiting.
                 Effect::Joined(waiter, result) => {
                     if let Some(answer) = state.joins.remove(&waiter) {
                         let _ = answer.send(result.map_err(CoordinatorError::from));
@@ -125,7 +125,7 @@ impl Shard {
         }
     }
 
-    /// The same for native groups.
+    /// Performs the effects of native groups. The caller holds the lock.
     pub(super) fn perform_native(
         self: &Arc<Self>,
         state: &mut ShardState,
@@ -147,19 +147,19 @@ impl Shard {
         }
     }
 
-    /// Whatever time has brought.
+    /// Performs the effects of a tick, for both kinds of group.
     pub(super) fn perform_all(self: &Arc<Self>, state: &mut ShardState, tools: &Tools, effects: Effects) {
         self.perform(state, tools, effects.classic);
         self.perform_native(state, tools, effects.native);
     }
 
-    /// Hands records to the partition; the outcome comes back by itself.
+    /// Submits records to the partition. The result reaches the worker as an `Outcome`.
     pub(super) fn write(self: &Arc<Self>, tools: &Tools, records: &[Record], then: Then) {
         let (shard, outcomes) = (Arc::clone(self), tools.outcomes.clone());
         let on_written = Arc::clone(&tools.on_written);
         let done = move |result: Result<Produced, ProduceError>| {
             on_written();
-            // The other end is gone only when the broker is.
+            // The receiver is dropped only when the broker shuts down.
             let _ = outcomes.send(Outcome { shard, then, result: result.map(|_| ()) });
         };
         let batch = match batch_of(records, tools.clock.wall_ms()) {
@@ -175,8 +175,8 @@ impl Shard {
         tools.replicas.produce(request, Box::new(done));
     }
 
-    /// Writes what deletes a group, in as many batches as that takes: its offsets are forgotten with the batches that say so,
-    /// and the group with the last one. Each batch has an answer.
+    /// Writes the tombstones that delete a group, in as many batches as needed. Each batch removes its offsets, and the
+    /// last one removes the group. Returns one receiver per batch.
     pub(super) fn forget(
         self: &Arc<Self>,
         tools: &Tools,
@@ -192,7 +192,7 @@ impl Shard {
                 self.write(tools, &records, Then::Forget { group, places, answer });
                 return answers;
             }
-            // The records of offsets stand in front, in the order of the places.
+            // The offset tombstones come first, in the same order as `places`.
             let later =
                 (records.split_off(FORGOTTEN_AT_ONCE), places.split_off(FORGOTTEN_AT_ONCE.min(places.len())));
             self.write(tools, &records, Then::ForgetOffsets { group, places, answer });
@@ -200,8 +200,8 @@ impl Shard {
         }
     }
 
-    /// Writes what forgets these offsets of a group, in as many batches as that takes. Each batch has an answer. The state is
-    /// locked.
+    /// Writes tombstones for these offsets of a group, in as many batches as needed. Returns one receiver per batch.
+    /// The caller holds the lock.
     pub(super) fn forget_offsets(
         self: &Arc<Self>,
         state: &ShardState,
@@ -219,7 +219,7 @@ impl Shard {
         answers
     }
 
-    /// Takes an outcome.
+    /// Applies the result of a write.
     pub(super) fn finish(self: &Arc<Self>, tools: &Tools, then: Then, result: Result<(), ProduceError>) {
         let (now, now_ms) = (tools.clock.now(), tools.clock.wall_ms());
         let mut state = self.state.lock();
@@ -264,20 +264,20 @@ impl Shard {
         }
     }
 
-    /// Everything is read. Sessions begin now: nobody could be heard before.
+    /// Marks the shard as loaded. Session timers start now, because members could not send heartbeats earlier.
     pub(super) fn finish_loading(&self, now: Monotonic) {
         let mut state = self.state.lock();
         state.groups.finish_replay(now);
         state.is_loaded = true;
     }
 
-    /// When a group that was read has something to do.
+    /// Returns the earliest deadline of any group, or `None` while the shard is loading.
     pub(super) fn next_deadline(&self) -> Option<Monotonic> {
         let state = self.state.lock();
         state.groups.next_deadline().filter(|_| state.is_loaded)
     }
 
-    /// This broker no longer leads: whoever waits asks elsewhere.
+    /// Stops coordinating. Pending joins, syncs and heartbeats fail with `NotCoordinator`.
     pub(super) fn resign(&self) {
         let mut state = self.state.lock();
         state.is_loaded = false;
@@ -294,7 +294,7 @@ impl Shard {
 }
 
 impl ShardState {
-    /// A number for a join request, and where its answer comes.
+    /// Registers a pending join request. Returns its id and the receiver of its response.
     pub(super) fn await_join(&mut self) -> (Waiter, Answered<Joined>) {
         let (answer, answered) = oneshot::channel();
         let waiter = self.waiter();
@@ -302,7 +302,7 @@ impl ShardState {
         (waiter, answered)
     }
 
-    /// A number for a sync request, and where its answer comes.
+    /// Registers a pending sync request. Returns its id and the receiver of its response.
     pub(super) fn await_sync(&mut self) -> (Waiter, Answered<Synced>) {
         let (answer, answered) = oneshot::channel();
         let waiter = self.waiter();
@@ -310,7 +310,7 @@ impl ShardState {
         (waiter, answered)
     }
 
-    /// A number for a native heartbeat, and where its answer comes.
+    /// Registers a pending native heartbeat. Returns its id and the receiver of its response.
     pub(super) fn await_beat(&mut self) -> (Waiter, Answered<Directive>) {
         let (answer, answered) = oneshot::channel();
         let waiter = self.waiter();
@@ -323,15 +323,18 @@ impl ShardState {
         Waiter(self.next_waiter)
     }
 
-    /// Refuses while the groups are being read.
+    /// Fails with `Loading` until the shard is loaded.
     pub(super) fn check_loaded(&self) -> Result<(), CoordinatorError> {
         if self.is_loaded { Ok(()) } else { Err(CoordinatorError::Loading) }
     }
 }
 
-/// Only its members can do something about it.
+/// Logs a warning if a group's record was too large to write. Only a change to the group's clients can fix that.
 fn warn_of_size(group: &str, result: &Result<(), ProduceError>) {
     if let Err(error @ (ProduceError::TooLarge { .. } | ProduceError::BeyondJournal { .. })) = result {
-        tracing::warn!(group, "its members say more than one batch holds, they cannot share: {error}");
+        tracing::warn!(
+            group,
+            "cannot assign partitions: the group's metadata exceeds the batch size limit: {error}"
+        );
     }
 }

@@ -1,21 +1,22 @@
-//! What members of a `consumer` group say of themselves to each other. Metadata, for the leader: a version (2), a count (4),
-//! and each wanted topic's name as its length (2) and bytes. An assignment, from the leader: a version (2), a count (4), and
-//! for each topic its name, a count (4) and the partitions (4 each). What follows is not looked at.
+//! Subscriptions and assignments of Kafka's `consumer` protocol. Sizes in parentheses are bytes. A subscription, which
+//! a member sends to the group leader, is a version (2), a count (4), and each topic name as a length (2) and bytes. An
+//! assignment, which the leader sends, is a version (2), a count (4), and for each topic its name, a count (4) and the
+//! partitions (4 each). Later fields are ignored.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// As old as these bytes can be: everybody reads it.
+/// The oldest format version, which every client can read.
 const VERSION: i16 = 0;
-/// No data of the application's own.
+/// The length that marks the user data as null.
 const NO_DATA: i32 = -1;
 
-/// The names; `None`: these are no such bytes.
+/// Returns the topic names of a subscription, or `None` if it is malformed.
 pub fn topics_of(metadata: &Bytes) -> Option<Vec<String>> {
     read(metadata, |name, _| Some(name))
 }
 
-/// Which partitions somebody shall read, by topic; `None`: these are no such bytes.
+/// Returns the partitions of an assignment by topic, or `None` if it is malformed.
 pub fn places_of(assignment: &Bytes) -> Option<Vec<(String, Vec<i32>)>> {
     read(assignment, |name, bytes| {
         let partitions = usize::try_from(bytes.try_get_i32().ok()?).ok()?;
@@ -27,7 +28,7 @@ pub fn places_of(assignment: &Bytes) -> Option<Vec<(String, Vec<i32>)>> {
     })
 }
 
-/// The version, the count, and for each topic its name and what `rest` takes behind it.
+/// Reads the version, the count and each topic name. `rest` reads the fields that follow a name.
 fn read<T>(message: &Bytes, mut rest: impl FnMut(String, &mut Bytes) -> Option<T>) -> Option<Vec<T>> {
     let mut bytes = message.clone();
     bytes.try_get_i16().ok().filter(|version| *version >= 0)?;
@@ -42,7 +43,7 @@ fn read<T>(message: &Bytes, mut rest: impl FnMut(String, &mut Bytes) -> Option<T
     Some(topics)
 }
 
-/// Metadata that says which topics somebody wants.
+/// Encodes a subscription to these topics.
 pub(super) fn encode_subscription(topics: &BTreeSet<String>) -> Bytes {
     let mut out = BytesMut::new();
     out.put_i16(VERSION);
@@ -52,7 +53,7 @@ pub(super) fn encode_subscription(topics: &BTreeSet<String>) -> Bytes {
     out.freeze()
 }
 
-/// An assignment of these partitions.
+/// Encodes an assignment of these partitions.
 pub(super) fn encode_assignment(topics: &BTreeMap<&str, Vec<u32>>) -> Bytes {
     let mut out = BytesMut::new();
     out.put_i16(VERSION);
@@ -70,7 +71,7 @@ fn put_count(out: &mut BytesMut, count: usize) {
     out.put_i32(i32::try_from(count).unwrap_or(i32::MAX));
 }
 
-/// Names of topics are short.
+/// Writes a topic name. Valid names always fit the 2-byte length.
 fn put_name(out: &mut BytesMut, name: &str) {
     out.put_i16(i16::try_from(name.len()).unwrap_or(i16::MAX));
     out.put_slice(name.as_bytes());
@@ -81,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_encoded_is_read_back() {
+    fn subscription_and_assignment_round_trip() {
         let topics = BTreeSet::from(["a".to_string(), "bc".to_string()]);
         assert_eq!(topics_of(&encode_subscription(&topics)), Some(topics.into_iter().collect()));
         let places = BTreeMap::from([("a", vec![0, 7]), ("bc", vec![])]);
@@ -92,11 +93,11 @@ mod tests {
             assert_eq!(places_of(&whole.slice(..end)), None, "{end} bytes");
         }
         let unbacked = &b"\0\0\0\0\0\x01\0\x01a\x7f\xff\xff\xff"[..];
-        assert_eq!(places_of(&Bytes::from(unbacked)), None, "a count that nothing stands behind");
+        assert_eq!(places_of(&Bytes::from(unbacked)), None, "count exceeds the remaining bytes");
     }
 
     #[test]
-    fn names_are_read_and_anything_else_is_none() {
+    fn subscription_is_parsed_and_malformed_input_is_none() {
         let bytes = Bytes::from(&b"\0\x01\0\0\0\x02\0\x01a\0\x02bc\xff\xff\xff\xff"[..]);
         assert_eq!(topics_of(&bytes), Some(vec!["a".to_string(), "bc".to_string()]));
         for end in 0..bytes.len() - 4 {
@@ -105,7 +106,7 @@ mod tests {
         assert_eq!(
             topics_of(&Bytes::from(&b"\0\x01\x7f\xff\xff\xff"[..])),
             None,
-            "a count that nothing stands behind"
+            "count exceeds the remaining bytes"
         );
     }
 }

@@ -1,5 +1,6 @@
-//! The coordinator's one task: takes over partitions of the internal topic that this broker comes to lead, reads their groups,
-//! brings back the outcomes of writes, and wakes groups whose time has come. One timer for all of them.
+//! The coordinator's background task. It loads the groups of each partition of the offsets topic that this broker
+//! starts to lead, passes write results back to the shards, and processes the deadlines of all groups with a single
+//! timer.
 
 use super::{
     group::GroupOptions,
@@ -22,38 +23,38 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// The internal topic, by Kafka's name.
+/// The internal offsets topic. It has the same name as in Kafka.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
-/// Bytes that are read of it at a time.
+/// Maximum bytes per read while loading.
 const READ_BYTES: usize = 1 << 20;
-/// More than a partition takes in one batch, however well it is compressed: one that says more is not read.
+/// Limit on the decompressed size of a batch. It is above anything a partition accepts; loading skips a larger batch.
 const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
-/// A partition that cannot be read yet is tried again so much later.
+/// Retry delay when a partition is not readable yet.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// One whose reading failed, so much later, if it is still led.
+/// Retry delay after loading failed, if this broker still leads the partition.
 const LOAD_AGAIN_AFTER: Duration = Duration::from_secs(5);
-/// How often unused groups are looked for, and offsets of deleted topics.
+/// Interval between checks for expired groups and for offsets of deleted topics.
 const EXPIRE_EVERY: Duration = Duration::from_secs(600);
 
-/// What a coordinator is made of.
+/// The dependencies and settings of a coordinator.
 pub struct CoordinatorParts {
-    /// Who we are.
+    /// This broker's id.
     pub broker: BrokerId,
-    /// The partitions.
+    /// This broker's partition replicas.
     pub replicas: Replicas,
-    /// What time it is.
+    /// The source of monotonic and wall-clock time.
     pub clock: SharedClock,
-    /// The images that the replicas act on.
+    /// The metadata images that the replicas have applied.
     pub images: watch::Receiver<Arc<ClusterState>>,
-    /// Called when something was written, on whatever thread knows; it must not block.
+    /// Called after each write, on the thread that completes it. Must not block.
     pub on_written: Arc<dyn Fn() + Send + Sync>,
-    /// Limits of groups.
+    /// Limits that apply to every group.
     pub groups: GroupOptions,
-    /// Offsets of a group without members are kept so long.
+    /// How long the offsets of an empty group are kept.
     pub retention: Duration,
 }
 
-/// The task; it runs until it is told to stop.
+/// The coordinator's background task. See [`Worker::run`].
 pub struct Worker {
     parts: CoordinatorParts,
     coordinator: Coordinator,
@@ -64,7 +65,7 @@ pub struct Worker {
 }
 
 impl Coordinator {
-    /// A coordinator of nothing yet, and the task that makes it one.
+    /// Creates a coordinator with no shards, and the worker that loads them. The caller must run the worker.
     pub fn new(parts: CoordinatorParts) -> (Self, Worker) {
         let (to_worker, outcomes) = mpsc::unbounded_channel();
         let (replicas, clock) = (parts.replicas.clone(), Arc::clone(&parts.clock));
@@ -87,8 +88,8 @@ impl Coordinator {
 }
 
 impl Worker {
-    /// Coordinates until `resign`, which answers everybody who waits; from then on until `stop` it only tells what became of
-    /// writes that were under way.
+    /// Coordinates until `resign` is cancelled, then fails all pending requests. From then until `stop` is cancelled,
+    /// it only reports the results of writes that were in flight.
     pub async fn run(mut self, resign: CancellationToken, stop: CancellationToken) {
         self.coordinate(&resign).await;
         self.resign();
@@ -150,7 +151,7 @@ impl Worker {
         self.coordinator.inner.news.send_replace(());
     }
 
-    /// A record may or may not be in the log: what it says is only known by reading it again.
+    /// Unloads a shard. After a write with an unknown outcome, only reloading shows whether the record is in the log.
     fn give_up(&self, shard: &Arc<Shard>) {
         let mut shards = self.coordinator.inner.shards.write();
         shards.led.retain(|_, led| !Arc::ptr_eq(led, shard));
@@ -167,7 +168,7 @@ impl Worker {
         of_groups.chain([self.expire_at]).chain(self.load_again_at).min().unwrap_or(self.expire_at)
     }
 
-    /// Takes over what this broker leads now, and lets go of what it does not.
+    /// Starts loading the partitions that this broker now leads, and unloads those that it no longer leads.
     fn follow(&mut self) {
         let image = Arc::clone(&self.parts.images.borrow_and_update());
         let topic = image.topic_by_name(OFFSETS_TOPIC).cloned();
@@ -231,8 +232,8 @@ impl Worker {
         }
     }
 
-    /// Forgets what groups have committed for topics that were deleted. One that is not in the image was: a commit is taken only
-    /// for a topic in the image that its coordinator acts on, and whoever coordinates later leads by a later image.
+    /// Deletes committed offsets of deleted topics. A topic that is missing from the image must have been deleted: a
+    /// coordinator accepts commits only for topics in its image, and every later coordinator has a later image.
     fn forget_deleted_topics(&self) {
         let tools = &self.coordinator.inner.tools;
         for shard in self.shards() {
@@ -240,12 +241,13 @@ impl Worker {
             if !state.is_loaded {
                 continue;
             }
-            // Taken behind the lock: so it has the topics of all commits before this, also one that was made again.
+            // Read the image after taking the lock, so that it has the topic of every earlier commit, even a recreated
+            // one.
             let image = Arc::clone(&tools.images.borrow());
             let is_there = |topic: &str| image.topic_by_name(topic).is_some();
             for (group, places) in state.groups.offsets_without_topic(is_there) {
-                tracing::debug!(group, count = places.len(), "offsets of deleted topics are forgotten");
-                // Nobody waits for it.
+                tracing::debug!(group, count = places.len(), "removing committed offsets of deleted topics");
+                // No request waits for the result.
                 let _ = shard.forget_offsets(&state, tools, (&group, &places));
             }
         }
@@ -260,7 +262,7 @@ impl Worker {
         let tools = &self.coordinator.inner.tools;
         for shard in self.shards() {
             let mut state = shard.state.lock();
-            // What was read so far may be old where the rest is not.
+            // A partly loaded group can look expired although its later records are recent.
             if !state.is_loaded {
                 continue;
             }
@@ -268,9 +270,9 @@ impl Worker {
                 if let Ok(deletion) = state.groups.delete(&group) {
                     tracing::info!(
                         group,
-                        "unused for longer than offsets-retention-ms: its offsets are forgotten"
+                        "deleting the group and its offsets: unused for longer than offsets-retention-ms"
                     );
-                    // Nobody waits for it.
+                    // No request waits for the result.
                     let _ = shard.forget(tools, &group, deletion);
                 }
             }
@@ -278,39 +280,39 @@ impl Worker {
     }
 }
 
-/// Whether the record may be in the log and may not.
+/// Whether the error leaves it unknown if the record is in the log.
 fn is_unknown(error: &ProduceError) -> bool {
     matches!(error, ProduceError::OutcomeUnknown(_) | ProduceError::NotEnoughReplicasAfterAppend)
 }
 
-/// How one look at the partition ended.
+/// The result of one read while loading a shard.
 enum Look {
-    /// There may be more.
+    /// Continue at this offset.
     Further(Offset),
-    /// Everything that counts was read.
+    /// All required records have been read.
     Complete,
-    /// Not now: the leadership is new, or what was read is not committed yet.
+    /// Retry later at this offset: the leadership is new, or the remaining records are not committed yet.
     Later(Offset),
-    /// It cannot be read.
+    /// The partition cannot be read.
     Failed,
 }
 
-/// Reads everything that the partition held when it came to be led, and what is committed behind it. Only looks take a thread
-/// that may block, not the waits between them: as long as too few replicas are in sync there is nothing to do but wait.
-/// `false`: it was not read to the end, and must not be answered from.
+/// Replays all records that the partition held when this broker became its leader, and any committed after them. Only
+/// the reads use a blocking thread, because the waits between them last as long as too few replicas are in sync.
+/// Returns `false` if the replay is incomplete; the shard must not serve requests then.
 async fn load(shard: &Arc<Shard>, replicas: &Replicas, clock: &SharedClock) -> bool {
     let (mut offset, mut end) = (Offset::ZERO, None);
-    // The last one to hold it: the shard was given up.
+    // If this task holds the last reference, the shard has been unloaded.
     while Arc::strong_count(shard) > 1 {
         let (looked_at, replicas, clock) = (Arc::clone(shard), replicas.clone(), Arc::clone(clock));
         let look = tokio::task::spawn_blocking(move || {
-            // Where the log ended when the leadership began: nobody else writes to it.
+            // The log end offset at the start of this leadership. Only the coordinator writes to the partition.
             let end = end.or_else(|| replicas.describe(looked_at.partition).map(|status| status.log_end));
             let look =
                 end.map_or(Look::Later(offset), |end| look(&looked_at, (&replicas, &clock), (offset, end)));
             (look, end)
         });
-        // It is only ever cancelled when the process ends.
+        // The blocking task is cancelled only when the process exits.
         let Ok((look, known_end)) = look.await else { return false };
         end = known_end;
         match look {
@@ -350,16 +352,16 @@ fn look(
         Err(FetchError::OutOfRange { start, .. }) if offset < start => Look::Further(start),
         Err(FetchError::Damaged { to, .. }) => {
             tracing::error!(partition = %shard.partition, from = %offset, %to,
-                "offsets that groups committed there may be lost: the internal topic is damaged");
+                "the offsets topic is corrupt: group offsets committed in this range may be lost");
             Look::Further(to)
         }
         Err(error @ (FetchError::Storage(_) | FetchError::Offline(_))) => {
-            tracing::warn!(partition = %shard.partition, "its groups cannot be read, trying again: {error}");
+            tracing::warn!(partition = %shard.partition, "cannot load consumer groups, retrying: {error}");
             Look::Failed
         }
-        // The role is not taken yet, or is somebody else's already: the next image says so.
+        // The replica is not the leader yet, or no longer is. The next image resolves which.
         Err(error) => {
-            tracing::debug!(partition = %shard.partition, "its groups are not read yet: {error}");
+            tracing::debug!(partition = %shard.partition, "consumer groups cannot be loaded yet: {error}");
             Look::Later(offset)
         }
     }
@@ -373,7 +375,7 @@ fn replay(shard: &Shard, batches: &bytes::Bytes, clock: &SharedClock) {
             Ok(None) => return,
             Ok(Some(batch)) => replay_batch(&mut state, shard, &batch, clock),
             Err(error) => {
-                return tracing::error!(partition = %shard.partition, "batches passed over: {error}");
+                return tracing::error!(partition = %shard.partition, "skipping invalid batches in the offsets topic: {error}");
             }
         }
     }
@@ -383,20 +385,22 @@ fn replay_batch(state: &mut ShardState, shard: &Shard, batch: &Batch, clock: &Sh
     let limit = DecompressLimit { bytes_max: DECOMPRESSED_BYTES_MAX };
     let records = match batch.records(limit) {
         Ok(records) => records,
-        Err(error) => return tracing::error!(partition = %shard.partition, "a batch is passed over: {error}"),
+        Err(error) => {
+            return tracing::error!(partition = %shard.partition, "skipping an unreadable batch in the offsets topic: {error}");
+        }
     };
     for record in records {
         let record = match record {
             Ok(record) => record,
             Err(error) => {
-                return tracing::error!(partition = %shard.partition, "records passed over: {error}");
+                return tracing::error!(partition = %shard.partition, "skipping the rest of a batch in the offsets topic: {error}");
             }
         };
         let Some(key) = record.key else { continue };
         let now = (clock.now(), clock.wall_ms());
         let taken = state.groups.replay((&key, record.value.as_ref()), record.timestamp_ms, now);
         if let Err(error) = taken {
-            tracing::warn!(partition = %shard.partition, offset = record.offset, "passed over: {error}");
+            tracing::warn!(partition = %shard.partition, offset = record.offset, "skipping a record in the offsets topic: {error}");
         }
     }
 }

@@ -1,50 +1,50 @@
-//! A group for an administrator, and as it is written and read back.
+//! Describes a classic group, for admin requests and for storage, and restores it from a stored description.
 
 use super::{Group, GroupOptions, Member, Phase, after};
 use crate::clock::Monotonic;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// Whose members are in a group.
+/// The protocol that a group's members use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupKind {
-    /// Clients of the Kafka protocol, which share as their leader says.
+    /// Kafka protocol clients. The group leader assigns partitions.
     Classic,
-    /// Clients over gRPC, which share as the coordinator says.
+    /// gRPC clients. The coordinator assigns partitions.
     Native,
 }
 
-/// A group, as it is told and as it is written.
+/// A snapshot of a group, used in admin responses and in the group's record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Description {
-    /// Whose members are in it, or were.
+    /// The protocol of the current members, or of the last ones if the group is empty.
     pub kind: GroupKind,
-    /// `Empty` or `Stable`; of a classic one also `PreparingRebalance` or `CompletingRebalance`, of a native one
-    /// `Reconciling`.
+    /// `Empty` or `Stable`. A classic group can also be `PreparingRebalance` or `CompletingRebalance`, and a native
+    /// group `Reconciling`.
     pub state: &'static str,
-    /// The generation.
+    /// The generation of a classic group, or the epoch of a native group.
     pub generation: i32,
-    /// `consumer`, or `connect`; of an empty group, what it was.
+    /// For example `consumer` or `connect`. An empty group keeps its last value.
     pub protocol_type: Option<String>,
     /// The chosen assignor.
     pub protocol: Option<String>,
-    /// Who assigns.
+    /// Member id of the group leader, which computes the assignment.
     pub leader: Option<String>,
-    /// Everybody, by id.
+    /// All members, ordered by member id.
     pub members: Vec<DescribedMember>,
 }
 
-/// One member.
+/// One member in a [`Description`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedMember {
-    /// Its id.
+    /// The member id.
     pub id: String,
-    /// What is known of it.
+    /// The member's settings, metadata and assignment.
     pub member: Member,
 }
 
 impl Group {
-    /// What is known of it.
+    /// Returns a snapshot of the group.
     pub fn describe(&self) -> Description {
         let state = match self.phase {
             Phase::Empty => "Empty",
@@ -67,7 +67,7 @@ impl Group {
         }
     }
 
-    /// What each member tells the leader: for the chosen assignor, or for the one that it likes best.
+    /// Returns each member's metadata for the chosen assignor, or else for the member's preferred assignor.
     pub fn subscriptions(&self) -> impl Iterator<Item = Bytes> + '_ {
         self.members.values().map(|member| match &self.protocol {
             Some(protocol) if member.supports(protocol) => member.metadata(protocol),
@@ -75,12 +75,12 @@ impl Group {
         })
     }
 
-    /// Every member has a whole session from now on.
+    /// Restarts every member's session timer.
     pub fn begin_sessions(&mut self, now: Monotonic) {
         self.members.values_mut().for_each(|member| member.refresh(now));
     }
 
-    /// A group that was written. Its members have a whole session to be heard of.
+    /// Restores a group from its stored description. Each member gets a full session timeout to send a heartbeat.
     pub fn restore(options: GroupOptions, written: Description, now: Monotonic) -> Self {
         let mut members = BTreeMap::new();
         for DescribedMember { id, mut member } in written.members {

@@ -1,75 +1,75 @@
-//! Joining: who becomes a member, and when everybody who waits is told of the new generation.
+//! The join phase of a rebalance: admits members, and responds to all pending joins when the new generation starts.
 
 use super::{Assignor, Effect, Group, GroupError, Initial, Member, Phase, Waiter, after, member::said_bytes};
 use crate::clock::Monotonic;
 use bytes::Bytes;
 use std::time::Duration;
 
-/// What all members of a group say for their assignors. The record of a generation has the part of the chosen one in a single
-/// batch, compressed.
+/// Limit on the total assignor metadata of a group's members. The metadata for the chosen assignor must fit in one
+/// compressed batch, as part of the generation's record.
 const SAID_BYTES_MAX: usize = 8 << 20;
 
-/// What a client says when it joins.
+/// A request to join a classic group.
 #[derive(Clone, Debug)]
 pub struct JoinRequest {
-    /// Where the answer goes.
+    /// Identifies this request in the effect that responds to it.
     pub waiter: Waiter,
-    /// Empty: it has none yet.
+    /// The member id. Empty if the client has none yet.
     pub member_id: String,
-    /// The id it gets if it has none.
+    /// The id to assign if `member_id` is empty.
     pub new_member_id: String,
-    /// Its name across restarts.
+    /// The group instance id of a static member.
     pub instance_id: Option<String>,
-    /// As it calls itself.
+    /// The client id from the request header.
     pub client_id: String,
-    /// Where it connected from.
+    /// The address that the client connected from.
     pub client_host: String,
-    /// Silence for so long ends its membership.
+    /// The member is removed after this long without a heartbeat.
     pub session_timeout: Duration,
-    /// It needs at most so long to join again.
+    /// How long the member may take to rejoin during a rebalance.
     pub rebalance_timeout: Duration,
-    /// `consumer`, or `connect`.
+    /// For example `consumer` or `connect`.
     pub protocol_type: String,
-    /// What it can take part in, the best first.
+    /// The assignors that the client supports, in order of preference.
     pub assignors: Vec<Assignor>,
-    /// A dynamic member without an id has to come again with one (join version 4 and later).
+    /// Whether a dynamic member without an id must retry with the id that it is given (join version 4 and later).
     pub comes_again: bool,
-    /// The client understands being leader without having to assign (join version 9, KIP-814).
+    /// Whether the client supports being the leader without computing an assignment (join version 9, KIP-814).
     pub may_skip_assignment: bool,
 }
 
-/// The answer.
+/// The response to a successful join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined {
-    /// Its id.
+    /// The member's id.
     pub member_id: String,
-    /// The generation.
+    /// The generation that the member joined.
     pub generation: i32,
-    /// Of all members.
+    /// The protocol type that all members share.
     pub protocol_type: String,
     /// The chosen assignor.
     pub protocol: String,
-    /// Who assigns.
+    /// Member id of the group leader, which computes the assignment.
     pub leader: String,
-    /// For the leader: everybody.
+    /// All members if the recipient is the leader, otherwise empty.
     pub members: Vec<JoinedMember>,
-    /// It is leader and nothing has to be assigned.
+    /// The recipient is the leader but must not compute a new assignment.
     pub skip_assignment: bool,
 }
 
-/// A member, as its leader sees it.
+/// A member as listed in the leader's join response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinedMember {
-    /// Its id.
+    /// The member id.
     pub member_id: String,
-    /// Its name across restarts.
+    /// The group instance id of a static member.
     pub instance_id: Option<String>,
-    /// What it says for the chosen assignor.
+    /// The member's metadata for the chosen assignor.
     pub metadata: Bytes,
 }
 
 impl Group {
-    /// A client joins. It is answered now or later, always by an effect.
+    /// Handles a join request. The response is always an effect, from this call or a later one.
     pub fn join(&mut self, request: JoinRequest, now: Monotonic) -> Vec<Effect> {
         let waiter = request.waiter;
         match self.admit(request, now) {
@@ -89,7 +89,7 @@ impl Group {
             return self.admit_unknown(request, now);
         }
         if self.pending.contains_key(&id) {
-            // It has its place already.
+            // A pending member already counts toward the size limit.
             self.check_protocols(&request)?;
             self.pending.remove(&id);
             return Ok(self.add(id, request, now));
@@ -122,7 +122,8 @@ impl Group {
         if self.members.len() + self.pending.len() >= max { Err(GroupError::Full { max }) } else { Ok(()) }
     }
 
-    /// A protocol type that is the group's, an assignor that all members have, and no more to say than the group can keep.
+    /// Checks that the request has the group's protocol type, shares an assignor with all other members, and keeps the
+    /// group's metadata within the size limit.
     fn check_protocols(&self, request: &JoinRequest) -> Result<(), GroupError> {
         if request.protocol_type.is_empty() || request.assignors.is_empty() {
             return Err(GroupError::InconsistentProtocol);
@@ -162,9 +163,9 @@ impl Group {
         let is_same = member.assignors == request.assignors;
         let is_leader = self.leader.as_deref() == Some(id);
         let told_again = match self.phase {
-            // Its answer was lost.
+            // The member missed its join response.
             Phase::Completing { .. } => is_same,
-            // A leader that joins again wants a rebalance.
+            // A leader rejoins to request a rebalance.
             Phase::Stable => is_same && !is_leader,
             Phase::Empty | Phase::Preparing { .. } => false,
         };
@@ -182,8 +183,8 @@ impl Group {
         effects
     }
 
-    /// A static member comes back without its id: it takes its old place under a new one (KIP-345). With other topics than
-    /// before everybody joins again: nobody else would have the new ones read.
+    /// Replaces a static member that rejoins without a member id, and gives it a new id (KIP-345). If its subscription
+    /// has changed, the group rebalances; otherwise the new topics would never be assigned.
     fn replace(&mut self, old_id: &str, request: JoinRequest, now: Monotonic) -> Vec<Effect> {
         let Some(mut member) = self.members.remove(old_id) else { return Vec::new() };
         let mut effects = Vec::new();
@@ -201,12 +202,12 @@ impl Group {
         }
         self.members.insert(id.clone(), member);
         if self.phase == Phase::Stable && reads_the_same && self.choose_assignor() == self.protocol {
-            // Everybody keeps what they have.
+            // No rebalance: all members keep their assignments.
             if let Some(Effect::Joined(waiter, Ok(mut joined))) = self.joined(&id, request.waiter) {
                 if was_leader && request.may_skip_assignment {
                     joined.skip_assignment = true;
                 } else if was_leader {
-                    // An older client would assign: it is not told that it leads.
+                    // An older client would compute an assignment, so do not report it as the leader.
                     (joined.leader, joined.members) = (old_id.to_string(), Vec::new());
                 }
                 self.replaced.insert(waiter, joined);
@@ -221,7 +222,7 @@ impl Group {
         effects
     }
 
-    /// Everybody has to join again, or the present round goes on.
+    /// Starts a rebalance, or continues the one in progress.
     pub(super) fn prepare(&mut self, now: Monotonic) -> Vec<Effect> {
         let mut effects = Vec::new();
         match self.phase {
@@ -249,7 +250,8 @@ impl Group {
         effects
     }
 
-    /// The first round of an empty group waits its time out; any other one ends with the last member.
+    /// Ends the join phase once all members have joined. The initial rebalance of an empty group waits out its delay
+    /// instead.
     pub(super) fn complete_if_all_joined(&mut self, now: Monotonic) -> Vec<Effect> {
         let all = self.pending.is_empty() && self.members.values().all(|member| member.joining.is_some());
         match self.phase {
@@ -258,12 +260,12 @@ impl Group {
         }
     }
 
-    /// The round is over: who did not come is no member any more, unless it is a static one.
+    /// Ends the join phase and starts the next generation. Removes dynamic members that did not rejoin.
     pub(super) fn begin_generation(&mut self, now: Monotonic) -> Vec<Effect> {
         self.members.retain(|_, member| member.joining.is_some() || member.instance_id.is_some());
         let some_joined = self.members.values().any(|member| member.joining.is_some());
         if !some_joined && !self.members.is_empty() {
-            // Static members alone, none of which has come: they have until their sessions end.
+            // Only static members remain and none has rejoined. Keep waiting until their sessions expire.
             self.phase = Phase::Preparing { until: after(now, self.rebalance_timeout()), initial: None };
             return Vec::new();
         }

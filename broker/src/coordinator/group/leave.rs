@@ -1,19 +1,19 @@
-//! Leaving: at a member's own wish, or at an administrator's.
+//! Removes members, at their own request or an administrator's.
 
 use super::{Effect, Group, GroupError};
 use crate::clock::Monotonic;
 
-/// Who is to leave.
+/// Identifies a member to remove.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leaver {
-    /// Its id; empty where a static member is named by its instance id alone.
+    /// The member id. Empty if a static member is identified by its instance id alone.
     pub member_id: String,
-    /// Its name across restarts.
+    /// The group instance id of a static member.
     pub instance_id: Option<String>,
 }
 
 impl Group {
-    /// Each of them leaves, or is answered why not; the others join again.
+    /// Removes these members and rebalances the rest. Returns one result per member, and the effects.
     pub fn leave(
         &mut self,
         leavers: &[Leaver],
@@ -34,7 +34,7 @@ impl Group {
         if self.members.len() < members {
             effects.extend(self.after_loss(now));
         } else if outcomes.iter().any(Result::is_ok) {
-            // Who never joined has nothing that others could share; a round may have waited for it.
+            // A pending member has no partitions to reassign, but the join phase may have been waiting for it.
             effects.extend(self.complete_if_all_joined(now));
         }
         (outcomes, effects)
@@ -56,7 +56,7 @@ impl Group {
         self.remove(&id).ok_or(GroupError::UnknownMember)
     }
 
-    /// A member is gone; what it waited for is answered.
+    /// Removes a member and fails its pending requests. Returns `None` if the member is unknown.
     pub(super) fn remove(&mut self, id: &str) -> Option<Vec<Effect>> {
         let mut member = self.members.remove(id)?;
         if self.leader.as_deref() == Some(id) {

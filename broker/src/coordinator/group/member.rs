@@ -1,40 +1,41 @@
-//! One member of a group.
+//! One member of a classic group.
 
 use super::{Assignor, JoinRequest, Waiter};
 use crate::{clock::Monotonic, coordinator::subscription::topics_of};
 use bytes::Bytes;
 use std::{collections::BTreeSet, time::Duration};
 
-/// A new member waits at most so long for the others, whatever time they have: its client may be gone, which nobody tells, or
-/// have come again as another member, over and over. Rounds of clients with usual settings are shorter by far.
+/// How long a new member waits for the others to rejoin, whatever their rebalance timeouts. The group is not notified
+/// if the member's client has disconnected or keeps rejoining under new ids. With typical client settings, a rebalance
+/// is much shorter.
 const NEW_MEMBER_PATIENCE: Duration = Duration::from_secs(900);
 
-/// What a group remembers of a member.
+/// A group's state for one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Its name across restarts, if it is a static member (KIP-345).
+    /// The group instance id, if this is a static member (KIP-345).
     pub instance_id: Option<String>,
-    /// As the client calls itself.
+    /// The client id from the request header.
     pub client_id: String,
-    /// Where it connected from.
+    /// The address that the client connected from.
     pub client_host: String,
-    /// Silence for so long ends its membership.
+    /// The member is removed after this long without a heartbeat.
     pub session_timeout: Duration,
-    /// It needs at most so long to join again.
+    /// How long the member may take to rejoin during a rebalance.
     pub rebalance_timeout: Duration,
-    /// What it can take part in, the best first.
+    /// The assignors that the member supports, in order of preference.
     pub assignors: Vec<Assignor>,
-    /// Its share, as its leader encoded it.
+    /// The member's assignment, as the group leader encoded it.
     pub assignment: Bytes,
-    /// Its join request that waits for the others.
+    /// The pending join request, which waits for the other members.
     pub(super) joining: Option<Waiter>,
-    /// Its sync request that waits for the leader's.
+    /// The pending sync request, which waits for the leader's assignment.
     pub(super) syncing: Option<Waiter>,
-    /// It has been in no generation yet: it waits for its first.
+    /// Whether the member is still waiting for its first generation.
     pub(super) is_new: bool,
-    /// It sent its sync request in this generation.
+    /// Whether the member has sent a sync request in this generation.
     pub(super) has_synced: bool,
-    /// When its session ends.
+    /// When the session expires.
     pub(super) expires: Monotonic,
 }
 
@@ -58,7 +59,7 @@ impl Member {
         member
     }
 
-    /// One that was written: who it is, its session and rebalance timeouts, its assignors and its share.
+    /// Restores a stored member from its identity, timeouts, assignors and assignment.
     pub fn restored(
         (instance_id, client_id, client_host): (Option<String>, String, String),
         (session_timeout, rebalance_timeout): (Duration, Duration),
@@ -81,7 +82,7 @@ impl Member {
         }
     }
 
-    /// Takes over what a later join request says.
+    /// Updates the member from a later join request.
     pub(super) fn update(&mut self, request: &JoinRequest) {
         self.client_id.clone_from(&request.client_id);
         self.client_host.clone_from(&request.client_host);
@@ -89,14 +90,14 @@ impl Member {
         self.assignors.clone_from(&request.assignors);
     }
 
-    /// Its session begins anew.
+    /// Restarts the session timer.
     pub(super) fn refresh(&mut self, now: Monotonic) {
         let silence = if self.is_new { NEW_MEMBER_PATIENCE } else { self.session_timeout };
         self.expires = Monotonic(now.0 + silence);
     }
 
-    /// When it is given up if nothing is heard of it. One that waits for an answer of ours cannot be called silent, unless it is
-    /// new.
+    /// Returns when the member expires without a heartbeat. A member with a pending join or sync does not expire,
+    /// unless it is new.
     pub(super) fn given_up_at(&self) -> Option<Monotonic> {
         let is_waiting = self.joining.is_some() || self.syncing.is_some();
         (self.is_new || !is_waiting).then_some(self.expires)
@@ -106,18 +107,18 @@ impl Member {
         self.assignors.iter().any(|assignor| assignor.name == name)
     }
 
-    /// What the group keeps of what it says.
+    /// Size of the member's assignor names and metadata in bytes.
     pub(super) fn said_bytes(&self) -> usize {
         said_bytes(&self.assignors)
     }
 
-    /// The topics that it reads, by what it says for the chosen assignor; `None`: that names none.
+    /// Returns the subscribed topics from the metadata for this assignor, or `None` if there is no valid subscription.
     pub(super) fn topics(&self, name: Option<&str>) -> Option<BTreeSet<String>> {
         let topics = topics_of(&self.metadata(name?))?;
         Some(topics.into_iter().collect())
     }
 
-    /// What it told the leader, for the chosen assignor.
+    /// Returns the member's metadata for this assignor. Empty if the member does not support it.
     pub fn metadata(&self, name: &str) -> Bytes {
         let found = self.assignors.iter().find(|assignor| assignor.name == name);
         found.map(|assignor| assignor.metadata.clone()).unwrap_or_default()

@@ -1,19 +1,19 @@
-//! One consumer group of the classic protocol, as a pure state machine: requests, time and the outcome of a write go in,
-//! answers and writes come out. No clock, no lock, no task.
+//! One consumer group of the classic protocol, as a pure state machine. Takes requests, the time and write results;
+//! returns responses and writes to perform. Uses no clock, lock or task.
 //!
 //! ```text
-//!          join                 all joined, or time is up          leader's sync is written
+//!          join                 all joined, or timeout             leader's sync is written
 //!  Empty ───────► Preparing ─────────────────────────► Completing ─────────────────────────► Stable
-//!    ▲               ▲  │ nobody left                      │ join, leave, silence              │
+//!    ▲               ▲  │ no members                       │ join, leave, timeout              │
 //!    └───────────────┼──┘                                  ▼                                   │
 //!                    └─────────────────────────────────────┴───────────────────────────────────┘
 //! ```
 //!
-//! What always holds:
-//! * The generation only rises, and a request of another generation changes nothing (fencing).
-//! * A waiting request is answered exactly once: with its result, or with the reason why there will be none.
-//! * An assignment, and the new id of a static member, is told to nobody before it is written: a coordinator that comes back
-//!   knows what its members know.
+//! Invariants:
+//! * The generation only increases, and a request from another generation changes nothing (fencing).
+//! * Every pending request gets exactly one response, either a result or an error.
+//! * An assignment, or a static member's new id, is sent only after it is durable. A coordinator that reloads the group
+//!   therefore knows everything that its members know.
 
 mod describe;
 mod join;
@@ -38,19 +38,19 @@ use std::{
 };
 use thiserror::Error;
 
-/// Members have so long to join again, whatever they say.
+/// Lower bound on the rebalance timeout, whatever the members request.
 const REBALANCE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
-/// Limits of every group.
+/// Limits that apply to every group.
 #[derive(Clone, Debug)]
 pub struct GroupOptions {
-    /// The shortest session a member may ask for.
+    /// The shortest session timeout that a member may request.
     pub session_timeout_min: Duration,
-    /// The longest.
+    /// The longest session timeout that a member may request.
     pub session_timeout_max: Duration,
     /// How long an empty group waits for more members after the first one.
     pub initial_rebalance_delay: Duration,
-    /// Members of one group.
+    /// Maximum number of members in one group.
     pub members_max: usize,
 }
 
@@ -65,106 +65,106 @@ impl Default for GroupOptions {
     }
 }
 
-/// A way to distribute partitions that a member can take part in, with what it says for it.
+/// A partition assignment strategy that a member supports, with the member's metadata for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignor {
-    /// Its name.
+    /// The strategy's name, for example `range`.
     pub name: String,
-    /// For the leader; the coordinator looks only for the names of topics.
+    /// Passed to the group leader. The coordinator reads only the topic names from it.
     pub metadata: Bytes,
 }
 
-/// A request that waits for its answer; numbers are the caller's.
+/// Identifies a request that is waiting for its response. The caller chooses the numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Waiter(pub u64);
 
-/// What the caller has to do.
+/// An action for the caller to perform.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Answer a join request.
+    /// Respond to a join request.
     Joined(Waiter, Result<Joined, GroupError>),
-    /// Answer a sync request.
+    /// Respond to a sync request.
     Synced(Waiter, Result<Synced, GroupError>),
-    /// Write the group as it is now, then call [`Group::written`] with this generation.
+    /// Write the group's current state, then call [`Group::written`] with this generation.
     Write(i32),
-    /// Write the group as it is now, then call [`Group::replaced`] with this waiter.
+    /// Write the group's current state, then call [`Group::replaced`] with this waiter.
     WriteReplaced(Waiter),
 }
 
-/// Why a member is refused.
+/// Why a classic group rejected a request.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum GroupError {
-    /// Session timeout outside the limits.
+    /// The session timeout is outside the allowed range.
     #[error("the session timeout must be between {min:?} and {max:?}")]
     InvalidSessionTimeout {
-        /// The shortest.
+        /// The shortest allowed timeout.
         min: Duration,
-        /// The longest.
+        /// The longest allowed timeout.
         max: Duration,
     },
-    /// No such member.
-    #[error("the group has no such member: join again without a member id")]
+    /// The member id is not in the group.
+    #[error("unknown group member: rejoin without a member id")]
     UnknownMember,
-    /// The member has to come again with the id that it is given (KIP-394).
-    #[error("join again with the member id {0}")]
+    /// The client must rejoin with this member id (KIP-394).
+    #[error("rejoin with the member id {0}")]
     MemberIdRequired(String),
-    /// Another client with the same instance id has taken its place.
+    /// Another client with the same instance id has replaced this member.
     #[error("another member has taken over this group instance id")]
     FencedInstance,
-    /// Nothing that all members support, or another protocol type.
-    #[error("the members share no protocol")]
+    /// The protocol type differs from the group's, or no assignor is supported by all members.
+    #[error("the member's protocol type or assignors are incompatible with the group's")]
     InconsistentProtocol,
-    /// Join again.
-    #[error("the group is rebalancing: join again")]
+    /// A rebalance is in progress and the member must rejoin.
+    #[error("the group is rebalancing: rejoin the group")]
     RebalanceInProgress,
-    /// A request from another generation.
-    #[error("the group is at generation {current}")]
+    /// The request is from another generation.
+    #[error("illegal generation: the group is at generation {current}")]
     IllegalGeneration {
-        /// The present one.
+        /// The group's current generation.
         current: i32,
     },
-    /// Its members are clients over gRPC.
-    #[error("the group has members that do not speak the Kafka protocol: stop them first")]
+    /// The group has native (gRPC) members.
+    #[error("the group has members that do not use the Kafka protocol: stop them first")]
     OtherKind,
-    /// No more members are admitted.
-    #[error("the group has {max} members already")]
+    /// The group has reached its size limit.
+    #[error("the group is full: the limit is {max} members")]
     Full {
-        /// The limit.
+        /// Maximum number of members.
         max: usize,
     },
-    /// Its members would say more than a group keeps.
-    #[error("the group's members may say {max} bytes for their assignors, all together")]
+    /// The members' total assignor metadata would exceed the limit.
+    #[error("the total assignor metadata of the group's members would exceed the limit of {max} bytes")]
     SaysTooMuch {
-        /// The limit.
+        /// The limit in bytes.
         max: usize,
     },
-    /// What had to be written could not be.
+    /// The write of the group's state failed.
     #[error("the coordinator could not write the group's state")]
     NotWritten,
 }
 
-/// Where a group is.
+/// The state of the rebalance protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Without members.
+    /// The group has no members.
     Empty,
-    /// Members are awaited until then. `initial`: the first round of an empty group; it may be prolonged up to the second
-    /// moment while members keep coming.
+    /// Waiting for members to join, until `until`. `initial` is set in the first rebalance of an empty group, which is
+    /// extended up to `until_at_most` while new members keep arriving.
     Preparing { until: Monotonic, initial: Option<Initial> },
-    /// The leader's assignment is awaited until then.
+    /// Waiting for the leader's assignment, until `until`, and then for its write.
     Completing { until: Monotonic, is_writing: bool },
-    /// Everybody has a share.
+    /// The generation's assignment is durable.
     Stable,
 }
 
-/// The first round of an empty group.
+/// State of the first rebalance of an empty group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Initial {
     until_at_most: Monotonic,
     member_came: bool,
 }
 
-/// See the module.
+/// The state machine of one classic group. See the module documentation.
 #[derive(Clone, Debug)]
 pub struct Group {
     options: GroupOptions,
@@ -175,14 +175,14 @@ pub struct Group {
     protocol: Option<String>,
     leader: Option<String>,
     members: BTreeMap<String, Member>,
-    /// Member ids that were given out and have not joined yet, and until when they may.
+    /// Member ids that were issued but have not joined yet, each with its deadline.
     pending: BTreeMap<String, Monotonic>,
-    /// What static members that took their old place are told, each once its own new id is written.
+    /// Join responses for replaced static members. Each is held until that member's new id is durable.
     replaced: BTreeMap<Waiter, Joined>,
 }
 
 impl Group {
-    /// An empty group.
+    /// Creates an empty group.
     pub fn new(options: GroupOptions) -> Self {
         Self {
             options,
@@ -197,20 +197,20 @@ impl Group {
         }
     }
 
-    /// Whether it has no member and awaits none.
+    /// Whether the group has no members and no pending members.
     pub fn is_empty(&self) -> bool {
         self.members.is_empty() && self.pending.is_empty()
     }
 
-    /// The generation.
+    /// Returns the current generation.
     pub fn generation(&self) -> i32 {
         self.generation
     }
 
-    /// A member says that it lives.
+    /// Handles a heartbeat and restarts the member's session timer.
     ///
     /// # Errors
-    /// It is not a member of this generation, or it has to join again.
+    /// The sender is not a member of this generation, or must rejoin because the group is rebalancing.
     pub fn heartbeat(
         &mut self,
         member_id: &str,
@@ -226,11 +226,11 @@ impl Group {
         }
     }
 
-    /// Whether offsets may be committed by this member; outside any generation (`generation` negative) only while the group
+    /// Checks that this member may commit offsets. A non-member (negative `generation`) may commit only while the group
     /// has no members.
     ///
     /// # Errors
-    /// As for a heartbeat.
+    /// The sender is not a member of this generation, or the group is waiting for the new assignment.
     pub fn check_commit(
         &mut self,
         member_id: &str,
@@ -249,7 +249,7 @@ impl Group {
         }
     }
 
-    /// The member of this id and generation.
+    /// Returns the member after validating its member id, instance id and generation.
     fn checked(
         &mut self,
         member_id: &str,
@@ -265,7 +265,7 @@ impl Group {
         Ok(member)
     }
 
-    /// A static member that was replaced is told so, rather than that it is unknown.
+    /// Validates an instance id. A replaced static member gets `FencedInstance` rather than `UnknownMember`.
     fn check_instance(&self, member_id: &str, instance_id: Option<&str>) -> Result<(), GroupError> {
         let Some(instance_id) = instance_id else { return Ok(()) };
         match self.member_of_instance(instance_id) {
@@ -281,20 +281,21 @@ impl Group {
         found.map(|(id, _)| id.as_str())
     }
 
-    /// The longest that any member may need to join again; a moment at least, so that time passes in every round.
+    /// Returns the longest rebalance timeout of any member. It is never zero, so that every new deadline is in the
+    /// future.
     fn rebalance_timeout(&self) -> Duration {
         let longest = self.members.values().map(|member| member.rebalance_timeout).max();
         longest.unwrap_or_default().max(REBALANCE_TIMEOUT_MIN)
     }
 
-    /// Names that every member supports.
+    /// Returns the names of the assignors that every member supports.
     fn common_assignors(&self) -> BTreeSet<&str> {
         let first = self.members.values().next();
         let names = first.into_iter().flat_map(|member| &member.assignors).map(|one| one.name.as_str());
         names.filter(|name| self.members.values().all(|member| member.supports(name))).collect()
     }
 
-    /// The common assignor that most members like best; the first by name of several.
+    /// Picks the common assignor that most members prefer. A tie goes to the first by name.
     fn choose_assignor(&self) -> Option<String> {
         let common = self.common_assignors();
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();

@@ -1,41 +1,41 @@
-//! Syncing: the leader says who gets what, and everybody asks for their share.
+//! The sync phase of a rebalance: the leader submits the assignment, and each member fetches its own part.
 
 use super::{Effect, Group, GroupError, Phase, Waiter};
 use crate::clock::Monotonic;
 use bytes::Bytes;
 
-/// A member asks for its share.
+/// A member's request for its assignment.
 #[derive(Clone, Debug)]
 pub struct SyncRequest {
-    /// Where the answer goes.
+    /// Identifies this request in the effect that responds to it.
     pub waiter: Waiter,
-    /// Who asks.
+    /// The sender's member id.
     pub member_id: String,
-    /// Its name across restarts.
+    /// The group instance id of a static member.
     pub instance_id: Option<String>,
-    /// In which generation.
+    /// The generation that the member joined.
     pub generation: i32,
-    /// What it believes the group's protocol type to be (sync version 5).
+    /// The protocol type that the member expects (sync version 5).
     pub protocol_type: Option<String>,
-    /// And its assignor.
+    /// The assignor that the member expects (sync version 5).
     pub protocol: Option<String>,
-    /// From the leader: each member's share.
+    /// Each member's assignment, by member id. Only the leader's request is used.
     pub assignments: Vec<(String, Bytes)>,
 }
 
-/// The answer.
+/// The response to a successful sync.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synced {
-    /// Of the group.
+    /// The group's protocol type.
     pub protocol_type: String,
     /// The chosen assignor.
     pub protocol: String,
-    /// The member's share, as its leader encoded it.
+    /// The member's assignment, as the group leader encoded it.
     pub assignment: Bytes,
 }
 
 impl Group {
-    /// A member syncs. It is answered now or later, always by an effect.
+    /// Handles a sync request. The response is always an effect, from this call or a later one.
     pub fn sync(&mut self, request: SyncRequest, now: Monotonic) -> Vec<Effect> {
         let waiter = request.waiter;
         match self.take_sync(request, now) {
@@ -81,7 +81,7 @@ impl Group {
         }
     }
 
-    /// What [`Effect::Write`] asked for is durable, or could not be written.
+    /// Reports the result of an [`Effect::Write`].
     pub fn written(&mut self, generation: i32, is_durable: bool, now: Monotonic) -> Vec<Effect> {
         let is_awaited = matches!(self.phase, Phase::Completing { is_writing: true, .. });
         if generation != self.generation || !is_awaited {
@@ -106,8 +106,8 @@ impl Group {
         waiting.into_iter().filter_map(|(id, waiter)| self.synced(&id, waiter)).collect()
     }
 
-    /// What [`Effect::WriteReplaced`] asked for is durable, or could not be written. Writes do not end in their order: a refusal
-    /// is told while earlier ones are under way.
+    /// Reports the result of an [`Effect::WriteReplaced`]. Writes can complete out of order: a rejected write is
+    /// reported while earlier ones are still in flight.
     pub fn replaced(&mut self, waiter: Waiter, is_durable: bool) -> Option<Effect> {
         let joined = self.replaced.remove(&waiter)?;
         Some(Effect::Joined(waiter, if is_durable { Ok(joined) } else { Err(GroupError::NotWritten) }))

@@ -1,4 +1,4 @@
-//! Rounds of one group, told from outside: who is answered what, and when.
+//! Rebalances of one classic group, tested through its API: which response each request gets, and when.
 
 use super::*;
 use rand::{Rng as _, SeedableRng as _};
@@ -68,22 +68,22 @@ fn syncs(effects: &[Effect]) -> BTreeMap<u64, Result<Bytes, GroupError>> {
         .collect()
 }
 
-/// What a static member hears once its new id is written, or could not be.
+/// Completes the write of a static member's new id and returns its join response.
 fn replaced(group: &mut Group, waiter: u64, is_durable: bool) -> Result<Joined, GroupError> {
     joins(group.replaced(Waiter(waiter), is_durable).as_slice())[&waiter].clone()
 }
 
-/// Two members, `member-1` the leader, at generation 1 and stable since second 4.
+/// Returns a stable group at generation 1, as of second 6. It has two members, and `member-1` is the leader.
 fn stable() -> Group {
     let mut group = group();
     assert!(group.join(request(1, ""), at(0)).is_empty());
     assert!(group.join(request(2, ""), at(1)).is_empty());
     let effects = group.tick(at(3));
-    assert!(effects.is_empty(), "somebody came: more may");
+    assert!(effects.is_empty(), "a second member extends the initial delay");
     assert_eq!(joins(&group.tick(at(6))).len(), 2);
     assert_eq!(group.sync(sync(10, "member-2", 1, &[]), at(6)), []);
     let effects = group.sync(sync(11, "member-1", 1, &[("member-1", "a"), ("member-2", "b")]), at(6));
-    assert_eq!(effects, [Effect::Write(1)], "nobody is told before it is written");
+    assert_eq!(effects, [Effect::Write(1)], "no response before the write is durable");
     let told = syncs(&group.written(1, true, at(6)));
     assert_eq!(told, [(10, Ok(Bytes::from("b"))), (11, Ok(Bytes::from("a")))].into());
     assert_eq!(group.describe().state, "Stable");
@@ -91,7 +91,7 @@ fn stable() -> Group {
 }
 
 #[test]
-fn the_first_round_waits_for_more_members_and_not_for_ever() {
+fn initial_rebalance_waits_for_more_members_up_to_the_timeout() {
     let mut group = group();
     assert!(group.join(request(1, ""), at(0)).is_empty());
     assert_eq!(group.next_deadline(), Some(at(3)));
@@ -106,20 +106,20 @@ fn the_first_round_waits_for_more_members_and_not_for_ever() {
         if group.tick(at(second)).iter().any(|effect| matches!(effect, Effect::Joined(_, Ok(_)))) {
             assert!(
                 (55..=63).contains(&second),
-                "the rebalance timeout ends the first round, not {second} s"
+                "the rebalance timeout should end the initial rebalance, but it ended at {second} s"
             );
             return;
         }
     }
-    panic!("the first round never ended");
+    panic!("the initial rebalance never ended");
 }
 
 #[test]
-fn a_member_without_an_id_is_told_to_come_again_with_one() {
+fn member_without_id_must_rejoin_with_the_issued_id() {
     let mut group = group();
     let effects = group.join(JoinRequest { comes_again: true, ..request(1, "") }, at(0));
     assert_eq!(joins(&effects)[&1], Err(GroupError::MemberIdRequired("member-1".into())));
-    assert!(!group.is_empty(), "it is awaited");
+    assert!(!group.is_empty(), "the member is pending");
     assert!(group.join(request(2, "member-1"), at(1)).is_empty());
     assert!(joins(&group.tick(at(4)))[&2].is_ok());
     let effects = group.join(request(3, "never-given"), at(5));
@@ -127,11 +127,11 @@ fn a_member_without_an_id_is_told_to_come_again_with_one() {
     let mut group = self::group();
     group.join(JoinRequest { comes_again: true, ..request(1, "") }, at(0));
     group.tick(at(10));
-    assert!(group.is_empty(), "it did not come");
+    assert!(group.is_empty(), "the pending member expired");
 }
 
 #[test]
-fn a_third_member_makes_the_others_join_again() {
+fn new_member_triggers_a_rebalance() {
     let mut group = stable();
     assert!(group.join(request(3, ""), at(7)).is_empty());
     let refused = group.heartbeat("member-1", None, 1, at(7));
@@ -150,7 +150,7 @@ fn a_third_member_makes_the_others_join_again() {
 }
 
 #[test]
-fn requests_of_another_generation_or_member_change_nothing() {
+fn requests_with_wrong_generation_or_member_change_nothing() {
     let mut group = stable();
     let before = group.describe();
     assert_eq!(
@@ -162,13 +162,13 @@ fn requests_of_another_generation_or_member_change_nothing() {
     let told = syncs(&group.sync(sync(20, "member-1", 0, &[("member-2", "stolen")]), at(6)));
     assert_eq!(told[&20], Err(GroupError::IllegalGeneration { current: 1 }));
     let told = syncs(&group.sync(sync(21, "member-2", 1, &[("member-2", "stolen")]), at(6)));
-    assert_eq!(told[&21], Ok(Bytes::from("b")), "only the leader assigns, once a generation");
+    assert_eq!(told[&21], Ok(Bytes::from("b")), "only the leader assigns, once per generation");
     assert_eq!(group.describe(), before);
-    assert_eq!(self::group().check_commit("", None, -1, at(0)), Ok(()), "without members anybody may");
+    assert_eq!(self::group().check_commit("", None, -1, at(0)), Ok(()), "an empty group accepts any commit");
 }
 
 #[test]
-fn a_silent_member_goes_and_a_waiting_one_does_not() {
+fn silent_member_expires_but_member_with_pending_join_does_not() {
     let mut group = stable();
     group.heartbeat("member-1", None, 1, at(14)).expect("alive");
     assert_eq!(group.next_deadline(), Some(at(16)));
@@ -179,25 +179,25 @@ fn a_silent_member_goes_and_a_waiting_one_does_not() {
     let mut group = stable();
     group.join(request(5, "member-2"), at(6));
     group.join(request(6, ""), at(7));
-    assert_eq!(joins(&group.tick(at(16))).len(), 2, "the leader was silent, the others go on without it");
+    assert_eq!(joins(&group.tick(at(16))).len(), 2, "the rebalance completes without the expired leader");
 }
 
 #[test]
-fn a_new_member_does_not_wait_for_as_long_as_the_others_may_take() {
+fn new_member_expires_before_a_long_rebalance_timeout() {
     let mut group = group();
     let hour = Duration::from_secs(3600);
     let patient =
         |waiter| JoinRequest { session_timeout: hour / 2, rebalance_timeout: hour, ..request(waiter, "") };
     group.join(patient(1), at(0));
     assert!(joins(&group.tick(at(3)))[&1].is_ok());
-    assert!(group.join(patient(2), at(10)).is_empty(), "it waits for the first one");
+    assert!(group.join(patient(2), at(10)).is_empty(), "the join waits for the first member");
     assert_eq!(group.next_deadline(), Some(at(910)));
     assert!(group.tick(at(909)).is_empty());
     assert_eq!(joins(&group.tick(at(910))), [(2, Err(GroupError::UnknownMember))].into());
 }
 
 #[test]
-fn whoever_misses_the_round_is_left_out() {
+fn member_that_does_not_rejoin_in_time_is_removed() {
     let mut group = stable();
     group.join(request(3, ""), at(7));
     group.join(request(4, "member-2"), at(7));
@@ -210,18 +210,18 @@ fn whoever_misses_the_round_is_left_out() {
     assert_eq!(told.keys().copied().collect::<Vec<_>>(), [3, 4]);
     let leaders: Vec<_> = told.values().map(|joined| joined.clone().expect("joined").leader).collect();
     assert_eq!(leaders, ["member-2", "member-2"]);
-    // And who joins but never syncs, after the same time.
+    // The sync phase has the same timeout, but it does not apply once the leader's assignment is being written.
     group.sync(sync(9, "member-2", 2, &[]), at(68));
     for second in (68..128).step_by(2) {
         let _ = group.heartbeat("member-2", None, 2, at(second));
         let _ = group.heartbeat("member-3", None, 2, at(second));
         group.tick(at(second));
     }
-    assert_eq!(group.describe().state, "CompletingRebalance", "the leader's share is being written");
+    assert_eq!(group.describe().state, "CompletingRebalance", "the leader's assignment is being written");
 }
 
 #[test]
-fn leaving_is_noticed_at_once() {
+fn leave_triggers_a_rebalance_immediately() {
     let mut group = stable();
     let leaver = |id: &str| Leaver { member_id: id.to_string(), instance_id: None };
     let (outcomes, effects) = group.leave(&[leaver("member-1"), leaver("nobody")], at(7));
@@ -234,7 +234,7 @@ fn leaving_is_noticed_at_once() {
 }
 
 #[test]
-fn who_was_given_an_id_and_never_came_is_missed_by_nobody() {
+fn pending_member_leaves_without_a_rebalance() {
     let mut group = stable();
     let new = JoinRequest { comes_again: true, ..request(7, "") };
     assert_eq!(joins(&group.join(new, at(10)))[&7], Err(GroupError::MemberIdRequired("member-7".into())));
@@ -244,7 +244,7 @@ fn who_was_given_an_id_and_never_came_is_missed_by_nobody() {
 }
 
 #[test]
-fn a_refused_write_is_told_to_its_own_members_though_an_earlier_one_is_under_way() {
+fn failed_write_fails_its_own_requests_while_an_earlier_write_is_in_flight() {
     let mut group = group();
     group.join(of_instance(1, "", "one"), at(0));
     group.tick(at(3));
@@ -267,7 +267,7 @@ fn a_refused_write_is_told_to_its_own_members_though_an_earlier_one_is_under_way
 }
 
 #[test]
-fn each_static_member_hears_what_became_of_its_own_id() {
+fn each_replaced_static_member_gets_its_own_write_result() {
     let mut group = group();
     group.join(of_instance(1, "", "one"), at(0));
     group.join(of_instance(2, "", "two"), at(0));
@@ -277,13 +277,13 @@ fn each_static_member_hears_what_became_of_its_own_id() {
     group.written(1, true, at(6));
     assert_eq!(group.join(of_instance(7, "", "one"), at(7)), [Effect::WriteReplaced(Waiter(7))]);
     assert_eq!(group.join(of_instance(8, "", "two"), at(7)), [Effect::WriteReplaced(Waiter(8))]);
-    // The second write is refused at once, the first one is still under way.
+    // The second write is rejected immediately, while the first is still in flight.
     assert_eq!(replaced(&mut group, 8, false), Err(GroupError::NotWritten));
     assert_eq!(replaced(&mut group, 7, true).expect("written").member_id, "member-7");
 }
 
 #[test]
-fn a_static_member_comes_back_to_its_place() {
+fn static_member_rejoins_without_a_rebalance() {
     let mut group = group();
     group.join(of_instance(1, "", "one"), at(0));
     group.join(of_instance(2, "", "two"), at(0));
@@ -293,16 +293,20 @@ fn a_static_member_comes_back_to_its_place() {
     group.sync(SyncRequest { instance_id: Some("one".into()), ..sync(5, "member-1", 1, &shares) }, at(6));
     group.written(1, true, at(6));
     let effects = group.join(of_instance(7, "", "two"), at(8));
-    assert!(effects.contains(&Effect::WriteReplaced(Waiter(7))), "its new id is written");
-    assert!(joins(&effects).is_empty(), "nobody is told before it is written");
+    assert!(effects.contains(&Effect::WriteReplaced(Waiter(7))), "the new member id is written");
+    assert!(joins(&effects).is_empty(), "no response before the write is durable");
     let joined = replaced(&mut group, 7, true).expect("joined");
-    assert_eq!((joined.member_id.as_str(), joined.generation), ("member-7", 1), "nobody else notices");
+    assert_eq!(
+        (joined.member_id.as_str(), joined.generation),
+        ("member-7", 1),
+        "the generation is unchanged"
+    );
     let told =
         group.sync(SyncRequest { instance_id: Some("two".into()), ..sync(8, "member-7", 1, &[]) }, at(8));
     assert_eq!(syncs(&told)[&8], Ok(Bytes::from("b")));
     assert_eq!(group.heartbeat("member-2", Some("two"), 1, at(8)), Err(GroupError::FencedInstance));
     assert_eq!(group.heartbeat("member-2", None, 1, at(8)), Err(GroupError::UnknownMember));
-    // The leader: told that it leads and has nothing to assign, or, where it would assign, that somebody else leads.
+    // A returning leader is instructed to skip the assignment. An older client is given another leader id instead.
     group.join(of_instance(9, "", "one"), at(9));
     let joined = replaced(&mut group, 9, true).expect("joined");
     assert!(joined.skip_assignment && joined.leader == "member-9" && joined.members.len() == 2);
@@ -316,7 +320,7 @@ fn a_static_member_comes_back_to_its_place() {
 }
 
 #[test]
-fn a_static_member_that_comes_back_for_other_topics_has_everybody_join_again() {
+fn static_member_with_changed_subscription_triggers_a_rebalance() {
     let reads = |topics: &'static [u8], request| {
         let metadata = Bytes::from_static(topics);
         JoinRequest { assignors: vec![Assignor { name: "range".to_string(), metadata }], ..request }
@@ -335,34 +339,37 @@ fn a_static_member_that_comes_back_for_other_topics_has_everybody_join_again() {
 }
 
 #[test]
-fn no_more_members_than_allowed_and_who_has_an_id_has_a_place() {
+fn group_size_limit_counts_pending_members() {
     let mut group = Group::new(GroupOptions { members_max: 2, ..GroupOptions::default() });
     group.join(request(1, ""), at(0));
     let effects = group.join(JoinRequest { comes_again: true, ..request(2, "") }, at(0));
     assert_eq!(joins(&effects)[&2], Err(GroupError::MemberIdRequired("member-2".into())));
     let effects = group.join(request(3, ""), at(0));
     assert_eq!(joins(&effects)[&3], Err(GroupError::Full { max: 2 }));
-    assert!(group.join(request(4, "member-2"), at(0)).is_empty(), "it has been given a place");
+    assert!(group.join(request(4, "member-2"), at(0)).is_empty(), "a pending member is admitted");
     assert_eq!(group.describe().members.len(), 2);
 }
 
 #[test]
-fn members_say_no_more_than_their_group_keeps() {
+fn total_member_metadata_is_limited() {
     let mut group = stable();
     let says = |bytes, request| {
         let metadata = Bytes::from(vec![0; bytes]);
         JoinRequest { assignors: vec![Assignor { name: "range".to_string(), metadata }], ..request }
     };
-    assert!(joins(&group.join(says(5 << 20, request(20, "")), at(7))).is_empty(), "it waits for the others");
+    assert!(
+        joins(&group.join(says(5 << 20, request(20, "")), at(7))).is_empty(),
+        "the join waits for the others"
+    );
     let told = joins(&group.join(says(4 << 20, request(21, "")), at(7)));
     assert!(matches!(told[&21], Err(GroupError::SaysTooMuch { .. })), "{told:?}");
-    // What is kept of a member already does not count twice.
+    // A rejoining member's existing metadata is not counted twice.
     let told = joins(&group.join(says(5 << 20, request(22, "member-20")), at(7)));
     assert_eq!(told, [(20, Err(GroupError::RebalanceInProgress))].into());
 }
 
 #[test]
-fn who_shares_no_assignor_is_refused() {
+fn incompatible_protocol_or_invalid_session_timeout_is_rejected() {
     let mut group = stable();
     let other = vec![Assignor { name: "sticky".into(), metadata: Bytes::new() }];
     let effects = group.join(JoinRequest { assignors: other, ..request(3, "") }, at(7));
@@ -375,7 +382,7 @@ fn who_shares_no_assignor_is_refused() {
 }
 
 #[test]
-fn a_share_that_could_not_be_written_is_told_to_nobody() {
+fn assignment_is_not_sent_if_its_write_fails() {
     let mut group = stable();
     group.join(request(3, "member-1"), at(7));
     group.join(request(4, "member-2"), at(7));
@@ -383,23 +390,23 @@ fn a_share_that_could_not_be_written_is_told_to_nobody() {
     group.sync(sync(5, "member-1", 2, &[("member-1", "a")]), at(7));
     assert_eq!(syncs(&group.written(2, false, at(8)))[&5], Err(GroupError::NotWritten));
     assert_eq!(group.describe().state, "PreparingRebalance");
-    assert_eq!(group.written(2, true, at(9)), [], "too late");
+    assert_eq!(group.written(2, true, at(9)), [], "a late write result is ignored");
 }
 
 #[test]
-fn a_group_that_was_written_comes_back_with_its_members() {
+fn restored_group_keeps_members_and_assignments() {
     let group = stable();
     let mut restored = Group::restore(GroupOptions::default(), group.describe(), at(100));
     assert_eq!(restored.heartbeat("member-2", None, 1, at(105)), Ok(()));
     assert_eq!(syncs(&restored.sync(sync(1, "member-2", 1, &[]), at(105)))[&1], Ok(Bytes::from("b")));
     restored.tick(at(110));
-    assert_eq!(restored.describe().members.len(), 1, "the silent one went after a whole session");
+    assert_eq!(restored.describe().members.len(), 1, "the silent member expired after a full session");
 }
 
-/// Random members that come, go, die and answer late: each request is answered exactly once, generations rise, everybody
-/// stable has a share that the leader of this generation gave.
+/// Members join, leave, crash and respond late at random. Each request must get exactly one response, the generation
+/// must never decrease, and the group must end up empty once all members are silent.
 #[test]
-fn every_request_is_answered_exactly_once() {
+fn every_request_gets_exactly_one_response() {
     let seed: u64 = rand::random();
     println!("seed {seed}");
     let mut random = ChaCha8Rng::seed_from_u64(seed);
@@ -407,7 +414,7 @@ fn every_request_is_answered_exactly_once() {
         let mut group = group();
         let (mut open, mut generation, mut now) = (BTreeSet::new(), 0, 0);
         let mut ids: Vec<String> = vec![String::new()];
-        // Each write ends once; they end in their order, but for those that are refused.
+        // Each write completes once. Successful writes complete in order; a rejected one can complete early.
         let mut writes: Vec<Effect> = Vec::new();
         for waiter in 1..150_u64 {
             now += random.random_range(0..4);
@@ -438,7 +445,7 @@ fn every_request_is_answered_exactly_once() {
                 }
             };
             writes.extend(close(&mut open, &mut ids, effects));
-            assert!(group.generation() >= generation, "generations rise");
+            assert!(group.generation() >= generation, "the generation decreased");
             generation = group.generation();
             assert!(group.next_deadline().is_some() || group.is_empty() || group.describe().state != "Empty");
         }
@@ -451,21 +458,21 @@ fn every_request_is_answered_exactly_once() {
                 writes.extend(close(&mut open, &mut ids, effects));
             }
         }
-        assert!(open.is_empty(), "never answered: {open:?} in {:?}", group.describe());
-        assert!(group.is_empty(), "everybody was silent: {:?}", group.describe());
+        assert!(open.is_empty(), "requests without a response: {open:?} in {:?}", group.describe());
+        assert!(group.is_empty(), "all members should have expired: {:?}", group.describe());
     }
 }
 
-/// A write has ended.
+/// Completes a write.
 fn end(group: &mut Group, write: &Effect, is_durable: bool, now: Monotonic) -> Vec<Effect> {
     match write {
         Effect::Write(generation) => group.written(*generation, is_durable, now),
         Effect::WriteReplaced(waiter) => group.replaced(*waiter, is_durable).into_iter().collect(),
-        other => panic!("{other:?} is no write"),
+        other => panic!("{other:?} is not a write"),
     }
 }
 
-/// Notes who was answered, and gives what is to be written.
+/// Records which requests got a response, and returns the requested writes.
 fn close(open: &mut BTreeSet<u64>, ids: &mut Vec<String>, effects: Vec<Effect>) -> Vec<Effect> {
     let mut writes = Vec::new();
     for effect in effects {
@@ -484,7 +491,7 @@ fn close(open: &mut BTreeSet<u64>, ids: &mut Vec<String>, effects: Vec<Effect>) 
                 continue;
             }
         };
-        assert!(open.remove(&waiter.0), "{waiter:?} was answered twice");
+        assert!(open.remove(&waiter.0), "{waiter:?} got two responses");
     }
     writes
 }

@@ -1,11 +1,11 @@
-//! Time: silent members go, and no round waits for ever. The caller asks for the next moment and calls [`Group::tick`] then;
-//! one timer serves any number of groups.
+//! Session and rebalance timeouts of a classic group. The caller gets the next deadline from the group and calls
+//! [`Group::tick`] at that time, so one timer serves any number of groups.
 
 use super::{Effect, Group, Initial, Member, Phase, after};
 use crate::clock::Monotonic;
 
 impl Group {
-    /// When [`Group::tick`] has something to do, if nothing happens before.
+    /// Returns when [`Group::tick`] must be called next, unless another event comes first.
     pub fn next_deadline(&self) -> Option<Monotonic> {
         let of_phase = match self.phase {
             Phase::Preparing { until, .. } | Phase::Completing { until, is_writing: false } => Some(until),
@@ -16,7 +16,7 @@ impl Group {
         of_phase.into_iter().chain(of_members).chain(of_pending).min()
     }
 
-    /// Time has passed.
+    /// Removes expired members and ends the current phase if it has timed out.
     pub fn tick(&mut self, now: Monotonic) -> Vec<Effect> {
         let mut effects = Vec::new();
         let before = self.pending.len();
@@ -39,7 +39,7 @@ impl Group {
         effects
     }
 
-    /// A member is gone: the others share anew, or the round that waited for it ends.
+    /// After a member was removed, starts a rebalance or ends a join phase that was waiting only for that member.
     pub(super) fn after_loss(&mut self, now: Monotonic) -> Vec<Effect> {
         match self.phase {
             Phase::Empty => Vec::new(),
@@ -62,7 +62,7 @@ impl Group {
             }
             Phase::Preparing { until, initial: None } if until <= now => self.begin_generation(now),
             Phase::Completing { until, is_writing: false } if until <= now => {
-                // Whoever did not ask for its share has not noticed the new generation.
+                // A member that has not synced has missed the new generation.
                 let late: Vec<String> = self
                     .members
                     .iter()

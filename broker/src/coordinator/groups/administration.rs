@@ -1,4 +1,4 @@
-//! What administrators ask of groups, and do to those that have no member.
+//! Admin operations: list and describe groups, reset the offsets of empty groups, and delete empty groups.
 
 use super::{Entry, Groups, Place, Record, offset_records, tombstones};
 use crate::coordinator::{
@@ -9,32 +9,33 @@ use crate::coordinator::{
 use std::collections::{BTreeMap, BTreeSet};
 use thiserror::Error;
 
-/// Why a group is not deleted.
+/// Why a group or its offsets cannot be deleted or reset.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum DeleteGroupError {
-    /// Nothing is known of it.
-    #[error("there is no such group")]
+    /// The group does not exist.
+    #[error("the group does not exist")]
     NotFound,
-    /// It has members.
+    /// The group has members.
     #[error("the group has members: stop them first")]
     NotEmpty,
 }
 
 impl Groups {
-    /// A group for an administrator.
+    /// Describes one group. Returns `None` if it does not exist.
     pub fn describe(&self, group: &str) -> Option<Description> {
         self.groups.get(group).map(Entry::describe)
     }
 
-    /// All groups by name.
+    /// Describes all groups, in name order.
     pub fn list(&self) -> impl Iterator<Item = (&str, Description)> {
         self.groups.iter().map(|(group, entry)| (group.as_str(), entry.describe()))
     }
 
-    /// Records by which an administrator says where a group shall go on; when they are durable, [`Groups::committed`] follows.
+    /// Returns the records for an offset reset by an administrator. Once they are durable, the caller calls
+    /// [`Groups::committed`].
     ///
     /// # Errors
-    /// It has members: they would not notice, and commit over it.
+    /// The group has members. They would not notice the reset and would overwrite it with their next commit.
     pub fn set_offsets(
         &self,
         group: &str,
@@ -46,11 +47,11 @@ impl Groups {
         }
     }
 
-    /// Records that forget a group without members, with the offsets that they name; when they are durable,
-    /// [`Groups::forget`] follows.
+    /// Returns the tombstones that delete an empty group, and the partitions whose offsets they remove. Once they are
+    /// durable, the caller calls [`Groups::forget`].
     ///
     /// # Errors
-    /// There is none, or it has members.
+    /// The group does not exist or has members.
     pub fn delete(&mut self, group: &str) -> Result<(Vec<Record>, Vec<Place>), DeleteGroupError> {
         let entry = self.groups.get_mut(group).ok_or(DeleteGroupError::NotFound)?;
         if !entry.has_no_member() {
@@ -65,10 +66,10 @@ impl Groups {
         Ok((records, entry.offsets.keys().cloned().collect()))
     }
 
-    /// Topics whose offsets a group needs: those that its members read.
+    /// Returns the topics that the group's members subscribe to. Their offsets must not be deleted.
     ///
     /// # Errors
-    /// There is no such group, or it has members that do not say what they read.
+    /// The group does not exist, or a member's subscription cannot be parsed.
     pub fn topics_in_use(&self, group: &str) -> Result<BTreeSet<String>, DeleteGroupError> {
         let entry = self.groups.get(group).ok_or(DeleteGroupError::NotFound)?;
         let subscriptions = entry.group.subscriptions().map(|metadata| topics_of(&metadata));

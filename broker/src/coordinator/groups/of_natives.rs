@@ -1,5 +1,5 @@
-//! What is particular to groups of clients over gRPC. Their offsets are those of the name: a client of the Kafka protocol goes on
-//! where such a group stopped, and the other way round.
+//! Operations on native (gRPC) groups. Offsets belong to the group name, so a Kafka client resumes where a native group
+//! stopped, and vice versa.
 
 use super::{Entry, Groups, Place, Record, offset_records};
 use crate::{
@@ -14,32 +14,32 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A member's commit.
+/// An offset commit from a native member.
 #[derive(Clone, Debug)]
 pub struct NativeCommit {
-    /// Who commits.
+    /// The sender's member id.
     pub member_id: String,
-    /// In which of its epochs.
+    /// The member epoch in which the commit was sent.
     pub epoch: i32,
-    /// Rises with every commit of the member.
+    /// A sequence number that increases with each of the member's commits.
     pub number: u64,
-    /// What it commits.
+    /// The offsets to commit.
     pub offsets: BTreeMap<Place, CommittedOffset>,
 }
 
-/// A commit that was checked.
+/// A validated commit, split into accepted and rejected partitions.
 #[derive(Debug)]
 pub struct CheckedCommit {
-    /// What is to be written.
+    /// The records to write.
     pub records: Vec<Record>,
-    /// What they say.
+    /// The accepted offsets, which `records` encode.
     pub offsets: BTreeMap<Place, CommittedOffset>,
-    /// What the member must not commit (any more).
+    /// Partitions that the member does not own, or no longer owns.
     pub refused: BTreeSet<Place>,
 }
 
 impl Groups {
-    /// A heartbeat of a native member; the group is made if there is none.
+    /// Handles a native member's heartbeat. Creates the group if it does not exist.
     pub fn native_heartbeat(
         &mut self,
         group: &str,
@@ -62,10 +62,10 @@ impl Groups {
         effects.unwrap_or_default()
     }
 
-    /// A native member leaves.
+    /// Removes a member from a native group.
     ///
     /// # Errors
-    /// There is no such member.
+    /// The member is unknown.
     pub fn native_leave(
         &mut self,
         group: &str,
@@ -76,14 +76,14 @@ impl Groups {
             .unwrap_or(Err(NativeError::UnknownMember))
     }
 
-    /// The group's record for [`NativeEffect::Write`], as it is now.
+    /// Encodes the group's current state, for [`NativeEffect::Write`].
     pub fn native_record_of(&self, group: &str, now_ms: i64) -> Option<Record> {
         let entry = self.groups.get(group)?;
         let key = encode_key(&Key::Native(group.to_string()));
         Some(Record { key, value: Some(encode_native(&entry.native.to_written(), now_ms)) })
     }
 
-    /// What [`NativeEffect::Write`] asked for is durable, or could not be written, and why.
+    /// Reports the result of a [`NativeEffect::Write`].
     pub fn native_written(
         &mut self,
         group: &str,
@@ -98,16 +98,16 @@ impl Groups {
         effects.unwrap_or_default()
     }
 
-    /// Records that commit what a native member may commit of this; when they are durable, [`Groups::committed`] makes it
-    /// visible.
+    /// Validates a native member's commit and returns records for the partitions that it may commit. Once they are
+    /// durable, the caller makes the offsets visible with [`Groups::committed`].
     ///
     /// # Errors
-    /// It may commit nothing.
+    /// The whole commit is rejected: the member is unknown, or its epoch or sequence number is invalid.
     pub fn native_commit(&mut self, group: &str, commit: NativeCommit) -> Result<CheckedCommit, NativeError> {
         let NativeCommit { member_id, epoch, number, mut offsets } = commit;
         let held = |((_, index), committed): (&Place, &CommittedOffset)| TopicPartition {
             topic: committed.topic,
-            // No partition has a negative number, and nobody holds the highest one.
+            // Map a negative index to `u32::MAX`, which no member owns.
             partition: PartitionIndex(u32::try_from(*index).unwrap_or(u32::MAX)),
         };
         let who = (member_id.as_str(), epoch);

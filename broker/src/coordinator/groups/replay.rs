@@ -1,4 +1,4 @@
-//! What groups were, from the records that say so. Records come in any order, repeated, and without those that compaction
+//! Rebuilds groups from the records of the offsets topic. Tolerates any order, duplicates, and records that compaction
 //! removed.
 
 use super::{Entry, Groups};
@@ -14,17 +14,17 @@ use crate::{
 use bytes::Bytes;
 
 impl Groups {
-    /// Takes a record that was written by this or an earlier coordinator.
+    /// Applies a record that this or an earlier coordinator wrote.
     ///
     /// # Errors
-    /// It cannot be read; nothing changed.
+    /// The record cannot be decoded. No state has changed.
     pub fn replay(
         &mut self,
         (key, value): (&Bytes, Option<&Bytes>),
         written_ms: i64,
         (now, now_ms): (Monotonic, i64),
     ) -> Result<(), RecordError> {
-        // When it was written counts, and not when it is read: else groups that nobody uses outlive every restart.
+        // Use the write time, not the replay time. Otherwise every restart would postpone the expiry of unused groups.
         let written_ms = if written_ms < 0 { now_ms } else { written_ms.min(now_ms) };
         let options = self.options.clone();
         match decode_key(key)? {
@@ -33,7 +33,7 @@ impl Groups {
                 let written = value.map(decode_group).transpose()?;
                 let restored = match written {
                     Some(written) => Group::restore(options, written, now),
-                    // Its offsets have records of their own.
+                    // The group's offsets have their own tombstones.
                     None => Group::new(options),
                 };
                 self.replace(&group, written_ms, |entry| entry.group = restored);
@@ -65,7 +65,7 @@ impl Groups {
         Ok(())
     }
 
-    /// The replay is over: groups of which it left nothing go, and the sessions of members begin.
+    /// Ends the replay: drops groups that have no state and starts the members' session timers.
     pub fn finish_replay(&mut self, now: Monotonic) {
         self.groups.retain(|_, entry| !entry.is_blank());
         self.deadlines.clear();
@@ -77,7 +77,7 @@ impl Groups {
         }
     }
 
-    /// Takes what was written of a group's members.
+    /// Replaces a group's membership with the replayed state that `act` installs.
     fn replace(&mut self, group: &str, written_ms: i64, act: impl FnOnce(&mut Entry)) {
         let options = &self.options;
         self.groups.entry(group.to_string()).or_insert_with(|| Entry::new(options));

@@ -1,4 +1,4 @@
-//! Many groups: what is committed, written, replayed, deleted and forgotten.
+//! Tests of `Groups`: offset commits, writes, replay, deletion and expiry.
 
 mod natives;
 
@@ -45,12 +45,12 @@ fn offsets(offset: i64, committed_ms: i64) -> BTreeMap<Place, CommittedOffset> {
     [(("topic".to_string(), 0), committed.clone()), (("topic".to_string(), 1), committed)].into()
 }
 
-/// Ages at this moment, by a clock that was always right.
+/// Returns a function that computes ages at `now_ms`, assuming that the clock never jumped.
 fn aged(now_ms: i64) -> impl Fn(i64) -> i64 {
     move |stamp_ms| now_ms - stamp_ms
 }
 
-/// A group with one member at generation 1; the records that were written.
+/// Creates a group with one member at generation 1. Returns the records that were written.
 fn with_member(groups: &mut Groups) -> Vec<Record> {
     assert!(groups.join("g", join(1), at(0)).is_empty());
     let effects = groups.tick(at(3)).classic;
@@ -82,7 +82,7 @@ fn replayed(records: &[Record]) -> Groups {
 }
 
 #[test]
-fn an_offset_is_told_once_it_is_durable_and_comes_back() {
+fn offset_is_visible_once_durable_and_survives_replay() {
     let mut groups = Groups::new(GroupOptions::default());
     let mut records = with_member(&mut groups);
     let refused = groups.commit("g", &nobody(), &offsets(5, 0), at(4));
@@ -97,14 +97,14 @@ fn an_offset_is_told_once_it_is_durable_and_comes_back() {
     assert_eq!(again.offset("g", &place), groups.offset("g", &place));
     assert_eq!(again.describe("g").map(|group| group.members.len()), Some(1));
     assert_eq!(again.heartbeat("g", &member(1), at(55)), Ok(()));
-    // The member is silent from then on.
+    // The member sends no more heartbeats.
     assert_eq!(again.next_deadline(), Some(at(65)));
     again.tick(at(65));
     assert_eq!(again.describe("g").map(|group| group.state), Some("Empty"));
 }
 
 #[test]
-fn a_group_that_only_commits_needs_no_member() {
+fn commit_without_membership_creates_the_group() {
     let mut groups = Groups::new(GroupOptions::default());
     let records = groups.commit("simple", &nobody(), &offsets(9, 0), at(0)).expect("may commit");
     groups.committed("simple", offsets(9, 0), 0);
@@ -115,7 +115,7 @@ fn a_group_that_only_commits_needs_no_member() {
 }
 
 #[test]
-fn what_was_deleted_does_not_come_back() {
+fn deleted_offsets_and_groups_stay_deleted_after_replay() {
     let mut groups = Groups::new(GroupOptions::default());
     let mut records = with_member(&mut groups);
     assert_eq!(groups.delete("g"), Err(DeleteGroupError::NotEmpty));
@@ -137,7 +137,7 @@ fn what_was_deleted_does_not_come_back() {
     assert_eq!(groups.list().count(), 0);
     let again = replayed(&records);
     assert_eq!((again.list().count(), again.next_deadline()), (0, None));
-    // Compaction keeps the last record of each key, in any case in some order.
+    // Compaction keeps the last record of each key. Replay them in a different order.
     let last: BTreeMap<_, _> = records.iter().map(|record| (record.key.clone(), record.clone())).collect();
     let kept: Vec<Record> = last.into_values().rev().collect();
     assert_eq!(replayed(&kept).list().count(), 0);
@@ -159,11 +159,11 @@ fn unused_groups_expire_and_used_ones_do_not() {
 }
 
 #[test]
-fn a_restart_makes_no_unused_group_younger() {
+fn replay_does_not_postpone_expiry() {
     const DAY_MS: i64 = 86_400_000;
     let week = Duration::from_secs(7 * 86_400);
     let mut groups = Groups::new(GroupOptions::default());
-    let records = groups.commit("g", &nobody(), &offsets(5, 0), at(4)).expect("nobody else is there");
+    let records = groups.commit("g", &nobody(), &offsets(5, 0), at(4)).expect("the group has no members");
     let mut again = Groups::new(GroupOptions::default());
     for record in &records {
         again.replay((&record.key, record.value.as_ref()), 0, (at(50), 6 * DAY_MS)).expect("a record");
@@ -173,7 +173,7 @@ fn a_restart_makes_no_unused_group_younger() {
 }
 
 #[test]
-fn bytes_that_are_no_record_change_nothing() {
+fn undecodable_record_changes_nothing() {
     let mut groups = Groups::new(GroupOptions::default());
     let key = encode_key(&Key::Group("g".into()));
     for (key, value) in [(Bytes::from("x"), None), (key, Some(Bytes::from("\0\x03\0")))] {
@@ -183,19 +183,19 @@ fn bytes_that_are_no_record_change_nothing() {
 }
 
 #[test]
-fn a_refused_request_leaves_no_group_behind() {
+fn rejected_join_does_not_create_a_group() {
     let mut groups = Groups::new(GroupOptions::default());
     let refused = groups.join("g", JoinRequest { session_timeout: Duration::ZERO, ..join(1) }, at(0));
     assert!(matches!(&refused[..], [Effect::Joined(_, Err(_))]), "{refused:?}");
     assert_eq!(groups.list().count(), 0);
     groups.join("g", JoinRequest { comes_again: true, ..join(2) }, at(0));
-    assert_eq!(groups.list().count(), 1, "its member is awaited");
+    assert_eq!(groups.list().count(), 1, "the member is pending");
     groups.tick(at(10));
-    assert_eq!((groups.list().count(), groups.next_deadline()), (0, None), "it did not come");
+    assert_eq!((groups.list().count(), groups.next_deadline()), (0, None), "the pending member expired");
 }
 
 #[test]
-fn sessions_begin_when_everything_is_read() {
+fn sessions_start_when_replay_finishes() {
     let mut groups = Groups::new(GroupOptions::default());
     let records = with_member(&mut groups);
     let mut again = Groups::new(GroupOptions::default());
@@ -209,7 +209,7 @@ fn sessions_begin_when_everything_is_read() {
 }
 
 #[test]
-fn a_group_that_comes_back_with_members_does_not_expire_once_they_leave() {
+fn retention_of_replayed_group_starts_when_its_last_member_leaves() {
     const DAY_MS: i64 = 86_400_000;
     let mut groups = Groups::new(GroupOptions::default());
     let mut records = with_member(&mut groups);
@@ -224,7 +224,7 @@ fn a_group_that_comes_back_with_members_does_not_expire_once_they_leave() {
 }
 
 #[test]
-fn offsets_in_use_are_those_of_topics_that_members_read() {
+fn topics_in_use_are_the_subscribed_topics() {
     let mut groups = Groups::new(GroupOptions::default());
     assert_eq!(groups.topics_in_use("g"), Err(DeleteGroupError::NotFound));
     groups.committed("g", offsets(1, 0), 0);
@@ -234,17 +234,17 @@ fn offsets_in_use_are_those_of_topics_that_members_read() {
     groups.join("g", JoinRequest { assignors, ..join(1) }, at(0));
     assert_eq!(groups.topics_in_use("g"), Ok(["topic".to_string()].into()));
     groups.join("g", join(2), at(0));
-    assert_eq!(groups.topics_in_use("g"), Err(DeleteGroupError::NotEmpty), "nobody knows what it reads");
+    assert_eq!(groups.topics_in_use("g"), Err(DeleteGroupError::NotEmpty), "a subscription cannot be parsed");
 }
 
 #[test]
-fn who_joins_or_commits_while_a_group_is_deleted_is_not_forgotten() {
+fn join_and_commit_during_group_deletion_are_kept() {
     let mut groups = Groups::new(GroupOptions::default());
     groups.committed("g", offsets(1, 0), 0);
     let place = ("later".to_string(), 0);
     let later: BTreeMap<_, _> = offsets(2, 0).into_values().take(1).map(|it| (place.clone(), it)).collect();
     let written = groups.commit("g", &nobody(), &later, at(0)).expect("may commit");
-    let (deleted, places) = groups.delete("g").expect("nobody is in it");
+    let (deleted, places) = groups.delete("g").expect("the group is empty");
     let records = [written, deleted].concat();
     groups.committed("g", later, 0);
     groups.join("g", join(1), at(0));
@@ -254,21 +254,21 @@ fn who_joins_or_commits_while_a_group_is_deleted_is_not_forgotten() {
     assert_eq!(left, [place]);
     let again = replayed(&records);
     assert_eq!(again.offsets("g").map(|(place, _)| place.clone()).collect::<Vec<_>>(), left);
-    assert!(!groups.tick(at(3)).classic.is_empty(), "the round goes on");
+    assert!(!groups.tick(at(3)).classic.is_empty(), "the rebalance continues");
 }
 
 #[test]
-fn a_first_round_without_delay_ends_at_once() {
+fn initial_rebalance_without_delay_ends_immediately() {
     let options = GroupOptions { initial_rebalance_delay: Duration::ZERO, ..GroupOptions::default() };
     let mut groups = Groups::new(options);
     assert!(groups.join("g", join(1), at(0)).is_empty());
     assert!(groups.join("g", join(2), at(0)).is_empty());
     assert_eq!(groups.next_deadline(), Some(at(0)));
-    assert_eq!(groups.tick(at(0)).classic.len(), 2, "both are told");
+    assert_eq!(groups.tick(at(0)).classic.len(), 2, "both members get a response");
 }
 
 #[test]
-fn static_members_without_time_to_join_do_not_keep_the_clock_busy() {
+fn static_member_with_zero_rebalance_timeout_does_not_spin_the_timer() {
     let mut groups = Groups::new(GroupOptions::default());
     let of_instance = |waiter, instance: &str| JoinRequest {
         instance_id: Some(instance.to_string()),
@@ -288,15 +288,15 @@ fn static_members_without_time_to_join_do_not_keep_the_clock_busy() {
     };
     assert_eq!(groups.sync("g", request, at(3)), [Effect::Write(1)]);
     groups.written("g", (1, true), (at(3), 0));
-    // Somebody comes and goes. The static member says nothing, and has until its session is over.
+    // Another member joins and leaves. The static member is silent and stays until its session expires.
     groups.join("g", JoinRequest { rebalance_timeout: Duration::ZERO, ..join(3) }, at(4));
     groups.leave("g", &[Leaver { member_id: "member-3".into(), instance_id: None }], at(4));
     let (mut now, mut turns) = (at(4), 0);
     while let Some(next) = groups.next_deadline() {
-        assert!(next > now, "{next:?} is not behind {now:?}");
+        assert!(next > now, "{next:?} is not after {now:?}");
         (now, turns) = (next, turns + 1);
         groups.tick(now);
-        assert!(turns < 1000, "no end");
+        assert!(turns < 1000, "the deadlines never end");
     }
     assert_eq!(groups.describe("g").map(|group| group.state), Some("Empty"));
 }

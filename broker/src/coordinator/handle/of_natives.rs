@@ -1,4 +1,4 @@
-//! What the broker asks of groups of clients over gRPC.
+//! The coordinator's API for native (gRPC) groups.
 
 use super::{Coordinator, answer_of, check_metadata};
 use crate::{
@@ -15,10 +15,11 @@ use std::{collections::BTreeSet, sync::Arc};
 use tokio::sync::oneshot;
 
 impl Coordinator {
-    /// A member's heartbeat; answered when there is news for it, or after the time that it waits.
+    /// Handles a heartbeat and sets its `waiter`. Returns when the member has a new assignment or the heartbeat's wait
+    /// time has elapsed.
     ///
     /// # Errors
-    /// See [`CoordinatorError`]. The waiter of the heartbeat is set here.
+    /// See [`CoordinatorError`].
     pub async fn native_heartbeat(&self, group: &str, mut beat: Beat) -> Result<Directive, CoordinatorError> {
         let image = Arc::clone(&self.inner.tools.images.borrow());
         let lookup = |name: &str| -> Option<(TopicId, u32)> {
@@ -33,7 +34,7 @@ impl Coordinator {
         answer_of(answered).await
     }
 
-    /// A member leaves.
+    /// Removes a member from a native group.
     ///
     /// # Errors
     /// See [`CoordinatorError`].
@@ -46,7 +47,8 @@ impl Coordinator {
         Ok(left?)
     }
 
-    /// Commits what a member may commit of this, which is durable when this returns; what it must not commit comes back.
+    /// Commits the offsets of partitions that the member owns, and returns the rejected partitions. The accepted
+    /// offsets are durable when this returns.
     ///
     /// # Errors
     /// See [`CoordinatorError`].
@@ -73,7 +75,7 @@ impl Coordinator {
         Ok(refused)
     }
 
-    /// Lets the groups decide, and carries out what they want.
+    /// Runs `act` under the shard's lock and performs the effects that it returns.
     fn decide_native<T>(
         &self,
         group: &str,

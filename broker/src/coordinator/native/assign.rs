@@ -1,17 +1,17 @@
-//! Who should read which partition: a pure function of who is there, what they want, and what each of them reads now.
+//! The balanced, sticky assignor of native groups: a pure function of the members, their subscriptions and their
+//! current partitions.
 //!
-//! What always holds: every partition that anybody wants has exactly one reader, who wants it; no partition could go to
-//! somebody else, alone or in a chain of such steps, so that the most loaded one of them would have less; and nothing moves
-//! that does not have to for that.
+//! Invariants: every partition of a subscribed topic has exactly one owner, which subscribes to it. No move or chain of
+//! moves could balance the members involved any better. A partition moves only if these rules require it.
 
 use super::Catalog;
 use crate::ids::{PartitionIndex, TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// What each member wants, by its id.
+/// Subscribed topics by member id.
 pub(super) type Wishes<'a> = BTreeMap<&'a str, BTreeSet<TopicId>>;
 
-/// The reader of each partition. `readers`: who has it now, where anybody does.
+/// Returns the new owner of each partition. `readers` has the current owners, if any.
 pub(super) fn assign<'a>(
     wishes: &Wishes<'a>,
     catalog: &Catalog,
@@ -37,13 +37,13 @@ pub(super) fn assign<'a>(
     shares.into_readers()
 }
 
-/// What everybody has so far.
+/// The assignment under construction.
 struct Shares<'a> {
-    /// Who wants each topic.
+    /// The subscribers of each topic.
     takers: BTreeMap<TopicId, BTreeSet<&'a str>>,
-    /// By member and topic: the partitions.
+    /// Assigned partitions by member and topic.
     shares: BTreeMap<&'a str, BTreeMap<TopicId, BTreeSet<PartitionIndex>>>,
-    /// How many each has.
+    /// Partition count by member.
     loads: BTreeMap<&'a str, usize>,
 }
 
@@ -73,13 +73,13 @@ impl<'a> Shares<'a> {
         *self.loads.entry(member).or_default() += 1;
     }
 
-    /// The first by name of those who have least among those who want this topic.
+    /// Returns the topic's subscriber with the fewest partitions. A tie goes to the first by member id.
     fn least_loaded(&self, topic: TopicId) -> Option<&'a str> {
         self.takers.get(&topic)?.iter().copied().min_by_key(|member| self.load(member))
     }
 
-    /// Takes one partition off somebody who has at least two more than the one who gets one more for it; `false`: there is
-    /// nobody like that.
+    /// Shifts one partition of load from a member to another that has at least two fewer. Returns `false` if no such
+    /// move exists.
     fn improve(&mut self) -> bool {
         let least = self.loads.values().min().copied().unwrap_or(0);
         let mut loaded: Vec<&'a str> =
@@ -96,8 +96,8 @@ impl<'a> Shares<'a> {
         false
     }
 
-    /// The shortest chain of hand-overs from a member to the one who has least of all that can be reached, if that one has
-    /// at least two fewer.
+    /// Searches breadth-first for the shortest chain of moves from `start` to the least loaded reachable member.
+    /// Returns `None` unless that member has at least two partitions fewer.
     fn path_from(&self, start: &'a str) -> Option<Vec<(&'a str, TopicId, &'a str)>> {
         let mut came_by: BTreeMap<&'a str, (&'a str, TopicId)> = BTreeMap::new();
         let (mut seen, mut queue) = (BTreeSet::new(), VecDeque::from([start]));

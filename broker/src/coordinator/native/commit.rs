@@ -1,23 +1,24 @@
-//! Who may commit what: the one who holds a partition, in the epoch in which it was given or a later one.
+//! Commit validation: a member may commit for a partition that it owns, in the epoch in which it received the partition
+//! or a later one.
 
 use super::{NativeError, NativeGroup};
 use crate::ids::TopicPartition;
 
-/// What a commit is allowed for, and what not.
+/// The result of commit validation for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommitPlace {
-    /// The partition.
+    /// The partition that was checked.
     pub partition: TopicPartition,
-    /// Whether the member holds it, since that epoch.
+    /// Whether the member has owned the partition since the commit's epoch or earlier.
     pub is_allowed: bool,
 }
 
 impl NativeGroup {
-    /// Whether a member may commit in these partitions, one by one. `number` rises with every commit of a member: one that was
-    /// overtaken by a later one is stale.
+    /// Checks for each partition whether the member may commit. `number` increases with each of the member's commits; a
+    /// commit that arrives after a later one is stale.
     ///
     /// # Errors
-    /// It may commit nothing: it is no member, or its epoch or the commit is of the past.
+    /// The whole commit is rejected: the member is unknown, the epoch is ahead of the member's, or `number` is stale.
     pub fn check_commit(
         &mut self,
         (member_id, epoch): (&str, i32),

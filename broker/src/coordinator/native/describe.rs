@@ -1,4 +1,5 @@
-//! A native group for an administrator, in the words of the classic protocol, and as it is written and read back.
+//! Describes a native group in the classic protocol's terms for admin requests, and converts it to and from its stored
+//! form.
 
 use super::{GroupOptions, Held, NativeGroup, NativeMember, Profile};
 use crate::{
@@ -10,38 +11,38 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The name of what `assign` does, where one is asked for.
+/// The assignor name that descriptions report for `assign`.
 const ASSIGNOR: &str = "cairn-balanced";
 
-/// A group as it is written and read back.
+/// The stored form of a native group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WrittenGroup {
     /// The group's epoch.
     pub epoch: i32,
-    /// Names of the topics of which somebody holds a partition.
+    /// Names of the topics in which a member owns a partition.
     pub names: BTreeMap<TopicId, String>,
-    /// Its members.
+    /// The group's members.
     pub members: Vec<WrittenMember>,
 }
 
-/// A member as it is written and read back.
+/// The stored form of a native member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WrittenMember {
-    /// Its id.
+    /// The member id.
     pub id: String,
-    /// What it says of itself.
+    /// The member's identity, timeouts and subscription.
     pub profile: Profile,
-    /// Its epoch.
+    /// The member epoch.
     pub epoch: i32,
-    /// What it shall read.
+    /// Partitions assigned to the member.
     pub assigned: Held,
-    /// What it shall give up.
+    /// Partitions that the member must release.
     pub releasing: Held,
 }
 
 impl NativeGroup {
-    /// What is known of it. Metadata and assignments are encoded as clients of the Kafka protocol do it, so that its tools
-    /// can show them.
+    /// Returns a snapshot of the group. Subscriptions and assignments use the Kafka consumer encoding, so that Kafka's
+    /// tools can display them.
     pub fn describe(&self) -> Description {
         let state = match () {
             () if self.members.is_empty() => "Empty",
@@ -59,7 +60,7 @@ impl NativeGroup {
         }
     }
 
-    /// Whether everybody reads what they should.
+    /// Whether every member has confirmed its target assignment.
     fn is_settled(&self) -> bool {
         let reads = |(partition, id): (&TopicPartition, &String)| {
             self.members.get(id).is_some_and(|member| member.assigned.contains_key(partition))
@@ -88,7 +89,7 @@ impl NativeGroup {
         DescribedMember { id: id.to_owned(), member }
     }
 
-    /// The group as it is written.
+    /// Returns the group's stored form.
     pub fn to_written(&self) -> WrittenGroup {
         let written = |(id, member): (&String, &NativeMember)| WrittenMember {
             id: id.clone(),
@@ -101,7 +102,7 @@ impl NativeGroup {
         WrittenGroup { epoch: self.epoch, names: self.names.clone(), members }
     }
 
-    /// A group that was written. Its sessions begin with [`NativeGroup::begin_sessions`].
+    /// Restores a group from its stored form. [`NativeGroup::begin_sessions`] starts the session timers.
     pub fn restore(options: GroupOptions, written: WrittenGroup) -> Self {
         let mut group = Self::new(options);
         (group.epoch, group.names) = (written.epoch, written.names);
@@ -113,7 +114,7 @@ impl NativeGroup {
 }
 
 impl WrittenGroup {
-    /// Whether no partition is held twice, and no member there twice.
+    /// Whether every member id is unique and no partition is owned twice.
     pub fn is_consistent(&self) -> bool {
         let (mut held, mut ids): (BTreeSet<TopicPartition>, BTreeSet<&str>) = Default::default();
         self.members.iter().all(|member| {

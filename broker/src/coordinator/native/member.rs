@@ -1,4 +1,4 @@
-//! One member of a native group: what it wants, what it may be reading, and what it was told last.
+//! One member of a native group: its subscription, the partitions that it may be reading, and its latest assignment.
 
 use super::Beat;
 use crate::{clock::Monotonic, coordinator::group::Waiter, ids::TopicPartition};
@@ -7,28 +7,28 @@ use std::{
     time::Duration,
 };
 
-/// Partitions, each with the member epoch in which it was given: a commit of an earlier one is stale.
+/// Owned partitions, each with the member epoch in which it was assigned. A commit from an earlier epoch is stale.
 pub type Held = BTreeMap<TopicPartition, i32>;
 
-/// What a member says of itself; all of it comes with every heartbeat.
+/// A member's identity, timeouts and subscription. Every heartbeat carries all of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Profile {
-    /// Its name across restarts, if it is a static member.
+    /// The instance id, if this is a static member.
     pub instance_id: Option<String>,
-    /// As the client calls itself.
+    /// The client id that the member reports.
     pub client_id: String,
-    /// Where it connected from.
+    /// The address that the client connected from.
     pub client_host: String,
-    /// Silence for so long ends its membership.
+    /// The member is removed after this long without a heartbeat.
     pub session_timeout: Duration,
-    /// It needs at most so long to give partitions up.
+    /// How long the member may take to release revoked partitions.
     pub rebalance_timeout: Duration,
-    /// The topics that it wants to read, by name.
+    /// Names of the subscribed topics.
     pub topics: BTreeSet<String>,
 }
 
 impl Profile {
-    /// About as many bytes as it has when it is written.
+    /// Approximate encoded size in bytes.
     pub(super) fn bytes(&self) -> usize {
         let names: usize = self.topics.iter().map(|name| name.len() + 2).sum();
         names
@@ -38,42 +38,42 @@ impl Profile {
     }
 }
 
-/// What a group remembers of a member.
+/// A native group's state for one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NativeMember {
-    /// What it says of itself.
+    /// The member's identity, timeouts and subscription.
     pub profile: Profile,
-    /// Rises with everything that it is told; 1 is the first.
+    /// The member epoch. Starts at 1 and increases with each new assignment.
     pub epoch: i32,
-    /// What it shall read.
+    /// Partitions assigned to the member.
     pub assigned: Held,
-    /// What it shall give up, and may still be reading.
+    /// Revoked partitions, which the member may still be reading.
     pub releasing: Held,
-    /// It has said that it did what it was told: it reads nothing but `assigned`.
+    /// Whether the member has confirmed its epoch, and so reads only `assigned`.
     pub(super) is_confirmed: bool,
-    /// The group's version in which its epoch was made: it is told once that is durable.
+    /// The group version that created the member's epoch. The epoch is sent only once that version is durable.
     pub(super) version: u64,
-    /// The number of its latest commit: an earlier one that comes later is not taken.
+    /// Sequence number of the latest commit. An earlier commit that arrives late is rejected.
     pub(super) commit_number: u64,
-    /// When its session ends.
+    /// When the session expires.
     pub(super) expires: Monotonic,
-    /// Until when it has to confirm.
+    /// The deadline for confirming the current epoch.
     pub(super) confirm_by: Monotonic,
-    /// Its heartbeat that waits for news.
+    /// The pending heartbeat, if any.
     pub(super) waiting: Option<Waiting>,
 }
 
-/// A heartbeat that waits for news.
+/// A heartbeat that is waiting for a new assignment (a long poll).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Waiting {
     pub(super) waiter: Waiter,
-    /// The latest epoch that the member was told of.
+    /// The latest epoch that the member has received.
     pub(super) known_epoch: i32,
     pub(super) until: Monotonic,
 }
 
 impl NativeMember {
-    /// One that has just come.
+    /// Creates a member that has just joined.
     pub(super) fn new(profile: Profile, version: u64, now: Monotonic) -> Self {
         let mut member = Self::restored(profile, 1, (Held::new(), Held::new()));
         (member.is_confirmed, member.version) = (true, version);
@@ -81,7 +81,8 @@ impl NativeMember {
         member
     }
 
-    /// One that was written: what it had been told, and whether it had done that is not known.
+    /// Restores a stored member. It starts unconfirmed, because the record does not show whether it applied its
+    /// assignment.
     pub(super) fn restored(profile: Profile, epoch: i32, (assigned, releasing): (Held, Held)) -> Self {
         Self {
             profile,
@@ -97,12 +98,12 @@ impl NativeMember {
         }
     }
 
-    /// Its session begins anew.
+    /// Restarts the session timer.
     pub(super) fn refresh(&mut self, now: Monotonic) {
         self.expires = after(now, self.profile.session_timeout);
     }
 
-    /// Takes what a heartbeat says. Whether its wishes are others now, and whether it gave something up.
+    /// Applies a heartbeat. Returns whether the subscription changed and whether the heartbeat confirmed the epoch.
     pub(super) fn hear(&mut self, beat: &Beat, now: Monotonic) -> Heard {
         let wishes_changed = self.profile.topics != beat.profile.topics;
         let instance_id = self.profile.instance_id.take();
@@ -116,7 +117,8 @@ impl NativeMember {
         Heard { wishes_changed, confirms }
     }
 
-    /// Tells it to read this from now on; `false`: it does already. What it has keeps the epoch in which it was given.
+    /// Gives the member a new assignment in a new epoch. Returns `false` if the assignment is unchanged. A retained
+    /// partition keeps the epoch in which it was assigned.
     pub(super) fn direct(&mut self, share: &BTreeSet<TopicPartition>, now: Monotonic) -> bool {
         if self.assigned.keys().eq(share) {
             return false;
@@ -131,17 +133,17 @@ impl NativeMember {
         true
     }
 
-    /// Everything that it may be reading.
+    /// Returns every partition that the member may be reading.
     pub(super) fn held(&self) -> impl Iterator<Item = TopicPartition> + '_ {
         self.assigned.keys().chain(self.releasing.keys()).copied()
     }
 
-    /// Since which of its epochs it holds a partition.
+    /// Returns the member epoch since which the member has owned this partition.
     pub(super) fn holds_since(&self, partition: TopicPartition) -> Option<i32> {
         self.assigned.get(&partition).or_else(|| self.releasing.get(&partition)).copied()
     }
 
-    /// When something about it has to be done, if nothing happens before.
+    /// Returns the earliest of the member's session, heartbeat and confirmation deadlines.
     pub(super) fn deadline(&self) -> Monotonic {
         let waits_until = self.waiting.as_ref().map_or(self.expires, |waiting| waiting.until);
         let confirms_by = if self.is_confirmed { self.expires } else { self.confirm_by };
@@ -149,7 +151,7 @@ impl NativeMember {
     }
 }
 
-/// What a heartbeat was about.
+/// What a heartbeat changed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Heard {
     pub(super) wishes_changed: bool,

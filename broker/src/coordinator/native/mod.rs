@@ -1,17 +1,20 @@
-//! One native consumer group, as a pure state machine: heartbeats, time and the outcome of a write go in, answers and writes
-//! come out. Partitions move one by one (the idea of KIP-848): whoever keeps a partition reads on while others move.
+//! One native consumer group, as a pure state machine. Takes heartbeats, the time and write results; returns responses
+//! and writes to perform. Rebalancing is incremental, as in KIP-848: members keep reading the partitions that do not
+//! move.
 //!
 //! ```text
-//!  members, wishes, partitions ──assign──► target            what everybody should read
-//!  target, what nobody holds ──direct──► assigned, epoch     what a member is told next, once it is written
-//!  heartbeat with that epoch ──────────► confirmed           what it gave up is free for the one who shall have it
+//!  members, subscriptions, partitions ──assign──► target            the desired assignment
+//!  target, unowned partitions ──────────direct──► assigned, epoch   sent to the member once it is durable
+//!  heartbeat with that epoch ───────────────────► confirmed         revoked partitions are free for their new owner
 //! ```
 //!
-//! What always holds:
-//! * No partition is held by two members. A member holds what it was told to read, and what it was told to give up until it
-//!   says that it did, or its session ends.
-//! * A member is told something else only once it has confirmed the last, so that an old heartbeat can confirm nothing new.
-//! * Nothing is told before it is written: a coordinator that comes back knows everything that its members may know.
+//! Invariants:
+//! * No partition has two owners. A member owns its assigned partitions. It also owns its revoked partitions until it
+//!   confirms their release or its session expires.
+//! * A member gets a new assignment only after it has confirmed the previous one, so an old heartbeat cannot confirm a
+//!   newer assignment.
+//! * An assignment is sent only after it is durable. A coordinator that reloads the group therefore knows everything
+//!   that its members may know.
 
 mod assign;
 mod commit;
@@ -35,135 +38,135 @@ use member::{Waiting, after};
 use std::{collections::BTreeMap, time::Duration};
 use thiserror::Error;
 
-/// Topics that one member may want.
+/// Maximum number of topics in one member's subscription.
 pub const TOPICS_MAX: usize = 1000;
-/// What all members of a group say of themselves has at most so many bytes: it is written as one record.
+/// Limit on the total size of a group's member profiles, which are stored in one record.
 const PROFILES_BYTES_MAX: usize = 512 << 10;
-/// A heartbeat waits for news at most this part of the session.
+/// A heartbeat waits at most the session timeout divided by this number.
 const WAITS_OF_A_SESSION: u32 = 3;
 
-/// A topic that members want.
+/// Metadata of a subscribed topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicFacts {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// How many partitions it has.
+    /// The partition count.
     pub partitions: u32,
 }
 
-/// The topics of a group.
+/// The topics that a group's members subscribe to.
 pub type Catalog = BTreeMap<TopicId, TopicFacts>;
 
-/// Finds a topic by its name: its identity, and how many partitions it has.
+/// Resolves a topic name to its id and partition count.
 pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<(TopicId, u32)>;
 
-/// A heartbeat: it is how a member joins, says that it lives, what it has done, and hears what to do.
+/// A heartbeat. A member uses it to join, keep its session alive, confirm an assignment and receive the next one.
 #[derive(Clone, Debug)]
 pub struct Beat {
-    /// Where the answer goes.
+    /// Identifies this request in the effect that responds to it.
     pub waiter: Waiter,
-    /// Chosen by the member, another one for each life.
+    /// The member id. The client chooses a new one for each incarnation.
     pub member_id: String,
-    /// The epoch that it has carried out: it reads nothing that this did not assign. 0 to join.
+    /// The epoch that the member has applied: it reads only partitions assigned in that epoch. 0 to join.
     pub epoch: i32,
-    /// The latest epoch that it was told of.
+    /// The latest epoch that the member has received.
     pub known_epoch: i32,
-    /// What it says of itself.
+    /// The member's identity, timeouts and subscription.
     pub profile: Profile,
-    /// The answer may wait for news so long.
+    /// How long the coordinator may hold the response while it waits for a new assignment.
     pub wait: Duration,
 }
 
-/// The answer to a heartbeat.
+/// The response to a heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Directive {
     /// The member's epoch.
     pub epoch: i32,
-    /// What it shall read, all of it; `None`: as it was told.
+    /// The member's full assignment, or `None` if it is unchanged.
     pub assigned: Option<Vec<(String, TopicPartition)>>,
 }
 
-/// Why a member is refused.
+/// Why a native group rejected a request.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum NativeError {
-    /// Session timeout outside the limits.
+    /// The session timeout is outside the allowed range.
     #[error("the session timeout must be between {min:?} and {max:?}")]
     InvalidSessionTimeout {
-        /// The shortest.
+        /// The shortest allowed timeout.
         min: Duration,
-        /// The longest.
+        /// The longest allowed timeout.
         max: Duration,
     },
-    /// No topic, or too many.
-    #[error("a member reads 1 to {TOPICS_MAX} topics, not {given}")]
+    /// The subscription is empty or has too many topics.
+    #[error("a member must subscribe to 1 to {TOPICS_MAX} topics, got {given}")]
     InvalidTopics {
-        /// How many were given.
+        /// Number of topics in the subscription.
         given: usize,
     },
-    /// No such member (any more).
-    #[error("the group has no such member (any more): join again with a new member id")]
+    /// The member never joined or has been removed.
+    #[error("unknown or expired group member: rejoin with a new member id")]
     UnknownMember,
-    /// Another process with the same instance id has taken its place.
+    /// Another process with the same instance id has replaced this member.
     #[error("another process has taken over this instance id")]
     FencedInstance,
-    /// A request of an epoch that is over.
-    #[error("the member's epoch is {current}")]
+    /// The commit has an invalid epoch, or a later commit has superseded it.
+    #[error("stale request: the member's current epoch is {current}")]
     StaleEpoch {
-        /// The present one.
+        /// The member's current epoch.
         current: i32,
     },
-    /// No more members are admitted.
-    #[error("the group has {max} members already")]
+    /// The group has reached its size limit.
+    #[error("the group is full: the limit is {max} members")]
     Full {
-        /// The limit.
+        /// Maximum number of members.
         max: usize,
     },
-    /// Its members want too much, all together.
-    #[error("the members of a group may name topics of {max} bytes in all: let them name fewer")]
+    /// The total size of the members' subscriptions would exceed the limit.
+    #[error("the group's subscriptions would exceed the limit of {max} bytes: subscribe to fewer topics")]
     TooManyTopics {
-        /// The limit.
+        /// The limit in bytes.
         max: usize,
     },
-    /// Its members speak the Kafka protocol.
-    #[error("the group has members that speak the Kafka protocol: stop them first, or choose another name")]
+    /// The group has classic (Kafka protocol) members.
+    #[error("the group has members that use the Kafka protocol: stop them first, or choose another name")]
     OtherKind,
-    /// What had to be written could not be.
+    /// The write of the group's state failed.
     #[error("the group's state could not be written: {0}")]
     NotWritten(String),
 }
 
-/// What the caller has to do.
+/// An action for the caller to perform.
 #[derive(Debug, PartialEq, Eq)]
 pub enum NativeEffect {
-    /// Answer a heartbeat.
+    /// Respond to a heartbeat.
     Answer(Waiter, Result<Directive, NativeError>),
-    /// Write the group as it is now, then call [`NativeGroup::written`] with this version.
+    /// Write the group's current state, then call [`NativeGroup::written`] with this version.
     Write(u64),
 }
 
-/// See the module.
+/// The state machine of one native group. See the module documentation.
 #[derive(Clone, Debug)]
 pub struct NativeGroup {
     options: GroupOptions,
-    /// Rises when members, their wishes or the topics change; 0: it never had a member.
+    /// Increases when the members, their subscriptions or the topics change. 0 if the group has never had a member.
     epoch: i32,
     members: BTreeMap<String, NativeMember>,
-    /// The topics that its members want, as they were seen last; `None`: not since the group was read.
+    /// The subscribed topics as of the last lookup. `None` until the first lookup after loading.
     catalog: Option<Catalog>,
-    /// Names of all topics of which somebody holds a partition.
+    /// Names of all topics in which a member owns a partition.
     names: BTreeMap<TopicId, String>,
-    /// Who should read what.
+    /// The target assignment: the desired owner of each partition.
     target: BTreeMap<TopicPartition, String>,
-    /// Counts changes that are to be written.
+    /// Increases with each change that must be written.
     version: u64,
-    /// The latest one that is.
+    /// The latest durable version.
     written: u64,
-    /// The one on its way.
+    /// The version whose write is in flight.
     writing: Option<u64>,
 }
 
 impl NativeGroup {
-    /// A group without members.
+    /// Creates an empty group.
     pub fn new(options: GroupOptions) -> Self {
         Self {
             options,
@@ -178,22 +181,22 @@ impl NativeGroup {
         }
     }
 
-    /// Whether it has no member.
+    /// Whether the group has no members.
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
-    /// The group's epoch; 0: it never had a member.
+    /// Returns the group epoch, which is 0 if the group has never had a member.
     pub fn epoch(&self) -> i32 {
         self.epoch
     }
 
-    /// Topics that its members want.
+    /// Returns the topics that the members subscribe to, with duplicates.
     pub fn topics(&self) -> impl Iterator<Item = &String> {
         self.members.values().flat_map(|member| &member.profile.topics)
     }
 
-    /// A member joins, lives, confirms, asks. It is answered now or later, always by an effect.
+    /// Handles a heartbeat. The response is always an effect, from this call or a later one.
     pub fn heartbeat(&mut self, beat: Beat, lookup: Lookup<'_>, now: Monotonic) -> Vec<NativeEffect> {
         let waiter = beat.waiter;
         match self.take(beat, lookup, now) {
@@ -212,7 +215,7 @@ impl NativeGroup {
         let mut effects = Vec::new();
         let heard = match self.members.get_mut(&beat.member_id) {
             Some(member) if beat.epoch.max(beat.known_epoch) > member.epoch => {
-                // It was told something that this coordinator never knew.
+                // The member has an epoch that this coordinator has no record of.
                 return Err(NativeError::UnknownMember);
             }
             Some(member) => member.hear(&beat, now),
@@ -260,7 +263,7 @@ impl NativeGroup {
         }
     }
 
-    /// A new member; a static one takes the place of the one that had its name.
+    /// Adds a member. A static member replaces the one with the same instance id.
     fn admit(&mut self, beat: &Beat, now: Monotonic) -> Result<Option<NativeEffect>, NativeError> {
         if beat.epoch != 0 {
             return Err(NativeError::UnknownMember);
@@ -278,7 +281,7 @@ impl NativeGroup {
             self.members.insert(beat.member_id.clone(), member);
             return Ok(None);
         };
-        // The earlier process is gone, or fenced from here on: nobody but the new one has what it had.
+        // The previous process has exited or is fenced from now on, so the new one inherits its assignment.
         let share = earlier.assigned.keys().copied().collect();
         member.epoch = earlier.epoch;
         member.direct(&share, now);
@@ -293,7 +296,7 @@ impl NativeGroup {
         found.map(|(id, _)| id.as_str())
     }
 
-    /// Lets the heartbeat wait for news of its member; one that waited before is answered.
+    /// Holds the heartbeat until the member has a new assignment. Responds to the member's previous pending heartbeat.
     fn wait(&mut self, beat: &Beat, now: Monotonic) -> Option<NativeEffect> {
         let member = self.members.get_mut(&beat.member_id)?;
         let longest = member.profile.session_timeout / WAITS_OF_A_SESSION;
@@ -303,17 +306,17 @@ impl NativeGroup {
         Some(unchanged(&earlier))
     }
 
-    /// A member leaves, and gives everything up by that.
+    /// Removes a member and releases all its partitions.
     ///
     /// # Errors
-    /// There is no such member.
+    /// The member is unknown.
     pub fn leave(&mut self, member_id: &str, now: Monotonic) -> Result<Vec<NativeEffect>, NativeError> {
         let effects = self.remove(member_id).ok_or(NativeError::UnknownMember)?;
         Ok(self.after_loss(effects, now))
     }
 }
 
-/// Nothing new.
+/// Builds the response to a heartbeat whose assignment has not changed.
 fn unchanged(waiting: &Waiting) -> NativeEffect {
     NativeEffect::Answer(waiting.waiter, Ok(Directive { epoch: waiting.known_epoch, assigned: None }))
 }

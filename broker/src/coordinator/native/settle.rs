@@ -1,4 +1,5 @@
-//! From what should be to what members are told: a partition goes to its new reader only when nobody holds it any more.
+//! Reconciles the members' assignments with the target. A partition goes to its new owner only after the previous owner
+//! has released it.
 
 use super::{
     Catalog, Directive, Lookup, NativeEffect, NativeError, NativeGroup, TopicFacts,
@@ -11,7 +12,7 @@ use crate::{
 use std::collections::{BTreeMap, BTreeSet};
 
 impl NativeGroup {
-    /// Looks at the topics that members want. Whether they are others than at the last look.
+    /// Looks up the subscribed topics. Returns whether they have changed since the last lookup.
     pub(super) fn notice(&mut self, lookup: Lookup<'_>) -> bool {
         let names: BTreeSet<&String> = self.topics().collect();
         let mut catalog = Catalog::new();
@@ -28,8 +29,8 @@ impl NativeGroup {
         true
     }
 
-    /// Decides anew who should read what. Not before the topics were looked at: nobody loses anything because a coordinator
-    /// has just begun.
+    /// Recomputes the target assignment. Skips that until the first topic lookup, so that members do not lose
+    /// partitions just because the coordinator has reloaded the group.
     pub(super) fn retarget(&mut self) {
         self.version += 1;
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
@@ -43,7 +44,7 @@ impl NativeGroup {
                 (id.as_str(), topics.collect())
             })
             .collect();
-        // Who reads a partition is the best one to have it; then who was about to.
+        // Prefer a partition's current owner, then its owner in the previous target.
         let present = self.target.iter().filter(|(_, id)| self.members.contains_key(*id));
         let mut readers: BTreeMap<TopicPartition, &str> =
             present.map(|(partition, id)| (*partition, id.as_str())).collect();
@@ -54,7 +55,7 @@ impl NativeGroup {
         self.target = target.into_iter().map(|(partition, id)| (partition, id.to_string())).collect();
     }
 
-    /// Tells those who have done what they were told last what they shall do now.
+    /// Gives each member that has confirmed its assignment the next step toward the target.
     pub(super) fn settle(&mut self, now: Monotonic) {
         if self.catalog.is_none() {
             return;
@@ -83,7 +84,7 @@ impl NativeGroup {
             .retain(|id, _| held.contains(id) || catalog.is_some_and(|catalog| catalog.contains_key(id)));
     }
 
-    /// What the group is about.
+    /// Asserts the group's main invariant: no partition has two owners.
     fn check_exclusive(&self) {
         let mut held = BTreeSet::new();
         for (id, member) in &self.members {
@@ -93,7 +94,8 @@ impl NativeGroup {
         }
     }
 
-    /// Answers everybody who waits for what they can be told now, and asks for a write if there is something to write.
+    /// Responds to each pending heartbeat whose new assignment is durable, and requests a write if there are unwritten
+    /// changes.
     pub(super) fn deliver(&mut self) -> Vec<NativeEffect> {
         let ids: Vec<String> = self.members.keys().cloned().collect();
         let mut effects: Vec<NativeEffect> = ids.iter().filter_map(|id| self.answer(id)).collect();
@@ -101,7 +103,7 @@ impl NativeGroup {
         effects
     }
 
-    /// The same for one member.
+    /// Like `deliver`, for one member.
     pub(super) fn deliver_to(&mut self, id: &str) -> Vec<NativeEffect> {
         let answer = self.answer(id);
         answer.into_iter().chain(self.request_write()).collect()
@@ -129,15 +131,14 @@ impl NativeGroup {
         Some(NativeEffect::Write(self.version))
     }
 
-    /// The group is being deleted: what was not written yet of a group without members need not be, and must not come after
-    /// the deletion.
+    /// Discards the unwritten changes of an empty group that is being deleted, so that no write follows its tombstone.
     pub fn drop_changes(&mut self) {
         if self.is_empty() {
             self.version = self.writing.unwrap_or(self.written);
         }
     }
 
-    /// What [`NativeEffect::Write`] asked for is durable, or could not be written, and why.
+    /// Reports the result of a [`NativeEffect::Write`].
     pub fn written(&mut self, version: u64, outcome: Result<(), String>) -> Vec<NativeEffect> {
         if self.writing != Some(version) {
             return Vec::new();
@@ -148,7 +149,7 @@ impl NativeGroup {
                 self.written = version;
                 self.deliver()
             }
-            // The next heartbeat asks for the next attempt.
+            // The next heartbeat retries the write.
             Err(reason) => {
                 let untold = |member: &mut super::NativeMember| {
                     let waits = member.waiting.as_ref()?.known_epoch < member.epoch;

@@ -1,4 +1,4 @@
-//! One native group, step by step, in virtual time; and a model of whole groups with every kind of loss.
+//! Step-by-step tests of one native group in virtual time. `model` adds random fault injection.
 
 mod model;
 
@@ -44,7 +44,7 @@ fn beat(waiter: u64, id: &str, epoch: i32) -> Beat {
     }
 }
 
-/// A group of which every write succeeds at once.
+/// A fixture whose writes all succeed immediately.
 struct Scene {
     group: NativeGroup,
     now: Monotonic,
@@ -63,7 +63,10 @@ impl Scene {
         for effect in effects {
             match effect {
                 NativeEffect::Answer(waiter, answer) => {
-                    assert!(self.answers.insert(waiter.0, answer).is_none(), "answered twice");
+                    assert!(
+                        self.answers.insert(waiter.0, answer).is_none(),
+                        "two responses to one heartbeat"
+                    );
                 }
                 NativeEffect::Write(version) => {
                     self.writes.push(self.group.to_written());
@@ -82,10 +85,10 @@ impl Scene {
         self.next_waiter
     }
 
-    /// Beats and takes the answer, which must be there.
+    /// Sends a heartbeat and returns its response, which must be immediate.
     fn beat(&mut self, id: &str, epoch: i32) -> (i32, Option<Vec<u32>>) {
         let waiter = self.send(beat(0, id, epoch));
-        told(self.answers.remove(&waiter).expect("an answer at once").expect("no refusal"))
+        told(self.answers.remove(&waiter).expect("an immediate response").expect("accepted"))
     }
 
     fn pass(&mut self, seconds: u64) {
@@ -103,17 +106,17 @@ fn told(directive: Directive) -> (i32, Option<Vec<u32>>) {
 }
 
 #[test]
-fn a_partition_moves_once_its_reader_has_given_it_up_and_the_others_stay() {
+fn partition_moves_after_its_owner_releases_it_and_others_stay() {
     let mut scene = Scene::new();
     assert_eq!(scene.beat("a", 0), (2, Some(vec![0, 1, 2, 3])));
     let waiting = scene.send(beat(0, "a", 2));
-    assert!(!scene.answers.contains_key(&waiting), "no news");
-    assert_eq!(scene.beat("b", 0), (1, Some(vec![])), "everything is held");
+    assert!(!scene.answers.contains_key(&waiting), "the assignment is unchanged");
+    assert_eq!(scene.beat("b", 0), (1, Some(vec![])), "a owns all partitions");
     let news = told(scene.answers.remove(&waiting).unwrap().unwrap());
     assert_eq!(news, (3, Some(vec![0, 1])), "a keeps two and never stops reading them");
     let newcomer = scene.send(beat(0, "b", 1));
     assert!(!scene.answers.contains_key(&newcomer), "a may still be reading them");
-    // Its heartbeats go on while it finishes; they confirm nothing.
+    // a keeps sending heartbeats while it releases the partitions. They do not confirm the new epoch.
     let busy = scene.send(Beat { epoch: 2, ..beat(0, "a", 3) });
     assert!(!scene.answers.contains_key(&busy) && !scene.answers.contains_key(&newcomer));
     scene.send(beat(0, "a", 3));
@@ -125,20 +128,20 @@ fn a_partition_moves_once_its_reader_has_given_it_up_and_the_others_stay() {
 }
 
 #[test]
-fn a_lost_answer_is_told_again_and_an_old_heartbeat_confirms_nothing() {
+fn lost_response_is_resent_and_old_heartbeat_confirms_nothing() {
     let mut scene = Scene::new();
     assert_eq!(scene.beat("a", 0), (2, Some(vec![0, 1, 2, 3])));
-    assert_eq!(scene.beat("a", 0), (2, Some(vec![0, 1, 2, 3])), "the first answer was lost");
+    assert_eq!(scene.beat("a", 0), (2, Some(vec![0, 1, 2, 3])), "the first response was lost");
     scene.send(beat(0, "a", 2));
     assert_eq!(scene.beat("b", 0), (1, Some(vec![])));
-    // A heartbeat of before, delayed: a was told to give up by now, and has not.
+    // A delayed heartbeat from the previous epoch: a has had partitions revoked but has not released them.
     assert_eq!(scene.beat("a", 2), (3, Some(vec![0, 1])));
     let newcomer = scene.send(beat(0, "b", 1));
     assert!(!scene.answers.contains_key(&newcomer));
 }
 
 #[test]
-fn nothing_is_told_before_it_is_written_nor_after_a_failed_write() {
+fn assignment_is_sent_only_after_a_successful_write() {
     let mut group = NativeGroup::new(GroupOptions::default());
     let effects = group.heartbeat(beat(1, "a", 0), &four, at(0));
     let [NativeEffect::Write(version)] = effects[..] else { panic!("{effects:?}") };
@@ -147,7 +150,7 @@ fn nothing_is_told_before_it_is_written_nor_after_a_failed_write() {
     // The next heartbeat tries again.
     let effects = group.heartbeat(beat(2, "a", 0), &four, at(1));
     let [NativeEffect::Write(version)] = effects[..] else { panic!("{effects:?}") };
-    // A change meanwhile is one more write, after this one.
+    // A change during the write causes a second write after it.
     assert_eq!(group.heartbeat(beat(3, "b", 0), &four, at(1)), []);
     let effects = group.written(version, Ok(()));
     assert!(
@@ -157,7 +160,7 @@ fn nothing_is_told_before_it_is_written_nor_after_a_failed_write() {
 }
 
 #[test]
-fn silence_and_reluctance_end_a_membership() {
+fn session_and_rebalance_timeouts_remove_members() {
     let mut scene = Scene::new();
     scene.beat("a", 0);
     scene.send(beat(0, "a", 2));
@@ -169,7 +172,7 @@ fn silence_and_reluctance_end_a_membership() {
     }
     scene.pass(1);
     let gone = scene.send(Beat { epoch: 2, ..beat(0, "a", 3) });
-    assert_eq!(scene.answers[&gone], Err(NativeError::UnknownMember), "it never gave anything up");
+    assert_eq!(scene.answers[&gone], Err(NativeError::UnknownMember), "a never released its partitions");
     let (epoch, share) = scene.beat("b", 1);
     assert_eq!(share, Some(vec![0, 1, 2, 3]));
     scene.send(beat(0, "b", epoch));
@@ -179,21 +182,25 @@ fn silence_and_reluctance_end_a_membership() {
 }
 
 #[test]
-fn a_heartbeat_without_news_is_answered_in_its_time() {
+fn heartbeat_without_changes_returns_after_its_wait_time() {
     let mut scene = Scene::new();
     scene.beat("a", 0);
     let first = scene.send(beat(0, "a", 2));
     let second = scene.send(beat(0, "a", 2));
-    assert_eq!(scene.answers[&first], Ok(Directive { epoch: 2, assigned: None }), "another one came");
+    assert_eq!(
+        scene.answers[&first],
+        Ok(Directive { epoch: 2, assigned: None }),
+        "superseded by the second heartbeat"
+    );
     scene.pass(2);
     assert_eq!(scene.answers[&second], Ok(Directive { epoch: 2, assigned: None }));
     let long = scene.send(Beat { wait: Duration::from_secs(3600), ..beat(0, "a", 2) });
     scene.pass(4);
-    assert!(scene.answers.contains_key(&long), "a part of the session at most");
+    assert!(scene.answers.contains_key(&long), "the wait is capped at a fraction of the session");
 }
 
 #[test]
-fn a_static_member_takes_its_place_again_and_the_earlier_process_is_fenced() {
+fn restarted_static_member_keeps_its_assignment_and_fences_the_old_process() {
     let mut scene = Scene::new();
     let one = || Profile { instance_id: Some("one".into()), ..profile(&["t"]) };
     let waiter = scene.send(Beat { profile: one(), ..beat(0, "a", 0) });
@@ -203,15 +210,15 @@ fn a_static_member_takes_its_place_again_and_the_earlier_process_is_fenced() {
     scene.answers.remove(&other);
     let waiter = scene.send(Beat { profile: one(), ..beat(0, "a-again", 0) });
     let (epoch, share) = told(scene.answers.remove(&waiter).unwrap().unwrap());
-    assert_eq!(share, Some(vec![0, 1]), "all that it was told to keep, at once");
+    assert_eq!(share, Some(vec![0, 1]), "inherits the assignment immediately");
     let fenced = scene.send(Beat { profile: one(), ..beat(0, "a", 3) });
     assert_eq!(scene.answers[&fenced], Err(NativeError::FencedInstance));
     scene.send(Beat { profile: one(), ..beat(0, "a-again", epoch) });
-    assert_eq!(scene.beat("b", 1), (2, Some(vec![2, 3])), "what the earlier one had to give up is free");
+    assert_eq!(scene.beat("b", 1), (2, Some(vec![2, 3])), "the old process's revoked partitions are free");
 }
 
 #[test]
-fn who_no_longer_holds_a_partition_does_not_commit_it() {
+fn commit_is_rejected_for_partitions_the_member_does_not_own() {
     let mut scene = Scene::new();
     scene.beat("a", 0);
     scene.send(beat(0, "a", 2));
@@ -221,12 +228,12 @@ fn who_no_longer_holds_a_partition_does_not_commit_it() {
         let places = scene.group.check_commit((id, epoch), number, places());
         places.map(|places| places.iter().map(|place| place.is_allowed).collect::<Vec<_>>())
     };
+    assert_eq!(allowed(&mut scene, "a", 2, 1), Ok(vec![true; 4]), "a still owns the two revoked partitions");
     assert_eq!(
         allowed(&mut scene, "a", 2, 1),
-        Ok(vec![true; 4]),
-        "two are being given up, and still its own"
+        Err(NativeError::StaleEpoch { current: 3 }),
+        "stale sequence number"
     );
-    assert_eq!(allowed(&mut scene, "a", 2, 1), Err(NativeError::StaleEpoch { current: 3 }), "overtaken");
     assert_eq!(allowed(&mut scene, "b", 1, 1), Ok(vec![false; 4]));
     scene.send(beat(0, "a", 3));
     assert_eq!(allowed(&mut scene, "a", 3, 2), Ok(vec![true, true, false, false]));
@@ -235,14 +242,14 @@ fn who_no_longer_holds_a_partition_does_not_commit_it() {
     assert_eq!(
         allowed(&mut scene, "b", epoch - 1, 3),
         Ok(vec![false; 4]),
-        "from before they were given to it"
+        "the epoch predates the assignment"
     );
     assert_eq!(allowed(&mut scene, "c", 1, 1), Err(NativeError::UnknownMember));
-    assert!(allowed(&mut scene, "b", epoch + 1, 4).is_err(), "an epoch that it was never told");
+    assert!(allowed(&mut scene, "b", epoch + 1, 4).is_err(), "an epoch that was never issued");
 }
 
 #[test]
-fn topics_that_grow_go_and_come_again_are_noticed() {
+fn assignment_follows_topic_growth_recreation_and_deletion() {
     let mut scene = Scene::new();
     let facts = std::cell::Cell::new(Some((topic(1), 2)));
     let step = |scene: &mut Scene, epoch| {
@@ -266,7 +273,7 @@ fn topics_that_grow_go_and_come_again_are_noticed() {
 }
 
 #[test]
-fn refusals_change_nothing() {
+fn rejected_heartbeats_change_nothing() {
     let mut scene = Scene::new();
     scene.beat("a", 0);
     let before = scene.group.to_written();
@@ -292,7 +299,7 @@ fn refusals_change_nothing() {
 }
 
 #[test]
-fn a_coordinator_that_comes_back_knows_what_its_members_know() {
+fn restored_group_resumes_reconciliation() {
     let mut scene = Scene::new();
     scene.beat("a", 0);
     scene.send(beat(0, "a", 2));

@@ -1,16 +1,16 @@
-//! Time: silent members go, and so do those that do not give up what they were told to. The caller asks for the next moment and
-//! calls [`NativeGroup::tick`] then.
+//! Timeouts of a native group: removes members that stop sending heartbeats or do not release revoked partitions in
+//! time. The caller gets the next deadline from the group and calls [`NativeGroup::tick`] at that time.
 
 use super::{NativeEffect, NativeError, NativeGroup, unchanged};
 use crate::clock::Monotonic;
 
 impl NativeGroup {
-    /// When [`NativeGroup::tick`] has something to do, if nothing happens before.
+    /// Returns when [`NativeGroup::tick`] must be called next, unless another event comes first.
     pub fn next_deadline(&self) -> Option<Monotonic> {
         self.members.values().map(|member| member.deadline()).min()
     }
 
-    /// Time has passed.
+    /// Removes members that have timed out, and responds to heartbeats whose wait time has elapsed.
     pub fn tick(&mut self, now: Monotonic) -> Vec<NativeEffect> {
         let mut effects = Vec::new();
         let is_late = |member: &super::NativeMember| {
@@ -28,7 +28,7 @@ impl NativeGroup {
         if late.is_empty() { effects } else { self.after_loss(effects, now) }
     }
 
-    /// A member is gone; what it waited for is answered.
+    /// Removes a member and fails its pending heartbeat. Returns `None` if the member is unknown.
     pub(super) fn remove(&mut self, id: &str) -> Option<Vec<NativeEffect>> {
         let mut member = self.members.remove(id)?;
         let waiting = member.waiting.take();
@@ -36,7 +36,7 @@ impl NativeGroup {
         Some(waiting.map(|waiting| unknown(waiting.waiter)).into_iter().collect())
     }
 
-    /// The others share what is free now.
+    /// Reassigns the partitions of removed members.
     pub(super) fn after_loss(&mut self, mut effects: Vec<NativeEffect>, now: Monotonic) -> Vec<NativeEffect> {
         self.retarget();
         self.settle(now);
@@ -44,7 +44,7 @@ impl NativeGroup {
         effects
     }
 
-    /// Every member has a whole session from now on, and time to do what it was told.
+    /// Restarts every member's session timer and confirmation deadline.
     pub fn begin_sessions(&mut self, now: Monotonic) {
         for member in self.members.values_mut() {
             member.refresh(now);

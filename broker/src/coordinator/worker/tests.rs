@@ -1,5 +1,5 @@
-//! When offsets of unused groups and of deleted topics are forgotten. There is no partition to write to: whether something was
-//! to be written shows in the refusals that come back.
+//! Expiry of the offsets of unused groups and deleted topics. The tests have no partition to write to, so they detect
+//! an attempted write by its rejection.
 
 use super::*;
 use crate::{
@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// Wall and monotonic time, each moved by hand.
+/// A clock whose wall and monotonic times the test advances separately.
 struct Hands(Mutex<(Duration, Duration)>);
 
 impl Hands {
@@ -64,7 +64,7 @@ fn worker(path: &std::path::Path, clock: SharedClock) -> Worker {
         driver: CommitDriver::Stepped,
         lanes: Lanes::Inline,
     })
-    .expect("it opens");
+    .expect("the replicas open");
     let (_, images) = watch::channel(Arc::new(cluster_with("kept")));
     let (_, worker) = Coordinator::new(CoordinatorParts {
         broker: BrokerId(1),
@@ -78,7 +78,7 @@ fn worker(path: &std::path::Path, clock: SharedClock) -> Worker {
     worker
 }
 
-/// A group that has read something and has no member now.
+/// Returns an empty group with one committed offset.
 fn unused_group(now_ms: i64) -> Groups {
     let place: Place = ("topic".into(), 0);
     let committed = CommittedOffset {
@@ -93,7 +93,7 @@ fn unused_group(now_ms: i64) -> Groups {
     groups
 }
 
-/// Has the worker lead a partition of the internal topic, of which these groups were read so far.
+/// Gives the worker a shard that is still loading and has replayed these groups so far.
 fn lead(worker: &Worker, groups: Groups) -> Arc<Shard> {
     let partition = TopicPartition { topic: TopicId(Uuid::from_u128(2)), partition: PartitionIndex(0) };
     let shard = Shard::new(partition, LeaderEpoch(1), groups);
@@ -102,7 +102,7 @@ fn lead(worker: &Worker, groups: Groups) -> Arc<Shard> {
 }
 
 #[test]
-fn a_clock_that_jumps_forward_forgets_no_offsets_before_their_time() {
+fn forward_clock_jump_does_not_expire_offsets_early() {
     let directory = tempfile::tempdir().expect("a directory");
     let hands = Arc::new(Hands(Mutex::new((DAY * 20_000, Duration::ZERO))));
     let mut worker = worker(directory.path(), Arc::clone(&hands) as SharedClock);
@@ -112,32 +112,32 @@ fn a_clock_that_jumps_forward_forgets_no_offsets_before_their_time() {
         worker.expire();
         worker.outcomes.try_recv().is_ok()
     };
-    assert!(!forgets(EXPIRE_EVERY, EXPIRE_EVERY), "it was used today");
-    assert!(!forgets(DAY * 8, EXPIRE_EVERY), "ten minutes are no eight days");
+    assert!(!forgets(EXPIRE_EVERY, EXPIRE_EVERY), "the group was used today");
+    assert!(!forgets(DAY * 8, EXPIRE_EVERY), "the wall clock jumped 8 days in 10 minutes");
     for _ in 0..7 {
-        assert!(!forgets(EXPIRE_EVERY, EXPIRE_EVERY), "nor is an hour and a little more");
+        assert!(!forgets(EXPIRE_EVERY, EXPIRE_EVERY), "little more than an hour has passed");
     }
-    assert!(!forgets(DAY * 6, DAY * 6), "it was used less than a week ago");
-    assert!(forgets(DAY, DAY), "it has been a week now");
+    assert!(!forgets(DAY * 6, DAY * 6), "the group was used less than a week ago");
+    assert!(forgets(DAY, DAY), "a week has passed");
 }
 
-/// Of a group that commits all the time, its oldest records are read first.
+/// Loading reads the oldest records first, so an active group can look unused until it finishes.
 #[test]
-fn groups_that_are_still_being_read_forget_nothing() {
+fn groups_do_not_expire_while_loading() {
     let directory = tempfile::tempdir().expect("a directory");
     let hands = Arc::new(Hands(Mutex::new((DAY * 20_000, Duration::ZERO))));
     let mut worker = worker(directory.path(), Arc::clone(&hands) as SharedClock);
     let shard = lead(&worker, unused_group(hands.wall_ms()));
     hands.advance(DAY * 8, DAY * 8);
     worker.expire();
-    assert!(worker.outcomes.try_recv().is_err(), "the rest may say that it is in use");
+    assert!(worker.outcomes.try_recv().is_err(), "later records may show that the group is in use");
     shard.finish_loading(hands.now());
     worker.expire();
-    assert!(worker.outcomes.try_recv().is_ok(), "that was all of it");
+    assert!(worker.outcomes.try_recv().is_ok(), "the group expires once loaded");
 }
 
 #[test]
-fn offsets_of_deleted_topics_are_forgotten_and_others_are_not() {
+fn only_offsets_of_deleted_topics_are_removed() {
     let directory = tempfile::tempdir().expect("a directory");
     let hands = Arc::new(Hands(Mutex::new((DAY * 20_000, Duration::ZERO))));
     let mut worker = worker(directory.path(), Arc::clone(&hands) as SharedClock);
@@ -146,11 +146,13 @@ fn offsets_of_deleted_topics_are_forgotten_and_others_are_not() {
     groups.committed("idle", [(("kept".to_string(), 0), committed)].into(), hands.wall_ms());
     let shard = lead(&worker, groups);
     worker.forget_deleted_topics();
-    assert!(worker.outcomes.try_recv().is_err(), "not while they are being read");
+    assert!(worker.outcomes.try_recv().is_err(), "nothing is deleted while loading");
     shard.finish_loading(hands.now());
     worker.forget_deleted_topics();
-    let outcome = worker.outcomes.try_recv().expect("something is forgotten");
-    let Then::ForgetOffsets { group, places, .. } = outcome.then else { panic!("more than offsets") };
+    let outcome = worker.outcomes.try_recv().expect("a deletion is written");
+    let Then::ForgetOffsets { group, places, .. } = outcome.then else {
+        panic!("expected an offset deletion")
+    };
     assert_eq!((group.as_str(), places), ("idle", vec![("topic".to_string(), 0)]));
-    assert!(worker.outcomes.try_recv().is_err(), "and nothing else");
+    assert!(worker.outcomes.try_recv().is_err(), "no other write");
 }

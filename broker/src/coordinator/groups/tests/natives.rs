@@ -1,4 +1,4 @@
-//! Groups of clients over gRPC beside classic ones: a name has one of them at a time, and one store of offsets.
+//! Native and classic groups together: a group name has one kind of member at a time, and both kinds share its offsets.
 
 use super::*;
 use crate::coordinator::native::{Beat, Directive, NativeError, Profile};
@@ -35,7 +35,7 @@ fn answers(effects: Vec<NativeEffect>) -> Vec<Result<Directive, NativeError>> {
     effects.into_iter().filter_map(answer).collect()
 }
 
-/// Writes what a group wants written, until it wants nothing more.
+/// Completes the group's writes until it requests no more.
 fn write_all(groups: &mut Groups, mut effects: Vec<NativeEffect>, records: &mut Vec<Record>) {
     while let Some(NativeEffect::Write(version)) =
         effects.iter().find(|effect| matches!(effect, NativeEffect::Write(_)))
@@ -46,7 +46,7 @@ fn write_all(groups: &mut Groups, mut effects: Vec<NativeEffect>, records: &mut 
     }
 }
 
-/// A native group whose one member has both partitions.
+/// Creates a native group whose only member owns both partitions.
 fn with_native() -> (Groups, Vec<Record>) {
     let (mut groups, mut records) = (Groups::new(GroupOptions::default()), Vec::new());
     for (waiter, epoch) in [(1, 0), (2, 2)] {
@@ -61,14 +61,14 @@ fn commit(number: u64, offset: i64) -> NativeCommit {
 }
 
 #[test]
-fn a_name_has_members_of_one_kind_at_a_time() {
+fn group_has_members_of_one_kind_at_a_time() {
     let (mut groups, mut records) = with_native();
     let refused = groups.join("g", join(9), at(1));
     assert_eq!(refused, [Effect::Joined(Waiter(9), Err(GroupError::OtherKind))]);
     assert_eq!(groups.commit("g", &nobody(), &offsets(5, 0), at(1)), Err(GroupError::UnknownMember));
     assert_eq!(groups.set_offsets("g", &offsets(5, 0)), Err(DeleteGroupError::NotEmpty));
     assert_eq!(groups.delete("g"), Err(DeleteGroupError::NotEmpty));
-    let checked = groups.native_commit("g", commit(1, 7)).expect("its own");
+    let checked = groups.native_commit("g", commit(1, 7)).expect("the member owns the partitions");
     assert!(checked.refused.is_empty() && checked.records.len() == 2);
     groups.committed("g", checked.offsets, 0);
     let effects = groups.native_leave("g", "native-1", at(2)).expect("a member");
@@ -77,7 +77,7 @@ fn a_name_has_members_of_one_kind_at_a_time() {
         groups.describe("g").map(|group| (group.kind, group.state)),
         Some((GroupKind::Native, "Empty"))
     );
-    // It is empty: now others may, and go on where it stopped.
+    // The group is empty, so classic members can join and resume from its offsets.
     assert!(groups.join("g", join(9), at(3)).is_empty());
     assert_eq!(groups.describe("g").map(|group| group.kind), Some(GroupKind::Classic));
     assert_eq!(groups.offset("g", &("topic".to_string(), 0)).map(|it| it.offset), Some(7));
@@ -86,9 +86,9 @@ fn a_name_has_members_of_one_kind_at_a_time() {
 }
 
 #[test]
-fn a_native_group_is_read_back_expires_and_is_deleted_like_any_other() {
+fn native_group_is_replayed_expired_and_deleted() {
     let (mut groups, mut records) = with_native();
-    let checked = groups.native_commit("g", commit(1, 7)).expect("its own");
+    let checked = groups.native_commit("g", commit(1, 7)).expect("the member owns the partitions");
     records.extend(checked.records);
     groups.committed("g", checked.offsets, 0);
     let mut again = replayed(&records);
@@ -98,7 +98,7 @@ fn a_native_group_is_read_back_expires_and_is_deleted_like_any_other() {
     );
     assert_eq!(again.offsets("g").count(), 2);
     let effects = again.native_heartbeat("g", beat(1, 2), &lookup, at(51));
-    assert!(matches!(&effects[..], [NativeEffect::Write(_)]), "nothing has changed for it: {effects:?}");
+    assert!(matches!(&effects[..], [NativeEffect::Write(_)]), "the assignment is unchanged: {effects:?}");
     write_all(&mut again, effects, &mut records);
     let effects: Vec<_> = again.tick(at(62)).native.into_iter().map(|(_, effect)| effect).collect();
     let [NativeEffect::Answer(_, Err(NativeError::UnknownMember)), NativeEffect::Write(_)] = &effects[..]
@@ -107,7 +107,7 @@ fn a_native_group_is_read_back_expires_and_is_deleted_like_any_other() {
     };
     write_all(&mut again, effects, &mut records);
     assert_eq!(again.expired(Duration::from_secs(60), aged(10_000_000)), ["g"]);
-    let (deleted, places) = again.delete("g").expect("nobody is in it");
+    let (deleted, places) = again.delete("g").expect("the group is empty");
     records.extend(deleted);
     again.forget("g", &places);
     assert_eq!((again.list().count(), again.next_deadline()), (0, None));
@@ -115,9 +115,9 @@ fn a_native_group_is_read_back_expires_and_is_deleted_like_any_other() {
 }
 
 #[test]
-fn a_deleted_group_is_not_written_once_more() {
+fn deleted_group_is_not_written_again() {
     let (mut groups, mut records) = with_native();
-    // The member's latest change is on its way when it leaves, so that its end is still to be written.
+    // The members leave while a write is in flight, so their removal is still unwritten.
     let effects =
         groups.native_heartbeat("g", Beat { member_id: "native-2".into(), ..beat(5, 0) }, &lookup, at(1));
     let [NativeEffect::Write(version)] = effects[..] else { panic!("{effects:?}") };
@@ -125,16 +125,16 @@ fn a_deleted_group_is_not_written_once_more() {
     for id in ["native-1", "native-2"] {
         groups.native_leave("g", id, at(1)).expect("a member");
     }
-    let (deleted, places) = groups.delete("g").expect("nobody is in it");
+    let (deleted, places) = groups.delete("g").expect("the group is empty");
     records.extend(deleted);
     let more = groups.native_written("g", version, Ok(()), 0);
-    assert_eq!(more, [], "it would come after the deletion");
+    assert_eq!(more, [], "a write would follow the tombstone");
     groups.forget("g", &places);
     assert_eq!(replayed(&records).list().count(), 0);
 }
 
 #[test]
-fn a_refused_heartbeat_leaves_no_group_behind() {
+fn rejected_heartbeat_does_not_create_a_group() {
     let mut groups = Groups::new(GroupOptions::default());
     assert_eq!(
         answers(groups.native_heartbeat("g", beat(1, 3), &lookup, at(0))),

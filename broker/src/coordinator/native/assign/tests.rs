@@ -1,4 +1,4 @@
-//! Every partition has a reader, evenly, and nothing moves without need: on small cases by hand, on random ones by rules.
+//! Tests that assignments are complete, balanced and sticky, on small fixed cases and on random ones.
 
 use super::*;
 use crate::coordinator::native::TopicFacts;
@@ -29,7 +29,7 @@ fn moves(before: &BTreeMap<TopicPartition, &str>, after: &BTreeMap<TopicPartitio
 }
 
 #[test]
-fn a_newcomer_takes_no_more_than_its_part_and_a_leaver_leaves_no_more() {
+fn join_and_leave_move_the_minimum_number_of_partitions() {
     let catalog = catalog(&[6, 3]);
     let two = wishes(&[("a", &[0, 1]), ("b", &[0, 1])]);
     let first = assign(&two, &catalog, &BTreeMap::new());
@@ -37,16 +37,16 @@ fn a_newcomer_takes_no_more_than_its_part_and_a_leaver_leaves_no_more() {
     let three = wishes(&[("a", &[0, 1]), ("b", &[0, 1]), ("c", &[0, 1])]);
     let second = assign(&three, &catalog, &first);
     assert_eq!(loads(&second, &three), [("a", 3), ("b", 3), ("c", 3)].into());
-    assert_eq!(moves(&first, &second), 3, "what the newcomer gets, and nothing else");
+    assert_eq!(moves(&first, &second), 3, "only the new member's partitions move");
     let rest = wishes(&[("a", &[0, 1]), ("c", &[0, 1])]);
     let third = assign(&rest, &catalog, &second);
-    assert_eq!(moves(&second, &third), 3, "what the leaver had, and nothing else");
-    assert_eq!(assign(&rest, &catalog, &third), third, "and then it stays");
+    assert_eq!(moves(&second, &third), 3, "only the departed member's partitions move");
+    assert_eq!(assign(&rest, &catalog, &third), third, "the assignment is stable");
 }
 
 #[test]
-fn a_chain_evens_out_what_no_single_step_can() {
-    // c may only give to b, and b only to a.
+fn chain_of_moves_balances_when_no_single_move_can() {
+    // c can pass partitions only to b, and b only to a.
     let wishes = wishes(&[("a", &[0]), ("b", &[0, 1]), ("c", &[1])]);
     let (mut readers, catalog) = (BTreeMap::new(), catalog(&[2, 4]));
     for (topic_number, index, reader) in
@@ -61,14 +61,14 @@ fn a_chain_evens_out_what_no_single_step_can() {
 }
 
 #[test]
-fn what_nobody_wants_has_no_reader_and_a_wish_for_nothing_is_no_harm() {
+fn topic_without_subscribers_is_not_assigned() {
     let wishes = wishes(&[("a", &[]), ("b", &[7])]);
     assert_eq!(assign(&wishes, &catalog(&[3]), &BTreeMap::new()), BTreeMap::new());
     assert_eq!(assign(&Wishes::new(), &catalog(&[3]), &BTreeMap::new()), BTreeMap::new());
 }
 
 #[test]
-fn random_groups_are_even_and_settled() {
+fn random_assignments_are_balanced_and_stable() {
     for seed in 0..400 {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let counts: Vec<u32> = (0..random.random_range(1..5)).map(|_| random.random_range(0..12)).collect();
@@ -104,13 +104,15 @@ fn check<'a>(
     seed: u64,
 ) {
     let after = assign(wishes, catalog, readers);
-    assert_eq!(assign(wishes, catalog, &after), after, "seed {seed}: it does not stay");
+    assert_eq!(assign(wishes, catalog, &after), after, "seed {seed}: the assignment is not stable");
     for (id, facts) in catalog {
         for index in 0..facts.partitions {
             let partition = TopicPartition { topic: *id, partition: PartitionIndex(index) };
             let takers: Vec<_> = wishes.iter().filter(|(_, topics)| topics.contains(id)).collect();
             match after.get(&partition) {
-                Some(reader) => assert!(wishes[reader].contains(id), "seed {seed}: {reader} did not want it"),
+                Some(reader) => {
+                    assert!(wishes[reader].contains(id), "seed {seed}: {reader} is not subscribed")
+                }
                 None => assert!(takers.is_empty(), "seed {seed}: {partition:?} has no reader"),
             }
         }
@@ -130,8 +132,8 @@ fn check<'a>(
     }
 }
 
-/// Where everybody wants the same, the least possible number of moves is known: what its reader cannot keep because it is
-/// gone, and what is beyond the share of a reader that stays.
+/// With identical subscriptions, the minimum number of moves is known: the partitions of departed members, plus each
+/// remaining member's partitions above its quota.
 fn assert_minimal<'a>(
     wishes: &Wishes<'a>,
     before: &BTreeMap<TopicPartition, &'a str>,
@@ -146,11 +148,11 @@ fn assert_minimal<'a>(
         })
         .collect();
     had.sort_unstable_by(|one, other| other.cmp(one));
-    // The largest shares go to those who had most.
+    // The larger quotas go to the members that had the most partitions.
     let share = |rank: usize| total / members + usize::from(rank < total % members);
     let beyond: usize = had.iter().enumerate().map(|(rank, count)| count.saturating_sub(share(rank))).sum();
     let orphans = before
         .iter()
         .filter(|(partition, reader)| after.contains_key(partition) && !wishes.contains_key(*reader));
-    assert_eq!(moves(before, after), beyond + orphans.count(), "seed {seed}: moves that nobody needed");
+    assert_eq!(moves(before, after), beyond + orphans.count(), "seed {seed}: unnecessary moves");
 }

@@ -1,6 +1,7 @@
-//! Random groups in virtual time: members join, leave, die and come back, heartbeats and answers are lost, delayed and repeated,
-//! writes are slow or fail, and the coordinator dies and reads what was written. Never do two members whose sessions are alive
-//! read one partition; and when the faults end, everything is read, evenly.
+//! Randomized simulation of a native group in virtual time. Members join, leave, crash and restart. Heartbeats and
+//! responses are lost, delayed and duplicated. Writes are slow or fail, and the coordinator crashes and reloads. Two
+//! members with live sessions must never read the same partition, and once the faults stop, all partitions must be
+//! assigned evenly.
 
 use super::{
     super::{Beat, Directive, NativeEffect, NativeError, NativeGroup, Profile, WrittenGroup, member::after},
@@ -34,11 +35,11 @@ struct Client {
     epoch: i32,
     known: i32,
     reading: BTreeSet<TopicPartition>,
-    /// What it was told; it does it when it comes to it.
+    /// An assignment that the client has received but not applied yet.
     told: Option<BTreeSet<TopicPartition>>,
-    /// The request whose answer counts, and when it was sent.
+    /// The request whose response the client is waiting for, and its send time.
     asking: Option<(u64, Monotonic)>,
-    /// When the last request that was answered was sent.
+    /// Send time of the last request that got a response.
     heard: Option<Monotonic>,
 }
 
@@ -52,7 +53,7 @@ impl Client {
         *self = Self { number, life, instance, running: true, ..Self::default() };
     }
 
-    /// Whether it may read: the coordinator cannot have given it up yet.
+    /// Whether the client may read: its session cannot have expired at the coordinator yet.
     fn is_alive(&self, now: Monotonic) -> bool {
         self.running && self.heard.is_some_and(|heard| now < after(heard, SESSION))
     }
@@ -69,7 +70,7 @@ impl Client {
                 if let Some(assigned) = assigned {
                     self.known = epoch;
                     let share: BTreeSet<_> = assigned.into_iter().map(|(_, partition)| partition).collect();
-                    // What it is given it may read at once; what it must give up takes it a while.
+                    // The client reads new partitions immediately, but takes a while to release revoked ones.
                     self.reading.extend(share.iter().copied());
                     self.told = Some(share);
                 }
@@ -86,11 +87,11 @@ enum Message {
     Leave(String),
 }
 
-/// A group with everything that can happen to it.
+/// The simulated group, clients, network and disk.
 struct World {
     random: ChaCha8Rng,
     group: NativeGroup,
-    /// What is certainly written, and what is on its way.
+    /// The last durable state. `writing` is the write in flight.
     durable: Option<WrittenGroup>,
     writing: Option<(u64, WrittenGroup)>,
     clients: Vec<Client>,
@@ -138,14 +139,14 @@ impl World {
         }
     }
 
-    /// Clients do what they were told, and ask.
+    /// Clients apply their assignments and send heartbeats.
     fn clients_act(&mut self) {
         for index in 0..self.clients.len() {
             let (begins, dies, leaves) = (self.chance(0.02), self.chance(0.005), self.chance(0.004));
             let (is_slow, gives_up_waiting) = (self.chance(0.3), self.chance(0.05));
             let client = &mut self.clients[index];
             if !client.running {
-                // At the end all of them run but one.
+                // Once the faults stop, all clients but one run.
                 if begins || (!self.faulty && client.number != 0) {
                     client.begin();
                 }
@@ -185,7 +186,7 @@ impl World {
         }
     }
 
-    /// Requests arrive, late, twice, in any order, or not at all.
+    /// Delivers requests, which may be delayed, duplicated, reordered or dropped.
     fn network_acts(&mut self) {
         for message in std::mem::take(&mut self.network) {
             if self.chance(0.05) {
@@ -228,7 +229,7 @@ impl World {
         self.perform(effects);
     }
 
-    /// The coordinator dies: what was on its way to the disk is there or not, and nobody is answered.
+    /// Sometimes crashes the coordinator. The write in flight may or may not be durable, and all responses are lost.
     fn coordinator_acts(&mut self) {
         if !self.chance(0.01) {
             return;
@@ -297,7 +298,7 @@ impl World {
 }
 
 #[test]
-fn no_two_members_read_one_partition_and_in_the_end_all_is_read() {
+fn partitions_have_one_reader_under_faults_and_end_up_balanced() {
     for seed in 0..SEEDS {
         let mut world = World::new(seed);
         for _ in 0..FAULTY_STEPS {
@@ -311,15 +312,15 @@ fn no_two_members_read_one_partition_and_in_the_end_all_is_read() {
         let shares = &shares[1..];
         let all: BTreeSet<_> = world.clients[1..].iter().flat_map(|client| client.reading.clone()).collect();
         let expected = usize::try_from(world.partitions.0 + world.partitions.1).unwrap();
-        assert_eq!(all.len(), expected, "seed {seed}: not everything is read: {shares:?}");
+        assert_eq!(all.len(), expected, "seed {seed}: some partitions have no reader: {shares:?}");
         let (least, most) = (shares.iter().min().unwrap(), shares.iter().max().unwrap());
         assert!(most - least <= 1, "seed {seed}: uneven: {shares:?}");
         assert_eq!(world.group.describe().state, "Stable", "seed {seed}");
-        // And then nothing moves any more.
+        // The assignment stays stable from here on.
         let epoch = world.group.epoch();
         for _ in 0..100 {
             world.step(seed);
         }
-        assert_eq!(world.group.epoch(), epoch, "seed {seed}: it goes on moving");
+        assert_eq!(world.group.epoch(), epoch, "seed {seed}: the group keeps rebalancing");
     }
 }
