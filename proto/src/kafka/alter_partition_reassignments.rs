@@ -1,9 +1,9 @@
-//! Moves partitions to other brokers, or ends a move that is under way.
+//! AlterPartitionReassignments: starts or cancels partition reassignments.
 
 use super::{error_code::ErrorCode, table::message};
 
 message! {
-    /// Partitions and where they are to stand.
+    /// The partitions to reassign, with their target replicas.
     pub struct AlterPartitionReassignmentsRequest {
         /// How long the broker may take, in milliseconds.
         timeout_ms: i32 = 60_000,
@@ -13,7 +13,7 @@ message! {
 
     /// Partitions of one topic.
     pub struct ReassignableTopic {
-        /// Its name.
+        /// The topic name.
         name: String,
         /// The partitions.
         partitions: Vec<ReassignablePartition>,
@@ -21,19 +21,19 @@ message! {
 
     /// One partition.
     pub struct ReassignablePartition {
-        /// The partition's number.
+        /// The partition index.
         partition_index: i32,
-        /// The brokers it is to stand on, the preferred leader first; null ends the move that is under way.
+        /// The target replicas, preferred leader first. Null cancels the reassignment in progress.
         replicas: Option<Vec<i32>>,
     }
 
-    /// What became of each of them.
+    /// The results, by topic and partition.
     pub struct AlterPartitionReassignmentsResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
-        /// What went wrong with all of them, if anything.
+        /// The error code for the whole request, or `NONE`.
         error_code: ErrorCode,
-        /// What went wrong, for people.
+        /// A human-readable error message, if any.
         error_message: Option<String>,
         /// The topics.
         responses: Vec<ReassignableTopicResponse>,
@@ -41,7 +41,7 @@ message! {
 
     /// Results of one topic.
     pub struct ReassignableTopicResponse {
-        /// Its name.
+        /// The topic name.
         name: String,
         /// The partitions.
         partitions: Vec<ReassignablePartitionResponse>,
@@ -49,11 +49,11 @@ message! {
 
     /// Result of one partition.
     pub struct ReassignablePartitionResponse {
-        /// The partition's number.
+        /// The partition index.
         partition_index: i32,
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
-        /// What went wrong, for people.
+        /// A human-readable error message, if any.
         error_message: Option<String>,
     }
 }

@@ -1,4 +1,5 @@
-//! Which APIs there are, in which versions, and which of them the broker names to its clients: one table.
+//! The table of supported Kafka APIs: their keys, the versions that the broker serves and the versions that it
+//! advertises.
 
 use super::{
     alter_configs, alter_partition_reassignments, api_versions, create_partitions, create_topics,
@@ -18,7 +19,7 @@ use super::{
 };
 use std::ops::RangeInclusive;
 
-/// What the table says of one API.
+/// One API's row in the table.
 #[derive(Debug, Clone, Copy)]
 struct Row {
     number: i16,
@@ -29,15 +30,15 @@ struct Row {
     flexible_from: i16,
 }
 
-/// A body of one API: its request or its response.
+/// A request or response body of one API.
 pub trait Message: Wire + Default + Clone + PartialEq + std::fmt::Debug {
-    /// The API.
+    /// The API that the message belongs to.
     const API: ApiKey;
 
-    /// Reads the body of a message whose header has been read, to the end of the frame.
+    /// Decodes the body that follows the header. The body must extend to the end of the frame.
     ///
     /// # Errors
-    /// When the version is not served, or the bytes are not the message: see [`DecodeProblem`].
+    /// The version is not served, or the bytes are malformed. See [`DecodeProblem`].
     fn decode_body(reader: &mut Reader, version: i16) -> Result<Self, DecodeError> {
         let Some(form) = Self::API.form(version) else {
             return Err(reader.error(DecodeProblem::Version { version }));
@@ -48,7 +49,7 @@ pub trait Message: Wire + Default + Clone + PartialEq + std::fmt::Debug {
     }
 }
 
-/// Writes a body behind its header.
+/// Encodes a body after its header.
 pub(super) fn encode_body<M: Message>(body: &M, version: i16, sink: &mut Sink) -> Result<(), EncodeError> {
     let Some(form) = M::API.form(version) else {
         let problem = EncodeProblem::Version { version };
@@ -59,31 +60,32 @@ pub(super) fn encode_body<M: Message>(body: &M, version: i16, sink: &mut Sink) -
 
 /// A body that a client sends.
 pub trait Request: Message {
-    /// What the broker answers with.
+    /// The response to this request.
     type Response: Response;
 }
 
 /// A body that a broker sends.
 pub trait Response: Message {}
 
-/// The APIs, by rising number: `Name = number, served versions [advertised from], flexible from, module::{request, response}`.
+/// Defines the APIs, in ascending key order. A row is `Name = key, served versions [advertised from], flexible from,
+/// module::{request, response}`.
 macro_rules! apis {
     ($(
         $name:ident = $number:literal, $min:literal - $max:literal $(advertised $advertised:literal)?,
         $flexible:expr, $module:ident::{$request:ident, $response:ident};
     )*) => {
-        /// An API of the protocol that there is a codec for.
+        /// A Kafka API that this codec supports.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
         pub enum ApiKey {
             $(
-                #[doc = concat!("Number ", $number, ", served in versions ", $min, " to ", $max, ".")]
+                #[doc = concat!("API key ", $number, ", served in versions ", $min, " to ", $max, ".")]
                 $name = $number,
             )*
         }
 
         impl ApiKey {
-            /// All of them, by rising number.
+            /// All supported APIs, in ascending key order.
             pub const ALL: &'static [Self] = &[$(Self::$name),*];
 
             fn row(self) -> Row {
@@ -104,7 +106,7 @@ macro_rules! apis {
         #[derive(Debug, Clone, PartialEq)]
         pub enum RequestBody {
             $(
-                #[doc = concat!("Of ", stringify!($name), ".")]
+                #[doc = concat!("A body of the ", stringify!($name), " API.")]
                 $name($module::$request),
             )*
         }
@@ -113,7 +115,7 @@ macro_rules! apis {
         #[derive(Debug, Clone, PartialEq)]
         pub enum ResponseBody {
             $(
-                #[doc = concat!("Of ", stringify!($name), ".")]
+                #[doc = concat!("A body of the ", stringify!($name), " API.")]
                 $name($module::$response),
             )*
         }
@@ -154,7 +156,7 @@ macro_rules! apis {
 macro_rules! any_body {
     ($any:ident, $($name:ident $body:ty),*) => {
         impl $any {
-            /// The API that it is of.
+            /// Returns the API that the body belongs to.
             #[must_use]
             pub fn api(&self) -> ApiKey {
                 match self {
@@ -162,10 +164,10 @@ macro_rules! any_body {
                 }
             }
 
-            /// Reads the body of a message whose header has been read, to the end of the frame.
+            /// Decodes the body that follows the header. The body must extend to the end of the frame.
             ///
             /// # Errors
-            /// When the version is not served, or the bytes are not the message: see [`DecodeProblem`].
+            /// The version is not served, or the bytes are malformed. See [`DecodeProblem`].
             pub fn decode(api: ApiKey, version: i16, reader: &mut Reader) -> Result<Self, DecodeError> {
                 match api {
                     $(ApiKey::$name => <$body>::decode_body(reader, version).map(Self::$name),)*
@@ -178,8 +180,8 @@ macro_rules! any_body {
                 }
             }
 
-            /// A body that can be written in this version, made from the bytes `entropy`: for tests and fuzz bodies.
-            /// The same bytes make the same body, and any bytes make one. `None` if the version is not served.
+            /// Generates a body that is valid in this version, for tests and fuzzing. The result is deterministic in
+            /// `entropy`, and any bytes work. Returns `None` if the version is not served.
             #[must_use]
             pub fn sample(api: ApiKey, version: i16, entropy: &[u8]) -> Option<Self> {
                 let form = api.form(version)?;
@@ -192,11 +194,11 @@ macro_rules! any_body {
     };
 }
 
-/// For an API whose versions are all from before KIP-482.
+/// The first flexible version of an API that has none (KIP-482).
 const NEVER: i16 = i16::MAX;
 
 apis! {
-    // An old librdkafka stops compressing when it does not see a Produce below 3.
+    // Old librdkafka versions disable compression unless a Produce version below 3 is advertised.
     Produce = 0, 3-11 advertised 0, 9, produce::{ProduceRequest, ProduceResponse};
     Fetch = 1, 4-16, 12, fetch::{FetchRequest, FetchResponse};
     ListOffsets = 2, 1-9, 6, list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
@@ -238,31 +240,32 @@ apis! {
 }
 
 impl ApiKey {
-    /// The API of this number, if there is a codec for it.
+    /// Returns the API with this key, or `None` if it is not supported.
     #[must_use]
     pub fn from_number(number: i16) -> Option<Self> {
         Self::ALL.iter().copied().find(|api| api.number() == number)
     }
 
-    /// Its number on the wire.
+    /// Returns the API key used on the wire.
     #[must_use]
     pub fn number(self) -> i16 {
         self.row().number
     }
 
-    /// Its name in the protocol.
+    /// Returns the API's name in the protocol.
     #[must_use]
     pub fn name(self) -> &'static str {
         self.row().name
     }
 
-    /// The versions that there is a codec for.
+    /// Returns the versions that the codec supports.
     #[must_use]
     pub fn served(self) -> RangeInclusive<i16> {
         self.row().version_min..=self.row().version_max
     }
 
-    /// The versions that ApiVersions names: the served ones, and for some clients' sake lower ones that are not served.
+    /// Returns the versions listed in an ApiVersions response: the served ones, plus any lower ones that some clients
+    /// need to see.
     #[must_use]
     pub fn advertised(self) -> RangeInclusive<i16> {
         self.row().advertised_min..=self.row().version_max
@@ -274,7 +277,7 @@ impl ApiKey {
         version >= self.row().flexible_from
     }
 
-    /// How this version's bodies are written, if it is served.
+    /// Returns the encoding of this version's bodies, or `None` if the version is not served.
     pub(super) fn form(self, version: i16) -> Option<Form> {
         let flexible = self.flexible(version);
         self.served().contains(&version).then_some(Form { version, flexible, nullable: false })

@@ -1,10 +1,10 @@
-//! Which APIs a broker serves, and in which versions. The first request of most clients, whose answer they also
-//! must be able to read when the version they asked in is unknown.
+//! ApiVersions: lists the APIs and versions that a broker serves. Most clients send it first, and must be able to read
+//! the response even if the broker does not support the request's version.
 
 use super::{api::ApiKey, error_code::ErrorCode, table::message};
 
 message! {
-    /// Asks for the served APIs.
+    /// A request for the served APIs.
     pub struct ApiVersionsRequest {
         /// Name of the client's library.
         client_software_name: String [3+],
@@ -14,25 +14,25 @@ message! {
 
     /// The served APIs.
     pub struct ApiVersionsResponse {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
         /// The served APIs.
         api_keys: Vec<ApiVersion>,
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32 [1+],
-        /// Features the broker could use.
+        /// Features that the broker supports.
         supported_features: Vec<SupportedFeatureKey> [3+, tag 0],
-        /// Rises with every change of the finalized features; -1 is unknown.
+        /// Increases with each change to the finalized features, or -1 if unknown.
         finalized_features_epoch: i64 [3+, tag 1] = -1,
         /// Features in use.
         finalized_features: Vec<FinalizedFeatureKey> [3+, tag 2],
-        /// Of no meaning any more.
+        /// Obsolete.
         zk_migration_ready: bool [3+, tag 3],
     }
 
     /// One served API.
     pub struct ApiVersion {
-        /// Its number.
+        /// The API key.
         api_key: i16,
         /// The lowest version.
         min_version: i16,
@@ -40,9 +40,9 @@ message! {
         max_version: i16,
     }
 
-    /// A feature the broker could use.
+    /// A feature that the broker supports.
     pub struct SupportedFeatureKey {
-        /// Its name.
+        /// The feature name.
         name: String,
         /// The lowest version.
         min_version: i16,
@@ -52,7 +52,7 @@ message! {
 
     /// A feature the cluster has agreed to use.
     pub struct FinalizedFeatureKey {
-        /// Its name.
+        /// The feature name.
         name: String,
         /// The highest level in use.
         max_version_level: i16,
@@ -62,8 +62,8 @@ message! {
 }
 
 impl ApiVersionsResponse {
-    /// The answer to a request of a served version: `apis` with their advertised versions. No tagged field is sent:
-    /// clients that miscount them are still about.
+    /// Builds the response to a request of a served version: `apis` with their advertised versions. It has no tagged
+    /// fields, because some clients in use still misparse them.
     #[must_use]
     pub fn advertise(apis: impl IntoIterator<Item = ApiKey>) -> Self {
         let mut api_keys: Vec<_> = apis.into_iter().map(ApiVersion::of).collect();
@@ -71,8 +71,8 @@ impl ApiVersionsResponse {
         Self { api_keys, ..Self::default() }
     }
 
-    /// The answer to a request of an unknown version, to be written in version 0, which every client can read: it
-    /// learns the versions to ask in.
+    /// Builds the response to a request of an unknown version, which lists the ApiVersions versions to retry with.
+    /// Encode it in version 0, which every client can read.
     #[must_use]
     pub fn unsupported_version() -> Self {
         let error_code = ErrorCode::UNSUPPORTED_VERSION;

@@ -1,49 +1,49 @@
-//! Adds partitions to topics.
+//! CreatePartitions: adds partitions to topics.
 
 use super::{error_code::ErrorCode, table::message};
 
 message! {
-    /// Topics and how many partitions they are to have.
+    /// The topics to grow, with their new partition counts.
     pub struct CreatePartitionsRequest {
         /// The topics.
         topics: Vec<CreatePartitionsTopic>,
         /// How long the broker may take, in milliseconds.
         timeout_ms: i32,
-        /// Whether to say only what would happen.
+        /// Whether to validate the request without applying it.
         validate_only: bool,
     }
 
     /// One topic.
     pub struct CreatePartitionsTopic {
-        /// Its name.
+        /// The topic name.
         name: String,
-        /// How many there are to be in all.
+        /// The new total number of partitions.
         count: i32,
-        /// Where the new ones are to stand; null lets the broker decide.
+        /// The replicas of each new partition. Null lets the broker choose.
         assignments: Option<Vec<CreatePartitionsAssignment>>,
     }
 
-    /// The brokers one new partition is to stand on.
+    /// The replicas of one new partition.
     pub struct CreatePartitionsAssignment {
         /// The brokers, the preferred leader first.
         broker_ids: Vec<i32>,
     }
 
-    /// What became of each topic.
+    /// The result for each topic.
     pub struct CreatePartitionsResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
-        /// One for each.
+        /// One result per item.
         results: Vec<CreatePartitionsTopicResult>,
     }
 
-    /// What became of one topic.
+    /// The result for one topic.
     pub struct CreatePartitionsTopicResult {
-        /// Its name.
+        /// The topic name.
         name: String,
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
-        /// What went wrong, for people.
+        /// A human-readable error message, if any.
         error_message: Option<String>,
     }
 }

@@ -1,4 +1,4 @@
-//! Creates topics.
+//! CreateTopics: creates topics.
 
 use super::{error_code::ErrorCode, table::message};
 use uuid::Uuid;
@@ -10,27 +10,27 @@ message! {
         topics: Vec<CreatableTopic>,
         /// How long the broker may take, in milliseconds.
         timeout_ms: i32 = 60000,
-        /// Whether to say only what would happen.
+        /// Whether to validate the request without applying it.
         validate_only: bool,
     }
 
     /// One topic to create.
     pub struct CreatableTopic {
-        /// Its name.
+        /// The topic name.
         name: String,
-        /// How many; -1 is the broker's default.
+        /// The partition count, or -1 for the broker's default.
         num_partitions: i32,
-        /// How many brokers have each; -1 is the broker's default.
+        /// Replicas per partition, or -1 for the broker's default.
         replication_factor: i16,
-        /// Where the partitions are to stand, if the client decides.
+        /// An explicit replica assignment, if the client provides one.
         assignments: Vec<CreatableReplicaAssignment>,
         /// The configs.
         configs: Vec<CreatableTopicConfig>,
     }
 
-    /// The brokers one partition is to stand on.
+    /// The replicas of one partition.
     pub struct CreatableReplicaAssignment {
-        /// The partition's number.
+        /// The partition index.
         partition_index: i32,
         /// The brokers, the preferred leader first.
         broker_ids: Vec<i32>,
@@ -38,35 +38,35 @@ message! {
 
     /// A config of the topic.
     pub struct CreatableTopicConfig {
-        /// Its name.
+        /// The config name.
         name: String,
-        /// Its value.
+        /// The config value.
         value: Option<String>,
     }
 
-    /// What became of each topic.
+    /// The result for each topic.
     pub struct CreateTopicsResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
         /// The topics.
         topics: Vec<CreatableTopicResult>,
     }
 
-    /// What became of one topic.
+    /// The result for one topic.
     pub struct CreatableTopicResult {
-        /// Its name.
+        /// The topic name.
         name: String,
-        /// The topic's id; zero when the topic is named.
+        /// The new topic's id.
         topic_id: Uuid [7+],
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
-        /// What went wrong, for people.
+        /// A human-readable error message, if any.
         error_message: Option<String>,
-        /// Why the configs are missing, if they are.
+        /// The error that prevented the configs from being returned, if any.
         topic_config_error_code: ErrorCode [5+, tag 0],
-        /// How many; -1 is the broker's default.
+        /// The partition count, or -1 if not reported.
         num_partitions: i32 [5+] = -1,
-        /// How many brokers have each; -1 is the broker's default.
+        /// Replicas per partition, or -1 if not reported.
         replication_factor: i16 [5+] = -1,
         /// The configs.
         configs: Option<Vec<CreatableTopicConfigs>> [5+],
@@ -74,15 +74,15 @@ message! {
 
     /// A config that the topic now has.
     pub struct CreatableTopicConfigs {
-        /// Its name.
+        /// The config name.
         name: String,
-        /// Its value.
+        /// The config value.
         value: Option<String>,
-        /// Whether it cannot be changed.
+        /// Whether the config is read-only.
         read_only: bool,
-        /// Where the value comes from, by number.
+        /// The code of the value's source.
         config_source: i8 = -1,
-        /// Whether the value is kept secret, and null here.
+        /// Whether the value is sensitive, in which case it is returned as null.
         is_sensitive: bool,
     }
 }

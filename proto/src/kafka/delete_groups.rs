@@ -1,4 +1,4 @@
-//! Deletes groups without members, with their offsets.
+//! DeleteGroups: deletes empty groups and their offsets.
 
 use super::{error_code::ErrorCode, table::message};
 
@@ -9,19 +9,19 @@ message! {
         groups_names: Vec<String>,
     }
 
-    /// What became of each.
+    /// The result for each item in the request.
     pub struct DeleteGroupsResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
-        /// One for each.
+        /// One result per item.
         results: Vec<DeletableGroupResult>,
     }
 
-    /// What became of one group.
+    /// The result for one group.
     pub struct DeletableGroupResult {
-        /// The group.
+        /// The group id.
         group_id: String,
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
     }
 }

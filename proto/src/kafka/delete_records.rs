@@ -1,9 +1,9 @@
-//! Deletes records before an offset.
+//! DeleteRecords: deletes the records before an offset.
 
 use super::{error_code::ErrorCode, table::message};
 
 message! {
-    /// How much to delete.
+    /// The offsets to delete up to.
     pub struct DeleteRecordsRequest {
         /// The topics.
         topics: Vec<DeleteRecordsTopic>,
@@ -13,23 +13,23 @@ message! {
 
     /// Partitions of one topic.
     pub struct DeleteRecordsTopic {
-        /// Its name.
+        /// The topic name.
         name: String,
         /// The partitions.
         partitions: Vec<DeleteRecordsPartition>,
     }
 
-    /// How much to delete in one partition.
+    /// The offset to delete up to in one partition.
     pub struct DeleteRecordsPartition {
-        /// The partition's number.
+        /// The partition index.
         partition_index: i32,
-        /// The first offset to keep; -1 is the high watermark.
+        /// The first offset to keep, or -1 for the high watermark.
         offset: i64,
     }
 
-    /// Where the partitions begin now.
+    /// The partitions' new log start offsets.
     pub struct DeleteRecordsResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
         /// The topics.
         topics: Vec<DeleteRecordsTopicResult>,
@@ -37,7 +37,7 @@ message! {
 
     /// Results of one topic.
     pub struct DeleteRecordsTopicResult {
-        /// Its name.
+        /// The topic name.
         name: String,
         /// The partitions.
         partitions: Vec<DeleteRecordsPartitionResult>,
@@ -45,11 +45,11 @@ message! {
 
     /// Result of one partition.
     pub struct DeleteRecordsPartitionResult {
-        /// The partition's number.
+        /// The partition index.
         partition_index: i32,
-        /// The first offset there is now.
+        /// The new log start offset.
         low_watermark: i64,
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
     }
 }

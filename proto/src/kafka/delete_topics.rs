@@ -1,4 +1,4 @@
-//! Deletes topics.
+//! DeleteTopics: deletes topics.
 
 use super::{error_code::ErrorCode, table::message};
 use uuid::Uuid;
@@ -16,29 +16,29 @@ message! {
 
     /// A topic, by name or by id.
     pub struct DeleteTopicState {
-        /// The topic's name; null when the id is given.
+        /// The topic name, or null if the topic is identified by id.
         name: Option<String>,
-        /// The topic's id; zero when the topic is named.
+        /// The topic id, or zero if the topic is identified by name.
         topic_id: Uuid,
     }
 
-    /// What became of each topic.
+    /// The result for each topic.
     pub struct DeleteTopicsResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
         /// The topics.
         responses: Vec<DeletableTopicResult>,
     }
 
-    /// What became of one topic.
+    /// The result for one topic.
     pub struct DeletableTopicResult {
-        /// Its name.
+        /// The topic name.
         name: Option<String> [1+, nullable 6+],
-        /// The topic's id; zero when the topic is named.
+        /// The topic id, or zero if unknown.
         topic_id: Uuid [6+],
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
-        /// What went wrong, for people.
+        /// A human-readable error message, if any.
         error_message: Option<String> [5+],
     }
 }

@@ -1,33 +1,33 @@
-//! The brokers, the controller and the cluster's id.
+//! DescribeCluster: returns the brokers, the controller and the cluster id.
 
 use super::{error_code::ErrorCode, table::message};
 
 message! {
-    /// Asks for the cluster.
+    /// A request for the cluster's description.
     pub struct DescribeClusterRequest {
-        /// Whether to say what the client may do with the cluster.
+        /// Whether to return the client's authorized operations on the cluster.
         include_cluster_authorized_operations: bool,
-        /// 1 asks for brokers, 2 for controllers.
+        /// The endpoints to list: 1 for brokers, 2 for controllers.
         endpoint_type: i8 [1+, else refuse] = 1,
     }
 
     /// The cluster.
     pub struct DescribeClusterResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
-        /// What went wrong, for people.
+        /// A human-readable error message, if any.
         error_message: Option<String>,
         /// 1 lists brokers, 2 controllers.
         endpoint_type: i8 [1+] = 1,
         /// The cluster's id.
         cluster_id: String,
-        /// The broker to send administrative requests to; -1 is none.
+        /// The broker to send administrative requests to, or -1 if there is none.
         controller_id: i32 = -1,
         /// The live brokers.
         brokers: Vec<DescribeClusterBroker>,
-        /// Bits of what the client may do; the lowest number there is when it did not ask.
+        /// A bit set of the client's authorized operations, or `i32::MIN` if not requested.
         cluster_authorized_operations: i32 = i32::MIN,
     }
 
@@ -35,11 +35,11 @@ message! {
     pub struct DescribeClusterBroker {
         /// The broker's id.
         broker_id: i32,
-        /// Where it listens.
+        /// The host name or IP address.
         host: String,
-        /// Where it listens.
+        /// The TCP port.
         port: i32,
-        /// Its rack, if it has one.
+        /// The broker's rack, if any.
         rack: Option<String>,
     }
 }

@@ -1,45 +1,45 @@
-//! Configs of topics and brokers, each with its source.
+//! DescribeConfigs: returns the configs of topics and brokers, each with its source.
 
 use super::{error_code::ErrorCode, table::message};
 
 message! {
-    /// Whose configs to describe.
+    /// The resources whose configs to describe.
     pub struct DescribeConfigsRequest {
         /// The topics and brokers.
         resources: Vec<DescribeConfigsResource>,
-        /// Whether to say where else the value could come from.
+        /// Whether to return each config's synonyms.
         include_synonyms: bool,
-        /// Whether to explain each config.
+        /// Whether to return each config's documentation.
         include_documentation: bool [3+],
     }
 
     /// One topic or broker.
     pub struct DescribeConfigsResource {
-        /// 2 is a topic, 4 a broker.
+        /// The resource type: 2 for a topic, 4 for a broker.
         resource_type: i8,
-        /// The topic's name, or the broker's id in digits.
+        /// The topic's name, or the broker id in decimal.
         resource_name: String,
-        /// The configs asked for; null is all.
+        /// The config names to return, or null for all.
         configuration_keys: Option<Vec<String>>,
     }
 
     /// The configs.
     pub struct DescribeConfigsResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
-        /// One for each.
+        /// One result per item.
         results: Vec<DescribeConfigsResult>,
     }
 
     /// Configs of one topic or broker.
     pub struct DescribeConfigsResult {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
-        /// What went wrong, for people.
+        /// A human-readable error message, if any.
         error_message: Option<String>,
-        /// 2 is a topic, 4 a broker.
+        /// The resource type: 2 for a topic, 4 for a broker.
         resource_type: i8,
-        /// The topic's name, or the broker's id in digits.
+        /// The topic's name, or the broker id in decimal.
         resource_name: String,
         /// The configs.
         configs: Vec<DescribeConfigsResourceResult>,
@@ -47,31 +47,31 @@ message! {
 
     /// One config.
     pub struct DescribeConfigsResourceResult {
-        /// Its name.
+        /// The config name.
         name: String,
-        /// Its value.
+        /// The config value.
         value: Option<String>,
-        /// Whether it cannot be changed.
+        /// Whether the config is read-only.
         read_only: bool,
-        /// Where the value comes from, by number.
+        /// The code of the value's source.
         config_source: i8 = -1,
-        /// Whether the value is kept secret, and null here.
+        /// Whether the value is sensitive, in which case it is returned as null.
         is_sensitive: bool,
-        /// Where else the value could come from.
+        /// The sources that could supply the value, in order of precedence.
         synonyms: Vec<DescribeConfigsSynonym>,
-        /// The value's type, by number; 0 is unknown.
+        /// The code of the value's type, or 0 if unknown.
         config_type: i8 [3+],
         /// What the config does.
         documentation: Option<String> [3+],
     }
 
-    /// A place that the value could have come from, in the order in which they are asked.
+    /// One source that could supply a config's value.
     pub struct DescribeConfigsSynonym {
-        /// Its name.
+        /// The config's name in this source.
         name: String,
-        /// Its value.
+        /// The config value.
         value: Option<String>,
-        /// Where the value comes from, by number.
+        /// The code of the value's source.
         source: i8,
     }
 }

@@ -1,4 +1,4 @@
-//! Groups of the classic protocol with their members.
+//! DescribeGroups: returns classic groups and their members.
 
 use super::{error_code::ErrorCode, table::message};
 use bytes::Bytes;
@@ -8,13 +8,13 @@ message! {
     pub struct DescribeGroupsRequest {
         /// The groups.
         groups: Vec<String>,
-        /// Whether to say what the client may do with each group.
+        /// Whether to return the client's authorized operations on each group.
         include_authorized_operations: bool [3+],
     }
 
     /// The groups.
     pub struct DescribeGroupsResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32 [1+],
         /// The groups.
         groups: Vec<DescribedGroup>,
@@ -22,35 +22,35 @@ message! {
 
     /// One group.
     pub struct DescribedGroup {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
-        /// The group.
+        /// The group id.
         group_id: String,
         /// The group's state, such as `Stable`.
         group_state: String,
-        /// What kind of group it is, such as `consumer`.
+        /// The group's protocol type, such as `consumer`.
         protocol_type: String,
-        /// The assignor chosen.
+        /// The chosen assignor.
         protocol_data: String,
         /// The members.
         members: Vec<DescribedGroupMember>,
-        /// Bits of what the client may do; the lowest number there is when it did not ask.
+        /// A bit set of the client's authorized operations, or `i32::MIN` if not requested.
         authorized_operations: i32 [3+] = i32::MIN,
     }
 
     /// One member.
     pub struct DescribedGroupMember {
-        /// The member; empty before it has an id.
+        /// The member id. Empty if none has been assigned yet.
         member_id: String,
-        /// The static member's own name; null for all others.
+        /// The instance id of a static member, or null for a dynamic member.
         group_instance_id: Option<String> [4+],
-        /// The name that the client gives itself.
+        /// The member's `client.id`.
         client_id: String,
-        /// Where the client connects from.
+        /// The address that the client connected from.
         client_host: String,
-        /// What the member told its assignor.
+        /// The member's metadata for the chosen assignor.
         member_metadata: Bytes,
-        /// What the member got.
+        /// The member's assignment.
         member_assignment: Bytes,
     }
 }

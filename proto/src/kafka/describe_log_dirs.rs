@@ -1,17 +1,17 @@
-//! How much the replicas of a broker hold in which directory.
+//! DescribeLogDirs: returns a broker's log directories and the size of each replica in them.
 
 use super::{error_code::ErrorCode, table::message};
 
 message! {
     /// Partitions to describe.
     pub struct DescribeLogDirsRequest {
-        /// The partitions; null is all.
+        /// The partitions, or null for all.
         topics: Option<Vec<DescribableLogDirTopic>>,
     }
 
     /// Partitions of one topic.
     pub struct DescribableLogDirTopic {
-        /// Name of the topic.
+        /// The topic name.
         topic: String,
         /// The partitions.
         partitions: Vec<i32>,
@@ -19,31 +19,31 @@ message! {
 
     /// The directories.
     pub struct DescribeLogDirsResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode [3+],
-        /// One for each.
+        /// One result per item.
         results: Vec<DescribeLogDirsResult>,
     }
 
     /// One directory.
     pub struct DescribeLogDirsResult {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
         /// The directory.
         log_dir: String,
         /// The topics.
         topics: Vec<DescribeLogDirsTopic>,
-        /// Size of the volume; -1 is unknown.
+        /// Size of the volume, or -1 if unknown.
         total_bytes: i64 [4+] = -1,
-        /// Free on the volume; -1 is unknown.
+        /// Free space on the volume in bytes, or -1 if unknown.
         usable_bytes: i64 [4+] = -1,
     }
 
     /// Replicas of one topic.
     pub struct DescribeLogDirsTopic {
-        /// Its name.
+        /// The topic name.
         name: String,
         /// The partitions.
         partitions: Vec<DescribeLogDirsPartition>,
@@ -51,13 +51,13 @@ message! {
 
     /// One replica.
     pub struct DescribeLogDirsPartition {
-        /// The partition's number.
+        /// The partition index.
         partition_index: i32,
         /// Bytes of the replica's segments.
         partition_size: i64,
-        /// How far it is behind the leader, or behind the replica it is to replace.
+        /// Lag in offsets behind the leader, or behind the replica that this one will replace.
         offset_lag: i64,
-        /// Whether it is a copy that is to replace another.
+        /// Whether this is a future replica, which will replace the current one.
         is_future_key: bool,
     }
 }

@@ -1,4 +1,4 @@
-//! The producers that a partition remembers.
+//! DescribeProducers: returns the producer state of partitions.
 
 use super::{error_code::ErrorCode, table::message};
 
@@ -11,15 +11,15 @@ message! {
 
     /// Partitions of one topic.
     pub struct TopicRequest {
-        /// Its name.
+        /// The topic name.
         name: String,
-        /// The partitions' numbers.
+        /// The partition indexes.
         partition_indexes: Vec<i32>,
     }
 
     /// Producers of the partitions.
     pub struct DescribeProducersResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
         /// The topics.
         topics: Vec<TopicResponse>,
@@ -27,7 +27,7 @@ message! {
 
     /// Results of one topic.
     pub struct TopicResponse {
-        /// Its name.
+        /// The topic name.
         name: String,
         /// The partitions.
         partitions: Vec<PartitionResponse>,
@@ -35,11 +35,11 @@ message! {
 
     /// Producers of one partition.
     pub struct PartitionResponse {
-        /// The partition's number.
+        /// The partition index.
         partition_index: i32,
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
-        /// What went wrong, for people.
+        /// A human-readable error message, if any.
         error_message: Option<String>,
         /// The producers.
         active_producers: Vec<ProducerState>,
@@ -47,17 +47,17 @@ message! {
 
     /// One producer.
     pub struct ProducerState {
-        /// The producer; -1 is none.
+        /// The producer id, or -1 if there is none.
         producer_id: i64,
-        /// The producer's epoch; -1 is none.
+        /// The producer's epoch, or -1 if there is none.
         producer_epoch: i32,
-        /// The last sequence number; -1 is none.
+        /// The last sequence number, or -1 if there is none.
         last_sequence: i32 = -1,
-        /// The time of the last batch, in milliseconds since 1970; -1 is none.
+        /// The time of the last batch, in milliseconds since 1970, or -1 if there is none.
         last_timestamp: i64 = -1,
         /// The epoch of the last transaction marker's coordinator.
         coordinator_epoch: i32,
-        /// Where the open transaction begins; -1 is none.
+        /// The first offset of the open transaction, or -1 if there is none.
         current_txn_start_offset: i64 = -1,
     }
 }

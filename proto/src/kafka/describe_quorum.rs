@@ -1,10 +1,10 @@
-//! Who votes on the cluster's metadata, who leads the vote, and how far everybody is.
+//! DescribeQuorum: returns the metadata quorum's voters, leader and replication progress.
 
 use super::{error_code::ErrorCode, table::message};
 use uuid::Uuid;
 
 message! {
-    /// Names the metadata's partition, the only one that has a quorum.
+    /// Identifies the metadata partition, which is the only one with a quorum.
     pub struct DescribeQuorumRequest {
         /// The topics.
         topics: Vec<TopicData>,
@@ -12,7 +12,7 @@ message! {
 
     /// Partitions of one topic.
     pub struct TopicData {
-        /// Its name.
+        /// The topic name.
         topic_name: String,
         /// The partitions.
         partitions: Vec<PartitionData>,
@@ -20,25 +20,25 @@ message! {
 
     /// One partition.
     pub struct PartitionData {
-        /// The partition's number.
+        /// The partition index.
         partition_index: i32,
     }
 
     /// The quorum.
     pub struct DescribeQuorumResponse {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
-        /// What went wrong, for people.
+        /// A human-readable error message, if any.
         error_message: Option<String> [2+],
         /// The topics.
         topics: Vec<TopicQuorum>,
-        /// Where voters and observers listen.
+        /// The endpoints of the voters and observers.
         nodes: Vec<Node> [2+],
     }
 
     /// Quorums of one topic.
     pub struct TopicQuorum {
-        /// Its name.
+        /// The topic name.
         topic_name: String,
         /// The partitions.
         partitions: Vec<PartitionQuorum>,
@@ -46,53 +46,53 @@ message! {
 
     /// The quorum of one partition.
     pub struct PartitionQuorum {
-        /// The partition's number.
+        /// The partition index.
         partition_index: i32,
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
-        /// What went wrong, for people.
+        /// A human-readable error message, if any.
         error_message: Option<String> [2+],
-        /// The leader; -1 is none.
+        /// The leader's broker id, or -1 if there is none.
         leader_id: i32,
         /// The leader's epoch.
         leader_epoch: i32,
-        /// The offset behind the last record that is agreed on.
+        /// The offset after the last committed record.
         high_watermark: i64,
-        /// Those that vote.
+        /// The voting replicas.
         current_voters: Vec<ReplicaState>,
-        /// Those that only follow.
+        /// The non-voting replicas.
         observers: Vec<ReplicaState>,
     }
 
-    /// How far one of them is.
+    /// The replication progress of one voter or observer.
     pub struct ReplicaState {
-        /// Its id.
+        /// The replica's node id.
         replica_id: i32,
-        /// The directory that it keeps the metadata in.
+        /// The id of the replica's metadata directory.
         replica_directory_id: Uuid [2+],
-        /// The offset behind its last record; -1 is unknown.
+        /// The offset after the replica's last record, or -1 if unknown.
         log_end_offset: i64,
-        /// When it last asked for more, in milliseconds since 1970; -1 is unknown.
+        /// Time of the replica's last fetch, in milliseconds since 1970, or -1 if unknown.
         last_fetch_timestamp: i64 [1+] = -1,
-        /// When it last had everything, in milliseconds since 1970; -1 is unknown.
+        /// When the replica was last caught up, in milliseconds since 1970, or -1 if unknown.
         last_caught_up_timestamp: i64 [1+] = -1,
     }
 
-    /// Where one of them listens.
+    /// The endpoints of one voter or observer.
     pub struct Node {
-        /// Its id.
+        /// The node id.
         node_id: i32,
-        /// Its listeners.
+        /// The node's listeners.
         listeners: Vec<Listener>,
     }
 
     /// One listener.
     pub struct Listener {
-        /// Its name.
+        /// The listener name.
         name: String,
-        /// Where it listens.
+        /// The host name or IP address.
         host: String,
-        /// Where it listens.
+        /// The TCP port.
         port: u16,
     }
 }

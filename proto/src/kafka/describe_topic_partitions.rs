@@ -1,4 +1,4 @@
-//! Topics and their partitions, a page at a time.
+//! DescribeTopicPartitions: returns topics and their partitions, one page at a time.
 
 use super::{error_code::ErrorCode, primitives::nullable_struct, table::message};
 use uuid::Uuid;
@@ -8,15 +8,15 @@ message! {
     pub struct DescribeTopicPartitionsRequest {
         /// The topics.
         topics: Vec<TopicRequest>,
-        /// The most partitions to answer with.
+        /// Maximum number of partitions in the response.
         response_partition_limit: i32 = 2000,
-        /// Where the page begins; null is at the front.
+        /// Where the page begins, or null for the first page.
         cursor: Option<Cursor>,
     }
 
     /// One topic.
     pub struct TopicRequest {
-        /// Its name.
+        /// The topic name.
         name: String,
     }
 
@@ -24,55 +24,55 @@ message! {
     pub struct Cursor {
         /// The topic.
         topic_name: String,
-        /// The partition's number.
+        /// The partition index.
         partition_index: i32,
     }
 
     /// A page.
     pub struct DescribeTopicPartitionsResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
         /// The topics.
         topics: Vec<DescribeTopicPartitionsResponseTopic>,
-        /// Where the next page begins; null is that there is none.
+        /// Where the next page begins, or null if this is the last page.
         next_cursor: Option<Cursor>,
     }
 
     /// A topic, or why it cannot be described.
     pub struct DescribeTopicPartitionsResponseTopic {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
-        /// Its name.
+        /// The topic name.
         name: Option<String>,
-        /// The topic's id; zero when the topic is named.
+        /// The topic id.
         topic_id: Uuid,
-        /// Whether clients should leave it alone.
+        /// Whether the topic is internal.
         is_internal: bool,
         /// The partitions.
         partitions: Vec<DescribeTopicPartitionsResponsePartition>,
-        /// Bits of what the client may do; the lowest number there is when it did not ask.
+        /// A bit set of the client's authorized operations, or `i32::MIN` if not requested.
         topic_authorized_operations: i32 = i32::MIN,
     }
 
     /// A partition and where its replicas are.
     pub struct DescribeTopicPartitionsResponsePartition {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
-        /// The partition's number.
+        /// The partition index.
         partition_index: i32,
-        /// The leader; -1 is none.
+        /// The leader's broker id, or -1 if there is none.
         leader_id: i32,
-        /// The leader's epoch; -1 is unknown.
+        /// The leader's epoch, or -1 if unknown.
         leader_epoch: i32 = -1,
-        /// The brokers it stands on.
+        /// The brokers that host a replica.
         replica_nodes: Vec<i32>,
-        /// The brokers that have all acknowledged records.
+        /// The in-sync replicas (ISR), which have every acknowledged record.
         isr_nodes: Vec<i32>,
-        /// Brokers outside the in-sync set that may lead without loss; null is unknown.
+        /// The ELR: replicas outside the ISR that can become leader without data loss. Null if unknown.
         eligible_leader_replicas: Option<Vec<i32>>,
-        /// The last eligible ones; null is unknown.
+        /// The last known ELR. Null if unknown.
         last_known_elr: Option<Vec<i32>>,
-        /// The brokers it stands on that are down.
+        /// The replicas whose brokers are offline.
         offline_replicas: Vec<i32>,
     }
 }

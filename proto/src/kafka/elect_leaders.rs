@@ -1,13 +1,13 @@
-//! Elects leaders: the preferred ones, or where no complete replica is left, one that lacks records.
+//! ElectLeaders: runs preferred leader elections, or unclean ones where no complete replica is left.
 
 use super::{error_code::ErrorCode, table::message};
 
 message! {
     /// Partitions to elect leaders for.
     pub struct ElectLeadersRequest {
-        /// 0 elects the preferred replicas, 1 replicas that may lack acknowledged records.
+        /// 0 for a preferred election, 1 for an unclean one, which may lose acknowledged records.
         election_type: i8 [1+, else refuse],
-        /// The partitions; null is all.
+        /// The partitions, or null for all.
         topic_partitions: Option<Vec<TopicPartitions>>,
         /// How long the broker may take, in milliseconds.
         timeout_ms: i32 = 60_000,
@@ -15,17 +15,17 @@ message! {
 
     /// Partitions of one topic.
     pub struct TopicPartitions {
-        /// Its name.
+        /// The topic name.
         topic: String,
-        /// The partitions' numbers.
+        /// The partition indexes.
         partitions: Vec<i32>,
     }
 
-    /// What became of the elections.
+    /// The results of the elections.
     pub struct ElectLeadersResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
-        /// What went wrong with all of them, if anything.
+        /// The error code for the whole request, or `NONE`.
         error_code: ErrorCode [1+],
         /// The topics.
         replica_election_results: Vec<ReplicaElectionResult>,
@@ -33,7 +33,7 @@ message! {
 
     /// Elections of one topic.
     pub struct ReplicaElectionResult {
-        /// Its name.
+        /// The topic name.
         topic: String,
         /// The partitions.
         partition_result: Vec<PartitionResult>,
@@ -41,11 +41,11 @@ message! {
 
     /// One election.
     pub struct PartitionResult {
-        /// The partition's number.
+        /// The partition index.
         partition_id: i32,
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
-        /// What went wrong, for people.
+        /// A human-readable error message, if any.
         error_message: Option<String>,
     }
 }

@@ -1,134 +1,134 @@
-//! Why bytes are not a message, and why a value has no bytes in a version. Each error names the field; a decoding error
-//! also the position, so that a capture can be held against it.
+//! Decoding and encoding errors. Each names the field. A decoding error also gives the byte position, for comparison
+//! with a packet capture.
 
-/// Bytes that are not the message they should be. The connection that sent them cannot be trusted any further.
+/// A malformed message. The connection that sent it cannot be trusted any further.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{field} at byte {position}: {problem}")]
 pub struct DecodeError {
     /// The field, as `Struct.field`.
     pub field: &'static str,
-    /// Where reading stood, in bytes from the front of the frame (after its four bytes of length).
+    /// The read position in bytes from the start of the frame, not counting its 4-byte length prefix.
     pub position: usize,
-    /// What is wrong there.
+    /// What is wrong at that position.
     pub problem: DecodeProblem,
 }
 
-/// What is wrong at a position.
+/// The cause of a [`DecodeError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DecodeProblem {
-    /// The bytes end before the field does. A declared length counts as what it declares.
-    #[error("{wanted_bytes} bytes are wanted and {remaining_bytes} remain")]
+    /// The input ends before the field does. For a length-prefixed field, the declared length counts.
+    #[error("truncated: {wanted_bytes} bytes needed, {remaining_bytes} remain")]
     Truncated {
         /// Bytes the field needs.
         wanted_bytes: usize,
         /// Bytes that are left.
         remaining_bytes: usize,
     },
-    /// A count of elements that cannot stand in the bytes that remain.
+    /// An array declares more elements than the remaining bytes can hold.
     #[error(
-        "{count} elements of at least {element_bytes_min} bytes are declared and {remaining_bytes} bytes remain"
+        "array declares {count} elements of at least {element_bytes_min} bytes each, but only {remaining_bytes} bytes remain"
     )]
     CountBeyondEnd {
         /// The declared count.
         count: usize,
-        /// The fewest bytes that an element has.
+        /// Minimum encoded size of one element.
         element_bytes_min: usize,
         /// Bytes that are left.
         remaining_bytes: usize,
     },
     /// A length or count below -1.
-    #[error("a length of {length} is not allowed")]
+    #[error("invalid length {length}")]
     NegativeLength {
         /// The declared length.
         length: i32,
     },
-    /// Null where the version has no null.
+    /// The field is null but is not nullable in this version.
     #[error("null is not allowed in this version")]
     Null,
-    /// A string longer than the protocol allows, in either of its forms.
+    /// A string, compact or not, exceeds the protocol's length limit.
     #[error("a string of {bytes} bytes is longer than 32767")]
     StringTooLong {
         /// The declared length.
         bytes: usize,
     },
-    /// A string that is not text.
+    /// A string is not valid UTF-8.
     #[error("the string is not UTF-8")]
     NotUtf8,
-    /// A variable-length number of more than 32 bits.
-    #[error("a variable-length number is too long")]
+    /// A varint has more than 32 bits.
+    #[error("varint exceeds 32 bits")]
     VarintTooLong,
-    /// Tags must rise; the same tag twice is as wrong as a lower one.
-    #[error("tag {tag} follows tag {previous}")]
+    /// Tags are not in strictly ascending order.
+    #[error("tagged fields are out of order: tag {tag} follows tag {previous}")]
     TagOrder {
         /// The tag found.
         tag: u32,
         /// The tag before it.
         previous: u32,
     },
-    /// A tagged field that is known, and shorter than its declared size.
+    /// The value of a known tagged field is shorter than its declared size.
     #[error("{extra_bytes} bytes follow the value inside its tagged field")]
     TaggedFieldSize {
         /// Declared bytes that the value did not use.
         extra_bytes: usize,
     },
-    /// Bytes behind the last field.
+    /// Bytes remain after the last field.
     #[error("{extra_bytes} bytes follow the message")]
     TrailingBytes {
         /// How many bytes are left over.
         extra_bytes: usize,
     },
     /// The decoded message would take more memory than the caller allows.
-    #[error("the message takes more memory than it may: {wanted_bytes} bytes more, {allowed_bytes} allowed")]
+    #[error("message exceeds the memory limit: {wanted_bytes} more bytes needed, {allowed_bytes} available")]
     Memory {
-        /// Bytes the field would take.
+        /// Memory that the field needs, in bytes.
         wanted_bytes: usize,
-        /// Bytes the message may still take.
+        /// What remains of the message's memory limit, in bytes.
         allowed_bytes: usize,
     },
     /// A version outside the served range.
     #[error("version {version} is not served")]
     Version {
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
 }
 
-/// A value that cannot be written in the version asked for.
+/// A value cannot be encoded in the requested version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("{field} cannot be written: {problem}")]
+#[error("cannot encode {field}: {problem}")]
 pub struct EncodeError {
     /// The field, as `Struct.field`.
     pub field: &'static str,
-    /// Why not.
+    /// Why the field cannot be encoded.
     pub problem: EncodeProblem,
 }
 
-/// Why a value cannot be written.
+/// The cause of an [`EncodeError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum EncodeProblem {
-    /// The version has no null here.
-    #[error("it is null, which this version does not have")]
+    /// The value is null but the field is not nullable in this version.
+    #[error("null is not allowed in this version")]
     Null,
-    /// The version does not have the field, and dropping what it says would mislead the reader.
-    #[error("version {version} does not have it, and it must not be dropped")]
+    /// The field does not exist in this version, and omitting its value would change the message's meaning.
+    #[error("the field does not exist in version {version} and cannot be omitted")]
     NotInVersion {
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
-    /// A length that its prefix cannot hold.
-    #[error("it has {length} bytes or elements, more than {length_max}")]
+    /// A length does not fit in its prefix.
+    #[error("length {length} exceeds the maximum of {length_max}")]
     TooLong {
-        /// Its length.
+        /// The length in bytes or elements.
         length: usize,
-        /// The greatest length there is.
+        /// The maximum length.
         length_max: usize,
     },
     /// A version outside the served range.
     #[error("version {version} is not served")]
     Version {
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
 }

@@ -1,21 +1,21 @@
-//! What answers say went wrong: the protocol's numbers, their names, and whether a client does well to try again.
+//! Kafka's error codes, with their names and whether they are retriable.
 
-/// A number of the protocol. Numbers that the table does not have pass through unharmed.
+/// A Kafka error code. Unknown codes are preserved.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct ErrorCode(i16);
 
 macro_rules! error_codes {
     ($($name:ident = $number:literal $(, $retriable:ident)?;)*) => {
         impl ErrorCode {
-            /// All that the table has, by rising number.
+            /// All known codes, in ascending order.
             pub const ALL: &'static [Self] = &[$(Self::$name),*];
 
             $(
-                #[doc = concat!("Number ", $number $(, ", ", stringify!($retriable))?, ".")]
+                #[doc = concat!("Error code ", $number $(, ", ", stringify!($retriable))?, ".")]
                 pub const $name: Self = Self($number);
             )*
 
-            /// Its name in the protocol, if the table has it.
+            /// Returns the code's name in the protocol, or `None` if the code is unknown.
             #[must_use]
             pub fn name(self) -> Option<&'static str> {
                 match self.0 {
@@ -24,8 +24,7 @@ macro_rules! error_codes {
                 }
             }
 
-            /// Whether the same request may succeed later without a change, perhaps at another broker. What the table
-            /// does not have is not.
+            /// Whether the same request may succeed later, possibly at another broker. Unknown codes are not retriable.
             #[must_use]
             pub fn retriable(self) -> bool {
                 match self {
@@ -176,19 +175,19 @@ error_codes! {
 }
 
 impl ErrorCode {
-    /// The error of this number; any number is one.
+    /// Wraps a code from the wire. Every number is accepted.
     #[must_use]
     pub fn from_number(number: i16) -> Self {
         Self(number)
     }
 
-    /// Its number on the wire.
+    /// Returns the number used on the wire.
     #[must_use]
     pub fn number(self) -> i16 {
         self.0
     }
 
-    /// Whether nothing went wrong.
+    /// Whether this is `NONE`, which means success.
     #[must_use]
     pub fn is_none(self) -> bool {
         self == Self::NONE

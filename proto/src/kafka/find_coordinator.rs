@@ -1,4 +1,4 @@
-//! Which broker coordinates a group or a transaction.
+//! FindCoordinator: returns the broker that coordinates a group or a transaction.
 
 use super::{error_code::ErrorCode, table::message};
 
@@ -15,19 +15,19 @@ message! {
 
     /// The coordinators: one before version 4, a list from then on.
     pub struct FindCoordinatorResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32 [1+],
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode [0-3, else refuse],
-        /// What went wrong, for people.
+        /// A human-readable error message, if any.
         error_message: Option<String> [1-3],
         /// The broker's id.
         node_id: i32 [0-3],
-        /// Where it listens.
+        /// The host name or IP address.
         host: String [0-3, else refuse],
-        /// Where it listens.
+        /// The TCP port.
         port: i32 [0-3],
-        /// One for each key.
+        /// One result per key.
         coordinators: Vec<Coordinator> [4+, else refuse],
     }
 
@@ -37,13 +37,13 @@ message! {
         key: String,
         /// The broker's id.
         node_id: i32,
-        /// Where it listens.
+        /// The host name or IP address.
         host: String,
-        /// Where it listens.
+        /// The TCP port.
         port: i32,
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
-        /// What went wrong, for people.
+        /// A human-readable error message, if any.
         error_message: Option<String>,
     }
 }

@@ -1,14 +1,14 @@
-//! A frame ready for a socket: its length, its header and its body, as chunks that a vectored write takes as they are.
+//! An encoded frame (length prefix, header and body), held as chunks for a vectored write.
 
 use bytes::{Buf, Bytes};
 use std::io::IoSlice;
 
-/// An encoded frame, or what is left to write of it. [`Buf::chunks_vectored`] names its parts; record data in it are the
-/// slices that were handed in.
+/// An encoded frame, or its unwritten remainder. [`Buf::chunks_vectored`] returns its chunks. Record data is held as
+/// the slices that the caller supplied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frame {
     chunks: Vec<Bytes>,
-    /// Chunks before this one are written.
+    /// Index of the first chunk that is not fully written.
     current: usize,
     remaining_bytes: usize,
 }
@@ -19,7 +19,7 @@ impl Frame {
         Self { chunks, current: 0, remaining_bytes }
     }
 
-    /// What is left to write, in order.
+    /// Returns the unwritten chunks, in order.
     pub fn chunks(&self) -> impl Iterator<Item = &Bytes> {
         self.chunks.iter().skip(self.current)
     }
@@ -45,7 +45,7 @@ impl Buf for Frame {
     }
 
     fn advance(&mut self, mut count: usize) {
-        assert!(count <= self.remaining_bytes, "no more is written than there is");
+        assert!(count <= self.remaining_bytes, "cannot advance past the end of the frame");
         self.remaining_bytes -= count;
         while count > 0
             && let Some(chunk) = self.chunks.get_mut(self.current)
@@ -54,7 +54,7 @@ impl Buf for Frame {
             chunk.advance(step);
             count -= step;
             if chunk.is_empty() {
-                // Its memory is free while the rest waits for the socket.
+                // Free this chunk now, while the rest waits for the socket.
                 *chunk = Bytes::new();
                 self.current += 1;
             }

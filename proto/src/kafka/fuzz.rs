@@ -1,6 +1,5 @@
-//! Fuzz bodies of the Kafka codec: each takes any bytes and asserts what must hold of the answers. Property tests and
-//! fuzz targets call the same functions. A panic in here is a bug, whatever the bytes. What decodes must be written
-//! again, and read again as the same.
+//! Fuzz entry points for the Kafka codec, shared by property tests and fuzz targets. Each accepts arbitrary bytes, and
+//! any panic is a bug. Every message that decodes must encode and then decode to the same value.
 
 use super::{
     api::{ApiKey, RequestBody, ResponseBody},
@@ -11,59 +10,59 @@ use super::{
 };
 use bytes::{Buf, Bytes};
 
-/// Small, so that exceeding it happens.
+/// Small enough that inputs sometimes exceed it.
 const MEMORY_BYTES_MAX: usize = 16 * 1024;
 
-/// Bytes as a request's frame, without its four bytes of length. Says whether they are one.
+/// Treats `data` as a request frame without its length prefix. Returns whether it decodes.
 pub fn request(data: &[u8]) -> bool {
     let Some((header, body)) = read_request(Bytes::copy_from_slice(data), MEMORY_BYTES_MAX) else {
         return false;
     };
     let frame = body.frame(header.correlation_id, header.client_id.as_deref(), header.api_version);
-    let Ok(frame) = frame else { panic!("what was decoded can be encoded: {frame:?}") };
+    let Ok(frame) = frame else { panic!("cannot encode a decoded message: {frame:?}") };
     let again = read_request(content(frame), MEMORY_BYTES_MAX);
-    assert_eq!(again, Some((header, body)), "a request says the same after a round trip");
+    assert_eq!(again, Some((header, body)), "the request changed in a round trip");
     true
 }
 
-/// Bytes as a response's frame, of the API and version that the first two of them choose. Says whether they are one.
+/// Treats `data` as a response frame after two bytes that select the API and version. Returns whether it decodes.
 pub fn response(data: &[u8]) -> bool {
     let Some((api, version, data)) = choose(data) else { return false };
     let Some((header, body)) = read_response(api, version, Bytes::copy_from_slice(data)) else {
         return false;
     };
     let frame = body.frame(header.correlation_id, version);
-    let Ok(frame) = frame else { panic!("what was decoded can be encoded: {frame:?}") };
+    let Ok(frame) = frame else { panic!("cannot encode a decoded message: {frame:?}") };
     let again = read_response(api, version, content(frame));
-    assert_eq!(again, Some((header, body)), "a response says the same after a round trip");
+    assert_eq!(again, Some((header, body)), "the response changed in a round trip");
     true
 }
 
-/// Bytes as choices that make a request and a response, which are written, read back whole, and refused when their last
-/// byte is missing.
+/// Generates a request and a response from `data`. Checks that each round-trips, and fails to decode without its last
+/// byte.
 pub fn sampled(data: &[u8]) {
     let Some((api, version, entropy)) = choose(data) else { return };
     if let Some(body) = RequestBody::sample(api, version, entropy) {
         let frame = body.frame(1, Some("sampled"), version);
-        let Ok(frame) = frame else { panic!("a sample can be encoded: {frame:?}") };
+        let Ok(frame) = frame else { panic!("cannot encode a sample: {frame:?}") };
         let frame = content(frame);
         let shorter = frame.slice(..frame.len().saturating_sub(1));
-        assert_eq!(read_request(shorter, usize::MAX), None, "no part of a request is a request");
+        assert_eq!(read_request(shorter, usize::MAX), None, "a truncated request was decoded");
         let again = read_request(frame, usize::MAX).map(|(_, body)| body);
-        assert_eq!(again, Some(body), "a request says the same after a round trip");
+        assert_eq!(again, Some(body), "the request changed in a round trip");
     }
     if let Some(body) = ResponseBody::sample(api, version, entropy) {
         let frame = body.frame(1, version);
-        let Ok(frame) = frame else { panic!("a sample can be encoded: {frame:?}") };
+        let Ok(frame) = frame else { panic!("cannot encode a sample: {frame:?}") };
         let frame = content(frame);
         let shorter = frame.slice(..frame.len().saturating_sub(1));
-        assert_eq!(read_response(api, version, shorter), None, "no part of a response is a response");
+        assert_eq!(read_response(api, version, shorter), None, "a truncated response was decoded");
         let again = read_response(api, version, frame).map(|(_, body)| body);
-        assert_eq!(again, Some(body), "a response says the same after a round trip");
+        assert_eq!(again, Some(body), "the response changed in a round trip");
     }
 }
 
-/// The API and the version that the first two bytes choose, and what follows.
+/// Selects an API and a version from the first two bytes, and returns them with the remaining bytes.
 fn choose(data: &[u8]) -> Option<(ApiKey, i16, &[u8])> {
     let (&[api, version], rest) = data.split_first_chunk::<2>()?;
     let api = ApiKey::ALL.iter().cycle().nth(usize::from(api)).copied()?;
@@ -71,10 +70,10 @@ fn choose(data: &[u8]) -> Option<(ApiKey, i16, &[u8])> {
     Some((api, version, rest))
 }
 
-/// A frame's bytes behind its length.
+/// Returns a frame's bytes after the length prefix.
 fn content(mut frame: Frame) -> Bytes {
     let declared = usize::try_from(frame.get_i32());
-    assert_eq!(declared, Ok(frame.remaining()), "a frame has the length it declares");
+    assert_eq!(declared, Ok(frame.remaining()), "the length prefix does not match the frame");
     frame.copy_to_bytes(frame.remaining())
 }
 
@@ -94,7 +93,7 @@ fn read_response(api: ApiKey, version: i16, frame: Bytes) -> Option<(ResponseHea
     Some((header, located(length, body)?))
 }
 
-/// An error lies within the frame and names a field.
+/// Asserts that an error names a field and a position within the frame.
 fn located<T>(frame_bytes: usize, result: Result<T, DecodeError>) -> Option<T> {
     result
         .inspect_err(|error| {

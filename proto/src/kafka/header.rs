@@ -1,6 +1,6 @@
-//! What stands before a body. A request names its API, version, correlation id and client; a response repeats the
-//! correlation id. Flexible versions add tagged fields, with one exception: the ApiVersions response never has them,
-//! since its reader does not yet know what the broker speaks.
+//! Request and response headers. A request header has the API key, version, correlation id and client id; a response
+//! header echoes the correlation id. Flexible versions add tagged fields, except in the ApiVersions response header,
+//! because the client does not yet know which versions the broker supports.
 
 use super::{
     api::{ApiKey, Request, RequestBody, Response, ResponseBody, encode_body},
@@ -11,28 +11,29 @@ use super::{
     table::Form,
 };
 
-/// The client's id is written like this in every version.
+/// The client id is a non-compact nullable string in every version.
 const CLASSIC: Form = Form { version: 0, flexible: false, nullable: true };
 
-/// The front of a request: version 1 of the protocol's request header, or version 2, which has tagged fields besides.
+/// A request header: version 1, or version 2, which adds tagged fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestHeader {
-    /// The API's number, whether or not there is a codec for it.
+    /// The API key, which may be unsupported.
     pub api_key: i16,
-    /// The version of request and response, whether or not it is served.
+    /// The version of the request and its response, which may be unsupported.
     pub api_version: i16,
-    /// Chosen by the client; the response repeats it.
+    /// Chosen by the client and echoed in the response.
     pub correlation_id: i32,
-    /// The name that the client gives itself.
+    /// The client's `client.id`.
     pub client_id: Option<String>,
 }
 
 impl RequestHeader {
-    /// Reads a header. Of a request that is not served (see [`RequestHeader::api`]), reading stops before its client
-    /// id, since what follows may have any form: an ApiVersions request of an unknown version is answered nevertheless.
+    /// Decodes a header. If the API or version is not served (see [`RequestHeader::api`]), decoding stops before the
+    /// client id, because the rest has an unknown format. That is enough to respond to an ApiVersions request of an
+    /// unknown version.
     ///
     /// # Errors
-    /// When the bytes end, or are not a header.
+    /// The header is truncated or malformed.
     pub fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
         let mut header = Self {
             api_key: reader.field("RequestHeader.api_key", CLASSIC)?,
@@ -49,7 +50,7 @@ impl RequestHeader {
         Ok(header)
     }
 
-    /// The API, if its codec serves the version.
+    /// Returns the API, or `None` if the API or this version of it is not served.
     #[must_use]
     pub fn api(&self) -> Option<ApiKey> {
         ApiKey::from_number(self.api_key).filter(|api| api.served().contains(&self.api_version))
@@ -67,18 +68,18 @@ impl RequestHeader {
     }
 }
 
-/// The front of a response: version 0 of the protocol's response header, or version 1, which has tagged fields besides.
+/// A response header: version 0, or version 1, which adds tagged fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ResponseHeader {
-    /// That of the request.
+    /// The correlation id of the request.
     pub correlation_id: i32,
 }
 
 impl ResponseHeader {
-    /// Reads the header before a response of this API and version.
+    /// Decodes the header of a response of this API and version.
     ///
     /// # Errors
-    /// When the bytes end, or are not a header.
+    /// The header is truncated or malformed.
     pub fn decode(reader: &mut Reader, api: ApiKey, version: i16) -> Result<Self, DecodeError> {
         let correlation_id = reader.field("ResponseHeader.correlation_id", CLASSIC)?;
         if Self::tagged(api, version) {
@@ -100,10 +101,10 @@ impl ResponseHeader {
     }
 }
 
-/// A whole response, ready for the socket.
+/// Encodes a complete response frame.
 ///
 /// # Errors
-/// When the version is not served, or cannot say what the body says: see [`super::EncodeProblem`].
+/// The version is not served or cannot represent the body. See [`super::EncodeProblem`].
 pub fn response_frame<R: Response>(
     correlation_id: i32,
     version: i16,
@@ -115,10 +116,10 @@ pub fn response_frame<R: Response>(
     sink.into_frame()
 }
 
-/// A whole request, ready for the socket.
+/// Encodes a complete request frame.
 ///
 /// # Errors
-/// When the version is not served, or cannot say what the body says: see [`super::EncodeProblem`].
+/// The version is not served or cannot represent the body. See [`super::EncodeProblem`].
 pub fn request_frame<R: Request>(
     correlation_id: i32,
     client_id: Option<&str>,
@@ -146,10 +147,10 @@ fn request_header(
 }
 
 impl ResponseBody {
-    /// As [`response_frame`].
+    /// Encodes a complete response frame, like [`response_frame`].
     ///
     /// # Errors
-    /// As [`response_frame`].
+    /// See [`response_frame`].
     pub fn frame(&self, correlation_id: i32, version: i16) -> Result<Frame, EncodeError> {
         let mut sink = Sink::for_frame();
         ResponseHeader { correlation_id }.encode(&mut sink, self.api(), version)?;
@@ -159,10 +160,10 @@ impl ResponseBody {
 }
 
 impl RequestBody {
-    /// As [`request_frame`].
+    /// Encodes a complete request frame, like [`request_frame`].
     ///
     /// # Errors
-    /// As [`request_frame`].
+    /// See [`request_frame`].
     pub fn frame(
         &self,
         correlation_id: i32,

@@ -1,25 +1,25 @@
-//! A member says that it is alive and learns of a rebalance.
+//! Heartbeat: keeps a member's session alive and notifies the member of a rebalance.
 
 use super::{error_code::ErrorCode, table::message};
 
 message! {
-    /// Who is alive.
+    /// Identifies the member and its generation.
     pub struct HeartbeatRequest {
-        /// The group.
+        /// The group id.
         group_id: String,
-        /// The generation; -1 is none.
+        /// The generation, or -1 if there is none.
         generation_id: i32,
-        /// The member; empty before it has an id.
+        /// The member id. Empty if none has been assigned yet.
         member_id: String,
-        /// The static member's own name; null for all others.
+        /// The instance id of a static member, or null for a dynamic member.
         group_instance_id: Option<String> [3+, else refuse],
     }
 
-    /// Whether its generation still stands.
+    /// Reports whether the member's generation is still current.
     pub struct HeartbeatResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32 [1+],
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
     }
 }

@@ -1,4 +1,4 @@
-//! Changes single configs of topics and brokers and leaves the others alone (KIP-339).
+//! IncrementalAlterConfigs: changes individual configs of topics and brokers and keeps the others (KIP-339).
 
 use super::{error_code::ErrorCode, table::message};
 
@@ -7,15 +7,15 @@ message! {
     pub struct IncrementalAlterConfigsRequest {
         /// The topics and brokers.
         resources: Vec<AlterConfigsResource>,
-        /// Whether to say only what would happen.
+        /// Whether to validate the request without applying it.
         validate_only: bool,
     }
 
     /// One topic or broker.
     pub struct AlterConfigsResource {
-        /// 2 is a topic, 4 a broker.
+        /// The resource type: 2 for a topic, 4 for a broker.
         resource_type: i8,
-        /// The topic's name, or the broker's id in digits.
+        /// The topic's name, or the broker id in decimal.
         resource_name: String,
         /// The configs.
         configs: Vec<AlterableConfig>,
@@ -23,31 +23,31 @@ message! {
 
     /// One config.
     pub struct AlterableConfig {
-        /// Its name.
+        /// The config name.
         name: String,
-        /// 0 sets, 1 goes back to the default, 2 appends to a list, 3 takes out of a list.
+        /// 0 sets the value, 1 reverts to the default, 2 appends to a list, 3 removes from a list.
         config_operation: i8,
-        /// Its value.
+        /// The config value.
         value: Option<String>,
     }
 
-    /// What became of each.
+    /// The result for each item in the request.
     pub struct IncrementalAlterConfigsResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
-        /// The topics.
+        /// One result per resource.
         responses: Vec<AlterConfigsResourceResponse>,
     }
 
-    /// What became of one topic or broker.
+    /// The result for one topic or broker.
     pub struct AlterConfigsResourceResponse {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
-        /// What went wrong, for people.
+        /// A human-readable error message, if any.
         error_message: Option<String>,
-        /// 2 is a topic, 4 a broker.
+        /// The resource type: 2 for a topic, 4 for a broker.
         resource_type: i8,
-        /// The topic's name, or the broker's id in digits.
+        /// The topic's name, or the broker id in decimal.
         resource_name: String,
     }
 }

@@ -1,29 +1,29 @@
-//! Gives a producer the id and epoch that make its sends idempotent.
+//! InitProducerId: gives a producer the id and epoch that make its writes idempotent.
 
 use super::{error_code::ErrorCode, table::message};
 
 message! {
-    /// Asks for an id, or for a new epoch of the one the producer has.
+    /// A request for a producer id, or for a new epoch of an existing one.
     pub struct InitProducerIdRequest {
-        /// The producer's name across restarts; null without transactions.
+        /// The transactional id, or null if the producer does not use transactions.
         transactional_id: Option<String>,
-        /// When an unfinished transaction is given up, in milliseconds.
+        /// How long a transaction may stay open before it is aborted, in milliseconds.
         transaction_timeout_ms: i32,
-        /// The producer; -1 is none.
+        /// The producer id, or -1 if there is none.
         producer_id: i64 [3+, else refuse] = -1,
-        /// The producer's epoch; -1 is none.
+        /// The producer's epoch, or -1 if there is none.
         producer_epoch: i16 [3+, else refuse] = -1,
     }
 
     /// The id and epoch to use from now on.
     pub struct InitProducerIdResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
-        /// The producer; -1 is none.
+        /// The producer id, or -1 if there is none.
         producer_id: i64 = -1,
-        /// The producer's epoch; -1 is none.
+        /// The producer's epoch, or -1 if there is none.
         producer_epoch: i16,
     }
 }

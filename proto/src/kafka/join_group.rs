@@ -1,66 +1,66 @@
-//! A member joins its group, or joins again for the next generation. The answer waits for the others.
+//! JoinGroup: joins a group, or rejoins it for the next generation. The response waits for the other members.
 
 use super::{error_code::ErrorCode, table::message};
 use bytes::Bytes;
 
 message! {
-    /// Who joins, and what it can do.
+    /// The joining member and the assignors that it supports.
     pub struct JoinGroupRequest {
-        /// The group.
+        /// The group id.
         group_id: String,
-        /// How long the member may be silent, in milliseconds.
+        /// How long the member may go without a heartbeat, in milliseconds.
         session_timeout_ms: i32,
-        /// How long the member may take to join again, in milliseconds; -1 is the session timeout.
+        /// How long the member may take to rejoin, in milliseconds, or -1 to use the session timeout.
         rebalance_timeout_ms: i32 [1+] = -1,
-        /// The member; empty before it has an id.
+        /// The member id. Empty if none has been assigned yet.
         member_id: String,
-        /// The static member's own name; null for all others.
+        /// The instance id of a static member, or null for a dynamic member.
         group_instance_id: Option<String> [5+, else refuse],
-        /// What kind of group it is, such as `consumer`.
+        /// The group's protocol type, such as `consumer`.
         protocol_type: String,
         /// The assignors, the preferred one first.
         protocols: Vec<JoinGroupRequestProtocol>,
-        /// Why, for people.
+        /// A human-readable reason for joining.
         reason: Option<String> [8+],
     }
 
-    /// An assignor that the member knows.
+    /// An assignor that the member supports.
     pub struct JoinGroupRequestProtocol {
-        /// Its name.
+        /// The assignor name.
         name: String,
-        /// What the assignor wants to know, opaque to the broker.
+        /// The member's metadata for the assignor, opaque to the broker.
         metadata: Bytes,
     }
 
-    /// The generation that begins. Only its leader learns of all members.
+    /// The new generation. Only the leader's response lists the members.
     pub struct JoinGroupResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32 [2+],
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
-        /// The generation; -1 is none.
+        /// The generation, or -1 if there is none.
         generation_id: i32 = -1,
-        /// What kind of group it is, such as `consumer`.
+        /// The group's protocol type, such as `consumer`.
         protocol_type: Option<String> [7+],
-        /// The assignor chosen.
+        /// The chosen assignor.
         protocol_name: Option<String> [0+, nullable 7+] = Some(String::new()),
-        /// The member that assigns.
+        /// Member id of the group leader, which computes the assignment.
         leader: String,
-        /// Whether the leader keeps the assignment that stands.
+        /// Whether the leader must keep the existing assignment.
         skip_assignment: bool [9+, else refuse],
-        /// The member; empty before it has an id.
+        /// The member id. Empty if none has been assigned yet.
         member_id: String,
         /// The members.
         members: Vec<JoinGroupResponseMember>,
     }
 
-    /// A member, for the leader to give partitions to.
+    /// A member as listed for the group leader.
     pub struct JoinGroupResponseMember {
-        /// The member; empty before it has an id.
+        /// The member id. Empty if none has been assigned yet.
         member_id: String,
-        /// The static member's own name; null for all others.
+        /// The instance id of a static member, or null for a dynamic member.
         group_instance_id: Option<String> [5+],
-        /// What the assignor wants to know, opaque to the broker.
+        /// The member's metadata for the assignor, opaque to the broker.
         metadata: Bytes,
     }
 }

@@ -1,25 +1,25 @@
-//! What tells a client of a new leader without another Metadata request (KIP-951).
+//! Leader hints, which point a client to a new leader without another Metadata request (KIP-951).
 
 use super::table::message;
 
 message! {
-    /// A partition's leader; -1 and -1 when the answer is not about leadership.
+    /// A partition's leader. Both fields are -1 if the response has no leader hint.
     pub struct LeaderIdAndEpoch {
-        /// The leader; -1 is none.
+        /// The leader's broker id, or -1 if there is none.
         leader_id: i32 = -1,
-        /// The leader's epoch; -1 is unknown.
+        /// The leader epoch, or -1 if unknown.
         leader_epoch: i32 = -1,
     }
 
-    /// Where a broker named as a leader listens.
+    /// The address of a broker that a leader hint refers to.
     pub struct NodeEndpoint {
         /// The broker's id.
         node_id: i32,
-        /// Where it listens.
+        /// The broker's host name or IP address.
         host: String,
-        /// Where it listens.
+        /// The broker's port.
         port: i32,
-        /// Its rack, if it has one.
+        /// The broker's rack, if any.
         rack: Option<String>,
     }
 }

@@ -1,13 +1,13 @@
-//! Members leave their group: one before version 3, any number from then on.
+//! LeaveGroup: removes members from a group, one before version 3 and any number from then on.
 
 use super::{error_code::ErrorCode, table::message};
 
 message! {
-    /// Who leaves.
+    /// The members to remove.
     pub struct LeaveGroupRequest {
-        /// The group.
+        /// The group id.
         group_id: String,
-        /// The member; empty before it has an id.
+        /// The member id. Empty if none has been assigned yet.
         member_id: String [0-2, else refuse],
         /// The members.
         members: Vec<MemberIdentity> [3+, else refuse],
@@ -15,31 +15,31 @@ message! {
 
     /// A member that leaves.
     pub struct MemberIdentity {
-        /// The member; empty before it has an id.
+        /// The member id. Empty if none has been assigned yet.
         member_id: String,
-        /// The static member's own name; null for all others.
+        /// The instance id of a static member, or null for a dynamic member.
         group_instance_id: Option<String>,
-        /// Why, for people.
+        /// A human-readable reason for leaving.
         reason: Option<String> [5+],
     }
 
-    /// What became of it.
+    /// The result of the request.
     pub struct LeaveGroupResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32 [1+],
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
         /// The members.
         members: Vec<MemberResponse> [3+, else refuse],
     }
 
-    /// What became of one member.
+    /// The result for one member.
     pub struct MemberResponse {
-        /// The member; empty before it has an id.
+        /// The member id. Empty if none has been assigned yet.
         member_id: String,
-        /// The static member's own name; null for all others.
+        /// The instance id of a static member, or null for a dynamic member.
         group_instance_id: Option<String>,
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
     }
 }

@@ -1,21 +1,21 @@
-//! The groups that a broker coordinates.
+//! ListGroups: returns the groups that a broker coordinates.
 
 use super::{error_code::ErrorCode, table::message};
 
 message! {
     /// Which groups to list.
     pub struct ListGroupsRequest {
-        /// The states to list; empty is all.
+        /// The states to list, or empty for all.
         states_filter: Vec<String> [4+, else refuse],
-        /// The types to list; empty is all.
+        /// The types to list, or empty for all.
         types_filter: Vec<String> [5+, else refuse],
     }
 
     /// The groups.
     pub struct ListGroupsResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32 [1+],
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
         /// The groups.
         groups: Vec<ListedGroup>,
@@ -23,9 +23,9 @@ message! {
 
     /// One group.
     pub struct ListedGroup {
-        /// The group.
+        /// The group id.
         group_id: String,
-        /// What kind of group it is, such as `consumer`.
+        /// The group's protocol type, such as `consumer`.
         protocol_type: String,
         /// The group's state, such as `Stable`.
         group_state: String [4+],

@@ -1,13 +1,13 @@
-//! Finds offsets by time, and the ends of partitions.
+//! ListOffsets: looks up offsets by timestamp, and the start and end offsets of partitions.
 
 use super::{error_code::ErrorCode, table::message};
 
 message! {
     /// Times to look up.
     pub struct ListOffsetsRequest {
-        /// The broker that reads; -1 is a consumer.
+        /// The requesting broker's id, or -1 for a consumer.
         replica_id: i32,
-        /// 0 reads everything, 1 committed records only.
+        /// The isolation level: 0 for read uncommitted, 1 for read committed.
         isolation_level: i8 [2+, else refuse],
         /// The topics.
         topics: Vec<ListOffsetsTopic>,
@@ -15,7 +15,7 @@ message! {
 
     /// Partitions of one topic.
     pub struct ListOffsetsTopic {
-        /// Its name.
+        /// The topic name.
         name: String,
         /// The partitions.
         partitions: Vec<ListOffsetsPartition>,
@@ -23,18 +23,18 @@ message! {
 
     /// A time to look up in one partition.
     pub struct ListOffsetsPartition {
-        /// The partition's number.
+        /// The partition index.
         partition_index: i32,
-        /// The leader epoch that the client knows; -1 is none.
+        /// The leader epoch that the client knows, or -1 if there is none.
         current_leader_epoch: i32 [4+] = -1,
-        /// The time looked for, in milliseconds since 1970; -1 the end, -2 the beginning, -3 the record with
-        /// the greatest time.
+        /// The timestamp to look up, in milliseconds since 1970. Special values: -1 for the end offset, -2 for the
+        /// start offset, -3 for the record with the largest timestamp.
         timestamp: i64,
     }
 
     /// Offsets found.
     pub struct ListOffsetsResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32 [2+],
         /// The topics.
         topics: Vec<ListOffsetsTopicResponse>,
@@ -42,7 +42,7 @@ message! {
 
     /// Results of one topic.
     pub struct ListOffsetsTopicResponse {
-        /// Its name.
+        /// The topic name.
         name: String,
         /// The partitions.
         partitions: Vec<ListOffsetsPartitionResponse>,
@@ -50,15 +50,15 @@ message! {
 
     /// Result of one partition.
     pub struct ListOffsetsPartitionResponse {
-        /// The partition's number.
+        /// The partition index.
         partition_index: i32,
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
-        /// The time of the record found; -1 is none.
+        /// The time of the record found, or -1 if there is none.
         timestamp: i64 = -1,
-        /// The offset found; -1 is none.
+        /// The offset found, or -1 if there is none.
         offset: i64 = -1,
-        /// The leader's epoch; -1 is unknown.
+        /// The leader's epoch, or -1 if unknown.
         leader_epoch: i32 [4+] = -1,
     }
 }

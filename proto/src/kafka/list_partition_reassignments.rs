@@ -1,31 +1,31 @@
-//! The partitions that are on their way to other brokers.
+//! ListPartitionReassignments: returns the reassignments in progress.
 
 use super::{error_code::ErrorCode, table::message};
 
 message! {
-    /// Partitions that are meant.
+    /// The partitions whose reassignments to list.
     pub struct ListPartitionReassignmentsRequest {
         /// How long the broker may take, in milliseconds.
         timeout_ms: i32 = 60_000,
-        /// The topics; null is all.
+        /// The topics, or null for all.
         topics: Option<Vec<ListPartitionReassignmentsTopics>>,
     }
 
     /// Partitions of one topic.
     pub struct ListPartitionReassignmentsTopics {
-        /// Its name.
+        /// The topic name.
         name: String,
-        /// The partitions' numbers.
+        /// The partition indexes.
         partition_indexes: Vec<i32>,
     }
 
-    /// Those of them that move.
+    /// The reassignments in progress among the requested partitions.
     pub struct ListPartitionReassignmentsResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
-        /// What went wrong, for people.
+        /// A human-readable error message, if any.
         error_message: Option<String>,
         /// The topics.
         topics: Vec<OngoingTopicReassignment>,
@@ -33,21 +33,21 @@ message! {
 
     /// Partitions of one topic.
     pub struct OngoingTopicReassignment {
-        /// Its name.
+        /// The topic name.
         name: String,
         /// The partitions.
         partitions: Vec<OngoingPartitionReassignment>,
     }
 
-    /// One partition that moves.
+    /// One reassignment in progress.
     pub struct OngoingPartitionReassignment {
-        /// The partition's number.
+        /// The partition index.
         partition_index: i32,
-        /// All brokers it stands on now.
+        /// All current replicas.
         replicas: Vec<i32>,
-        /// Those that are being added.
+        /// Replicas that are being added.
         adding_replicas: Vec<i32>,
-        /// Those that go once the others are complete.
+        /// Replicas that will be removed once the new ones have caught up.
         removing_replicas: Vec<i32>,
     }
 }

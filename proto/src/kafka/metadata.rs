@@ -1,42 +1,42 @@
-//! Brokers, topics and the leaders of their partitions.
+//! Metadata: returns brokers, topics and partition leaders.
 
 use super::{error_code::ErrorCode, table::message};
 use uuid::Uuid;
 
 message! {
-    /// Asks for the brokers and for some or all topics.
+    /// A request for the brokers and for some or all topics.
     pub struct MetadataRequest {
-        /// The topics asked for; null is all. In version 0 no topic at all is all.
+        /// The topics to describe, or null for all. In version 0, an empty list means all.
         topics: Option<Vec<MetadataRequestTopic>> [0+, nullable 1+],
-        /// Whether an unknown topic may be created, if the broker does that.
+        /// Whether to create unknown topics, if the broker allows that.
         allow_auto_topic_creation: bool [4+, else refuse] = true,
-        /// Whether to say what the client may do with the cluster.
+        /// Whether to return the client's authorized operations on the cluster.
         include_cluster_authorized_operations: bool [8-10],
-        /// Whether to say what the client may do with each topic.
+        /// Whether to return the client's authorized operations on each topic.
         include_topic_authorized_operations: bool [8+],
     }
 
     /// A topic, by name or by id.
     pub struct MetadataRequestTopic {
-        /// The topic's id; zero when the topic is named.
+        /// The topic id, or zero if the topic is identified by name.
         topic_id: Uuid [10+],
-        /// The topic's name; null when the id is given.
+        /// The topic name, or null if the topic is identified by id.
         name: Option<String> [0+, nullable 10+],
     }
 
-    /// The cluster as the answering broker sees it.
+    /// The responding broker's view of the cluster.
     pub struct MetadataResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32 [3+],
         /// The live brokers.
         brokers: Vec<MetadataResponseBroker>,
         /// The cluster's id.
         cluster_id: Option<String> [2+],
-        /// The broker to send administrative requests to; -1 is none.
+        /// The broker to send administrative requests to, or -1 if there is none.
         controller_id: i32 [1+] = -1,
         /// The topics.
         topics: Vec<MetadataResponseTopic>,
-        /// Bits of what the client may do; the lowest number there is when it did not ask.
+        /// A bit set of the client's authorized operations, or `i32::MIN` if not requested.
         cluster_authorized_operations: i32 [8-10] = i32::MIN,
     }
 
@@ -44,45 +44,45 @@ message! {
     pub struct MetadataResponseBroker {
         /// The broker's id.
         node_id: i32,
-        /// Where it listens.
+        /// The host name or IP address.
         host: String,
-        /// Where it listens.
+        /// The TCP port.
         port: i32,
-        /// Its rack, if it has one.
+        /// The broker's rack, if any.
         rack: Option<String> [1+],
     }
 
     /// A topic, or why it cannot be described.
     pub struct MetadataResponseTopic {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
-        /// Its name.
+        /// The topic name.
         name: Option<String> [0+, nullable 12+],
-        /// The topic's id; zero when the topic is named.
+        /// The topic id, or zero if unknown.
         topic_id: Uuid [10+],
-        /// Whether clients should leave it alone.
+        /// Whether the topic is internal.
         is_internal: bool [1+],
         /// The partitions.
         partitions: Vec<MetadataResponsePartition>,
-        /// Bits of what the client may do; the lowest number there is when it did not ask.
+        /// A bit set of the client's authorized operations, or `i32::MIN` if not requested.
         topic_authorized_operations: i32 [8+] = i32::MIN,
     }
 
     /// A partition and where its replicas are.
     pub struct MetadataResponsePartition {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
-        /// The partition's number.
+        /// The partition index.
         partition_index: i32,
-        /// The leader; -1 is none.
+        /// The leader's broker id, or -1 if there is none.
         leader_id: i32,
-        /// The leader's epoch; -1 is unknown.
+        /// The leader's epoch, or -1 if unknown.
         leader_epoch: i32 [7+] = -1,
-        /// The brokers it stands on.
+        /// The brokers that host a replica.
         replica_nodes: Vec<i32>,
-        /// The brokers that have all acknowledged records.
+        /// The in-sync replicas (ISR), which have every acknowledged record.
         isr_nodes: Vec<i32>,
-        /// The brokers it stands on that are down.
+        /// The replicas whose brokers are offline.
         offline_replicas: Vec<i32> [5+],
     }
 }

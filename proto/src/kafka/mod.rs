@@ -1,8 +1,8 @@
-//! Kafka's wire messages: a codec of ours. Each API is a file with the tables of its request and its response; structs,
-//! decoding and encoding of every served version follow from them (see `table.rs`). Record batches stay slices of the
-//! frame they came in, and go out as they are.
+//! Cairn's codec for the Kafka wire protocol. Each API has a file with field tables for its request and response. A
+//! macro generates the structs, and the decoding and encoding of every served version, from those tables (see
+//! `table.rs`). Record batches are decoded as slices of the incoming frame and are sent unchanged.
 //!
-//! A listener reads a frame's four bytes of length, then the frame, and then:
+//! A listener reads the 4-byte length prefix and then the frame, and handles it like this:
 //!
 //! ```
 //! use bytes::{Buf, Bytes};
@@ -28,8 +28,8 @@
 //! assert_eq!(response.chunk()[4..10], [0, 0, 0, 7, 0, 0]);
 //! ```
 //!
-//! What holds for any bytes: decoding takes time and memory in proportion to them, reserves nothing for a declared count
-//! that the remaining bytes cannot fill, and nests as deep as the tables and no deeper.
+//! For any input, decoding takes time and memory linear in the input size, allocates nothing for a count that the
+//! remaining bytes cannot hold, and nests no deeper than the tables do.
 
 mod api;
 mod error;

@@ -1,19 +1,19 @@
-//! A group stores how far it has read.
+//! OffsetCommit: stores a group's offsets.
 
 use super::{error_code::ErrorCode, table::message};
 
 message! {
     /// Offsets to store.
     pub struct OffsetCommitRequest {
-        /// The group.
+        /// The group id.
         group_id: String,
-        /// The generation; -1 when no member commits.
+        /// The member's generation, or -1 if the client is not a member.
         generation_id_or_member_epoch: i32 = -1,
-        /// The member; empty before it has an id.
+        /// The member id. Empty if none has been assigned yet.
         member_id: String,
-        /// The static member's own name; null for all others.
+        /// The instance id of a static member, or null for a dynamic member.
         group_instance_id: Option<String> [7+, else refuse],
-        /// How long to keep the offsets, in milliseconds; -1 is the broker's default.
+        /// How long to keep the offsets, in milliseconds, or -1 for the broker's default.
         retention_time_ms: i64 [2-4] = -1,
         /// The topics.
         topics: Vec<OffsetCommitRequestTopic>,
@@ -21,7 +21,7 @@ message! {
 
     /// Offsets in one topic.
     pub struct OffsetCommitRequestTopic {
-        /// Its name.
+        /// The topic name.
         name: String,
         /// The partitions.
         partitions: Vec<OffsetCommitRequestPartition>,
@@ -29,19 +29,19 @@ message! {
 
     /// The offset in one partition.
     pub struct OffsetCommitRequestPartition {
-        /// The partition's number.
+        /// The partition index.
         partition_index: i32,
         /// The offset of the next record to read.
         committed_offset: i64,
-        /// The epoch of the last record that was read; -1 is none.
+        /// The epoch of the last record that was read, or -1 if there is none.
         committed_leader_epoch: i32 [6+] = -1,
-        /// What to store beside the offset.
+        /// Metadata to store with the offset.
         committed_metadata: Option<String>,
     }
 
-    /// What became of each.
+    /// The result for each item in the request.
     pub struct OffsetCommitResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32 [3+],
         /// The topics.
         topics: Vec<OffsetCommitResponseTopic>,
@@ -49,7 +49,7 @@ message! {
 
     /// Results of one topic.
     pub struct OffsetCommitResponseTopic {
-        /// Its name.
+        /// The topic name.
         name: String,
         /// The partitions.
         partitions: Vec<OffsetCommitResponsePartition>,
@@ -57,9 +57,9 @@ message! {
 
     /// Result of one partition.
     pub struct OffsetCommitResponsePartition {
-        /// The partition's number.
+        /// The partition index.
         partition_index: i32,
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
     }
 }

@@ -1,11 +1,11 @@
-//! Deletes stored offsets of topics that the group no longer reads.
+//! OffsetDelete: deletes a group's committed offsets for topics that it no longer subscribes to.
 
 use super::{error_code::ErrorCode, table::message};
 
 message! {
     /// Offsets to delete.
     pub struct OffsetDeleteRequest {
-        /// The group.
+        /// The group id.
         group_id: String,
         /// The topics.
         topics: Vec<OffsetDeleteRequestTopic>,
@@ -13,7 +13,7 @@ message! {
 
     /// Offsets in one topic.
     pub struct OffsetDeleteRequestTopic {
-        /// Its name.
+        /// The topic name.
         name: String,
         /// The partitions.
         partitions: Vec<OffsetDeleteRequestPartition>,
@@ -21,15 +21,15 @@ message! {
 
     /// One partition.
     pub struct OffsetDeleteRequestPartition {
-        /// The partition's number.
+        /// The partition index.
         partition_index: i32,
     }
 
-    /// What became of each.
+    /// The result for each item in the request.
     pub struct OffsetDeleteResponse {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
         /// The topics.
         topics: Vec<OffsetDeleteResponseTopic>,
@@ -37,7 +37,7 @@ message! {
 
     /// Results of one topic.
     pub struct OffsetDeleteResponseTopic {
-        /// Its name.
+        /// The topic name.
         name: String,
         /// The partitions.
         partitions: Vec<OffsetDeleteResponsePartition>,
@@ -45,9 +45,9 @@ message! {
 
     /// Result of one partition.
     pub struct OffsetDeleteResponsePartition {
-        /// The partition's number.
+        /// The partition index.
         partition_index: i32,
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
     }
 }

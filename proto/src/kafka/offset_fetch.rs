@@ -1,13 +1,13 @@
-//! How far a group has read: one group before version 8, any number from then on.
+//! OffsetFetch: returns committed offsets, of one group before version 8 and any number from then on.
 
 use super::{error_code::ErrorCode, table::message};
 
 message! {
     /// Groups and partitions to look up.
     pub struct OffsetFetchRequest {
-        /// The group.
+        /// The group id.
         group_id: String [1-7, else refuse],
-        /// The partitions; null is all that have an offset.
+        /// The partitions, or null for all that have an offset.
         topics: Option<Vec<OffsetFetchRequestTopic>> [1-7, nullable 2+, else refuse],
         /// The groups.
         groups: Vec<OffsetFetchRequestGroup> [8+, else refuse],
@@ -17,35 +17,35 @@ message! {
 
     /// Partitions of one topic.
     pub struct OffsetFetchRequestTopic {
-        /// Its name.
+        /// The topic name.
         name: String,
-        /// The partitions' numbers.
+        /// The partition indexes.
         partition_indexes: Vec<i32>,
     }
 
     /// One group to look up.
     pub struct OffsetFetchRequestGroup {
-        /// The group.
+        /// The group id.
         group_id: String,
-        /// The partitions; null is all that have an offset.
+        /// The partitions, or null for all that have an offset.
         topics: Option<Vec<OffsetFetchRequestTopics>>,
     }
 
     /// Partitions of one topic.
     pub struct OffsetFetchRequestTopics {
-        /// Its name.
+        /// The topic name.
         name: String,
-        /// The partitions' numbers.
+        /// The partition indexes.
         partition_indexes: Vec<i32>,
     }
 
     /// Stored offsets.
     pub struct OffsetFetchResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32 [3+],
         /// The topics.
         topics: Vec<OffsetFetchResponseTopic> [1-7, else refuse],
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode [2-7],
         /// The groups.
         groups: Vec<OffsetFetchResponseGroup> [8+, else refuse],
@@ -53,7 +53,7 @@ message! {
 
     /// Offsets in one topic.
     pub struct OffsetFetchResponseTopic {
-        /// Its name.
+        /// The topic name.
         name: String,
         /// The partitions.
         partitions: Vec<OffsetFetchResponsePartition>,
@@ -61,31 +61,31 @@ message! {
 
     /// The offset in one partition.
     pub struct OffsetFetchResponsePartition {
-        /// The partition's number.
+        /// The partition index.
         partition_index: i32,
-        /// The offset of the next record to read; -1 is none.
+        /// The offset of the next record to read, or -1 if there is none.
         committed_offset: i64,
-        /// The epoch of the last record that was read; -1 is none.
+        /// The epoch of the last record that was read, or -1 if there is none.
         committed_leader_epoch: i32 [5+] = -1,
-        /// What was stored beside the offset.
+        /// The metadata that was stored with the offset.
         metadata: Option<String>,
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
     }
 
     /// Offsets of one group.
     pub struct OffsetFetchResponseGroup {
-        /// The group.
+        /// The group id.
         group_id: String,
         /// The topics.
         topics: Vec<OffsetFetchResponseTopics>,
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
     }
 
     /// Offsets in one topic.
     pub struct OffsetFetchResponseTopics {
-        /// Its name.
+        /// The topic name.
         name: String,
         /// The partitions.
         partitions: Vec<OffsetFetchResponsePartitions>,
@@ -93,15 +93,15 @@ message! {
 
     /// The offset in one partition.
     pub struct OffsetFetchResponsePartitions {
-        /// The partition's number.
+        /// The partition index.
         partition_index: i32,
-        /// The offset of the next record to read; -1 is none.
+        /// The offset of the next record to read, or -1 if there is none.
         committed_offset: i64,
-        /// The epoch of the last record that was read; -1 is none.
+        /// The epoch of the last record that was read, or -1 if there is none.
         committed_leader_epoch: i32 = -1,
-        /// What was stored beside the offset.
+        /// The metadata that was stored with the offset.
         metadata: Option<String>,
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
     }
 }

@@ -1,11 +1,11 @@
-//! Where a leader epoch ends, so that a consumer sees whether what it read was cut off.
+//! OffsetForLeaderEpoch: returns a leader epoch's end offset, so that a consumer can detect log truncation.
 
 use super::{error_code::ErrorCode, table::message};
 
 message! {
     /// Epochs to look up.
     pub struct OffsetForLeaderEpochRequest {
-        /// The broker that asks; -1 is a consumer, -2 a client that does not say.
+        /// The requesting broker's id, -1 for a consumer, or -2 if unspecified.
         replica_id: i32 [3+] = -2,
         /// The topics.
         topics: Vec<OffsetForLeaderTopic>,
@@ -13,7 +13,7 @@ message! {
 
     /// Partitions of one topic.
     pub struct OffsetForLeaderTopic {
-        /// Name of the topic.
+        /// The topic name.
         topic: String,
         /// The partitions.
         partitions: Vec<OffsetForLeaderPartition>,
@@ -21,17 +21,17 @@ message! {
 
     /// An epoch to look up in one partition.
     pub struct OffsetForLeaderPartition {
-        /// The partition's number.
+        /// The partition index.
         partition: i32,
-        /// The leader epoch that the client knows; -1 is none.
+        /// The leader epoch that the client knows, or -1 if there is none.
         current_leader_epoch: i32 = -1,
-        /// The epoch looked for.
+        /// The epoch to look up.
         leader_epoch: i32,
     }
 
     /// Ends of epochs.
     pub struct OffsetForLeaderEpochResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
         /// The topics.
         topics: Vec<OffsetForLeaderTopicResult>,
@@ -39,7 +39,7 @@ message! {
 
     /// Results of one topic.
     pub struct OffsetForLeaderTopicResult {
-        /// Name of the topic.
+        /// The topic name.
         topic: String,
         /// The partitions.
         partitions: Vec<EpochEndOffset>,
@@ -47,13 +47,13 @@ message! {
 
     /// Result of one partition.
     pub struct EpochEndOffset {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
-        /// The partition's number.
+        /// The partition index.
         partition: i32,
-        /// The leader's epoch; -1 is unknown.
+        /// The leader's epoch, or -1 if unknown.
         leader_epoch: i32 = -1,
-        /// The offset behind the epoch's last record; -1 is none.
+        /// The offset after the epoch's last record, or -1 if there is none.
         end_offset: i64 = -1,
     }
 }

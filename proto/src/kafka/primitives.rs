@@ -1,5 +1,5 @@
-//! The types that stand in tables, each with its bytes: integers, text, bytes, ids, arrays. Flexible versions write
-//! lengths in compact form. Everything is big-endian.
+//! Wire encodings of the field types: integers, strings, bytes, UUIDs and arrays. Flexible versions use compact
+//! lengths. All integers are big-endian.
 
 use super::{
     error::{DecodeError, DecodeProblem, EncodeError, EncodeProblem},
@@ -12,9 +12,9 @@ use super::{
 use bytes::Bytes;
 use uuid::Uuid;
 
-/// A type with bytes in a version.
+/// A type with a Kafka wire encoding.
 pub trait Wire: Sized {
-    /// The fewest bytes that a value has: what an array's count is held against.
+    /// Returns the minimum encoded size of a value, which is used to validate array counts.
     fn bytes_min(form: Form) -> usize;
 
     /// Reads a value.
@@ -23,13 +23,13 @@ pub trait Wire: Sized {
     /// Writes the value.
     fn encode(&self, sink: &mut Sink, form: Form) -> Result<(), EncodeError>;
 
-    /// A value that can be written in this form, made from `entropy`; tests and fuzz bodies round-trip it.
+    /// Generates a value that is valid in this form from `entropy`, for round-trip tests and fuzzing.
     fn sample(entropy: &mut Entropy<'_>, form: Form) -> Self;
 }
 
-/// A type whose bytes can also say null. Whether a version allows that is the form's affair.
+/// A type whose encoding can represent null. The `Form` determines whether null is allowed.
 pub(super) trait Nullable: Sized {
-    /// The fewest bytes: those of null.
+    /// Returns the encoded size of null, which is also the minimum size.
     fn null_bytes(form: Form) -> usize;
 
     fn decode_nullable(reader: &mut Reader, form: Form) -> Result<Option<Self>, DecodeError>;
@@ -63,7 +63,7 @@ impl<T: Nullable> Wire for Option<T> {
     }
 }
 
-/// What can be null and is not here is written and read as what can be.
+/// Implements `Wire` for non-null values of nullable types. The encoding is the same, and decoding rejects null.
 macro_rules! never_null {
     ($([$($generic:tt)*] $type:ty),*) => {$(
         impl $($generic)* Wire for $type {
@@ -234,7 +234,7 @@ impl<T: Wire> Nullable for Vec<T> {
         let count = if form.flexible { reader.compact_length()? } else { reader.long_length()? };
         let Some(count) = count else { return Ok(None) };
         let form = form.not_null();
-        // At least one byte each, or a count would cost its sender nothing.
+        // Assume at least one byte per element, so that the frame size always bounds the count.
         let element_bytes_min = T::bytes_min(form).max(1);
         let remaining_bytes = reader.remaining();
         if count > remaining_bytes / element_bytes_min {
@@ -263,7 +263,7 @@ fn put_long_length(length: Option<usize>, sink: &mut Sink, form: Form) -> Result
     if form.flexible { sink.put_compact_length(length) } else { sink.put_long_length(length) }
 }
 
-/// A struct that may be null: a byte says whether it is there.
+/// Implements `Nullable` for a struct, which is then preceded by a presence byte.
 macro_rules! nullable_struct {
     ($name:ty) => {
         impl $crate::kafka::primitives::Nullable for $name {

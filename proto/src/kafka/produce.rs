@@ -1,4 +1,4 @@
-//! Appends record batches to partitions. With `acks` 0 there is no answer.
+//! Produce: appends record batches to partitions. With `acks` 0 there is no response.
 
 use super::{
     error_code::ErrorCode,
@@ -10,10 +10,9 @@ use bytes::Bytes;
 message! {
     /// Batches to append.
     pub struct ProduceRequest {
-        /// The producer's name across restarts; null without transactions.
+        /// The transactional id, or null if the producer does not use transactions.
         transactional_id: Option<String>,
-        /// Who must have the records before the answer: 0 nobody (there is no answer), 1 the leader, -1 the
-        /// in-sync replicas.
+        /// Required acknowledgements: 0 for none (no response is sent), 1 for the leader, -1 for all in-sync replicas.
         acks: i16,
         /// How long the broker may take, in milliseconds.
         timeout_ms: i32,
@@ -23,7 +22,7 @@ message! {
 
     /// Batches for one topic.
     pub struct TopicProduceData {
-        /// Its name.
+        /// The topic name.
         name: String,
         /// The partitions.
         partition_data: Vec<PartitionProduceData>,
@@ -31,25 +30,25 @@ message! {
 
     /// Batches for one partition.
     pub struct PartitionProduceData {
-        /// The partition's number.
+        /// The partition index.
         index: i32,
-        /// Record batches as they are, one behind the other.
+        /// Concatenated record batches, not parsed by the codec.
         records: Option<Bytes>,
     }
 
-    /// Where the batches went.
+    /// The results of the appends.
     pub struct ProduceResponse {
         /// The topics.
         responses: Vec<TopicProduceResponse>,
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32,
-        /// Where the leaders named in here listen.
+        /// The endpoints of the leaders that this response refers to.
         node_endpoints: Vec<NodeEndpoint> [10+, tag 0],
     }
 
     /// Results of one topic.
     pub struct TopicProduceResponse {
-        /// Its name.
+        /// The topic name.
         name: String,
         /// The partitions.
         partition_responses: Vec<PartitionProduceResponse>,
@@ -57,30 +56,29 @@ message! {
 
     /// Result of one partition.
     pub struct PartitionProduceResponse {
-        /// The partition's number.
+        /// The partition index.
         index: i32,
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
         /// Offset of the first record.
         base_offset: i64,
-        /// The time of appending, where the topic is configured to have it, in milliseconds since 1970;
-        /// otherwise -1.
+        /// The append time in milliseconds since 1970 if the topic uses `LogAppendTime`, otherwise -1.
         log_append_time_ms: i64 = -1,
-        /// The first offset there is; -1 is unknown.
+        /// The log start offset, or -1 if unknown.
         log_start_offset: i64 [5+] = -1,
-        /// The records that are to blame.
+        /// The records that caused the batch to be rejected.
         record_errors: Vec<BatchIndexAndErrorMessage> [8+],
-        /// What went wrong, for people.
+        /// A human-readable error message, if any.
         error_message: Option<String> [8+],
-        /// The leader, if the asked broker is not.
+        /// The current leader, if the responding broker is not the leader.
         current_leader: LeaderIdAndEpoch [10+, tag 0],
     }
 
-    /// A record that was refused, and with it its batch.
+    /// A record that caused its batch to be rejected.
     pub struct BatchIndexAndErrorMessage {
-        /// Which record of the batch, from 0.
+        /// The record's index in the batch, from 0.
         batch_index: i32,
-        /// What is wrong with it, for people.
+        /// A human-readable description of the problem.
         batch_index_error_message: Option<String>,
     }
 }

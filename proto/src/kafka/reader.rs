@@ -1,5 +1,5 @@
-//! Reads a frame from its front. It cannot leave the frame, reserves nothing that the remaining bytes cannot fill, keeps
-//! record data as slices of the frame, and counts the memory that a message takes against what the caller allows.
+//! A bounds-checked frame reader. It allocates nothing that the remaining bytes cannot fill, returns record data as
+//! slices of the frame, and charges the decoded message's memory against the caller's limit.
 
 use super::{
     error::{DecodeError, DecodeProblem},
@@ -11,26 +11,26 @@ use bytes::Bytes;
 /// The protocol's longest string, in bytes.
 pub(super) const STRING_BYTES_MAX: usize = 0x7fff;
 
-/// What the error of a position outside every field names.
+/// The field name that errors use for a position outside any field.
 const NO_FIELD: &str = "the frame";
 
-/// A frame, and how far it has been read.
+/// A frame and a read position in it.
 #[derive(Debug, Clone)]
 pub struct Reader {
     frame: Bytes,
     position: usize,
-    /// Where the frame ends, or the tagged field that is being read.
+    /// The end of the frame, or of the tagged field being read.
     end: usize,
-    /// The field that an error is to name.
+    /// The current field's name, for errors.
     field: &'static str,
     memory_left_bytes: usize,
     tagged_fields_read: usize,
 }
 
 impl Reader {
-    /// Reads `frame`, which begins behind its four bytes of length. What is decoded from it takes at most
-    /// `memory_bytes_max` in strings and arrays; record data are slices of the frame and cost nothing. Without that
-    /// limit a frame can take about 25 times its own length (an array of empty strings).
+    /// Creates a reader for `frame`, which excludes the 4-byte length prefix. Decoded strings and arrays may use at
+    /// most `memory_bytes_max` bytes; record data is sliced from the frame and does not count. Without this limit, a
+    /// frame could decode to about 25 times its size (an array of empty strings).
     #[must_use]
     pub fn new(frame: Bytes, memory_bytes_max: usize) -> Self {
         let end = frame.len();
@@ -44,28 +44,28 @@ impl Reader {
         }
     }
 
-    /// Tagged fields that were read so far, known ones and skipped ones.
+    /// Returns the number of tagged fields read so far, including skipped ones.
     #[must_use]
     pub fn tagged_fields_read(&self) -> usize {
         self.tagged_fields_read
     }
 
-    /// Bytes that have not been read.
+    /// Returns the number of unread bytes.
     #[must_use]
     pub fn remaining(&self) -> usize {
         self.end.saturating_sub(self.position)
     }
 
-    /// What has not been read, as a slice of the frame.
+    /// Returns the unread bytes as a slice of the frame.
     #[must_use]
     pub fn rest(&self) -> Bytes {
         self.frame.slice(self.position..self.end.max(self.position))
     }
 
-    /// Holds the message to have ended here.
+    /// Checks that the whole frame has been read.
     ///
     /// # Errors
-    /// When bytes follow.
+    /// Unread bytes remain.
     pub fn finish(&mut self) -> Result<(), DecodeError> {
         self.field = NO_FIELD;
         match self.remaining() {
@@ -74,7 +74,7 @@ impl Reader {
         }
     }
 
-    /// Reads one field; errors name it.
+    /// Reads one field. Errors carry its name.
     pub(super) fn field<T: Wire>(&mut self, name: &'static str, form: Form) -> Result<T, DecodeError> {
         self.field = name;
         T::decode(self, form)
@@ -97,7 +97,7 @@ impl Reader {
         Ok(self.frame.slice(range))
     }
 
-    /// The next `length` bytes as text of its own, so that a short name does not keep a large frame alive.
+    /// Copies the next `length` bytes into a string, so that a short name does not keep a large frame alive.
     pub(super) fn string(&mut self, length: usize) -> Result<String, DecodeError> {
         if length > STRING_BYTES_MAX {
             return Err(self.error(DecodeProblem::StringTooLong { bytes: length }));
@@ -112,7 +112,7 @@ impl Reader {
         Ok(text.to_owned())
     }
 
-    /// Moves past the next `length` bytes and says where they stand.
+    /// Advances past the next `length` bytes and returns their range.
     fn claim(&mut self, length: usize) -> Result<std::ops::Range<usize>, DecodeError> {
         if length > self.remaining() {
             return Err(self.truncated(length));
@@ -126,7 +126,7 @@ impl Reader {
         self.error(DecodeProblem::Truncated { wanted_bytes, remaining_bytes: self.remaining() })
     }
 
-    /// Counts memory that is about to be taken.
+    /// Charges an upcoming allocation against the memory limit.
     pub(super) fn charge(&mut self, wanted_bytes: usize) -> Result<(), DecodeError> {
         let allowed_bytes = self.memory_left_bytes;
         let Some(left) = allowed_bytes.checked_sub(wanted_bytes) else {
@@ -136,13 +136,13 @@ impl Reader {
         Ok(())
     }
 
-    /// A length of two bytes; -1 is `None`.
+    /// Reads a 2-byte length. -1 is `None`.
     pub(super) fn short_length(&mut self) -> Result<Option<usize>, DecodeError> {
         let length = i16::from_be_bytes(self.array()?);
         self.length(i32::from(length))
     }
 
-    /// A length of four bytes; -1 is `None`.
+    /// Reads a 4-byte length. -1 is `None`.
     pub(super) fn long_length(&mut self) -> Result<Option<usize>, DecodeError> {
         let length = i32::from_be_bytes(self.array()?);
         self.length(length)
@@ -156,12 +156,12 @@ impl Reader {
         }
     }
 
-    /// A length in compact form, which is one more than itself; 0 is `None`.
+    /// Reads a compact length, which is encoded as the length plus 1. 0 is `None`.
     pub(super) fn compact_length(&mut self) -> Result<Option<usize>, DecodeError> {
         Ok((self.varint()? as usize).checked_sub(1))
     }
 
-    /// An unsigned number of at most five bytes, seven bits each, the lowest first.
+    /// Reads an unsigned varint of at most five bytes: 7 bits per byte, lowest first.
     pub(super) fn varint(&mut self) -> Result<u32, DecodeError> {
         let mut value = 0_u32;
         for shift in [0, 7, 14, 21, 28] {
@@ -178,8 +178,9 @@ impl Reader {
         Err(self.error(DecodeProblem::VarintTooLong))
     }
 
-    /// Reads the tagged fields at the end of the struct `name`. `known` reads the value of a tag it knows and answers true; all
-    /// others are skipped. Tags must rise, sizes must stay within what remains and be used up.
+    /// Reads the tagged fields at the end of the struct `name`. `known` reads the value of a tag that it recognizes and
+    /// returns `true`; other tags are skipped. Tags must ascend, each size must fit in the remaining bytes, and a known
+    /// value must use its whole size.
     pub(super) fn tagged_fields(
         &mut self,
         name: &'static str,

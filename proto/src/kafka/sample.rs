@@ -1,12 +1,12 @@
-//! Makes values from bytes, so that whatever drives the bytes (a seed, a fuzzer) drives the values. When the bytes run
-//! out, all choices are the smallest, and making a value ends.
+//! Generates sample values from a byte string, so that a seed or a fuzzer controls them. Once the bytes run out, every
+//! choice takes its smallest value, so generation terminates.
 
 use bytes::Bytes;
 
-/// Text of one to three bytes a letter.
+/// Characters of one to three bytes in UTF-8.
 const LETTERS: [&str; 8] = ["a", "Z", "7", "-", ".", "_", "é", "水"];
 
-/// Bytes that decide.
+/// The bytes that drive the generator's choices.
 #[derive(Debug)]
 pub struct Entropy<'a> {
     rest: &'a [u8],
@@ -23,7 +23,7 @@ impl<'a> Entropy<'a> {
         *first
     }
 
-    /// A number from 0 to one below `end`.
+    /// Returns a number in `0..end`.
     pub(super) fn below(&mut self, end: u8) -> u8 {
         self.byte() % end
     }
@@ -37,7 +37,7 @@ impl<'a> Entropy<'a> {
         (0..length).filter_map(|_| LETTERS.get(usize::from(self.below(8)))).copied().collect()
     }
 
-    /// Short, or now and then long enough to become a chunk of its own in a frame.
+    /// Returns bytes that are usually short, and occasionally long enough to get their own chunk in a frame.
     pub(super) fn bytes(&mut self) -> Bytes {
         let length = match self.below(16) {
             1 => 1000 + usize::from(self.byte()),

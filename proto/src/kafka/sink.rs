@@ -1,5 +1,5 @@
-//! Where messages are written: small things one behind the other, large ones (record data) as chunks of their own that
-//! are never copied. The total length is known, so that a frame's length can stand before it.
+//! The encoder's output buffer. Small values are appended to a buffer; large ones (record data) become separate chunks
+//! and are never copied. The sink tracks the total length for the frame's length prefix.
 
 use super::{
     error::{EncodeError, EncodeProblem},
@@ -9,27 +9,27 @@ use super::{
 };
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// Bytes at least this long become a chunk of their own; copying shorter ones is cheaper than one more chunk.
+/// Byte strings of at least this size get their own chunk. Copying a shorter one is cheaper than an extra chunk.
 pub const OWN_CHUNK_BYTES_MIN: usize = 1024;
 
-/// The four bytes of length before every frame.
+/// Size of a frame's length prefix.
 const FRAME_LENGTH_BYTES: usize = 4;
 
 /// An encoded part of a message.
 #[derive(Debug, Default)]
 pub struct Sink {
-    /// What was written before the first own chunk. It stays writable, because a frame's length goes to its front.
+    /// The bytes before the first large chunk. They stay mutable so that the length prefix can be filled in.
     head: Option<BytesMut>,
     chunks: Vec<Bytes>,
-    /// What was written behind the last own chunk.
+    /// The bytes after the last large chunk.
     tail: BytesMut,
-    /// Bytes of head and chunks.
+    /// Total size of `head` and `chunks`.
     settled_bytes: usize,
     field: &'static str,
 }
 
 impl Sink {
-    /// A sink with room for a frame's length at its front. End it with [`Sink::into_frame`].
+    /// Creates a sink with space for the length prefix. Finish it with [`Sink::into_frame`].
     pub(super) fn for_frame() -> Self {
         let mut tail = BytesMut::with_capacity(256);
         tail.put_bytes(0, FRAME_LENGTH_BYTES);
@@ -40,7 +40,7 @@ impl Sink {
         self.settled_bytes + self.tail.len()
     }
 
-    /// Writes one field; errors name it.
+    /// Writes one field. Errors carry its name.
     pub(super) fn field<T: Wire>(
         &mut self,
         name: &'static str,
@@ -59,7 +59,7 @@ impl Sink {
         self.tail.put_slice(bytes);
     }
 
-    /// Takes bytes over, without copying them if they are large.
+    /// Appends bytes, without copying them if they are large.
     pub(super) fn put_bytes(&mut self, bytes: Bytes) {
         if bytes.len() < OWN_CHUNK_BYTES_MIN {
             return self.put(&bytes);
@@ -74,7 +74,7 @@ impl Sink {
         self.chunks.push(bytes);
     }
 
-    /// An unsigned number, seven bits a byte, the lowest first.
+    /// Writes an unsigned varint: 7 bits per byte, lowest first.
     pub(super) fn put_varint(&mut self, value: u32) {
         let mut rest = value;
         while rest >= 0x80 {
@@ -84,7 +84,7 @@ impl Sink {
         self.tail.put_u8(low_bits(rest));
     }
 
-    /// A length of two bytes; `None` is -1.
+    /// Writes a 2-byte length. `None` is -1.
     pub(super) fn put_short_length(&mut self, length: Option<usize>) -> Result<(), EncodeError> {
         let length = length.map_or(Ok(-1), |length| i16::try_from(length).or(Err(length)));
         let length = length.map_err(|length| self.too_long(length, i16::MAX as usize))?;
@@ -92,7 +92,7 @@ impl Sink {
         Ok(())
     }
 
-    /// A length of four bytes; `None` is -1.
+    /// Writes a 4-byte length. `None` is -1.
     pub(super) fn put_long_length(&mut self, length: Option<usize>) -> Result<(), EncodeError> {
         let length = length.map_or(Ok(-1), |length| i32::try_from(length).or(Err(length)));
         let length = length.map_err(|length| self.too_long(length, i32::MAX as usize))?;
@@ -100,7 +100,7 @@ impl Sink {
         Ok(())
     }
 
-    /// A length in compact form: one more than itself, 0 for `None`.
+    /// Writes a compact length: the length plus 1, or 0 for `None`.
     pub(super) fn put_compact_length(&mut self, length: Option<usize>) -> Result<(), EncodeError> {
         let raw = length.map_or(Ok(0), |length| i32::try_from(length).or(Err(length)).map(|fits| fits + 1));
         let raw = raw.map_err(|length| self.too_long(length, i32::MAX as usize))?;
@@ -126,7 +126,7 @@ impl Sink {
         self.put(&other.tail);
     }
 
-    /// Ends a frame that was begun with [`Sink::for_frame`].
+    /// Finishes a frame that was started with [`Sink::for_frame`].
     pub(super) fn into_frame(mut self) -> Result<Frame, EncodeError> {
         self.field = "the frame";
         let content_bytes = self.len() - FRAME_LENGTH_BYTES;
@@ -155,7 +155,7 @@ fn low_bits(value: u32) -> u8 {
     (value & 0x7f) as u8
 }
 
-/// The tagged fields of one struct, in the order of their tags; only those that say something are added.
+/// The encoded tagged fields of one struct, in tag order. Callers add only fields that differ from their default.
 #[derive(Debug, Default)]
 pub(super) struct TaggedFields {
     count: u32,

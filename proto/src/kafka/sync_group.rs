@@ -1,30 +1,30 @@
-//! The leader hands the assignment of a generation in, every member takes its own out.
+//! SyncGroup: the leader submits a generation's assignment, and each member receives its own part.
 
 use super::{error_code::ErrorCode, table::message};
 use bytes::Bytes;
 
 message! {
-    /// Who asks, and the assignment if it is the leader.
+    /// Identifies the member. The leader's request also carries the assignment.
     pub struct SyncGroupRequest {
-        /// The group.
+        /// The group id.
         group_id: String,
-        /// The generation; -1 is none.
+        /// The generation, or -1 if there is none.
         generation_id: i32,
-        /// The member; empty before it has an id.
+        /// The member id. Empty if none has been assigned yet.
         member_id: String,
-        /// The static member's own name; null for all others.
+        /// The instance id of a static member, or null for a dynamic member.
         group_instance_id: Option<String> [3+, else refuse],
-        /// What kind of group it is, such as `consumer`.
+        /// The group's protocol type, such as `consumer`.
         protocol_type: Option<String> [5+],
-        /// The assignor chosen.
+        /// The chosen assignor.
         protocol_name: Option<String> [5+],
-        /// The members' partitions; empty unless the leader asks.
+        /// Each member's assignment. Empty unless the sender is the leader.
         assignments: Vec<SyncGroupRequestAssignment>,
     }
 
-    /// What one member is to get.
+    /// One member's assignment.
     pub struct SyncGroupRequestAssignment {
-        /// The member; empty before it has an id.
+        /// The member id. Empty if none has been assigned yet.
         member_id: String,
         /// The member's partitions, opaque to the broker.
         assignment: Bytes,
@@ -32,13 +32,13 @@ message! {
 
     /// The member's assignment.
     pub struct SyncGroupResponse {
-        /// How long the client should hold back, in milliseconds; 0 is not at all.
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
         throttle_time_ms: i32 [1+],
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode,
-        /// What kind of group it is, such as `consumer`.
+        /// The group's protocol type, such as `consumer`.
         protocol_type: Option<String> [5+],
-        /// The assignor chosen.
+        /// The chosen assignor.
         protocol_name: Option<String> [5+],
         /// The member's partitions, opaque to the broker.
         assignment: Bytes,

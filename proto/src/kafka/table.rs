@@ -1,35 +1,35 @@
-//! The tables. A message is one table of its fields; struct, default, decoding, encoding and sample values all follow
-//! from it. A row reads
+//! The `message!` macro. A message is defined by a table of its fields, from which the macro generates the struct, its
+//! default, decoding, encoding and sample values. A row has this syntax:
 //!
 //! ```text
 //! name: Type [3-7, nullable 5+, tag 0, else refuse] = default,
 //! ```
 //!
-//! where everything behind the type may be left out:
+//! Everything after the type is optional:
 //!
-//! * `[3-7]`, `[3+]`: the versions that have the field; otherwise all. Decoding a version without it gives the default.
-//! * `nullable 5+`: an `Option` may be null from then on; otherwise in every version.
-//! * `tag 0`: the field stands among the tagged fields, and is written only when it differs from the default.
-//! * `else refuse`: encoding a version without the field fails unless it has its default. Other fields are dropped:
-//!   their reader does without them. It stands where dropping would change what a message asks or says.
-//! * `= default`: otherwise zero, empty, or null.
+//! * `[3-7]`, `[3+]`: the versions that have the field; all if omitted. Decoding any other version yields the default.
+//! * `nullable 5+`: an `Option` may be null from this version on; in every version if omitted.
+//! * `tag 0`: the field is a tagged field, and is written only when it differs from the default.
+//! * `else refuse`: encoding a version that lacks the field fails unless the field has its default value. Without this
+//!   clause the field is silently omitted. Use it where omission would change the message's meaning.
+//! * `= default`: the default value; zero, empty or null if omitted.
 //!
-//! The same facts are in Kafka's message definitions, with the same names.
+//! Names and versions match Kafka's message definitions.
 
 /// One row of a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Field {
-    /// As `Struct.field`.
+    /// The name, as `Struct.field`.
     pub(super) name: &'static str,
-    /// The first version that has it.
+    /// The first version that has the field.
     pub(super) version_min: i16,
-    /// The last version that has it.
+    /// The last version that has the field.
     pub(super) version_max: i16,
-    /// The first version in which it may be null, if its type can be.
+    /// The first version in which the field may be null, if its type is nullable.
     pub(super) nullable_from: i16,
-    /// Its number among the tagged fields.
+    /// The tag, if this is a tagged field.
     pub(super) tag: Option<u32>,
-    /// Whether it must not be dropped.
+    /// Whether encoding a non-default value fails in versions that lack the field.
     pub(super) refused_elsewhere: bool,
 }
 
@@ -70,25 +70,25 @@ impl Field {
         self
     }
 
-    /// Its form in the version of its struct, if that version has it.
+    /// Returns the field's encoding in the struct's version, or `None` if that version lacks the field.
     pub(super) fn form(&self, of_struct: Form) -> Option<Form> {
         let versions = self.version_min..=self.version_max;
         let nullable = of_struct.version >= self.nullable_from;
         versions.contains(&of_struct.version).then_some(Form { nullable, ..of_struct })
     }
 
-    /// The same, if it stands in its place and not among the tagged fields.
+    /// Like `form`, but returns `None` for a tagged field.
     pub(super) fn form_in_place(&self, of_struct: Form) -> Option<Form> {
         if self.tag.is_some() { None } else { self.form(of_struct) }
     }
 
-    /// Whether a value other than the default cannot be written.
+    /// Whether encoding a non-default value must fail in this version.
     pub(super) fn refuses(&self, of_struct: Form) -> bool {
         self.refused_elsewhere && self.form(of_struct).is_none()
     }
 }
 
-/// Whether the rows of a struct can be written and read again: each has a version, and tags rise as readers demand.
+/// Whether a struct's rows are valid: each has a non-empty version range, and tags ascend as decoders require.
 pub(super) const fn well_formed(mut rows: &[Field]) -> bool {
     let mut tag_min = 0;
     while let [row, rest @ ..] = rows {
@@ -106,12 +106,12 @@ pub(super) const fn well_formed(mut rows: &[Field]) -> bool {
     true
 }
 
-/// How a value is written.
+/// The encoding rules for a value in one API version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Form {
     /// The API's version.
     pub version: i16,
-    /// Compact lengths, and tagged fields behind every struct.
+    /// Whether lengths are compact and every struct ends with tagged fields.
     pub flexible: bool,
     /// Whether null is allowed.
     pub nullable: bool,
@@ -124,7 +124,7 @@ impl Form {
     }
 }
 
-/// The default of a row.
+/// Expands to a row's default value.
 macro_rules! default_of {
     ($type:ty) => {
         <$type>::default()
@@ -134,7 +134,7 @@ macro_rules! default_of {
     };
 }
 
-/// Structs from tables; see the module.
+/// Generates message structs from field tables. See the module documentation.
 macro_rules! message {
     ($(
         $(#[$about:meta])*
@@ -171,7 +171,7 @@ macro_rules! message {
 
         const _: () = assert!(
             $crate::kafka::table::well_formed(&[$($name::$field),*]),
-            "versions in order, tags rising"
+            "version ranges must be valid and tags must ascend"
         );
 
         impl Default for $name {

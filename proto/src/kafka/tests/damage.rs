@@ -1,12 +1,12 @@
-//! Messages cut short, with bits flipped, and any bytes at all: an error or a value, never a panic.
+//! Truncated messages, flipped bits and arbitrary bytes must decode to a value or an error, and never panic.
 
 use super::{Random, content, every_version};
 use crate::kafka::{ApiKey, Frame, Reader, RequestBody, RequestHeader, ResponseBody, ResponseHeader, fuzz};
 use bytes::Bytes;
 use proptest::{collection::vec, prelude::*};
 
-/// A few frames of every API and version, requests and responses, behind the two bytes that say which they are. Samples
-/// are small, because every place in them is tried.
+/// Calls `check` with a few request and response frames of every API and version. The samples are small, because the
+/// tests try every position in them.
 fn every_frame(random: &mut Random, mut check: impl FnMut(&mut Random, ApiKey, i16, bool, Bytes)) {
     for (api, version) in every_version() {
         for length in [0, 30, 120] {
@@ -32,7 +32,7 @@ fn decodes(api: ApiKey, version: i16, request: bool, frame: Bytes) -> bool {
 }
 
 #[test]
-fn no_part_of_a_message_is_a_message() {
+fn truncated_or_extended_message_is_rejected() {
     every_frame(&mut Random::new(), |_, api, version, request, frame| {
         assert!(decodes(api, version, request, frame.clone()));
         for length in 0..frame.len() {
@@ -40,12 +40,15 @@ fn no_part_of_a_message_is_a_message() {
             assert!(!decodes(api, version, request, cut), "{api} {version}: {length} of {frame:?}");
         }
         let longer = [&frame[..], &[0]].concat();
-        assert!(!decodes(api, version, request, longer.into()), "{api} {version}: a byte follows {frame:?}");
+        assert!(
+            !decodes(api, version, request, longer.into()),
+            "{api} {version}: trailing byte after {frame:?}"
+        );
     });
 }
 
 #[test]
-fn flipped_bits() {
+fn flipped_bits_do_not_panic() {
     let mut decoded = 0;
     every_frame(&mut Random::new(), |random, api, version, request, frame| {
         let api_index = ApiKey::ALL.iter().position(|other| *other == api).unwrap();
@@ -62,7 +65,7 @@ fn flipped_bits() {
             decoded += u32::from(whole);
         }
     });
-    assert!(decoded > 10_000, "only {decoded} of the spoilt messages were read");
+    assert!(decoded > 10_000, "only {decoded} corrupted messages were decoded");
 }
 
 proptest! {
@@ -89,9 +92,9 @@ proptest! {
     }
 }
 
-/// A frame is as good in pieces as whole.
+/// Partial vectored writes produce the same bytes as a single write.
 #[test]
-fn a_frame_can_be_written_in_pieces_of_any_size() {
+fn frame_can_be_written_in_pieces_of_any_size() {
     use bytes::Buf;
     let mut random = Random::new();
     for (api, version) in every_version() {

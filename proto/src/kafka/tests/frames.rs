@@ -1,4 +1,4 @@
-//! Record data are never copied: in as slices of the frame, out as chunks of their own.
+//! Record data is never copied: it is decoded as slices of the frame and encoded as separate chunks.
 
 use super::content;
 use crate::kafka::{
@@ -21,7 +21,7 @@ fn fetched(records: &[Bytes]) -> FetchResponse {
 }
 
 #[test]
-fn fetched_records_are_chunks_of_their_own() {
+fn large_fetched_records_get_their_own_chunks() {
     let large = [Bytes::from(vec![1; OWN_CHUNK_BYTES_MIN]), Bytes::from(vec![2; 100_000])];
     let small = Bytes::from(vec![3; OWN_CHUNK_BYTES_MIN - 1]);
     let body = fetched(&[large[0].clone(), small, large[1].clone()]);
@@ -30,7 +30,7 @@ fn fetched_records_are_chunks_of_their_own() {
         let handed_on =
             frame.chunks().filter(|chunk| large.iter().any(|bytes| bytes.as_ptr() == chunk.as_ptr()));
         assert_eq!(handed_on.map(Bytes::len).collect::<Vec<_>>(), [OWN_CHUNK_BYTES_MIN, 100_000]);
-        // One before, one between that has the small one too, and tagged fields behind.
+        // The other chunks: one before, one between that includes the small records, and trailing tagged fields.
         assert_eq!(frame.chunks().count(), if version < 12 { 4 } else { 5 });
         let declared = usize::try_from(frame.clone().get_i32()).unwrap();
         assert_eq!(declared + 4, frame.chunks().map(Bytes::len).sum::<usize>());
@@ -42,7 +42,7 @@ fn fetched_records_are_chunks_of_their_own() {
 }
 
 #[test]
-fn two_large_records_may_stand_side_by_side() {
+fn consecutive_large_records_produce_no_empty_chunk() {
     let body = fetched(&[Bytes::from(vec![1; 5000]), Bytes::from(vec![2; 5000])]);
     let frame = response_frame(1, 4, &body).unwrap();
     assert_eq!(frame.chunks().map(Bytes::len).filter(|length| *length == 5000).count(), 2);

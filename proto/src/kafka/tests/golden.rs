@@ -1,4 +1,4 @@
-//! Bytes that Kafka's own Java client (4.3) wrote, field by field.
+//! Golden bytes written by Kafka's Java client (4.3), grouped by field.
 
 use super::{content, hex};
 use crate::kafka::{
@@ -17,7 +17,7 @@ use bytes::Bytes;
 
 const RECORDS: &[u8] = &[1, 2, 3, 4, 5];
 
-/// Both ways between `body` and the request's bytes.
+/// Checks that `body` encodes to the request bytes and that they decode to `body`.
 fn request<R: Request>(version: i16, correlation_id: i32, bytes: &str, body: &R) {
     let bytes = hex(bytes);
     let frame = request_frame(correlation_id, Some("golden"), version, body).unwrap();
@@ -29,7 +29,7 @@ fn request<R: Request>(version: i16, correlation_id: i32, bytes: &str, body: &R)
     assert_eq!(R::decode_body(&mut reader, version).as_ref(), Ok(body));
 }
 
-/// Both ways between `body` and the response's bytes.
+/// Checks that `body` encodes to the response bytes and that they decode to `body`.
 fn response<R: Response>(version: i16, correlation_id: i32, bytes: &str, body: &R) {
     let bytes = hex(bytes);
     let frame = response_frame(correlation_id, version, body).unwrap();
@@ -50,7 +50,7 @@ fn api_versions() {
     let bytes = "0012 0003 00000007 0006 676f6c64656e 00 0e 676f6c64656e2d636c69656e74 04 312e32 00";
     request(3, 7, bytes, &body);
 
-    // The header of the response is the same in all versions, tagged fields or not.
+    // The response header is the same in all versions, including flexible ones.
     let row = ApiVersion { api_key: 18, min_version: 0, max_version: 4 };
     let mut body = ApiVersionsResponse { api_keys: vec![row], ..ApiVersionsResponse::default() };
     body.throttle_time_ms = 5;

@@ -1,4 +1,4 @@
-//! Headers, and the table of APIs.
+//! Tests of headers and of the API table.
 
 use super::{content, hex};
 use crate::kafka::{
@@ -15,7 +15,7 @@ fn header(bytes: &str) -> (RequestHeader, usize) {
 }
 
 #[test]
-fn the_api_versions_response_has_no_tagged_fields_in_its_header() {
+fn api_versions_response_header_has_no_tagged_fields() {
     for version in ApiKey::ApiVersions.served() {
         let frame = response_frame(258, version, &ApiVersionsResponse::default()).unwrap();
         let bytes = content(frame);
@@ -25,11 +25,11 @@ fn the_api_versions_response_has_no_tagged_fields_in_its_header() {
         assert_eq!(header.correlation_id, 258);
     }
     let flexible = content(response_frame(258, 4, &HeartbeatResponse::default()).unwrap());
-    assert_eq!(flexible[..5], [0, 0, 1, 2, 0], "any other response has them");
+    assert_eq!(flexible[..5], [0, 0, 1, 2, 0], "other flexible responses have tagged fields");
 }
 
 #[test]
-fn an_api_versions_request_of_an_unknown_version_is_answered_without_being_read() {
+fn api_versions_request_of_unknown_version_needs_only_the_header_prefix() {
     let (header, unread_bytes) = header("0012 0063 00000009 ffff ffff ffff");
     assert_eq!((header.api(), header.correlation_id), (None, 9));
     assert_eq!(ApiKey::from_number(header.api_key), Some(ApiKey::ApiVersions));
@@ -54,7 +54,7 @@ fn client_id_and_tagged_fields() {
 }
 
 #[test]
-fn what_is_advertised_follows_from_the_table() {
+fn advertised_versions_match_the_table() {
     let rows = ApiVersionsResponse::advertise(ApiKey::ALL.iter().rev().copied()).api_keys;
     assert_eq!(rows.len(), ApiKey::ALL.len());
     assert!(rows.is_sorted_by_key(|row| row.api_key));

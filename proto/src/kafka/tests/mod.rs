@@ -1,5 +1,5 @@
-//! The codec held against another implementation of the protocol, against bytes that Kafka's own client wrote, and
-//! against damage.
+//! Tests the codec against another implementation of the protocol, against bytes from Kafka's Java client, and against
+//! corrupt input.
 
 mod damage;
 mod frames;
@@ -16,11 +16,11 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 struct Random(u64);
 
 impl Random {
-    /// The seed is new at every run, or that of the environment variable `TEST_SEED`, and is printed.
+    /// Uses the seed in `TEST_SEED`, or else a random one, and prints it.
     fn new() -> Self {
         let given = std::env::var("TEST_SEED").ok().and_then(|text| text.parse().ok());
         let seed = given.unwrap_or_else(|| RandomState::new().build_hasher().finish());
-        println!("again with: TEST_SEED={seed}");
+        println!("rerun with: TEST_SEED={seed}");
         Self(seed)
     }
 
@@ -36,7 +36,7 @@ impl Random {
         usize::try_from(self.next() % end as u64).unwrap()
     }
 
-    /// Bytes that make a sample; few of them make a small one.
+    /// Returns entropy of random length for a sample. Fewer bytes give a smaller sample.
     fn entropy(&mut self) -> Vec<u8> {
         let words = self.below(400);
         (0..words).flat_map(|_| self.next().to_be_bytes()).collect()
@@ -48,7 +48,7 @@ fn every_version() -> impl Iterator<Item = (ApiKey, i16)> {
     ApiKey::ALL.iter().flat_map(|api| api.served().map(|version| (*api, version)))
 }
 
-/// A frame's bytes behind its length.
+/// Returns a frame's bytes after the length prefix.
 fn content(mut frame: super::Frame) -> Bytes {
     assert_eq!(usize::try_from(frame.get_i32()), Ok(frame.remaining()));
     frame.copy_to_bytes(frame.remaining())

@@ -1,5 +1,6 @@
-//! The `kafka-protocol` crate as an oracle: what our tables write it reads, and writes again as the same bytes; what it
-//! writes we read as what it was. Every API in every served version, with samples that follow from the tables.
+//! Differential tests with the `kafka-protocol` crate as the oracle. It must decode our output and re-encode it to the
+//! same bytes, and we must decode its output to the original value. Covers every served version of every API, with
+//! samples generated from the tables.
 
 use super::{Random, content, every_version};
 use crate::kafka::{
@@ -22,7 +23,7 @@ enum Direction {
     Response,
 }
 
-/// Header and body through the oracle: decoded to the last byte, and encoded again.
+/// Decodes a header and body with the oracle, checks that no bytes remain, and re-encodes them.
 fn header_and_body<H, B>(frame: &Bytes, version: i16) -> anyhow::Result<Bytes>
 where
     H: Encodable + Decodable,
@@ -132,12 +133,12 @@ fn every_response_in_every_version() {
 
 #[expect(unreachable_pub, reason = "structs of tables are public")]
 mod planted {
-    //! Tables with one row off by a version.
+    //! Tables with a planted bug: one field's first version is off by one.
 
     use super::message;
 
     message! {
-        /// `group_instance_id` came in version 3.
+        /// One version too late: `group_instance_id` was added in version 3.
         pub struct Late {
             group_id: String,
             generation_id: i32,
@@ -145,7 +146,7 @@ mod planted {
             group_instance_id: Option<String> [4+],
         }
 
-        /// The same, a version too early.
+        /// One version too early.
         pub struct Early {
             group_id: String,
             generation_id: i32,
@@ -153,7 +154,7 @@ mod planted {
             group_instance_id: Option<String> [2+],
         }
 
-        /// As it is.
+        /// The correct table.
         pub struct Right {
             group_id: String,
             generation_id: i32,
@@ -163,7 +164,7 @@ mod planted {
     }
 }
 
-/// Whether the oracle takes a table for HeartbeatRequest's, in all versions and for many samples.
+/// Whether a table matches the oracle's HeartbeatRequest, for many samples in every version.
 fn taken_for_heartbeat<T: crate::kafka::primitives::Wire>(random: &mut Random) -> bool {
     ApiKey::Heartbeat.served().all(|version| {
         (0..SAMPLES_PER_VERSION).all(|_| {
@@ -183,7 +184,7 @@ fn taken_for_heartbeat<T: crate::kafka::primitives::Wire>(random: &mut Random) -
 }
 
 #[test]
-fn a_row_that_is_off_by_a_version_is_found() {
+fn oracle_detects_a_field_that_is_off_by_one_version() {
     let mut random = Random::new();
     assert!(taken_for_heartbeat::<planted::Right>(&mut random));
     assert!(!taken_for_heartbeat::<planted::Late>(&mut random));
@@ -199,11 +200,14 @@ fn every_error_code() {
         };
         let name = code.name().unwrap().replace('_', "");
         assert_eq!(format!("{known:?}").to_lowercase(), name.to_lowercase());
-        // Kafka's own client (4.3) tries again while another transaction ends; the oracle does not.
+        // Kafka's Java client (4.3) retries CONCURRENT_TRANSACTIONS, but the oracle does not mark it retriable.
         let retriable = known.is_retriable() || *code == ErrorCode::CONCURRENT_TRANSACTIONS;
         assert_eq!(code.retriable(), retriable, "{code}");
     }
-    assert!(ErrorCode::ALL.is_sorted_by(|one, next| one.number() + 1 == next.number()), "none is missing");
+    assert!(
+        ErrorCode::ALL.is_sorted_by(|one, next| one.number() + 1 == next.number()),
+        "the codes are consecutive"
+    );
     assert_eq!(ErrorCode::from_number(3).to_string(), "UNKNOWN_TOPIC_OR_PARTITION (3)");
     assert_eq!(ErrorCode::from_number(999).to_string(), "unknown error 999");
     assert!(!ErrorCode::from_number(999).retriable());

@@ -1,5 +1,4 @@
-//! Each way in which bytes are not a message and a value has no bytes, with the field and the position that the error
-//! names.
+//! Tests each decoding and encoding error, including the field and position that it reports.
 
 use super::hex;
 use crate::kafka::{
@@ -30,7 +29,7 @@ fn assert_refused<M: Message>(
 }
 
 #[test]
-fn lengths() {
+fn invalid_lengths_and_strings_are_rejected() {
     let truncated = DecodeProblem::Truncated { wanted_bytes: 5, remaining_bytes: 1 };
     assert_refused::<HeartbeatRequest>(0, "0005 61", "HeartbeatRequest.group_id", 2, truncated);
     let negative = DecodeProblem::NegativeLength { length: -2 };
@@ -54,11 +53,11 @@ fn lengths() {
 }
 
 #[test]
-fn counts_are_held_against_what_remains() {
-    // Three names of at least two bytes do not stand in five.
+fn array_counts_are_checked_against_remaining_bytes_and_memory_limit() {
+    // Three names of at least two bytes each do not fit in five bytes.
     let problem = DecodeProblem::CountBeyondEnd { count: 3, element_bytes_min: 2, remaining_bytes: 5 };
     assert_refused::<MetadataRequest>(1, "00000003 0000 0000 00", "MetadataRequest.topics", 4, problem);
-    // Id, name and tagged fields are 18 bytes.
+    // The id, name and tagged fields take at least 18 bytes.
     let count = u32::MAX as usize - 1;
     let problem = DecodeProblem::CountBeyondEnd { count, element_bytes_min: 18, remaining_bytes: 0 };
     assert_refused::<MetadataRequest>(12, "ffffffff0f", "MetadataRequest.topics", 5, problem);
@@ -74,7 +73,7 @@ fn counts_are_held_against_what_remains() {
 }
 
 #[test]
-fn tagged_fields() {
+fn tagged_fields_are_validated_and_unknown_ones_skipped() {
     let heartbeat = "0261 00000001 0262 00";
     let with = |tagged: &str| format!("{heartbeat} {tagged}");
     let decode = |tagged: &str| HeartbeatRequest::decode_body(&mut Reader::new(hex(&with(tagged)), 99), 4);
@@ -87,7 +86,7 @@ fn tagged_fields() {
     let truncated = DecodeProblem::Truncated { wanted_bytes: 127, remaining_bytes: 1 };
     assert_refused::<HeartbeatRequest>(4, &with("01 00 7f 00"), "HeartbeatRequest", 12, truncated);
 
-    // `node_endpoints` is tag 0; what it declares it must use, and it must not use more.
+    // `node_endpoints` is tag 0. Its value must use exactly the declared size.
     let with = |tagged: &str| format!("01 00000000 {tagged}");
     let field = "ProduceResponse.node_endpoints";
     assert!(ProduceResponse::decode_body(&mut Reader::new(hex(&with("01 00 01 01")), 99), 10).is_ok());
@@ -104,13 +103,13 @@ fn tagged_fields() {
 }
 
 #[test]
-fn bytes_behind_the_message() {
+fn trailing_bytes_are_rejected() {
     let problem = DecodeProblem::TrailingBytes { extra_bytes: 2 };
     assert_refused::<ApiVersionsRequest>(0, "0000", "the frame", 0, problem);
 }
 
 #[test]
-fn versions_that_are_not_served() {
+fn unsupported_versions_are_rejected() {
     for api in ApiKey::ALL {
         for version in [-1, i16::MIN, api.served().start() - 1, api.served().end() + 1, i16::MAX] {
             let error = RequestBody::decode(*api, version, &mut Reader::new(hex("00"), 99)).unwrap_err();
@@ -125,7 +124,7 @@ fn versions_that_are_not_served() {
 }
 
 #[test]
-fn what_a_version_cannot_say() {
+fn value_that_a_version_cannot_represent_is_rejected() {
     let keys = vec!["g".to_owned()];
     let many = FindCoordinatorRequest { coordinator_keys: keys, ..FindCoordinatorRequest::default() };
     assert!(request_frame(1, None, 4, &many).is_ok());
@@ -133,7 +132,7 @@ fn what_a_version_cannot_say() {
     assert_eq!(error.field, "FindCoordinatorRequest.coordinator_keys");
     assert_eq!(error.problem, EncodeProblem::NotInVersion { version: 3 });
 
-    // What its reader can do without is dropped.
+    // A field without `else refuse` is omitted instead.
     let response = ProduceResponse { throttle_time_ms: 7, ..ProduceResponse::default() };
     assert!(response_frame(1, 3, &response).is_ok());
 
