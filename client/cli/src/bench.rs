@@ -1,5 +1,5 @@
-//! `cairn bench`: measures a running broker from outside. It creates nothing: the topic must exist, because its partitions
-//! and configuration are what is measured.
+//! `cairn bench`: benchmarks a running broker as a client. The topic must already exist, because its partitions and
+//! configuration are part of what is measured.
 
 mod consume;
 mod end_to_end;
@@ -11,49 +11,50 @@ mod schedule;
 use crate::{failure::Failure, session::Session};
 use clap::{Subcommand, value_parser};
 
-/// The size of a record where nothing else is said.
+/// The default record size.
 const RECORD_BYTES_DEFAULT: u32 = 1024;
-/// Connections at most: each has a task and buffers.
+/// The connection limit. Each connection needs a task and buffers.
 const CONNECTIONS_MAX: u64 = 1024;
 
-/// What to measure.
+/// Subcommands of `bench`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BenchCommand {
-    /// Send random records; latency is from a record's send, or with --rate from when it was due, to its acknowledgement
+    /// Produce random records; latency runs from the send (with --rate, the scheduled send time) to the acknowledgement
     Produce(produce::ProduceBenchArgs),
-    /// Read records from the beginning; latency is the wait for each run of records
+    /// Consume records from the beginning of a topic; latency is the wait for each batch of records
     Consume(consume::ConsumeBenchArgs),
-    /// Send records and read them back; latency is from send, or with --rate from when it was due, to arrival
+    /// Produce records and read them back; latency runs from the send (with --rate, the scheduled send time) to the
+    /// arrival
     EndToEnd(end_to_end::EndToEndBenchArgs),
 }
 
-/// Which topic, and how much.
+/// The topic and the number of records.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct LoadArgs {
-    /// The topic's name; it must exist
+    /// Topic to use; it must already exist
     pub(crate) topic: String,
-    /// How many records
+    /// Number of records
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..))]
     pub(crate) records: u64,
 }
 
-/// How fast.
+/// The target rate.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct RateArgs {
-    /// Records a second in all [default: as fast as possible]
+    /// Total records per second [default: as fast as possible]
     #[arg(long, value_name = "PER_SECOND", value_parser = value_parser!(u64).range(1..))]
     pub(crate) rate: Option<u64>,
 }
 
-/// Over how many connections.
+/// The number of connections.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct ConnectionArgs {
-    /// Connections to share the work, each a client of its own
+    /// Number of connections that share the load, each with its own client
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u64).range(1..=CONNECTIONS_MAX))]
     pub(crate) connections: u64,
 }
 
-/// Measures and prints.
+/// Runs the benchmark and prints its report.
 pub(crate) async fn run(command: &BenchCommand, session: &Session) -> Result<(), Failure> {
     let measured = async {
         match command {

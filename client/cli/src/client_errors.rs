@@ -1,28 +1,29 @@
-//! What an error of the client means for the command line: its exit code and what to type next.
+//! Maps client library errors to an exit code, a message and advice on what to run next.
 
 use crate::{exit::Exit, failure::Failure};
 use cairn_client::{AdminError, ConnectError, ConsumeError, GroupError, ProduceError};
 
-/// What to do when nobody answers. A broker of a cluster that is started without its settings begins a new, empty one.
+/// Advice for when no broker responds. It insists on the original options because a cluster's broker that is started
+/// without them creates a new, empty cluster.
 const START_THE_BROKER: &str = "\
-start the broker again as it was started before, or name another one with --broker HOST:PORT
-if there never was one: `cairn-broker` starts the first, on this machine";
+restart the broker with its original options, or connect to another with --broker HOST:PORT
+if you have no broker yet, run `cairn-broker` to start one on this machine";
 
-/// What to do when brokers answer, and one that is needed does not.
-const LOOK_AT_THE_CLUSTER: &str = "see how the brokers are with: cairn cluster status";
+/// Advice for when some brokers respond but the one that the request needs does not.
+const LOOK_AT_THE_CLUSTER: &str = "check the brokers with: cairn cluster status";
 
 fn unreachable(message: String) -> Failure {
     Failure::new(Exit::Unreachable, message).advise(LOOK_AT_THE_CLUSTER)
 }
 
-/// A topic that does not exist. The advice is added where the other topics can be asked for.
+/// The failure for an unknown topic. `Session::explain` adds the advice, because it can list the existing topics.
 fn unknown_topic(topic: &str) -> Failure {
     Failure::new(Exit::NotFound, format!("topic '{topic}' does not exist")).detail("topic", topic)
 }
 
 fn unknown_partition(topic: &str, partition: u32, partitions: u32) -> Failure {
     let message =
-        format!("topic '{topic}' has no partition {partition}: it has {partitions}, counted from 0");
+        format!("topic '{topic}' has no partition {partition}: it has {partitions}, numbered from 0");
     Failure::new(Exit::NotFound, message).detail("partition", partition)
 }
 
@@ -43,7 +44,7 @@ impl From<AdminError> for Failure {
                 unknown_partition(topic, *partition, *partitions)
             }
             AdminError::TopicExists { topic } => Failure::failed(error.to_string())
-                .advise(format!("see it with: cairn topic describe {topic}"))
+                .advise(format!("inspect it with: cairn topic describe {topic}"))
                 .detail("topic", topic.as_str()),
             AdminError::Unreachable(_) => unreachable(error.to_string()),
             AdminError::OutcomeUnknown { .. } => Failure::new(Exit::OutcomeUnknown, error.to_string()),
@@ -88,9 +89,9 @@ impl From<ConsumeError> for Failure {
                 let range =
                     format!("offsets {damaged_from} to {damaged_to} (exclusive) of partition {partition}");
                 let next = format!("cairn consume {topic} --partition {partition} --from {damaged_to}");
-                Failure::failed(format!("{range} of '{topic}' are damaged on the broker's disk: {reason}"))
+                Failure::failed(format!("{range} of '{topic}' are corrupt on the broker's disk: {reason}"))
                     .advise(format!(
-                        "if another broker that holds the partition is away, start it, and they come back; else go on behind them with: {next}"
+                        "if another replica's broker is down, start it to restore the records; otherwise skip them with: {next}"
                     ))
                     .detail("partition", *partition)
                     .detail("damaged_from", *damaged_from)
@@ -108,15 +109,15 @@ impl From<GroupError> for Failure {
             GroupError::InvalidOptions(_) => Failure::usage(text),
             GroupError::Unknown { group } => {
                 Failure::new(Exit::NotFound, format!("group '{group}' does not exist"))
-                    .advise("see all with: cairn group list")
+                    .advise("list groups with: cairn group list")
                     .detail("group", group)
             }
-            GroupError::NotEmpty { group } => Failure::failed(format!("group '{group}' has members"))
-                .advise(format!("stop them first; see who they are with: cairn group describe {group}"))
+            GroupError::NotEmpty { group } => Failure::failed(format!("group '{group}' has active members"))
+                .advise(format!("stop them first; list them with: cairn group describe {group}"))
                 .detail("group", group),
             GroupError::OtherKind { group } => {
-                Failure::failed(format!("group '{group}' has members that speak the Kafka protocol"))
-                    .advise("stop them first, or choose another name for the group")
+                Failure::failed(format!("group '{group}' has members that use the Kafka protocol"))
+                    .advise("stop them first, or use a different group name")
                     .detail("group", group)
             }
             GroupError::Unreachable(_) => unreachable(text),
@@ -127,13 +128,13 @@ impl From<GroupError> for Failure {
 
 fn out_of_range(topic: &str, partition: u32, offset: i64, (start, end): (i64, i64)) -> Failure {
     let range = match (start, end) {
-        (0.., 0..) => format!(": it holds {start} to {end} (exclusive)"),
-        (0.., _) => format!(": it begins at {start}"),
-        (_, 0..) => format!(": it ends at {end}"),
+        (0.., 0..) => format!(": valid offsets are {start} to {end} (exclusive)"),
+        (0.., _) => format!(": the log starts at offset {start}"),
+        (_, 0..) => format!(": the log ends at offset {end}"),
         _ => String::new(),
     };
-    Failure::failed(format!("offset {offset} is out of range of partition {partition} of '{topic}'{range}"))
-        .advise("use --from beginning, or an offset that is there (--from end is always right)")
+    Failure::failed(format!("offset {offset} is out of range for partition {partition} of '{topic}'{range}"))
+        .advise("use --from beginning, --from end, or an offset within the valid range")
         .detail("partition", partition)
         .detail("offset", offset)
         .detail("log_start", start)
@@ -178,10 +179,10 @@ mod tests {
     }
 
     #[test]
-    fn only_who_reaches_nobody_is_told_to_start_a_broker() {
+    fn advice_to_start_a_broker_appears_only_when_none_is_reachable() {
         let reason = || "broker 7 is the controller, and takes no clients like this one".to_owned();
         let nobody = Failure::from(ConnectError::Unreachable { attempts: "10.0.0.1:9095: refused".into() });
-        assert!(nobody.text().contains("as it was started before"), "{}", nobody.text());
+        assert!(nobody.text().contains("with its original options"), "{}", nobody.text());
         let answered: [Failure; 4] = [
             AdminError::Unreachable(reason()).into(),
             ProduceError::Unreachable(reason()).into(),
@@ -195,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_says_where_to_go_on() {
+    fn corruption_error_shows_how_to_skip_the_range() {
         let topic = "orders".to_owned();
         let error = ConsumeError::Damaged {
             topic,

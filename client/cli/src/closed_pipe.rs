@@ -1,5 +1,5 @@
-//! Notices that the reader of standard output went away even while there is nothing to write, so that
-//! `cairn consume TOPIC | head -1` ends with `head` and not with the next record.
+//! Detects that the reader of standard output has closed it, even while there is nothing to write. This makes `cairn
+//! consume TOPIC | head -1` exit together with `head` instead of at the next record.
 
 use crate::failure::Failure;
 use rustix::event::{PollFd, PollFlags, poll};
@@ -10,7 +10,7 @@ use std::{
 };
 use tokio::sync::oneshot;
 
-/// Resolves once standard output is a pipe or socket without a reader; never for anything else.
+/// Resolves once standard output is a pipe or socket without a reader. Never resolves for other kinds of file.
 pub(crate) async fn reader_is_gone() {
     match io::stdout().as_fd().try_clone_to_owned() {
         Ok(duplicate) => reader_of(duplicate).await,
@@ -18,28 +18,28 @@ pub(crate) async fn reader_is_gone() {
     }
 }
 
-/// Resolves when the other end is closed. A thread waits for that, until the process ends if it must: the runtime's own
-/// way would make the descriptor non-blocking for everybody who shares it.
+/// Resolves when the other end is closed. A dedicated thread waits for that, possibly until the process exits:
+/// registering the descriptor with the runtime would make it non-blocking for every process that shares it.
 async fn reader_of(descriptor: OwnedFd) {
     let (sender, gone) = oneshot::channel();
     thread::spawn(move || {
         loop {
-            // No event is asked for: errors and hang-ups are always reported.
+            // No events are requested: `poll` always reports errors and hang-ups.
             let mut watched = [PollFd::new(&descriptor, PollFlags::empty())];
             match poll(&mut watched, None) {
                 Ok(0) | Err(rustix::io::Errno::INTR) => {}
                 Ok(_) => break,
-                // It cannot be watched; the next write will tell.
+                // The descriptor cannot be polled. The next write detects a closed pipe.
                 Err(_) => return std::mem::forget(sender),
             }
         }
-        // The command may have ended already.
+        // The command may have finished already.
         let _ = sender.send(());
     });
     let _ = gone.await;
 }
 
-/// The quiet end that this is.
+/// The failure for a closed pipe. It sets the exit code and prints nothing.
 pub(crate) fn failure() -> Failure {
     Failure::output(&io::ErrorKind::BrokenPipe.into())
 }
@@ -50,7 +50,7 @@ mod tests {
     use std::time::Duration;
 
     #[tokio::test]
-    async fn a_pipe_is_noticed_when_its_reader_goes_and_not_before() {
+    async fn closed_pipe_is_detected_only_after_the_reader_closes() {
         let (reader, writer) = io::pipe().unwrap();
         let mut gone = std::pin::pin!(reader_of(writer.into()));
         assert!(tokio::time::timeout(Duration::from_millis(50), &mut gone).await.is_err());
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_file_never_loses_its_reader() {
+    async fn regular_file_is_never_reported_as_closed() {
         let file = tempfile::tempfile().unwrap();
         assert!(tokio::time::timeout(Duration::from_millis(20), reader_of(file.into())).await.is_err());
     }

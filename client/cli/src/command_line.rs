@@ -1,4 +1,4 @@
-//! What may be typed: the commands, and the options that all of them have.
+//! Defines the commands and the global options.
 
 use crate::{
     bench::BenchCommand, cluster::ClusterCommand, consume::ConsumeArgs, exit, group::GroupCommand,
@@ -7,17 +7,17 @@ use crate::{
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 
-/// At the end of `cairn group --help`.
+/// Printed at the end of `cairn group --help`.
 const GROUP_EXAMPLES: &str = "\
 Examples:
-  cairn consume orders --group billing                                        share a topic with others
-  cairn group describe billing                                                lag, in records and in time
-  cairn group reset-offsets billing --topic orders --to 2h --dry-run          where would that be?
+  cairn consume orders --group billing                                        consume as a group member
+  cairn group describe billing                                                show lag in records and time
+  cairn group reset-offsets billing --topic orders --to 2h --dry-run          preview a rewind of two hours
   cairn group reset-offsets billing --topic orders --to @2026-01-31T09:30:00Z
   cairn group reset-offsets billing --topic orders --partition 3 --to +1      skip one record
 ";
 
-/// Topics, records, groups and brokers of Cairn.
+/// Produce and consume records, and manage the topics, consumer groups and brokers of a Cairn cluster.
 #[derive(Debug, Parser)]
 #[command(name = "cairn", version, after_help = exit::help(), arg_required_else_help = true)]
 pub(crate) struct CommandLine {
@@ -27,14 +27,14 @@ pub(crate) struct CommandLine {
     pub(crate) command: Command,
 }
 
-/// Options of every command.
+/// Options that every command accepts.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct GlobalArgs {
-    /// Brokers' gRPC addresses, separated by commas; any of them leads to the others
+    /// Comma-separated gRPC addresses of brokers; one is enough to discover the rest of the cluster
     #[arg(
         long,
         global = true,
-        help_heading = "For every command",
+        help_heading = "Global options",
         value_name = "HOST:PORT",
         env = "CAIRN_BROKER",
         value_delimiter = ',',
@@ -42,56 +42,57 @@ pub(crate) struct GlobalArgs {
         value_parser = address
     )]
     pub(crate) broker: Vec<String>,
-    /// Tables for people, or JSON: one object, or one a line where there are many; errors too
+    /// Output format for results and errors
     #[arg(
         long,
         global = true,
-        help_heading = "For every command",
+        help_heading = "Global options",
         value_enum,
         default_value_t,
         value_name = "FORMAT"
     )]
     pub(crate) output: OutputFormat,
-    /// How long a TCP handshake may take [default: 3s]
-    #[arg(long, global = true, help_heading = "For every command", value_name = "DURATION")]
+    /// Timeout for establishing a TCP connection [default: 3s]
+    #[arg(long, global = true, help_heading = "Global options", value_name = "DURATION")]
     pub(crate) connect_timeout: Option<Span>,
     /// Reconnect after receiving nothing from a broker for this long [default: 2.5 seconds, more on links with a long round trip]
-    #[arg(long, global = true, help_heading = "For every command", value_name = "DURATION")]
+    #[arg(long, global = true, help_heading = "Global options", value_name = "DURATION")]
     pub(crate) silence_timeout: Option<Span>,
-    /// How long one request may take [default: 30s]
-    #[arg(long, global = true, help_heading = "For every command", value_name = "DURATION")]
+    /// Timeout for each request [default: 30s]
+    #[arg(long, global = true, help_heading = "Global options", value_name = "DURATION")]
     pub(crate) request_timeout: Option<Span>,
 }
 
-/// What to do.
+/// The top-level commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Create, list, describe, alter and delete topics, and delete old records
+    /// Create, list, describe, alter, reassign and delete topics, and delete old records
     #[command(subcommand, arg_required_else_help = true)]
     Topic(TopicCommand),
     /// Send each line of a file or of standard input as a record
     Produce(ProduceArgs),
     /// Print the records of a topic
     Consume(ConsumeArgs),
-    /// List, describe and delete consumer groups, and say where they go on
+    /// List, describe and delete consumer groups, and reset their offsets
     #[command(subcommand, arg_required_else_help = true, after_help = GROUP_EXAMPLES)]
     Group(GroupCommand),
-    /// Look at the brokers, empty one, say which of them vote, or start some
+    /// Show cluster status, drain or remove brokers, change quorum voters, or start a local cluster
     #[command(subcommand, arg_required_else_help = true)]
     Cluster(ClusterCommand),
     /// Measure throughput and latency against a running broker
     #[command(subcommand, arg_required_else_help = true)]
     Bench(BenchCommand),
-    /// Check every checksum of a data directory, with its broker stopped; exit 1 if anything is damaged
+    /// Verify every checksum in a stopped broker's data directory, or test a running cluster; exit 1 on corruption or
+    /// anomalies
     Verify(VerifyArgs),
     /// Print a completion script for a shell
     Completions {
-        /// Which shell
+        /// Shell to generate the script for
         shell: Shell,
     },
 }
 
-/// An address must have a port: there is no default one that would be right for every listener.
+/// Validates `HOST:PORT`. The port is required because no default would suit every listener.
 fn address(text: &str) -> Result<String, String> {
     let text = text.trim();
     let port = text.rsplit_once(':').filter(|(host, _)| !host.is_empty()).map(|(_, port)| port);
@@ -101,7 +102,7 @@ fn address(text: &str) -> Result<String, String> {
     }
 }
 
-/// `NAME=VALUE`.
+/// Parses `NAME=VALUE`.
 pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
@@ -109,7 +110,7 @@ pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// Whether `--output json` was typed, for errors in the rest of the line.
+/// Returns whether the arguments contain `--output json`, so that a parse error can also be printed as JSON.
 pub(crate) fn asks_for_json(arguments: impl Iterator<Item = String>) -> bool {
     let mut previous = String::new();
     for argument in arguments {

@@ -1,5 +1,5 @@
-//! `cairn consume`: prints records as they come, in the order of each partition. Output is buffered while records keep
-//! coming and written out the moment they do not.
+//! `cairn consume`: prints records as they arrive, in order within each partition. Output is buffered while more records
+//! are ready and flushed as soon as none is.
 
 mod grouped;
 mod render;
@@ -19,28 +19,29 @@ use render::Renderer;
 use std::{future::poll_fn, pin::pin, task::Poll};
 use until::Until;
 
-/// Output that is collected before it is written, unless records stop coming.
+/// The buffer is flushed at this size, or earlier if no record is ready.
 const BUFFER_BYTES: usize = 64 * 1024;
 
-/// What to read, and how to print it.
+/// Arguments of `consume`.
 #[derive(Debug, Args)]
 pub(crate) struct ConsumeArgs {
-    /// The topic's name
+    /// Topic to read
     topic: String,
-    /// Only this partition
+    /// Read only this partition [default: all]
     #[arg(long, value_name = "P")]
     partition: Option<u32>,
-    /// Share the topic with the other members of a group, and go on where the group stopped; what is printed is committed
+    /// Join this consumer group: share the partitions with its members, resume from its committed offsets, and commit
+    /// printed records
     #[arg(long, value_name = "NAME", conflicts_with_all = ["partition", "exit_at_end"])]
     group: Option<String>,
-    /// Of a group's member: a process that is started anew with the same id has the same partitions
+    /// With --group: static member ID; a process that restarts with the same ID keeps its partitions
     #[arg(long, value_name = "ID", requires = "group")]
     instance_id: Option<String>,
-    /// Of a group's member: silence for so long ends its membership [default: 45]
+    /// With --group: remove this member from the group after this long without a heartbeat [default: 45]
     #[arg(long, value_name = "SECONDS", requires = "group", value_parser = clap::value_parser!(u64).range(1..=86_400))]
     session_timeout: Option<u64>,
-    /// Where to begin in each partition; -N is the last N records of each. With --group only beginning or end: where the group
-    /// has committed nothing
+    /// Start position in each partition; -N reads the last N records of each. With --group, only beginning and end are
+    /// allowed, and they apply to partitions without a committed offset
     #[arg(
         long,
         value_name = "beginning|end|OFFSET|-N|@RFC3339",
@@ -48,10 +49,10 @@ pub(crate) struct ConsumeArgs {
         allow_hyphen_values = true
     )]
     from: Start,
-    /// Stop after so many records
+    /// Exit after N records
     #[arg(long, value_name = "N")]
     count: Option<u64>,
-    /// Stop at the end that each partition had at the start, instead of waiting for more
+    /// Exit after reading the records that existed when the command started, instead of waiting for more
     #[arg(long)]
     exit_at_end: bool,
     #[arg(long, value_name = "TEMPLATE", help = format::HELP)]
@@ -59,23 +60,23 @@ pub(crate) struct ConsumeArgs {
 }
 
 impl ConsumeArgs {
-    /// Whether the options go together; asked before anything is done.
+    /// Rejects incompatible options. Called before the command connects.
     pub(crate) fn check(&self, output: Output) -> Result<(), Failure> {
         if self.format.is_some() && output.is_json() {
-            return Err(Failure::usage("--format and --output json exclude each other")
-                .advise("leave one of them out"));
+            return Err(Failure::usage("--format cannot be used with --output json")
+                .advise("remove one of the two options"));
         }
         if self.group.is_some() && !matches!(self.from, Start::Beginning | Start::End) {
             return Err(Failure::usage(
-                "with --group, --from is beginning or end: where nothing is committed",
+                "with --group, --from must be beginning or end; it applies to partitions without a committed offset",
             )
-            .advise("move a whole group with: cairn group reset-offsets"));
+            .advise("to change a group's offsets, use: cairn group reset-offsets"));
         }
         Ok(())
     }
 }
 
-/// Prints until there is a reason to stop.
+/// Prints records until a stop condition is met, an error occurs or the user interrupts.
 pub(crate) async fn run(args: &ConsumeArgs, session: &Session) -> Result<(), Failure> {
     if let Some(group) = &args.group {
         return grouped::run(args, group, session).await;
@@ -104,7 +105,7 @@ pub(crate) async fn run(args: &ConsumeArgs, session: &Session) -> Result<(), Fai
         () = session.interrupt.pressed() => Err(Failure::interrupted()),
         () = closed_pipe::reader_is_gone() => Err(closed_pipe::failure()),
     };
-    // What came before the failure is printed before the failure.
+    // Flush the records that arrived before a failure, then report the failure.
     write_out(&mut printer.buffer).and(printed)
 }
 
@@ -118,7 +119,8 @@ fn start_at(start: Start) -> StartAt {
     }
 }
 
-/// An offset behind the end is an error here as it is where the broker would be asked for it: not an empty success.
+/// Rejects an offset after the high watermark, as the broker would on a fetch. Otherwise `--exit-at-end` would succeed
+/// with no output.
 fn require_in_range(
     consumer: &Consumer,
     topic: &str,
@@ -160,7 +162,7 @@ impl Printer {
             self.print_run(run.ok_or(ConsumeError::Closed)??)?;
             if self.buffer.len() >= BUFFER_BYTES {
                 write_out(&mut self.buffer)?;
-                // Ctrl-C must be heard however fast the records come.
+                // Yield so that Ctrl-C is handled even if records are always ready.
                 tokio::task::yield_now().await;
             }
         }
@@ -185,7 +187,7 @@ impl Printer {
     }
 }
 
-/// Prints what is collected, and forgets it even if that fails: it is not printed twice.
+/// Flushes the buffer. Clears it even if the write fails, so that nothing is printed twice.
 fn write_out(buffer: &mut Vec<u8>) -> Result<(), Failure> {
     if buffer.is_empty() {
         return Ok(());
@@ -195,7 +197,7 @@ fn write_out(buffer: &mut Vec<u8>) -> Result<(), Failure> {
     written
 }
 
-/// The output of a cancel-safe future if it is there without waiting.
+/// Polls a cancel-safe future once and returns its output if it is ready.
 async fn ready_now<Work: Future>(work: Work) -> Option<Work::Output> {
     let mut work = pin!(work);
     poll_fn(|context| match work.as_mut().poll(context) {
@@ -210,7 +212,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_is_not_ready_is_not_waited_for() {
+    async fn ready_now_does_not_wait_for_a_pending_future() {
         assert_eq!(ready_now(std::future::pending::<()>()).await, None);
         assert_eq!(ready_now(async { 7 }).await, Some(7));
     }

@@ -1,11 +1,11 @@
-//! Backslash escapes in what is typed on the command line: a tab or a newline is hard to type otherwise.
+//! Decodes backslash escapes in command-line arguments, where a tab or newline is otherwise hard to type.
 
-/// A backslash followed by something that is no escape.
+/// An invalid escape sequence. Holds up to three characters after the backslash.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("unknown escape '\\{0}': known are \\n \\r \\t \\0 \\\\ and \\xHH")]
+#[error("unknown escape '\\{0}': expected one of \\n \\r \\t \\0 \\\\ \\xHH")]
 pub(crate) struct EscapeError(pub(crate) String);
 
-/// Replaces the escapes; the result is bytes, because `\xHH` names any byte.
+/// Decodes the escapes. Returns bytes because `\xHH` can produce any byte.
 pub(crate) fn unescape(text: &str) -> Result<Vec<u8>, EscapeError> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text;
@@ -20,7 +20,7 @@ pub(crate) fn unescape(text: &str) -> Result<Vec<u8>, EscapeError> {
     Ok(bytes)
 }
 
-/// The byte that the escape at the front of `text` means, and the escape's length.
+/// Decodes the escape at the start of `text`. Returns its byte and its length.
 fn one_escape(text: &str) -> Result<(u8, usize), EscapeError> {
     let unknown = || EscapeError(text.chars().skip(1).take(3).collect());
     match text.as_bytes().get(1) {
@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_an_error_that_shows_it() {
+    fn invalid_escape_is_quoted_in_the_error() {
         for (text, shown) in
             [(r"\q", "q"), ("a\\", ""), (r"\x", "x"), (r"\x4", "x4"), (r"\x+1", "x+1"), (r"\é", "é")]
         {

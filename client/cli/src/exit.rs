@@ -1,45 +1,45 @@
-//! The exit codes, in one table: scripts decide by them, so a number never changes its meaning.
+//! The table of exit codes. Scripts depend on them, so a code never changes its meaning.
 
 use std::{fmt::Write, process::ExitCode};
 
 /// How a command ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// All that was asked for is done.
+    /// The command succeeded.
     Done,
-    /// It was refused or failed, or damage was found.
+    /// The operation was rejected or failed, or corruption was found.
     Failed,
-    /// The command line is wrong; nothing was tried.
+    /// The command line is invalid, so nothing was attempted.
     Usage,
-    /// No broker answered.
+    /// No broker responded.
     Unreachable,
     /// The topic, partition or group does not exist.
     NotFound,
     /// Records may or may not have been written.
     OutcomeUnknown,
-    /// Ctrl-C.
+    /// The user pressed Ctrl-C.
     Interrupted,
-    /// The reader of standard output went away.
+    /// The reader of standard output closed it.
     ClosedPipe,
 }
 
-/// One row: the case, its number, its name in JSON errors, its meaning in `--help`.
+/// One table row: the variant, its exit code, its name in JSON errors, and its description in `--help`.
 type Row = (Exit, u8, &'static str, &'static str);
 
 const TABLE: &[Row] = &[
-    (Exit::Done, 0, "done", "done; for produce: every line is acknowledged"),
+    (Exit::Done, 0, "done", "success; for produce: every line was acknowledged"),
     (
         Exit::Failed,
         1,
         "failed",
-        "refused or failed; for verify: damage was found; for cluster health: not healthy",
+        "rejected or failed; for verify: corruption or anomalies found; for cluster health: not healthy",
     ),
-    (Exit::Usage, 2, "usage", "the command line is wrong; nothing was tried"),
-    (Exit::Unreachable, 3, "broker-unreachable", "no broker answered at the addresses given"),
+    (Exit::Usage, 2, "usage", "invalid command line; nothing was attempted"),
+    (Exit::Unreachable, 3, "broker-unreachable", "no broker responded at the given addresses"),
     (Exit::NotFound, 4, "not-found", "the topic, partition or group does not exist"),
     (Exit::OutcomeUnknown, 5, "outcome-unknown", "some records may or may not have been written"),
     (Exit::Interrupted, 130, "interrupted", "interrupted by Ctrl-C"),
-    (Exit::ClosedPipe, 141, "closed-pipe", "the reader of standard output went away (as in `| head -1`)"),
+    (Exit::ClosedPipe, 141, "closed-pipe", "standard output was closed by its reader (as in `| head -1`)"),
 ];
 
 impl Exit {
@@ -48,7 +48,7 @@ impl Exit {
         found.copied().unwrap_or((Exit::Failed, 1, "failed", ""))
     }
 
-    /// The number that the shell sees.
+    /// The process exit code.
     pub(crate) fn number(self) -> u8 {
         self.row().1
     }
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_case_has_one_row_and_a_number_of_its_own() {
+    fn every_variant_has_one_row_and_a_unique_code() {
         let cases = [
             (Exit::Done, 0),
             (Exit::Failed, 1),

@@ -1,5 +1,5 @@
-//! What a command ends with when it does not succeed: what was wrong, what to do about it, and the exit code. Printed on
-//! standard error, as text for people or as one JSON object for machines.
+//! The error type of all commands: a message, advice and an exit code. It is printed on standard error, as text or as one
+//! JSON object.
 
 use crate::exit::Exit;
 use serde_json::{Map, Value, json};
@@ -10,63 +10,63 @@ use std::io;
 pub(crate) struct Failure {
     /// The exit code.
     pub(crate) exit: Exit,
-    /// What was wrong, without a full stop.
+    /// What went wrong, without a trailing period.
     pub(crate) message: String,
-    /// What to do, often a command to type.
+    /// What the user can do, often a command to run.
     pub(crate) advice: Option<String>,
-    /// Facts for machines beside the message.
+    /// Extra fields of the JSON error object.
     pub(crate) details: Map<String, Value>,
 }
 
 impl Failure {
-    /// A failure with its message.
+    /// Creates a failure without advice or details.
     pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Self {
         Self { exit, message: message.into(), advice: None, details: Map::new() }
     }
 
-    /// Refused or failed.
+    /// A rejected or failed operation.
     pub(crate) fn failed(message: impl Into<String>) -> Self {
         Self::new(Exit::Failed, message)
     }
 
-    /// The command line is wrong.
+    /// An invalid command line.
     pub(crate) fn usage(message: impl Into<String>) -> Self {
         Self::new(Exit::Usage, message)
     }
 
-    /// Ctrl-C.
+    /// An interruption by Ctrl-C.
     pub(crate) fn interrupted() -> Self {
         Self::new(Exit::Interrupted, "interrupted")
     }
 
-    /// Standard output could not be written: a closed pipe is a quiet end, anything else an error.
+    /// A failed write to standard output. A closed pipe exits silently; any other error is printed.
     pub(crate) fn output(error: &io::Error) -> Self {
         if error.kind() == io::ErrorKind::BrokenPipe {
-            return Self::new(Exit::ClosedPipe, "the reader of standard output went away");
+            return Self::new(Exit::ClosedPipe, "standard output was closed by its reader");
         }
         Self::failed(format!("cannot write to standard output: {error}"))
     }
 
-    /// Adds what to do.
+    /// Sets the advice.
     #[must_use]
     pub(crate) fn advise(mut self, advice: impl Into<String>) -> Self {
         self.advice = Some(advice.into());
         self
     }
 
-    /// Adds a fact for machines.
+    /// Adds a field to the JSON error object.
     #[must_use]
     pub(crate) fn detail(mut self, name: &str, value: impl Into<Value>) -> Self {
         self.details.insert(name.into(), value.into());
         self
     }
 
-    /// Whether there is nobody, or no need, to tell.
+    /// Returns whether the command should exit without printing this failure.
     pub(crate) fn is_silent(&self) -> bool {
         self.exit == Exit::ClosedPipe
     }
 
-    /// For people.
+    /// Formats the failure as text, with the advice indented below the message.
     pub(crate) fn text(&self) -> String {
         let mut text = format!("error: {}\n", self.message);
         for line in self.advice.iter().flat_map(|advice| advice.lines()) {
@@ -77,7 +77,7 @@ impl Failure {
         text
     }
 
-    /// For machines: one line, one object.
+    /// Formats the failure as one line of JSON.
     pub(crate) fn json(&self) -> String {
         let mut object = self.details.clone();
         object.insert("code".into(), self.exit.name().into());
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_says_what_was_wrong_and_then_what_to_do() {
+    fn text_shows_the_message_then_the_advice() {
         let failure = Failure::failed("no such thing").advise("type this\nor that");
         assert_eq!(failure.text(), "error: no such thing\n  type this\n  or that\n");
     }

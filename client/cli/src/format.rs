@@ -1,5 +1,4 @@
-//! The template of `consume --format`: parsed once, then each record is appended to a buffer without formatting machinery
-//! where bytes are just bytes.
+//! The template of `consume --format`. It is parsed once; rendering copies byte fields straight into the output buffer.
 
 use crate::{
     escape::{self, EscapeError},
@@ -8,7 +7,7 @@ use crate::{
 use bytes::Bytes;
 use std::io::Write;
 
-/// What a template shows of one record. Null is shown as nothing; its size as -1.
+/// The fields of a record that a template can print. A null key or value prints as empty, and its size as -1.
 #[derive(Debug)]
 pub(crate) struct Shown<'a, H> {
     /// The topic's name.
@@ -17,7 +16,7 @@ pub(crate) struct Shown<'a, H> {
     pub(crate) partition: u32,
     /// The record's offset.
     pub(crate) offset: i64,
-    /// Milliseconds since 1970.
+    /// Milliseconds since the Unix epoch.
     pub(crate) timestamp_ms: i64,
     /// The key, if not null.
     pub(crate) key: Option<&'a [u8]>,
@@ -42,7 +41,7 @@ enum Part {
     Headers,
 }
 
-/// The letters behind `%`, for parsing and for the help.
+/// The field letters that may follow `%`.
 const FIELDS: &[(char, Part)] = &[
     ('t', Part::Topic),
     ('p', Part::Partition),
@@ -56,18 +55,18 @@ const FIELDS: &[(char, Part)] = &[
     ('h', Part::Headers),
 ];
 
-/// What the help says about the template.
-pub(crate) const HELP: &str = "What to print of each record: %t topic, %p partition, %o offset, %T timestamp in \
-    milliseconds since 1970, %d the same as date and time, %k key, %v value, %h headers as k=v,k=v, %K and %s size of key and value (-1 for null), \
-    %% a percent sign; \\n \\t \\\\ \\xHH as usual";
+/// The help text of `--format`.
+pub(crate) const HELP: &str = "Output template for each record: %t topic, %p partition, %o offset, %T timestamp in \
+    milliseconds since the Unix epoch, %d timestamp in RFC 3339 format, %k key, %v value, %h headers as k=v,k=v, %K and %s key and value size in bytes (-1 for null), \
+    %% a percent sign; supports the escapes \\n \\t \\\\ \\xHH";
 
-/// Why a template is none.
+/// Why a template is invalid.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TemplateError {
-    /// `%` and something unknown.
-    #[error("unknown field '%{0}': known are %t %p %o %T %d %k %K %v %s %h and %%")]
+    /// An unknown field letter after `%`.
+    #[error("unknown field '%{0}': expected one of %t %p %o %T %d %k %K %v %s %h %%")]
     Field(String),
-    /// A backslash and something unknown.
+    /// An invalid backslash escape.
     #[error(transparent)]
     Escape(#[from] EscapeError),
 }
@@ -112,7 +111,7 @@ fn push_literal(parts: &mut Vec<Part>, bytes: Vec<u8>) {
 }
 
 impl Template {
-    /// The value and a newline.
+    /// The default template: the value and a newline.
     pub(crate) fn value_line() -> Self {
         Self(vec![Part::Value, Part::Literal(vec![b'\n'])])
     }
@@ -191,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn every_field() {
+    fn every_field_is_rendered() {
         assert_eq!(render(r"%t %p %o %T %K %s\n"), b">orders 3 42 1000 1 5\n");
         assert_eq!(render(r"%k=%v"), b">k=va\0\xfel");
         assert_eq!(render("%d"), b">1970-01-01T00:00:01.000Z");
@@ -202,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn null_is_nothing_and_its_size_minus_one() {
+    fn null_prints_as_empty_with_size_minus_one() {
         let record = Shown { key: None, value: None, ..shown(&[]) };
         let mut into = Vec::new();
         "[%k %v %h] %K %s".parse::<Template>().unwrap().render(&record, &mut into);
@@ -215,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_fields_and_escapes_are_refused() {
+    fn unknown_fields_and_escapes_are_rejected() {
         assert_eq!("%q".parse::<Template>(), Err(TemplateError::Field("q".into())));
         assert_eq!("a%".parse::<Template>(), Err(TemplateError::Field(String::new())));
         assert!(matches!(r"\q".parse::<Template>(), Err(TemplateError::Escape(_))));

@@ -1,4 +1,4 @@
-//! `cairn group`: who reads what, how far each group has got, and where it shall go on.
+//! `cairn group`: lists, describes and deletes consumer groups, and resets their offsets.
 
 mod describe;
 mod reset;
@@ -13,26 +13,26 @@ use clap::Subcommand;
 use reset::ResetArgs;
 use serde_json::{Value, json};
 
-/// What to do with groups.
+/// Subcommands of `group`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupCommand {
-    /// List all groups
+    /// List all consumer groups
     List,
-    /// Show a group's members, and how far it is behind in each partition: in records and in time
+    /// Show a group's members and its lag in each partition, in records and in time
     Describe {
-        /// The group's name
+        /// Group name
         name: String,
     },
-    /// Delete a group without members, with everything that it committed
+    /// Delete a group and its committed offsets; the group must have no active members
     Delete {
-        /// The group's name
+        /// Group name
         name: String,
     },
-    /// Say where a group without members shall go on
+    /// Set a group's committed offsets; the group must have no active members
     ResetOffsets(ResetArgs),
 }
 
-/// Does it.
+/// Runs the subcommand.
 pub(crate) async fn run(command: &GroupCommand, session: &Session) -> Result<(), Failure> {
     match command {
         GroupCommand::List => list(session).await,
@@ -60,7 +60,7 @@ async fn list(session: &Session) -> Result<(), Failure> {
 
 fn list_text(groups: &[GroupSummary]) -> String {
     if groups.is_empty() {
-        return "there is no group yet; join one with: cairn consume TOPIC --group NAME\n".into();
+        return "no groups yet; create one with: cairn consume TOPIC --group NAME\n".into();
     }
     let columns =
         [("GROUP", Align::Left), ("KIND", Align::Left), ("STATE", Align::Left), ("MEMBERS", Align::Right)];
@@ -71,7 +71,7 @@ fn list_text(groups: &[GroupSummary]) -> String {
     table.render()
 }
 
-/// In the words that Kafka's tools use for those who decide who reads what.
+/// The group's kind, which determines where partitions are assigned. `classic` is the term that Kafka's tools use.
 fn kind(group: &GroupSummary) -> &'static str {
     match group.kind {
         GroupKind::Classic => "classic",
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_is_a_table_and_an_empty_one_says_how_to_begin() {
+    fn list_is_a_table_and_empty_list_shows_a_hint() {
         let group = GroupSummary {
             name: "billing".into(),
             kind: GroupKind::Native,

@@ -1,5 +1,5 @@
-//! Outcomes that are still to come, settled in the order in which they were begun while other work goes on. No task and no
-//! allocation for each: the front of a queue is polled.
+//! A queue of pending results that completes them in submission order while other work runs. Only the front of the queue
+//! is polled, so an entry needs no task and no allocation of its own.
 
 use std::{
     collections::VecDeque,
@@ -9,24 +9,24 @@ use std::{
     task::{Context, Poll},
 };
 
-/// Futures in order, each with what is to be known when it resolves.
+/// Futures in submission order, each with a tag that is passed to the callback together with its output.
 #[derive(Debug)]
 pub(crate) struct InFlight<Tag, Outcome> {
     queue: VecDeque<(Tag, Outcome)>,
 }
 
 impl<Tag, Outcome: Future + Unpin> InFlight<Tag, Outcome> {
-    /// Nothing in flight.
+    /// Creates an empty queue.
     pub(crate) fn new() -> Self {
         Self { queue: VecDeque::new() }
     }
 
-    /// Adds one at the back.
+    /// Appends a future.
     pub(crate) fn push(&mut self, tag: Tag, outcome: Outcome) {
         self.queue.push_back((tag, outcome));
     }
 
-    /// Settles from the front until one is not ready, which then wakes the caller.
+    /// Completes ready futures from the front. The first pending future registers the caller's waker.
     pub(crate) fn poll_settle(
         &mut self,
         context: &mut Context<'_>,
@@ -41,7 +41,7 @@ impl<Tag, Outcome: Future + Unpin> InFlight<Tag, Outcome> {
         Poll::Ready(())
     }
 
-    /// Does `work` and settles meanwhile, from the front, what becomes ready.
+    /// Runs `work`, and completes futures from the front while it is pending.
     pub(crate) async fn meanwhile<Work: Future>(
         &mut self,
         work: Work,
@@ -51,7 +51,7 @@ impl<Tag, Outcome: Future + Unpin> InFlight<Tag, Outcome> {
         poll_fn(|context| {
             let done = work.as_mut().poll(context);
             if done.is_pending() {
-                // Whether all is settled does not matter: the work wakes us.
+                // The result is irrelevant here, because `work` has registered the waker.
                 let _ = self.poll_settle(context, &mut settled);
             }
             done
@@ -59,7 +59,7 @@ impl<Tag, Outcome: Future + Unpin> InFlight<Tag, Outcome> {
         .await
     }
 
-    /// [`meanwhile`](Self::meanwhile), given up as soon as a settled outcome says so.
+    /// Like [`meanwhile`](Self::meanwhile), but abandons `work` as soon as the callback returns `Break`.
     pub(crate) async fn meanwhile_unless<Work: Future>(
         &mut self,
         work: Work,
@@ -81,7 +81,7 @@ impl<Tag, Outcome: Future + Unpin> InFlight<Tag, Outcome> {
         .await
     }
 
-    /// Settles what is ready at the front, without waiting.
+    /// Completes the ready futures at the front without waiting.
     pub(crate) async fn settle_ready(&mut self, mut settled: impl FnMut(Tag, Outcome::Output)) {
         poll_fn(|context| {
             let _ = self.poll_settle(context, &mut settled);
@@ -110,7 +110,7 @@ mod tests {
     use tokio::sync::oneshot;
 
     #[tokio::test]
-    async fn outcomes_settle_in_order_while_work_goes_on() {
+    async fn futures_complete_in_order_while_work_runs() {
         let mut in_flight = InFlight::new();
         let (first, outcome) = oneshot::channel();
         in_flight.push(1, outcome);
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_bad_outcome_ends_the_wait_for_work() {
+    async fn break_from_the_callback_abandons_the_work() {
         let mut in_flight = InFlight::new();
         let (sender, outcome) = oneshot::channel();
         in_flight.push((), outcome);
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn settling_down_waits_for_as_many_as_asked() {
+    async fn settle_down_to_waits_until_the_count_is_reached() {
         let mut in_flight = InFlight::new();
         let mut senders = Vec::new();
         for tag in 0..3 {

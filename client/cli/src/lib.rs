@@ -1,6 +1,6 @@
-//! The command line `cairn`. Pure parts (templates, lines, tables, tallies) stand in files of their own; a command's
-//! `run` connects them to a `Session`. Whatever happens ends as an `Exit`: every byte of
-//! output goes through `output`, and nothing panics because a reader went away.
+//! The `cairn` command line. Code without I/O (templates, line splitting, tables, tallies) has its own modules, and each
+//! command's `run` connects it to a `Session`. Every outcome maps to an `Exit` code. Output goes through `output`, so a
+//! closed pipe never causes a panic.
 
 mod bench;
 mod client_errors;
@@ -45,7 +45,7 @@ use session::Session;
 use std::process::ExitCode;
 use tokio::task::JoinSet;
 
-/// Parses the process's arguments and does what they say.
+/// Parses the process's arguments, runs the command and returns its exit code.
 #[must_use]
 pub fn run() -> ExitCode {
     let line = match CommandLine::try_parse() {
@@ -62,7 +62,7 @@ pub fn run() -> ExitCode {
     }
 }
 
-/// Help and version on standard output, usage errors on standard error.
+/// Prints help and version on standard output, and usage errors on standard error.
 fn answer(error: &clap::Error) -> Exit {
     let exit = if error.use_stderr() { Exit::Usage } else { Exit::Done };
     let arguments = std::env::args_os().skip(1).map(|argument| argument.to_string_lossy().into_owned());
@@ -89,7 +89,7 @@ fn execute(line: &CommandLine, output: Output) -> Result<(), Failure> {
 }
 
 fn completions(shell: clap_complete::Shell) -> Result<(), Failure> {
-    // Into memory first: the generator panics where a write fails.
+    // Generate into memory first, because the generator panics if a write fails.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut CommandLine::command(), "cairn", &mut script);
     output::print_bytes(&script)
@@ -99,7 +99,7 @@ fn with_runtime(line: &CommandLine) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::failed(format!("cannot start threads: {error}")))?;
     let done = runtime.block_on(connected(line));
-    // A thread may sit in a read of standard input that never returns.
+    // Do not wait for threads: one may be blocked indefinitely reading standard input.
     runtime.shutdown_background();
     done
 }

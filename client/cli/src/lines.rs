@@ -1,7 +1,7 @@
-//! Cuts an input into lines of any bytes with bounded memory: big reads, and a line is a slice of the block it was read
-//! into. Only the unfinished line at a block's end is ever moved.
+//! Splits binary input into lines with bounded memory. Input is read in large blocks, and each line is a slice of its
+//! block. Only the incomplete line at the end of a block is ever copied.
 //!
-//! A line ends at `\n`, which is not part of it; a `\r` is. What stands behind the last `\n` is a line if it is not empty.
+//! A line ends at `\n`, which is removed; `\r` is kept. Bytes after the last `\n`, if any, form a final line.
 
 use bytes::{Bytes, BytesMut};
 use std::io::{self, Read};
@@ -9,7 +9,7 @@ use std::io::{self, Read};
 /// Why the input ended early.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InputError {
-    /// The line behind all lines given out so far is longer than allowed.
+    /// The next line exceeds the length limit.
     #[error("the line is longer than {line_bytes_max} bytes")]
     LineTooLong {
         /// The limit, without the newline.
@@ -20,11 +20,11 @@ pub(crate) enum InputError {
     Read(#[from] io::Error),
 }
 
-/// Reads blocks of whole lines.
+/// Reads blocks of complete lines.
 #[derive(Debug)]
 pub(crate) struct LineBlocks<R> {
     input: R,
-    /// What was read and not yet given out: the beginning of a line.
+    /// The start of a line that has been read but not yet returned.
     partial: BytesMut,
     read_bytes: usize,
     line_bytes_max: usize,
@@ -32,14 +32,14 @@ pub(crate) struct LineBlocks<R> {
 }
 
 impl<R: Read> LineBlocks<R> {
-    /// `read_bytes` is what one read asks for, `line_bytes_max` the longest line that is given out.
+    /// `read_bytes` is the size of one read, and `line_bytes_max` the maximum line length.
     pub(crate) fn new(input: R, read_bytes: usize, line_bytes_max: usize) -> Self {
-        assert!(read_bytes > 0, "a read of nothing would look like the end");
+        assert!(read_bytes > 0, "a zero-length read would look like the end of input");
         Self { input, partial: BytesMut::new(), read_bytes, line_bytes_max, ended: false }
     }
 
-    /// Whole lines, as soon as there is one; `None` at the end. Only the last block may lack its final newline. A line that
-    /// is too long is reported after all lines before it were given out, and nothing follows it.
+    /// Returns a block as soon as a line is complete, or `None` at the end of input. Only the last block may lack a final
+    /// newline. An overlong line is reported after all lines before it have been returned, and ends the input.
     pub(crate) fn next_block(&mut self) -> Result<Option<Bytes>, InputError> {
         while !self.ended {
             let old_length = self.partial.len();
@@ -63,7 +63,7 @@ impl<R: Read> LineBlocks<R> {
 
     fn fill(&mut self) -> Result<usize, InputError> {
         let old_length = self.partial.len();
-        // The block's remaining room is used up before there is a new block, so that slow input makes few blocks.
+        // Fill the block's spare capacity before allocating another, so that slow input allocates few blocks.
         let room = self.partial.capacity() - old_length;
         let want =
             if room >= self.read_bytes.min(4096) { room.min(self.read_bytes) } else { self.read_bytes };
@@ -76,7 +76,7 @@ impl<R: Read> LineBlocks<R> {
             }
         };
         let count = *result.as_ref().unwrap_or(&0);
-        assert!(count <= want, "a read returns no more than was asked for");
+        assert!(count <= want, "read returned more bytes than requested");
         self.partial.truncate(old_length + count);
         if result.is_err() {
             self.ended = true;
@@ -94,7 +94,7 @@ pub(crate) struct Lines {
 }
 
 impl Lines {
-    /// The lines of a block of [`LineBlocks`].
+    /// Iterates over a block from [`LineBlocks`].
     pub(crate) fn new(block: Bytes, line_bytes_max: usize) -> Self {
         Self { rest: block, line_bytes_max, failed: false }
     }

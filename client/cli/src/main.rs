@@ -1,6 +1,6 @@
-//! The `cairn` binary: everything is in the library, so that tests can build the same program.
+//! The `cairn` binary. The code is in the library so that tests can build the same program.
 
-/// As in the broker: what is received lands in memory that is used again.
+/// The broker's allocator, which reuses the memory of receive buffers.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

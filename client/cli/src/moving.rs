@@ -1,18 +1,20 @@
-//! Partitions on their way: watched until they are there, with a bar where somebody looks.
+//! Waits for partition reassignments to finish, with a progress bar on a terminal.
 
 use crate::{failure::Failure, progress::Progress, session::Session};
 use cairn_client::{AdminError, OngoingReassignment, PartitionDescription, PartitionOutcome};
 use serde_json::json;
 use std::time::Duration;
 
-/// How often the cluster is asked how far it is.
+/// How often the command polls for progress.
 const LOOK_EVERY: Duration = Duration::from_millis(300);
 
-/// Looks at partitions that have arrived, before one counts as gone elsewhere: a broker may be a moment behind.
+/// How many times the replicas are checked before a partition counts as placed elsewhere. A broker's metadata may lag
+/// briefly.
 const LOOKS: usize = 4;
 
-/// Waits until none of these partitions is on its way any more. Those that are not where they should be, with the brokers that they
-/// are on: their moves were ended, or replaced by others. Fails once only those are left that nobody leads, which may be for ever.
+/// Waits until none of these partitions is being reassigned. Returns the partitions that did not end up on the requested
+/// brokers, with their actual replicas: their reassignments were cancelled or replaced. Fails if only leaderless
+/// partitions remain, because they may never finish.
 pub(crate) async fn wait_until_moved(
     session: &Session,
     topic: &str,
@@ -37,7 +39,7 @@ pub(crate) async fn wait_until_moved(
                 return Ok(elsewhere);
             }
         } else if left.iter().all(|one| one.isr.is_empty()) {
-            // Whoever leads is in sync: here is nobody to copy from.
+            // A leader is always in the ISR, so there is no replica to copy from.
             let now = until_answered(session, async |admin| admin.describe_topic(topic).await).await?;
             if let Some(failure) = standstill(topic, &left, &now.partitions) {
                 return Err(failure);
@@ -47,17 +49,17 @@ pub(crate) async fn wait_until_moved(
     }
 }
 
-/// Why partitions that are on their way do not get on: nobody leads them.
+/// Returns a failure if any remaining reassignment is stalled because its partition has no leader.
 fn standstill(topic: &str, left: &[&OngoingReassignment], now: &[PartitionDescription]) -> Option<Failure> {
     let is_left = |one: &PartitionDescription| left.iter().any(|left| left.partition == one.partition);
     let waiting: Vec<_> = now.iter().filter(|one| one.leader.is_none() && is_left(one)).collect();
     let first = waiting.first()?;
     let more = match waiting.len() {
         1 => String::new(),
-        count => format!(" ({count} partitions in all)"),
+        count => format!(" ({count} partitions in total)"),
     };
     let text = format!(
-        "{topic}/{} does not move before it has a leader again, then it does by itself{more}",
+        "{topic}/{} has no leader; its reassignment will resume automatically once it has one{more}",
         first.partition
     );
     let why = first.problems.first().cloned().unwrap_or_default();
@@ -73,15 +75,15 @@ fn elsewhere(begun: &[PartitionOutcome], now: &[PartitionDescription]) -> Vec<(u
     strayed.collect()
 }
 
-/// What to say of partitions whose moves somebody else has ended.
+/// Returns a failure for partitions whose reassignment was cancelled or replaced by another client.
 pub(crate) fn not_moved(topic: &str, elsewhere: &[(u32, Vec<u32>)]) -> Option<Failure> {
     let (partition, brokers) = elsewhere.first()?;
     let more = match elsewhere.len() {
         1 => String::new(),
-        count => format!(" ({count} partitions in all)"),
+        count => format!(" ({count} partitions in total)"),
     };
     let text = format!(
-        "{topic}/{partition} was not moved: meanwhile its move was cancelled or replaced, it is on brokers {}{more}",
+        "{topic}/{partition} was not moved: its reassignment was cancelled or replaced; it is on brokers {}{more}",
         list(brokers)
     );
     let all: Vec<_> = elsewhere
@@ -91,7 +93,7 @@ pub(crate) fn not_moved(topic: &str, elsewhere: &[(u32, Vec<u32>)]) -> Option<Fa
     Some(Failure::failed(text).detail("not_moved", all))
 }
 
-/// Asks again while nobody answers for now: a watch goes on through a failover.
+/// Retries a request on retryable errors, so that a wait survives a failover.
 pub(crate) async fn until_answered<T>(
     session: &Session,
     ask: impl AsyncFn(&cairn_client::Admin) -> Result<T, AdminError>,
@@ -107,7 +109,7 @@ pub(crate) async fn until_answered<T>(
     Ok(ask(&admin).await?)
 }
 
-/// What was refused, all of it in one failure; the parts that were accepted go on.
+/// Combines all rejected partitions into one failure. The accepted partitions are not affected.
 pub(crate) fn refusal(outcomes: &[PartitionOutcome]) -> Option<Failure> {
     let refused: Vec<(&PartitionOutcome, &AdminError)> =
         outcomes.iter().filter_map(|one| Some((one, one.refused.as_ref()?))).collect();
@@ -115,7 +117,7 @@ pub(crate) fn refusal(outcomes: &[PartitionOutcome]) -> Option<Failure> {
     let text = match refused.len() {
         1 => format!("{}/{}: {error}", first.topic, first.partition),
         count => format!(
-            "{count} partitions were refused, the first: {}/{}: {error}",
+            "{count} partitions were rejected; first error: {}/{}: {error}",
             first.topic, first.partition
         ),
     };
@@ -124,7 +126,7 @@ pub(crate) fn refusal(outcomes: &[PartitionOutcome]) -> Option<Failure> {
     Some(Failure::failed(text).detail("refused", all))
 }
 
-/// Brokers as people write them.
+/// Formats broker IDs as a comma-separated list.
 pub(crate) fn list(brokers: &[u32]) -> String {
     brokers.iter().map(u32::to_string).collect::<Vec<_>>().join(",")
 }
@@ -154,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_move_of_what_nobody_leads_says_why_it_stands_still() {
+    fn reassignment_without_a_leader_is_reported_as_stalled() {
         let moving = |partition| OngoingReassignment {
             topic: "t".into(),
             partition,
@@ -167,14 +169,14 @@ mod tests {
         let led = PartitionDescription { leader: Some(3), ..found(0, &[3, 1]) };
         let unled = PartitionDescription { problems: vec!["no leader".into()], ..found(1, &[3, 1]) };
         let now = [led, unled];
-        assert!(standstill("t", &[&first], &now).is_none(), "it has a leader by now");
+        assert!(standstill("t", &[&first], &now).is_none(), "the partition has a leader again");
         let failure = standstill("t", &[&first, &second], &now).unwrap();
-        assert!(failure.message.starts_with("t/1 does not move"), "{}", failure.message);
+        assert!(failure.message.starts_with("t/1 has no leader"), "{}", failure.message);
         assert_eq!(failure.advice.as_deref(), Some("no leader"));
     }
 
     #[test]
-    fn a_partition_that_is_not_where_it_should_be_was_not_moved() {
+    fn partition_on_other_brokers_is_reported_as_not_moved() {
         let outcome = |partition, refused| PartitionOutcome {
             topic: "t".into(),
             partition,
@@ -192,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_told_together() {
+    fn rejections_are_combined_into_one_failure() {
         let outcome = |partition, refused| PartitionOutcome {
             topic: "t".into(),
             partition,
@@ -203,7 +205,7 @@ mod tests {
         assert!(refusal(&[outcome(0, None)]).is_none());
         let failure = refusal(&[outcome(0, None), outcome(1, no()), outcome(2, no())]).unwrap();
         assert!(
-            failure.message.starts_with("2 partitions were refused, the first: t/1"),
+            failure.message.starts_with("2 partitions were rejected; first error: t/1"),
             "{}",
             failure.message
         );

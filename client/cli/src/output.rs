@@ -1,38 +1,38 @@
-//! Standard output and standard error of a command: every byte the program prints goes through here, so that a closed pipe
-//! is one quiet error and never a panic.
+//! Writes to standard output and standard error. Commands print through this module, so that a closed pipe causes a
+//! silent exit and never a panic.
 
 use crate::failure::Failure;
 use serde::Serialize;
 use std::io::{self, IsTerminal, Write};
 
-/// Who reads the output.
+/// The value of `--output`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum OutputFormat {
-    /// Tables and sentences for people.
+    /// Human-readable tables and text.
     #[default]
     Table,
-    /// One JSON object, or one a line where there are many.
+    /// One JSON object, or one object per line for lists.
     Json,
 }
 
-/// Writes what a command has to say.
+/// Prints a command's results and errors in the selected format.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Output {
     format: OutputFormat,
 }
 
 impl Output {
-    /// Output in this format.
+    /// Creates an output with this format.
     pub(crate) fn new(format: OutputFormat) -> Self {
         Self { format }
     }
 
-    /// Whether a machine reads it.
+    /// Returns whether the format is JSON.
     pub(crate) fn is_json(self) -> bool {
         self.format == OutputFormat::Json
     }
 
-    /// Prints `text` for people, or `value` for machines, whichever is wanted.
+    /// Prints `value` as JSON or `text` as it is, depending on the format.
     pub(crate) fn print(self, value: &impl Serialize, text: impl FnOnce() -> String) -> Result<(), Failure> {
         if self.is_json() { print_bytes(&json_line(value)?) } else { print_bytes(text().as_bytes()) }
     }
@@ -46,7 +46,7 @@ impl Output {
         }
     }
 
-    /// Prints a failure on standard error. Nothing more can be done where that fails too.
+    /// Prints a failure on standard error. A write error is ignored, because there is nowhere to report it.
     pub(crate) fn print_failure(self, failure: &Failure) {
         if !failure.is_silent() {
             let text = if self.is_json() { failure.json() } else { failure.text() };
@@ -55,7 +55,7 @@ impl Output {
     }
 }
 
-/// One value on a line of its own.
+/// Serializes a value as one line of JSON.
 pub(crate) fn json_line(value: &impl Serialize) -> Result<Vec<u8>, Failure> {
     let mut line = serde_json::to_vec(value)
         .map_err(|error| Failure::failed(format!("cannot write the result as JSON: {error}")))?;
@@ -69,7 +69,7 @@ pub(crate) fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
     stdout.write_all(bytes).and_then(|()| stdout.flush()).map_err(|error| Failure::output(&error))
 }
 
-/// Whether somebody watches standard error, so that progress is worth drawing.
+/// Returns whether standard error is a terminal, where progress bars are drawn.
 pub(crate) fn progress_is_visible() -> bool {
     io::stderr().is_terminal()
 }

@@ -1,5 +1,5 @@
-//! `cairn produce`: each line of the input becomes a record. The command succeeds only if every line is acknowledged;
-//! otherwise it says how many were, how many were not, of how many nobody knows, and from which line on.
+//! `cairn produce`: sends each input line as a record. The command succeeds only if every line is acknowledged. Otherwise
+//! it reports how many lines were acknowledged, failed or have an unknown outcome, and the first lines affected.
 
 mod input;
 mod record;
@@ -29,32 +29,32 @@ use std::{ops::ControlFlow, path::PathBuf, time::Duration};
 use tally::{Stop, Tally};
 use window::Window;
 
-/// Deliveries that may be unsettled, so that empty lines cannot use up memory.
+/// The limit on pending deliveries, so that a stream of empty lines cannot exhaust memory.
 const UNSETTLED_MAX: usize = 256 * 1024;
-/// Lines between two looks at what was acknowledged.
+/// The number of lines between checks for acknowledgements.
 const SETTLE_EVERY_LINES: u64 = 256;
 /// The approximate size of a record's framing in a batch.
 const RECORD_FRAMING_BYTES: usize = 10;
-/// How long Ctrl-C waits for the answers to what was sent.
+/// How long to wait for outstanding acknowledgements after Ctrl-C.
 const INTERRUPTED_WAIT: Duration = Duration::from_secs(5);
 
-/// What to send, and how.
+/// Arguments of `produce`.
 #[derive(Debug, Args)]
 pub(crate) struct ProduceArgs {
-    /// The topic's name
+    /// Topic to write to
     topic: String,
-    /// The file to read; standard input if it is missing or -
+    /// File to read; omit it or use - for standard input
     file: Option<PathBuf>,
-    /// A line's key is what stands before the first C; a line without it is an error
+    /// Split each line into key and value at the first C; a line without C is an error
     #[arg(long, value_name = "C", value_parser = delimiter)]
     key_delimiter: Option<Bytes>,
-    /// A header of every record; may be repeated
+    /// Add this header to every record; may be repeated
     #[arg(long, value_name = "K=V", value_parser = key_value)]
     header: Vec<(String, String)>,
-    /// A value that is this text is sent as null, which deletes the key in a compacted topic
+    /// Send values equal to TEXT as null (a tombstone, which deletes the key in a compacted topic)
     #[arg(long, value_name = "TEXT")]
     null_value: Option<String>,
-    /// The partition [default: by the key's hash, or spread evenly]
+    /// Send all records to this partition [default: chosen by key hash, or spread evenly without a key]
     #[arg(long, value_name = "P")]
     partition: Option<u32>,
     #[command(flatten)]
@@ -71,7 +71,7 @@ fn delimiter(text: &str) -> Result<Bytes, String> {
     }
 }
 
-/// Sends the input's lines and says what became of them.
+/// Sends the input's lines and reports the outcome.
 pub(crate) async fn run(args: &ProduceArgs, session: &Session) -> Result<(), Failure> {
     let started = Stopwatch::start();
     let topic = session.unless_interrupted(session.describe(&args.topic, args.partition)).await?;
@@ -117,7 +117,7 @@ fn line_bytes_max(topic: &TopicDescription) -> usize {
 struct Run {
     producer: Producer,
     parser: LineParser,
-    /// By line number.
+    /// Pending deliveries, tagged with their line numbers.
     in_flight: InFlight<u64, Delivery>,
     window: Option<Window>,
     /// What each record adds to its line on the wire.
@@ -129,11 +129,11 @@ struct Run {
 }
 
 impl Run {
-    /// Sends until the input ends or something goes wrong.
+    /// Sends lines until the input ends or an error occurs.
     async fn pump(&mut self, mut input: Input) -> Stop {
         loop {
             let Self { in_flight, tally, .. } = self;
-            // Whoever types or pipes slowly is told of a failure at once, not at the next line.
+            // With slow or interactive input, report a failure immediately instead of at the next line.
             let next = in_flight.meanwhile_unless(input.next_block(), |line, outcome| {
                 tally.settle(line, outcome);
                 if tally.is_all_well() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -188,7 +188,7 @@ impl Run {
         }
     }
 
-    /// Settles what is answered, and waits where too much is not.
+    /// Counts the completed deliveries, and waits if too many are pending.
     async fn settle(&mut self) -> Result<(), Stop> {
         let Self { in_flight, tally, .. } = self;
         in_flight.settle_ready(|line, outcome| tally.settle(line, outcome)).await;
@@ -200,7 +200,7 @@ impl Run {
         Stop::Input { number: self.tally.lines_sent + 1, error }
     }
 
-    /// Waits for every answer; after Ctrl-C only for a while.
+    /// Waits for all pending deliveries, or at most `INTERRUPTED_WAIT` after Ctrl-C.
     async fn finish(mut self, mut stop: Stop, interrupt: &Interrupt) -> (Stop, Tally) {
         let Self { in_flight, tally, producer, .. } = &mut self;
         let mut settled = |line, outcome| tally.settle(line, outcome);
@@ -211,7 +211,7 @@ impl Run {
             }
         }
         if matches!(stop, Stop::Interrupted) {
-            // What is not answered by then resolves as unknown, or as never sent.
+            // Deliveries that are still pending at the timeout resolve as unknown or as never sent.
             let _ = in_flight.meanwhile(producer.close(INTERRUPTED_WAIT), &mut settled).await;
         }
         in_flight.settle_down_to(0, &mut settled).await;

@@ -1,4 +1,4 @@
-//! Progress of long work, drawn on standard error and only where that is a terminal.
+//! Progress bars for long operations. They are drawn on standard error, and only if it is a terminal.
 
 use crate::output;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -22,7 +22,7 @@ impl Progress {
         Self::visible(|| ProgressBar::new(total), "{bar:30} {pos} of {len} partitions  {elapsed}")
     }
 
-    /// Counts bytes up to `total`, or just up where that is not known.
+    /// Counts bytes up to `total`, or shows a spinner if the total is unknown.
     pub(crate) fn bytes(total: Option<u64>) -> Self {
         match total {
             Some(total) => Self::visible(
@@ -33,12 +33,12 @@ impl Progress {
         }
     }
 
-    /// Goes on for this long.
+    /// Counts seconds up to `total`.
     pub(crate) fn duration(total: Duration) -> Self {
         Self::visible(|| ProgressBar::new(seconds(total)), "{bar:30} {pos} of {len} s  {wide_msg}")
     }
 
-    /// So much of the time has passed, and what is going on.
+    /// Sets the elapsed time and the status text.
     pub(crate) fn elapsed(&self, elapsed: Duration, text: String) {
         self.0.set_position(seconds(elapsed));
         self.0.set_message(text);
@@ -56,18 +56,18 @@ impl Progress {
         Self(bar)
     }
 
-    /// So much more is done.
+    /// Advances the position by `amount`.
     pub(crate) fn advance(&self, amount: u64) {
         self.0.inc(amount);
     }
 
-    /// So much is done in all, out of so much.
+    /// Sets the position and the total.
     pub(crate) fn set(&self, position: u64, total: u64) {
         self.0.set_length(total);
         self.0.set_position(position);
     }
 
-    /// What is worked on.
+    /// Sets the status text.
     pub(crate) fn message(&self, text: impl Into<Cow<'static, str>>) {
         self.0.set_message(text);
     }

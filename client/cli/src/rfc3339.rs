@@ -1,23 +1,23 @@
-//! RFC 3339 timestamps to and from milliseconds since 1970, in the proleptic Gregorian calendar. A timestamp without an
-//! offset is refused: nobody should have to guess whose midnight was meant.
+//! Converts between RFC 3339 timestamps and milliseconds since the Unix epoch, in the proleptic Gregorian calendar. A
+//! timestamp without a UTC offset is rejected, because its time zone would be ambiguous.
 
-/// Why a text is no timestamp.
+/// Why a timestamp is invalid.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TimestampError {
-    /// Not of the form at all.
+    /// The text is not in RFC 3339 format.
     #[error("expected a timestamp like 2026-01-31T09:30:00Z or 2026-01-31T09:30:00.250+01:00")]
     Form,
-    /// A field beyond its range.
+    /// A field is out of range.
     #[error("{field} is out of range in the timestamp")]
     Range {
-        /// Which field.
+        /// The name of the field, such as `month`.
         field: &'static str,
     },
 }
 
 const DAY_MS: i64 = 86_400_000;
 
-/// Milliseconds since 1970; digits beyond the millisecond are cut off.
+/// Parses a timestamp into milliseconds since the Unix epoch. Finer digits are truncated.
 pub(crate) fn parse(text: &str) -> Result<i64, TimestampError> {
     let mut rest = Cursor(text.as_bytes());
     let year = rest.digits(4)?;
@@ -40,13 +40,13 @@ pub(crate) fn parse(text: &str) -> Result<i64, TimestampError> {
     in_range("day", day, 1, days_in_month(year, month))?;
     in_range("hour", hour, 0, 23)?;
     in_range("minute", minute, 0, 59)?;
-    // A leap second counts as the first second of the next minute, as POSIX time has it.
+    // A leap second counts as the first second of the next minute, as in POSIX time.
     in_range("second", second, 0, 60)?;
     let time_ms = ((hour * 60 + minute) * 60 + second) * 1000 + millisecond;
     Ok(days_from_civil(year, month, day) * DAY_MS + time_ms - offset_ms)
 }
 
-/// The timestamp in UTC with milliseconds; a moment outside the years 0 to 9999 stays a number.
+/// Formats a timestamp in UTC with milliseconds. A time outside the years 0 to 9999 is printed as a number.
 pub(crate) fn format(timestamp_ms: i64) -> String {
     let (days, time_ms) = (timestamp_ms.div_euclid(DAY_MS), timestamp_ms.rem_euclid(DAY_MS));
     let (year, month, day) = civil_from_days(days);
@@ -101,7 +101,7 @@ fn civil_from_days(days: i64) -> (i64, i64, i64) {
     (year, month, day)
 }
 
-/// What is left to read.
+/// The unparsed rest of the input.
 struct Cursor<'a>(&'a [u8]);
 
 impl Cursor<'_> {
@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn known_moments() {
+    fn known_timestamps_parse() {
         // Checked against `date -d … +%s`.
         assert_eq!(parse("1970-01-01T00:00:00Z"), Ok(0));
         assert_eq!(parse("2026-11-24T18:37:43Z"), Ok(1_795_545_463_000));
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_timestamp_is_refused() {
+    fn invalid_timestamps_are_rejected() {
         let forms =
             ["", "2024", "2024-05-01", "2024-05-01T10:00:00", "2024-05-01T10:00Z", "24-05-01T10:00:00Z"];
         for text in
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn every_day_of_eight_centuries_comes_back() {
+    fn every_day_of_eight_centuries_round_trips() {
         let first = days_from_civil(1600, 1, 1);
         let mut expected = (1600, 1, 1);
         for days in first..first + 2 * 146_097 {

@@ -1,4 +1,4 @@
-//! The options that `produce` and `bench produce` share, by the names that users know, and the producer they make.
+//! Producer options shared by `produce` and `bench produce`, and the code that builds a producer from them.
 
 use crate::{failure::Failure, span::Span};
 use cairn_client::{Acks, Client, Compression, Producer};
@@ -8,19 +8,19 @@ use std::time::Duration;
 /// What must have happened before a record counts as acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum AcksOption {
-    /// Every in-sync replica holds it durably; retries make no duplicates.
+    /// Wait until every in-sync replica has stored the record durably; retries create no duplicates.
     #[default]
     All,
-    /// The leader holds it; a retry may make a duplicate.
+    /// Wait for the leader only; a retry may create a duplicate.
     Leader,
-    /// Nothing: it was sent.
+    /// Do not wait for an acknowledgement.
     None,
 }
 
 /// How batches are compressed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum CompressionOption {
-    /// Not at all.
+    /// No compression.
     #[default]
     None,
     /// gzip
@@ -36,30 +36,30 @@ pub(crate) enum CompressionOption {
 /// Options of a producer.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct SendingArgs {
-    /// When a record counts as acknowledged; leader and none give up idempotence
+    /// Acknowledgement level; leader and none disable idempotence
     #[arg(long, value_enum, default_value_t, value_name = "all|leader|none")]
     pub(crate) acks: AcksOption,
-    /// How batches are compressed
+    /// Compression codec for batches
     #[arg(long, value_enum, default_value_t, value_name = "CODEC")]
     pub(crate) compression: CompressionOption,
 }
 
-/// What `produce` may choose beyond that.
+/// Additional producer options that only `produce` accepts.
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub(crate) struct BatchingArgs {
-    /// How long a record waits for others to share its batch [default: not at all while nothing is unanswered, else 5]
+    /// Milliseconds that a record waits for its batch to fill [default: 0 while no request is in flight, otherwise 5]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..=600_000))]
     pub(crate) linger_ms: Option<u64>,
-    /// The size in bytes at which a batch is sent [default: 262144]
+    /// Send a batch once it reaches this many bytes [default: 262144]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=16_777_216))]
     pub(crate) batch_bytes: Option<u32>,
-    /// How long a record may take from being read to being acknowledged, retries included [default: 2m]
+    /// Time limit from reading a record to its acknowledgement, including retries [default: 2m]
     #[arg(long, value_name = "DURATION")]
     pub(crate) delivery_timeout: Option<Span>,
 }
 
 impl SendingArgs {
-    /// Makes the producer.
+    /// Builds a producer with these options.
     pub(crate) async fn producer(
         &self,
         client: &Client,

@@ -1,4 +1,4 @@
-//! What every command that talks to a broker has: the connection, the output, and Ctrl-C.
+//! The context of every command that talks to a broker: the client, the output and the Ctrl-C handler.
 
 use crate::{
     command_line::GlobalArgs, exit::Exit, failure::Failure, interrupt::Interrupt, output::Output, span::Span,
@@ -8,24 +8,24 @@ use cairn_client::{Client, TopicDescription};
 use serde_json::Value;
 use std::time::Duration;
 
-/// How long an error message may wait for a better suggestion.
+/// How long to wait for the topic list that an error's suggestion needs.
 const SUGGESTION_WAIT: Duration = Duration::from_secs(2);
 
-/// A connection with what a command needs beside it.
+/// A connected client, with the output and Ctrl-C handler of the command.
 #[derive(Debug)]
 pub(crate) struct Session {
     /// The addresses and timeouts, for further connections.
     global: GlobalArgs,
-    /// The connection.
+    /// The connected client.
     pub(crate) client: Client,
-    /// Where results go.
+    /// Prints results in the selected format.
     pub(crate) output: Output,
-    /// Ctrl-C.
+    /// Notifies the command of Ctrl-C.
     pub(crate) interrupt: Interrupt,
 }
 
 impl Session {
-    /// Connects to the first broker that answers.
+    /// Connects to the first broker that responds.
     pub(crate) async fn connect(global: &GlobalArgs, interrupt: Interrupt) -> Result<Self, Failure> {
         let client = tokio::select! {
             client = connect(global) => client?,
@@ -35,12 +35,12 @@ impl Session {
         Ok(Self { global: global.clone(), client, output, interrupt })
     }
 
-    /// One more connection to the same brokers.
+    /// Connects another client to the same brokers.
     pub(crate) async fn another_client(&self) -> Result<Client, Failure> {
         connect(&self.global).await
     }
 
-    /// Does `work` unless Ctrl-C comes first.
+    /// Runs `work`, or fails if Ctrl-C is pressed first.
     pub(crate) async fn unless_interrupted<T>(
         &self,
         work: impl Future<Output = Result<T, Failure>>,
@@ -51,7 +51,7 @@ impl Session {
         }
     }
 
-    /// The topic, if there is one, and that partition of it, if one is named.
+    /// Describes a topic. Fails if the topic, or the given partition of it, does not exist.
     pub(crate) async fn describe(
         &self,
         topic: &str,
@@ -68,7 +68,7 @@ impl Session {
         }
     }
 
-    /// Adds to an unknown topic the name that may have been meant, and the command that creates it.
+    /// Adds advice to an unknown-topic failure: a similar topic name, if any, and the command that creates the topic.
     pub(crate) async fn explain(&self, failure: Failure) -> Failure {
         let topic = match (failure.exit, failure.details.get("topic"), &failure.advice) {
             (Exit::NotFound, Some(Value::String(topic)), None) => topic.clone(),
@@ -100,8 +100,8 @@ fn advice_for<'a>(topic: &str, known: impl Iterator<Item = &'a str> + Clone) -> 
     let create = format!("create it with: cairn topic create {topic}");
     match suggest::nearest(topic, known.clone()) {
         Some(near) => format!("did you mean '{near}'? Otherwise {create}"),
-        None if known.clone().next().is_none() => format!("there is no topic yet; {create}"),
-        None => format!("see all with: cairn topic list\n{create}"),
+        None if known.clone().next().is_none() => format!("no topics yet; {create}"),
+        None => format!("list topics with: cairn topic list\n{create}"),
     }
 }
 
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_advice_fits_what_there_is() {
+    fn advice_depends_on_the_existing_topics() {
         let known = ["orders", "payments"];
         assert!(advice_for("order", known.into_iter()).starts_with("did you mean 'orders'?"));
         assert!(advice_for("x", known.into_iter()).contains("cairn topic list"));

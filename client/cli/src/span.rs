@@ -1,8 +1,8 @@
-//! A length of time as it is typed: `90s`, `5m`, `2h`.
+//! Parses durations on the command line, such as `90s`, `5m` or `2h`.
 
 use std::{str::FromStr, time::Duration};
 
-/// At least a second.
+/// A duration of at least one second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Span(pub(crate) Duration);
 
@@ -22,7 +22,7 @@ impl FromStr for Span {
             let count: u32 = all.then(|| digits.parse().ok()).flatten()?;
             (count > 0).then(|| Self(Duration::from_secs(u64::from(count) * unit_seconds)))
         };
-        parsed().ok_or_else(|| "expected a number with s, m or h, such as 90s".into())
+        parsed().ok_or_else(|| "expected a positive integer followed by s, m or h, such as 90s".into())
     }
 }
 
@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_have_a_unit_and_are_not_empty() {
+    fn span_requires_a_unit_and_a_positive_count() {
         assert_eq!("90s".parse(), Ok(Span(Duration::from_secs(90))));
         assert_eq!("5m".parse(), Ok(Span(Duration::from_secs(300))));
         assert_eq!("2h".parse(), Ok(Span(Duration::from_secs(7200))));

@@ -1,20 +1,20 @@
-//! Where `consume --from` begins.
+//! Parses the start position of `consume --from`.
 
 use crate::rfc3339;
 use std::str::FromStr;
 
-/// A starting point, meant for each partition by itself.
+/// A start position. It is resolved separately for each partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Start {
-    /// The oldest record that is still there.
+    /// The oldest retained record.
     Beginning,
-    /// What is written from now on.
+    /// The end of the log, so that only new records are read.
     End,
-    /// This offset.
+    /// An absolute offset.
     Offset(i64),
-    /// The last so many records.
+    /// The last N records.
     Last(u64),
-    /// The first record whose timestamp is this or later, in milliseconds since 1970.
+    /// The first record at or after this timestamp, in milliseconds since the Unix epoch.
     Time(i64),
 }
 
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_form() {
+    fn every_form_parses() {
         assert_eq!("beginning".parse(), Ok(Start::Beginning));
         assert_eq!("end".parse(), Ok(Start::End));
         assert_eq!("0".parse(), Ok(Start::Offset(0)));
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_say_what_would_do() {
+    fn parse_errors_list_the_valid_forms() {
         for text in ["", "-", "--1", "+1", "1.5", "start", "- 1", "0x1"] {
             assert!(text.parse::<Start>().unwrap_err().contains("beginning"), "{text}");
         }

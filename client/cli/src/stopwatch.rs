@@ -1,8 +1,8 @@
-//! The monotonic clock of the command line, in one place: measuring is what `bench` is for.
+//! The command line's only access to the monotonic clock.
 
 use std::time::{Duration, Instant};
 
-/// Measures from its start.
+/// Measures elapsed time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stopwatch(Instant);
 

@@ -1,8 +1,8 @@
-//! The nearest known name to one that is not known.
+//! Suggests the closest known name for a misspelled one.
 
-/// The name most like `wanted`, if one is near enough that it may have been meant.
+/// Returns the name most similar to `wanted`, if it is close enough to be a likely typo.
 pub(crate) fn nearest<'a>(wanted: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    // A similarity below this is a coincidence: with "orders" it takes in "order" and "odrers", not "others".
+    // Lower similarity is coincidence. For "orders", this accepts "order" and "odrers" but not "others".
     const SIMILARITY_MIN: f64 = 0.7;
     let wanted = wanted.to_lowercase();
     known
@@ -18,7 +18,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn typing_errors_find_their_name_and_strangers_do_not() {
+    fn typos_get_a_suggestion_and_unrelated_names_do_not() {
         let known = ["orders", "payments", "order-events"];
         for typed in ["order", "odrers", "Orders", "orders1"] {
             assert_eq!(nearest(typed, known), Some("orders"), "{typed}");

@@ -1,6 +1,6 @@
-//! Tables for people: columns as wide as their widest cell, numbers to the right, no trailing blanks.
+//! Text tables. Each column is as wide as its widest cell, numbers are right-aligned, and lines have no trailing spaces.
 
-/// On which side a column's text stands.
+/// The alignment of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Align {
     /// Names and sentences.
@@ -22,9 +22,9 @@ impl Table {
         Self { columns: columns.to_vec(), rows: Vec::new() }
     }
 
-    /// Adds a row of as many cells as there are columns.
+    /// Adds a row. It must have one cell per column.
     pub(crate) fn row<const CELLS: usize>(&mut self, cells: [String; CELLS]) {
-        assert_eq!(CELLS, self.columns.len(), "a row has one cell a column");
+        assert_eq!(CELLS, self.columns.len(), "a row must have one cell per column");
         self.rows.push(cells.map(|cell| printable(&cell)).into());
     }
 
@@ -54,7 +54,7 @@ impl Table {
     }
 }
 
-/// Control characters out of the broker's answers must not steer a terminal.
+/// Replaces control characters, so that text from a broker cannot control the terminal.
 pub(crate) fn printable(text: &str) -> String {
     text.chars().map(|character| if character.is_control() { '\u{fffd}' } else { character }).collect()
 }
@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_line_up_and_nothing_trails() {
+    fn columns_are_aligned_without_trailing_spaces() {
         let mut table = Table::new(&[("NAME", Align::Left), ("SIZE", Align::Right), ("NOTE", Align::Left)]);
         table.row(["é".into(), "7".into(), String::new()]);
         table.row(["orders".into(), "12345".into(), "x\u{1b}[2J".into()]);

@@ -1,4 +1,4 @@
-//! `cairn topic`: what topics there are and what they hold.
+//! `cairn topic`: creates, inspects, alters and deletes topics.
 
 mod describe;
 mod elect;
@@ -15,77 +15,77 @@ use cairn_client::{NewTopic, TopicAlteration, TopicSummary};
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use serde_json::json;
 
-/// What to do with topics.
+/// Subcommands of `topic`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicCommand {
     /// Create a topic
     Create(CreateArgs),
     /// List all topics
     List,
-    /// Show a topic's configuration and its partitions, and what is wrong with them
+    /// Show a topic's configuration, its partitions and any problems
     Describe {
-        /// The topic's name
+        /// Topic name
         name: String,
     },
-    /// Give a topic more partitions or another configuration: all of it or nothing
+    /// Add partitions to a topic or change its configuration; all changes apply atomically
     Alter(AlterArgs),
-    /// Delete a topic and its records for good
+    /// Permanently delete a topic and its records
     Delete {
-        /// The topic's name
+        /// Topic name
         name: String,
     },
-    /// Delete the records of a partition before an offset for good
+    /// Permanently delete a partition's records before an offset
     DeleteRecords(DeleteRecordsArgs),
-    /// Move partitions to other brokers, and wait until they are there
+    /// Move partition replicas to other brokers and wait for the reassignment to finish
     Reassign(reassign::ReassignArgs),
-    /// Let the preferred leaders lead again, or elect one where no complete replica is left
+    /// Elect the preferred leaders, or force an unclean election if no replica has all acknowledged records
     ElectLeaders(elect::ElectArgs),
 }
 
-/// A topic to create.
+/// Arguments of `topic create`.
 #[derive(Debug, Args)]
 pub(crate) struct CreateArgs {
-    /// The topic's name: 1 to 249 of the characters a-z A-Z 0-9 . _ -
+    /// Topic name: 1 to 249 characters from a-z A-Z 0-9 . _ -
     name: String,
-    /// How many partitions [default: the broker's]
+    /// Number of partitions [default: the broker's setting]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     partitions: Option<u32>,
-    /// How many replicas of each [default: the broker's]
+    /// Number of replicas of each partition [default: the broker's setting]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     replication_factor: Option<u32>,
-    /// A configuration entry, for example retention.ms=3600000; may be repeated
+    /// Set a topic configuration key, such as retention.ms=3600000; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     config: Vec<(String, String)>,
 }
 
-/// A change of a topic.
+/// Arguments of `topic alter`.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("change").required(true).multiple(true).args(["partitions", "config"])))]
 pub(crate) struct AlterArgs {
-    /// The topic's name
+    /// Topic name
     name: String,
-    /// The new number of partitions; it can only rise
+    /// New total number of partitions; it can only increase
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     partitions: Option<u32>,
-    /// A configuration entry; an empty value sets it back to its default; may be repeated
+    /// Set a topic configuration key; an empty value restores the default; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     config: Vec<(String, String)>,
 }
 
-/// Records to delete.
+/// Arguments of `topic delete-records`.
 #[derive(Debug, Args)]
 pub(crate) struct DeleteRecordsArgs {
-    /// The topic's name
+    /// Topic name
     name: String,
-    /// The partition
+    /// Partition to delete records from
     #[arg(long, value_name = "P")]
     partition: u32,
-    /// The first offset to keep; -1 for all that is readable now
+    /// First offset to keep; -1 deletes all records up to the high watermark
     #[arg(long, value_name = "OFFSET", allow_negative_numbers = true, value_parser = value_parser!(i64).range(-1..))]
     before: i64,
 }
 
-/// Does it.
+/// Runs the subcommand.
 pub(crate) async fn run(command: &TopicCommand, session: &Session) -> Result<(), Failure> {
     match command {
         TopicCommand::Create(args) => create(args, session).await,
@@ -146,7 +146,7 @@ async fn list(session: &Session) -> Result<(), Failure> {
 
 fn list_text(topics: &[TopicSummary]) -> String {
     if topics.is_empty() {
-        return "there is no topic yet; create one with: cairn topic create NAME\n".into();
+        return "no topics yet; create one with: cairn topic create NAME\n".into();
     }
     let columns =
         [("TOPIC", Align::Left), ("PARTITIONS", Align::Right), ("REPLICAS", Align::Right), ("", Align::Left)];
@@ -177,7 +177,7 @@ async fn alter(args: &AlterArgs, session: &Session) -> Result<(), Failure> {
     let value = json!({ "topic": name, "altered": true });
     session
         .output
-        .print(&value, || format!("altered topic '{name}'; see it with: cairn topic describe {name}\n"))
+        .print(&value, || format!("altered topic '{name}'; inspect it with: cairn topic describe {name}\n"))
 }
 
 async fn delete_records(args: &DeleteRecordsArgs, session: &Session) -> Result<(), Failure> {
@@ -186,7 +186,7 @@ async fn delete_records(args: &DeleteRecordsArgs, session: &Session) -> Result<(
     let start = session.client.admin().delete_records(name, partition, before).await?;
     let value = json!({ "topic": name, "partition": partition, "log_start_offset": start });
     if start < args.before {
-        // Not an error of the broker: what is not readable yet cannot be deleted.
+        // This is not a broker error: records at or above the high watermark cannot be deleted yet.
         let message =
             format!("partition {partition} of '{name}' now begins at {start}, not at {}", args.before);
         return Err(Failure::new(Exit::Failed, message).detail("log_start_offset", start));

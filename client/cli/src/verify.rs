@@ -1,5 +1,5 @@
-//! `cairn verify`: reads a whole data directory offline and lists what is damaged, with file and position. Changes nothing.
-//! `cairn verify cluster` asks a running one.
+//! `cairn verify`: reads an entire data directory offline and lists corruption by file and position. It modifies nothing.
+//! `cairn verify cluster` tests a running cluster instead.
 
 pub(crate) mod cluster;
 
@@ -22,31 +22,31 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// What to read.
+/// Arguments of `verify`.
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true, args_conflicts_with_subcommands = true)]
 pub(crate) struct VerifyArgs {
-    /// The data directory of a stopped broker, or a copy of one
+    /// Data directory of a stopped broker, or a copy of one
     #[arg(long, value_name = "DIR", required = true)]
     data_dir: Option<PathBuf>,
-    /// What else can be verified
+    /// Verify a running cluster instead
     #[command(subcommand)]
     pub(crate) running: Option<Running>,
 }
 
-/// What runs.
+/// Subcommands of `verify`, which need a running cluster.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Running {
-    /// Send, read and commit for a while, and check that the cluster loses, repeats and reorders nothing, whatever you do to
-    /// it meanwhile; exit 1 if it does
+    /// Produce, consume and commit for a while, and check that the cluster loses, duplicates and reorders no records,
+    /// even if you inject faults meanwhile; exit 1 if the check fails
     Cluster(VerifyClusterArgs),
 }
 
-/// Verifies, prints the findings, and fails if there is damage.
+/// Verifies the directory and prints the findings. Fails if it finds corruption.
 pub(crate) fn run(args: &VerifyArgs, output: Output) -> Result<(), Failure> {
     let disk = OsDisk::shared();
     let Some(directory) = args.data_dir.as_deref() else {
-        return Err(Failure::usage("name the data directory: --data-dir DIR"));
+        return Err(Failure::usage("specify the data directory with --data-dir DIR"));
     };
     require_data_directory(&*disk, directory)?;
     let lock = match disk.lock_dir(directory) {
@@ -55,7 +55,7 @@ pub(crate) fn run(args: &VerifyArgs, output: Output) -> Result<(), Failure> {
             return Err(Failure::failed(format!("a broker is using '{}'", directory.display()))
                 .advise("stop the broker first, or verify a copy of the directory"));
         }
-        // A directory that cannot be written cannot be in use by a broker that could.
+        // A broker needs write access, so it cannot be using a directory that is not writable.
         Err(_) => None,
     };
     let report = read_everything(&*disk, directory)?;
@@ -63,20 +63,23 @@ pub(crate) fn run(args: &VerifyArgs, output: Output) -> Result<(), Failure> {
     output.print(&report_json(&report), || report_text(&report))?;
     match report.damage.len() {
         0 => Ok(()),
-        damaged => Err(Failure::failed(format!("{damaged} damaged places in '{}'", directory.display()))
-            .advise(what_follows(&report))
-            .detail("damaged", damaged)),
+        damaged => Err(Failure::failed(format!(
+            "corruption found in '{}' (locations: {damaged})",
+            directory.display()
+        ))
+        .advise(what_follows(&report))
+        .detail("damaged", damaged)),
     }
 }
 
 fn what_follows(report: &VerifyReport) -> &'static str {
     match report.refuses_start {
-        true => "a broker refuses to start on this directory until that is mended; nothing was changed",
+        true => "a broker refuses to start on this directory until it is repaired; no files were modified",
         false if report.damage.iter().any(|damage| damage.offsets.is_some()) => {
-            "the broker serves everything else and answers an error for damaged offsets; nothing was changed"
+            "the broker returns an error for the corrupt offsets and serves all others; no files were modified"
         }
         false => {
-            "no record is known to be damaged: a start takes the rest from another copy or builds it again, and names the logs that may lack something all the same; nothing was changed"
+            "no record is known to be corrupt: at startup the broker restores or rebuilds the affected data, and reports any logs that may still be incomplete; no files were modified"
         }
     }
 }
@@ -85,10 +88,12 @@ pub(crate) fn require_data_directory(disk: &dyn Disk, directory: &Path) -> Resul
     match disk.exists(&directory.join(META_FILE)) {
         Ok(true) => Ok(()),
         Ok(false) => Err(Failure::failed(format!(
-            "'{}' is no data directory of Cairn: it has no {META_FILE}",
+            "'{}' is not a Cairn data directory: it has no {META_FILE}",
             directory.display()
         ))
-        .advise("name the directory that the broker was started with (--data-dir, by default ./cairn-data)")),
+        .advise(
+            "specify the directory that the broker was started with (--data-dir, by default ./cairn-data)",
+        )),
         Err(error) => Err(Failure::failed(error.to_string())),
     }
 }
@@ -152,14 +157,14 @@ fn report_text(report: &VerifyReport) -> String {
         let _ = writeln!(text, "note: {}", table::printable(note));
     }
     if report.damage.is_empty() {
-        text.push_str("no damage\n");
+        text.push_str("no corruption found\n");
         return text;
     }
     let columns = [
         ("FILE", Align::Left),
         ("POSITION", Align::Right),
         ("OFFSETS", Align::Left),
-        ("DAMAGE", Align::Left),
+        ("PROBLEM", Align::Left),
     ];
     let mut damaged = Table::new(&columns);
     for damage in &report.damage {
@@ -188,17 +193,17 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_listed_with_file_position_and_offsets() {
+    fn corruption_is_listed_with_file_position_and_offsets() {
         let text = report_text(&damaged());
         assert!(text.contains("00000000000000000000.log      4096  10..20   checksum\n"), "{text}");
         let value = report_json(&damaged());
         assert_eq!(value["damage"][0]["position"], 4096);
         assert_eq!(value["damage"][0]["offsets"][1], 20);
-        assert!(report_text(&VerifyReport::default()).ends_with("no damage\n"));
+        assert!(report_text(&VerifyReport::default()).ends_with("no corruption found\n"));
     }
 
     #[test]
-    fn a_damaged_copy_of_the_metadata_is_named_and_costs_no_offsets() {
+    fn corrupt_metadata_snapshot_is_reported_without_offsets() {
         let directory = tempfile::tempdir().unwrap();
         let (disk, metadata) = (OsDisk::shared(), directory.path().join(METADATA_DIRECTORY));
         disk.create_dir(&metadata).unwrap();
@@ -211,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_is_not_ours_is_refused_and_left_alone() {
+    fn non_cairn_directory_is_rejected_and_left_unchanged() {
         let directory = tempfile::tempdir().unwrap();
         let args = VerifyArgs { data_dir: Some(directory.path().to_owned()), running: None };
         let failure = run(&args, Output::new(OutputFormat::Json)).unwrap_err();

@@ -1,4 +1,5 @@
-//! `cairn bench consume`: how fast a topic is read from its beginning. Each connection reads partitions of its own.
+//! `cairn bench consume`: measures read throughput from the beginning of a topic. Each connection reads its own
+//! partitions.
 
 use super::{
     ConnectionArgs, LoadArgs,
@@ -16,7 +17,7 @@ use std::{
 };
 use tokio::task::JoinSet;
 
-/// What to read.
+/// Arguments of `bench consume`.
 #[derive(Debug, Args)]
 pub(crate) struct ConsumeBenchArgs {
     #[command(flatten)]
@@ -25,14 +26,14 @@ pub(crate) struct ConsumeBenchArgs {
     connections: ConnectionArgs,
 }
 
-/// Measures.
+/// Runs the benchmark.
 pub(super) async fn run(args: &ConsumeBenchArgs, session: &Session) -> Result<Report, Failure> {
     let (topic, records) = (&args.load.topic, args.load.records);
     let partitions = session.describe(topic, None).await?.summary.partitions;
     let connections = u32::try_from(args.connections.connections).unwrap_or(u32::MAX);
     if connections > partitions {
         let message =
-            format!("--connections {connections}, but '{topic}' has {partitions} partitions to share");
+            format!("--connections {connections} exceeds the partition count of '{topic}' ({partitions})");
         return Err(Failure::usage(message).advise(format!("use at most --connections {partitions}")));
     }
     let (mut clients, mut consumers) = (Vec::new(), Vec::new());
@@ -40,7 +41,7 @@ pub(super) async fn run(args: &ConsumeBenchArgs, session: &Session) -> Result<Re
         let client = if index == 0 { session.client.clone() } else { session.another_client().await? };
         let own = (index..partitions).step_by(usize::try_from(connections).unwrap_or(usize::MAX));
         consumers.push(client.consumer().assign(topic, own).from(StartAt::Beginning).build().await?);
-        // A connection ends with its client.
+        // Dropping a client would close its connection.
         clients.push(client);
     }
     require_records(topic, records, &consumers)?;
@@ -58,19 +59,19 @@ pub(super) async fn run(args: &ConsumeBenchArgs, session: &Session) -> Result<Re
     Ok(Report::new(total.records, total.bytes, stopwatch.elapsed(), &total.latencies))
 }
 
-/// A topic with too little in it would be waited for.
+/// Fails if the topic has too few records, because the benchmark would otherwise wait for more.
 fn require_records(topic: &str, wanted: u64, consumers: &[Consumer]) -> Result<(), Failure> {
     let available: i64 = consumers.iter().flat_map(unread).map(|(_, first, end)| end - first).sum();
     let missing = wanted.saturating_sub(available.unsigned_abs());
     if missing == 0 {
         return Ok(());
     }
-    Err(Failure::failed(format!("'{topic}' holds {available} records, not {wanted}"))
-        .advise(format!("add some with: cairn bench produce {topic} --records {missing}"))
+    Err(Failure::failed(format!("'{topic}' has {available} records, fewer than the {wanted} requested"))
+        .advise(format!("add more with: cairn bench produce {topic} --records {missing}"))
         .detail("available", available))
 }
 
-/// Partition, position and end of what a consumer has before it.
+/// Returns the partition, position and high watermark for each of a consumer's partitions.
 fn unread(consumer: &Consumer) -> Vec<(u32, i64, i64)> {
     let known = |(topic, partition): (Arc<str>, u32)| {
         let position = consumer.position(&topic, partition)?;
@@ -79,7 +80,7 @@ fn unread(consumer: &Consumer) -> Vec<(u32, i64, i64)> {
     consumer.assignment().into_iter().filter_map(known).collect()
 }
 
-/// What all connections read together.
+/// The target record count and the progress of all connections.
 struct Wanted {
     records: u64,
     read: AtomicU64,
@@ -103,7 +104,7 @@ impl Counted {
         self.latencies.add(&other.latencies);
     }
 
-    /// Looks at every record of a run, as an application would. Returns how many there were.
+    /// Decodes every record of a run, as an application would. Returns the number of records.
     fn count(&mut self, run: RecordRun) -> Result<u64, ConsumeError> {
         let before = self.records;
         for record in run {
@@ -138,7 +139,7 @@ async fn read_all(
         if ends.get(&partition).is_some_and(|end| next_offset >= *end) {
             ends.remove(&partition);
         }
-        // Runs that are ready one after the other must not keep Ctrl-C and the connection's tasks waiting.
+        // Yield so that back-to-back runs do not starve the Ctrl-C handler and the connection's tasks.
         tokio::task::yield_now().await;
     }
     Ok(counted)

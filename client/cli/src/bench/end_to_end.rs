@@ -1,5 +1,5 @@
-//! `cairn bench end-to-end`: how long a record takes from its sender to a reader that waits at the end of the topic. Each
-//! value begins with a stamp: the run's number, so that other writers do not disturb, and when the record was due.
+//! `cairn bench end-to-end`: measures the latency from a producer to a consumer that waits at the end of the topic. Each
+//! value starts with a stamp: a run ID, which filters out other writers' records, and the record's scheduled send time.
 
 use super::{
     LoadArgs, RECORD_BYTES_DEFAULT, RateArgs,
@@ -22,14 +22,14 @@ use cairn_client::{
 use clap::Args;
 use std::{sync::Arc, time::Duration};
 
-/// Bytes of the stamp in front of each value.
+/// The size of the stamp at the start of each value.
 const STAMP_BYTES: usize = 16;
-/// Records between two looks at what was acknowledged.
+/// The number of records between checks for acknowledgements.
 const SETTLE_EVERY: u64 = 64;
 /// How long an acknowledged record may take to arrive before it counts as missing.
 const ARRIVAL_WAIT: Duration = Duration::from_secs(30);
 
-/// What to send and read back.
+/// Arguments of `bench end-to-end`.
 #[derive(Debug, Args)]
 pub(crate) struct EndToEndBenchArgs {
     #[command(flatten)]
@@ -38,7 +38,7 @@ pub(crate) struct EndToEndBenchArgs {
     rate: RateArgs,
 }
 
-/// Measures.
+/// Runs the benchmark.
 pub(super) async fn run(args: &EndToEndBenchArgs, session: &Session) -> Result<Report, Failure> {
     let (topic, records) = (&args.load.topic, args.load.records);
     session.describe(topic, None).await?;
@@ -59,7 +59,7 @@ pub(super) async fn run(args: &EndToEndBenchArgs, session: &Session) -> Result<R
     let (sent, all_sent) = tokio::sync::oneshot::channel();
     let sending = async {
         let outcome = sender.send_all(stopwatch).await;
-        // The reader may have ended already.
+        // The consumer may have finished already.
         let _ = sent.send(());
         outcome
     };
@@ -77,7 +77,7 @@ fn stamped(run_number: u64, due: Duration, rest: &[u8]) -> Bytes {
     value.freeze()
 }
 
-/// When a record of this run was due; `None` for somebody else's.
+/// Returns a record's scheduled send time, or `None` if the record is not from this run.
 fn due_of(run_number: u64, value: &[u8]) -> Option<Duration> {
     let (stamp, _) = value.split_first_chunk::<STAMP_BYTES>()?;
     let [run, due] =
@@ -134,7 +134,7 @@ struct Arrivals {
 }
 
 impl Arrivals {
-    /// Waits for all records; once they are acknowledged no longer than it can take.
+    /// Waits for all records to arrive, at most `ARRIVAL_WAIT` after the last acknowledgement.
     async fn await_all(
         &mut self,
         stopwatch: Stopwatch,
@@ -171,7 +171,7 @@ impl Arrivals {
 
     fn missing(&self) -> Failure {
         let message = format!(
-            "all {} records are acknowledged, but {} did not arrive within {} s",
+            "all {} records were acknowledged, but {} did not arrive within {} s",
             self.records,
             self.records - self.arrived,
             ARRIVAL_WAIT.as_secs()
@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stamp_is_read_back_and_others_are_not_mistaken_for_it() {
+    fn stamp_round_trips_and_other_values_are_ignored() {
         let value = stamped(7, Duration::from_nanos(123), b"rest");
         assert_eq!(value.len(), STAMP_BYTES + 4);
         assert_eq!(due_of(7, &value), Some(Duration::from_nanos(123)));

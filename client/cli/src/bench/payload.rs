@@ -1,14 +1,14 @@
-//! Record values that no compression shortens, at no cost: slices at changing places of one pool of random bytes.
+//! Generates incompressible record values cheaply, as slices at varying positions in one pool of random bytes.
 
 use bytes::Bytes;
 use rand::{RngCore, SeedableRng, rngs::SmallRng};
 
-/// Bytes of the pool beyond one value: more than any compression window looks back within a batch.
+/// The pool's size, not counting one extra value. It exceeds any compression window within a batch.
 const POOL_BYTES: usize = 16 * 1024 * 1024;
-/// An odd step, so that neighbouring values differ and all places are visited.
+/// The step is odd, so that consecutive values differ and every position is visited.
 const STEP_BYTES: usize = 7_919 * 13;
 
-/// Values of one size.
+/// Generates values of one size.
 #[derive(Clone, Debug)]
 pub(super) struct Payloads {
     pool: Bytes,
@@ -24,7 +24,7 @@ impl Payloads {
         Self { pool: pool.into(), value_bytes, next: 0 }
     }
 
-    /// The same values from another place on.
+    /// Returns a generator over the same pool that starts at another position.
     pub(super) fn starting_at(&self, place: usize) -> Self {
         Self { next: place.wrapping_mul(POOL_BYTES / 7) % POOL_BYTES, ..self.clone() }
     }
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_values_are_values() {
+    fn zero_length_values_are_supported() {
         assert_eq!(Payloads::new(0, 1).next_value().len(), 0);
     }
 }

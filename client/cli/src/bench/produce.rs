@@ -1,4 +1,4 @@
-//! `cairn bench produce`: how many records a second are acknowledged, and how long each waits for it.
+//! `cairn bench produce`: measures acknowledged throughput and acknowledgement latency.
 
 use super::{
     ConnectionArgs, LoadArgs, RECORD_BYTES_DEFAULT, RateArgs,
@@ -19,19 +19,20 @@ use clap::Args;
 use std::{sync::Arc, time::Duration};
 use tokio::task::JoinSet;
 
-/// Records between two looks at what was acknowledged.
+/// The number of records between checks for acknowledgements.
 const SETTLE_EVERY: u64 = 64;
-/// With fewer records in all, each is timed.
+/// In runs with fewer records than this, every record is timed.
 const TIMED_ALL_BELOW: u64 = 100_000;
-/// Otherwise, and without a rate, one in so many is, because reading the clock for each would be measured too.
+/// In larger runs without a rate, one record in this many is timed, because reading the clock for each would skew the
+/// result.
 const TIMED_ONE_IN: u64 = 16;
 
-/// What to send.
+/// Arguments of `bench produce`.
 #[derive(Debug, Args)]
 pub(crate) struct ProduceBenchArgs {
     #[command(flatten)]
     load: LoadArgs,
-    /// Bytes of each record's value, random ones
+    /// Size of each record's value, which is random bytes
     #[arg(long, value_name = "BYTES", default_value_t = RECORD_BYTES_DEFAULT, value_parser = clap::value_parser!(u32).range(..=16_777_216))]
     record_size: u32,
     #[command(flatten)]
@@ -42,7 +43,7 @@ pub(crate) struct ProduceBenchArgs {
     connections: ConnectionArgs,
 }
 
-/// Measures.
+/// Runs the benchmark.
 pub(super) async fn run(args: &ProduceBenchArgs, session: &Session) -> Result<Report, Failure> {
     session.describe(&args.load.topic, None).await?;
     let (records, connections) = (args.load.records, args.connections.connections);
@@ -62,7 +63,7 @@ pub(super) async fn run(args: &ProduceBenchArgs, session: &Session) -> Result<Re
             timed_one_in: if rate.is_some() || records < TIMED_ALL_BELOW { 1 } else { TIMED_ONE_IN },
             progress: Arc::clone(&progress),
         });
-        // A connection ends with its client.
+        // Dropping a client would close its connection.
         clients.push(client);
     }
     let stopwatch = Stopwatch::start();
@@ -79,12 +80,12 @@ pub(super) async fn run(args: &ProduceBenchArgs, session: &Session) -> Result<Re
     Ok(Report::new(records, records.saturating_mul(args.record_size.into()), took, &outcomes.latencies))
 }
 
-/// How many of all records this connection sends.
+/// The number of records that connection `index` sends.
 fn share(records: u64, index: u64, connections: u64) -> u64 {
     records / connections + u64::from(index < records % connections)
 }
 
-/// What became of the records.
+/// The delivery outcomes and latencies.
 #[derive(Debug)]
 pub(super) struct Outcomes {
     acknowledged: u64,
@@ -127,12 +128,12 @@ impl Outcomes {
         self.first_error = self.first_error.take().or(other.first_error);
     }
 
-    /// A measurement with failed records is none.
+    /// Fails if any record failed, because that invalidates the measurement.
     pub(super) fn check(&mut self, records: u64) -> Result<(), Failure> {
         if let Some(error) = self.first_error.take() {
             let failure = Failure::from(error);
             let message = format!(
-                "{} of {records} records are acknowledged; then: {}",
+                "{} of {records} records were acknowledged; first error: {}",
                 self.acknowledged, failure.message
             );
             let failure = Failure { message, ..failure };
@@ -181,7 +182,7 @@ impl Sender {
                 if outcomes.refused > 0 {
                     break;
                 }
-                // The connection's own tasks may wait for this thread.
+                // Yield, because the connection's tasks may be waiting for this thread.
                 tokio::task::yield_now().await;
             }
         }
@@ -197,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_shares_are_all_records() {
+    fn shares_are_even_and_sum_to_the_total() {
         for (records, connections) in [(10, 3), (2, 5), (1_000_000, 16)] {
             let shares: Vec<u64> = (0..connections).map(|index| share(records, index, connections)).collect();
             assert_eq!(shares.iter().sum::<u64>(), records);
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn one_refused_record_spoils_the_measurement() {
+    fn one_failed_record_invalidates_the_measurement() {
         let stopwatch = Stopwatch::start();
         let delivered = Delivered { topic: "t".into(), partition: 0, offset: 0, timestamp_ms: 0 };
         let mut outcomes = Outcomes::new();
@@ -215,7 +216,7 @@ mod tests {
         outcomes.settle(None, Err(ProduceError::Closed), stopwatch);
         let failure = outcomes.check(2).unwrap_err();
         assert!(
-            failure.message.starts_with("1 of 2 records are acknowledged; then: "),
+            failure.message.starts_with("1 of 2 records were acknowledged; first error: "),
             "{}",
             failure.message
         );

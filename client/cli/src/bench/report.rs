@@ -1,30 +1,30 @@
-//! What a measurement says: one object for machines, three lines for people.
+//! A benchmark's report, as one JSON object or three lines of text.
 
 use crate::table;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 use std::time::Duration;
 
-/// Latencies beyond this are counted as this.
+/// Higher latencies are clamped to this value.
 const LATENCY_US_MAX: u64 = 3_600_000_000;
 
-/// Latencies, recorded in microseconds with three digits kept.
+/// A histogram of latencies in microseconds, with three significant digits.
 #[derive(Debug)]
 pub(super) struct Latencies(Histogram<u64>);
 
 impl Latencies {
-    /// None yet.
+    /// Creates an empty histogram.
     #[expect(clippy::expect_used, reason = "the bounds are constants that the histogram accepts")]
     pub(super) fn new() -> Self {
         Self(Histogram::new_with_bounds(1, LATENCY_US_MAX, 3).expect("1 to an hour, three digits"))
     }
 
-    /// One more.
+    /// Records one latency.
     pub(super) fn record(&mut self, latency: Duration) {
         self.0.saturating_record(u64::try_from(latency.as_micros()).unwrap_or(LATENCY_US_MAX));
     }
 
-    /// Takes in those of another.
+    /// Merges another histogram into this one.
     pub(super) fn add(&mut self, other: &Latencies) {
         // Both have the same bounds, so every value fits.
         let _ = self.0.add(&other.0);
@@ -36,7 +36,7 @@ impl Latencies {
     }
 }
 
-/// Latencies in microseconds: so much of all were at most this.
+/// Latency percentiles in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 struct Quantiles {
     p50: u64,
@@ -46,7 +46,7 @@ struct Quantiles {
     max: u64,
 }
 
-/// A measurement.
+/// The result of a benchmark.
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
     records: u64,
@@ -58,8 +58,8 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// `bytes` are those of the values.
-    #[expect(clippy::cast_precision_loss, reason = "rates for people; 53 bits are enough")]
+    /// `bytes` is the total size of the record values.
+    #[expect(clippy::cast_precision_loss, reason = "rates are approximate; 53 bits are enough")]
     pub(super) fn new(records: u64, bytes: u64, took: Duration, latencies: &Latencies) -> Self {
         let seconds = took.as_secs_f64().max(1e-9);
         Self {
@@ -72,7 +72,7 @@ impl Report {
         }
     }
 
-    /// For people.
+    /// Formats the report as text.
     pub(crate) fn text(&self) -> String {
         let Quantiles { p50, p90, p99, p999, max } = self.latency_us;
         format!(
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_measured_is_zero_and_not_a_division_by_it() {
+    fn empty_measurement_reports_zero_rates() {
         let text = Report::new(0, 0, Duration::ZERO, &Latencies::new()).text();
         assert!(text.starts_with("0 records, 0 B in 0.000 s\n0 records/s   0.0 MiB/s\n"), "{text}");
     }

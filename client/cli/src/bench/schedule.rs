@@ -1,24 +1,24 @@
-//! When each record is due. With a rate, latency counts from that moment and not from when the sender got to it: a broker
-//! that stalls must not hide the records it held up (coordinated omission).
+//! Schedules records at a fixed rate. Latency is measured from the scheduled time, not the actual send, so that a broker
+//! stall counts against every record that it delays (avoiding coordinated omission).
 
 use crate::stopwatch::Stopwatch;
 use std::{sync::Arc, thread, time::Duration};
 use tokio::sync::Notify;
 
-/// How often a waiting sender looks which records are due.
+/// How often a waiting sender checks for due records.
 const TICK: Duration = Duration::from_micros(500);
 
 /// The times, since a common start, at which one connection's records are due.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Schedule {
-    /// Between two records of this connection.
+    /// The time between two records of this connection.
     interval: Option<Duration>,
-    /// Of its first record.
+    /// When this connection's first record is due.
     first: Duration,
 }
 
 impl Schedule {
-    /// The share of connection `index` out of `connections` in a total rate; connections take turns.
+    /// The schedule of connection `index` out of `connections`, which interleave to reach the total rate.
     #[expect(clippy::cast_precision_loss, reason = "rates below 2^53")]
     pub(super) fn share(rate: Option<u64>, index: u64, connections: u64) -> Self {
         let interval = rate.map(|rate| Duration::from_secs_f64(connections as f64 / rate as f64));
@@ -39,12 +39,12 @@ impl Schedule {
     }
 }
 
-/// Wakes a sender often and precisely: the runtime's timers only know milliseconds.
+/// Wakes a sender at sub-millisecond intervals. The runtime's timers have only millisecond resolution.
 #[derive(Debug)]
 pub(super) struct Ticker(Arc<Notify>);
 
 impl Ticker {
-    /// Ticks as long as it lives.
+    /// Starts a thread that ticks until the ticker is dropped.
     pub(super) fn start() -> Self {
         let notify = Arc::new(Notify::new());
         let ticked = Arc::downgrade(&notify);
@@ -58,12 +58,12 @@ impl Ticker {
         Self(notify)
     }
 
-    /// Ticks only if somebody will wait.
+    /// Starts a ticker only if `wanted` is true.
     pub(super) fn start_if(wanted: bool) -> Option<Self> {
         wanted.then(Self::start)
     }
 
-    /// Resolves when so much time has passed on the stopwatch.
+    /// Resolves when the stopwatch reaches `due`.
     pub(super) async fn wait_until(&self, stopwatch: Stopwatch, due: Duration) {
         while stopwatch.elapsed() < due {
             self.0.notified().await;
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_wait_is_long_enough_and_its_thread_ends() {
+    async fn ticker_waits_until_due_and_its_thread_exits_on_drop() {
         let (stopwatch, ticker) = (Stopwatch::start(), Ticker::start());
         ticker.wait_until(stopwatch, Duration::from_millis(5)).await;
         assert!(stopwatch.elapsed() >= Duration::from_millis(5));

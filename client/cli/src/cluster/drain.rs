@@ -1,5 +1,5 @@
-//! `cairn cluster drain`: everything moves away from a broker, so that it can be removed. The cluster does it by itself: who
-//! interrupts the command only stops watching.
+//! `cairn cluster drain`: reassigns all replicas away from a broker so that it can be removed. The cluster does the work,
+//! so interrupting the command does not stop the drain.
 
 use crate::{
     exit::Exit,
@@ -14,35 +14,35 @@ use clap::Args;
 use serde_json::json;
 use std::time::Duration;
 
-/// How often the cluster is asked how far it is.
+/// How often the command polls the drain's progress.
 const LOOK_EVERY: Duration = Duration::from_millis(300);
 
-/// Which broker.
+/// Arguments of `cluster drain`.
 #[derive(Debug, Args)]
 pub(crate) struct DrainArgs {
-    /// The broker's number
+    /// ID of the broker to drain
     #[arg(value_name = "BROKER")]
     number: u32,
-    /// Take the drain back: what has not moved yet stays, and the broker gets new partitions again
+    /// Cancel the drain: replicas that have not moved yet stay, and the broker is assigned new partitions again
     #[arg(long)]
     cancel: bool,
-    /// Return when the drain has begun, not when it is done
+    /// Return once the drain has started instead of waiting for it to finish
     #[arg(long, conflicts_with = "cancel")]
     no_wait: bool,
 }
 
-/// Does it.
+/// Starts or cancels the drain and, unless `--no-wait` is set, waits for it to finish.
 pub(super) async fn run(args: &DrainArgs, session: &Session) -> Result<(), Failure> {
     let broker = args.number;
     require_known(broker, session).await?;
-    // Asked once: without a quorum it takes long enough to hear that.
+    // Not retried: without a quorum, a single attempt already takes a long time to fail.
     let mut now = session.client.admin().drain_broker(broker, !args.cancel).await?;
     let first = now.held;
     if args.cancel {
         let value = json!({ "broker": broker, "state": "in use", "partitions": first });
         return session
             .output
-            .print(&value, || format!("broker {broker} stays, with {}\n", partitions(first)));
+            .print(&value, || format!("cancelled the drain: broker {broker} keeps {}\n", partitions(first)));
     }
     let bar = Progress::partitions(first);
     while now.held > 0 && !args.no_wait {
@@ -58,33 +58,33 @@ pub(super) async fn run(args: &DrainArgs, session: &Session) -> Result<(), Failu
     let state = if left == 0 { "drained" } else { "draining" };
     session.output.print(&json!({ "broker": broker, "state": state, "partitions": left }), || match left {
         0 => format!(
-            "broker {broker} holds nothing any more: stop it for good, then: cairn cluster remove-broker {broker}\n"
+            "broker {broker} is drained: stop it permanently, then run: cairn cluster remove-broker {broker}\n"
         ),
         left => format!(
-            "broker {broker} is being emptied, {} left; see: cairn cluster status\n",
+            "broker {broker} is draining, {} left; check progress with: cairn cluster status\n",
             partitions(left)
         ),
     })
 }
 
-/// Why it goes no further, once those that can go have gone.
+/// Returns a failure if all partitions that remain on the broker are stuck.
 fn standstill(now: &DrainProgress) -> Option<Failure> {
     if now.held == 0 || now.held > now.stuck {
         return None;
     }
-    let failure = refusal(&now.refused).unwrap_or_else(|| Failure::failed("some partitions cannot leave"));
-    let advice = format!("{} cannot leave, as things are", partitions(now.held));
+    let failure = refusal(&now.refused).unwrap_or_else(|| Failure::failed("some partitions cannot be moved"));
+    let advice = format!("{} cannot be moved at present", partitions(now.held));
     Some(failure.advise(advice).detail("partitions", now.held))
 }
 
-/// Whether the cluster has a broker of this number.
+/// Fails unless the cluster has a broker with this ID.
 pub(super) async fn require_known(broker: u32, session: &Session) -> Result<(), Failure> {
     let status = session.client.admin().cluster_status().await?;
     if status.brokers.iter().any(|known| known.broker_id == broker) {
         return Ok(());
     }
-    let message = format!("there is no broker {broker}");
-    Err(Failure::new(Exit::NotFound, message).advise("see all with: cairn cluster status"))
+    let message = format!("broker {broker} does not exist");
+    Err(Failure::new(Exit::NotFound, message).advise("list brokers with: cairn cluster status"))
 }
 
 fn partitions(count: u64) -> String {
@@ -97,14 +97,14 @@ mod tests {
     use cairn_client::{AdminError, PartitionOutcome};
 
     #[test]
-    fn a_drain_ends_when_only_those_are_left_that_cannot_leave() {
+    fn drain_fails_when_only_stuck_partitions_remain() {
         let refused = Some(AdminError::Unreachable("no leader".into()));
         let one = PartitionOutcome { topic: "t".into(), partition: 0, brokers: vec![], refused };
         let now = |held, stuck| DrainProgress { held, stuck, refused: vec![one.clone(); 100] };
-        assert!(standstill(&DrainProgress::default()).is_none(), "it is done");
-        assert!(standstill(&now(151, 150)).is_none(), "one can still go");
+        assert!(standstill(&DrainProgress::default()).is_none(), "the drain is complete");
+        assert!(standstill(&now(151, 150)).is_none(), "one partition can still move");
         let failure = standstill(&now(150, 150)).unwrap();
-        assert!(failure.text().contains("\n  150 partitions cannot leave"), "{}", failure.text());
+        assert!(failure.text().contains("\n  150 partitions cannot be moved"), "{}", failure.text());
         assert_eq!(failure.details["partitions"], 150);
     }
 }

@@ -1,8 +1,8 @@
-//! `cairn cluster up`: a cluster of real brokers on this machine, for development. It starts again what dies, so that a failover
-//! can be watched, and ends with Ctrl-C.
+//! `cairn cluster up`: runs a development cluster of real broker processes on this machine until Ctrl-C. It restarts
+//! brokers that exit, so that the user can watch a failover.
 //!
-//! What always holds: no broker outlives this process, however it ends. Each has a pipe of it as standard input and stops, in
-//! order, when that ends.
+//! Invariant: no broker outlives this process, however it exits. Each broker's standard input is a pipe from this
+//! process, and the broker shuts down cleanly when the pipe closes.
 
 mod broker;
 mod data;
@@ -30,31 +30,32 @@ use tokio::{
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const READY_WITHIN: Duration = Duration::from_secs(60);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Somebody who kills a broker wants to see what happens then.
+/// The restart delay. It gives a user who kills a broker time to watch the failover.
 const START_AGAIN_AFTER: Duration = Duration::from_secs(3);
-/// A broker that ends so soon is not started for ever.
+/// A broker that exits within this time of starting, `SHORT_LIVES_MAX` times in a row, is not restarted again.
 const SHORT_LIFE: Duration = Duration::from_secs(5);
 const SHORT_LIVES_MAX: u32 = 3;
 
-/// What to start.
+/// Arguments of `cluster up`.
 #[derive(Debug, Args)]
 pub(crate) struct UpArgs {
-    /// How many brokers; one, three or five of them decide
+    /// Number of brokers; the first one, three or five form the metadata quorum
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = value_parser!(u16).range(1..=9))]
     brokers: u16,
-    /// Where their data lies, and is found again next time [default: a new place, removed at the end]
+    /// Directory for the brokers' data, kept for the next run [default: a temporary directory, removed on exit]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// The first broker's port for Kafka clients; all others follow from it [default: 9092, or higher where that is in use]
+    /// Kafka port of the first broker; all other ports are derived from it [default: 9092, or a higher port if that is in
+    /// use]
     #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1024..=60_000))]
     base_port: Option<u16>,
 }
 
-/// Starts, says where, and stays until it is told to stop.
+/// Starts the brokers, prints their addresses, and supervises them until a stop signal arrives.
 pub(crate) async fn run(args: &UpArgs, output: Output) -> Result<(), Failure> {
     let mut stop = Stop::listen()?;
     let program = Program::find()?;
-    // A directory that is used again has its brokers' addresses in it.
+    // A reused data directory stores its brokers' addresses, so the ports must not change.
     let may_move = args.base_port.is_none() && args.data_dir.is_none();
     let ports = Ports::free(args.base_port, args.brokers, may_move)?;
     let data = DataDirectory::at(args.data_dir.as_deref())?;
@@ -83,7 +84,7 @@ async fn ended(brokers: &mut [Broker]) {
     }
 }
 
-/// Ctrl-C, SIGTERM, and the end of the terminal.
+/// The stop signals: SIGINT (Ctrl-C), SIGTERM and SIGHUP.
 struct Stop([tokio::signal::unix::Signal; 3]);
 
 impl Stop {
@@ -91,7 +92,7 @@ impl Stop {
         let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
         let [interrupt, terminate, hangup] = kinds.map(signal);
         let caught = |signal: std::io::Result<_>| {
-            signal.map_err(|error| Failure::failed(format!("signals cannot be caught: {error}")))
+            signal.map_err(|error| Failure::failed(format!("cannot install signal handlers: {error}")))
         };
         Ok(Self([caught(interrupt)?, caught(terminate)?, caught(hangup)?]))
     }
@@ -121,20 +122,20 @@ async fn supervise(
         for broker in brokers.iter_mut() {
             let Some(end) = broker.look()? else { continue };
             if broker.short_lives >= SHORT_LIVES_MAX {
-                return Err(Failure::failed(format!("broker {} {end}, again and again", broker.number))
+                return Err(Failure::failed(format!("broker {} repeatedly {end}", broker.number))
                     .advise(broker.last_words()));
             }
             if !output.is_json() {
                 let seconds = START_AGAIN_AFTER.as_secs();
-                let text = format!("broker {} {end}; it is started again in {seconds} s\n", broker.number);
+                let text = format!("broker {} {end}; restarting it in {seconds} s\n", broker.number);
                 print_bytes(text.as_bytes())?;
             }
         }
     }
 }
 
-/// Waits until every broker is in the cluster and passes `/readyz`, so that any one of them can be killed. Brokers that serve clients but
-/// still catch up when the time is over are no reason to end the cluster.
+/// Waits until every broker has joined the cluster and passes `/readyz`, so that any one of them can be killed. At the
+/// timeout it still succeeds if all brokers serve clients and some are only catching up.
 async fn ready(brokers: &mut [Broker], ports: &Ports) -> Result<(), Failure> {
     let clock = Stopwatch::start();
     let addresses: Vec<String> = brokers.iter().map(|broker| ports.grpc(broker.number)).collect();
@@ -191,13 +192,13 @@ fn greeting(brokers: &[Broker], ports: &Ports, data: &DataDirectory) -> String {
         // Writing into a String cannot fail.
         let _ = writeln!(text, "  broker {number}  grpc {grpc}  kafka {kafka}  http {http}");
     }
-    let kept = if data.is_kept() { "kept" } else { "removed at the end" };
+    let kept = if data.is_kept() { "kept" } else { "removed on exit" };
     let _ = writeln!(text, "  data and logs in {} ({kept})", data.path().display());
     let all: Vec<_> = brokers.iter().map(|broker| ports.grpc(broker.number)).collect();
     let _ = writeln!(
         text,
         "next, in another terminal:\n  export CAIRN_BROKER={}\n  cairn topic create hello\n  cairn verify cluster\n\
-         Ctrl-C stops them all",
+         press Ctrl-C to stop all brokers",
         all.join(",")
     );
     text

@@ -1,23 +1,23 @@
-//! `cairn cluster add-voter` and `remove-voter`: who votes on the metadata.
+//! `cairn cluster add-voter` and `remove-voter`: change the voters of the metadata quorum.
 
 use crate::{failure::Failure, moving::list, session::Session};
 use cairn_client::{BrokerStatus, QuorumDescription};
 use serde_json::{Value, json};
 
-/// Gives a broker a vote, or takes it.
+/// Adds a broker to the voters or removes it, then prints the quorum.
 pub(super) async fn change(broker: u32, add: bool, session: &Session) -> Result<(), Failure> {
     let admin = session.client.admin();
     let quorum = if add { admin.add_voter(broker).await? } else { admin.remove_voter(broker).await? };
-    // It is done: whoever does not answer now only makes the text say less.
+    // The change has succeeded. If the status request fails, the output only omits which voters are down.
     let status = admin.cluster_status().await;
     let fenced = status.map_or_else(|_unanswered| Vec::new(), |status| fenced(&status.brokers));
     session.output.print(&json(&quorum), || {
-        let what = if add { "votes now" } else { "votes no longer" };
+        let what = if add { "is now a voter" } else { "is no longer a voter" };
         format!("broker {broker} {what}\n{}", text(&quorum, &fenced))
     })
 }
 
-/// For machines.
+/// The quorum as JSON.
 pub(super) fn json(quorum: &QuorumDescription) -> Value {
     let voters = quorum
         .voters
@@ -26,28 +26,28 @@ pub(super) fn json(quorum: &QuorumDescription) -> Value {
     json!({ "leader": quorum.leader, "term": quorum.term, "voters": voters.collect::<Vec<_>>() })
 }
 
-/// Brokers that the controller takes for dead.
+/// The IDs of the brokers that the controller has fenced.
 pub(super) fn fenced(brokers: &[BrokerStatus]) -> Vec<u32> {
     brokers.iter().filter(|broker| broker.fenced).map(|broker| broker.broker_id).collect()
 }
 
-/// One line for people; how many of the voters may be away follows from their number, and from who is away already.
+/// Describes the quorum in one line, including how many more voter failures it tolerates, given the fenced voters.
 pub(super) fn text(quorum: &QuorumDescription, fenced: &[u32]) -> String {
     let voters: Vec<u32> = quorum.voters.iter().map(|voter| voter.broker_id).collect();
     let missing: Vec<u32> = voters.iter().copied().filter(|voter| fenced.contains(voter)).collect();
     let spare = (voters.len().saturating_sub(1) / 2).saturating_sub(missing.len());
     let leader = match quorum.leader {
-        Some(leader) => format!("broker {leader} leads in term {}", quorum.term),
-        None => "nobody leads".to_owned(),
+        Some(leader) => format!("leader is broker {leader} in term {}", quorum.term),
+        None => "no leader".to_owned(),
     };
     let away = match (spare, missing.is_empty()) {
-        (0, true) => "all of them are needed".to_owned(),
-        (1, true) => "one may be away".to_owned(),
-        (count, true) => format!("{count} may be away"),
-        (0, false) => format!("without {}, so all others are needed", list(&missing)),
-        (count, false) => format!("without {}, and {count} more may be away", list(&missing)),
+        (0, true) => "tolerates no failure".to_owned(),
+        (1, true) => "tolerates 1 failure".to_owned(),
+        (count, true) => format!("tolerates {count} failures"),
+        (0, false) => format!("down: {}; tolerates no more failures", list(&missing)),
+        (count, false) => format!("down: {}; tolerates {count} more", list(&missing)),
     };
-    format!("quorum: brokers {} vote ({away}), {leader}\n", list(&voters))
+    format!("quorum: voters {} ({away}), {leader}\n", list(&voters))
 }
 
 #[cfg(test)]
@@ -56,7 +56,7 @@ mod tests {
     use cairn_client::Voter;
 
     #[test]
-    fn the_text_says_how_many_may_be_away() {
+    fn text_shows_how_many_failures_the_quorum_tolerates() {
         let voter = |broker_id| Voter { broker_id, internal_address: "a:1".into() };
         let of = |voters: &[u32]| QuorumDescription {
             leader: Some(2),
@@ -66,13 +66,13 @@ mod tests {
         };
         assert_eq!(
             text(&of(&[1, 2, 3]), &[4]),
-            "quorum: brokers 1,2,3 vote (one may be away), broker 2 leads in term 7\n"
+            "quorum: voters 1,2,3 (tolerates 1 failure), leader is broker 2 in term 7\n"
         );
-        assert!(text(&of(&[2]), &[]).contains("all of them are needed"));
+        assert!(text(&of(&[2]), &[]).contains("tolerates no failure"));
         let one_less = text(&of(&[1, 2, 3]), &[3]);
-        assert!(one_less.contains("vote (without 3, so all others are needed)"), "{one_less}");
+        assert!(one_less.contains("(down: 3; tolerates no more failures)"), "{one_less}");
         let one_less = text(&of(&[1, 2, 3, 4, 5]), &[3]);
-        assert!(one_less.contains("(without 3, and 1 more may be away)"), "{one_less}");
+        assert!(one_less.contains("(down: 3; tolerates 1 more)"), "{one_less}");
         assert_eq!(json(&of(&[2]))["voters"][0]["broker_id"], 2);
     }
 }

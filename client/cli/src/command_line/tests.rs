@@ -1,4 +1,4 @@
-//! Command lines that must parse, and ones that must not.
+//! Tests of valid and invalid command lines.
 
 use super::*;
 use clap::{CommandFactory, error::ErrorKind};
@@ -13,7 +13,7 @@ fn the_definition_is_consistent() {
 }
 
 #[test]
-fn everything_that_is_documented_parses() {
+fn documented_command_lines_parse() {
     for line in [
         "topic create orders",
         "--broker h:1 topic create orders --partitions 4 --replication-factor 1 --config retention.ms=5 --config a=b=c",
@@ -53,7 +53,7 @@ fn everything_that_is_documented_parses() {
 }
 
 #[test]
-fn what_makes_no_sense_is_a_usage_error() {
+fn invalid_command_lines_are_usage_errors() {
     for line in [
         "topic create",
         "topic create t --partitions 0",
@@ -91,10 +91,10 @@ fn what_makes_no_sense_is_a_usage_error() {
 }
 
 #[test]
-fn help_and_version_are_no_errors_and_the_help_has_the_exit_codes() {
+fn help_and_version_succeed_and_help_lists_exit_codes() {
     let help = parse("--help").unwrap_err();
     assert_eq!(help.kind(), ErrorKind::DisplayHelp);
-    assert!(help.to_string().contains("141  the reader of standard output went away"));
+    assert!(help.to_string().contains("141  standard output was closed"));
     assert_eq!(parse("--version").unwrap_err().kind(), ErrorKind::DisplayVersion);
     assert_eq!(parse("--version").unwrap_err().exit_code(), 0);
 }
@@ -107,7 +107,7 @@ fn brokers_may_be_repeated_or_separated_by_commas() {
 }
 
 #[test]
-fn the_wish_for_json_is_seen_in_a_line_that_does_not_parse() {
+fn json_output_flag_is_detected_in_an_invalid_command_line() {
     let asks = |line: &str| asks_for_json(line.split_whitespace().map(str::to_owned));
     assert!(asks("topic creat --output json"));
     assert!(asks("topic creat --output=json"));

@@ -1,15 +1,15 @@
-//! `cairn consume --group`: prints the share of a group's member. What is committed was written out before, so that nothing is
-//! lost between the two: after a crash the last records may be printed twice.
+//! `cairn consume --group`: prints the records of the partitions assigned to this group member. Offsets are committed
+//! only after their records are flushed, so no record is lost. After a crash, the last records may be printed twice.
 
 use super::{BUFFER_BYTES, ConsumeArgs, ready_now, render::Renderer, write_out};
 use crate::{closed_pipe, failure::Failure, session::Session, start::Start, stopwatch::Stopwatch};
 use cairn_client::{ConsumeError, ConsumedRecord, GroupConsumer, GroupError, GroupEvent, OffsetReset};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-/// What is written out is committed so often while records keep coming.
+/// How often flushed records are committed while records keep arriving.
 const COMMIT_EVERY: Duration = Duration::from_secs(1);
 
-/// Prints until there is a reason to stop, and leaves the group.
+/// Prints records until a stop condition is met, then leaves the group.
 pub(super) async fn run(args: &ConsumeArgs, group: &str, session: &Session) -> Result<(), Failure> {
     let mut consumer = session.client.consumer().group(group).topics([&args.topic]).manual_commit();
     consumer = consumer.offset_reset(match args.from {
@@ -44,7 +44,7 @@ pub(super) async fn run(args: &ConsumeArgs, group: &str, session: &Session) -> R
     if !has_reader {
         printer.forget();
     }
-    // What came before the failure is printed before the failure, and committed if it could be printed.
+    // Flush the records that arrived before a failure, and commit them if the flush succeeds.
     let written = printer.write_out();
     let committed = printer.commit().await;
     let closed = printer.consumer.close().await.map_err(Failure::from);
@@ -54,16 +54,16 @@ pub(super) async fn run(args: &ConsumeArgs, group: &str, session: &Session) -> R
 struct Printer {
     consumer: GroupConsumer,
     renderer: Renderer,
-    /// How many more records; `None` for any number.
+    /// The number of records left to print; `None` means no limit.
     left: Option<u64>,
     buffer: Vec<u8>,
-    /// Behind the last record in the buffer or written out, and not committed yet, of each partition.
+    /// For each partition, the uncommitted offset after the last buffered or flushed record.
     printed: BTreeMap<(Arc<str>, u32), i64>,
     since_commit: Stopwatch,
 }
 
 impl Printer {
-    /// Prints what is collected.
+    /// Flushes the buffer. If that fails, discards the uncommitted offsets.
     fn write_out(&mut self) -> Result<(), Failure> {
         let written = write_out(&mut self.buffer);
         if written.is_err() {
@@ -72,7 +72,7 @@ impl Printer {
         written
     }
 
-    /// Nobody has seen the last records: they stay with the group, which reads them again.
+    /// Discards the buffer and the uncommitted offsets, so that the group reads those records again.
     fn forget(&mut self) {
         self.buffer.clear();
         self.printed.clear();
@@ -108,14 +108,14 @@ impl Printer {
                 if self.since_commit.elapsed() >= COMMIT_EVERY {
                     self.commit().await?;
                 }
-                // Ctrl-C must be heard however fast the records come.
+                // Yield so that Ctrl-C is handled even if records are always ready.
                 tokio::task::yield_now().await;
             }
         }
         Ok(())
     }
 
-    /// The next event; `None` if it was time to commit before one came.
+    /// Returns the next event, or commits and returns `None` if the commit interval expires first.
     async fn next_or_commit(&mut self) -> Result<Option<Option<Result<GroupEvent, ConsumeError>>>, Failure> {
         if self.printed.is_empty() {
             return Ok(Some(self.consumer.next_event().await));
@@ -136,7 +136,7 @@ impl Printer {
         Ok(())
     }
 
-    /// Commits what is written out. Partitions that are another member's by now are read again there.
+    /// Commits the flushed records. If a partition has moved to another member, that member reads them again.
     async fn commit(&mut self) -> Result<(), Failure> {
         self.since_commit = Stopwatch::start();
         let printed = std::mem::take(&mut self.printed);

@@ -1,4 +1,4 @@
-//! One consumed record as bytes: by the template for people, as one JSON object a line for machines.
+//! Renders a consumed record with a template, or as one line of JSON.
 
 use crate::{
     failure::Failure,
@@ -12,14 +12,14 @@ use serde::{Serialize, Serializer, ser::SerializeSeq};
 /// How records are printed.
 #[derive(Debug)]
 pub(super) enum Renderer {
-    /// By a template.
+    /// With a `--format` template.
     Template(Template),
     /// As JSON.
     Json,
 }
 
 impl Renderer {
-    /// JSON if that is wanted, else the template, else the value and a newline.
+    /// Uses JSON if the output format is JSON, otherwise the template. The default template is the value and a newline.
     pub(super) fn new(output: Output, template: Option<Template>) -> Self {
         if output.is_json() {
             Self::Json
@@ -55,13 +55,13 @@ impl Renderer {
     }
 }
 
-/// A record as machines read it: bytes are base64, a null stays a null.
+/// The JSON form of a record. Bytes are base64-encoded, and null stays null.
 #[derive(Serialize)]
 struct JsonRecord<'a> {
     topic: &'a str,
     partition: u32,
     offset: i64,
-    /// Milliseconds since 1970; null for none.
+    /// Milliseconds since the Unix epoch; null if the record has no timestamp.
     timestamp: Option<i64>,
     #[serde(serialize_with = "base64")]
     key: Option<&'a [u8]>,
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_is_the_value_as_it_is_and_a_newline() {
+    fn default_output_is_the_raw_value_and_a_newline() {
         let mut line = Vec::new();
         let renderer = Renderer::new(Output::new(OutputFormat::Table), None);
         renderer.render(&record(), &mut line).unwrap();

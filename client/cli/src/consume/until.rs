@@ -1,39 +1,40 @@
-//! When `consume` has printed enough: so many records, or everything up to the ends that the partitions had at the start.
+//! The stop conditions of `consume`: a record count, or the end offsets that the partitions had at startup.
 
 use std::collections::BTreeMap;
 
-/// What is still wanted.
+/// Tracks what is left to print.
 #[derive(Debug)]
 pub(super) struct Until {
-    /// How many more records; `None` for any number.
+    /// The number of records left to print; `None` means no limit.
     records_left: Option<u64>,
-    /// The exclusive ends of the partitions that have not reached theirs; `None` to follow for ever.
+    /// The exclusive end offsets of unfinished partitions; `None` means follow indefinitely.
     ends: Option<BTreeMap<u32, i64>>,
 }
 
 impl Until {
-    /// So many records at most.
+    /// Stops after `count` records, if given.
     pub(super) fn records(count: Option<u64>) -> Self {
         Self { records_left: count, ends: None }
     }
 
-    /// Also ends once every partition, counted from `first`, has reached its end.
+    /// Also stops once every partition has reached its end. `ends` holds the end offsets of consecutive partitions from
+    /// `first`.
     pub(super) fn ends(mut self, first: u32, ends: impl Iterator<Item = i64>) -> Self {
         self.ends = Some((first..).zip(ends).collect());
         self
     }
 
-    /// Whether nothing more is wanted.
+    /// Returns whether a stop condition is met.
     pub(super) fn is_done(&self) -> bool {
         self.records_left == Some(0) || self.ends.as_ref().is_some_and(BTreeMap::is_empty)
     }
 
-    /// The first offset of the partition that is not wanted.
+    /// The first offset of the partition that must not be printed.
     pub(super) fn end_of(&self, partition: u32) -> i64 {
         self.ends.as_ref().map_or(i64::MAX, |ends| ends.get(&partition).copied().unwrap_or(0))
     }
 
-    /// Whether one more record is wanted, which then counts.
+    /// Counts one record against the limit. Returns `false` if the limit is already reached.
     pub(super) fn take_record(&mut self) -> bool {
         match &mut self.records_left {
             None => true,
@@ -45,7 +46,7 @@ impl Until {
         }
     }
 
-    /// The partition is read up to this offset.
+    /// Records that the partition has been read up to this offset.
     pub(super) fn reached(&mut self, partition: u32, offset: i64) {
         if let Some(ends) = &mut self.ends
             && ends.get(&partition).is_some_and(|end| offset >= *end)
@@ -60,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_count_is_used_up() {
+    fn stops_after_the_record_count() {
         let mut until = Until::records(Some(2));
         assert!(!until.is_done());
         assert!(until.take_record() && until.take_record());
@@ -79,11 +80,11 @@ mod tests {
         assert!(!until.is_done());
         until.reached(3, 12);
         assert!(until.is_done());
-        assert_eq!(until.end_of(3), 0, "nothing more is wanted of it");
+        assert_eq!(until.end_of(3), 0, "a finished partition prints no more");
     }
 
     #[test]
-    fn without_limits_it_goes_on() {
+    fn never_stops_without_limits() {
         let mut until = Until::records(None);
         until.reached(0, i64::MAX);
         assert!(until.take_record() && !until.is_done());

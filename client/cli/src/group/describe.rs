@@ -1,4 +1,4 @@
-//! `cairn group describe`: one group with its members and how far it is behind.
+//! `cairn group describe`: shows a group's members and lag.
 
 use super::{kind, summary_json};
 use crate::{
@@ -17,7 +17,7 @@ pub(super) async fn run(name: &str, session: &Session) -> Result<(), Failure> {
     session.output.print(&json(&group, &lags), || text(&group, &lags))
 }
 
-/// Who has a partition.
+/// The member that the partition is assigned to.
 fn reader<'a>(group: &'a GroupDescription, lag: &GroupLag) -> Option<&'a GroupMember> {
     let has = |member: &&GroupMember| {
         member.partitions.iter().any(|(topic, partition)| *topic == lag.topic && *partition == lag.partition)
@@ -42,7 +42,7 @@ fn text(group: &GroupDescription, lags: &[GroupLag]) -> String {
     }
     text.push('\n');
     if lags.is_empty() {
-        text.push_str("nothing is committed, and no partition is assigned\n");
+        text.push_str("no committed offsets and no assigned partitions\n");
         return text;
     }
     text.push_str(&partitions(group, lags));
@@ -96,7 +96,7 @@ fn partitions(group: &GroupDescription, lags: &[GroupLag]) -> String {
     format!("{}\n{}\n{}", table.render(), in_all(lags), cuts(lags))
 }
 
-/// One line over all partitions. It says nothing of what nobody could say.
+/// Summarizes the lag of all partitions in one line. Partitions whose end is unknown never count as caught up.
 fn in_all(lags: &[GroupLag]) -> String {
     let records: u64 = lags.iter().filter_map(|lag| lag.records).sum();
     let longest = lags.iter().filter_map(|lag| lag.behind).max().unwrap_or_default();
@@ -106,32 +106,32 @@ fn in_all(lags: &[GroupLag]) -> String {
     if silent == 0 || lags.iter().any(|lag| lag.records.is_some()) {
         said.push(match (records, uncommitted) {
             (0, 0) => "caught up".to_owned(),
-            (0, _) => "caught up where it has committed".to_owned(),
+            (0, _) => "caught up in partitions with a committed offset".to_owned(),
             _ => format!("{} behind, at most {}", table::counted(records, "record"), behind(longest)),
         });
     }
     if uncommitted > 0 {
         let records = table::counted(uncommitted, "record");
-        said.push(format!("{records} in partitions where it has committed nothing"));
+        said.push(format!("{records} in partitions without a committed offset"));
     }
     if silent > 0 {
         let partitions = table::counted(u64::try_from(silent).unwrap_or(u64::MAX), "partition");
-        said.push(format!("not known of {partitions} without a leader that could be asked"));
+        said.push(format!("lag unknown for {partitions} without a reachable leader"));
     }
     said.join("; ")
 }
 
-/// Where a partition ends, if its leader could say.
+/// The partition's end offset, if its leader responded.
 fn end(lag: &GroupLag) -> Option<i64> {
     Some(lag.end).filter(|offset| *offset >= 0)
 }
 
-/// Where records that the group had read are gone.
+/// Prints a line for each partition whose log was truncated below the group's committed offset.
 fn cuts(lags: &[GroupLag]) -> String {
     let cuts = lags.iter().filter_map(|lag| Some((lag, lag.cut_at?, lag.committed?)));
     let line = |(lag, cut_at, committed): (&GroupLag, i64, i64)| {
         format!(
-            "{}/{} has lost records from {cut_at} on, which the group had read to {committed}: it goes on at {cut_at}\n",
+            "{}/{} lost records from offset {cut_at}, below the committed offset {committed}: the group resumes at {cut_at}\n",
             table::printable(&lag.topic),
             lag.partition
         )
@@ -139,7 +139,8 @@ fn cuts(lags: &[GroupLag]) -> String {
     cuts.map(line).collect()
 }
 
-/// Records in partitions where the group has committed nothing: whether it will read them is up to its consumers.
+/// Counts the records in partitions without a committed offset. The consumers' reset policy decides whether the group
+/// reads them.
 fn uncommitted(lags: &[GroupLag]) -> u64 {
     let unread = lags.iter().filter(|lag| lag.committed.is_none());
     unread.map(|lag| lag.end.saturating_sub(lag.start).max(0).unsigned_abs()).sum()
@@ -240,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn people_see_members_and_how_far_they_are_behind() {
+    fn text_shows_members_and_lag() {
         let text = text(&group(), &lags());
         let expected = "group 'billing': native, Stable, 1 member, epoch 3, coordinated by broker 0\n\n\
             MEMBER  INSTANCE  CLIENT  HOST       PARTITIONS\n\
@@ -248,39 +249,40 @@ mod tests {
             TOPIC   PARTITION  COMMITTED  END  LAG  BEHIND  MEMBER\n\
             orders          0          7   10    3   1m 1s  m-1\n\
             orders          1          -   10    -       -  m-1\n\n\
-            3 records behind, at most 1m 1s; 10 records in partitions where it has committed nothing\n";
+            3 records behind, at most 1m 1s; 10 records in partitions without a committed offset\n";
         assert_eq!(text, expected);
     }
 
     #[test]
-    fn a_log_that_was_cut_off_is_told() {
+    fn truncated_log_is_reported() {
         let mut lags = lags();
         lags[0].cut_at = Some(4);
         let text = text(&group(), &lags);
-        let told = "orders/0 has lost records from 4 on, which the group had read to 7: it goes on at 4\n";
+        let told =
+            "orders/0 lost records from offset 4, below the committed offset 7: the group resumes at 4\n";
         assert!(text.ends_with(told), "{text}");
     }
 
     #[test]
-    fn what_nobody_could_say_is_not_called_caught_up() {
+    fn unknown_lag_is_not_reported_as_caught_up() {
         let mut lags = lags();
         let silent = GroupLag { start: -1, end: -1, records: None, behind: None, ..lags[0].clone() };
         lags[0] = GroupLag { records: Some(0), behind: None, end: 7, ..lags[0].clone() };
         lags[1] = silent;
         let text = text(&group(), &lags);
-        let told = "\ncaught up; not known of 1 partition without a leader that could be asked\n";
+        let told = "\ncaught up; lag unknown for 1 partition without a reachable leader\n";
         assert!(text.ends_with(told), "{text}");
         assert_eq!(json(&group(), &lags)["partitions"][1]["end"], Value::Null);
         lags[0] = lags[1].clone();
-        assert_eq!(in_all(&lags), "not known of 2 partitions without a leader that could be asked");
-        // Whoever has committed nothing in the others has not caught up either.
+        assert_eq!(in_all(&lags), "lag unknown for 2 partitions without a reachable leader");
+        // A group without committed offsets in the other partitions has not caught up either.
         lags[0] = GroupLag { committed: None, start: 0, end: 4, ..lags[0].clone() };
-        let told = "4 records in partitions where it has committed nothing; not known of 1 partition";
+        let told = "4 records in partitions without a committed offset; lag unknown for 1 partition";
         assert!(in_all(&lags).starts_with(told), "{}", in_all(&lags));
     }
 
     #[test]
-    fn machines_see_numbers_and_nulls() {
+    fn json_has_numbers_and_nulls() {
         let value = json(&group(), &lags());
         assert_eq!(value["partitions"][0]["lag_records"], 3);
         assert_eq!(value["partitions"][0]["lag_ms"], 61_000);

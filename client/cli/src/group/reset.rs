@@ -1,4 +1,5 @@
-//! `cairn group reset-offsets`: where a group shall go on, from its position, the log's ends, or a time.
+//! `cairn group reset-offsets`: sets a group's committed offsets to an absolute or relative offset, an end of the log, or
+//! a time.
 
 use crate::{
     exit::Exit,
@@ -12,35 +13,35 @@ use clap::Args;
 use serde_json::json;
 use std::{collections::BTreeMap, str::FromStr, time::SystemTime};
 
-/// Where a group shall go on.
+/// Arguments of `group reset-offsets`.
 #[derive(Debug, Args)]
 pub(crate) struct ResetArgs {
-    /// The group's name; it must have no members
+    /// Group name; the group must have no active members
     name: String,
-    /// The topic
+    /// Topic whose offsets to reset
     #[arg(long)]
     topic: String,
-    /// Only this partition
+    /// Reset only this partition [default: all]
     #[arg(long, value_name = "P")]
     partition: Option<u32>,
-    /// Where in each partition; +N and -N count from where the group is, 2h is the first record of the last two hours (s, m,
-    /// h, d). What lies beyond an end of the log is that end
+    /// New position in each partition. +N and -N are relative to the committed offset. A duration (s, m, h, d) goes back
+    /// from now: 2h is the first record of the last two hours. Positions outside the log are clamped to its start or end
     #[arg(long, value_name = "beginning|end|OFFSET|-N|+N|@RFC3339|DURATION", allow_hyphen_values = true)]
     to: Target,
-    /// Only say what would be done
+    /// Print the new offsets without committing them
     #[arg(long)]
     dry_run: bool,
 }
 
-/// A place, meant for each partition by itself.
+/// The value of `--to`. It is resolved separately for each partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Target {
     Beginning,
     End,
     Offset(i64),
-    /// From where the group is.
+    /// Relative to the committed offset.
     Shift(i64),
-    /// Milliseconds since 1970.
+    /// Milliseconds since the Unix epoch.
     Time(i64),
     /// Milliseconds before now.
     Ago(i64),
@@ -78,14 +79,14 @@ impl FromStr for Target {
             },
         };
         known.ok_or_else(|| {
-            "expected beginning, end, an offset like 42, +N or -N records from where the group is, @ and a timestamp like \
+            "expected beginning, end, an offset like 42, +N or -N relative to the committed offset, @ and a timestamp like \
              @2026-01-31T09:30:00Z, or a duration like 2h"
                 .into()
         })
     }
 }
 
-/// One partition with where it was and where it shall be.
+/// The old and new committed offset of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Move {
     partition: u32,
@@ -123,7 +124,8 @@ pub(super) async fn run(args: &ResetArgs, session: &Session) -> Result<(), Failu
     session.output.print(&(), || text(args, &moves))
 }
 
-/// Where the group is, by partition; it may be a new one. Refused here already while it has members, also for a dry run.
+/// Returns the group's committed offsets by partition, or none if the group does not exist yet. Fails if the group has
+/// members, so that a dry run fails in the same way as a real reset.
 async fn committed(args: &ResetArgs, session: &Session) -> Result<BTreeMap<u32, i64>, Failure> {
     let group = match session.client.admin().describe_group(&args.name).await {
         Ok(group) => group,
@@ -171,10 +173,12 @@ async fn moves(
 }
 
 fn nothing_committed(args: &ResetArgs, partition: u32) -> Failure {
-    let message =
-        format!("group '{}' has committed nothing for partition {partition} of '{}'", args.name, args.topic);
+    let message = format!(
+        "group '{}' has no committed offset for partition {partition} of '{}'",
+        args.name, args.topic
+    );
     Failure::new(Exit::NotFound, message)
-        .advise("count from somewhere else: beginning, end, an offset, or a time")
+        .advise("+N and -N need a committed offset: use beginning, end, an offset or a time instead")
         .detail("partition", partition)
 }
 
@@ -190,7 +194,7 @@ fn text(args: &ResetArgs, moves: &[Move]) -> String {
         let from = one.from.map_or_else(|| "-".to_owned(), |offset| offset.to_string());
         table.row([one.partition.to_string(), from, one.to.to_string()]);
     }
-    let done = if args.dry_run { "would go on" } else { "goes on" };
+    let done = if args.dry_run { "would resume" } else { "will resume" };
     format!("group '{}' {done} in topic '{}' at:\n{}", args.name, args.topic, table.render())
 }
 
@@ -199,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_form() {
+    fn every_form_parses() {
         assert_eq!("beginning".parse(), Ok(Target::Beginning));
         assert_eq!("end".parse(), Ok(Target::End));
         assert_eq!("42".parse(), Ok(Target::Offset(42)));
@@ -212,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_say_what_would_do() {
+    fn parse_errors_list_the_valid_forms() {
         for text in ["", "-", "+", "--1", "1.5", "h", "2w", "-2h", "9999999999999999999", "é"] {
             assert!(text.parse::<Target>().unwrap_err().contains("beginning"), "{text}");
         }

@@ -1,49 +1,48 @@
-//! What must never be seen, by the names that are usual for it, and a sentence for people.
+//! The anomalies that the checker detects, with their conventional names and descriptions.
 
 use super::RecordId;
 use std::fmt;
 
-/// A place in a topic: partition and offset.
+/// A position in a topic: partition and offset.
 pub type Place = (u32, i64);
 
-/// Something that was not allowed to happen.
+/// A violation of Cairn's guarantees.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
     missing_docs,
-    reason = "the fields are named after what they are; each sentence below uses all of them"
+    reason = "the field names are self-explanatory, and each variant's message uses all of them"
 )]
 pub enum Anomaly {
-    /// Acknowledged, and a reader went past its offset without being given it.
+    /// A record was acknowledged, but a consumer passed its offset without receiving it.
     LostWrite { id: RecordId, acknowledged: Place },
-    /// Acknowledged, and no reader ever got as far as its offset.
+    /// A record was acknowledged, but no consumer reached its offset.
     Unseen { id: RecordId, acknowledged: Place },
-    /// One record at two places.
+    /// One record is stored at two positions.
     Duplicate { id: RecordId, first: Place, second: Place },
-    /// One place, two records: given out at different times, acknowledged twice, or acknowledged and not the one there.
-    /// `None` is a record of nobody.
+    /// Two different records were read from or acknowledged at the same position. `None` is an unrecognized record.
     InconsistentOffset { place: Place, ids: [Option<RecordId>; 2] },
-    /// The producer was told that it is certainly not in the log, and it is.
+    /// A record is in the log although the producer reported that it was definitely not written.
     AbortedRead { id: RecordId, place: Place },
-    /// Given out although it lay beyond the end that was told as committed with it.
+    /// A consumer received a record at or above the high watermark that came with it.
     PrecommittedRead { consumer: u32, place: Place, end: i64 },
-    /// A consumer jumped over offsets that hold a record. The group's members count as one consumer.
+    /// A consumer skipped offsets that hold records. The group's members count as one consumer.
     PollSkip { consumer: u32, after: Place, next: Place },
-    /// A consumer was given an offset at or below the one before.
+    /// A consumer received an offset at or below the previous one.
     NonMonotonicPoll { consumer: u32, after: Place, next: Place },
-    /// A producer's records of one partition do not lie in the order of their sends.
+    /// A producer's records are stored in a partition in a different order than they were sent.
     NonMonotonicSend { earlier: (RecordId, Place), later: (RecordId, Place) },
-    /// Seen, and never sent, or not with these bytes.
+    /// A consumer received a record that was never sent, or whose bytes differ from those sent.
     Phantom { place: Place, id: Option<RecordId> },
-    /// Not in the partition that was asked for, or not in the one where its key's records are.
+    /// A record is not in the requested partition, or not in the same partition as the other records with its key.
     Misrouted { id: RecordId, place: Place, wanted: u32 },
-    /// The end of a partition was told to be lower than what the same client knew before.
+    /// A broker reported a lower high watermark than the same client had already seen.
     EndRegress { partition: u32, known: i64, told: i64 },
-    /// A group went on below what it had committed.
+    /// A group resumed below its committed offset.
     CommitRegress { partition: u32, known: i64, told: i64 },
 }
 
 impl Anomaly {
-    /// Its name in reports.
+    /// The anomaly's name in reports.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
@@ -74,17 +73,21 @@ impl fmt::Display for At {
 }
 
 fn named(id: Option<RecordId>) -> String {
-    id.map_or_else(|| "a record of nobody".into(), |id| id.to_string())
+    id.map_or_else(|| "an unrecognized record".into(), |id| id.to_string())
 }
 
 impl fmt::Display for Anomaly {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::LostWrite { id, acknowledged } => {
-                write!(f, "{id} was acknowledged at {} and is not there", At(*acknowledged))
+                write!(f, "{id} was acknowledged at {} but is missing", At(*acknowledged))
             }
             Self::Unseen { id, acknowledged } => {
-                write!(f, "{id} was acknowledged at {}, and no reader got that far", At(*acknowledged))
+                write!(
+                    f,
+                    "{id} was acknowledged at {}, but no consumer reached that offset",
+                    At(*acknowledged)
+                )
             }
             Self::Duplicate { id, first, second } => {
                 write!(f, "{id} is at {} and at {}", At(*first), At(*second))
@@ -93,40 +96,39 @@ impl fmt::Display for Anomaly {
                 write!(f, "{} holds {}, and also {}", At(*place), named(*one), named(*other))
             }
             Self::AbortedRead { id, place } => {
-                write!(f, "{id} was refused as certainly not written, and is at {}", At(*place))
+                write!(f, "{id} was reported as not written, but is at {}", At(*place))
             }
             Self::PrecommittedRead { consumer, place, end } => {
-                write!(
-                    f,
-                    "consumer {consumer} was given {} while {end} was the end of what is committed",
-                    At(*place)
-                )
+                write!(f, "consumer {consumer} received {} while the high watermark was {end}", At(*place))
             }
             Self::PollSkip { consumer, after, next } => {
                 write!(f, "consumer {consumer} went from {} to {} and skipped records", At(*after), At(*next))
             }
             Self::NonMonotonicPoll { consumer, after, next } => {
-                write!(f, "consumer {consumer} was given {} after {}", At(*next), At(*after))
+                write!(f, "consumer {consumer} received {} after {}", At(*next), At(*after))
             }
             Self::NonMonotonicSend { earlier, later } => {
                 let (earlier, later) = ((earlier.0, At(earlier.1)), (later.0, At(later.1)));
                 write!(
                     f,
-                    "{} is at {}, behind {} at {}, which was sent later",
+                    "{} is at {}, after {} at {}, which was sent later",
                     earlier.0, earlier.1, later.0, later.1
                 )
             }
             Self::Phantom { place, id } => {
-                write!(f, "{} holds {}, which was never sent like this", At(*place), named(*id))
+                write!(f, "{} holds {}, which was never sent with these bytes", At(*place), named(*id))
             }
             Self::Misrouted { id, place, wanted } => {
-                write!(f, "{id} is at {} and belongs to partition {wanted}", At(*place))
+                write!(f, "{id} is at {} but belongs in partition {wanted}", At(*place))
             }
             Self::EndRegress { partition, known, told } => {
-                write!(f, "the end of partition {partition} was {known}, and then told to be {told}")
+                write!(f, "the high watermark of partition {partition} went back from {known} to {told}")
             }
             Self::CommitRegress { partition, known, told } => {
-                write!(f, "the group had committed {known} of partition {partition}, and went on at {told}")
+                write!(
+                    f,
+                    "the group committed offset {known} of partition {partition}, but resumed at {told}"
+                )
             }
         }
     }

@@ -1,7 +1,8 @@
-//! Says what of a recorded history was not allowed to happen. Pure: the same history gives the same answer.
+//! Finds the anomalies in a recorded history. Deterministic, and does no I/O.
 //!
-//! Everything is sorted once by place, and then walked: millions of records take seconds. Without transactions and compaction a
-//! log has no gaps, so what was seen or acknowledged between two offsets that a consumer was given one after the other was skipped.
+//! The checker sorts all records by position once and then scans them, so millions of records take seconds. A log without
+//! transactions or compaction has no gaps, so a consumer skipped any record that is known to lie between two offsets that
+//! it received consecutively.
 
 mod contents;
 mod reads;
@@ -9,10 +10,10 @@ mod reads;
 use super::{Anomaly, Answer, History, Outcome, Place, RecordId, Send};
 use std::collections::HashMap;
 
-/// Every anomaly of a history, each once. Empty: nothing is wrong with it.
+/// Returns each anomaly in the history once. An empty result means that the history is valid.
 ///
 /// # Panics
-/// The history itself is wrong: two sends have the same id.
+/// If two sends have the same ID, which means that the history was recorded incorrectly.
 #[must_use]
 pub fn check(history: &History) -> Vec<Anomaly> {
     let known = Known::of(history);
@@ -39,7 +40,7 @@ pub fn check(history: &History) -> Vec<Anomaly> {
     anomalies
 }
 
-/// That a record is at a place, by an acknowledgement or because somebody was given it.
+/// Evidence that a record is at a position: an acknowledgement, a read, or both.
 #[derive(Clone, Copy, Debug)]
 struct Fact {
     place: Place,
@@ -48,11 +49,11 @@ struct Fact {
     is_seen: bool,
 }
 
-/// The history, arranged by record and by place.
+/// The history, indexed by record and by position.
 struct Known {
-    /// By id.
+    /// Sorted by ID.
     sends: Vec<Send>,
-    /// By place, then id, each once.
+    /// Sorted by position, then ID, without duplicates.
     facts: Vec<Fact>,
 }
 
@@ -61,7 +62,7 @@ impl Known {
         let mut sends = history.sends.clone();
         sends.sort_by_key(|send| send.id);
         let twice = sends.windows(2).find(|pair| matches!(pair, [one, other] if one.id == other.id));
-        assert!(twice.is_none(), "the history itself is wrong: two sends of {twice:?}");
+        assert!(twice.is_none(), "invalid history: two sends have the same ID: {twice:?}");
         let acknowledged = history.sends.iter().filter_map(|send| match send.outcome {
             Outcome::Acknowledged { partition, offset } => Some(Fact {
                 place: (partition, offset),
@@ -80,7 +81,7 @@ impl Known {
             })
         });
         let mut facts: Vec<Fact> = acknowledged.chain(seen).collect();
-        // Stable: it uses that each consumer saw its records in order.
+        // The stable sort takes advantage of each consumer's records already being in order.
         facts.sort_by_key(|fact| (fact.place, fact.id));
         facts.dedup_by(|next, kept| {
             let same = (next.place, next.id) == (kept.place, kept.id);
@@ -98,13 +99,13 @@ impl Known {
         self.sends.get(index)
     }
 
-    /// Whether any record lies in a partition from one offset up to another, exclusive.
+    /// Returns whether the partition has a known record in `from..to`.
     fn any_between(&self, partition: u32, from: i64, to: i64) -> bool {
         let first = self.facts.partition_point(|fact| fact.place < (partition, from));
         self.facts.get(first).is_some_and(|fact| fact.place < (partition, to))
     }
 
-    /// Up to where each partition was read by anybody.
+    /// The highest position that any consumer reached in each partition.
     fn read_to(history: &History) -> HashMap<u32, i64> {
         let mut ends: HashMap<u32, i64> = HashMap::new();
         for reading in &history.readings {

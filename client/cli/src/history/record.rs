@@ -1,14 +1,14 @@
-//! How a record says what it is: its value begins with its producer's number and its own, followed by filling that both of
-//! them determine, so that a single wrong byte shows.
+//! Self-identifying records. A value starts with the producer number and sequence number, followed by padding derived
+//! from both, so that a single wrong byte is detectable.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-/// Who sent a record, and its number among that producer's sends, which rises in the order of sending.
+/// Identifies a record by its producer and its sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RecordId {
-    /// The producer.
+    /// The producer's number.
     pub producer: u32,
-    /// Its number there.
+    /// The sequence number, which increases with each send of this producer.
     pub number: u32,
 }
 
@@ -33,7 +33,7 @@ pub fn value_of(id: RecordId, bytes: usize) -> Vec<u8> {
     value
 }
 
-/// What a value says about itself; `None` if it is not one of [`value_of`].
+/// Returns the ID stored in a value, or `None` if [`value_of`] did not generate the value.
 #[must_use]
 pub fn identify(value: &[u8]) -> Option<RecordId> {
     let mut parts = value.splitn(3, |byte| *byte == b'/');
@@ -42,7 +42,7 @@ pub fn identify(value: &[u8]) -> Option<RecordId> {
     (value_of(id, value.len()).get(..value.len())? == value).then_some(id)
 }
 
-/// Of all that a record carries. Two different records have the same one with a chance of 2⁻⁶⁴.
+/// Hashes a record's key and value. Two different records collide with probability 2⁻⁶⁴.
 #[must_use]
 pub fn digest(key: Option<&[u8]>, value: Option<&[u8]>) -> u64 {
     let mut hasher = DefaultHasher::new();

@@ -1,5 +1,5 @@
-//! Records a history while it happens, from many tasks. What one client was told is remembered as what it knows: no later
-//! answer to the same client may lie below it.
+//! Records a history from concurrent tasks. It tracks the highest offsets that each client has seen, because later
+//! responses to the same client must not be lower.
 
 use super::{Answer, History, Outcome, Reading, RecordId, Route, Send};
 use parking_lot::Mutex;
@@ -22,7 +22,7 @@ pub struct Recorder {
     committed: Arc<Mutex<HashMap<u32, i64>>>,
 }
 
-/// A send whose outcome is to be told.
+/// Identifies a send whose outcome has not been recorded yet.
 #[derive(Clone, Copy, Debug)]
 #[must_use = "a send without an outcome stays unknown"]
 pub struct SendHandle(usize);
@@ -38,20 +38,20 @@ fn known(offsets: &Mutex<HashMap<u32, i64>>, partition: u32) -> i64 {
 }
 
 impl Recorder {
-    /// For a client with connections of its own: it shares the history, and not what the first one was told.
+    /// Returns a recorder for a client with its own connections. It shares the history but not the known end offsets.
     #[must_use]
     pub fn for_another_client(&self) -> Self {
         Self { ends: Arc::default(), ..self.clone() }
     }
 
-    /// Notes a send just before it happens; until its outcome is told it is unknown.
+    /// Records a send just before it happens. Its outcome is unknown until [`Self::resolved`] is called.
     pub fn sending(&self, id: RecordId, route: Route, digest: u64) -> SendHandle {
         let mut history = self.history.lock();
         history.sends.push(Send { id, route, digest, outcome: Outcome::Unknown });
         SendHandle(history.sends.len() - 1)
     }
 
-    /// Tells what became of it.
+    /// Records the outcome of a send.
     pub fn resolved(&self, send: SendHandle, outcome: Outcome) {
         if let Outcome::Acknowledged { partition, offset } = outcome {
             self.acknowledged.fetch_add(1, Ordering::Relaxed);
@@ -73,19 +73,20 @@ impl Recorder {
         self.history.lock().readings.push(reading);
     }
 
-    /// What this client knows of a partition's end: to be asked for before a broker is asked.
+    /// The highest end offset that this client has seen for a partition. Call this before sending the request to a
+    /// broker.
     #[must_use]
     pub fn known_end(&self, partition: u32) -> i64 {
         known(&self.ends, partition)
     }
 
-    /// A broker told where a partition ends, and this is what was known before it was asked.
+    /// Records the end offset that a broker reported, together with the one known before the request.
     pub fn end_told(&self, partition: u32, known: i64, told: i64) {
         raise(&self.ends, partition, told);
         self.history.lock().ends.push(Answer { partition, known, told });
     }
 
-    /// The group's commit of this offset succeeded.
+    /// Records that the group committed this offset.
     pub fn committed(&self, partition: u32, offset: i64) {
         raise(&self.committed, partition, offset);
     }
@@ -96,19 +97,19 @@ impl Recorder {
         known(&self.committed, partition)
     }
 
-    /// A member of the group begins here, because that is what is committed.
+    /// Records that a group member resumed from this committed offset.
     pub fn resumed(&self, partition: u32, told: i64) {
         let known = self.known_commit(partition);
         self.history.lock().resumed.push(Answer { partition, known, told });
     }
 
-    /// All of it.
+    /// Returns a copy of the history.
     #[must_use]
     pub fn history(&self) -> History {
         self.history.lock().clone()
     }
 
-    /// All of it, without a copy; it begins anew.
+    /// Returns the history without copying it, and leaves an empty one.
     #[must_use]
     pub fn take(&self) -> History {
         std::mem::take(&mut self.history.lock())

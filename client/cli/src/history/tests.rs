@@ -1,5 +1,5 @@
-//! The checker finds each anomaly when it is planted into a good history, and nothing else then; it finds nothing in the good
-//! one; what is indeterminate may go either way; and millions of records take seconds.
+//! Checker tests. Each anomaly planted in a valid history is found without false positives, unknown outcomes may go
+//! either way, and large histories are checked quickly.
 
 use super::*;
 
@@ -13,8 +13,8 @@ fn value(id: RecordId) -> Vec<u8> {
     value_of(id, 40)
 }
 
-/// Two producers, `count` acknowledged records each, in turn, spread over the partitions; everything read by a consumer alone,
-/// and by two members of the group, one after the other.
+/// A valid history. Two producers alternate and each sends `count` acknowledged records across the partitions. A
+/// standalone consumer reads everything, and so do two group members, one after the other.
 fn good(count: u32) -> History {
     let recorder = Recorder::default();
     let mut whole: Vec<_> = (0..PARTITIONS).map(|p| Reading::begin(Reader::Alone(0), p, 0)).collect();
@@ -48,7 +48,7 @@ fn good(count: u32) -> History {
     recorder.take()
 }
 
-/// The reading of a consumer by itself of partition 0.
+/// The standalone consumer's reading of partition 0.
 fn alone(history: &mut History) -> &mut Reading {
     history.readings.iter_mut().find(|reading| reading.reader == Reader::Alone(0)).unwrap()
 }
@@ -82,7 +82,7 @@ fn a_lost_write_is_found() {
 }
 
 #[test]
-fn an_acknowledged_record_that_nobody_looked_for_is_found() {
+fn acknowledged_record_that_no_consumer_reached_is_found() {
     let mut history = good(6);
     everywhere(&mut history, 5, |reading, index| {
         reading.seen.remove(index);
@@ -96,7 +96,7 @@ fn an_acknowledged_record_that_nobody_looked_for_is_found() {
 }
 
 #[test]
-fn a_duplicate_is_found_even_of_an_unknown_outcome() {
+fn duplicate_is_found_even_with_an_unknown_outcome() {
     let mut history = good(6);
     // A retry that was appended again, at the end.
     let again = Seen { offset: 6, ..alone(&mut history).seen[5] };
@@ -136,7 +136,7 @@ fn a_misrouted_record_is_found() {
 fn an_offset_that_holds_two_records_is_found() {
     let mut history = good(6);
     send_of(&mut history, id(1, 4)).outcome = Outcome::Unknown;
-    // One consumer was given a record there that was not there for the others.
+    // One consumer received a different record at this offset than the others.
     let other = value(id(0, 4));
     let seen = &mut alone(&mut history).seen[5];
     (seen.id, seen.digest) = (identify(&other), digest(Some(b"key"), Some(&other)));
@@ -208,14 +208,14 @@ fn a_definite_failure_that_is_present_is_found() {
 }
 
 #[test]
-fn a_record_that_was_given_out_too_early_is_found() {
+fn read_above_the_high_watermark_is_found() {
     let mut history = good(6);
     alone(&mut history).ends[5].1 = 5;
     assert_eq!(check(&history), [Anomaly::PrecommittedRead { consumer: 0, place: (0, 5), end: 5 }]);
 }
 
 #[test]
-fn an_end_that_falls_is_found() {
+fn high_watermark_regression_is_found() {
     let mut history = good(6);
     history.ends[0].told -= 1;
     assert_eq!(check(&history), [Anomaly::EndRegress { partition: 0, known: 6, told: 5 }]);
@@ -225,7 +225,7 @@ fn an_end_that_falls_is_found() {
 }
 
 #[test]
-fn a_commit_that_falls_is_found() {
+fn commit_regression_is_found() {
     let mut history = good(6);
     history.resumed[0].known += 1;
     let Answer { partition, known, told } = history.resumed[0];
@@ -233,7 +233,7 @@ fn a_commit_that_falls_is_found() {
 }
 
 #[test]
-fn an_unknown_outcome_may_be_there_or_not() {
+fn record_with_unknown_outcome_may_be_present_or_absent() {
     let mut history = good(6);
     send_of(&mut history, id(1, 4)).outcome = Outcome::Unknown;
     assert_eq!(check(&history), []);
@@ -244,14 +244,14 @@ fn an_unknown_outcome_may_be_there_or_not() {
 }
 
 #[test]
-fn every_anomaly_has_a_name_and_a_sentence() {
+fn anomaly_has_a_name_and_a_message() {
     let lost = Anomaly::LostWrite { id: id(1, 4), acknowledged: (0, 5) };
     assert_eq!(lost.name(), "lost-write");
-    assert_eq!(lost.to_string(), "record 4 of producer 1 was acknowledged at 0/5 and is not there");
+    assert_eq!(lost.to_string(), "record 4 of producer 1 was acknowledged at 0/5 but is missing");
 }
 
 #[test]
-fn hundreds_of_thousands_of_records_are_checked_at_once() {
+fn large_history_is_checked() {
     let mut history = good(100_000);
     alone(&mut history).seen.remove(70_000);
     alone(&mut history).ends.clear();
@@ -259,7 +259,7 @@ fn hundreds_of_thousands_of_records_are_checked_at_once() {
 }
 
 #[test]
-fn a_value_says_what_it_is_and_nothing_else_does() {
+fn only_intact_generated_values_are_identified() {
     for bytes in [0, 5, 40, 1000] {
         assert_eq!(identify(&value_of(id(3, 1_000_007), bytes)), Some(id(3, 1_000_007)));
     }

@@ -1,9 +1,9 @@
-//! Lines out of inputs that are cut in every way.
+//! Tests of line splitting with input that arrives in arbitrary pieces.
 
 use super::*;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
-/// Gives out at most `step` bytes a read, and an interruption now and then.
+/// A reader that returns at most `step` bytes per read and fails every other read with `Interrupted`.
 struct Dribble<'a> {
     rest: &'a [u8],
     step: usize,
@@ -41,7 +41,7 @@ fn lines_of(
                 }
             }
             Ok(None) => {
-                assert!(matches!(blocks.next_block(), Ok(None)), "the end stays the end");
+                assert!(matches!(blocks.next_block(), Ok(None)), "reads after the end must return None");
                 return (lines, None);
             }
             Err(error) => return (lines, Some(error)),
@@ -49,7 +49,7 @@ fn lines_of(
     }
 }
 
-/// What the lines must be, said in the plainest way.
+/// A simple reference implementation of line splitting.
 fn expected(input: &[u8]) -> Vec<Vec<u8>> {
     let mut lines: Vec<Vec<u8>> = input.split(|byte| *byte == b'\n').map(<[u8]>::to_vec).collect();
     if lines.last().is_some_and(Vec::is_empty) {
@@ -69,7 +69,7 @@ fn empty_lines_carriage_returns_and_a_missing_last_newline() {
 }
 
 #[test]
-fn any_cut_gives_the_same_lines() {
+fn lines_do_not_depend_on_read_boundaries() {
     let seed = 7;
     let mut random = StdRng::seed_from_u64(seed);
     for round in 0..300 {
@@ -87,7 +87,7 @@ fn any_cut_gives_the_same_lines() {
 }
 
 #[test]
-fn a_line_too_long_is_refused_after_those_before_it() {
+fn overlong_line_is_rejected_after_the_preceding_lines() {
     for read_bytes in [1, 3, 1024] {
         for input in [&b"a\nbb\nccccc\nd\n"[..], b"a\nbb\nccccc"] {
             let (lines, error) = lines_of(input, read_bytes, 4);
@@ -101,7 +101,7 @@ fn a_line_too_long_is_refused_after_those_before_it() {
 }
 
 #[test]
-fn an_endless_line_costs_bounded_memory() {
+fn endless_line_uses_bounded_memory() {
     let mut blocks = LineBlocks::new(io::repeat(b'x'), 1024, 10_000);
     assert!(matches!(blocks.next_block(), Err(InputError::LineTooLong { .. })));
     assert!(blocks.partial.capacity() < 50_000, "{}", blocks.partial.capacity());
@@ -109,7 +109,7 @@ fn an_endless_line_costs_bounded_memory() {
 }
 
 #[test]
-fn a_read_error_is_told_once() {
+fn read_error_is_reported_once() {
     struct Broken;
     impl Read for Broken {
         fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {

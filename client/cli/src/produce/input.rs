@@ -1,5 +1,4 @@
-//! The lines' source: a thread reads big blocks ahead of the sender, a few at most, because reading a file or a terminal
-//! blocks.
+//! The input of `produce`. Reading a file or terminal blocks, so a thread reads a few large blocks ahead of the sender.
 
 use crate::{
     exit::Exit,
@@ -15,25 +14,25 @@ use std::{
 };
 use tokio::sync::mpsc;
 
-/// Bytes that one read asks for.
+/// The size of one read.
 const READ_BYTES: usize = 256 * 1024;
-/// Blocks read ahead.
+/// The maximum number of blocks read ahead.
 const BLOCKS_AHEAD: usize = 4;
 
-/// Blocks of whole lines, as they are read.
+/// A stream of blocks of complete lines.
 #[derive(Debug)]
 pub(super) struct Input {
     blocks: mpsc::Receiver<Result<Bytes, InputError>>,
-    /// Whether somebody types the lines.
+    /// Whether the input is a terminal.
     pub(super) is_interactive: bool,
     /// Whether this may take long enough to show progress.
     pub(super) shows_progress: bool,
-    /// The file's size, where it is a file.
+    /// The input's size, if it is a regular file.
     pub(super) size_bytes: Option<u64>,
 }
 
 impl Input {
-    /// Opens the file, or standard input, and begins to read.
+    /// Opens the file or standard input and starts the reader thread.
     pub(super) fn open(path: Option<&Path>, line_bytes_max: usize) -> Result<Self, Failure> {
         match path.filter(|path| *path != Path::new("-")) {
             Some(path) => {
@@ -58,12 +57,12 @@ impl Input {
         is_interactive: bool,
     ) -> Self {
         let (sender, blocks) = mpsc::channel(BLOCKS_AHEAD);
-        // A read cannot be interrupted: the thread ends with the process, or when the next block finds no receiver.
+        // A read cannot be interrupted. The thread exits with the process, or when it finds the channel closed.
         thread::spawn(move || read_blocks(input, line_bytes_max, &sender));
         Self { blocks, is_interactive, shows_progress: !is_interactive, size_bytes }
     }
 
-    /// The next block of whole lines; `None` at the end. Cancel-safe.
+    /// Returns the next block of complete lines, or `None` at the end of input. Cancel-safe.
     pub(super) async fn next_block(&mut self) -> Result<Option<Bytes>, InputError> {
         self.blocks.recv().await.transpose()
     }
@@ -96,7 +95,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_file_comes_in_blocks_and_ends() {
+    async fn file_is_read_in_blocks_until_its_end() {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         io::Write::write_all(&mut file, b"a\n\nb").unwrap();
         let mut input = Input::open(Some(file.path()), 100).unwrap();
@@ -107,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_cannot_be_read_is_named() {
+    fn unreadable_file_is_named_in_the_error() {
         let directory = tempfile::tempdir().unwrap();
         for path in [directory.path().join("missing"), directory.path().to_owned()] {
             let failure = Input::open(Some(&path), 100).unwrap_err();

@@ -1,21 +1,21 @@
-//! One line to one record: the key cut off at the delimiter, the null value recognised. Bytes stay slices of the input.
+//! Converts a line to a record: splits off the key and recognizes the null value. Key and value are slices of the input.
 
 use bytes::Bytes;
 use cairn_client::Record;
 use std::sync::Arc;
 
-/// A line that makes no record.
+/// Why a line cannot be converted to a record.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum LineError {
-    /// A key was promised.
+    /// `--key-delimiter` is set, but the line does not contain the delimiter.
     #[error("the line has no key delimiter '{delimiter}'")]
     NoDelimiter {
-        /// What was looked for.
+        /// The delimiter, escaped for display.
         delimiter: String,
     },
 }
 
-/// Makes records of lines.
+/// Converts lines to records.
 #[derive(Debug)]
 pub(super) struct LineParser {
     topic: Arc<str>,
@@ -26,38 +26,38 @@ pub(super) struct LineParser {
 }
 
 impl LineParser {
-    /// The whole line is the value.
+    /// Creates a parser that uses the whole line as the value.
     pub(super) fn new(topic: &str) -> Self {
         let topic = topic.into();
         Self { topic, key_delimiter: None, null_value: None, headers: Vec::new(), partition: None }
     }
 
-    /// What stands before the first delimiter is the key.
+    /// Uses the bytes before the first delimiter as the key.
     pub(super) fn key_delimiter(mut self, delimiter: Option<Bytes>) -> Self {
         self.key_delimiter = delimiter;
         self
     }
 
-    /// A value that is this text is null.
+    /// Sends values equal to this text as null.
     pub(super) fn null_value(mut self, text: Option<&str>) -> Self {
         self.null_value = text.map(|text| Bytes::copy_from_slice(text.as_bytes()));
         self
     }
 
-    /// Headers of every record.
+    /// Adds these headers to every record.
     pub(super) fn headers(mut self, headers: &[(String, String)]) -> Self {
         let shared = |(key, value): &(String, String)| (Arc::from(key.as_str()), Bytes::from(value.clone()));
         self.headers = headers.iter().map(shared).collect();
         self
     }
 
-    /// All records go to this partition.
+    /// Sends all records to this partition.
     pub(super) fn partition(mut self, partition: Option<u32>) -> Self {
         self.partition = partition;
         self
     }
 
-    /// The record of a line.
+    /// Converts one line.
     pub(super) fn record(&self, line: Bytes) -> Result<Record, LineError> {
         let (key, value) = self.split(line)?;
         let mut record = Record::to(Arc::clone(&self.topic));
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_line_is_the_value_and_an_empty_one_an_empty_value() {
+    fn whole_line_is_the_value_even_if_empty() {
         let record = parser().record("a:b\r".into()).unwrap();
         assert_eq!(record, Record::to("t").value("a:b\r"));
         assert_eq!(parser().record(Bytes::new()).unwrap(), Record::to("t").value(""));
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delimiter_may_be_long_and_is_shown_readably() {
+    fn multibyte_delimiter_works_and_is_escaped_in_errors() {
         let parser = parser().key_delimiter(delimiter("\t="));
         assert_eq!(parser.record("k\t=v".into()).unwrap(), Record::to("t").key("k").value("v"));
         assert_eq!(

@@ -1,44 +1,44 @@
-//! What became of the lines, in three counts: acknowledged, failed, and unknown. A line is never in two of them and never
-//! in none: what was not sent stands behind `lines_sent`.
+//! Counts the outcomes of lines: acknowledged, failed or unknown. Every line that was sent ends up in exactly one count.
+//! Lines after `lines_sent` were not sent.
 
 use super::record::LineError;
 use crate::{exit::Exit, failure::Failure, lines::InputError, table};
 use cairn_client::{Delivered, ProduceError};
 
-/// Why no further line was sent.
+/// Why sending stopped.
 #[derive(Debug)]
 pub(super) enum Stop {
     /// The input ended.
     End,
-    /// Ctrl-C.
+    /// The user pressed Ctrl-C.
     Interrupted,
-    /// A line that was sent is not acknowledged.
+    /// The delivery of a line failed or has an unknown outcome.
     Undelivered,
     /// The next line cannot be read.
     Input { number: u64, error: InputError },
-    /// The next line makes no record.
+    /// The next line cannot be converted to a record.
     BadLine { number: u64, error: LineError },
-    /// The next line was refused before it was sent.
+    /// The producer rejected the next line before sending it.
     NotSent { number: u64, error: ProduceError },
 }
 
-/// Counts of lines.
+/// The outcome counts of one `produce` command.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
-    /// Lines handed to the producer: the first so many of the input.
+    /// The number of lines passed to the producer. They are always a prefix of the input.
     pub(super) lines_sent: u64,
-    /// Of these, acknowledged.
+    /// Sent lines that were acknowledged.
     pub(super) acknowledged: u64,
-    /// Of these, certainly not in the log.
+    /// Sent lines that are definitely not in the log.
     failed: u64,
-    /// Of these, perhaps in the log.
+    /// Sent lines that may or may not be in the log.
     unknown: u64,
     first_failed: Option<(u64, ProduceError)>,
     first_unknown: Option<(u64, ProduceError)>,
 }
 
 impl Tally {
-    /// One line's outcome.
+    /// Records the outcome of one line.
     pub(super) fn settle(&mut self, line: u64, outcome: Result<Delivered, ProduceError>) {
         let (count, first, error) = match outcome {
             Ok(_) => {
@@ -54,12 +54,12 @@ impl Tally {
         }
     }
 
-    /// Whether nothing was other than acknowledged.
+    /// Returns whether every outcome so far is an acknowledgement.
     pub(super) fn is_all_well(&self) -> bool {
         self.failed == 0 && self.unknown == 0
     }
 
-    /// What to say if not every line of the input is acknowledged.
+    /// Returns a failure unless every input line was acknowledged.
     pub(super) fn failure(&self, topic: &str, stop: &Stop) -> Option<Failure> {
         if matches!(stop, Stop::End) && self.is_all_well() {
             return None;
@@ -86,12 +86,12 @@ impl Tally {
         )
     }
 
-    /// The first line that was read, or would have been, and not sent.
+    /// The number of the first unsent line, unless the input ended.
     fn first_unsent(&self, stop: &Stop) -> Option<u64> {
         (!matches!(stop, Stop::End)).then_some(self.lines_sent + 1)
     }
 
-    /// What went wrong first, and what to do.
+    /// Returns the earliest error and the advice for it.
     fn cause(&self, topic: &str, stop: &Stop) -> (Failure, String) {
         let at_line = |line: u64, failure: Failure| {
             let message = format!("line {line}: {}", failure.message);
@@ -124,18 +124,18 @@ impl Tally {
         }
         if let Some((line, _)) = &self.first_unknown {
             advice.push(format!(
-                "from line {line} on, {} may or may not be in the log: read the topic's end before sending again",
+                "starting at line {line}, {} may or may not be in the log: check the end of the topic before resending",
                 table::counted(self.unknown, "line")
             ));
         }
         if let Some((line, _)) = &self.first_failed {
             advice.push(format!(
-                "from line {line} on, not in the log: {}",
+                "starting at line {line}, {} failed and will not appear in the log",
                 table::counted(self.failed, "line")
             ));
         }
         if let Some(line) = self.first_unsent(stop) {
-            advice.push(format!("line {line} and all behind it were not sent"));
+            advice.push(format!("line {line} and all later lines were not sent"));
         }
         advice.join("\n")
     }

@@ -1,4 +1,4 @@
-//! A described topic as text and as JSON.
+//! Formats a topic description as text or JSON.
 
 use crate::table::{self, Align, Table};
 use cairn_client::{
@@ -7,7 +7,7 @@ use cairn_client::{
 use serde_json::{Value, json};
 use std::fmt::Write;
 
-/// For machines.
+/// The full description as JSON.
 pub(super) fn json(description: &TopicDescription) -> Value {
     let mut value = summary_json(&description.summary);
     let configs: Vec<Value> = description.configs.iter().map(config_json).collect();
@@ -19,7 +19,7 @@ pub(super) fn json(description: &TopicDescription) -> Value {
     value
 }
 
-/// One line about a topic, for machines.
+/// The topic's summary as JSON.
 pub(super) fn summary_json(summary: &TopicSummary) -> Value {
     json!({
         "topic": summary.name,
@@ -72,7 +72,7 @@ fn source(source: ConfigSource) -> &'static str {
     }
 }
 
-/// For people.
+/// The full description as text.
 pub(super) fn text(description: &TopicDescription) -> String {
     let summary = &description.summary;
     let bytes = description.partitions.iter().map(|partition| partition.size_bytes).sum();
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn json_has_everything_and_null_for_what_is_not_known() {
+    fn json_has_all_fields_and_null_for_unknown_values() {
         let value = json(&sample());
         assert_eq!(value["topic"], "orders");
         assert_eq!(value["configs"][0]["source"], "topic");

@@ -1,4 +1,4 @@
-//! `cairn topic elect-leaders`: the preferred leaders lead again; or, with many words, a replica that lacks records.
+//! `cairn topic elect-leaders`: runs a preferred leader election or, with explicit confirmation, an unclean election.
 
 use crate::{
     failure::Failure,
@@ -10,27 +10,27 @@ use cairn_client::{LossyElection, PartitionOutcome, TopicDescription};
 use clap::Args;
 use serde_json::json;
 
-/// Whom to elect.
+/// Arguments of `topic elect-leaders`.
 #[derive(Debug, Args)]
 pub(crate) struct ElectArgs {
-    /// The topic's name [default: all topics]
+    /// Topic name [default: all topics]
     #[arg(required_if_eq("unclean", "true"))]
     name: Option<String>,
-    /// Only this partition; may be repeated [default: all]
+    /// Elect only for this partition; may be repeated [default: all]
     #[arg(long, value_name = "P", requires = "name")]
     partition: Vec<u32>,
-    /// Elect a replica that may lack acknowledged records, for a partition that will never have a complete one again
+    /// Elect a replica that may lack acknowledged records; use only if no complete replica will ever return
     #[arg(long, requires_all = ["replica", "accept_data_loss", "partition"])]
     unclean: bool,
-    /// With --unclean: the broker that shall lead
+    /// With --unclean: ID of the broker to elect
     #[arg(long, value_name = "BROKER", requires = "unclean")]
     replica: Option<u32>,
-    /// With --unclean: what the replica lacks is lost for good, and the cluster remembers it
+    /// With --unclean: confirm that records missing from the replica are lost permanently; the cluster records the loss
     #[arg(long, requires = "unclean")]
     accept_data_loss: bool,
 }
 
-/// Does it.
+/// Runs the elections and prints the new leaders.
 pub(super) async fn run(args: &ElectArgs, session: &Session) -> Result<(), Failure> {
     let admin = session.client.admin();
     let outcomes = match (&args.name, args.replica) {
@@ -69,7 +69,9 @@ async fn unclean(
             return Err(Failure::failed(format!(
                 "partition {partition} of '{name}' is led by broker {leader}"
             ))
-            .advise("nothing has to be lost: an unclean election is for a partition without a leader"));
+            .advise(
+                "an unclean election is only for partitions without a leader; no data loss is necessary",
+            ));
         }
         let election =
             LossyElection { topic: name.to_owned(), partition: *partition, replica, partition_epoch };
@@ -90,7 +92,7 @@ fn print(session: &Session, outcomes: &[PartitionOutcome]) -> Result<(), Failure
             .collect();
         let count = u64::try_from(elected.len()).unwrap_or(u64::MAX);
         text.push_str(&match count {
-            0 => "every preferred leader that can lead does so already\n".to_owned(),
+            0 => "no change: every eligible preferred leader is already the leader\n".to_owned(),
             count => format!("{} elected\n", table::counted(count, "leader")),
         });
         text

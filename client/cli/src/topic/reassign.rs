@@ -1,5 +1,5 @@
-//! `cairn topic reassign`: partitions move to other brokers, or stay where they were. The move is the cluster's own work: who
-//! interrupts the command only stops watching it.
+//! `cairn topic reassign`: starts or cancels partition reassignments. The cluster does the work, so interrupting the
+//! command does not stop a reassignment.
 
 use crate::{
     failure::Failure,
@@ -11,39 +11,39 @@ use cairn_client::{PartitionOutcome, Placement, PlacementLimits, Reassignment};
 use clap::{Args, value_parser};
 use serde_json::json;
 
-/// Where to.
+/// Arguments of `topic reassign`.
 #[derive(Debug, Args)]
 pub(crate) struct ReassignArgs {
-    /// The topic's name
+    /// Topic name
     name: String,
-    /// Only this partition; may be repeated [default: all]
+    /// Reassign only this partition; may be repeated [default: all]
     #[arg(long, value_name = "P")]
     partition: Vec<u32>,
-    /// Exactly these brokers, the preferred leader first, such as 1,2,3 [default: the cluster chooses]
+    /// Exact list of broker IDs, preferred leader first, such as 1,2,3 [default: chosen by the cluster]
     #[arg(long, value_name = "BROKERS", value_delimiter = ',', conflicts_with_all = ["among", "replication_factor"])]
     replicas: Vec<u32>,
-    /// The cluster chooses among these brokers only
+    /// Let the cluster choose replicas only from these broker IDs
     #[arg(long, value_name = "BROKERS", value_delimiter = ',')]
     among: Vec<u32>,
-    /// The cluster chooses so many brokers [default: as many as now]
+    /// Number of replicas for the cluster to choose [default: unchanged]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     replication_factor: Option<u32>,
-    /// End the moves that are under way: back to where the partitions were
+    /// Cancel reassignments in progress and restore the previous replicas
     #[arg(long, conflicts_with_all = ["replicas", "among", "replication_factor"])]
     cancel: bool,
-    /// Return when the moves have begun, not when they are done
+    /// Return once the reassignments have started instead of waiting for them to finish
     #[arg(long)]
     no_wait: bool,
 }
 
-/// Does it.
+/// Starts or cancels the reassignments and, by default, waits for them to finish.
 pub(super) async fn run(args: &ReassignArgs, session: &Session) -> Result<(), Failure> {
     let admin = session.client.admin();
     let description = session.describe(&args.name, args.partition.iter().copied().max()).await?;
     let moving: Vec<u32> = match (args.partition.is_empty(), args.cancel) {
         (false, _) => args.partition.clone(),
         (true, false) => (0..description.summary.partitions).collect(),
-        // Of those that stand still there is nothing to end.
+        // Only partitions that are being reassigned have anything to cancel.
         (true, true) => {
             admin.reassignments(Some(&args.name)).await?.into_iter().map(|one| one.partition).collect()
         }
@@ -88,7 +88,7 @@ fn print(args: &ReassignArgs, session: &Session, outcomes: &[PartitionOutcome]) 
             ));
         }
         if accepted.is_empty() && outcomes.is_empty() && args.cancel {
-            text.push_str("nothing is on its way\n");
+            text.push_str("no reassignments in progress\n");
         } else {
             text.push_str(&format!(
                 "{} {state}\n",

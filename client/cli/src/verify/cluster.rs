@@ -1,5 +1,5 @@
-//! `cairn verify cluster`: does to a running cluster what applications do, records everything that it said, and checks that
-//! nothing of it was untrue. Stop brokers, pull cables, fill disks meanwhile: that is what it is for.
+//! `cairn verify cluster`: runs an application-like workload against a cluster, records every response, and checks the
+//! history for anomalies. It is meant to run while you stop brokers, cut the network or fill disks.
 
 mod verdict;
 
@@ -18,34 +18,34 @@ use std::time::Duration;
 use verdict::Verdict;
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// How long a cluster may take to delete what this made.
+/// The timeout for deleting the test group, and again for deleting the test topic.
 const CLEANS_WITHIN: Duration = Duration::from_secs(10);
 
-/// What to do to it.
+/// Arguments of `verify cluster`.
 #[derive(Debug, Args)]
 pub(crate) struct VerifyClusterArgs {
-    /// How long to send
+    /// How long to produce records
     #[arg(long, value_name = "90s|5m|2h", default_value = "60s")]
     duration: Span,
-    /// The topic and the group are called so, with a random end; both are deleted afterwards
+    /// Name prefix of the test topic and group; a random suffix is added, and both are deleted afterwards
     #[arg(long, value_name = "TEXT", default_value = "cairn-verify")]
     topic_prefix: String,
-    /// Partitions of the topic
+    /// Number of partitions of the test topic
     #[arg(long, value_name = "N", default_value_t = 6, value_parser = value_parser!(u32).range(1..=1000))]
     partitions: u32,
-    /// Replicas of each [default: the cluster's]
+    /// Number of replicas of each partition [default: the cluster's setting]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=100))]
     replication_factor: Option<u32>,
-    /// Producers, each idempotent with many batches in flight
+    /// Number of producers; each is idempotent and has many batches in flight
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = value_parser!(u32).range(1..=1000))]
     producers: u32,
-    /// Records a second of each producer. Each takes about 200 bytes of memory here until the end
+    /// Records per second per producer. This command keeps about 200 bytes per record in memory until it exits
     #[arg(long, value_name = "PER_SECOND", default_value_t = 1000, value_parser = value_parser!(u32).range(1..=1_000_000))]
     rate: u32,
-    /// Members of the consumer group
+    /// Number of consumer group members
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = value_parser!(u32).range(0..=100))]
     members: u32,
-    /// Keep the topic and the group, to look at them
+    /// Keep the test topic and group for inspection
     #[arg(long)]
     keep: bool,
 }
@@ -60,7 +60,7 @@ impl From<WorkloadError> for Failure {
     }
 }
 
-/// Runs it, prints what was checked and found, and fails if anything was.
+/// Runs the workload and prints the results. Fails if the check finds a problem.
 pub(crate) async fn run(args: &VerifyClusterArgs, session: &Session) -> Result<(), Failure> {
     let options = WorkloadOptions {
         partitions: args.partitions,
@@ -100,11 +100,12 @@ async fn verify(
             let report = workload.report();
             let trouble = report.failed + report.unknown;
             let silence = report.silence.as_secs();
-            let waits = if silence > 0 { format!(", silent for {silence} s") } else { String::new() };
+            let waits =
+                if silence > 0 { format!(", no acknowledgement for {silence} s") } else { String::new() };
             progress.elapsed(
                 clock.elapsed(),
                 format!(
-                    "{} acknowledged, {trouble} not{waits}",
+                    "{} acknowledged, {trouble} failed or unknown{waits}",
                     table::counted(report.acknowledged, "record")
                 ),
             );
@@ -121,12 +122,12 @@ async fn verify(
     Ok(Verdict { options, replicas, duration, report, read, anomalies })
 }
 
-/// A cluster that cannot do it now is not asked for ever.
+/// Deletes the test group and topic. Gives up after a timeout if the cluster is unavailable.
 async fn clean(name: &str, has_group: bool, session: &Session) {
     let admin = session.client.admin();
     let _ = tokio::time::timeout(CLEANS_WITHIN, async {
         if has_group {
-            // Its members may be remembered for a moment.
+            // The coordinator may list the group's members for a moment longer.
             while let Err(error) = admin.delete_group(name).await {
                 if matches!(error, cairn_client::GroupError::Unknown { .. }) {
                     break;

@@ -1,14 +1,15 @@
-//! A consumer by itself that reads all partitions from the beginning and stays at their ends.
+//! A standalone consumer that reads all partitions from the beginning and then follows them.
 
 use super::{Shared, WorkloadError, unread::Unread};
 use crate::history::{Reader, Reading};
 use cairn_client::{ConsumeError, Consumer, RecordRun, StartAt};
 use std::{collections::BTreeMap, time::Duration};
 
-/// How often a consumer that is given nothing looks whether it is done.
+/// How often an idle consumer checks whether it is done.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// Makes the consumer; the future reads until everything is read, or until it stands still for too long at the end.
+/// Builds the consumer. The returned future reads to the final offsets, or until the consumer stalls for too long after
+/// sending has stopped.
 pub(super) async fn follow(
     shared: &Shared,
     number: u32,
@@ -53,7 +54,7 @@ impl Follower {
             }
         }
         if let Some(unread) = self.shared.target().and_then(|ends| self.unread(&ends)) {
-            self.shared.tally.consumer_failed(format!("nothing more: {unread}"));
+            self.shared.tally.consumer_failed(format!("stalled: {unread}"));
         }
         self.readings.into_values().for_each(|reading| self.shared.recorder.read(reading));
     }

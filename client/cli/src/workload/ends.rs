@@ -1,4 +1,4 @@
-//! Somebody who asks again and again where the partitions end: what one client is told may never fall.
+//! Polls the partitions' end offsets. The offsets that one client sees must never decrease.
 
 use super::Shared;
 use cairn_client::{AdminError, OffsetAt};
@@ -6,10 +6,10 @@ use std::{sync::Arc, time::Duration};
 
 const EVERY: Duration = Duration::from_millis(200);
 
-/// Asks until the sends are over.
+/// Polls until sending has stopped.
 pub(super) async fn ask(shared: Shared) {
     while shared.target().is_none() {
-        // Whoever cannot answer now is asked again.
+        // A failed request is retried in the next round.
         let _ = once(&shared).await;
         tokio::time::sleep(EVERY).await;
     }
@@ -28,14 +28,14 @@ async fn once(shared: &Shared) -> Result<(), AdminError> {
     Ok(())
 }
 
-/// The last offsets that anybody knows, by partition: brokers are asked until they answer, or patience ends.
+/// Returns the highest known end offset of each partition. Retries until the brokers respond or the timeout expires.
 pub(super) async fn last(shared: &Shared) -> Arc<[i64]> {
     let answered = async {
         while once(shared).await.is_err() {
             tokio::time::sleep(EVERY).await;
         }
     };
-    // Without an answer what was acknowledged says how far to read.
+    // Without a response, the acknowledged offsets determine how far to read.
     let _ = tokio::time::timeout(shared.options.patience, answered).await;
     (0..shared.options.partitions).map(|partition| shared.recorder.known_end(partition)).collect()
 }

@@ -1,19 +1,19 @@
-//! One member of the group: it reads what it is given, commits often, and unless it is the first one leaves and comes back. All
-//! members together read everything, and nobody goes on below what was committed.
+//! One member of the consumer group. It reads its assigned partitions and commits often. All members except the first
+//! repeatedly leave and rejoin. Together they must read every record and never resume below a committed offset.
 
 use super::{Shared, unread::Unread};
 use crate::history::{Reader, Reading};
 use cairn_client::{ConsumeError, ConsumedRecord, GroupConsumer, GroupEvent, GroupPartition};
 use std::{collections::BTreeMap, time::Duration};
 
-/// How often a member that is given nothing looks whether it is done.
+/// How often an idle member checks whether it is done.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const COMMIT_EVERY: Duration = Duration::from_millis(300);
 const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
-/// Between two attempts to join.
+/// The delay between attempts to join.
 const JOIN_AGAIN_AFTER: Duration = Duration::from_millis(300);
 
-/// Joins, reads, leaves, again and again until the group has read everything.
+/// Joins, reads and leaves repeatedly until the group has read everything.
 pub(super) async fn member(shared: Shared, number: u32) {
     while !is_done(&shared) {
         let builder = shared.client.consumer().group(&*shared.options.topic).topics([&*shared.options.topic]);
@@ -31,13 +31,13 @@ pub(super) async fn member(shared: Shared, number: u32) {
     }
 }
 
-/// Whether the group has committed everything, or stood still for too long at the end.
+/// Returns whether the group has committed everything, or has stalled for too long after sending stopped.
 fn is_done(shared: &Shared) -> bool {
     let Some(ends) = shared.target() else { return false };
     unread(shared, &ends).is_none() || shared.tally.group_stands_still() > shared.options.patience
 }
 
-/// What the group has not committed to its end.
+/// Returns the first partition that the group has not committed to its end.
 pub(super) fn unread(shared: &Shared, ends: &[i64]) -> Option<Unread> {
     Unread::first((0..).map(|partition| shared.recorder.known_commit(partition)), ends)
 }
@@ -109,7 +109,7 @@ impl Member<'_> {
         }
     }
 
-    /// Commits what was handed out. What fails is tried again with the next one.
+    /// Commits the records received so far. If that fails, the next commit covers them.
     async fn commit(&mut self) {
         let offsets: Vec<_> =
             self.readings.values().map(|reading| (reading.partition, reading.read_to)).collect();

@@ -1,9 +1,11 @@
-//! Steady traffic to one topic by the real client, with everything that is sent, answered and seen on record: producers that
-//! name partitions or give keys, a consumer that follows, a group whose members come and go, somebody who asks for the ends; and
-//! at the end everybody, and one more reader from the beginning, reads up to the last offset that anybody knows.
+//! Runs steady traffic against one topic with the real client, and records every send, response and read. The workload
+//! has producers that choose partitions or keys, a standalone consumer, a group whose members join and leave, and a task
+//! that polls the end offsets. At the end, all consumers and a new one that starts from the beginning read up to the
+//! highest known offsets.
 //!
-//! What always holds: it judges nothing itself and gives up on nothing before [`Workload::finish`]: a broker that is away costs
-//! time. What was not allowed to happen is said by [`check`](crate::history::check), what clients were told by [`Report`].
+//! The workload checks nothing itself and never gives up before [`Workload::finish`], so an unavailable broker only
+//! delays it. [`check`](crate::history::check) finds the anomalies, and [`Report`] lists the errors that clients
+//! received.
 
 mod consume;
 mod ends;
@@ -23,33 +25,34 @@ use tokio::{
     task::{JoinError, JoinSet},
 };
 
-/// What to do.
+/// The parameters of a workload.
 #[derive(Clone, Debug)]
 pub struct WorkloadOptions {
-    /// The topic; [`topic()`] describes it.
+    /// The topic's name. [`topic()`] returns its definition.
     pub topic: Arc<str>,
-    /// Its partitions.
+    /// The number of partitions.
     pub partitions: u32,
-    /// Producers, each with a producer id of its own.
+    /// The number of producers, each with its own producer ID.
     pub producers: u32,
-    /// The first one's number: those of other workloads on the topic must differ.
+    /// The number of the first producer. Workloads that share a topic must use distinct producer numbers.
     pub first_producer: u32,
-    /// Members of the group, whose name is the topic's. The first one stays, the others come and go.
+    /// The number of group members. The group is named after the topic. The first member stays; the others leave and
+    /// rejoin.
     pub members: u32,
-    /// How long a member that comes and goes stays.
+    /// How long a member stays before it leaves and rejoins.
     pub member_stays: Duration,
-    /// Of each producer.
+    /// The send rate of each producer.
     pub records_per_second: u32,
-    /// Size of a value in bytes; it varies by the record's number up to twice this.
+    /// The minimum value size in bytes. The size varies with the sequence number, up to twice this.
     pub value_bytes: usize,
-    /// From a send to the last possible answer.
+    /// The time limit from a send to its outcome.
     pub delivery_timeout: Duration,
-    /// How long readers may stand still at the end before they have failed.
+    /// How long a consumer may stall after sending has stopped before it counts as failed.
     pub patience: Duration,
 }
 
 impl WorkloadOptions {
-    /// Some traffic to a topic.
+    /// Default options for moderate traffic to a topic.
     pub fn to(topic: impl Into<Arc<str>>) -> Self {
         Self {
             topic: topic.into(),
@@ -66,17 +69,17 @@ impl WorkloadOptions {
     }
 }
 
-/// Why a workload could not begin, or not come to its end. What happens in between is in the [`Report`].
+/// Why a workload could not start or finish. Errors while it runs are in the [`Report`].
 #[derive(Debug, thiserror::Error)]
 pub enum WorkloadError {
-    /// No producer.
+    /// A producer could not be created.
     #[error(transparent)]
     Produce(#[from] ProduceError),
-    /// No consumer.
+    /// A consumer could not be created.
     #[error(transparent)]
     Consume(#[from] ConsumeError),
-    /// A task of ours failed.
-    #[error("a part of the workload ended by itself: {0}")]
+    /// A workload task panicked or was cancelled.
+    #[error("a workload task ended unexpectedly: {0}")]
     Task(#[from] JoinError),
 }
 
@@ -90,17 +93,17 @@ struct Shared {
     phase: watch::Receiver<Phase>,
 }
 
-/// How far the workload is.
+/// The stage that the workload is in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Producers send.
+    /// The producers are sending.
     Sending,
-    /// No more sends; each consumer reads up to these offsets, by partition, and ends.
+    /// Sending has stopped. Each consumer reads up to these offsets, indexed by partition, and exits.
     Reading(Arc<[i64]>),
 }
 
 impl Shared {
-    /// Where to read to; `None` while there is no end.
+    /// The final offsets to read to; `None` while the producers are sending.
     fn target(&self) -> Option<Arc<[i64]>> {
         match &*self.phase.borrow() {
             Phase::Sending => None,
@@ -109,13 +112,13 @@ impl Shared {
     }
 }
 
-/// The topic of a workload, which keeps everything.
+/// The definition of a workload's topic, with unlimited retention.
 pub fn topic(options: &WorkloadOptions) -> NewTopic {
     let topic = NewTopic::named(&*options.topic).partitions(options.partitions);
     topic.config("retention.ms", "-1").config("retention.bytes", "-1")
 }
 
-/// A running workload. Dropped, it ends at once.
+/// A running workload. Dropping it aborts its tasks.
 #[derive(Debug)]
 pub struct Workload {
     shared: Shared,
@@ -126,10 +129,10 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// Begins. The topic exists.
+    /// Starts the workload. The topic must exist.
     ///
     /// # Errors
-    /// A producer or consumer cannot be made.
+    /// Fails if a producer or consumer cannot be created.
     pub async fn start(
         client: &Client,
         options: WorkloadOptions,
@@ -159,16 +162,16 @@ impl Workload {
         Ok(Self { shared, phase, stop_sending, producers, readers })
     }
 
-    /// What became of the sends so far.
+    /// Returns the results so far.
     #[must_use]
     pub fn report(&self) -> Report {
         self.shared.tally.report()
     }
 
-    /// Sends no more, waits until everything is answered, and has everybody read to the end.
+    /// Stops sending, waits for all outcomes, and lets every consumer read to the end.
     ///
     /// # Errors
-    /// A task ended by itself, or no last reader can be made.
+    /// Fails if a task ended unexpectedly or the final consumer cannot be created.
     pub async fn finish(mut self) -> Result<Report, WorkloadError> {
         self.stop_sending.send_replace(true);
         while let Some(ended) = self.producers.join_next().await {
@@ -176,7 +179,7 @@ impl Workload {
         }
         self.shared.tally.end_of_sends();
         let ends = ends::last(&self.shared).await;
-        // The group is given time to catch up from here on.
+        // Restart the group's stall timer, so that it has time to catch up.
         self.shared.tally.group_moved();
         self.phase.send_replace(Phase::Reading(Arc::clone(&ends)));
         let last = consume::follow(&self.shared, 1).await?;
@@ -186,7 +189,7 @@ impl Workload {
         }
         let has_group = self.shared.options.members > 0;
         if let Some(unread) = group::unread(&self.shared, &ends).filter(|_| has_group) {
-            self.shared.tally.consumer_failed(format!("nothing more in the group: {unread}"));
+            self.shared.tally.consumer_failed(format!("group stalled: {unread}"));
         }
         Ok(self.shared.tally.report())
     }

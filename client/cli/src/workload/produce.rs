@@ -1,5 +1,5 @@
-//! One producer: a few records at each tick, many batches in flight, every send and its outcome on record. Every other producer
-//! names the partitions in turn; the rest give keys, which all of them share.
+//! One producer of the workload. It sends a few records per tick, keeps many batches in flight, and records every send
+//! and outcome. Even-numbered producers choose partitions round-robin; the others use a shared set of keys.
 
 use super::{Shared, WorkloadError};
 use crate::history::{Outcome, RecordId, Route, SendHandle, digest, value_of};
@@ -16,14 +16,14 @@ const TICK: Duration = Duration::from_millis(5);
 const BATCH_BYTES: usize = 2000;
 const KEYS: u32 = 64;
 
-/// A send that waits for its answer.
+/// A send that is waiting for its outcome.
 struct Pending {
     sent_at: Duration,
     send: SendHandle,
     delivery: Delivery,
 }
 
-/// Starts a producer, and who collects its answers.
+/// Starts a producer task and a task that collects its outcomes.
 pub(super) async fn start(
     shared: &Shared,
     number: u32,
@@ -63,7 +63,7 @@ impl Sender {
                 owed_thousandths -= 1000;
             }
         }
-        // What is not answered by then says so itself.
+        // Deliveries that are still pending at the timeout report their own errors.
         let _ = self.producer.close(self.shared.options.delivery_timeout).await;
     }
 
@@ -84,7 +84,7 @@ impl Sender {
         let (send, sent_at) = (self.shared.recorder.sending(id, route, digest), self.shared.tally.now());
         self.shared.tally.sent();
         match self.producer.send(record.value(value)).await {
-            // A collector that is gone leaves it unknown.
+            // If the collector has exited, the outcome stays unknown.
             Ok(delivery) => drop(self.to_answers.send(Pending { sent_at, send, delivery })),
             Err(error) => refused(&self.shared, send, &error),
         }

@@ -1,42 +1,42 @@
-//! What clients were told: counts, waits, and every refusal by its text.
+//! Collects what the workload's clients observed: counts, latencies, and errors by message.
 
 use crate::stopwatch::Stopwatch;
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, time::Duration};
 
-/// What went wrong, by what was said, with how often.
+/// The number of occurrences of each error message.
 pub type Refusals = BTreeMap<String, u64>;
 
-/// Different texts that are kept; more are counted under one.
+/// The number of distinct messages that are kept. Further messages are counted under `others`.
 const TEXTS_MAX: usize = 20;
 
-/// What became of a workload so far.
+/// The results of a workload so far.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     /// Records handed to producers.
     pub sent: u64,
-    /// Acknowledged ones.
+    /// Records that were acknowledged.
     pub acknowledged: u64,
-    /// Certainly not written.
+    /// Records that were definitely not written.
     pub failed: u64,
-    /// Nobody knows.
+    /// Records that may or may not have been written.
     pub unknown: u64,
-    /// What the application was told instead of an acknowledgement.
+    /// Errors that producers returned instead of an acknowledgement.
     pub produce_errors: Refusals,
-    /// What consumers were told instead of records, also that there was nothing more before the end. Each of them is a failure: what can
-    /// be tried again, consumers try again.
+    /// Errors that consumers returned, and stalls before the end. Each one is a failure, because consumers retry
+    /// retryable errors internally.
     pub consume_errors: Refusals,
-    /// Times that a member could not stay in the group, or not commit, and tried again.
+    /// Errors after which a member rejoined the group or retried a commit.
     pub group_errors: Refusals,
-    /// The longest time from a send to its answer.
+    /// The longest time from a send to its acknowledgement.
     pub slowest_answer: Duration,
     /// The longest time without any acknowledgement, from the first one to the last.
     pub longest_silence: Duration,
-    /// Since the last acknowledgement; none once nothing more is sent.
+    /// The time since the last acknowledgement; zero once sending has stopped.
     pub silence: Duration,
 }
 
-/// Counts while it happens.
+/// Builds the report while the workload runs.
 #[derive(Debug)]
 pub(super) struct Tally {
     clock: Stopwatch,
@@ -66,7 +66,7 @@ fn note(refusals: &mut Refusals, text: String) {
 }
 
 impl Tally {
-    /// Since the workload began.
+    /// The time since the workload started.
     pub(super) fn now(&self) -> Duration {
         self.clock.elapsed()
     }
@@ -85,7 +85,7 @@ impl Tally {
         state.last_acknowledged = Some(now);
     }
 
-    /// A send ended otherwise. `absent`: certainly not written.
+    /// Counts a send that was not acknowledged. `absent` means that the record was definitely not written.
     pub(super) fn refused(&self, absent: bool, text: String) {
         let report = &mut self.state.lock().report;
         *(if absent { &mut report.failed } else { &mut report.unknown }) += 1;
@@ -100,17 +100,17 @@ impl Tally {
         note(&mut self.state.lock().report.group_errors, text);
     }
 
-    /// The group has committed more than before.
+    /// Records that the group's committed offsets advanced.
     pub(super) fn group_moved(&self) {
         self.state.lock().group_moved = self.now();
     }
 
-    /// How long the group has committed nothing new.
+    /// The time since the group's committed offsets last advanced.
     pub(super) fn group_stands_still(&self) -> Duration {
         self.now().saturating_sub(self.state.lock().group_moved)
     }
 
-    /// Silence is none from now on.
+    /// Stops measuring the time without an acknowledgement.
     pub(super) fn end_of_sends(&self) {
         self.state.lock().is_over = true;
     }

@@ -1,4 +1,4 @@
-//! Whether readers came to the end. One that stands still is told nothing wrong, and has failed all the same.
+//! Checks whether consumers reached the end. A stalled consumer has failed even if it received no wrong data.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ pub(super) struct Unread {
 }
 
 impl Unread {
-    /// The first one, if there is any: how far each partition was read, and where each ends, in their order.
+    /// Returns the first unfinished partition, if any. Both arguments are in partition order.
     pub(super) fn first(read_to: impl IntoIterator<Item = i64>, ends: &[i64]) -> Option<Self> {
         let partitions = (0..).zip(read_to).zip(ends);
         let mut unread = partitions.map(|((partition, read_to), end)| Self { partition, read_to, end: *end });
@@ -22,7 +22,7 @@ impl Unread {
 impl fmt::Display for Unread {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { partition, read_to, end } = self;
-        write!(f, "partition {partition} ends at {end}, and was read to {read_to}")
+        write!(f, "partition {partition} ends at {end}, but was read only to {read_to}")
     }
 }
 
@@ -31,10 +31,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_partition_that_was_not_read_to_its_end_is_named() {
+    fn first_unfinished_partition_is_reported() {
         assert_eq!(Unread::first([5, 0, 9], &[5, 0, 7]), None);
         assert_eq!(Unread::first(std::iter::repeat(5), &[5, 5]), None);
         let unread = Unread::first([5, 0, 6], &[5, 0, 7]).map(|unread| unread.to_string());
-        assert_eq!(unread.as_deref(), Some("partition 2 ends at 7, and was read to 6"));
+        assert_eq!(unread.as_deref(), Some("partition 2 ends at 7, but was read only to 6"));
     }
 }

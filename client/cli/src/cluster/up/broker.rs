@@ -1,4 +1,4 @@
-//! One broker process: how it is found, started, watched and stopped.
+//! Locates, starts, monitors and stops one broker process.
 
 use super::{SHORT_LIFE, START_AGAIN_AFTER, ports::Ports};
 use crate::{failure::Failure, stopwatch::Stopwatch};
@@ -13,34 +13,34 @@ use std::{
 use tokio::process::{Child, Command};
 
 const NAME: &str = "cairn-broker";
-/// More than a broker takes to hand over and flush.
+/// Longer than a broker needs to transfer leadership and flush.
 const STOPS_WITHIN: Duration = Duration::from_secs(30);
-/// Of a log, for an error message.
+/// The number of log lines that an error message quotes.
 const LAST_LINES: usize = 5;
 
-/// The broker's program.
+/// The path of the broker executable.
 #[derive(Clone, Debug)]
 pub(super) struct Program(PathBuf);
 
 impl Program {
-    /// Beside this program, or on the `PATH`.
+    /// Looks for the executable next to this program, then on the `PATH`.
     pub(super) fn find() -> Result<Self, Failure> {
         let beside = std::env::current_exe().ok().map(|path| path.with_file_name(NAME));
         let path = std::env::var_os("PATH").unwrap_or_default();
         let on_path = std::env::split_paths(&path).map(|directory| directory.join(NAME));
         let found = beside.into_iter().chain(on_path).find(|program| program.is_file());
         found.map(Self).ok_or_else(|| {
-            Failure::failed(format!("there is no {NAME} beside this program, nor on the PATH"))
+            Failure::failed(format!("cannot find {NAME} next to this program or on the PATH"))
                 .advise("build it with: cargo build --release -p cairn-broker")
         })
     }
 }
 
-/// A broker that is to run.
+/// A supervised broker process.
 #[derive(Debug)]
 pub(super) struct Broker {
     pub(super) number: u16,
-    /// Ends in a row that came soon after a start.
+    /// The number of consecutive exits that came soon after startup.
     pub(super) short_lives: u32,
     program: Program,
     arguments: Vec<OsString>,
@@ -56,7 +56,7 @@ enum Life {
 }
 
 impl Broker {
-    /// Starts it on a directory of its own below `data`, with its log beside it.
+    /// Starts the broker with its own subdirectory of `data`. Its log file is next to that subdirectory.
     pub(super) fn start(program: &Program, ports: &Ports, number: u16, data: &Path) -> Result<Self, Failure> {
         let flags = [
             ("--broker-id", number.to_string()),
@@ -87,7 +87,8 @@ impl Broker {
         let log = fs::OpenOptions::new().create(true).append(true).open(&self.log);
         let child = log.and_then(|log| {
             let errors = log.try_clone()?;
-            // Not of this process's group: Ctrl-C is for this one, which then asks them in its own way.
+            // A separate process group keeps Ctrl-C from reaching the broker. This process stops it by closing its
+            // standard input.
             Command::new(&self.program.0)
                 .args(&self.arguments)
                 .process_group(0)
@@ -102,14 +103,15 @@ impl Broker {
         Ok(())
     }
 
-    /// How it has ended, told once. Later it is started again.
+    /// Polls the process. Returns a description of its exit, once per exit. A later call restarts the broker after the
+    /// delay.
     pub(super) fn look(&mut self) -> Result<Option<String>, Failure> {
         match &mut self.life {
             Life::Running(child, since) => {
                 let Ok(Some(status)) = child.try_wait() else { return Ok(None) };
                 self.short_lives = if since.elapsed() < SHORT_LIFE { self.short_lives + 1 } else { 0 };
                 self.life = Life::Ended(Stopwatch::start());
-                Ok(Some(format!("ended ({status})")))
+                Ok(Some(format!("exited ({status})")))
             }
             Life::Ended(since) => {
                 if since.elapsed() >= START_AGAIN_AFTER {
@@ -120,38 +122,38 @@ impl Broker {
         }
     }
 
-    /// Ends its standard input, at which it stops in order.
+    /// Closes the broker's standard input, which makes it shut down cleanly.
     pub(super) fn ask_to_stop(&mut self) {
         if let Life::Running(child, _) = &mut self.life {
             drop(child.stdin.take());
         }
     }
 
-    /// Waits until it has ended, not for ever.
+    /// Waits for the process to exit, at most `STOPS_WITHIN`.
     pub(super) async fn stopped(&mut self) {
         if let Life::Running(child, _) = &mut self.life {
             let _ = tokio::time::timeout(STOPS_WITHIN, child.wait()).await;
         }
     }
 
-    /// Ends it if it has not.
+    /// Kills the process if it is still running.
     pub(super) async fn kill(&mut self) {
         if let Life::Running(child, _) = &mut self.life {
             let _ = child.kill().await;
         }
     }
 
-    /// Its addresses.
+    /// The broker's ID and addresses as JSON.
     pub(super) fn json(&self) -> Value {
         self.addresses.clone()
     }
 
-    /// The end of its log, and where the rest is.
-    #[expect(clippy::disallowed_methods, reason = "a log for people; no broker data")]
+    /// The last lines of the broker's log, for an error message.
+    #[expect(clippy::disallowed_methods, reason = "reads a diagnostic log, not broker data")]
     pub(super) fn last_words(&self) -> String {
         let log = fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         let last = lines.get(lines.len().saturating_sub(LAST_LINES)..).unwrap_or_default();
-        format!("broker {} said last:\n{}\n", self.number, last.join("\n"))
+        format!("last log lines of broker {}:\n{}\n", self.number, last.join("\n"))
     }
 }

@@ -1,5 +1,5 @@
-//! Where the brokers' data and logs lie: where the user says, or in a directory that goes when the cluster does. What a cluster
-//! left behind that was killed, the next one removes.
+//! The directory for the brokers' data and logs: the one that the user chose, or a temporary one that is removed on exit.
+//! If `cluster up` is killed, the next run removes the temporary directory that it left behind.
 
 use crate::failure::Failure;
 use std::{
@@ -9,7 +9,7 @@ use std::{
 
 const PREFIX: &str = "cairn-cluster-";
 
-/// The directory; removed when dropped, unless the user chose it.
+/// The data directory. It is removed on drop unless the user chose it.
 #[derive(Debug)]
 pub(super) struct DataDirectory {
     path: PathBuf,
@@ -17,7 +17,7 @@ pub(super) struct DataDirectory {
 }
 
 impl DataDirectory {
-    /// The given directory, or one of its own. It exists afterwards.
+    /// Creates the chosen directory if it is missing, or a temporary one if none was chosen.
     pub(super) fn at(chosen: Option<&Path>) -> Result<Self, Failure> {
         let own = || {
             let place = std::env::temp_dir();
@@ -28,7 +28,7 @@ impl DataDirectory {
         let made = fs::DirBuilder::new().recursive(true).create(&path).and_then(|()| path.canonicalize());
         match made {
             Ok(path) => Ok(Self { path, is_kept: chosen.is_some() }),
-            Err(error) => Err(Failure::failed(format!("cannot make '{}': {error}", path.display()))),
+            Err(error) => Err(Failure::failed(format!("cannot create '{}': {error}", path.display()))),
         }
     }
 
@@ -44,13 +44,13 @@ impl DataDirectory {
 impl Drop for DataDirectory {
     fn drop(&mut self) {
         if !self.is_kept {
-            // It is in the directory for temporary files: what cannot be removed now goes later.
+            // The directory is a temporary one, so anything that cannot be removed now is cleaned up later.
             let _ = fs::remove_dir_all(&self.path);
         }
     }
 }
 
-/// Removes directories whose process is gone. Where nobody can tell, none.
+/// Removes temporary directories whose process has exited. Does nothing if `/proc` is unavailable.
 fn remove_orphans(place: &Path) {
     let _ = orphans(place, Path::new("/proc")).map(|orphans| orphans.iter().try_for_each(fs::remove_dir_all));
 }
@@ -77,13 +77,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_a_dead_cluster_left_is_an_orphan() {
+    fn only_directories_of_exited_processes_are_orphans() {
         let place = tempfile::tempdir().unwrap();
         let processes = tempfile::tempdir().unwrap();
         for name in ["cairn-cluster-7", "cairn-cluster-8", "cairn-cluster-x", "other-8"] {
             fs::create_dir(place.path().join(name)).unwrap();
         }
-        assert!(orphans(place.path(), processes.path()).unwrap().is_empty(), "nobody can tell");
+        assert!(orphans(place.path(), processes.path()).unwrap().is_empty(), "/proc is unavailable");
         fs::create_dir(processes.path().join("self")).unwrap();
         fs::create_dir(processes.path().join("7")).unwrap();
         let found = orphans(place.path(), processes.path()).unwrap();
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chosen_directory_stays_and_an_own_one_goes() {
+    fn chosen_directory_is_kept_and_temporary_one_is_removed() {
         let place = tempfile::tempdir().unwrap();
         let chosen = place.path().join("a/b");
         drop(DataDirectory::at(Some(&chosen)).unwrap());

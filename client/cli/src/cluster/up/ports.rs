@@ -1,14 +1,14 @@
-//! Which ports the brokers have: the first one the usual ones, each further one ten higher.
+//! Assigns ports to brokers. The first broker gets the default ports, and each further broker's ports are 10 higher.
 
 use crate::failure::Failure;
 use std::net::{Ipv4Addr, TcpListener};
 
 const BASE_DEFAULT: u16 = 9092;
 const STEP: u16 = 10;
-/// Between two attempts at a free range.
+/// The distance between the port ranges that are tried.
 const ELSEWHERE: u16 = 1000;
 const ATTEMPTS: u16 = 20;
-// From the port for Kafka clients to the others.
+// Offsets from a broker's Kafka port.
 const GRPC: u16 = 3;
 const INTERNAL: u16 = 4;
 const HTTP: u16 = 552;
@@ -21,7 +21,7 @@ pub(super) struct Ports {
 }
 
 impl Ports {
-    /// A range in which every port is free now: the one wanted, or where it may move the next one.
+    /// Finds a range in which every port is free. Tries the requested range first, then higher ones if `may_move` is set.
     pub(super) fn free(base: Option<u16>, brokers: u16, may_move: bool) -> Result<Self, Failure> {
         let first = Self { base: base.unwrap_or(BASE_DEFAULT), brokers };
         let Err(taken) = first.check() else { return Ok(first) };
@@ -30,12 +30,12 @@ impl Ports {
         let mut further = further.filter(|ports| may_move && ports.check().is_ok());
         further.next().ok_or_else(|| {
             Failure::failed(format!("port {taken} is in use"))
-                .advise("stop what uses it, or choose others with --base-port PORT")
+                .advise("stop the process that uses it, or choose other ports with --base-port PORT")
                 .detail("port", taken)
         })
     }
 
-    /// The first port that is not free.
+    /// Fails with the first port that is in use.
     fn check(self) -> Result<(), u16> {
         let ports = (1..=self.brokers)
             .flat_map(|number| [0, GRPC, INTERNAL, HTTP].map(|offset| self.port(number, offset)));
@@ -51,27 +51,27 @@ impl Ports {
         format!("{}:{}", Ipv4Addr::LOCALHOST, self.port(number, offset))
     }
 
-    /// For Kafka clients.
+    /// The address for Kafka clients.
     pub(super) fn kafka(self, number: u16) -> String {
         self.address(number, 0)
     }
 
-    /// For clients over gRPC.
+    /// The address for gRPC clients.
     pub(super) fn grpc(self, number: u16) -> String {
         self.address(number, GRPC)
     }
 
-    /// For other brokers.
+    /// The address for other brokers.
     pub(super) fn internal(self, number: u16) -> String {
         self.address(number, INTERNAL)
     }
 
-    /// For health and metrics.
+    /// The address for health checks and metrics.
     pub(super) fn http(self, number: u16) -> String {
         self.address(number, HTTP)
     }
 
-    /// Who decides, as `--quorum` wants it: of so many brokers the first one, three or five.
+    /// The value of `--quorum`. The voters are the first one, three or five brokers, depending on the cluster's size.
     pub(super) fn quorum(self) -> String {
         let voters = match self.brokers {
             0..3 => 1,
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_broker_has_the_usual_ports_and_the_others_follow() {
+    fn first_broker_gets_default_ports_and_others_are_offset() {
         let ports = Ports { base: BASE_DEFAULT, brokers: 4 };
         assert_eq!(ports.kafka(1), "127.0.0.1:9092");
         assert_eq!(ports.grpc(1), "127.0.0.1:9095");
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_in_use_is_named_or_avoided() {
+    fn port_in_use_is_named_in_the_error() {
         let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let base = taken.local_addr().unwrap().port();
         let refused = Ports::free(Some(base), 1, false).unwrap_err();

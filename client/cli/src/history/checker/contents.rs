@@ -1,4 +1,5 @@
-//! What lies in the log, against what was sent: nothing is missing, twice, in the wrong order or place, or of nobody.
+//! Compares the log's contents with what was sent, to find lost, duplicated, reordered, misrouted and unrecognized
+//! records.
 
 use super::{super::Route, Anomaly, Fact, History, Known, Outcome, Place, RecordId};
 use std::collections::{BTreeSet, HashMap};
@@ -38,7 +39,7 @@ pub(super) fn duplicates(known: &Known) -> Vec<Anomaly> {
     pairs.map(|(one, other)| Anomaly::Duplicate { id: one.0, first: one.1, second: other.1 }).collect()
 }
 
-/// Walks each partition by offset and remembers the newest record of each producer.
+/// Scans each partition in offset order and tracks the newest record of each producer.
 pub(super) fn nonmonotonic_sends(known: &Known) -> Vec<Anomaly> {
     let mut newest: HashMap<(u32, u32), (RecordId, Place)> = HashMap::new();
     let mut anomalies = Vec::new();
@@ -54,7 +55,7 @@ pub(super) fn nonmonotonic_sends(known: &Known) -> Vec<Anomaly> {
     anomalies
 }
 
-/// Records of one key lie where the first of them does.
+/// All records with one key must be in the same partition as the first of them.
 pub(super) fn misrouted(known: &Known) -> Vec<Anomaly> {
     let mut homes: HashMap<u32, u32> = HashMap::new();
     let mut anomalies = Vec::new();

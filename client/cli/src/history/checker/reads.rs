@@ -1,4 +1,4 @@
-//! What each consumer was given: everything, in order, and only what is committed.
+//! Checks that each consumer received every record, in order, and only committed records.
 
 use super::{
     super::{Reader, Reading},
@@ -28,7 +28,7 @@ pub(super) fn in_disorder(reading: &Reading, known: &Known) -> Vec<Anomaly> {
     anomalies
 }
 
-/// Records beyond the end of which the consumer had heard, and an end that falls.
+/// Finds records at or above the high watermark that the consumer knew, and high watermarks that decrease.
 pub(super) fn beyond_the_end(reading: &Reading) -> Vec<Anomaly> {
     let (consumer, partition) = (number(reading.reader), reading.partition);
     let mut anomalies = Vec::new();
@@ -52,7 +52,7 @@ pub(super) fn beyond_the_end(reading: &Reading) -> Vec<Anomaly> {
     anomalies
 }
 
-/// The members of the group together have read each partition from its beginning on, without a gap.
+/// Checks that the group's members together read each partition from its beginning without a gap.
 pub(super) fn skipped_by_the_group(history: &History, known: &Known) -> Vec<Anomaly> {
     let mut stretches: BTreeMap<(u32, i64), Vec<&Reading>> = BTreeMap::new();
     for reading in history.readings.iter().filter(|reading| matches!(reading.reader, Reader::Member(_))) {

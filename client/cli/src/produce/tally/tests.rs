@@ -1,4 +1,4 @@
-//! What is said after each way in which sending may end.
+//! Tests of the report for each way in which sending can end.
 
 use super::*;
 use serde_json::Value;
@@ -26,7 +26,7 @@ fn tally(outcomes: Vec<Result<Delivered, ProduceError>>) -> Tally {
 }
 
 #[test]
-fn all_acknowledged_to_the_end_is_success_and_nothing_else_is() {
+fn succeeds_only_if_all_input_is_acknowledged() {
     let good = tally(vec![delivered(), delivered()]);
     assert!(good.failure("t", &Stop::End).is_none());
     assert!(Tally::default().failure("t", &Stop::End).is_none());
@@ -37,16 +37,16 @@ fn all_acknowledged_to_the_end_is_success_and_nothing_else_is() {
 }
 
 #[test]
-fn counts_and_first_lines_are_told_to_people_and_machines() {
+fn counts_and_first_lines_appear_in_text_and_json() {
     let tally = tally(vec![delivered(), timed_out(), unknown(), timed_out(), delivered()]);
     let failure = tally.failure("t", &Stop::Undelivered).unwrap();
     assert_eq!(failure.exit, Exit::OutcomeUnknown);
     let text = failure.text();
     assert!(text.starts_with("error: line 2: not delivered within 1s"), "{text}");
     assert!(text.contains("; lines acknowledged 2, failed 2, unknown 1\n"), "{text}");
-    assert!(text.contains("from line 3 on, 1 line may or may not be in the log"), "{text}");
-    assert!(text.contains("from line 2 on, not in the log: 2 lines"), "{text}");
-    assert!(text.contains("line 6 and all behind it were not sent"), "{text}");
+    assert!(text.contains("starting at line 3, 1 line may or may not be in the log"), "{text}");
+    assert!(text.contains("starting at line 2, 2 lines failed and will not appear in the log"), "{text}");
+    assert!(text.contains("line 6 and all later lines were not sent"), "{text}");
     let value: Value = serde_json::from_str(&failure.json()).unwrap();
     let error = &value["error"];
     assert_eq!((&error["acknowledged"], &error["failed"]), (&2.into(), &2.into()));
@@ -55,7 +55,7 @@ fn counts_and_first_lines_are_told_to_people_and_machines() {
 }
 
 #[test]
-fn a_line_too_long_names_line_limit_and_remedy() {
+fn overlong_line_error_names_line_limit_and_remedy() {
     let error = InputError::LineTooLong { line_bytes_max: 1_048_588 };
     let failure = tally(vec![delivered()]).failure("orders", &Stop::Input { number: 2, error }).unwrap();
     assert_eq!(failure.exit, Exit::Failed);
@@ -78,7 +78,7 @@ fn a_record_too_large_for_the_client_gets_the_same_remedy() {
 }
 
 #[test]
-fn the_cause_decides_the_exit_code_unless_something_is_unknown() {
+fn cause_sets_the_exit_code_unless_an_outcome_is_unknown() {
     let missing = || ProduceError::UnknownTopic { topic: "t".into() };
     let stop = Stop::NotSent { number: 1, error: missing() };
     assert_eq!(Tally::default().failure("t", &stop).unwrap().exit, Exit::NotFound);

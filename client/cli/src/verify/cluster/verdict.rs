@@ -1,5 +1,5 @@
-//! What was done, what was checked, and what is wrong: for people, for machines, and as an exit code. No anomaly is only good news
-//! if something was acknowledged and read.
+//! The result of `verify cluster` as text, JSON and an exit code. A run without anomalies passes only if records were
+//! acknowledged and read.
 
 use crate::{
     failure::Failure,
@@ -10,7 +10,7 @@ use crate::{
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
 
-/// Anomalies of one kind that are printed.
+/// The number of anomalies printed per kind.
 const SHOWN: usize = 3;
 
 /// The outcome of one run.
@@ -20,7 +20,7 @@ pub(super) struct Verdict {
     pub(super) replicas: u32,
     pub(super) duration: Duration,
     pub(super) report: Report,
-    /// Records given out, by all consumers together.
+    /// The total number of records that all consumers received.
     pub(super) read: u64,
     pub(super) anomalies: Vec<Anomaly>,
 }
@@ -34,25 +34,25 @@ impl Verdict {
         kinds
     }
 
-    /// Why the exit code is not 0, if so.
+    /// Returns a failure if the run did not pass.
     pub(super) fn failure(&self) -> Option<Failure> {
         let refused: u64 = self.report.consume_errors.values().sum();
         if !self.anomalies.is_empty() {
             let count = self.anomalies.len();
-            let advice = "this must never happen: keep the brokers' logs and data directories, and report it";
+            let advice =
+                "this indicates a bug in Cairn: keep the brokers' logs and data directories, and report it";
             return Some(
                 Failure::failed(format!("{count} anomalies")).advise(advice).detail("anomalies", count),
             );
         }
         if refused > 0 {
-            let message =
-                format!("consumers were refused, or given nothing more, {}", table::counted(refused, "time"));
-            let advice = "see what is wrong with: cairn cluster status";
+            let message = format!("consumers got an error or stalled {}", table::counted(refused, "time"));
+            let advice = "check the cluster with: cairn cluster status";
             return Some(Failure::failed(message).advise(advice).detail("refused", refused));
         }
         (self.report.acknowledged == 0).then(|| {
             Failure::failed("nothing was acknowledged, so nothing was checked")
-                .advise("see what is wrong with: cairn cluster status")
+                .advise("check the cluster with: cairn cluster status")
         })
     }
 
@@ -87,7 +87,7 @@ impl Verdict {
     pub(super) fn text(&self) -> String {
         let (options, report) = (&self.options, &self.report);
         let mut text = format!(
-            "{} of {} to {} with {}\n",
+            "ran for {} with {}, {} and {}\n",
             table::duration(millis(self.duration)),
             table::counted(options.producers.into(), "producer"),
             table::counted(options.partitions.into(), "partition"),
@@ -96,7 +96,7 @@ impl Verdict {
         // Writing into a String cannot fail.
         let _ = writeln!(
             text,
-            "sent {}: {} acknowledged, {} refused, {} of unknown outcome",
+            "sent {}: {} acknowledged, {} failed, {} with unknown outcome",
             table::counted(report.sent, "record"),
             report.acknowledged,
             report.failed,
@@ -110,14 +110,14 @@ impl Verdict {
         );
         let _ = writeln!(
             text,
-            "longest time without an acknowledgement {:.2} s, slowest answer {:.2} s",
+            "longest time without an acknowledgement {:.2} s, slowest response {:.2} s",
             report.longest_silence.as_secs_f64(),
             report.slowest_answer.as_secs_f64()
         );
         for (who, refusals) in [
             ("producers", &report.produce_errors),
             ("consumers", &report.consume_errors),
-            ("the group", &report.group_errors),
+            ("group members", &report.group_errors),
         ] {
             text.push_str(&refusals_text(who, refusals));
         }
@@ -127,7 +127,7 @@ impl Verdict {
 
     fn findings(&self) -> String {
         if self.failure().is_none() {
-            return "ok: every acknowledged record is there once, in order, with its bytes, and everybody saw the same\n"
+            return "ok: every acknowledged record was stored exactly once, in order and intact, and all consumers read the same data\n"
                 .into();
         }
         let mut text = String::new();
@@ -146,7 +146,7 @@ fn refusals_text(who: &str, refusals: &Refusals) -> String {
     for (reason, count) in refusals {
         let _ = writeln!(
             text,
-            "{who} were told {}: {}",
+            "{who} got an error {}: {}",
             table::counted(*count, "time"),
             table::printable(reason)
         );
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn only_something_checked_and_nothing_found_is_clean() {
+    fn run_is_clean_only_with_acknowledged_records_and_no_findings() {
         assert!(verdict(9, vec![]).failure().is_none());
         assert_eq!(verdict(9, vec![]).json()["verdict"], "clean");
         assert!(verdict(9, vec![]).text().contains("\nok: "));
@@ -183,11 +183,11 @@ mod tests {
         let mut refused = verdict(9, vec![]);
         refused.report.consume_errors.insert("nothing more".into(), 1);
         assert!(refused.failure().is_some() && !refused.text().contains("ok:"));
-        assert!(refused.text().contains("consumers were told 1 time: nothing more"), "{}", refused.text());
+        assert!(refused.text().contains("consumers got an error 1 time: nothing more"), "{}", refused.text());
     }
 
     #[test]
-    fn anomalies_are_counted_by_name_with_the_first_of_them() {
+    fn anomalies_are_counted_by_kind_with_examples() {
         let lost = |number| Anomaly::LostWrite { id: RecordId { producer: 1, number }, acknowledged: (0, 7) };
         let verdict = verdict(9, (0..5).map(lost).collect());
         let text = verdict.text();
