@@ -1,4 +1,5 @@
-//! The command line end to end: what scripts rely on (bytes, exit codes, JSON), against a real broker.
+//! End-to-end tests of the command line against a real broker. They cover what scripts rely on: bytes, exit codes and
+//! JSON.
 
 #![cfg(test)]
 
@@ -22,7 +23,7 @@ fn scene() -> Result<(Scene, BrokerProcess, CommandLine)> {
     Ok((scene, broker, cairn))
 }
 
-/// Runs a command that must succeed, as JSON.
+/// Runs a command that must succeed, and returns its JSON output.
 fn json(cairn: &CommandLine, words: &str) -> Result<Vec<Value>> {
     let words = ["--output", "json"].into_iter().chain(words.split(' '));
     cairn.run(words)?.expect_code(0)?.json_lines()
@@ -33,7 +34,7 @@ fn run(cairn: &CommandLine, words: &str) -> Result<Finished> {
 }
 
 #[test]
-fn a_topic_from_its_creation_to_its_end() -> Result<()> {
+fn topic_lifecycle_from_create_to_delete() -> Result<()> {
     let (scene, broker, cairn) = scene()?;
     let created = json(&cairn, "topic create orders --partitions 3 --config retention.ms=3600000")?;
     ensure!(created[0]["partitions"] == 3 && created[0]["topic"] == "orders", "{created:?}");
@@ -76,14 +77,14 @@ fn a_topic_from_its_creation_to_its_end() -> Result<()> {
 }
 
 #[test]
-fn any_bytes_go_in_and_come_out() -> Result<()> {
+fn arbitrary_bytes_round_trip() -> Result<()> {
     let (_scene, broker, cairn) = scene()?;
     run(&cairn, "topic create bytes")?.expect_code(0)?;
     let lines: &[u8] = b"\n\n\xff\xfe\0\x80 not UTF-8\ncarriage return\r\n \n\n";
     cairn.run_with_input(["produce", "bytes"], lines)?.expect_code(0)?;
     let back = run(&cairn, "consume bytes --from beginning --exit-at-end")?.expect_code(0)?;
     ensure!(back.output == lines, "{:?}", back.output);
-    // Without a final newline the last line is a line all the same.
+    // The last line is sent even without a final newline.
     let sent = cairn.run_with_input(["--output", "json", "produce", "bytes"], b"last")?.expect_code(0)?;
     ensure!(sent.json()?["acknowledged"] == 1, "{:?}", sent.text());
     let last = run(&cairn, "consume bytes --from -1 --exit-at-end")?.expect_code(0)?;
@@ -117,7 +118,7 @@ fn keys_headers_nulls_and_templates() -> Result<()> {
 }
 
 #[test]
-fn where_to_begin_and_where_to_end() -> Result<()> {
+fn consume_honors_start_and_stop_options() -> Result<()> {
     let (_scene, broker, cairn) = scene()?;
     run(&cairn, "topic create places")?.expect_code(0)?;
     cairn.run_with_input(["produce", "places"], b"0\n1\n2\n3\n4\n")?.expect_code(0)?;
@@ -143,7 +144,7 @@ fn where_to_begin_and_where_to_end() -> Result<()> {
 }
 
 #[test]
-fn what_is_not_there_is_named_with_a_suggestion() -> Result<()> {
+fn unknown_names_and_invalid_arguments_get_helpful_errors() -> Result<()> {
     let (_scene, broker, cairn) = scene()?;
     let first = run(&cairn, "produce orders")?.expect_code(4)?;
     ensure!(first.errors.contains("cairn topic create orders"), "{}", first.errors);
@@ -175,7 +176,7 @@ fn what_is_not_there_is_named_with_a_suggestion() -> Result<()> {
 }
 
 #[test]
-fn nobody_at_the_address_is_an_exit_code_of_its_own() -> Result<()> {
+fn unreachable_broker_exits_with_code_3() -> Result<()> {
     let cairn = CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), "127.0.0.1:1");
     let refused = cairn.run(["topic", "list"])?.expect_code(3)?;
     ensure!(refused.errors.contains("127.0.0.1:1"), "{}", refused.errors);
@@ -183,7 +184,7 @@ fn nobody_at_the_address_is_an_exit_code_of_its_own() -> Result<()> {
 }
 
 #[test]
-fn a_line_that_is_too_long_is_named() -> Result<()> {
+fn overlong_line_is_reported_by_number() -> Result<()> {
     let (_scene, broker, cairn) = scene()?;
     run(&cairn, "topic create short --config max.message.bytes=10000")?.expect_code(0)?;
     let mut lines = b"fits\n".repeat(6);
@@ -199,7 +200,7 @@ fn a_line_that_is_too_long_is_named() -> Result<()> {
 }
 
 #[test]
-fn a_reader_that_goes_away_ends_the_command_quietly() -> Result<()> {
+fn closed_output_pipe_exits_silently() -> Result<()> {
     let (_scene, broker, cairn) = scene()?;
     run(&cairn, "topic create pipe")?.expect_code(0)?;
     cairn.run_with_input(["produce", "pipe"], &b"a line of some length\n".repeat(50_000))?.expect_code(0)?;
@@ -211,7 +212,7 @@ fn a_reader_that_goes_away_ends_the_command_quietly() -> Result<()> {
         let ended = finish(child, b"", Duration::from_secs(20))?.expect_code(141)?;
         ensure!(ended.errors.is_empty(), "{words}: {}", ended.errors);
     }
-    // A reader that is gone is noticed even while there is nothing to print.
+    // A closed pipe is detected even while there is nothing to print.
     let mut child = cairn.command(["consume", "pipe", "--from", "end"]).spawn()?;
     drop(child.stdout.take());
     finish(child, b"", Duration::from_secs(20))?.expect_code(141)?;
@@ -219,18 +220,18 @@ fn a_reader_that_goes_away_ends_the_command_quietly() -> Result<()> {
 }
 
 #[test]
-fn ctrl_c_has_its_exit_code() -> Result<()> {
+fn ctrl_c_exits_with_code_130() -> Result<()> {
     let (_scene, broker, cairn) = scene()?;
     run(&cairn, "topic create waiting")?.expect_code(0)?;
     cairn.run_with_input(["produce", "waiting"], b"seen\n")?.expect_code(0)?;
     let mut consuming = cairn.command(["consume", "waiting"]).spawn()?;
     let mut seen = [0; 5];
     consuming.stdout.as_mut().context("piped")?.read_exact(&mut seen)?;
-    ensure!(&seen == b"seen\n", "what is there is printed before the wait");
+    ensure!(&seen == b"seen\n", "existing records must be flushed before waiting for more");
     interrupt(consuming.id())?;
     finish(consuming, b"", Duration::from_secs(20))?.expect_code(130)?;
 
-    // Lines that were sent before Ctrl-C are answered for.
+    // The outcome of lines sent before Ctrl-C is reported.
     let mut producing = cairn.command(["produce", "waiting"]).spawn()?;
     producing.stdin.as_mut().context("piped")?.write_all(b"sent\n")?;
     wait_for_records(&cairn, "waiting", 2)?;
@@ -255,7 +256,7 @@ fn wait_for_records(cairn: &CommandLine, topic: &str, count: usize) -> Result<()
         }
         std::thread::sleep(Duration::from_millis(50));
     }
-    anyhow::bail!("{count} records did not come")
+    anyhow::bail!("{count} records did not arrive")
 }
 
 #[test]

@@ -1,10 +1,10 @@
-//! Consumer groups of the Rust client and of the command line, with real processes: members come, go and are killed, the broker
-//! too, and every record is read at least once, none is skipped, and each partition in order.
+//! Tests consumer groups of the Rust client and the command line with real processes. Members join, leave and are killed,
+//! and so is the broker. Every record must be read at least once, and each partition in order.
 
 #![cfg(test)]
 
 mod native_groups {
-    //! One file a topic.
+    //! One file per subject.
     mod administered;
     mod sharing;
     mod with_kafka;
@@ -21,9 +21,9 @@ use std::{
 const TOPIC: &str = "shared";
 const GROUP: &str = "readers";
 const PARTITIONS: u32 = 6;
-/// Longer than anything takes on a busy machine.
+/// A timeout that is long enough for a busy machine.
 const WITHIN: Duration = Duration::from_secs(60);
-/// The shortest session that the brokers of these tests allow, and few partitions to read at a start.
+/// Broker options that allow short sessions and keep the offsets topic small, so that it loads quickly at startup.
 const QUICK: [&str; 4] = ["--group-session-timeout-min-ms", "1000", "--offsets-topic-partitions", "3"];
 const SESSION: Duration = Duration::from_secs(6);
 
@@ -50,7 +50,7 @@ fn member(client: &Client) -> GroupConsumerBuilder {
     member.session_timeout(SESSION).auto_commit(Duration::from_millis(200))
 }
 
-/// Sends the numbers `from..to` to every partition and waits until they are stored: the number is the offset.
+/// Sends the numbers `from..to` to every partition and waits for the acknowledgements. Each number equals its offset.
 async fn produce(client: &Client, from: i64, to: i64) -> Result<()> {
     let producer = client.producer().build().await?;
     let mut deliveries = Vec::new();
@@ -61,19 +61,19 @@ async fn produce(client: &Client, from: i64, to: i64) -> Result<()> {
         }
     }
     for (number, delivery) in deliveries {
-        ensure!(delivery.await?.offset == number, "record {number} stands elsewhere");
+        ensure!(delivery.await?.offset == number, "record {number} has the wrong offset");
     }
     Ok(())
 }
 
-/// What was read, by whom.
+/// Tracks what each consumer has read.
 #[derive(Debug, Default)]
 struct Reads {
-    /// Offsets of each partition.
+    /// The offsets read from each partition.
     seen: BTreeMap<u32, BTreeSet<i64>>,
-    /// The latest offset that each reader has read of each partition since it was given to it.
+    /// The latest offset that each consumer has read from each partition since it was assigned.
     latest: BTreeMap<(usize, u32), i64>,
-    /// Partitions that a reader was told to give up.
+    /// The partitions that each consumer had revoked or lost.
     revoked: BTreeMap<usize, Vec<u32>>,
 }
 
@@ -108,7 +108,7 @@ impl Reads {
         Ok(())
     }
 
-    /// Whether everything up to there was read, of all partitions.
+    /// Returns whether all offsets below `to` have been read from every partition.
     fn is_complete(&self, to: i64) -> bool {
         let all =
             |partition| self.seen.get(&partition).is_some_and(|seen| (0..to).all(|one| seen.contains(&one)));
@@ -116,7 +116,7 @@ impl Reads {
     }
 }
 
-/// The next event of any of the members, and whose it is.
+/// Returns the next event of any member, with that member's index.
 async fn next_of(members: &mut [GroupConsumer]) -> Result<(usize, GroupEvent)> {
     let events: Vec<_> = members.iter_mut().map(|member| Box::pin(member.next_event())).collect();
     let mut events = events;
@@ -140,7 +140,7 @@ async fn read(
 ) -> Result<()> {
     let reading = async {
         while !done(reads, members) {
-            // A moment at a time: members also go by what does not come as an event.
+            // Use a short timeout, because a member's state can change without an event.
             if let Ok(next) = tokio::time::timeout(Duration::from_millis(100), next_of(members)).await {
                 let (reader, event) = next?;
                 reads.take(reader, &event)?;
@@ -149,10 +149,10 @@ async fn read(
         Ok(())
     };
     let outcome = tokio::time::timeout(WITHIN, reading).await;
-    outcome.with_context(|| format!("not done; {reads:?}"))?
+    outcome.with_context(|| format!("timed out; {reads:?}"))?
 }
 
-/// How many partitions each of them has.
+/// The number of partitions assigned to each member.
 fn shares(members: &[GroupConsumer]) -> Vec<usize> {
     members.iter().map(|member| member.assignment().len()).collect()
 }

@@ -1,5 +1,5 @@
-//! At least 200 MB of text that people wrote, line by line through `cairn produce` while the broker is killed again and
-//! again, and back through `cairn consume`: byte for byte the same in every partition.
+//! Sends at least 200 MB of real text line by line through `cairn produce` while the broker is killed repeatedly. Then
+//! `cairn consume` must return identical bytes from every partition.
 
 #![cfg(test)]
 
@@ -22,12 +22,12 @@ use std::{
 
 const PARTITIONS: usize = 4;
 const BYTES_MIN: u64 = 200_000_000;
-/// Of distinct text; the rest repeats it under a running prefix.
+/// The limit on distinct text. The rest of the input repeats it with a counter as prefix.
 const DISTINCT_BYTES_MAX: u64 = 60_000_000;
 const KILLS_MIN: usize = 4;
 const PRODUCE_WITHIN: Duration = Duration::from_secs(300);
 
-/// Places where text lies: the toolchain's and the system's documentation, and sources.
+/// Directories that contain text: toolchain and system documentation, and source code.
 fn places() -> Vec<PathBuf> {
     let sysroot = Command::new("rustc").args(["--print", "sysroot"]).output();
     let sysroot = sysroot.map(|output| PathBuf::from(String::from_utf8_lossy(&output.stdout).trim()));
@@ -40,7 +40,7 @@ fn places() -> Vec<PathBuf> {
     places
 }
 
-/// Appends text files below a place until there is enough.
+/// Appends the text files under a directory until the limit is reached.
 fn collect(place: &Path, into: &mut Vec<u8>) {
     let mut entries: Vec<_> = fs::read_dir(place).into_iter().flatten().flatten().collect();
     entries.sort_by_key(std::fs::DirEntry::path);
@@ -67,7 +67,7 @@ fn collect(place: &Path, into: &mut Vec<u8>) {
     }
 }
 
-/// One file a partition, together as many bytes as wanted, each ending with a newline.
+/// Writes one input file per partition, each ending with a newline. Together they hold at least `BYTES_MIN` bytes.
 fn write_inputs(directory: &Path, text: &[u8]) -> Result<Vec<PathBuf>> {
     let lines: Vec<&[u8]> = text.split_inclusive(|byte| *byte == b'\n').collect();
     let paths: Vec<_> = (0..PARTITIONS).map(|partition| directory.join(format!("{partition}.txt"))).collect();
@@ -92,7 +92,7 @@ fn write_inputs(directory: &Path, text: &[u8]) -> Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// Kills and restarts until all the commands have ended; how often that was.
+/// Kills and restarts the broker until all commands have exited. Returns the number of kills.
 fn kill_while_running(command: &BrokerCommand, address: &str, children: Vec<Child>) -> Result<usize> {
     let mut random = seed::random("real_data");
     scope(|threads| {
@@ -127,14 +127,14 @@ fn kill_while_running(command: &BrokerCommand, address: &str, children: Vec<Chil
 }
 
 #[test]
-fn real_text_comes_back_byte_for_byte() -> Result<()> {
+fn real_text_round_trips_byte_for_byte() -> Result<()> {
     let scene = Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
     let mut text = Vec::new();
     places().iter().for_each(|place| collect(place, &mut text));
-    ensure!(text.len() > 100_000, "hardly any text on this machine");
+    ensure!(text.len() > 100_000, "too little text found on this machine");
     let inputs = write_inputs(scene.path(), &text)?;
     drop(text);
-    // A kill between an index and the checkpoint that knows it leaves an index that is built again.
+    // A kill between writing an index and the checkpoint that covers it makes recovery rebuild the index.
     let command = scene.broker();
     let broker = command.start()?;
     let address = broker.grpc_address().to_owned();

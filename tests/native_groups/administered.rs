@@ -1,4 +1,4 @@
-//! Groups on the command line: what scripts rely on.
+//! Tests of consumer groups on the command line, covering what scripts rely on.
 
 use super::super::{GROUP, PARTITIONS, TOPIC, WITHIN, client, member, produce, scene, start};
 use anyhow::{Context as _, Result, ensure};
@@ -18,7 +18,7 @@ fn json(cairn: &CommandLine, words: &str) -> Result<Vec<Value>> {
     run(cairn, &format!("--output json {words}"))?.expect_code(0)?.json_lines()
 }
 
-/// The numbers of one field, in all partitions.
+/// Returns one numeric field of every partition.
 fn field(described: &Value, name: &str) -> Vec<Option<i64>> {
     let partitions = described["partitions"].as_array().into_iter().flatten();
     partitions.map(|partition| partition[name].as_i64()).collect()
@@ -30,12 +30,12 @@ fn now_ms() -> Result<i64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_from_its_first_record_to_its_deletion() -> Result<()> {
+async fn group_lifecycle_from_first_record_to_deletion() -> Result<()> {
     let scene = scene()?;
     let broker = start(&scene, None)?;
     let client = client(&broker).await?;
     let cairn = scene.cairn(&broker);
-    ensure!(run(&cairn, "group list")?.expect_code(0)?.text()?.contains("there is no group yet"));
+    ensure!(run(&cairn, "group list")?.expect_code(0)?.text()?.contains("no groups yet"));
     ensure!(run(&cairn, "group describe nobody")?.expect_code(4)?.errors.contains("cairn group list"));
     run(&cairn, "group delete nobody")?.expect_code(4)?;
 
@@ -47,7 +47,7 @@ async fn a_group_from_its_first_record_to_its_deletion() -> Result<()> {
     let mut lines: Vec<&str> = printed.lines().collect();
     lines.sort_unstable();
     lines.dedup();
-    ensure!(lines.len() == 60, "what one printed and committed the next one does not: {printed}");
+    ensure!(lines.len() == 60, "the second run must resume after the first run's commits: {printed}");
 
     let described = json(&cairn, &format!("group describe {GROUP}"))?.remove(0);
     ensure!(described["state"] == "Empty" && described["kind"] == "native", "{described}");
@@ -75,7 +75,7 @@ async fn a_group_from_its_first_record_to_its_deletion() -> Result<()> {
     reset("--partition 0 --to beginning", 0)?;
     let partly = [(TOPIC.to_owned(), 0, 5), (TOPIC.to_owned(), 99, 5)];
     let refused = client.admin().set_group_offsets(GROUP, partly).await;
-    ensure!(matches!(refused, Err(GroupError::Refused { .. })), "all of it or nothing: {refused:?}");
+    ensure!(matches!(refused, Err(GroupError::Refused { .. })), "the reset must be atomic: {refused:?}");
     let at_five = field(&json(&cairn, &format!("group describe {GROUP}"))?.remove(0), "lag_records");
     ensure!(at_five == [10, 5, 5, 5, 5, 5].map(Some), "{at_five:?}");
 
@@ -96,7 +96,7 @@ async fn a_group_from_its_first_record_to_its_deletion() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lag_is_told_in_records_and_in_the_age_of_the_oldest() -> Result<()> {
+async fn lag_is_reported_in_records_and_age_of_the_oldest_record() -> Result<()> {
     const HOUR_MS: i64 = 3_600_000;
     let scene = scene()?;
     let broker = start(&scene, None)?;
@@ -104,7 +104,7 @@ async fn lag_is_told_in_records_and_in_the_age_of_the_oldest() -> Result<()> {
     let cairn = scene.cairn(&broker);
     client.admin().create_topic(NewTopic::named("aged").partitions(2)).await?;
     let producer = client.producer().build().await?;
-    // Ten records, one an hour, the last of them an hour ago.
+    // Ten records, one per hour, the last one an hour ago.
     let now = now_ms()?;
     for number in 0..10 {
         let record = Record::to("aged").partition(0).value("v").timestamp_ms(now - (10 - number) * HOUR_MS);
@@ -124,7 +124,7 @@ async fn lag_is_told_in_records_and_in_the_age_of_the_oldest() -> Result<()> {
     }
     reset("end")?;
     ensure!(lag()? == [vec![Some(0); 2], vec![Some(0); 2]], "caught up");
-    // What was deleted is not behind: the oldest one that is left is.
+    // Deleted records do not count as lag. It is measured from the oldest remaining record.
     reset("0")?;
     client.admin().delete_records("aged", 0, Some(7)).await?;
     let [counts, ages] = lag()?;
@@ -136,7 +136,7 @@ async fn lag_is_told_in_records_and_in_the_age_of_the_oldest() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn where_nothing_is_committed_the_reset_decides() -> Result<()> {
+async fn reset_policy_applies_without_a_committed_offset() -> Result<()> {
     let scene = scene()?;
     let broker = start(&scene, None)?;
     let client = client(&broker).await?;
@@ -147,7 +147,8 @@ async fn where_nothing_is_committed_the_reset_decides() -> Result<()> {
     let record = tokio::time::timeout(WITHIN, earliest.next_record()).await?.context("open")??;
     ensure!(record.offset == 0, "{record:?}");
     for _ in 0..2 {
-        // It has no place until the application gives it one, and commits none: the next one is told, too.
+        // The consumer has no position until the application seeks, and commits none, so the next consumer gets the error
+        // too.
         let mut none = build("none", OffsetReset::None).await?;
         for _ in 0..PARTITIONS {
             let next = tokio::time::timeout(WITHIN, none.next_record()).await?.context("open")?;
@@ -176,7 +177,7 @@ async fn where_nothing_is_committed_the_reset_decides() -> Result<()> {
     let record = tokio::time::timeout(WITHIN, latest.next_record()).await?.context("open")??;
     ensure!(record.offset == 5, "{record:?}");
 
-    // What was handed out and nothing else is committed; another member's partitions are refused.
+    // A member can commit only its assigned partitions. Commits for other partitions are rejected.
     let commit = earliest.commit_offsets([("shared", record.partition, 1)])?;
     commit.await?;
     let refused = earliest.commit_offsets([("another", 0, 1)]).err();
@@ -186,7 +187,7 @@ async fn where_nothing_is_committed_the_reset_decides() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn where_nothing_is_committed_a_group_has_not_caught_up() -> Result<()> {
+async fn partition_without_a_committed_offset_is_not_caught_up() -> Result<()> {
     let scene = scene()?;
     let broker = start(&scene, None)?;
     let client = client(&broker).await?;
@@ -201,14 +202,15 @@ async fn where_nothing_is_committed_a_group_has_not_caught_up() -> Result<()> {
     ensure!(field(&described, "committed") == [Some(1), None], "{described}");
     ensure!(field(&described, "lag_records") == [Some(0), None], "{described}");
     let text = run(&cairn, "group describe half")?.expect_code(0)?;
-    let expected = "caught up where it has committed; 1 record in partitions where it has committed nothing";
+    let expected =
+        "caught up in partitions with a committed offset; 1 record in partitions without a committed offset";
     ensure!(text.text()?.contains(expected), "{}", text.text()?);
     client.close().await;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_whose_place_was_deleted_goes_on_where_its_reset_says() -> Result<()> {
+async fn reset_policy_applies_when_the_committed_offset_was_deleted() -> Result<()> {
     let scene = scene()?;
     let broker = start(&scene, None)?;
     let client = client(&broker).await?;
@@ -240,15 +242,15 @@ async fn a_group_whose_place_was_deleted_goes_on_where_its_reset_says() -> Resul
     let record = tokio::time::timeout(WITHIN, latest.next_record()).await?.context("open")??;
     ensure!(record.offset == 10, "{record:?}");
 
-    // Who asked for a place of its own is told what there is.
+    // A consumer that requests a deleted offset explicitly gets an error with the valid range.
     let refused = run(&cairn, "consume cut --from 2")?.expect_code(1)?;
-    ensure!(refused.errors.contains("it holds 5 to 11"), "{}", refused.errors);
+    ensure!(refused.errors.contains("valid offsets are 5 to 11"), "{}", refused.errors);
     client.close().await;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_could_not_be_printed_stays_with_the_group() -> Result<()> {
+async fn records_that_fail_to_print_are_not_committed() -> Result<()> {
     let scene = scene()?;
     let broker = start(&scene, None)?;
     let client = client(&broker).await?;

@@ -1,4 +1,4 @@
-//! Sharing: who has what, who loses what, and what is read meanwhile.
+//! Tests of partition assignment, revocation, and reading during a rebalance.
 
 use super::super::{
     GROUP, PARTITIONS, Reads, SESSION, TOPIC, WITHIN, client, member, produce, read, scene, shares, start,
@@ -15,7 +15,7 @@ use std::{
 use tokio::task::JoinSet;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_keeps_a_partition_reads_on_while_others_move() -> Result<()> {
+async fn rebalance_does_not_interrupt_retained_partitions() -> Result<()> {
     let scene = scene()?;
     let broker = start(&scene, None)?;
     let client = client(&broker).await?;
@@ -27,7 +27,7 @@ async fn who_keeps_a_partition_reads_on_while_others_move() -> Result<()> {
         members.iter().map(|member| member.assignment().into_iter().collect()).collect();
     reads.revoked.clear();
 
-    // Records come all the time while a third one joins, and then leaves.
+    // Records keep arriving while a third member joins. It leaves afterwards.
     let mut producing = JoinSet::new();
     producing.spawn({
         let client = client.clone();
@@ -53,7 +53,7 @@ async fn who_keeps_a_partition_reads_on_while_others_move() -> Result<()> {
 
     members.pop().context("the third")?.close().await?;
     read(&mut members, &mut reads, |_, members| shares(members) == [3, 3]).await?;
-    ensure!(reads.revoked.is_empty(), "nobody gives anything up when somebody leaves: {reads:?}");
+    ensure!(reads.revoked.is_empty(), "a member leaving must revoke nothing from the others: {reads:?}");
     for member in members {
         member.close().await?;
     }
@@ -65,7 +65,7 @@ async fn who_keeps_a_partition_reads_on_while_others_move() -> Result<()> {
     Ok(())
 }
 
-/// Everything that a command prints, line by line.
+/// Returns a channel with the lines of a child's standard output.
 fn lines_of(child: &mut std::process::Child) -> Result<mpsc::Receiver<String>> {
     let output = child.stdout.take().context("its output")?;
     let (to_lines, lines) = mpsc::channel();
@@ -80,7 +80,7 @@ fn lines_of(child: &mut std::process::Child) -> Result<mpsc::Receiver<String>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_member_and_a_killed_broker_cost_time_and_no_record() -> Result<()> {
+async fn killing_a_member_and_the_broker_loses_no_records() -> Result<()> {
     let scene = scene()?;
     let mut broker = start(&scene, None)?;
     let address = broker.grpc_address().to_owned();
@@ -94,7 +94,7 @@ async fn a_killed_member_and_a_killed_broker_cost_time_and_no_record() -> Result
     produce(&client, 0, 200).await?;
     read(&mut members, &mut reads, |_, members| shares(members) == [2, 2]).await?;
     produce(&client, 200, 400).await?;
-    // The child has read some of it, and is killed wherever it is.
+    // Kill the child at an arbitrary point after it has read some records.
     let mut of_child = Reads::default();
     let mut first = None;
     read(&mut members, &mut reads, |_, _| {
@@ -111,7 +111,7 @@ async fn a_killed_member_and_a_killed_broker_cost_time_and_no_record() -> Result
 
     produce(&client, 400, 500).await?;
     read(&mut members, &mut reads, |_, members| shares(members) == [3, 3]).await?;
-    // What it printed is read; what it had not committed of that is read again by the others.
+    // Records that the child printed count as read. The other members reread those that it had not committed.
     for (partition, offsets) in of_child.seen {
         reads.seen.entry(partition).or_default().extend(offsets);
     }
@@ -126,12 +126,12 @@ async fn a_killed_member_and_a_killed_broker_cost_time_and_no_record() -> Result
     let while_it_is_away = read(&mut members, &mut reads, |_, _| false);
     ensure!(
         tokio::time::timeout(Duration::from_secs(2), while_it_is_away).await.is_err(),
-        "no error, a wait"
+        "members must wait for the broker without an error"
     );
     broker = start(&scene, Some(&address))?;
     read(&mut members, &mut reads, |reads, _| reads.is_complete(600)).await?;
     producing.join_next().await.context("the producer")???;
-    ensure!(shares(&members) == [3, 3], "nothing moved for a restart: {:?}", shares(&members));
+    ensure!(shares(&members) == [3, 3], "a restart must not move partitions: {:?}", shares(&members));
     members[0].commit().await?;
     for member in members {
         member.close().await?;
@@ -144,7 +144,7 @@ async fn a_killed_member_and_a_killed_broker_cost_time_and_no_record() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_read_before_others_took_over_is_not_committed() -> Result<()> {
+async fn expired_member_cannot_commit_stale_offsets() -> Result<()> {
     const SHORT: Duration = Duration::from_secs(2);
     let scene = scene()?;
     let broker = start(&scene, None)?;
@@ -154,7 +154,7 @@ async fn what_was_read_before_others_took_over_is_not_committed() -> Result<()> 
     let mut busy = build().await?;
     tokio::time::timeout(WITHIN, busy.next_record()).await?.context("open")??;
 
-    // It does not come back in time, and another one reads on.
+    // The first member does not poll in time, so another member takes over.
     let mut members = vec![build().await?];
     let mut reads = Reads::default();
     let complete = |reads: &Reads| reads.seen.values().filter(|seen| seen.len() == 100).count();
@@ -167,28 +167,29 @@ async fn what_was_read_before_others_took_over_is_not_committed() -> Result<()> 
     let before = committed().await?;
     ensure!(before >= 3, "{before} partitions are committed");
 
-    // Its tasks do not join again while it is busy: nobody would read what they were given.
+    // The client's background tasks do not rejoin while the application is busy, because nothing would read the assigned
+    // partitions.
     for _ in 0..20 {
         let members = client.admin().describe_group(GROUP).await?.members;
-        ensure!(members.is_empty(), "it has taken its share back: {members:?}");
+        ensure!(members.is_empty(), "the expired member rejoined: {members:?}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let refused = busy.commit().await;
     ensure!(matches!(refused, Err(GroupError::NotAssigned { .. })), "{refused:?}");
-    ensure!(committed().await? == before, "the group went back");
+    ensure!(committed().await? == before, "the rejected commit changed the offsets");
     let told = tokio::time::timeout(WITHIN, busy.next_event()).await?.context("open")??;
     ensure!(matches!(told, GroupEvent::Lost(_)), "{told:?}");
-    // It has heard of it, and reads on from where the group is.
+    // After the `Lost` event, the member resumes from the group's committed offsets.
     tokio::time::timeout(WITHIN, busy.next_record()).await?.context("open")??;
-    ensure!(committed().await? == before, "the group went back by itself");
+    ensure!(committed().await? == before, "an automatic commit moved the offsets back");
 
     client.close().await;
-    ensure!(busy.next_event().await.is_none(), "what comes now could not be committed");
+    ensure!(busy.next_event().await.is_none(), "a closed client must deliver no more events");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_static_member_comes_back_to_what_it_had() -> Result<()> {
+async fn static_member_keeps_its_assignment_after_a_restart() -> Result<()> {
     let scene = scene()?;
     let broker = start(&scene, None)?;
     let client = client(&broker).await?;
@@ -202,9 +203,9 @@ async fn a_static_member_comes_back_to_what_it_had() -> Result<()> {
     members.push(named("two").await?);
     read(&mut members, &mut reads, |_, members| shares(members) == [3, 3]).await?;
     ensure!(members[1].assignment() == had, "{had:?} became {:?}", members[1].assignment());
-    ensure!(reads.revoked.is_empty(), "nothing moved: {reads:?}");
+    ensure!(reads.revoked.is_empty(), "no partition may move: {reads:?}");
 
-    // A second process of the same name takes its place, and the first is told so.
+    // A second process with the same instance ID replaces the first, which is fenced.
     let mut usurper = named("two").await?;
     let told = tokio::time::timeout(WITHIN, members[1].next_event()).await?;
     let fenced = matches!(&told, Some(Err(cairn_client::ConsumeError::Group(GroupError::Fenced { .. }))));
@@ -217,13 +218,13 @@ async fn a_static_member_comes_back_to_what_it_had() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_waiting_heartbeat_does_not_hold_up_a_shutdown() -> Result<()> {
+async fn pending_heartbeat_does_not_delay_broker_shutdown() -> Result<()> {
     let scene = scene()?;
     let broker = start(&scene, None)?;
     let address = broker.grpc_address().to_owned();
     let client = client(&broker).await?;
     let (mut reads, mut members) = (Reads::default(), Vec::new());
-    // Its heartbeats wait for longer than the broker may take.
+    // This member's heartbeats wait longer than the broker may take to stop.
     members.push(member(&client).session_timeout(Duration::from_secs(60)).build().await?);
     read(&mut members, &mut reads, |_, members| shares(members) == [6]).await?;
     let begun = Instant::now();
@@ -232,7 +233,7 @@ async fn a_waiting_heartbeat_does_not_hold_up_a_shutdown() -> Result<()> {
     let broker = start(&scene, Some(&address))?;
     produce(&client, 0, 5).await?;
     read(&mut members, &mut reads, |reads, _| reads.is_complete(5)).await?;
-    ensure!(reads.revoked.is_empty(), "nothing moved: {reads:?}");
+    ensure!(reads.revoked.is_empty(), "no partition may move: {reads:?}");
     client.close().await;
     tokio::task::block_in_place(|| stop_cleanly(broker))
 }

@@ -1,4 +1,4 @@
-//! Clients of the Kafka protocol and these share what a name has committed, and never a group at one time.
+//! Kafka clients and native clients share a group's committed offsets, but cannot be members of it at the same time.
 
 use super::super::{
     GROUP, PARTITIONS, Reads, TOPIC, WITHIN, client, member, produce, read, scene, shares, start,
@@ -61,7 +61,7 @@ async fn fetched(kafka: &mut KafkaConnection) -> Result<Vec<i64>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn either_goes_on_where_the_other_stopped() -> Result<()> {
+async fn kafka_and_native_clients_resume_from_each_others_offsets() -> Result<()> {
     let scene = scene()?;
     let broker = start(&scene, None)?;
     let client = client(&broker).await?;
@@ -70,7 +70,7 @@ async fn either_goes_on_where_the_other_stopped() -> Result<()> {
     let (mut reads, mut members) = (Reads::default(), vec![member(&client).build().await?]);
     read(&mut members, &mut reads, |reads, _| reads.is_complete(20)).await?;
 
-    // While it has a member of this kind, Kafka's clients see what it is, and may not meddle.
+    // While the group has a native member, Kafka clients can describe it but cannot join it or commit.
     let described = kafka
         .call(5, &DescribeGroupsRequest { groups: vec![GROUP.into()], ..Default::default() })
         .await?
@@ -87,23 +87,26 @@ async fn either_goes_on_where_the_other_stopped() -> Result<()> {
     expect_code(commit(&mut kafka, 3).await?, ErrorCode::UNKNOWN_MEMBER_ID, "OffsetCommit")?;
 
     members.remove(0).close().await?;
-    ensure!(fetched(&mut kafka).await? == vec![20; PARTITIONS as usize], "where the Rust client stopped");
+    ensure!(
+        fetched(&mut kafka).await? == vec![20; PARTITIONS as usize],
+        "expected the Rust client's committed offsets"
+    );
     expect_code(commit(&mut kafka, 15).await?, ErrorCode::NONE, "OffsetCommit of an empty group")?;
     let mut again = member(&client).build().await?;
     let record = tokio::time::timeout(WITHIN, again.next_record()).await?.context("open")??;
-    ensure!(record.offset == 15, "it goes on where the Kafka client stopped: {record:?}");
+    ensure!(record.offset == 15, "expected the Kafka client's committed offset: {record:?}");
     drop(again);
     client.close().await;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_of_kafka_clients_takes_no_others_until_it_is_empty() -> Result<()> {
+async fn classic_group_rejects_native_members_until_it_is_empty() -> Result<()> {
     let scene = scene()?;
     let broker = start(&scene, None)?;
     let client = client(&broker).await?;
     let mut kafka = KafkaConnection::open(broker.kafka_address()).await?;
-    // The group is made by whoever is first; its coordinator has to be there.
+    // The first client to join determines the group's kind. The coordinator must exist before that.
     ensure!(client.admin().list_groups().await?.is_empty());
     client.admin().set_group_offsets(GROUP, [(TOPIC.to_owned(), 0, 0)]).await?;
     let asked = kafka.call(9, &join()).await?;
