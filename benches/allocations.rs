@@ -1,5 +1,5 @@
-//! Counts what one request allocates, broker and client side together in one process: it must not grow with the records in
-//! the batch. Plain counts, no times: `cargo bench -p cairn-benches --bench allocations`.
+//! Counts the allocations per produce request, with broker and client in one process. The count must not grow with the
+//! number of records in the batch. Measures no times: `cargo bench -p cairn-benches --bench allocations`.
 #![expect(clippy::print_stdout, reason = "it prints its figures")]
 
 use anyhow::{Context as _, ensure};
@@ -49,7 +49,7 @@ impl Produce {
         Ok(Self { topic_id, requests, replies })
     }
 
-    /// Sends a batch many times, one after the other, and gives the allocations of each.
+    /// Sends a batch many times sequentially and returns the mean number of allocations per request.
     async fn allocations(&mut self, batch: &Bytes) -> anyhow::Result<f64> {
         let region = Region::new(ALLOCATOR);
         for request_id in 0..REQUESTS {

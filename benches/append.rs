@@ -1,5 +1,6 @@
-//! The append path of storage alone: 64 KiB batches, checked, written into a segment and committed by the journal, on memory
-//! (tmpfs, where there is one), so that the processor is what is measured. Pin it: `taskset -c 0 cargo bench --bench append`.
+//! Benchmarks the storage append path: 64 KiB batches are validated, written to a segment and committed by the journal.
+//! It runs on tmpfs, if available, so that it measures CPU cost. Pin it to a core: `taskset -c 0 cargo bench --bench
+//! append`.
 #![expect(clippy::expect_used, reason = "a benchmark that cannot go on ends")]
 
 use cairn_broker::{
@@ -34,7 +35,8 @@ impl StoreListener for Deaf {
     }
 }
 
-/// Background work goes on beside the appends, as in a broker: without it a full journal would be waited for without end.
+/// Runs store maintenance alongside the appends, as a broker does. Without it, appends would block indefinitely on a full
+/// journal.
 struct Background {
     stop: Arc<AtomicBool>,
     thread: JoinHandle<()>,

@@ -1,6 +1,6 @@
-//! How long an application waits when a broker of three goes away, as its client sees it: from the fault to the next
-//! acknowledgement of a record that was sent after it; how soon many partitions are led again; and how fast a broker that was away
-//! has everything again. Brokers on hosts of their own, topics with three replicas, acks=all, a light load.
+//! Measures the loss of one broker out of three from the client's side: the time from the fault to the first
+//! acknowledgement of a record sent after it, the time until many partitions have leaders again, and how fast a returning
+//! broker catches up. Each broker has its own host, topics have three replicas, and the load is light with acks=all.
 //!
 //! `cargo bench -p cairn-benches --bench failover -- [--runs N] [kill|kill-controller|link-down|drain|partitions|catch-up]…`
 #![expect(clippy::print_stdout, reason = "it prints its figures")]
@@ -26,20 +26,20 @@ use tokio::task::block_in_place;
 
 const TOPIC: &str = "failover";
 const RUNS_DEFAULT: usize = 50;
-/// Traffic before a fault, so that it hits something that works.
+/// How long traffic runs before the fault, so that the fault hits a working cluster.
 const BEFORE: Duration = Duration::from_millis(700);
 const WHOLE_WITHIN: Duration = Duration::from_secs(60);
 
-/// A row: its name, what is measured, how far it should reach.
+/// A benchmark's name, what it measures, and its target.
 type Row = (&'static str, Measured, &'static str);
 
 #[derive(Clone, Copy, Debug)]
 enum Measured {
-    /// The wait of an application after this was done to the leader.
+    /// How long an application waits after this fault hits the leader.
     Wait(Fault),
-    /// The time until many partitions are led again.
+    /// The time until many partitions have leaders again.
     Partitions,
-    /// The rate at which a broker gets what it has missed.
+    /// The rate at which a returning broker catches up.
     CatchUp,
 }
 
@@ -49,7 +49,7 @@ enum Fault {
     Kill,
     /// `kill -9` of a leader that is the controller.
     KillController,
-    /// The cable of the leader's host is pulled.
+    /// The network link of the leader's host goes down.
     LinkDown,
     /// SIGTERM to the leader.
     Drain,
@@ -87,7 +87,7 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// Three brokers with the settings that they have by themselves.
+/// Starts three brokers with default settings.
 fn three(scene: &Scene) -> Result<Cluster> {
     let options = ClusterOptions { hosts: true, arguments: Vec::new(), ..ClusterOptions::of(3) };
     block_in_place(|| Cluster::start(scene, &options.expecting_warnings()))
@@ -97,7 +97,7 @@ fn scene() -> Result<Scene> {
     Scene::new(env!("CARGO_BIN_EXE_bench-cairn-broker"), env!("CARGO_BIN_EXE_bench-cairn"))
 }
 
-/// Looks at the cluster's status until something is found in it.
+/// Polls the cluster status until `find` returns a value.
 async fn status_with<T>(
     client: &Client,
     what: &str,
@@ -163,7 +163,8 @@ fn repair(cluster: &mut Cluster, fault: Fault, leader: u8) -> Result<()> {
     if fault == Fault::LinkDown { cluster.link(leader, true) } else { cluster.start_one(leader) }
 }
 
-/// Waits until all replicas are in sync, and the leader is, or is not, the controller, as the fault wants it; the leader.
+/// Waits until all replicas are in sync and the leader is, or is not, the controller, as the fault requires. Returns the
+/// leader.
 async fn whole(client: &Client, fault: Fault) -> Result<u8> {
     let began = Instant::now();
     loop {
@@ -176,7 +177,7 @@ async fn whole(client: &Client, fault: Fault) -> Result<u8> {
             if is_controller == (fault == Fault::KillController) || fault == Fault::Drain {
                 return Ok(u8::try_from(leader)?);
             }
-            // Chance decides anew where the leader is: another topic of the same name.
+            // Recreate the topic to get another random leader placement.
             client.admin().delete_topic(TOPIC).await?;
             client.admin().create_topic(NewTopic::named(TOPIC).replication_factor(3)).await?;
         }

@@ -1,4 +1,4 @@
-//! The record batch codec: what a producer, a broker and a consumer each spend on a batch of 1 KiB records.
+//! Benchmarks the record batch codec: the cost of a batch of 1 KiB records for a producer, a broker and a consumer.
 #![expect(clippy::expect_used, reason = "a benchmark that cannot go on ends")]
 
 use cairn_proto::record::{Batch, BatchBuilder, BatchOptions, Compression, DecompressLimit};

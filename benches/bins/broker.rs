@@ -1,6 +1,6 @@
-//! The broker as a binary of the benchmark package, so that the benchmarks find it built beside them, optimised.
+//! The broker as a binary of the benchmark package, so that Cargo builds an optimized copy for the benchmarks.
 
-/// As in the broker: what is received lands in memory that is used again.
+/// The broker's allocator, which reuses the memory of receive buffers.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

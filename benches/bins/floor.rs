@@ -1,7 +1,8 @@
-//! Less than any durable broker has to do: what clients and machine leave to be had, when a comparison with peers misses its mark.
-//! It speaks enough of Kafka's protocol for producers, checks each batch's checksum and acknowledges at once. Behind that it writes as many
-//! bytes as came, in the cheapest way: large, direct, synced writes into a prewritten file, without a copy. Nothing can be read back.
-//! One thread a connection, as many requests a read as there are.
+//! A stub broker that does less work than any durable broker must. It shows the best result that the clients and the
+//! machine allow in a comparison with other brokers. It implements enough of the Kafka protocol for producers, verifies
+//! each batch's checksum and acknowledges immediately. Afterwards it writes as many bytes as it received in the cheapest
+//! way: large, direct, synced writes to a prewritten file, without copying. Nothing can be read back. Each connection has
+//! one thread, which handles all complete requests after each read.
 //!
 //!     bench-floor ADDRESS DIRECTORY
 
@@ -30,18 +31,18 @@ use std::{
     sync::mpsc::{SyncSender, sync_channel},
 };
 
-/// Of every topic that is asked for.
+/// The partition count of every requested topic.
 const PARTITIONS: i32 = 16;
 const SERVED: [ApiKey; 4] = [ApiKey::ApiVersions, ApiKey::Metadata, ApiKey::InitProducerId, ApiKey::Produce];
 const READ_BYTES: usize = 2 << 20;
-/// Of one write and its sync, and how many of them the disk may be behind.
+/// The size of one synced write. The disk may lag by `GROUPS_BEHIND_MAX` such writes.
 const GROUP_BYTES: usize = 4 << 20;
 const GROUPS_BEHIND_MAX: usize = 8;
 const FILE_BYTES: u64 = 256 << 20;
-/// In front of every frame.
+/// The size of a frame's length prefix.
 const LENGTH_BYTES: usize = 4;
 
-/// As in the broker: what is received lands in memory that is used again.
+/// The broker's allocator, which reuses the memory of receive buffers.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -54,7 +55,7 @@ fn main() -> anyhow::Result<()> {
     std::thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
             let to_disk = to_disk.clone();
-            // A client that goes away is no news.
+            // A client disconnect is expected, so the error is ignored.
             std::thread::spawn(move || serve(stream, address, &to_disk).ok());
         }
     });
@@ -90,7 +91,7 @@ fn serve(mut stream: TcpStream, address: SocketAddr, to_disk: &SyncSender<()>) -
     }
 }
 
-/// With its length in front; `None` while it is not there as a whole.
+/// The size of the first frame including its length prefix; `None` while the frame is incomplete.
 fn first_frame_bytes(received: &[u8]) -> Option<usize> {
     let length = usize::try_from(u32::from_be_bytes(*received.first_chunk()?)).ok()?;
     Some(LENGTH_BYTES + length).filter(|bytes| *bytes <= received.len())
@@ -103,7 +104,7 @@ fn answer(request: RequestBody, address: SocketAddr) -> ResponseBody {
         RequestBody::InitProducerId(_) => {
             ResponseBody::InitProducerId(InitProducerIdResponse { producer_id: 1, ..Default::default() })
         }
-        // librdkafka sends batches of version 2 only to a broker that could give them back.
+        // librdkafka sends version 2 batches only to a broker that also advertises Fetch.
         _ => ResponseBody::ApiVersions(ApiVersionsResponse::advertise(
             SERVED.into_iter().chain([ApiKey::Fetch]),
         )),
@@ -123,7 +124,7 @@ fn produce(request: ProduceRequest) -> ProduceResponse {
     ProduceResponse { responses: request.topic_data.into_iter().map(topic).collect(), ..Default::default() }
 }
 
-/// Every topic exists.
+/// Reports every requested topic as existing.
 fn metadata(request: MetadataRequest, address: SocketAddr) -> MetadataResponse {
     let partition = |partition_index| MetadataResponsePartition {
         partition_index,

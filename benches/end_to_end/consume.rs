@@ -1,4 +1,4 @@
-//! Reading from the page cache through gRPC, on one connection.
+//! Measures consume throughput from the page cache over one gRPC connection.
 
 use super::machine::{Machine, cairn, create_topic, number};
 use cairn_benches::{
@@ -6,7 +6,7 @@ use cairn_benches::{
     process_usage::ProcessUsage,
 };
 
-/// The row.
+/// Runs the benchmark and returns the lines to print.
 pub(crate) fn run(machine: &Machine) -> anyhow::Result<Vec<String>> {
     let records = machine.amount(2 << 20).to_string();
     let directory = machine.directory()?;

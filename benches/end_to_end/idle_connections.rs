@@ -1,5 +1,5 @@
-//! Ten thousand Kafka connections that have asked once and say nothing more: what they cost in memory, and whether those
-//! who work notice them.
+//! Measures the memory cost of 10,000 idle Kafka connections, each of which has sent one request, and their effect on the
+//! latency of active connections.
 
 use super::machine::Machine;
 use anyhow::{Context as _, ensure};
@@ -13,16 +13,16 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
 const CONNECTIONS: u64 = 10_000;
-/// Opened at a time.
+/// The number of connections opened concurrently.
 const OPENING: usize = 50;
 const ACTIVE: usize = 4;
 const ROUNDS: usize = 5;
 const TOPIC: &str = "active";
 const PRODUCE: i16 = 11;
 
-/// The row.
+/// Runs the benchmark and returns the lines to print.
 pub(crate) fn run(machine: &Machine) -> anyhow::Result<Vec<String>> {
-    // This process has one descriptor for each.
+    // This process needs one file descriptor per connection.
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
     let raised = rustix::process::Rlimit { current: limit.maximum, maximum: limit.maximum };
     rustix::process::setrlimit(rustix::process::Resource::Nofile, raised)?;
@@ -68,7 +68,7 @@ async fn measure(machine: &Machine) -> anyhow::Result<Vec<String>> {
     ])
 }
 
-/// Connections that have asked what every client asks first.
+/// Opens connections and sends an `ApiVersions` request on each, as every client does first.
 async fn open(broker: &BrokerProcess, count: u64) -> anyhow::Result<Vec<KafkaConnection>> {
     let (mut opening, mut idle) = (JoinSet::new(), Vec::new());
     for _ in 0..count {
@@ -88,7 +88,7 @@ async fn open(broker: &BrokerProcess, count: u64) -> anyhow::Result<Vec<KafkaCon
     Ok(idle)
 }
 
-/// How long each record took, one at a time on each of some connections.
+/// Produces one record at a time on each of `ACTIVE` connections and returns the latencies.
 async fn active(broker: &BrokerProcess, each: usize) -> anyhow::Result<Vec<Duration>> {
     let records = bytes::Bytes::from(wire::batch(BatchOptions::default(), &[&[7_u8; 1024][..]])?);
     let mut clients = JoinSet::new();

@@ -1,4 +1,5 @@
-//! Latency of one acknowledged, fsynced record at a time, against a bare synced 4 KiB write plus an empty unary call.
+//! Measures the latency of one acknowledged, fsynced record at a time. The baseline is a raw synced 4 KiB write plus an
+//! empty unary call.
 
 use super::machine::{Machine, create_topic};
 use cairn_benches::{
@@ -9,7 +10,7 @@ use cairn_client::{Client, Record};
 use std::time::{Duration, Instant};
 use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
 
-/// The row.
+/// Runs the benchmark and returns the lines to print.
 pub(crate) fn run(machine: &Machine) -> anyhow::Result<Vec<String>> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)

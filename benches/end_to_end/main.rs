@@ -1,6 +1,6 @@
-//! Whole broker, whole client, real sockets, real disk: one function a row of the table of promises, each held against its own
-//! limit measured in the same run. `cargo bench -p cairn-benches --bench end_to_end -- [ROW]… [--quick]`; without a row all of
-//! them run, which takes a while.
+//! End-to-end benchmarks with a real broker, client, sockets and disk. Each row is one function, and is compared with its
+//! own baseline from the same run. Usage: `cargo bench -p cairn-benches --bench end_to_end -- [ROW]… [--quick]`. Without
+//! a row name, all rows run, which takes a while.
 #![expect(clippy::print_stdout, reason = "it prints its figures")]
 
 mod consume;
@@ -14,7 +14,7 @@ mod start;
 
 use machine::Machine;
 
-/// A row: its name, and what measures it and gives the lines to print.
+/// A benchmark's name, and the function that runs it and returns the lines to print.
 type Row = (&'static str, fn(&Machine) -> anyhow::Result<Vec<String>>);
 
 const ROWS: &[Row] = &[

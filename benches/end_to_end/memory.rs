@@ -1,4 +1,4 @@
-//! Memory: of an idle broker, and of one under full load over 16 connections, watched for ten minutes.
+//! Measures the memory of an idle broker, and of a broker under full load from 16 connections for ten minutes.
 
 use super::machine::{Machine, cairn};
 use cairn_benches::process_usage::ProcessUsage;
@@ -9,7 +9,7 @@ use std::{
 
 const MIB: f64 = 1024.0 * 1024.0;
 
-/// The row.
+/// Runs the benchmark and returns the lines to print.
 pub(crate) fn run(machine: &Machine) -> anyhow::Result<Vec<String>> {
     let directory = machine.directory()?;
     let broker = machine.broker(&directory.path().join("data")).start()?;

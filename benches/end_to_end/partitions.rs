@@ -1,4 +1,5 @@
-//! That the cost of durability does not grow with the partitions: 20,000 records a second over 1,000 partitions and over one.
+//! Checks that the cost of durability does not grow with the partition count, by comparing the latency of 20,000 records
+//! per second on 1,000 partitions and on one.
 
 use super::machine::{Machine, cairn, create_topic, number};
 use cairn_benches::figures::row;
@@ -15,7 +16,7 @@ fn p99_us(machine: &Machine, partitions: u32) -> anyhow::Result<f64> {
     number(&report, "/latency_us/p99")
 }
 
-/// The row.
+/// Runs the benchmark and returns the lines to print.
 pub(crate) fn run(machine: &Machine) -> anyhow::Result<Vec<String>> {
     let one = p99_us(machine, 1)?;
     let many = p99_us(machine, 1000)?;

@@ -1,6 +1,6 @@
-//! Acknowledged, fsynced throughput: 1 KiB records over 16 partitions, against the lowest of three limits of the same machine:
-//! a raw loop of synced 256 KiB groups, half its rate over twice the bytes (every byte is written twice), and the same
-//! benchmark on a broker whose disk discards.
+//! Measures acknowledged, fsynced throughput of 1 KiB records on 16 partitions. The baseline is the lowest of three
+//! limits of the same machine: a raw loop of synced 256 KiB writes, half that loop's rate over twice the bytes (the
+//! broker writes every byte twice), and the same benchmark on a broker that discards its journal writes.
 
 use super::machine::{Machine, cairn, create_topic, number};
 use cairn_benches::{
@@ -12,7 +12,7 @@ use cairn_benches::{
 const MIB: f64 = 1024.0 * 1024.0;
 const ROUNDS: usize = 5;
 
-/// Throughput in MiB/s and the broker's processor seconds per GB.
+/// Returns the throughput in MiB/s and the broker's CPU-seconds per GB.
 fn measure(machine: &Machine, records: u64, planted: Option<&str>) -> anyhow::Result<(f64, f64)> {
     let directory = machine.directory()?;
     let mut command = machine.broker(&directory.path().join("data"));
@@ -29,9 +29,9 @@ fn measure(machine: &Machine, records: u64, planted: Option<&str>) -> anyhow::Re
     Ok((number(&report, "/mib_per_second")?, used.as_secs_f64() / gigabytes))
 }
 
-/// The row.
+/// Runs the benchmark and returns the lines to print.
 pub(crate) fn run(machine: &Machine) -> anyhow::Result<Vec<String>> {
-    // Three laps of a journal ring of 1 GiB.
+    // Enough data to wrap a 1 GiB journal ring three times.
     let records = machine.amount(3 << 20);
     let bytes = records * 1024;
     let (mut raw, mut half, mut discarded, mut measured, mut processor) =

@@ -1,4 +1,4 @@
-//! How long until a broker serves: empty, after a `kill -9` with a long log, and with very many partitions.
+//! Measures broker startup time: with an empty directory, with a long log after `kill -9`, and with many partitions.
 
 use super::machine::{Machine, cairn, create_topic, number};
 use cairn_benches::{figures::median, process_usage::ProcessUsage};
@@ -21,13 +21,13 @@ fn empty_start(machine: &Machine) -> anyhow::Result<f64> {
     Ok(median(&seconds))
 }
 
-/// Empty directory to ready.
+/// Measures the time to readiness with an empty data directory.
 pub(crate) fn run(machine: &Machine) -> anyhow::Result<Vec<String>> {
     let milliseconds = empty_start(machine)? * 1e3;
     Ok(vec![format!("empty start to ready: {milliseconds:.1} ms; to reach: <= 50 ms")])
 }
 
-/// `kill -9` under load with a log of 10 GB.
+/// Measures recovery time after `kill -9` with a 10 GB log.
 pub(crate) fn run_recovery(machine: &Machine) -> anyhow::Result<Vec<String>> {
     let empty = empty_start(machine)?;
     let directory = machine.directory()?;
@@ -46,7 +46,7 @@ pub(crate) fn run_recovery(machine: &Machine) -> anyhow::Result<Vec<String>> {
     )])
 }
 
-/// 1,000 partitions in one topic; a start with 100,000, and what they cost.
+/// Measures the creation of a topic with 1,000 partitions, then startup time and resource usage with 100,000 partitions.
 pub(crate) fn run_many_partitions(machine: &Machine) -> anyhow::Result<Vec<String>> {
     let directory = machine.directory()?;
     let data = directory.path().join("data");

@@ -1,4 +1,5 @@
-//! How fast a broker that was away gets what it has missed, against what the disk can write; and what applications notice of it.
+//! Measures how fast a returning broker catches up, compared with the disk's write rate, and the effect on produce
+//! latency.
 
 use super::{probe::Probe, scene, status_with, three};
 use anyhow::{Context as _, Result, ensure};
@@ -17,11 +18,11 @@ use tokio::task::block_in_place;
 
 const BULK: &str = "bulk";
 const LIGHT: &str = "light";
-/// Of 1 KiB, while the broker is away.
+/// The number of 1 KiB records produced while the broker is down.
 const MISSED_RECORDS: u64 = 1_000_000;
 const RAW_GROUP_BYTES: usize = 1 << 20;
 const RAW_FILE_BYTES: u64 = 256 << 20;
-/// The part of the disk's rate that catching up is to reach.
+/// The target catch-up rate as a fraction of the disk's rate.
 const WANTED_SHARE: f64 = 0.7;
 const BARE_SYNCS: usize = 500;
 const BARE_SYNC_PAUSE: Duration = Duration::from_millis(5);
@@ -74,7 +75,7 @@ pub(super) async fn measure(runs: usize) -> Result<String> {
     ))
 }
 
-/// What the disk itself does to small syncs while another file is written at this rate.
+/// Measures the p99 latency of small raw syncs while another file is written at this rate.
 fn bare_sync_p99_ms(directory: &Path, bytes_per_second: f64) -> Result<f64> {
     let own = tempfile::tempdir_in(directory)?;
     let mut light = PrewrittenFile::new(own.path(), 4 << 20)?;

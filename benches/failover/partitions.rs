@@ -1,4 +1,4 @@
-//! How soon many partitions are led again when one broker of three is killed that led a third of them.
+//! Measures how soon many partitions have leaders again after one of three brokers, which led a third of them, is killed.
 
 use super::{scene, status_with, three};
 use anyhow::{Context as _, Result};
@@ -39,7 +39,7 @@ pub(super) async fn measure(runs: usize) -> Result<String> {
     ))
 }
 
-/// Waits until nothing is missing; a broker that is not the controller, and how many partitions it leads.
+/// Waits until all replicas are in sync. Returns a broker that is not the controller, and how many partitions it leads.
 async fn whole(client: &Client) -> Result<(u8, u64)> {
     let victim = status_with(client, "all replicas in sync", WHOLE_WITHIN, |status| {
         let others = status.brokers.iter().filter(|broker| Some(broker.broker_id) != status.controller);

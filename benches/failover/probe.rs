@@ -1,4 +1,4 @@
-//! A light load that knows of each record when it was sent and when it was answered.
+//! A light produce load that records each record's send time and response time.
 
 use anyhow::{Result, ensure};
 use cairn_client::{Client, Delivery, ProduceError, Producer, Record};
@@ -11,10 +11,10 @@ use tokio::{
 
 const EVERY: Duration = Duration::from_millis(5);
 const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
-/// Traffic goes on for so long behind the first answer after a fault.
+/// How long traffic continues after the first acknowledgement that follows a fault.
 const AFTERWARDS: Duration = Duration::from_millis(500);
 
-/// What became of one record.
+/// The timing and outcome of one record.
 #[derive(Clone, Debug)]
 pub(super) struct Answer {
     pub(super) sent: Instant,
@@ -22,7 +22,7 @@ pub(super) struct Answer {
     pub(super) error: Option<ProduceError>,
 }
 
-/// A record every few milliseconds.
+/// Sends a record every few milliseconds.
 pub(super) struct Probe {
     stop: watch::Sender<bool>,
     tasks: JoinSet<()>,
@@ -41,7 +41,7 @@ impl Probe {
         Ok(Self { stop, tasks, answers })
     }
 
-    /// Goes on until something that was sent after this moment is answered, and a little longer; all answers.
+    /// Runs until a record sent after `moment` is acknowledged, and slightly longer. Returns all outcomes.
     pub(super) async fn finish_after(mut self, moment: Instant) -> Result<Vec<Answer>> {
         let mut answers = Vec::new();
         while let Some(answer) = self.answers.recv().await {

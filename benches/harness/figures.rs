@@ -1,8 +1,8 @@
-//! Medians, percentiles and the one-line form in which a benchmark states its figure against its limit.
+//! Medians, percentiles, and the one-line format that compares a result with its baseline.
 
 use std::time::Duration;
 
-/// The median of some measurements; zero of none. With an even count the lower of the two in the middle.
+/// Returns the median, or zero for an empty slice. With an even count, returns the lower of the two middle values.
 pub fn median(values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
@@ -21,7 +21,7 @@ pub fn percentile_us(durations: &mut [Duration], share: f64) -> f64 {
     durations.get(index).map_or(0.0, |duration| duration.as_secs_f64() * 1e6)
 }
 
-/// One row of the table: what was measured (a name and a figure), what it is held against, and how far it should reach.
+/// Formats one result: the measurement and its baseline (each a name and a value), their ratio, and the target.
 pub fn row(measured: (&str, f64), limit: (&str, f64), unit: &str, reach: &str) -> String {
     let ratio = if limit.1 == 0.0 { f64::NAN } else { measured.1 / limit.1 };
     format!(

@@ -1,6 +1,6 @@
-//! What the benchmarks share: the limits that the machine itself sets, measured beside every figure, and small statistics.
-//! Absolute times are noisy where a disk is rate-limited; a benchmark here prints the ratio to its own limit, measured
-//! interleaved in the same run.
+//! Shared benchmark code: baselines that measure the machine's own limits, and basic statistics. Absolute times are noisy
+//! on a rate-limited disk, so each benchmark prints the ratio to a baseline whose measurement is interleaved in the same
+//! run.
 
 pub mod figures;
 pub mod process_usage;

@@ -1,16 +1,16 @@
-//! What a process has used so far, as `/proc` tells: processor time, memory, descriptors, maps.
+//! Reads a process's resource usage from `/proc`: CPU time, memory, file descriptors and memory maps.
 
 use anyhow::Context as _;
 use std::{fs, time::Duration};
 
-/// One look at a process.
+/// A snapshot of a process's resource usage.
 #[derive(Clone, Copy, Debug)]
 pub struct ProcessUsage {
     /// User and system time of all its threads.
     pub processor: Duration,
-    /// Resident memory in bytes, maps of files included.
+    /// Resident memory in bytes, including mapped files.
     pub resident_bytes: u64,
-    /// Resident memory in bytes that no file backs.
+    /// Resident anonymous memory in bytes.
     pub anonymous_bytes: u64,
     /// Bytes that it caused to be written to disks.
     pub written_bytes: u64,
@@ -21,10 +21,10 @@ pub struct ProcessUsage {
 }
 
 impl ProcessUsage {
-    /// Looks at a process.
+    /// Reads the current usage of a process.
     ///
     /// # Errors
-    /// The process is gone, or `/proc` is not as expected.
+    /// Fails if the process has exited or `/proc` has an unexpected format.
     pub fn of(process_id: u32) -> anyhow::Result<Self> {
         let read = |name: &str| {
             fs::read_to_string(format!("/proc/{process_id}/{name}"))

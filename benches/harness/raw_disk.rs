@@ -1,5 +1,5 @@
-//! What the disk itself can do: the plainest loop that gives the same promise, as the limit for a figure. Direct writes into a
-//! file whose blocks were all written before, one sync a write, over and over in a ring, exactly as much as the journal does.
+//! The disk baseline: the simplest loop with the same durability guarantee. Like the journal, it makes direct writes to a
+//! prewritten file that it uses as a ring, with one sync per write.
 
 use anyhow::Context as _;
 use cairn_broker::disk::{AlignedBuffer, Caching, DiskFile, OpenMode, OsDisk};
@@ -18,10 +18,10 @@ pub struct PrewrittenFile {
 }
 
 impl PrewrittenFile {
-    /// Makes the file in a directory; `length` is a multiple of 1 MiB.
+    /// Creates the file in a directory. `length` must be a multiple of 1 MiB.
     ///
     /// # Errors
-    /// The disk's.
+    /// Returns any disk error.
     pub fn new(directory: &Path, length: u64) -> anyhow::Result<Self> {
         let path = directory.join("raw-disk-limit");
         let file = OsDisk::shared().open(&path, OpenMode::CreateOrTruncate, Caching::Direct)?;
@@ -34,11 +34,11 @@ impl PrewrittenFile {
         Ok(Self { file, length, position: 0 })
     }
 
-    /// Writes groups of random bytes, each synced, until this many bytes are written; the ring is gone round as often as it
-    /// takes. Returns bytes per second.
+    /// Writes and syncs groups of random bytes until `total_bytes` are written, wrapping around the ring as needed.
+    /// Returns bytes per second.
     ///
     /// # Errors
-    /// The disk's.
+    /// Returns any disk error.
     pub fn synced_groups(&mut self, group_bytes: usize, total_bytes: u64) -> anyhow::Result<f64> {
         let group = random_buffer(group_bytes)?;
         let started = Instant::now();
@@ -50,10 +50,10 @@ impl PrewrittenFile {
         Ok(written as f64 / started.elapsed().as_secs_f64())
     }
 
-    /// How long one synced write of a block takes, many times.
+    /// Makes `count` synced writes of one block and returns their durations.
     ///
     /// # Errors
-    /// The disk's.
+    /// Returns any disk error.
     pub fn synced_block_times(&mut self, count: usize) -> anyhow::Result<Vec<Duration>> {
         let block = random_buffer(4096)?;
         let mut times = Vec::with_capacity(count);
@@ -65,10 +65,10 @@ impl PrewrittenFile {
         Ok(times)
     }
 
-    /// Writes aligned memory at the next place of the ring, and syncs it.
+    /// Writes an aligned buffer at the next position in the ring, and syncs it.
     ///
     /// # Errors
-    /// The disk's.
+    /// Returns any disk error.
     pub fn synced_write(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
         if self.position + bytes.len() as u64 > self.length {
             self.position = 0;
@@ -79,10 +79,10 @@ impl PrewrittenFile {
     }
 }
 
-/// Random bytes in memory that suits direct writes.
+/// Returns random bytes in a buffer that is aligned for direct I/O.
 ///
 /// # Errors
-/// The system has none.
+/// Fails if the buffer cannot be allocated.
 pub fn random_buffer(bytes: usize) -> anyhow::Result<AlignedBuffer> {
     let mut buffer = AlignedBuffer::new(bytes)?;
     rand::rng().fill_bytes(buffer.as_mut_slice());
