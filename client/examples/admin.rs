@@ -1,4 +1,4 @@
-//! Creates a topic if it is not there, and describes it.
+//! Creates a topic if it does not exist, then describes it.
 //!
 //! `cargo run -p cairn-client --example admin -- 127.0.0.1:9095 TOPIC`
 

@@ -1,4 +1,4 @@
-//! Prints the values of a topic from the beginning to its present end.
+//! Prints the record values of a topic, from the beginning to the current end.
 //!
 //! `cargo run -p cairn-client --example consume -- 127.0.0.1:9095 TOPIC`
 

@@ -1,4 +1,5 @@
-//! Prints a topic together with other members of a group, and goes on where the group stopped. Start it twice.
+//! Consumes a topic as a member of a group, resuming from the group's committed offsets. Run two instances to see a
+//! rebalance.
 //!
 //! `cargo run -p cairn-client --example group -- 127.0.0.1:9095 TOPIC GROUP [RECORDS]`
 
@@ -23,13 +24,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
                 out.write_all(b"\n")?;
                 left -= 1;
             }
-            // There is time to finish: they are given up when the next event is asked for.
+            // The application can still finish its work: the partitions are released at the next `next_event` call.
             GroupEvent::Revoked(partitions) => writeln!(out, "# giving up {}", partitions.len())?,
             GroupEvent::Assigned(partitions) => writeln!(out, "# reading {} more", partitions.len())?,
             GroupEvent::Lost(partitions) => writeln!(out, "# lost {}", partitions.len())?,
         }
     }
-    // What was handed out is committed, and the others take over at once.
+    // Commits the consumed records and leaves the group, so the other members take over immediately.
     consumer.close().await?;
     client.close().await;
     Ok(())

@@ -1,4 +1,4 @@
-//! Sends lines from standard input, each a record, and says where they went.
+//! Sends each line of standard input as a record and prints its partition and offset.
 //!
 //! `cargo run -p cairn-client --example produce -- 127.0.0.1:9095 TOPIC < FILE`
 

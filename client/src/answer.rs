@@ -1,11 +1,11 @@
-//! What all replies have: a number and a text that say how it went.
+//! Uniform access to the error code and message of a response.
 
 use crate::retry::code_of;
 use cairn_proto::v1::{self, ErrorCode};
 
-/// An answer that may be a refusal.
+/// A response that can carry an error.
 pub(crate) trait Answer {
-    /// Number and text of the error.
+    /// Returns the error code and message.
     fn error(&self) -> (ErrorCode, &str);
 }
 
@@ -45,7 +45,7 @@ answers!(
     StatusResponse,
 );
 
-/// It says how it went by its status alone.
+/// This response reports errors only through the gRPC status.
 impl Answer for v1::ListTopicsResponse {
     fn error(&self) -> (ErrorCode, &str) {
         (ErrorCode::None, "")

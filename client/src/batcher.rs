@@ -1,13 +1,13 @@
-//! Collects the records of one partition into batches. Pure: the time is handed in.
+//! Collects the records of one partition into batches. Does no I/O; the caller passes in the time.
 //!
-//! What always holds: records leave in the order they came; a batch exceeds the batch size only if it is one record; a
-//! closed batch never grows.
+//! Invariants: records keep their order; only a single-record batch can exceed the batch size; a closed batch never
+//! grows.
 
 use crate::{ProduceError, Record, producer::BatchOutcome};
 use cairn_proto::record::{BatchBuilder, BatchOptions, Compression, HEADER_BYTES};
 use std::{collections::VecDeque, sync::Arc, time::Instant};
 
-/// What a fresh batch reserves when nothing is known about its partition.
+/// Initial buffer capacity of a partition's first batch.
 const CAPACITY_BYTES_FIRST: usize = 4 * 1024;
 
 /// Limits of a batch.
@@ -21,7 +21,8 @@ pub(crate) struct BatchLimits {
 }
 
 impl BatchLimits {
-    /// Whether the topic takes a batch of this size. One that exceeds its limit is a single record: others are closed before.
+    /// Checks a batch size against the topic's limit. Only a single-record batch can exceed it, because other batches
+    /// are closed earlier.
     pub(crate) fn check(&self, batch_bytes: usize) -> Result<(), ProduceError> {
         let limit_bytes = self.message_bytes_max;
         if batch_bytes <= limit_bytes {
@@ -37,29 +38,29 @@ pub(crate) struct PendingBatch {
     pub(crate) builder: BatchBuilder,
     pub(crate) outcome: Arc<BatchOutcome>,
     pub(crate) opened_at: Instant,
-    /// Bytes of the producer's buffer to give back when it is answered.
+    /// Bytes of the producer's buffer to release when the batch completes.
     pub(crate) reserved_bytes: usize,
-    /// Counts the batches of a producer.
+    /// Identifies the batch within the producer; increases with each new batch.
     pub(crate) number: u64,
 }
 
-/// Where a record was put.
+/// The batch and index at which a record was appended.
 #[derive(Debug)]
 pub(crate) struct Placed {
     pub(crate) outcome: Arc<BatchOutcome>,
     pub(crate) index: i32,
-    /// The number of the batch that this record opened.
+    /// The batch number, if this record opened a new batch.
     pub(crate) opened: Option<u64>,
 }
 
-/// The batches of one partition that have no sequence yet.
+/// The batches of one partition that have no sequence number yet.
 #[derive(Debug)]
 pub(crate) struct Batcher {
     topic: Arc<str>,
     partition: u32,
     closed: VecDeque<PendingBatch>,
     open: Option<PendingBatch>,
-    /// The open batch need not wait any longer, though it still may grow until it is taken.
+    /// The open batch is ready to send. It can still grow until it is taken.
     open_due: bool,
     capacity_bytes: usize,
 }
@@ -76,7 +77,7 @@ impl Batcher {
         }
     }
 
-    /// Adds a record. `open` is asked when a batch is opened, for its number and the time.
+    /// Appends a record. If this opens a batch, calls `open` to get the batch number and the current time.
     pub(crate) fn append(
         &mut self,
         record: &Record,
@@ -96,12 +97,12 @@ impl Batcher {
         let mut opened = None;
         if self.open.is_none() {
             let mut builder = self.builder(limits);
-            // What does not fit in a batch of its own is refused before anything changes.
+            // Reject a record that does not fit in a batch of its own before changing any state.
             let batch_bytes = builder
                 .append_with(timestamp_ms, key, value, headers.clone())
                 .map(|_| builder.estimated_bytes())
                 .map_err(|error| ProduceError::InvalidRecord { reason: error.to_string() })?;
-            // How small compression makes it will be known when it is encoded.
+            // The size of a compressed batch is checked later, when it is encoded.
             if limits.compression == Compression::None {
                 limits.check(batch_bytes)?;
             }
@@ -142,14 +143,14 @@ impl Batcher {
     /// Closes the open batch, so that it can be taken.
     pub(crate) fn close_open(&mut self) {
         if let Some(batch) = self.open.take() {
-            // The next batch will probably be like this one: then its buffer never grows, nor is it much too large.
+            // The next batch is probably of similar size, so this capacity avoids both reallocation and waste.
             self.capacity_bytes = (batch.builder.estimated_bytes() + 1024).max(CAPACITY_BYTES_FIRST);
             self.closed.push_back(batch);
         }
         self.open_due = false;
     }
 
-    /// The open batch may be taken from now on, if it is the one of this number (or whichever it is).
+    /// Marks the open batch as ready to send if it has this number, or unconditionally for `None`.
     pub(crate) fn make_due(&mut self, number: Option<u64>) {
         if let Some(batch) = &self.open
             && number.is_none_or(|number| number == batch.number)
@@ -163,7 +164,7 @@ impl Batcher {
         !self.closed.is_empty() || self.open_due
     }
 
-    /// The oldest batch that is closed or due.
+    /// Removes and returns the oldest batch that is closed or due.
     pub(crate) fn take(&mut self) -> Option<PendingBatch> {
         if self.closed.is_empty() && self.open_due {
             self.close_open();
@@ -171,13 +172,13 @@ impl Batcher {
         self.closed.pop_front()
     }
 
-    /// All batches, oldest first, and none left: for a partition that is given up.
+    /// Removes all batches, oldest first. Used when the partition fails.
     pub(crate) fn take_all(&mut self) -> Vec<PendingBatch> {
         self.close_open();
         self.closed.drain(..).collect()
     }
 
-    /// The batches that were opened before `limit`, oldest first: they waited too long.
+    /// Removes the expired batches, those opened at or before `limit`, oldest first.
     pub(crate) fn take_older(&mut self, limit: Instant) -> Vec<PendingBatch> {
         if self.open.as_ref().is_some_and(|batch| batch.opened_at <= limit) {
             return self.take_all();

@@ -1,5 +1,5 @@
-//! The handle from which everything begins. It owns every task and every connection: none outlives `close` or the
-//! last handle.
+//! [`Client`], the library's entry point. It owns all tasks and connections, which end on `close` or when the last
+//! handle is dropped.
 
 use crate::{
     Addresses, Admin, ConnectError, ConsumerBuilder, ProducerBuilder,
@@ -17,15 +17,17 @@ use tokio::{runtime, task::JoinHandle};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{Response, Status, transport::Channel};
 
-/// A connection to a cluster. Cheap to clone; clones share it, and so do the producers, consumers and administrations
-/// made from it. The last of them ends it.
+/// A connection to a cluster.
+///
+/// Cloning is cheap. Clones share the connection, as do the producers, consumers and admin handles created from them.
+/// The connection closes when the last of these is dropped.
 #[derive(Clone, Debug)]
 pub struct Client {
     handle: Arc<Handle>,
 }
 
-/// What all handles share: its end is the tasks' end. No task holds it, but for a moment that of a group's member, to leave the
-/// group.
+/// Shared by all public handles; dropping it stops the tasks. No task holds it, except that a group member's task holds
+/// it briefly to leave the group.
 #[derive(Debug)]
 pub(crate) struct Handle {
     pub(crate) core: Arc<Core>,
@@ -39,20 +41,20 @@ impl Drop for Handle {
     }
 }
 
-/// What the tasks share.
+/// State shared by the client's tasks.
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(crate) options: ClientOptions,
     pub(crate) connections: Connections,
     pub(crate) routing: Routing,
     tasks: TaskTracker,
-    /// The one that the client was made in: whoever calls may be in another one, which ends sooner.
+    /// The runtime in which the client was created. A caller may be in another, shorter-lived runtime.
     runtime: runtime::Handle,
     /// Cancelled when the client is closed or the last handle is dropped.
     pub(crate) stop: CancellationToken,
 }
 
-/// What was chosen for a client.
+/// The client's configuration.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientOptions {
     pub(crate) addresses: Vec<String>,
@@ -60,7 +62,7 @@ pub(crate) struct ClientOptions {
 }
 
 impl Core {
-    /// Runs a task of this client.
+    /// Spawns a task that the client owns.
     pub(crate) fn spawn<T: Send + 'static>(
         &self,
         task: impl Future<Output = T> + Send + 'static,
@@ -68,8 +70,8 @@ impl Core {
         self.tasks.spawn_on(task, &self.runtime)
     }
 
-    /// Addresses to ask: who answered last, those given, those that the cluster told; last of all brokers that are said to be
-    /// gone.
+    /// Returns the addresses to try, in order: the last one that responded, the bootstrap addresses, the addresses from
+    /// the cluster metadata, and finally the bootstrap addresses of brokers reported as down.
     pub(crate) fn addresses(&self) -> Vec<String> {
         let table = self.routing.table();
         let given = self.options.addresses.iter().filter(|address| !table.is_gone(address)).cloned();
@@ -85,12 +87,12 @@ impl Core {
         addresses
     }
 
-    /// A topic's partitions.
+    /// Returns a topic's route.
     pub(crate) async fn route(&self, topic: &str) -> Result<Arc<TopicRoute>, RouteError> {
         self.route_to(topic, None).await
     }
 
-    /// A topic's partitions, among them the one that is wanted, if there is one by now.
+    /// Returns a topic's route, refreshed if necessary so that it includes partition `wanted` if that exists.
     pub(crate) async fn route_to(
         &self,
         topic: &str,
@@ -102,8 +104,8 @@ impl Core {
         }
     }
 
-    /// Asks any broker: the next one where one cannot be reached, and with `repeatable` also where one does not answer, or
-    /// not soon.
+    /// Sends a request to any broker, moving to the next one if a broker is unreachable. If `repeatable` is set, also
+    /// tries the next one when a broker responds slowly or not at all.
     pub(crate) async fn ask_any<T, F>(
         &self,
         repeatable: bool,
@@ -113,12 +115,12 @@ impl Core {
         T: Answer,
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        // What decides is an answer, be it a refusal; what fails leads to the next broker.
+        // Any response, even a rejection, ends the search. A failed attempt moves on to the next broker.
         let attempts = self.addresses().into_iter().map(|address: String| {
             let asked = self.connections.channel(&address).map(&mut request);
             async move {
                 match self.ask(&address, asked).await {
-                    // It takes its leave, and has done nothing.
+                    // The broker is shutting down and did not execute the request.
                     Ok(answer) if answer.error().0 == ErrorCode::ShuttingDown => {
                         Err(format!("{address}: {}", answer.error().1))
                     }
@@ -134,7 +136,7 @@ impl Core {
         answer.unwrap_or_else(|failures| Err(CallError::NotSent(unreachable(failures))))
     }
 
-    /// Asks one broker, and notes whether it answers.
+    /// Sends a request to one broker and records whether it responded.
     async fn ask<T, F>(&self, address: &str, asked: Result<F, ConnectError>) -> Result<T, CallError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
@@ -146,9 +148,9 @@ impl Core {
     }
 }
 
-/// Options of a [`Client`].
+/// Configures and connects a [`Client`].
 #[derive(Clone, Debug)]
-#[must_use = "nothing happens before build"]
+#[must_use = "a builder does nothing until `build` is called"]
 pub struct ClientBuilder {
     addresses: Addresses,
     client_id: String,
@@ -158,16 +160,17 @@ pub struct ClientBuilder {
 }
 
 impl Client {
-    /// Connects to the first of these addresses that answers. The client belongs to the Tokio runtime in which this is called, and
-    /// ends with it.
+    /// Connects to the first of these addresses that responds.
+    ///
+    /// The client's tasks run in the current Tokio runtime, and the client stops when that runtime shuts down.
     ///
     /// # Errors
-    /// None of them does.
+    /// Fails if the list is empty, an address is invalid, or no broker responds.
     pub async fn connect(addresses: impl Into<Addresses>) -> Result<Self, ConnectError> {
         Self::builder(addresses).build().await
     }
 
-    /// To choose more than addresses.
+    /// Returns a builder, for setting options before connecting.
     pub fn builder(addresses: impl Into<Addresses>) -> ClientBuilder {
         ClientBuilder {
             addresses: addresses.into(),
@@ -178,25 +181,26 @@ impl Client {
         }
     }
 
-    /// A producer's options.
+    /// Returns a builder for a producer.
     pub fn producer(&self) -> ProducerBuilder {
         ProducerBuilder::new(Arc::clone(&self.handle))
     }
 
-    /// A consumer's options.
+    /// Returns a builder for a consumer.
     pub fn consumer(&self) -> ConsumerBuilder {
         ConsumerBuilder::new(Arc::clone(&self.handle))
     }
 
-    /// Topics, offsets and the cluster's state.
+    /// Returns a handle for managing topics, groups and the cluster.
     #[must_use]
     pub fn admin(&self) -> Admin {
         Admin::new(Arc::clone(&self.handle))
     }
 
-    /// Ends every task and connection of this client and waits for them. Its producers answer what is pending as
-    /// [`OutcomeUnknown`](crate::ProduceError::OutcomeUnknown) or [`Closed`](crate::ProduceError::Closed): close
-    /// them first.
+    /// Stops all tasks and connections of this client and waits for them to end.
+    ///
+    /// Close producers first: their pending records otherwise fail with
+    /// [`OutcomeUnknown`](crate::ProduceError::OutcomeUnknown) or [`Closed`](crate::ProduceError::Closed).
     pub async fn close(&self) {
         let core = &self.handle.core;
         core.stop.cancel();
@@ -207,13 +211,13 @@ impl Client {
 }
 
 impl ClientBuilder {
-    /// What the broker's logs call this client.
+    /// Sets the name that identifies this client in the brokers' logs.
     pub fn client_id(mut self, client_id: impl Into<String>) -> Self {
         self.client_id = client_id.into();
         self
     }
 
-    /// How long one unary call may take. Default 30 s.
+    /// Sets the timeout of one unary call. Default 30 s.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = timeout;
         self
@@ -235,16 +239,16 @@ impl ClientBuilder {
         self
     }
 
-    /// How long `build` goes on trying while no broker answers. Default: one round through the addresses.
+    /// Sets how long `build` retries while no broker responds. By default it tries each address once.
     pub fn wait_for_broker(mut self, wait: Duration) -> Self {
         self.wait = wait;
         self
     }
 
-    /// Connects to the first address that answers.
+    /// Connects to the first address that responds.
     ///
     /// # Errors
-    /// None of them does.
+    /// Fails if there is no address, an address is invalid, or no broker responds.
     pub async fn build(self) -> Result<Client, ConnectError> {
         let addresses = self.addresses.0;
         if addresses.is_empty() {
@@ -263,12 +267,12 @@ impl ClientBuilder {
         let handle = Arc::new(Handle { core: Arc::clone(&core) });
         let give_up = clock::after(self.wait);
         let mut backoff = Backoff::connecting();
-        // Who does not wait is content with a broker that can only say what it waits for.
+        // Without `wait_for_broker`, accept a broker that is waiting for the quorum and serves only status requests.
         let must_serve = !self.wait.is_zero();
         let ask = |channel| async move {
             let answer = cluster_client(channel).status(StatusRequest {}).await?;
             if must_serve && answer.get_ref().is_waiting {
-                return Err(Status::resource_exhausted("the broker waits for the metadata quorum"));
+                return Err(Status::resource_exhausted("the broker is waiting for the metadata quorum"));
             }
             Ok(answer)
         };

@@ -1,30 +1,29 @@
-//! What an application may choose, with defaults that need no choice, and the limits of the client with their units
-//! in one place.
+//! Option types, their defaults, and the client's fixed limits.
 
 use std::time::Duration;
 
-/// Batches of one partition that may be unanswered at once: what a broker remembers of each producer.
+/// Maximum in-flight batches per partition. A broker remembers this many batches per producer for deduplication.
 pub(crate) const IN_FLIGHT_BATCHES_MAX: u64 = 5;
-/// Records wait this long for company, unless the application says otherwise.
+/// Default time that a batch waits for more records.
 pub(crate) const LINGER_DEFAULT: Duration = Duration::from_millis(5);
 /// A batch is closed when it has reached this size.
 pub(crate) const BATCH_BYTES_DEFAULT: usize = 256 * 1024;
-/// Bytes of records that are not yet answered, before a send waits.
+/// Default limit on the bytes of unacknowledged records. A send waits while the buffer is full.
 pub(crate) const BUFFER_BYTES_DEFAULT: usize = 64 * 1024 * 1024;
-/// From a record's send to its last possible answer.
+/// Default time from sending a record until it must have succeeded or failed.
 pub(crate) const DELIVERY_TIMEOUT_DEFAULT: Duration = Duration::from_secs(120);
-/// Bytes of batches that a broker may push ahead of the application.
+/// Default limit on the bytes that brokers may push ahead of the application.
 pub(crate) const FETCH_BUFFER_BYTES_DEFAULT: usize = 16 * 1024 * 1024;
-/// For one unary call.
+/// Default timeout of one unary call.
 pub(crate) const REQUEST_TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 /// A shorter silence timeout would expire between two keepalive replies of a broker.
 pub(crate) const SILENCE_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 
-/// One message of the protocol: a request's worth of batches and its frame.
+/// Maximum size of a received gRPC message: one request's worth of batches plus framing.
 pub(crate) const DECODED_MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// What one batch may decompress to.
+/// Maximum decompressed size of one batch.
 pub(crate) const DECOMPRESSED_BATCH_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// What a record costs in the producer's buffer beyond its key, value and headers.
+/// Bytes charged to the producer's buffer per record, in addition to its key, value and headers.
 pub(crate) const RECORD_OVERHEAD_BYTES: usize = 64;
 
 /// The timeouts of each connection; [`ClientBuilder`](crate::ClientBuilder) documents them.
@@ -47,60 +46,62 @@ impl Timeouts {
     }
 }
 
-/// What must have happened before a send is acknowledged.
+/// The acknowledgement level: what must happen before a send succeeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub enum Acks {
     /// Every in-sync replica holds the record durably.
     #[default]
     All,
-    /// The leader holds it. Excludes idempotence.
+    /// The leader has written the record. Incompatible with idempotence.
     Leader,
-    /// Nothing: the record was handed to the connection. Excludes idempotence; deliveries carry offset -1.
+    /// The record was passed to the connection; the broker sends no acknowledgement. Incompatible with idempotence.
+    /// Deliveries report offset -1.
     None,
 }
 
-/// Where a consumer begins to read a partition.
+/// Where a consumer starts reading a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum StartAt {
-    /// At the oldest record there is.
+    /// At the oldest available record.
     Beginning,
-    /// Behind the newest record there is now.
+    /// After the newest existing record.
     #[default]
     End,
     /// At this offset.
     Offset(i64),
-    /// This many offsets before the end; at the beginning if there are not as many.
+    /// This many offsets before the end, or at the beginning if the log is shorter.
     FromEnd(u64),
-    /// At the first record with this timestamp or a later one, in ms since the epoch; at the end if there is none.
+    /// At the first record at or after this timestamp, in milliseconds since the Unix epoch, or at the end if there is
+    /// no such record.
     Timestamp(i64),
 }
 
-/// What a consumer does when its offset is no longer (or not yet) in the log. Nothing is skipped unless this says so.
+/// What a consumer does when its offset is outside the log. The consumer skips records only if this policy allows it.
 ///
-/// A log can also lose records that were read already, if an operator accepts that. Unless that is to be an error, too, the consumer
-/// goes on where the log parts from what it read.
+/// If an operator accepts data loss, a log can also lose records that the consumer has already read. With any policy
+/// other than `Error`, the consumer then resumes at the offset where the log diverges from what it read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum OutOfRange {
     /// Reports [`ConsumeError::OffsetOutOfRange`](crate::ConsumeError::OffsetOutOfRange), or
     /// [`ConsumeError::LogTruncated`](crate::ConsumeError::LogTruncated).
     #[default]
     Error,
-    /// Goes on at the oldest record.
+    /// Resumes at the oldest record.
     Earliest,
-    /// Goes on behind the newest record.
+    /// Resumes after the newest record.
     Latest,
 }
 
-/// Where a consumer of a group begins in a partition for which the group has committed nothing, or an offset that is no longer
-/// in the log. Kafka calls it `auto.offset.reset`.
+/// Where a group consumer starts in a partition that has no committed offset, or whose committed offset is no longer in
+/// the log. Equivalent to Kafka's `auto.offset.reset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum OffsetReset {
-    /// At the oldest record there is: nothing is skipped.
+    /// At the oldest available record, so that nothing is skipped.
     #[default]
     Earliest,
-    /// Behind the newest record there is then.
+    /// After the newest record at that time.
     Latest,
-    /// It says so by an error; the application seeks. Until then nothing is read or committed there.
+    /// The consumer returns an error. It neither reads nor commits the partition until the application seeks.
     None,
 }
 
@@ -117,7 +118,7 @@ impl std::str::FromStr for OffsetReset {
     }
 }
 
-/// Addresses of brokers to begin with, each `HOST:PORT`, tried in turn. Text may hold several, separated by commas.
+/// Bootstrap addresses of brokers, each `HOST:PORT`, tried in order. A string can hold several, separated by commas.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Addresses(pub(crate) Vec<String>);
 

@@ -1,8 +1,8 @@
-//! Channels to brokers, with the settings that matter for large batches; and calls with a deadline each that tell "never sent"
-//! from "sent and not answered".
+//! Channels to brokers, tuned for large batches, and unary calls with a timeout that distinguish "never sent" from
+//! "sent, but no response".
 //!
-//! What always holds: no connection has so many streams that another one would wait to open; and none ends with the runtime of
-//! whoever needed it first, but with the one that the client was made in.
+//! Invariants: no connection carries so many streams that a new one has to wait; every connection runs in the client's
+//! runtime, not in that of the first caller that needed it.
 
 use crate::{
     ConnectError,
@@ -28,13 +28,13 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-/// The one setting of HTTP/2 that decides throughput: a default frame holds 16 KiB.
+/// The HTTP/2 setting that matters most for throughput. The default frame size is only 16 KiB.
 const FRAME_BYTES_MAX: u32 = 1024 * 1024;
 const STREAM_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
-/// Streams that stay, on one connection. A single one that waits to open holds up all requests of its connection, short calls
-/// too; and HTTP/2 advises every peer to allow a hundred.
+/// Maximum long-lived streams per connection. A stream that waits to open blocks all requests on its connection,
+/// including unary calls. HTTP/2 recommends that peers allow at least 100 streams.
 const STREAMS_PER_CONNECTION_MAX: usize = 64;
 
 /// What a connection carries. Each kind has its own connections: on a slow link, a heartbeat or an acknowledgement would
@@ -50,9 +50,9 @@ pub(crate) enum Traffic {
 /// The connections to one broker for one kind of traffic.
 #[derive(Debug)]
 struct Channels {
-    /// For unary calls, and for streams as long as they are few.
+    /// Carries unary calls, and streams up to the per-connection limit.
     first: Arc<Channel>,
-    /// Each ends with the last stream on it.
+    /// Overflow connections. Each closes with its last stream.
     further: Vec<Weak<Channel>>,
 }
 
@@ -61,10 +61,10 @@ struct Channels {
 pub(crate) struct Connections {
     client_id: String,
     pub(crate) timeouts: Timeouts,
-    /// Where the tasks of the connections run.
+    /// The runtime for the connections' tasks.
     runtime: Handle,
     channels: Mutex<HashMap<(String, Traffic), Channels>>,
-    /// Who answered last: the first to be asked next time.
+    /// The address that responded last, which is tried first next time.
     answering: Mutex<Option<String>>,
 }
 
@@ -79,19 +79,19 @@ impl Connections {
         }
     }
 
-    /// The channel to this address for short calls. It connects when it is first used, and again when it was lost.
+    /// Returns the channel for unary calls to this address. It connects on first use and reconnects after a failure.
     pub(crate) fn channel(&self, address: &str) -> Result<Channel, ConnectError> {
         self.with_channels(address, Traffic::Control, |channels| Ok(Channel::clone(&channels.first)))
     }
 
-    /// A channel to this address for a stream that stays, or for calls that wait at the broker: there is room for it as long as
-    /// the caller keeps this.
+    /// Returns a channel to this address for a long-lived stream or for long-polling calls. The caller has a stream
+    /// slot for as long as it holds the `Arc`.
     pub(crate) fn channel_for_stream(
         &self,
         address: &str,
         traffic: Traffic,
     ) -> Result<Arc<Channel>, ConnectError> {
-        // Whoever holds one for another reason counts as well: a stream less or two does no harm.
+        // Other references count as streams too, which at worst leaves a slot or two unused.
         let has_room = |channel: &Arc<Channel>| Arc::strong_count(channel) <= STREAMS_PER_CONNECTION_MAX;
         self.with_channels(address, traffic, |channels| {
             channels.further.retain(|channel| channel.strong_count() > 0);
@@ -130,12 +130,12 @@ impl Connections {
         Ok(endpoint.connect_with_connector_lazy(Connector::new(address, self.timeouts)))
     }
 
-    /// Who answered last, unless it has failed since.
+    /// Returns the address that responded last, unless it has failed since.
     pub(crate) fn answering(&self) -> Option<String> {
         self.answering.lock().clone()
     }
 
-    /// Notes whether this address answered.
+    /// Records whether this address responded.
     pub(crate) fn note(&self, address: &str, answered: bool) {
         let mut known = self.answering.lock();
         match (answered, known.as_deref() == Some(address)) {
@@ -145,25 +145,25 @@ impl Connections {
         }
     }
 
-    /// Closes what nobody uses any more.
+    /// Drops all cached channels. Each connection closes once it has no other users.
     pub(crate) fn clear(&self) {
         self.channels.lock().clear();
     }
 }
 
-/// Checks an address without using it.
+/// Validates an address without connecting.
 pub(crate) fn check_address(address: &str) -> Result<(), ConnectError> {
     endpoint(address, "").map(drop)
 }
 
 fn endpoint(address: &str, client_id: &str) -> Result<Endpoint, ConnectError> {
     let invalid = |reason: String| ConnectError::InvalidAddress { address: address.to_owned(), reason };
-    let (host, port) = address.rsplit_once(':').ok_or_else(|| invalid("there is no port".to_owned()))?;
+    let (host, port) = address.rsplit_once(':').ok_or_else(|| invalid("the port is missing".to_owned()))?;
     if host.is_empty() {
-        return Err(invalid("there is no host".to_owned()));
+        return Err(invalid("the host is missing".to_owned()));
     }
     match port.parse::<u16>() {
-        Ok(0) => return Err(invalid("port 0 cannot be connected to".to_owned())),
+        Ok(0) => return Err(invalid("cannot connect to port 0".to_owned())),
         Ok(_) => {}
         Err(error) => return Err(invalid(format!("port {port:?}: {error}"))),
     }
@@ -194,19 +194,19 @@ pub(crate) fn groups_client(channel: Channel) -> GroupsClient<Channel> {
     GroupsClient::new(channel).max_decoding_message_size(DECODED_MESSAGE_BYTES_MAX)
 }
 
-/// Why a call has no reply.
+/// Why a call got no response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CallError {
-    /// The request certainly took no effect.
+    /// The request definitely had no effect.
     NotSent(String),
-    /// The broker turned it away before it was looked at: another attempt would be as well.
+    /// The broker rejected the request before processing it. A retry would be rejected too.
     TurnedAway(String),
-    /// It was sent, and what became of it is not known.
+    /// The request was sent and its outcome is unknown.
     Lost(String),
 }
 
 impl CallError {
-    /// Its text.
+    /// Returns the error text.
     pub(crate) fn reason(&self) -> &str {
         match self {
             Self::NotSent(reason) | Self::TurnedAway(reason) | Self::Lost(reason) => reason,
@@ -223,7 +223,7 @@ pub(crate) async fn call<T>(
     match tokio::time::timeout(timeout, request).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => Err(classify(address, &status)),
-        Err(_) => Err(CallError::Lost(format!("{address} did not answer within {timeout:?}"))),
+        Err(_) => Err(CallError::Lost(format!("{address} did not respond within {timeout:?}"))),
     }
 }
 
@@ -254,7 +254,7 @@ fn never_connected(status: &Status) -> bool {
     false
 }
 
-/// A status with its deepest cause, which is the one that says something ("Connection refused").
+/// Formats a status using its root cause, which is the informative one (such as "Connection refused").
 pub(crate) fn describe(address: &str, status: &Status) -> String {
     let mut deepest = status.message().to_owned();
     let mut source = status.source();
@@ -273,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_without_a_port_says_what_to_give() {
+    fn invalid_address_error_shows_expected_format() {
         for address in ["localhost", ":9095", "localhost:", "localhost:99999", "localhost:0", "a b:1"] {
             let error = check_address(address).unwrap_err();
             assert!(error.to_string().contains("HOST:PORT"), "{error}");
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn streams_share_a_connection_as_long_as_they_are_few() {
+    async fn streams_share_a_connection_up_to_the_limit() {
         let connections = Connections::new("test".to_owned(), Timeouts::default(), Handle::current());
         let open = || connections.channel_for_stream("127.0.0.1:1", Traffic::Control).unwrap();
         let mut streams: Vec<Arc<Channel>> = (0..3 * STREAMS_PER_CONNECTION_MAX).map(|_| open()).collect();
@@ -294,13 +294,13 @@ mod tests {
         let first = Arc::downgrade(&streams[0]);
         let last = Arc::downgrade(&streams[streams.len() - 1]);
         streams.clear();
-        assert!(first.upgrade().is_some(), "short calls need it");
-        assert!(last.upgrade().is_none(), "it ends with the last stream on it");
+        assert!(first.upgrade().is_some(), "the first connection stays open for unary calls");
+        assert!(last.upgrade().is_none(), "an overflow connection closes with its last stream");
         assert!(Arc::ptr_eq(&open(), &first.upgrade().unwrap()));
     }
 
     #[tokio::test]
-    async fn a_refused_connection_was_never_sent() {
+    async fn refused_connection_is_classified_as_not_sent() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         drop(listener);

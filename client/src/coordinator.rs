@@ -1,5 +1,5 @@
-//! Calls for one group: finds the broker that coordinates it, and asks again while that one is away, is reading its groups, or
-//! is another one by now. Every call may be sent twice: what it asks for is the same then.
+//! Requests to a group's coordinator. Finds the coordinator and retries while it is unreachable, loading its state or
+//! moving. Any request may be sent twice, so all of them must be idempotent.
 
 use crate::{
     GroupError,
@@ -22,23 +22,23 @@ use std::{
 };
 use tonic::{Response, Status, transport::Channel};
 
-/// Why one attempt gave nothing.
+/// Why one attempt failed.
 #[derive(Clone, Debug)]
 pub(crate) enum Attempt {
-    /// Another one may.
+    /// A retry may succeed.
     Again(String),
-    /// The group says no.
+    /// The coordinator rejected the request.
     Refused(ErrorCode, String),
 }
 
-/// The calls for one group.
+/// Sends requests to the coordinator of one group.
 #[derive(Debug)]
 pub(crate) struct Coordinator {
     pub(crate) core: Arc<Core>,
     pub(crate) group: String,
-    /// Where it answered last. Heartbeats wait there, so it counts as a stream.
+    /// The cached address and channel of the coordinator. Heartbeats long-poll, so the channel holds a stream slot.
     found: Mutex<Option<(String, Arc<Channel>)>>,
-    /// A call was sent, and nobody said whether it was carried out.
+    /// Some request was sent whose outcome is unknown.
     has_lost: AtomicBool,
 }
 
@@ -47,7 +47,7 @@ impl Coordinator {
         Self { core, group, found: Mutex::new(None), has_lost: AtomicBool::new(false) }
     }
 
-    /// Asks once.
+    /// Sends a request once, without retries.
     pub(crate) async fn attempt<T: Answer, F>(
         &self,
         timeout: Duration,
@@ -67,7 +67,7 @@ impl Coordinator {
         outcome
     }
 
-    /// Asks until there is an answer, or it is too late for another attempt.
+    /// Retries a request until it succeeds or is rejected, or until no time is left for another attempt.
     pub(crate) async fn ask<T: Answer, F>(
         &self,
         give_up: Instant,
@@ -99,12 +99,12 @@ impl Coordinator {
         }
     }
 
-    /// Whether a call was sent and nobody said what became of it, so that the group may be as it was to become.
+    /// Whether some request had an unknown outcome and may therefore have taken effect.
     pub(crate) fn has_lost(&self) -> bool {
         self.has_lost.load(Ordering::Relaxed)
     }
 
-    /// What a refusal means to the application.
+    /// Converts a rejection to the error that the application sees.
     pub(crate) fn refusal(&self, code: ErrorCode, reason: String) -> GroupError {
         let group = self.group.clone();
         match code {
@@ -129,7 +129,7 @@ impl Coordinator {
         if address.is_empty() {
             let broker = found.broker_id;
             let text = format!(
-                "broker {broker} coordinates the group, and takes no clients like this one (listen-grpc)"
+                "the group's coordinator, broker {broker}, has no gRPC listener for clients (listen-grpc)"
             );
             return Err(Attempt::Again(text));
         }
@@ -140,7 +140,7 @@ impl Coordinator {
     }
 }
 
-/// Whether the call may have been carried out, and may not.
+/// Whether the outcome of a request is unknown.
 fn is_unclear<T: Answer>(answered: &Result<T, CallError>) -> bool {
     match answered {
         Ok(answer) => answer.error().0 == ErrorCode::OutcomeUnknown,
@@ -148,7 +148,7 @@ fn is_unclear<T: Answer>(answered: &Result<T, CallError>) -> bool {
     }
 }
 
-/// Sorts an answer.
+/// Classifies a response as a success, a retryable failure or a rejection.
 pub(crate) fn decided<T: Answer>(answered: Result<T, CallError>) -> Result<T, Attempt> {
     let answer = answered.map_err(|error| match error {
         CallError::NotSent(reason) | CallError::Lost(reason) => Attempt::Again(reason),

@@ -1,26 +1,26 @@
-//! One error per operation. Each says what was wrong and what to do about it, whether the same call may succeed
-//! later ([`retryable`](ProduceError::retryable)), and keeps "nobody knows" apart from "no".
+//! One error type per kind of operation. Each error names the problem and the remedy, reports whether a retry may
+//! succeed ([`retryable`](ProduceError::retryable)), and distinguishes an unknown outcome from a definite failure.
 
 use std::time::Duration;
 
-/// No connection to any broker.
+/// The client could not connect to any broker.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConnectError {
     /// The list of addresses is empty.
-    #[error("no broker address: give at least one HOST:PORT")]
+    #[error("no broker address: specify at least one HOST:PORT")]
     NoAddress,
-    /// Not `HOST:PORT`.
-    #[error("{address:?} is not a broker address ({reason}): give HOST:PORT, such as 127.0.0.1:9095")]
+    /// An address is not of the form `HOST:PORT`.
+    #[error("{address:?} is not a broker address ({reason}): expected HOST:PORT, such as 127.0.0.1:9095")]
     InvalidAddress {
-        /// What was given.
+        /// The invalid address.
         address: String,
-        /// Why it does not parse.
+        /// Why the address is invalid.
         reason: String,
     },
-    /// Nobody answered.
-    #[error("no broker reachable: {attempts}. Is a broker running there, on its gRPC port?")]
+    /// No broker responded.
+    #[error("no broker reachable: {attempts}. Check that a broker is running and that this is its gRPC port")]
     Unreachable {
-        /// Each address with what happened.
+        /// Each address that was tried, with its error.
         attempts: String,
     },
 }
@@ -33,94 +33,98 @@ impl ConnectError {
     }
 }
 
-/// A record was not, or perhaps not, produced.
+/// A record was not produced, or its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProduceError {
-    /// Options that contradict each other.
+    /// The producer's options are invalid or conflict.
     #[error("{0}")]
     InvalidOptions(String),
-    /// There is no such topic.
+    /// The topic does not exist.
     #[error("topic {topic:?} does not exist: create it first")]
     UnknownTopic {
-        /// The topic's name.
+        /// The topic name.
         topic: String,
     },
-    /// The topic has fewer partitions.
-    #[error("topic {topic:?} has no partition {partition}: it has {partitions}, counted from 0")]
+    /// The partition does not exist.
+    #[error("topic {topic:?} has no partition {partition}: it has {partitions}, numbered from 0")]
     UnknownPartition {
-        /// The topic's name.
+        /// The topic name.
         topic: String,
-        /// The partition asked for.
+        /// The requested partition.
         partition: u32,
-        /// How many there are.
+        /// The number of partitions in the topic.
         partitions: u32,
     },
     /// The record exceeds a limit even in a batch of its own.
-    #[error("a record that makes a batch of {batch_bytes} bytes exceeds {limit} = {limit_bytes}")]
+    #[error("record is too large: a batch of {batch_bytes} bytes exceeds {limit} = {limit_bytes}")]
     RecordTooLarge {
-        /// What a batch with this record alone would have.
+        /// The size of a batch that holds only this record.
         batch_bytes: usize,
-        /// The limit's name.
+        /// The name of the limit.
         limit: &'static str,
-        /// The limit.
+        /// The limit in bytes.
         limit_bytes: usize,
     },
-    /// The record cannot be encoded, or the broker refused it: it has no key in a compacted topic, or a time that is not taken.
+    /// The record cannot be encoded, or the broker rejected it because it has no key in a compacted topic or its
+    /// timestamp is out of range.
     #[error("the record is not valid: {reason}")]
     InvalidRecord {
-        /// What is wrong with it.
+        /// Why the record is invalid.
         reason: String,
     },
-    /// Only of `try_send`: the buffer is full. Nothing was sent; try again when deliveries have resolved.
-    #[error("the producer's buffer of {buffer_bytes} bytes is full: wait for deliveries, or use send")]
+    /// The buffer is full; returned only by `try_send`. The record was not sent. Retry after some deliveries complete.
+    #[error("the producer's buffer of {buffer_bytes} bytes is full: wait for deliveries, or use `send`")]
     BufferFull {
-        /// The limit.
+        /// The size of the buffer in bytes.
         buffer_bytes: usize,
     },
-    /// Only of `try_send`: where the topic's partitions are is not known yet. `send` waits for it.
-    #[error("the partitions of topic {topic:?} are not known yet: use send, which waits")]
+    /// The topic's partition leaders are not known yet; returned only by `try_send`. `send` waits for them.
+    #[error(
+        "the partitions of topic {topic:?} are not known yet: retry, or use `send`, which waits for them"
+    )]
     RoutingUnknown {
-        /// The topic's name.
+        /// The topic name.
         topic: String,
     },
     /// The producer or its client is closed; the record was never sent.
     #[error("the producer is closed; the record was not sent")]
     Closed,
-    /// The delivery timeout passed and the record is certainly not in the log.
+    /// The delivery timeout expired, and the record is definitely not in the log.
     #[error("not delivered within {timeout:?} ({reason}); the record was not appended")]
     TimedOut {
-        /// The limit.
+        /// The timeout that expired.
         timeout: Duration,
-        /// The last thing that stood in the way.
+        /// The last error before the timeout.
         reason: String,
     },
-    /// The record may be in the log or not: it was sent, and nobody will learn what became of it.
+    /// The record was sent, but the producer cannot determine whether it was appended. Sending it again may create a
+    /// duplicate.
     #[error("outcome unknown: {reason}; the record may have been appended. Read the partition to find out")]
     OutcomeUnknown {
-        /// Why no answer is to be had.
+        /// Why the outcome is unknown.
         reason: String,
     },
-    /// The broker refused the record; it was not appended.
-    #[error("refused by the broker ({code}): {reason}")]
+    /// The broker rejected the record and did not append it.
+    #[error("rejected by the broker ({code}): {reason}")]
     Refused {
         /// The name of the protocol's error code.
         code: &'static str,
-        /// What the broker says.
+        /// The broker's error message.
         reason: String,
         /// Whether the same record may be accepted later.
         retryable: bool,
     },
-    /// No broker could be asked.
+    /// No broker was reachable.
     #[error("{0}")]
     Unreachable(String),
 }
 
 impl ProduceError {
-    /// The `limit` of [`RecordTooLarge`](Self::RecordTooLarge) where it is the topic's, which can be raised.
+    /// The `limit` of [`RecordTooLarge`](Self::RecordTooLarge) when the record exceeds the topic's configurable limit.
     pub const TOPIC_LIMIT: &'static str = "the topic's max.message.bytes";
 
-    /// Whether sending the record again may succeed. After [`OutcomeUnknown`](Self::OutcomeUnknown) it may also
-    /// make a duplicate, therefore that one is not.
+    /// Whether sending the record again may succeed. Returns false for [`OutcomeUnknown`](Self::OutcomeUnknown),
+    /// because a retry could create a duplicate.
     #[must_use]
     pub fn retryable(&self) -> bool {
         match self {
@@ -133,120 +137,123 @@ impl ProduceError {
         }
     }
 
-    /// Whether the record is certainly not in the log.
+    /// Whether the record is definitely not in the log.
     #[must_use]
     pub fn nothing_appended(&self) -> bool {
         !matches!(self, Self::OutcomeUnknown { .. })
     }
 }
 
-/// A consumer cannot go on with one of its partitions, or at all.
+/// A consumer cannot continue with one partition, or at all.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConsumeError {
-    /// Options that contradict each other, or a partition that is not assigned.
+    /// The options are invalid or conflict, or the partition is not assigned.
     #[error("{0}")]
     InvalidOptions(String),
-    /// There is no such topic (any more).
+    /// The topic does not exist or was deleted.
     #[error("topic {topic:?} does not exist: create it first")]
     UnknownTopic {
-        /// The topic's name.
+        /// The topic name.
         topic: String,
     },
-    /// The topic has fewer partitions.
-    #[error("topic {topic:?} has no partition {partition}: it has {partitions}, counted from 0")]
+    /// The partition does not exist.
+    #[error("topic {topic:?} has no partition {partition}: it has {partitions}, numbered from 0")]
     UnknownPartition {
-        /// The topic's name.
+        /// The topic name.
         topic: String,
-        /// The partition asked for.
+        /// The requested partition.
         partition: u32,
-        /// How many there are.
+        /// The number of partitions in the topic.
         partitions: u32,
     },
     /// The offset is not in the log; nothing was skipped. Seek, or choose an [`OutOfRange`](crate::OutOfRange) policy.
     #[error(
-        "offset {offset} of {topic}/{partition} is out of range {log_start}..={high_watermark}: seek, or choose \
-         what to do when out of range"
+        "offset {offset} of {topic}/{partition} is out of range {log_start}..={high_watermark}: seek, or \
+         set an out-of-range policy"
     )]
     OffsetOutOfRange {
-        /// The topic's name.
+        /// The topic name.
         topic: String,
-        /// The partition.
+        /// The partition number.
         partition: u32,
-        /// The offset asked for.
+        /// The requested offset.
         offset: i64,
-        /// The oldest offset, -1 where unknown.
+        /// The oldest offset in the log, or -1 if unknown.
         log_start: i64,
-        /// The first offset that cannot be read yet, -1 where unknown.
+        /// The first offset that cannot be read yet, or -1 if unknown.
         high_watermark: i64,
     },
-    /// These offsets are damaged on disk and cannot be read; everything else can. Seek to `damaged_to` to go on
-    /// without them.
+    /// A range of offsets is corrupt on disk and cannot be read. The rest of the log is readable: seek to `damaged_to`
+    /// to skip the range.
     #[error(
-        "offsets {damaged_from}..{damaged_to} of {topic}/{partition} are damaged: seek to {damaged_to} to go on without them ({reason})"
+        "offsets {damaged_from}..{damaged_to} of {topic}/{partition} are damaged: seek to {damaged_to} \
+         to skip them ({reason})"
     )]
     Damaged {
-        /// The topic's name.
+        /// The topic name.
         topic: String,
-        /// The partition.
+        /// The partition number.
         partition: u32,
         /// The first unreadable offset.
         damaged_from: i64,
-        /// The first readable one behind.
+        /// The first readable offset after the range.
         damaged_to: i64,
-        /// What the broker says.
+        /// The broker's error message.
         reason: String,
     },
-    /// What was read before `offset` is no longer in the log: it was cut off in a failover that lost data.
+    /// Records that were consumed before `offset` are no longer in the log: a failover with data loss truncated it.
     #[error(
-        "the log of {topic}/{partition} was truncated below offset {offset}, which was read before: {reason}"
+        "the log of {topic}/{partition} was truncated below offset {offset}, the consumer's position: {reason}"
     )]
     LogTruncated {
-        /// The topic's name.
+        /// The topic name.
         topic: String,
-        /// The partition.
+        /// The partition number.
         partition: u32,
         /// The consumer's position.
         offset: i64,
-        /// What the broker says.
+        /// The broker's error message.
         reason: String,
     },
-    /// A batch arrived that fails its checksum or framing; nothing of it was given out.
+    /// A received batch has an invalid checksum or framing. None of its records were returned.
     #[error("a batch of {topic}/{partition} at offset {offset} is corrupt: {reason}")]
     Corrupt {
-        /// The topic's name.
+        /// The topic name.
         topic: String,
-        /// The partition.
+        /// The partition number.
         partition: u32,
-        /// The position at which it arrived.
+        /// The consumer's position when the batch arrived.
         offset: i64,
-        /// What is wrong with it.
+        /// Why the batch is invalid.
         reason: String,
     },
-    /// The broker refused to serve the partition.
-    #[error("{topic}/{partition}: refused by the broker ({code}): {reason}")]
+    /// The broker rejected a request for the partition.
+    #[error("{topic}/{partition}: rejected by the broker ({code}): {reason}")]
     Refused {
-        /// The topic's name.
+        /// The topic name.
         topic: String,
-        /// The partition.
+        /// The partition number.
         partition: u32,
         /// The name of the protocol's error code.
         code: &'static str,
-        /// What the broker says.
+        /// The broker's error message.
         reason: String,
     },
-    /// No broker could be asked where to begin.
+    /// No broker was reachable to look up the start offset.
     #[error("{0}")]
     Unreachable(String),
-    /// Nothing is committed for a partition that the group gave to this consumer, and it was to say so
-    /// ([`OffsetReset::None`](crate::OffsetReset::None)). Seek to begin.
-    #[error("the group has committed nothing for {topic}/{partition}: seek, or choose where to begin then")]
+    /// An assigned partition has no committed offset, and the reset policy is
+    /// [`OffsetReset::None`](crate::OffsetReset::None). Seek to start reading.
+    #[error(
+        "no committed offset for {topic}/{partition}: call `seek`, or set `offset_reset` to `Earliest` or `Latest`"
+    )]
     NoCommittedOffset {
-        /// The topic's name.
+        /// The topic name.
         topic: String,
-        /// The partition.
+        /// The partition number.
         partition: u32,
     },
-    /// The group does not have this consumer (any more).
+    /// The consumer could not join its group, or its membership has ended.
     #[error(transparent)]
     Group(#[from] GroupError),
     /// The client is closed.
@@ -255,7 +262,7 @@ pub enum ConsumeError {
 }
 
 impl ConsumeError {
-    /// Whether the same call may succeed later. A consumer that runs retries by itself what can be retried.
+    /// Whether the same call may succeed later. A running consumer retries transient failures internally.
     #[must_use]
     pub fn retryable(&self) -> bool {
         match self {
@@ -266,56 +273,54 @@ impl ConsumeError {
     }
 }
 
-/// A call for a group did not succeed.
+/// A consumer group request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GroupError {
-    /// Options that contradict each other.
+    /// The options are invalid or conflict.
     #[error("{0}")]
     InvalidOptions(String),
-    /// There is no such group.
+    /// The group does not exist.
     #[error("group {group:?} does not exist")]
     Unknown {
-        /// The group's name.
+        /// The group name.
         group: String,
     },
-    /// The group has members, and this may only be done without.
+    /// The operation requires an empty group, but the group has members.
     #[error("group {group:?} has members: stop them first")]
     NotEmpty {
-        /// The group's name.
+        /// The group name.
         group: String,
     },
-    /// The group's members speak the Kafka protocol.
+    /// The group's members use the Kafka protocol.
     #[error(
-        "group {group:?} has members that speak the Kafka protocol: stop them first, or choose another name"
+        "group {group:?} has members that use the Kafka protocol: stop them first, or choose another name"
     )]
     OtherKind {
-        /// The group's name.
+        /// The group name.
         group: String,
     },
-    /// Another process with the same instance id has taken this one's place.
-    #[error(
-        "another process with this instance id has joined group {group:?} and taken the place of this one"
-    )]
+    /// Another process with the same instance id has replaced this member.
+    #[error("another process with the same instance id has joined group {group:?} and replaced this member")]
     Fenced {
-        /// The group's name.
+        /// The group name.
         group: String,
     },
-    /// These partitions belong to another member by now: their offsets were not committed. All others were.
-    #[error("not committed, because the group has given them to another member: {}", .partitions.join(", "))]
+    /// These partitions now belong to another member, so their offsets were not committed. All other offsets were.
+    #[error("offsets not committed for partitions that are not assigned to this member: {}", .partitions.join(", "))]
     NotAssigned {
-        /// Each as `TOPIC/PARTITION`.
+        /// The partitions, each as `TOPIC/PARTITION`.
         partitions: Vec<String>,
     },
-    /// The broker refused; nothing was changed.
-    #[error("refused by the broker ({code}): {reason}")]
+    /// The broker rejected the request and changed nothing.
+    #[error("rejected by the broker ({code}): {reason}")]
     Refused {
         /// The name of the protocol's error code.
         code: &'static str,
-        /// What the broker says: what is wrong, and what is allowed.
+        /// The broker's error message, which states the problem and the allowed values.
         reason: String,
     },
-    /// No coordinator answered in time. What was sent may have been done: a commit can be repeated.
-    #[error("no answer from the group's coordinator: {0}")]
+    /// No coordinator responded in time. The request may have taken effect. A commit is safe to retry.
+    #[error("no response from the group's coordinator: {0}")]
     Unreachable(String),
     /// The client is closed.
     #[error("the client is closed")]
@@ -330,50 +335,50 @@ impl GroupError {
     }
 }
 
-/// An administrative call did not succeed.
+/// An admin request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AdminError {
-    /// There is no such topic.
+    /// The topic does not exist.
     #[error("topic {topic:?} does not exist: {reason}")]
     UnknownTopic {
-        /// The topic's name.
+        /// The topic name.
         topic: String,
-        /// What the broker says.
+        /// The broker's error message.
         reason: String,
     },
-    /// The topic has fewer partitions.
-    #[error("topic {topic:?} has no partition {partition}: it has {partitions}, counted from 0")]
+    /// The partition does not exist.
+    #[error("topic {topic:?} has no partition {partition}: it has {partitions}, numbered from 0")]
     UnknownPartition {
-        /// The topic's name.
+        /// The topic name.
         topic: String,
-        /// The partition asked for.
+        /// The requested partition.
         partition: u32,
-        /// How many there are.
+        /// The number of partitions in the topic.
         partitions: u32,
     },
-    /// There is such a topic already.
-    #[error("topic {topic:?} exists already")]
+    /// The topic already exists.
+    #[error("topic {topic:?} already exists")]
     TopicExists {
-        /// The topic's name.
+        /// The topic name.
         topic: String,
     },
-    /// The broker refused; nothing was changed.
-    #[error("refused by the broker ({code}): {reason}")]
+    /// The broker rejected the request and changed nothing.
+    #[error("rejected by the broker ({code}): {reason}")]
     Refused {
         /// The name of the protocol's error code.
         code: &'static str,
-        /// What the broker says: what is wrong, and what is allowed.
+        /// The broker's error message, which states the problem and the allowed values.
         reason: String,
         /// Whether the same call may succeed later.
         retryable: bool,
     },
-    /// No broker could be asked; nothing was changed.
+    /// No broker was reachable. Nothing was changed.
     #[error("{0}")]
     Unreachable(String),
-    /// The call was sent and not answered: it may have taken effect.
-    #[error("outcome unknown: {reason}; the change may have been made. Look before you repeat it")]
+    /// The request was sent but got no response. It may have taken effect.
+    #[error("outcome unknown: {reason}; the change may have been made. Check before you retry")]
     OutcomeUnknown {
-        /// Why no answer is to be had.
+        /// Why the outcome is unknown.
         reason: String,
     },
     /// The client is closed.
@@ -382,7 +387,7 @@ pub enum AdminError {
 }
 
 impl AdminError {
-    /// Whether the same call may succeed later without having taken effect already.
+    /// Whether the call had no effect and may succeed later.
     #[must_use]
     pub fn retryable(&self) -> bool {
         match self {

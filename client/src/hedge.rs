@@ -1,5 +1,5 @@
-//! One question to several brokers: the next is asked when one has failed, or has been silent for a while. The first answer
-//! counts, and the others are dropped: so a host that is gone costs a moment, not its timeout.
+//! Hedged requests. The next broker is tried when the previous one fails or is slow to respond. The first success wins
+//! and the other attempts are dropped, so a dead host costs a short delay instead of a full timeout.
 
 use std::{
     future::poll_fn,
@@ -8,11 +8,11 @@ use std::{
     time::Duration,
 };
 
-/// So long one attempt is waited for alone.
+/// How long an attempt runs before the next one starts.
 pub(crate) const PATIENCE: Duration = Duration::from_millis(250);
 
-/// Makes the attempts, each begun at the latest `patience` after the one before it, until one succeeds. Else: why each of them
-/// failed, in the order of the failures.
+/// Starts each attempt at most `patience` after the previous one, and returns the first success. If all fail, returns
+/// their errors in order of occurrence.
 pub(crate) async fn first_answer<T, E, F>(
     attempts: impl IntoIterator<Item = F>,
     patience: Duration,
@@ -54,7 +54,7 @@ where
     }
 }
 
-/// Waits for all of them, which run at the same time; their outcomes in the same order.
+/// Runs all futures concurrently and returns their outputs in input order.
 pub(crate) async fn all<T, F: Future<Output = T>>(futures: impl IntoIterator<Item = F>) -> Vec<T> {
     let mut running: Vec<(Pin<Box<F>>, Option<T>)> =
         futures.into_iter().map(|future| (Box::pin(future), None)).collect();
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_silent_one_is_not_waited_for() {
+    async fn hanging_attempt_does_not_block_later_ones() {
         #[expect(clippy::disallowed_methods, reason = "a test of real time")]
         let begun = Instant::now();
         let attempts = [attempt(u64::MAX, Ok(1)), attempt(0, Err("refused")), attempt(0, Ok(3))];
@@ -97,13 +97,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_slow_first_one_may_still_win() {
+    async fn slow_first_attempt_can_still_win() {
         let attempts = [attempt(40, Ok(1)), attempt(u64::MAX, Ok(2))];
         assert_eq!(first_answer(attempts, SHORT).await, Ok(1));
     }
 
     #[tokio::test]
-    async fn without_an_answer_every_failure_is_told() {
+    async fn all_errors_are_returned_when_every_attempt_fails() {
         let attempts = [attempt(30, Err("a")), attempt(0, Err("b")), attempt(0, Err("c"))];
         assert_eq!(first_answer(attempts, SHORT).await, Err(vec!["b", "c", "a"]));
         let nobody: [std::future::Ready<Result<u8, u8>>; 0] = [];

@@ -1,10 +1,10 @@
-//! Which partition a record goes to: the one it names; else the one its key hashes to, exactly as Kafka's clients choose,
-//! so that both kinds of producer agree about a key; else one partition after another, a batch's worth of bytes to each
-//! (KIP-794). Pure: random numbers are handed in.
+//! Chooses a record's partition. An explicit partition takes precedence. A key is hashed exactly as Kafka's clients
+//! hash it, so both kinds of producer agree. Other records use sticky partitioning, with one batch's worth of bytes per
+//! partition (KIP-794). The caller passes in random numbers.
 
-/// Where a key goes among `partitions` (at least one) of them.
+/// Returns the partition for a key. `partitions` is at least 1.
 pub(crate) fn partition_for_key(key: &[u8], partitions: u32) -> u32 {
-    // The sign bit is dropped, not negated: that is how Java's clients make the hash positive.
+    // Mask the sign bit instead of negating, as the Java client does.
     (murmur2(key) & 0x7fff_ffff) % partitions.max(1)
 }
 
@@ -14,7 +14,7 @@ fn murmur2(data: &[u8]) -> u32 {
     const MULTIPLIER: u32 = 0x5bd1_e995;
     const SHIFT: u32 = 24;
 
-    // Lengths beyond 32 bits do not occur: a key fits in a batch. Java's are 31 bits.
+    // A key fits in a batch, so its length fits in 32 bits (31 bits in Java).
     let length = u32::try_from(data.len()).unwrap_or(u32::MAX);
     let mut hash = SEED ^ length;
     let (words, tail) = data.as_chunks::<4>();
@@ -35,7 +35,8 @@ fn murmur2(data: &[u8]) -> u32 {
     hash ^ (hash >> 15)
 }
 
-/// The partition of records without a key: stays the same for a batch's worth of bytes, so that batches get full.
+/// The sticky partitioner for records without a key. It keeps one partition for a batch's worth of bytes, so that
+/// batches fill up.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Sticky {
     current: Option<u32>,
@@ -43,8 +44,9 @@ pub(crate) struct Sticky {
 }
 
 impl Sticky {
-    /// Where the next `record_bytes` go; after `stay_bytes` it is time for another. `available` says whether a partition has a leader; where none has, any will do.
-    /// `random` is asked only when it is time for another partition.
+    /// Returns the partition for a record of `record_bytes`, switching partitions after `stay_bytes`. `available`
+    /// reports whether a partition has a leader; if none has, any partition is used. Calls `random` only when
+    /// switching.
     pub(crate) fn next(
         &mut self,
         (record_bytes, stay_bytes): (usize, usize),
@@ -66,7 +68,7 @@ impl Sticky {
     }
 }
 
-/// A random partition, another than the previous one where there is a choice, and one with a leader where there is one.
+/// Picks a random partition, preferring one that has a leader and differs from the previous one.
 fn choose(previous: Option<u32>, partitions: u32, available: impl Fn(u32) -> bool, random: u32) -> u32 {
     let start = random % partitions;
     let candidates = || (0..partitions).map(|step| (start.wrapping_add(step)) % partitions);

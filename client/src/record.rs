@@ -1,9 +1,9 @@
-//! A record to send: bytes shared, never copied before they are encoded into their batch.
+//! A record to send. Its bytes are shared and are not copied until they are encoded into a batch.
 
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// A record to send, built in one expression.
+/// A record to send, built with chained calls.
 ///
 /// ```
 /// use cairn_client::Record;
@@ -23,8 +23,8 @@ pub struct Record {
 }
 
 impl Record {
-    /// A record for this topic, with neither key nor value. An `Arc<str>` that is passed again and again saves the
-    /// copy of the name.
+    /// Creates a record for this topic, with no key and no value. Pass clones of one `Arc<str>` to avoid copying the
+    /// name.
     #[must_use]
     pub fn to(topic: impl Into<Arc<str>>) -> Self {
         Self {
@@ -37,62 +37,62 @@ impl Record {
         }
     }
 
-    /// Records with the same key go to the same partition, the one where Kafka's clients would put them.
+    /// Sets the key. Records with the same key go to the same partition, the one that Kafka's clients would choose.
     #[must_use]
     pub fn key(mut self, key: impl Into<Bytes>) -> Self {
         self.key = Some(key.into());
         self
     }
 
-    /// The payload.
+    /// Sets the value.
     #[must_use]
     pub fn value(mut self, value: impl Into<Bytes>) -> Self {
         self.value = Some(value.into());
         self
     }
 
-    /// No payload, which a compacted topic takes as "delete this key". (A new record begins like this.)
+    /// Sets the value to null, as in a new record. In a compacted topic this is a tombstone, which deletes the key.
     #[must_use]
     pub fn null_value(mut self) -> Self {
         self.value = None;
         self
     }
 
-    /// One more header. Order and duplicate keys are kept.
+    /// Adds a header. Header order and duplicate keys are preserved.
     #[must_use]
     pub fn header(mut self, key: impl Into<Arc<str>>, value: impl Into<Bytes>) -> Self {
         self.headers.push((key.into(), Some(value.into())));
         self
     }
 
-    /// One more header, whose value is null.
+    /// Adds a header with a null value.
     #[must_use]
     pub fn null_header(mut self, key: impl Into<Arc<str>>) -> Self {
         self.headers.push((key.into(), None));
         self
     }
 
-    /// Milliseconds since the epoch; otherwise the time of the send.
+    /// Sets the timestamp, in milliseconds since the Unix epoch. The default is the time of the send.
     #[must_use]
     pub fn timestamp_ms(mut self, timestamp_ms: i64) -> Self {
         self.timestamp_ms = Some(timestamp_ms);
         self
     }
 
-    /// This partition, whatever the key.
+    /// Sends the record to this partition, regardless of its key.
     #[must_use]
     pub fn partition(mut self, partition: u32) -> Self {
         self.partition = Some(partition);
         self
     }
 
-    /// The topic's name.
+    /// Returns the topic name.
     #[must_use]
     pub fn topic(&self) -> &str {
         &self.topic
     }
 
-    /// Bytes of key, value and headers together.
+    /// Returns the combined size of the key, value and headers in bytes.
     #[must_use]
     pub fn payload_bytes(&self) -> usize {
         let bytes = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);

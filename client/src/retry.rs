@@ -1,11 +1,10 @@
-//! What to do after a failure, as data: how long to wait, and what each error code means for a batch. Pure: the random
-//! number is handed in.
+//! Retry policy: backoff times, and the meaning of each error code for a batch. The caller passes in random numbers.
 
 use cairn_proto::v1::ErrorCode;
 use std::time::Duration;
 
-/// Waits that double from the first to the longest, each shortened by up to half at random, so that the clients of a
-/// broker that restarts do not all come back at once.
+/// Exponential backoff with jitter. Each delay is randomly shortened by up to half, so that clients do not all
+/// reconnect at once after a broker restart.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Backoff {
     next: Duration,
@@ -14,12 +13,12 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    /// For reaching a broker: 20 ms to half a second.
+    /// Returns the backoff for reconnecting: 20 ms to 500 ms.
     pub(crate) fn connecting() -> Self {
         Self::new(Duration::from_millis(20), Duration::from_millis(500))
     }
 
-    /// For asking again what was refused for now: 10 ms to 1 s.
+    /// Returns the backoff for retrying after a transient error: 10 ms to 1 s.
     pub(crate) fn retrying() -> Self {
         Self::new(Duration::from_millis(10), Duration::from_secs(1))
     }
@@ -28,38 +27,38 @@ impl Backoff {
         Self { next: first, first, longest }
     }
 
-    /// The next wait; `random` lies in 0..1.
+    /// Returns the next delay. `random` must be in 0..1.
     pub(crate) fn wait(&mut self, random: f64) -> Duration {
         let wait = self.next;
         self.next = self.longest.min(wait.saturating_mul(2));
         wait.mul_f64(1.0 - random.clamp(0.0, 1.0) / 2.0)
     }
 
-    /// After a success.
+    /// Restarts from the shortest delay. Call this after a success.
     pub(crate) fn reset(&mut self) {
         self.next = self.first;
     }
 }
 
-/// What a reply says about a batch.
+/// What a produce response means for its batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// It is in the log.
+    /// The batch is in the log.
     Appended,
-    /// This attempt appended nothing; another may succeed. `reroute`: the leader may be elsewhere.
+    /// This attempt appended nothing, and a retry may succeed. `reroute` means that the leader may have changed.
     NotNow { reroute: bool },
-    /// Nobody knows; another attempt with the same sequence settles it.
+    /// The outcome is unknown. A retry with the same sequence resolves it.
     Unclear,
-    /// Its sequence is not the next one: this attempt appended nothing. Either an earlier batch has to be repeated first,
-    /// or the broker no longer knows this producer.
+    /// The sequence was not the expected one, and this attempt appended nothing. Either an earlier batch must be
+    /// retried first, or the broker no longer knows this producer.
     OutOfOrder,
-    /// The producer id has been taken over by a newer epoch; this attempt appended nothing.
+    /// A newer epoch has fenced this producer. This attempt appended nothing.
     Fenced,
-    /// This attempt appended nothing, and neither will another.
+    /// This attempt appended nothing, and a retry would fail too.
     Never,
 }
 
-/// The meaning of each error code for a batch that was sent.
+/// Classifies the error code of a produce response.
 pub(crate) fn verdict(code: ErrorCode) -> Verdict {
     match code {
         ErrorCode::None => Verdict::Appended,
@@ -84,7 +83,7 @@ pub(crate) fn verdict(code: ErrorCode) -> Verdict {
         | ErrorCode::InvalidRecord
         | ErrorCode::InvalidRequest
         | ErrorCode::UnsupportedCompression
-        // Not answers to a produce request; a broker that gives one did not append.
+        // These are not produce errors. A broker that returns one did not append the batch.
         | ErrorCode::OffsetOutOfRange
         | ErrorCode::OffsetNotAvailable
         | ErrorCode::Damaged
@@ -107,7 +106,7 @@ pub(crate) fn verdict(code: ErrorCode) -> Verdict {
     }
 }
 
-/// Whether a call that only reads, or was refused with this code, may succeed later.
+/// Whether a read-only or rejected request that failed with this code may succeed later.
 pub(crate) fn refused_for_now(code: ErrorCode) -> bool {
     matches!(
         code,
@@ -125,13 +124,13 @@ pub(crate) fn refused_for_now(code: ErrorCode) -> bool {
     )
 }
 
-/// A code's name as the protocol writes it, without the prefix that all have.
+/// Returns the code's protobuf name without the `ERROR_CODE_` prefix.
 pub(crate) fn code_name(code: ErrorCode) -> &'static str {
     let name = code.as_str_name();
     name.strip_prefix("ERROR_CODE_").unwrap_or(name)
 }
 
-/// The code of a reply; a number that this client does not know is [`ErrorCode::Unknown`].
+/// Decodes an error code. Numbers that this client does not know become [`ErrorCode::Unknown`].
 pub(crate) fn code_of(number: i32) -> ErrorCode {
     ErrorCode::try_from(number).unwrap_or(ErrorCode::Unknown)
 }
@@ -141,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_double_up_to_the_longest_and_begin_again_after_a_success() {
+    fn backoff_doubles_up_to_the_maximum_and_resets() {
         let mut backoff = Backoff::connecting();
         let waits: Vec<u128> = (0..8).map(|_| backoff.wait(0.0).as_millis()).collect();
         assert_eq!(waits, [20, 40, 80, 160, 320, 500, 500, 500]);
@@ -150,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn jitter_takes_off_up_to_half() {
+    fn jitter_shortens_delay_by_up_to_half() {
         for random in [0.0, 0.25, 0.5, 0.999] {
             let wait = Backoff::connecting().wait(random);
             assert!(wait > Duration::from_millis(10) && wait <= Duration::from_millis(20), "{wait:?}");
@@ -159,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_have_been_appended_is_never_taken_for_refused() {
+    fn ambiguous_errors_are_not_classified_as_rejections() {
         for code in [
             ErrorCode::OutcomeUnknown,
             ErrorCode::NotEnoughReplicasAfterAppend,
@@ -172,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_of_a_newer_protocol_is_unknown_not_success() {
+    fn unknown_error_number_is_not_success() {
         assert_eq!(verdict(code_of(9_999)), Verdict::Unclear);
         assert_eq!(verdict(code_of(-1)), Verdict::Unclear);
         assert_eq!(code_name(ErrorCode::StorageFull), "STORAGE_FULL");

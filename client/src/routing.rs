@@ -1,8 +1,9 @@
-//! Who leads which partition, as the cluster pushes it: a table that is replaced whole with each piece of news, and the
-//! one task that listens for it (`watching`).
+//! Partition leader routing. The cluster pushes updates, and each one replaces the shared table with a new snapshot.
+//! One task (`watching`) receives them.
 //!
-//! What always holds: a table that covers a wish (a topic's name, or a refresh) comes from a watch that was opened after
-//! the wish, on a broker that knows at least what this client has seen, so that "no such topic" is never an old answer.
+//! A "wish" is a request for a topic's route or for a refresh. Invariant: a table that covers a wish comes from a watch
+//! opened after that wish, on a broker whose metadata is at least as new as anything this client has seen. "No such
+//! topic" is therefore never a stale result.
 
 mod table;
 mod watching;
@@ -15,10 +16,10 @@ use parking_lot::Mutex;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::sync::{Notify, watch};
 
-/// What another broker has agreed on arrives everywhere within this, as long as all is well.
+/// In a healthy cluster, a committed metadata change reaches all brokers within this time.
 const NEWS_ARRIVES_WITHIN: Duration = Duration::from_millis(100);
 
-/// Why there is no route.
+/// Why a route lookup failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RouteError {
     Missing,
@@ -26,7 +27,7 @@ pub(crate) enum RouteError {
     Closed,
 }
 
-/// The table and what it should cover.
+/// The routing table and the topics that it must cover.
 #[derive(Debug)]
 pub(crate) struct Routing {
     table: watch::Sender<Arc<RoutingTable>>,
@@ -34,18 +35,18 @@ pub(crate) struct Routing {
     wished: Notify,
 }
 
-/// What is wanted of the next watch.
+/// What the next watch must cover.
 #[derive(Clone, Debug, Default)]
 struct Wishes {
     names: BTreeSet<String>,
-    /// There were more names than a broker takes: from then on news of all topics is asked for.
+    /// There were more names than a broker accepts, so all later watches cover all topics.
     everything: bool,
     version: u64,
-    /// The last version that came with a name: somebody waits for it.
+    /// The last version that requested a topic by name. A caller is waiting for it.
     named: u64,
-    /// The last version that came because the table was wrong: another broker may know more.
+    /// The last version requested because the table seemed stale. Another broker may have newer metadata.
     doubted: u64,
-    /// What this client has seen of the metadata, wherever.
+    /// The highest metadata index that this client has seen from any broker.
     seen_index: u64,
 }
 
@@ -66,8 +67,8 @@ impl Routing {
         self.table.subscribe()
     }
 
-    /// Asks for news that is newer than this call, of everything wanted so far and of `name`. Without a name it is because
-    /// the table was wrong.
+    /// Requests a snapshot newer than this call, covering `name` and all previously requested topics. `None` means that
+    /// the table seems stale. Returns the version of the request.
     pub(crate) fn refresh(&self, name: Option<&str>) -> u64 {
         let version = {
             let mut wishes = self.wishes.lock();
@@ -87,22 +88,22 @@ impl Routing {
         version
     }
 
-    /// Asks for news because the table was wrong, and waits for any.
+    /// Reports the table as stale and waits for any metadata change.
     pub(crate) async fn refresh_and_hear(&self) {
         let mut tables = self.subscribe();
         let known = tables.borrow_and_update().metadata_index;
         self.refresh(None);
-        // The sender lives as long as this.
+        // This cannot fail, because `self` owns the sender.
         let _ = tables.wait_for(|table| table.metadata_index != known).await;
     }
 
-    /// A broker answered out of this state of the metadata: no older one is news.
+    /// Records a metadata index seen in a response. Later watches must not return older metadata.
     pub(crate) fn seen(&self, metadata_index: u64) {
         let mut wishes = self.wishes.lock();
         wishes.seen_index = wishes.seen_index.max(metadata_index);
     }
 
-    /// Takes in the leader that a broker named when it refused something of this partition.
+    /// Applies the leader hint from a broker's rejection.
     pub(crate) fn correct(&self, topic_id: &[u8], partition: u32, told: &CurrentLeader) {
         self.table.send_if_modified(|table| {
             let mut corrected = RoutingTable::clone(table);
@@ -114,19 +115,18 @@ impl Routing {
         });
     }
 
-    /// This client has changed a topic, and a broker that knows as much as this has the change. What the table says of it is
-    /// of the past: waits for news.
+    /// Refreshes a cached topic after this client changed it. Brokers at `metadata_index` or later have the change.
     pub(crate) async fn changed(&self, name: &str, metadata_index: u64, timeout: Duration) {
         self.seen(metadata_index);
         let table = self.table();
         if table.topic(name).is_some() || table.is_missing(name) {
-            // Without an answer, whoever needs the topic asks again.
+            // If this fails, the next user of the topic requests it again.
             let _ = self.ask(name, timeout).await;
         }
     }
 
-    /// Finds a topic's partitions; waits for news of it at most `timeout`. An old table is no reason to say that there is no
-    /// such topic, or that it has not the partition that is `wanted`.
+    /// Returns a topic's route, waiting at most `timeout` for a refresh. Always refreshes before reporting that the
+    /// topic, or partition `wanted`, does not exist.
     pub(crate) async fn topic(
         &self,
         name: &str,
@@ -143,7 +143,7 @@ impl Routing {
             Err(error) => *error == RouteError::Missing,
         };
         if is_missing && self.table().brokers_alive() > 1 {
-            // It may have been made a moment ago, through another broker.
+            // It may just have been created through another broker.
             tokio::time::sleep(NEWS_ARRIVES_WITHIN).await;
             return self.ask(name, timeout).await;
         }
@@ -159,9 +159,9 @@ impl Routing {
             Ok(Err(_)) => Err(RouteError::Closed),
             Err(_) => {
                 let trouble = self.table().trouble.clone();
-                let trouble = trouble.unwrap_or_else(|| "no broker answered".to_owned());
+                let trouble = trouble.unwrap_or_else(|| "no broker responded".to_owned());
                 Err(RouteError::Unreachable(format!(
-                    "no routing of topic {name:?} within {timeout:?}: {trouble}"
+                    "no routing information for topic {name:?} within {timeout:?}: {trouble}"
                 )))
             }
         }
@@ -175,10 +175,10 @@ impl Routing {
         self.table.send_modify(|table| change(Arc::make_mut(table)));
     }
 
-    /// Takes in the image that answers the wishes up to `version`, maybe with everything that there is.
+    /// Publishes an image that covers the wishes up to `version`. `everything` means that it includes all topics.
     fn publish_image(&self, image: WatchResponse, version: u64, everything: bool) {
         if self.table().is_of_another_cluster(&image) {
-            // It counts anew: no broker of it would reach what was seen of the one before.
+            // A new cluster restarts its metadata index, so its brokers would not reach the old cluster's.
             self.wishes.lock().seen_index = 0;
         }
         self.seen(image.metadata_index);
@@ -192,9 +192,9 @@ impl Routing {
         });
     }
 
-    /// Waits for a wish that this version does not cover; doubts have time until `doubts_after`, since news of what has
-    /// changed is pushed anyway. Where none is pushed for `silence`, another broker is to be asked: this one may be cut off from its
-    /// peers, and would never say that they have gone on without it.
+    /// Waits for a wish that `version` does not cover. Reports of a stale table wait until `doubts_after`, because the
+    /// broker pushes changes anyway. If it pushes nothing for `silence`, requests a switch to another broker: this one
+    /// may be partitioned from its peers and would never report their changes.
     async fn newer_wish(&self, version: u64, doubts_after: tokio::time::Instant, silence: Duration) {
         let mut tables = self.subscribe();
         loop {
@@ -225,7 +225,7 @@ mod tests {
     use cairn_proto::v1::BrokerEndpoint;
 
     #[tokio::test]
-    async fn a_watch_that_tells_nothing_is_doubted_where_there_is_another_broker() {
+    async fn silent_watch_is_replaced_only_if_another_broker_exists() {
         const SILENCE: Duration = Duration::from_millis(50);
         let routing = Routing::new();
         let version = routing.refresh(Some("t"));
@@ -239,14 +239,14 @@ mod tests {
             tokio::time::timeout(longest, routing.newer_wish(version, begun, SILENCE))
         };
         hear(1);
-        assert!(wait(4 * SILENCE).await.is_err(), "there is nobody else to ask");
+        assert!(wait(4 * SILENCE).await.is_err(), "there is no other broker");
         hear(2);
         wait(Duration::from_secs(20)).await.unwrap();
         assert!(routing.wishes().doubted > version);
     }
 
     #[test]
-    fn a_cluster_that_was_built_anew_is_not_asked_for_what_was_seen_of_the_one_before() {
+    fn seen_index_resets_when_cluster_id_changes() {
         let routing = Routing::new();
         let hear = |cluster_id: &str, metadata_index| {
             let cluster_id = cluster_id.to_owned();
@@ -254,7 +254,7 @@ mod tests {
             routing.publish_image(image, 1, false);
             routing.wishes().seen_index
         };
-        // Another broker has answered out of a later state before the first image came.
+        // Another broker responded with newer metadata before the first image arrived.
         routing.seen(4_990);
         assert_eq!(hear("first", 4_980), 4_990);
         assert_eq!(hear("first", 5_000), 5_000);

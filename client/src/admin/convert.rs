@@ -1,4 +1,4 @@
-//! From the protocol's messages to values of the library: absent numbers become `None`.
+//! Converts protobuf messages to the library's admin types. Negative sentinel values become `None`.
 
 use super::{
     BrokerStatus, ClusterStatus, ConfigEntry, ConfigSource, DegradedPartition, DirectoryStatus, LossEvent,

@@ -1,5 +1,5 @@
-//! Consumer groups for administrators: what there is, how far each has read, and where it shall go on. How far
-//! it is behind stands in `lag`.
+//! Consumer group administration: listing, describing and deleting groups, and setting their offsets. Consumer lag is
+//! computed in `lag`.
 
 use super::{Admin, cluster::takes_no_clients};
 use crate::{
@@ -18,81 +18,81 @@ use cairn_proto::v1::{
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 use tonic::{Response, Status, transport::Channel};
 
-/// What clients a group has.
+/// The protocol that a group's members use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupKind {
-    /// Clients of the Kafka protocol.
+    /// The Kafka group protocol.
     Classic,
-    /// Clients like this one.
+    /// Cairn's gRPC group protocol, which this library uses.
     Native,
 }
 
-/// One group in a list.
+/// One group, as returned by [`Admin::list_groups`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupSummary {
-    /// Its name.
+    /// The group name.
     pub name: String,
-    /// What clients it has, or had last.
+    /// The protocol of the current members, or of the last members if the group is empty.
     pub kind: GroupKind,
     /// `Empty`, `Stable`, `Reconciling` (native), `PreparingRebalance` or `CompletingRebalance` (classic).
     pub state: String,
-    /// Rises with every change of the members; the generation of a classic one.
+    /// The group epoch, which increases with every membership change. For a classic group, this is the generation.
     pub epoch: i32,
-    /// How the members share.
+    /// The name of the partition assignment strategy.
     pub protocol: String,
-    /// How many there are.
+    /// The number of members.
     pub members: u32,
 }
 
 /// A member of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupMember {
-    /// Its id.
+    /// The member id.
     pub member_id: String,
-    /// Its name across restarts, if it is a static member.
+    /// The instance id of a static member, which is stable across restarts.
     pub instance_id: Option<String>,
-    /// As the client calls itself.
+    /// The client id that the member reported.
     pub client_id: String,
-    /// Where it connected from.
+    /// The host that the member connected from.
     pub client_host: String,
-    /// The topics that it wants, where that can be told.
+    /// The subscribed topics, if the coordinator can determine them.
     pub topics: Vec<String>,
-    /// What it may be reading, where that can be told.
+    /// The topics and partitions that the member may be reading, if the coordinator can determine them.
     pub partitions: Vec<(String, u32)>,
 }
 
-/// How far a group has read a partition.
+/// A group's committed offset for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupOffset {
-    /// The topic's name.
+    /// The topic name.
     pub topic: String,
-    /// The partition.
+    /// The partition number.
     pub partition: u32,
     /// The next offset to read.
     pub offset: i64,
-    /// The leader epoch of the record before it, where that is known.
+    /// The leader epoch of the record before `offset`, if known.
     pub leader_epoch: Option<i32>,
-    /// The client's note with it.
+    /// The metadata string that the client committed with the offset.
     pub metadata: String,
-    /// When it was committed, in ms since the epoch.
+    /// The commit time, in milliseconds since the Unix epoch.
     pub committed_ms: i64,
 }
 
-/// Everything about one group.
+/// A group with its members and committed offsets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupDescription {
-    /// As in a list.
+    /// The group's name, kind and state.
     pub summary: GroupSummary,
-    /// The broker that coordinates it.
+    /// The id of the broker that coordinates the group.
     pub coordinator: u32,
-    /// By id.
+    /// The members, sorted by id.
     pub members: Vec<GroupMember>,
-    /// By topic and partition.
+    /// The committed offsets, sorted by topic and partition.
     pub offsets: Vec<GroupOffset>,
 }
 
 impl Admin {
-    /// All groups by name.
+    /// Lists all groups, sorted by name.
     ///
     /// # Errors
     /// See [`GroupError`].
@@ -111,7 +111,7 @@ impl Admin {
         Ok(groups.into_values().collect())
     }
 
-    /// The groups that one broker coordinates.
+    /// Lists the groups that one broker coordinates.
     async fn list_at(&self, address: &str) -> Result<ListGroupsResponse, GroupError> {
         let core = &self.handle.core;
         let give_up = clock::after(core.options.request_timeout);
@@ -139,7 +139,7 @@ impl Admin {
         }
     }
 
-    /// Everything about one group but how far it is behind.
+    /// Returns a group's state, members and committed offsets. Use [`group_lag`](Self::group_lag) for its lag.
     ///
     /// # Errors
     /// See [`GroupError`].
@@ -158,10 +158,10 @@ impl Admin {
         })
     }
 
-    /// Deletes a group without members, with everything that it committed.
+    /// Deletes an empty group and all its committed offsets.
     ///
-    /// A call is repeated where nobody said what became of it, and a group that is not there then counts as deleted. So a name that
-    /// no group ever had may pass as deleted, too.
+    /// The client retries a request whose outcome is unknown, and treats a missing group on the retry as deleted. In
+    /// that case the call can succeed for a group that never existed.
     ///
     /// # Errors
     /// See [`GroupError`].
@@ -174,13 +174,14 @@ impl Admin {
             })
             .await;
         match answer {
-            // An earlier attempt has deleted it.
+            // An earlier attempt deleted the group.
             Err(GroupError::Unknown { .. }) if coordinator.has_lost() => Ok(()),
             answer => answer.map(drop),
         }
     }
 
-    /// Says where a group without members shall go on: by topic and partition, the next offset to read. All of it or nothing.
+    /// Sets the committed offsets of an empty group atomically. Each entry is a topic, a partition and the next offset
+    /// to read.
     ///
     /// # Errors
     /// See [`GroupError`].
@@ -225,7 +226,7 @@ impl Admin {
         coordinator.ask(give_up, request).await
     }
 
-    /// For the calls for a group, and until when it is asked.
+    /// Returns a handle for the group's coordinator and the deadline for requests to it.
     fn coordinator(&self, name: &str) -> (Coordinator, Instant) {
         let core = &self.handle.core;
         let give_up = clock::after(core.options.request_timeout);

@@ -1,4 +1,5 @@
-//! How far a group is behind, in records and in time: what it has committed, held against what the partitions' leaders say.
+//! Consumer lag in records and in time, computed from a group's committed offsets and the partition leaders' end
+//! offsets.
 
 use super::{Admin, GroupDescription, GroupOffset, OffsetAt, OffsetsError, PartitionOffset, offsets_within};
 use crate::{
@@ -8,37 +9,40 @@ use crate::{
 };
 use std::{collections::BTreeMap, time::Duration};
 
-/// How long the oldest records that are not read yet are looked for.
+/// Timeout for reading the timestamps of the oldest unconsumed records.
 const TIMES_WITHIN: Duration = Duration::from_secs(5);
 
-/// So long the leaders of a topic are waited for to say how long their logs are.
+/// Timeout for getting the start and end offsets from a topic's leaders.
 const ENDS_WITHIN: Duration = Duration::from_secs(2);
 
-/// How far a group is behind in one partition.
+/// A group's lag in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupLag {
-    /// The topic's name.
+    /// The topic name.
     pub topic: String,
-    /// The partition.
+    /// The partition number.
     pub partition: u32,
-    /// The next offset to read, if anything is committed.
+    /// The committed offset (the next offset to read), if there is one.
     pub committed: Option<i64>,
-    /// The log was cut off below what is committed: records from here on that the group had read are gone, and it goes on here.
+    /// Set if the log was truncated below the committed offset. The records that the group consumed from this offset on
+    /// are gone, and the group resumes here.
     pub cut_at: Option<i64>,
-    /// The oldest offset there is; -1 if the partition has no leader that could be asked.
+    /// The log start offset, or -1 if the partition has no reachable leader.
     pub start: i64,
-    /// Behind the last one that can be read; -1 if the partition has no leader that could be asked.
+    /// The offset after the last readable record, or -1 if the partition has no reachable leader.
     pub end: i64,
-    /// Offsets that are there and not read, if anything is committed and the end is known.
+    /// The number of unconsumed offsets in the log. `None` if nothing is committed or the end is unknown.
     pub records: Option<u64>,
-    /// How old the oldest record is that is not read yet; zero if there is none, `None` if that could not be learnt.
+    /// The age of the oldest unconsumed record. Zero if there is no such record, `None` if the age is unknown.
     pub behind: Option<Duration>,
 }
 
 impl Admin {
-    /// How far a group is behind, in records and in time: in every partition of each topic in which it has committed or a
-    /// member has a partition. Where nothing is committed, the lag is unknown: where a reader would begin is its own choice. So it
-    /// is where no leader could be asked.
+    /// Returns a group's lag in records and in time.
+    ///
+    /// The result covers every partition of each topic in which the group has a committed offset or an assigned
+    /// partition. The lag is unknown for a partition without a committed offset, because each consumer chooses its own
+    /// starting point, and for a partition without a reachable leader.
     ///
     /// # Errors
     /// See [`ConsumeError`].
@@ -54,7 +58,7 @@ impl Admin {
         for (topic, offsets) in committed {
             match self.topic_lag(topic, &offsets).await {
                 Ok(found) => lags.extend(found),
-                // Deleted meanwhile.
+                // The topic was deleted in the meantime.
                 Err(OffsetsError::Route(RouteError::Missing)) => {}
                 Err(error) => return Err(no_offset(topic, &[], error)),
             }
@@ -63,7 +67,7 @@ impl Admin {
         Ok(lags)
     }
 
-    /// How far these offsets are behind the ends of a topic's partitions.
+    /// Computes the lag of `offsets` in each partition of a topic.
     async fn topic_lag(
         &self,
         topic: &str,
@@ -71,7 +75,7 @@ impl Admin {
     ) -> Result<Vec<GroupLag>, OffsetsError> {
         let core = &self.handle.core;
         let partitions = 0..core.route(topic).await.map_err(OffsetsError::Route)?.partition_count();
-        // Of each partition three: its start, its end, and where the history ends in which the group committed.
+        // Three queries per partition: the start offset, the end offset, and the end of the committed leader epoch.
         let queries = partitions.clone().flat_map(|partition| {
             let epoch = offsets.get(&partition).and_then(|one| one.leader_epoch);
             let history = epoch.map_or(OffsetAt::Latest, OffsetAt::EpochEnd);
@@ -95,7 +99,7 @@ impl Admin {
         Ok(lags.collect())
     }
 
-    /// Looks at the oldest record of each partition that the group has not read to its end.
+    /// Sets the time lag of each lagging partition from the timestamp of its oldest unconsumed record.
     async fn find_times(&self, lags: &mut [GroupLag]) -> Result<(), ConsumeError> {
         let is_behind = |lag: &&GroupLag| lag.records.is_some_and(|records| records > 0);
         let spots: Vec<_> = lags
@@ -110,7 +114,7 @@ impl Admin {
         for lag in lags {
             let time_ms = times.get(&(lag.topic.clone(), lag.partition)).filter(|time_ms| **time_ms >= 0);
             if let Some(time_ms) = time_ms {
-                // A clock that goes ahead of ours makes no record younger than new.
+                // Clamp the age to zero in case the record's timestamp is ahead of the local clock.
                 let age_ms = now_ms.saturating_sub(*time_ms).max(0).unsigned_abs();
                 lag.behind = Some(Duration::from_millis(age_ms));
             }
@@ -119,7 +123,9 @@ impl Admin {
     }
 }
 
-/// What was read in a history that ends before the committed offset is gone from there on. Without places nobody could say.
+/// Computes one partition's lag. `places` holds the start offset, the end offset and the end of the committed leader
+/// epoch, or is `None` if no leader responded. An epoch that ends before the committed offset means that the log was
+/// truncated there.
 fn lag(topic: &str, partition: u32, committed: Option<i64>, places: Option<(i64, i64, i64)>) -> GroupLag {
     let Some((start, end, history)) = places else {
         let topic = topic.to_owned();
@@ -146,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_is_behind_what_replaced_the_records_that_it_had_read() {
+    fn lag_counts_records_that_replaced_truncated_ones() {
         let of = |committed, places| {
             let lag = lag("t", 0, committed, Some(places));
             (lag.cut_at, lag.records)

@@ -1,4 +1,5 @@
-//! What only a partition's leader can say or do: it is found by the routing, and found again where it has moved.
+//! Admin requests that only a partition's leader can serve. The routing table locates the leader and is refreshed when
+//! leadership moves.
 
 use super::{Admin, unanswered};
 use crate::{
@@ -13,12 +14,12 @@ use cairn_proto::v1::{
 };
 use std::{collections::BTreeSet, time::Duration};
 
-/// So long a leader is waited for to say how long its logs are.
+/// Timeout for a leader's description of its partitions.
 const LEADERS_WITHIN: Duration = Duration::from_secs(2);
 
 impl Admin {
-    /// Replaces what a follower, or a broker without the partition, said by what its leader says. Where that does not answer,
-    /// the partition must not pass for well.
+    /// Replaces descriptions that came from a follower or a non-replica with the leader's. If a leader does not
+    /// respond, adds a problem to each of its partitions so that they do not appear healthy.
     pub(super) async fn ask_leaders(
         &self,
         topic: &str,
@@ -48,8 +49,8 @@ impl Admin {
         told
     }
 
-    /// The partitions of a topic that this broker leads, as it describes them; none where it takes no clients like this one.
-    /// `None`: it should answer, and does not.
+    /// Returns this broker's description of the topic's partitions that it leads. The list is empty if the broker has
+    /// no gRPC address. Returns `None` if the request fails.
     async fn describe_at(&self, broker: u32, topic: &str) -> Option<Vec<PartitionDescription>> {
         let core = &self.handle.core;
         let Some(address) = core.routing.table().address(broker).cloned() else { return Some(Vec::new()) };
@@ -59,7 +60,8 @@ impl Admin {
         Some(reply.partitions.into_iter().filter(|one| is_led_by(one, broker)).collect())
     }
 
-    /// Sends a deletion to the partition's leader. It is sent once; a broker that does not lead has done nothing.
+    /// Sends a `DeleteRecords` request to the partition's leader. Retries only if the request had no effect: it was not
+    /// sent, or the broker was not the leader.
     pub(super) async fn delete_at_leader(
         &self,
         request: &DeleteRecordsRequest,
@@ -89,7 +91,7 @@ impl Admin {
         let route = match core.route(&request.name).await {
             Ok(route) => route,
             Err(RouteError::Unreachable(reason)) => return Err(CallError::NotSent(reason)),
-            // Any broker says so in its own words.
+            // Let any broker produce the error message.
             Err(RouteError::Missing | RouteError::Closed) => return self.delete_anywhere(request).await,
         };
         let Some(partition) = route.partition(request.partition) else {
@@ -122,7 +124,7 @@ fn is_led_by(partition: &PartitionDescription, broker: u32) -> bool {
 
 fn note_silence(told: &mut [PartitionDescription], leader: u32) {
     for partition in told.iter_mut().filter(|partition| is_led_by(partition, leader)) {
-        let problem = format!("its leader, broker {leader}, does not answer: see cairn cluster status");
+        let problem = format!("its leader, broker {leader}, does not respond: run `cairn cluster status`");
         partition.problems.push(problem);
     }
 }

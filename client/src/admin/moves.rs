@@ -1,5 +1,5 @@
-//! Where partitions stand and who leads them, as an operator changes it. What is asked for here begins at once and goes on by
-//! itself; how far it is, [`Admin::reassignments`] tells.
+//! Partition reassignment, broker draining and leader election. These operations start immediately and continue in the
+//! background; [`Admin::reassignments`] reports their progress.
 
 use super::{Admin, decided, invalid};
 use crate::{
@@ -11,96 +11,97 @@ use cairn_proto::v1::{
     ListReassignmentsRequest, RemoveBrokerRequest,
 };
 
-/// Where a partition is to stand.
+/// The target replica set of a reassignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Placement {
-    /// On these brokers, the preferred leader first.
+    /// These brokers, with the preferred leader first.
     On(Vec<u32>),
-    /// Where the cluster sees fit.
+    /// Brokers chosen by the cluster.
     Automatic,
-    /// Where it stood before the move that is under way.
+    /// The replica set from before the ongoing reassignment. This cancels the reassignment.
     AsBefore,
 }
 
-/// One partition that is to move, or to stay.
+/// A request to reassign one partition, or to cancel its reassignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reassignment {
-    /// The topic's name.
+    /// The topic name.
     pub topic: String,
-    /// The partition.
+    /// The partition number.
     pub partition: u32,
-    /// Where to.
+    /// The target replica set.
     pub to: Placement,
 }
 
-/// Among what the cluster chooses for [`Placement::Automatic`].
+/// Constraints on the cluster's choice for [`Placement::Automatic`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PlacementLimits {
-    /// On these brokers only; all, if there are none.
+    /// The candidate brokers. Empty means all brokers.
     pub brokers: Vec<u32>,
-    /// So many replicas; as many as there are, if `None`.
+    /// The number of replicas. `None` keeps the current number.
     pub replication_factor: Option<u32>,
 }
 
-/// What became of one partition's part of a request.
+/// The result of a request for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionOutcome {
-    /// The topic's name.
+    /// The topic name.
     pub topic: String,
-    /// The partition.
+    /// The partition number.
     pub partition: u32,
-    /// Of a move: where the partition will stand. Of an election: its leader, if it has one.
+    /// For a reassignment, the target replicas. For an election, the leader, if there is one.
     pub brokers: Vec<u32>,
-    /// Why nothing was done, if so.
+    /// The error, if the request was rejected for this partition.
     pub refused: Option<AdminError>,
 }
 
-/// A partition that is on its way.
+/// A partition reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OngoingReassignment {
-    /// The topic's name.
+    /// The topic name.
     pub topic: String,
-    /// The partition.
+    /// The partition number.
     pub partition: u32,
-    /// All brokers that hold it now.
+    /// All current replicas.
     pub replicas: Vec<u32>,
-    /// Those that are new.
+    /// The replicas being added.
     pub adding: Vec<u32>,
-    /// Those that go once the new ones have everything.
+    /// The replicas that will be removed once the new ones have caught up.
     pub removing: Vec<u32>,
-    /// Those that have everything.
+    /// The in-sync replicas.
     pub isr: Vec<u32>,
 }
 
-/// How far a broker is emptied.
+/// The progress of draining a broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DrainProgress {
-    /// Partitions that it still holds.
+    /// The number of partitions that still have a replica on the broker.
     pub held: u64,
-    /// How many of them cannot leave, as things are.
+    /// The number of those partitions that cannot currently be reassigned.
     pub stuck: u64,
-    /// The first of these, and why; a hundred at most.
+    /// The partitions that cannot be reassigned, each with the reason. Lists at most the first 100.
     pub refused: Vec<PartitionOutcome>,
 }
 
-/// A leader that lacks records is to be elected, because nobody else is left.
+/// An unclean leader election: it elects a replica that lacks records because no complete replica is left.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LossyElection {
-    /// The topic's name.
+    /// The topic name.
     pub topic: String,
-    /// The partition, which has no leader.
+    /// The partition number. The partition must have no leader.
     pub partition: u32,
-    /// Who shall lead.
+    /// The id of the broker to elect.
     pub replica: u32,
-    /// As [`describe_topic`](Admin::describe_topic) told it: if the partition has changed since, nothing is done.
+    /// The partition epoch from [`describe_topic`](Admin::describe_topic). The election is rejected if the partition
+    /// has changed since.
     pub partition_epoch: i32,
 }
 
 impl Admin {
-    /// Begins to move partitions, or ends moves that are under way.
+    /// Starts or cancels partition reassignments.
     ///
     /// # Errors
-    /// See [`AdminError`]: then nothing was changed. A partition's own error is in its outcome.
+    /// See [`AdminError`]; in that case nothing was changed. Errors for individual partitions are in their outcomes.
     pub async fn reassign(
         &self,
         reassignments: &[Reassignment],
@@ -109,7 +110,7 @@ impl Admin {
         let one = |wanted: &Reassignment| {
             let (replicas, cancel) = match &wanted.to {
                 Placement::On(brokers) if brokers.is_empty() => {
-                    return Err(invalid("no broker is named: give at least one".to_owned()));
+                    return Err(invalid("the replica list is empty: specify at least one broker".to_owned()));
                 }
                 Placement::On(brokers) => (brokers.clone(), false),
                 Placement::Automatic => (Vec::new(), false),
@@ -133,7 +134,7 @@ impl Admin {
         Ok(reply.outcomes.into_iter().map(outcome).collect())
     }
 
-    /// The partitions that are on their way, of one topic or of all.
+    /// Lists the ongoing reassignments of one topic, or of all topics.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -157,8 +158,10 @@ impl Admin {
         Ok(reply.reassignments.into_iter().map(one).collect())
     }
 
-    /// Begins to move everything away from a broker, so that it can be removed; or ends that. It gets nothing new meanwhile.
-    /// Returns how far that is.
+    /// Starts draining a broker so that it can be removed, or cancels the drain if `drain` is false. Returns the
+    /// progress.
+    ///
+    /// The cluster reassigns all of a draining broker's replicas and places no new ones on it.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -166,7 +169,7 @@ impl Admin {
         let request = DrainBrokerRequest { broker_id, cancel: !drain };
         let reply = self.ask(true, |mut client| async move { client.drain_broker(request).await }).await?;
         decided("", reply.error, reply.message)?;
-        // An older broker names them, and does not count them.
+        // Older brokers list the stuck partitions but do not send a count.
         let named = u64::try_from(reply.refused.len()).unwrap_or(u64::MAX);
         Ok(DrainProgress {
             held: reply.moving,
@@ -175,7 +178,7 @@ impl Admin {
         })
     }
 
-    /// Forgets a broker that is stopped for good, holds no partition and has no vote.
+    /// Removes a permanently stopped broker from the cluster. The broker must hold no replicas and must not be a voter.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -185,10 +188,11 @@ impl Admin {
         decided("", reply.error, reply.message)
     }
 
-    /// Lets the preferred leaders (the first replicas) lead again, of these partitions or of all.
+    /// Elects the preferred leader (the first replica) of each given partition, or of all partitions if the list is
+    /// empty.
     ///
     /// # Errors
-    /// See [`AdminError`]. A partition's own error is in its outcome.
+    /// See [`AdminError`]. Errors for individual partitions are in their outcomes.
     pub async fn elect_preferred_leaders(
         &self,
         partitions: &[(String, u32)],
@@ -201,8 +205,10 @@ impl Admin {
         self.elect(v1::Election::Preferred, partitions.iter().map(one).collect()).await
     }
 
-    /// Elects a leader that may lack acknowledged records. **They are lost for good**, and the cluster remembers it. Only for a
-    /// partition of which no complete replica will ever come back.
+    /// Elects a leader that may lack acknowledged records.
+    ///
+    /// **Those records are lost permanently**, and the cluster records a loss event. Use this only if no complete
+    /// replica of the partition will ever return.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -221,7 +227,7 @@ impl Admin {
         outcomes
             .into_iter()
             .next()
-            .ok_or_else(|| invalid("the broker did not say what became of it".to_owned()))
+            .ok_or_else(|| invalid("the broker returned no result for the election".to_owned()))
     }
 
     async fn elect(

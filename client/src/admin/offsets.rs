@@ -1,5 +1,5 @@
-//! Asks leaders for offsets: as few requests as possible for the partitions of each leader, and again while leaders move or are
-//! not ready, until the request timeout.
+//! Offset lookups at partition leaders. Queries are batched per leader, and retried until the request timeout while
+//! leadership moves or a leader is not ready.
 
 use super::{OffsetAt, PartitionOffset, convert};
 use crate::{
@@ -13,10 +13,11 @@ use crate::{
 use cairn_proto::v1::{ErrorCode, ListOffsetsRequest, OffsetAnswer, OffsetQuery, offset_query::At};
 use std::{collections::BTreeMap, time::Duration};
 
-/// What one request asks for: brokers refuse more than `offset-queries-max`, and a topic may have more partitions.
+/// Maximum queries per request. Brokers reject more than `offset-queries-max`, and a topic can have more partitions
+/// than that.
 const QUERIES_AT_ONCE: usize = 1000;
 
-/// Why there are no offsets.
+/// Why an offset lookup failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum OffsetsError {
     Route(RouteError),
@@ -25,7 +26,7 @@ pub(crate) enum OffsetsError {
     Unreachable(String),
 }
 
-/// What one attempt did not tell of a partition.
+/// Why one attempt returned no offset for a partition.
 #[derive(Clone, Debug)]
 pub(crate) enum Unanswered {
     /// Another attempt may succeed.
@@ -36,7 +37,7 @@ pub(crate) enum Unanswered {
     Final(OffsetsError),
 }
 
-/// Each partition with the offset wanted of it; answers in the order of the queries.
+/// Looks up one offset per query. Returns the results in query order.
 pub(crate) async fn leader_offsets(
     core: &Core,
     topic: &str,
@@ -46,7 +47,8 @@ pub(crate) async fn leader_offsets(
     answers.into_iter().collect::<Option<_>>().ok_or(OffsetsError::Unreachable(reason))
 }
 
-/// As [`leader_offsets`], but `None` where no leader could be asked within this time; and why, of one of them.
+/// Like [`leader_offsets`], but a result is `None` if its leader did not respond in time. Also returns the reason for
+/// one of those failures.
 pub(crate) async fn offsets_within(
     core: &Core,
     topic: &str,
@@ -86,8 +88,8 @@ pub(crate) async fn offsets_within(
     }
 }
 
-/// Asks once, all leaders at the same time; answers in the order of the queries. A partition without a leader, or with one that
-/// is away, takes no other one's answer.
+/// Queries all leaders concurrently, without retries. Returns the results in query order. A missing or unreachable
+/// leader does not affect the results for other partitions.
 pub(crate) async fn offsets_now(
     core: &Core,
     route: &TopicRoute,
@@ -106,14 +108,14 @@ pub(crate) async fn offsets_now(
     answers.into_values().collect()
 }
 
-/// Whom to ask, and what.
+/// Returns the partition's leader and the query to send to it.
 fn query(route: &TopicRoute, partition: u32, at: OffsetAt) -> Result<(u32, OffsetQuery), Unanswered> {
     let Some(known) = route.partition(partition) else {
         let partitions = route.partition_count();
         return Err(Unanswered::Final(OffsetsError::UnknownPartition { partition, partitions }));
     };
     let Some(leader) = known.leader else {
-        let reason = format!("{}/{partition} has no leader at the moment", route.name);
+        let reason = format!("{}/{partition} currently has no leader", route.name);
         return Err(Unanswered::Again { reason, reroute: false });
     };
     let query = OffsetQuery {
@@ -126,7 +128,8 @@ fn query(route: &TopicRoute, partition: u32, at: OffsetAt) -> Result<(u32, Offse
     Ok((leader, query))
 }
 
-/// By place. One request after the other; a leader that leaves one unanswered is not asked the rest.
+/// Sends the queries to one leader in sequential requests and returns each result with its query index. After a failed
+/// request, the remaining queries fail without being sent.
 async fn ask_leader(
     core: &Core,
     leader: u32,
@@ -149,7 +152,7 @@ async fn ask_leader(
     told
 }
 
-/// As many answers as queries.
+/// Sends one request. Returns one result per query.
 async fn call_leader(
     core: &Core,
     leader: u32,

@@ -1,10 +1,10 @@
-//! What administration asks and is told: plain values, free of the protocol's.
+//! Request and response types of the admin API, independent of the protobuf types.
 
 use std::collections::BTreeMap;
 
 /// A topic to create.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[must_use = "nothing happens before create_topic"]
+#[must_use = "this has no effect until it is passed to `create_topic`"]
 pub struct NewTopic {
     pub(super) name: String,
     pub(super) partitions: Option<u32>,
@@ -14,7 +14,7 @@ pub struct NewTopic {
 }
 
 impl NewTopic {
-    /// A topic of this name with the broker's defaults.
+    /// Describes a topic with this name and the broker's default settings.
     pub fn named(name: impl Into<String>) -> Self {
         Self {
             name: name.into(),
@@ -25,45 +25,45 @@ impl NewTopic {
         }
     }
 
-    /// How many partitions.
+    /// Sets the number of partitions.
     pub fn partitions(mut self, partitions: u32) -> Self {
         self.partitions = Some(partitions);
         self
     }
 
-    /// How many replicas of each.
+    /// Sets the number of replicas per partition.
     pub fn replication_factor(mut self, replication_factor: u32) -> Self {
         self.replication_factor = Some(replication_factor);
         self
     }
 
-    /// One configuration entry, by Kafka's names, such as `retention.ms`.
+    /// Sets one configuration entry. Names are Kafka's, such as `retention.ms`.
     pub fn config(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.configs.insert(name.into(), value.into());
         self
     }
 
-    /// Only says whether it could be created.
+    /// Validates the request without creating the topic.
     pub fn validate_only(mut self) -> Self {
         self.validate_only = true;
         self
     }
 }
 
-/// What was created.
+/// A newly created topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreatedTopic {
-    /// The topic's id in hexadecimal with hyphens.
+    /// The topic id, as a hyphenated UUID.
     pub topic_id: String,
-    /// How many partitions.
+    /// The number of partitions.
     pub partitions: u32,
-    /// How many replicas of each.
+    /// The number of replicas per partition.
     pub replication_factor: u32,
 }
 
-/// A change of a topic: all of it or nothing.
+/// A set of changes to a topic, applied atomically.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[must_use = "nothing happens before alter_topic"]
+#[must_use = "this has no effect until it is passed to `alter_topic`"]
 pub struct TopicAlteration {
     pub(super) name: String,
     pub(super) partitions: Option<u32>,
@@ -72,12 +72,12 @@ pub struct TopicAlteration {
 }
 
 impl TopicAlteration {
-    /// No change yet of this topic.
+    /// Starts an empty set of changes to this topic.
     pub fn of(name: impl Into<String>) -> Self {
         Self { name: name.into(), partitions: None, set: BTreeMap::new(), reset: Vec::new() }
     }
 
-    /// The new total of partitions. Keys may then belong to other partitions than before.
+    /// Sets the new total number of partitions. Keys may then map to different partitions.
     pub fn partitions(mut self, partitions: u32) -> Self {
         self.partitions = Some(partitions);
         self
@@ -89,266 +89,267 @@ impl TopicAlteration {
         self
     }
 
-    /// Sets one configuration entry back to its default.
+    /// Resets one configuration entry to its default.
     pub fn reset_config(mut self, name: impl Into<String>) -> Self {
         self.reset.push(name.into());
         self
     }
 }
 
-/// One line about a topic.
+/// The name, id and size of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicSummary {
-    /// The name.
+    /// The topic name.
     pub name: String,
-    /// The id in hexadecimal with hyphens.
+    /// The topic id, as a hyphenated UUID.
     pub topic_id: String,
-    /// How many partitions.
+    /// The number of partitions.
     pub partitions: u32,
-    /// How many replicas of each.
+    /// The number of replicas per partition.
     pub replication_factor: u32,
-    /// Whether it belongs to the broker itself.
+    /// Whether this is an internal topic, managed by the brokers.
     pub internal: bool,
 }
 
 /// Where a configuration value comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigSource {
-    /// Built in.
+    /// The built-in default.
     Default,
     /// The broker's configuration.
     Broker,
-    /// Set for this topic.
+    /// An override for this topic.
     Topic,
 }
 
 /// One configuration entry of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigEntry {
-    /// Kafka's name for it.
+    /// The entry's name, as in Kafka.
     pub name: String,
     /// The value in effect.
     pub value: String,
-    /// The built-in value.
+    /// The built-in default.
     pub default_value: String,
     /// Where the value comes from.
     pub source: ConfigSource,
-    /// What it does, its unit and range.
+    /// A description of the entry, with its unit and range.
     pub documentation: String,
 }
 
 /// One partition of a described topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionDescription {
-    /// The partition.
+    /// The partition number.
     pub partition: u32,
     /// The leader, if there is one.
     pub leader: Option<u32>,
-    /// Rises with every change of leader.
+    /// Increases with every leader change.
     pub leader_epoch: i32,
-    /// Rises with every change of the partition.
+    /// Increases with every change to the partition's metadata.
     pub partition_epoch: i32,
-    /// Brokers that hold it.
+    /// The brokers that hold a replica.
     pub replicas: Vec<u32>,
-    /// In-sync ones of these.
+    /// The in-sync replicas.
     pub isr: Vec<u32>,
-    /// Eligible leaders beyond the in-sync ones.
+    /// The eligible leader replicas: replicas outside the ISR that can safely be elected.
     pub elr: Vec<u32>,
-    /// The oldest offset, if the broker that was asked knows it.
+    /// The oldest offset, if the responding broker knows it.
     pub log_start_offset: Option<i64>,
-    /// The end of what consumers see, if known.
+    /// The offset after the last record that consumers can read, if known.
     pub high_watermark: Option<i64>,
-    /// The end of the log, if known.
+    /// The offset after the last record in the log, if known.
     pub log_end_offset: Option<i64>,
-    /// Bytes of its log.
+    /// The size of the log in bytes.
     pub size_bytes: u64,
-    /// Brokers that it is on its way to.
+    /// The replicas that an ongoing reassignment adds.
     pub adding: Vec<u32>,
-    /// Brokers that it will leave.
+    /// The replicas that an ongoing reassignment removes.
     pub removing: Vec<u32>,
-    /// Elections after which acknowledged records may be missing, the oldest first.
+    /// Elections that may have lost acknowledged records, oldest first.
     pub loss_events: Vec<LossEvent>,
-    /// Why it is degraded and what to do; empty when healthy.
+    /// Why the partition is degraded and how to fix it. Empty if it is healthy.
     pub problems: Vec<String>,
 }
 
-/// An election after which acknowledged records may be missing.
+/// An election that may have lost acknowledged records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LossEvent {
-    /// The leader epoch that began with it.
+    /// The leader epoch that the election started.
     pub leader_epoch: i32,
-    /// Who was elected.
+    /// The id of the elected broker.
     pub replica: u32,
     /// Why records may be missing.
     pub cause: String,
 }
 
-/// Everything about a topic.
+/// A topic with its configuration and partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicDescription {
-    /// Name, id, counts.
+    /// The topic's name, id, partition count and replication factor.
     pub summary: TopicSummary,
-    /// Configuration by name.
+    /// The configuration entries, sorted by name.
     pub configs: Vec<ConfigEntry>,
-    /// Partitions by number.
+    /// The partitions, sorted by number.
     pub partitions: Vec<PartitionDescription>,
 }
 
-/// Which offset of a partition.
+/// The offset to look up in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetAt {
-    /// Of the oldest record.
+    /// The offset of the oldest record.
     Earliest,
-    /// Behind the newest record that consumers see.
+    /// The offset after the newest record that consumers can read.
     Latest,
-    /// Of the first record with this timestamp or a later one, in ms since the epoch.
+    /// The offset of the first record at or after this timestamp, in milliseconds since the Unix epoch.
     Timestamp(i64),
-    /// Of the record with the greatest timestamp.
+    /// The offset of the record with the highest timestamp.
     MaxTimestamp,
-    /// Behind the last record of this leader epoch, or of the largest one before it.
+    /// The offset after the last record of this leader epoch, or of the highest earlier epoch.
     EpochEnd(i32),
 }
 
-/// An offset that was asked for.
+/// The result of an offset lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartitionOffset {
-    /// The partition.
+    /// The partition number.
     pub partition: u32,
-    /// The offset; `None` where no record matches.
+    /// The offset, or `None` if no record matches.
     pub offset: Option<i64>,
-    /// The record's timestamp, where known, in ms since the epoch.
+    /// The record's timestamp in milliseconds since the Unix epoch, if known.
     pub timestamp_ms: Option<i64>,
-    /// The leader epoch of the record; for [`EpochEnd`](OffsetAt::EpochEnd) the one that was found, otherwise the current one.
+    /// The record's leader epoch. For [`EpochEnd`](OffsetAt::EpochEnd), the epoch that was found; for other lookups
+    /// that identify no record, the current epoch.
     pub leader_epoch: Option<i32>,
 }
 
-/// How the cluster is.
+/// The status of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterStatus {
     /// The cluster's id.
     pub cluster_id: String,
     /// The controller, if there is one.
     pub controller: Option<u32>,
-    /// Rises with every change of the metadata.
+    /// Increases with every metadata change.
     pub metadata_index: u64,
-    /// The brokers by id.
+    /// The brokers, sorted by id.
     pub brokers: Vec<BrokerStatus>,
-    /// How many topics.
+    /// The number of topics.
     pub topics: u64,
-    /// How many partitions.
+    /// The number of partitions.
     pub partitions: u64,
-    /// How many of these have no leader.
+    /// The number of partitions without a leader.
     pub partitions_without_leader: u64,
-    /// How many of these have fewer in-sync replicas than `min.insync.replicas`.
+    /// The number of partitions with fewer in-sync replicas than `min.insync.replicas`.
     pub partitions_under_min_isr: u64,
-    /// How many partitions lack some of their safety.
+    /// The number of partitions with reduced fault tolerance.
     pub degraded_partitions: u64,
-    /// The worst of these.
+    /// The most severely degraded partitions.
     pub degraded: Vec<DegradedPartition>,
-    /// How many partitions are on their way to other brokers.
+    /// The number of partitions being reassigned.
     pub moving_partitions: u64,
-    /// Who votes on the metadata.
+    /// The metadata quorum.
     pub quorum: QuorumDescription,
-    /// If set, most voters are away: everything else is what was known last.
+    /// Set if a majority of the voters is unavailable. The other fields then show the last known state.
     pub quorum_loss: Option<QuorumLoss>,
-    /// What is wrong and what to do; empty when healthy.
+    /// Problems, each with advice on how to fix it. Empty if the cluster is healthy.
     pub problems: Vec<String>,
 }
 
-/// Nothing is decided on the cluster's metadata, as far as any broker that was asked can tell.
+/// A loss of the metadata quorum: none of the queried brokers sees metadata changes being committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumLoss {
-    /// The last decision was heard of so many milliseconds ago.
+    /// Milliseconds since the quorum was last seen to commit.
     pub silent_for_ms: u64,
-    /// Voters that do not answer.
+    /// The voters that do not respond.
     pub silent_voters: Vec<u32>,
-    /// What is wrong.
+    /// A description of the problem.
     pub reason: String,
-    /// What to do about it.
+    /// How to fix the problem.
     pub advice: String,
 }
 
-/// A partition that lacks some of its safety.
+/// A partition with reduced fault tolerance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DegradedPartition {
-    /// The topic's name.
+    /// The topic name.
     pub topic: String,
-    /// The partition.
+    /// The partition number.
     pub partition: u32,
-    /// Why.
+    /// Why the partition is degraded.
     pub reason: String,
-    /// What to do about it.
+    /// How to fix the problem.
     pub advice: String,
 }
 
-/// Who votes on the cluster's metadata.
+/// The state of the metadata quorum.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QuorumDescription {
-    /// Who leads the vote, and controls the cluster.
+    /// The quorum leader, which is also the cluster's controller.
     pub leader: Option<u32>,
-    /// Rises with every election.
+    /// The Raft term, which increases with every election.
     pub term: u64,
-    /// Those that vote.
+    /// The voting members.
     pub voters: Vec<Voter>,
-    /// Brokers that follow without a vote, where that was asked for.
+    /// The brokers that replicate the metadata without voting. Empty in a [`ClusterStatus`].
     pub observers: Vec<u32>,
-    /// How far the broker is that was asked.
+    /// The metadata index that the responding broker has reached.
     pub metadata_index: u64,
 }
 
-/// A broker that votes.
+/// A voting member of the metadata quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Voter {
-    /// Its id.
+    /// The broker id.
     pub broker_id: u32,
-    /// Where other brokers reach it.
+    /// The address that other brokers connect to.
     pub internal_address: String,
 }
 
-/// How one broker is.
+/// The status of one broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerStatus {
-    /// Its id.
+    /// The broker id.
     pub broker_id: u32,
-    /// Rises with every start.
+    /// Increases every time the broker starts.
     pub broker_epoch: u64,
-    /// Where clients of the native protocol reach it.
+    /// The address for gRPC clients.
     pub grpc_address: String,
-    /// Where Kafka clients reach it; empty if nowhere.
+    /// The address for Kafka clients. Empty if the broker has no Kafka listener.
     pub kafka_address: String,
-    /// Whether the controller takes it for dead.
+    /// Whether the controller considers the broker dead.
     pub fenced: bool,
-    /// Whether it is about to leave.
+    /// Whether the broker is in a controlled shutdown.
     pub shutting_down: bool,
-    /// Whether it gets nothing new, and what it holds moves away.
+    /// Whether the broker is draining: its replicas are being reassigned and it receives no new ones.
     pub draining: bool,
-    /// Its version.
+    /// The broker's software version.
     pub version: String,
-    /// Since its start, in ms.
+    /// Milliseconds since the broker started.
     pub uptime_ms: u64,
-    /// Where it stands; empty where that was not configured.
+    /// The broker's rack. Empty if none is configured.
     pub rack: String,
-    /// Partitions that it leads.
+    /// The number of partitions that the broker leads.
     pub leads: u64,
-    /// Partitions that it holds.
+    /// The number of replicas that the broker holds.
     pub replicas: u64,
-    /// Its data directories.
+    /// The broker's data directories.
     pub directories: Vec<DirectoryStatus>,
 }
 
-/// How one data directory is.
+/// The status of one data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirectoryStatus {
-    /// Its id.
+    /// The directory id.
     pub directory_id: String,
-    /// Where it is on the broker's machine.
+    /// The path on the broker's machine.
     pub path: String,
-    /// Whether it is in use.
+    /// Whether the directory is in service.
     pub healthy: bool,
-    /// Why not.
+    /// Why the directory is out of service, if it is.
     pub problem: String,
-    /// Bytes free on its disk.
+    /// The free space on the directory's disk, in bytes.
     pub free_bytes: u64,
-    /// Bytes of its logs.
+    /// The total size of the directory's logs, in bytes.
     pub log_bytes: u64,
 }

@@ -1,4 +1,4 @@
-//! Batches close when full, when told, and never change afterwards.
+//! Batches close when they are full or on request, and never change afterwards.
 
 use super::*;
 use bytes::Bytes;
@@ -41,7 +41,7 @@ fn values(batch: PendingBatch) -> Vec<Bytes> {
 }
 
 #[test]
-fn records_leave_in_the_order_they_came_and_no_batch_is_too_large() {
+fn records_keep_order_and_batches_respect_size_limit() {
     let mut fixture = Fixture::new(200);
     let texts: [&'static [u8]; 9] =
         [&[b'a'; 60], &[b'b'; 60], b"c", b"d", &[b'e'; 150], b"f", b"g", b"h", b"i"];
@@ -59,7 +59,7 @@ fn records_leave_in_the_order_they_came_and_no_batch_is_too_large() {
 }
 
 #[test]
-fn an_open_batch_is_taken_only_when_due_and_grows_until_then() {
+fn open_batch_grows_until_taken_and_is_taken_only_when_due() {
     let mut fixture = Fixture::new(1_000);
     let first = fixture.append(b"a").unwrap();
     assert_eq!((first.index, first.opened), (0, Some(1)));
@@ -75,7 +75,7 @@ fn an_open_batch_is_taken_only_when_due_and_grows_until_then() {
 }
 
 #[test]
-fn a_record_beyond_the_topics_limit_is_refused_and_changes_nothing() {
+fn record_over_topic_limit_is_rejected_without_side_effects() {
     let mut fixture = Fixture::new(100);
     fixture.append(b"a").unwrap();
     let error = fixture.append(&[0; 10_000]).unwrap_err();
@@ -92,7 +92,7 @@ fn a_record_beyond_the_topics_limit_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn old_batches_leave_and_young_ones_stay() {
+fn take_older_removes_only_expired_batches() {
     let mut fixture = Fixture::new(100);
     let start = fixture.now;
     fixture.append(&[0; 90]).unwrap();

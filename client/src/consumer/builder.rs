@@ -1,4 +1,4 @@
-//! The options of a consumer, and where each of its partitions begins.
+//! [`ConsumerBuilder`], and the lookup of each partition's start offset.
 
 use super::{Consumer, ReadOptions, group::GroupConsumerBuilder, state::Assigned};
 use crate::{
@@ -14,12 +14,12 @@ use std::{
     sync::Arc,
 };
 
-/// Options of a [`Consumer`].
+/// Configures and creates a [`Consumer`].
 #[derive(Clone, Debug)]
-#[must_use = "nothing happens before build"]
+#[must_use = "a builder does nothing until `build` is called"]
 pub struct ConsumerBuilder {
     client: Arc<Handle>,
-    /// By topic; `None` for all partitions.
+    /// The assigned partitions per topic. `None` means all partitions.
     topics: BTreeMap<String, Option<BTreeSet<u32>>>,
     start: StartAt,
     reading: ReadOptions,
@@ -39,13 +39,13 @@ impl ConsumerBuilder {
         }
     }
 
-    /// Shares topics with the other members of a group instead of reading partitions of one's own choice: what was chosen
-    /// here besides the buffer and the rack does not apply.
+    /// Switches to building a member of the named consumer group, whose coordinator assigns the partitions. Of the
+    /// options set so far, only the buffer size and the rack carry over.
     pub fn group(self, name: impl Into<String>) -> GroupConsumerBuilder {
         GroupConsumerBuilder::new(self.client, name.into(), self.reading)
     }
 
-    /// Adds partitions of a topic.
+    /// Assigns these partitions of a topic to the consumer.
     pub fn assign(mut self, topic: impl Into<String>, partitions: impl IntoIterator<Item = u32>) -> Self {
         if let Some(assigned) = self.topics.entry(topic.into()).or_insert_with(|| Some(BTreeSet::new())) {
             assigned.extend(partitions);
@@ -53,44 +53,45 @@ impl ConsumerBuilder {
         self
     }
 
-    /// Adds all partitions that the topic has when `build` is called.
+    /// Assigns all partitions that the topic has when `build` is called.
     pub fn assign_all(mut self, topic: impl Into<String>) -> Self {
         self.topics.insert(topic.into(), None);
         self
     }
 
-    /// Where to begin in every partition. Default [`StartAt::End`].
+    /// Sets where to start in every partition. Default [`StartAt::End`].
     pub fn from(mut self, start: StartAt) -> Self {
         self.start = start;
         self
     }
 
-    /// What to do when an offset is not in the log. Default [`OutOfRange::Error`].
+    /// Sets the policy for an offset that is outside the log. Default [`OutOfRange::Error`].
     pub fn out_of_range(mut self, policy: OutOfRange) -> Self {
         self.reading.policy = policy;
         self
     }
 
-    /// Bytes that brokers may push ahead of the application. Default 16 MiB.
+    /// Sets how many bytes brokers may push ahead of the application. Default 16 MiB.
     pub fn buffer_bytes(mut self, buffer_bytes: usize) -> Self {
         self.reading.buffer_bytes = buffer_bytes;
         self
     }
 
-    /// Where this consumer stands, in the words of the brokers' `rack`: it reads from an in-sync replica there, if there is
-    /// one. Default: from the leader.
+    /// Sets the consumer's rack, matching the brokers' `rack` setting. The consumer reads from an in-sync replica in
+    /// that rack if there is one. By default it reads from the leader.
     pub fn rack(mut self, rack: impl Into<String>) -> Self {
         self.reading.rack = rack.into();
         self
     }
 
-    /// Finds the partitions and where to begin in them.
+    /// Looks up the partitions and their start offsets, and starts the consumer.
     ///
     /// # Errors
-    /// A topic or partition does not exist, or no broker could be asked within the request timeout.
+    /// Fails if an option is invalid, a topic or partition does not exist, or no broker responds within the request
+    /// timeout.
     pub async fn build(self) -> Result<Consumer, ConsumeError> {
         if self.reading.buffer_bytes == 0 {
-            return Err(ConsumeError::InvalidOptions("buffer_bytes is 0: give at least 1".to_owned()));
+            return Err(ConsumeError::InvalidOptions("buffer_bytes must be at least 1".to_owned()));
         }
         let core = &self.client.core;
         let mut partitions = Vec::new();
@@ -107,14 +108,14 @@ impl ConsumerBuilder {
             }));
         }
         if partitions.is_empty() {
-            let text = "no partition is assigned: use assign or assign_all".to_owned();
+            let text = "no partition is assigned: call `assign` or `assign_all`".to_owned();
             return Err(ConsumeError::InvalidOptions(text));
         }
         Ok(Consumer::start(self.client, partitions, self.reading))
     }
 }
 
-/// For each partition: where it begins, and the end of what can be read now.
+/// Returns the offset to start at and the high watermark of each partition.
 pub(super) async fn resolve(
     core: &Core,
     topic: &str,
@@ -131,7 +132,9 @@ pub(super) async fn resolve(
     let starts: Vec<i64> = match start {
         StartAt::End => ends.clone(),
         StartAt::Offset(offset) if offset < 0 => {
-            return Err(ConsumeError::InvalidOptions(format!("offset {offset} is below 0: give 0 or more")));
+            return Err(ConsumeError::InvalidOptions(format!(
+                "offset {offset} is negative: it must be 0 or greater"
+            )));
         }
         StartAt::Offset(offset) => vec![offset; ends.len()],
         StartAt::Beginning => ask(OffsetAt::Earliest).await?.into_iter().map(|at| at.unwrap_or(0)).collect(),

@@ -1,23 +1,24 @@
-//! A log that was cut off below what was read of it: records that this consumer knows are gone for good, and others may stand in
-//! their place. Unless that is to be an error, it goes on where the log parts from what it read.
+//! Recovery from log truncation below the consumer's position. Records that the consumer has read are gone, and others
+//! may have taken their offsets. Unless the policy is to fail, the consumer resumes where the log diverges from what it
+//! read.
 
 use super::{Shared, position::Epochs};
 use crate::{OffsetAt, OutOfRange, admin::leader_offsets, clock};
 use std::sync::Arc;
 
-/// A place that does not exist any more.
+/// A consumer position that no longer exists in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Cut {
     pub(super) index: usize,
     pub(super) topic: Arc<str>,
     pub(super) partition: u32,
-    /// The next offset that was wanted.
+    /// The offset that the consumer was about to read.
     pub(super) offset: i64,
-    /// Of what was read before it.
+    /// The leader epochs of the records read before `offset`.
     pub(super) epochs: Epochs,
 }
 
-/// Asks the leader where to go on, and does.
+/// Gets the divergence point from the leader and resumes there.
 pub(super) async fn go_on(shared: Arc<Shared>, cut: Cut, policy: OutOfRange) {
     let stop = shared.stop.clone();
     let found = tokio::select! {
@@ -26,13 +27,13 @@ pub(super) async fn go_on(shared: Arc<Shared>, cut: Cut, policy: OutOfRange) {
     };
     if let Some((offset, _)) = found {
         let Cut { topic, partition, offset: read_to, .. } = &cut;
-        tracing::warn!(%topic, partition, read_to, offset, "the log was cut off: going on where it parts");
+        tracing::warn!(%topic, partition, read_to, offset, "log truncated: resuming where it diverges");
     }
     shared.state.lock().parted(&cut, found, clock::now());
     shared.notify_all();
 }
 
-/// The place, and what stays true of what was read before it. `None` if nobody could say.
+/// Returns the offset to resume at and the epochs that remain valid before it, or `None` if the lookup failed.
 async fn find(shared: &Shared, cut: &Cut, policy: OutOfRange) -> Option<(i64, Epochs)> {
     let otherwise = match policy {
         OutOfRange::Latest => OffsetAt::Latest,
@@ -43,12 +44,13 @@ async fn find(shared: &Shared, cut: &Cut, policy: OutOfRange) -> Option<(i64, Ep
     let mut answers = answers.into_iter();
     let (kept, otherwise) = (answers.next()?, answers.next()?.offset?);
     let parts_at = parting(cut, kept.leader_epoch?, kept.offset?);
-    // Epochs before it may part earlier still: the next question says so.
+    // The log may diverge in an even earlier epoch. The next subscription detects that.
     Some(parts_at.map_or((otherwise, Epochs::default()), |offset| (offset, cut.epochs.before(offset))))
 }
 
-/// Of what was read, the log holds nothing behind `end`, where its records of `epoch` end, and nothing of later epochs. `None`: some of it is
-/// gone, and nobody knows from where on.
+/// Returns the divergence point, given that the leader's records of `epoch` end at `end`. The log has none of the
+/// consumed records from `end` on, and none of those from later epochs. Returns `None` if the divergence point is
+/// unknown.
 fn parting(cut: &Cut, epoch: i32, end: i64) -> Option<i64> {
     match cut.epochs.first_behind(epoch) {
         Some(first) => Some(first.min(end)),
@@ -62,19 +64,19 @@ mod tests {
     use crate::consumer::position::Position;
 
     #[test]
-    fn it_goes_on_at_the_first_record_that_the_log_does_not_hold() {
+    fn divergence_point_is_first_consumed_record_missing_from_log() {
         let mut epochs = Epochs::default();
         [(30, 4), (50, 6), (60, 7)].into_iter().for_each(|(base, epoch)| epochs.reads(base, epoch));
         let cut = Cut { index: 0, topic: "t".into(), partition: 0, offset: 80, epochs };
-        assert_eq!(parting(&cut, 7, 70), Some(70), "the end of what was read");
+        assert_eq!(parting(&cut, 7, 70), Some(70), "the last epoch was truncated");
         assert_eq!(parting(&cut, 6, 55), Some(55), "an earlier epoch that ended sooner");
-        assert_eq!(parting(&cut, 4, 75), Some(50), "an earlier epoch that another leader took further");
-        assert_eq!(parting(&cut, 3, 90), Some(30), "nothing of what was read");
+        assert_eq!(parting(&cut, 4, 75), Some(50), "an earlier epoch that another leader extended");
+        assert_eq!(parting(&cut, 3, 90), Some(30), "no consumed record remains");
 
         let epochs = Epochs::behind(Position { offset: 80, last_epoch: 7 });
         let cut = Cut { epochs, ..cut };
         assert_eq!(parting(&cut, 7, 70), Some(70));
-        assert_eq!(parting(&cut, 4, 75), Some(75), "as far as a commit tells");
+        assert_eq!(parting(&cut, 4, 75), Some(75), "only the committed epoch is known");
         assert_eq!(parting(&cut, 4, 90), None);
     }
 }

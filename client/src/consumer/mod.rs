@@ -1,8 +1,9 @@
-//! Reads partitions that the application names, in order, from where it says, skipping nothing.
+//! The consumer of manually assigned partitions. It reads each partition in order from a chosen offset and skips
+//! nothing.
 //!
 //! ```text
 //! one task per broker: subscribe, grant credit ─► pushes ─► checksum, order ─► events (bounded by the credit)
-//! next_record / next_batch / Stream ◄── position moves, credit goes back ◄──────┘
+//! next_record / next_batch / Stream ◄── position moves, credit is returned ◄────┘
 //! ```
 
 mod builder;
@@ -44,20 +45,21 @@ use std::{
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-/// A stream of the records of the assigned partitions. It ends only when the client is closed.
+/// A stream of records from the assigned partitions. It ends only when the client is closed.
 ///
-/// An `Err` concerns one partition, names it and stops it until a [`seek`](Self::seek); the others go on.
+/// An error names one partition and stops that partition until the next [`seek`](Self::seek). The other partitions
+/// continue.
 ///
-/// What has arrived is given out without a wait, but for a pause now and then, so that other tasks have their turn. Whoever polls only
-/// once (`now_or_never`) may therefore get nothing although there is more: to know that nothing is left, compare
-/// [`position`](Self::position) and [`high_watermark`](Self::high_watermark).
+/// The consumer returns buffered records immediately, but occasionally yields to other tasks. A single poll
+/// (`now_or_never`) can therefore return nothing even though records are buffered. To detect the end of a partition,
+/// compare [`position`](Self::position) with [`high_watermark`](Self::high_watermark).
 #[derive(Debug)]
 pub struct Consumer {
     shared: Arc<Shared>,
     _client: Arc<Handle>,
-    /// By partition.
+    /// Indexed like the state's partitions.
     positions: Vec<Progress>,
-    /// What `next_record` takes from.
+    /// The run that `next_record` is reading from.
     current: Option<RecordRun>,
 }
 
@@ -70,14 +72,14 @@ impl Drop for Consumer {
 /// How partitions are read.
 #[derive(Clone, Debug)]
 pub(crate) struct ReadOptions {
-    /// Bytes that brokers may push ahead.
+    /// Bytes that brokers may push ahead of the application.
     buffer_bytes: usize,
     policy: OutOfRange,
-    /// Where the consumer stands; empty for anywhere.
+    /// The consumer's rack, or empty if it has none.
     rack: String,
 }
 
-/// What the consumer and its tasks share.
+/// State shared by the consumer and its tasks.
 #[derive(Debug)]
 struct Shared {
     core: Arc<Core>,
@@ -85,7 +87,7 @@ struct Shared {
     lanes: Mutex<session::Lanes>,
     /// A partition was added.
     installed: Notify,
-    /// Nothing is given out any more. It is set under the lock of the state, so that nobody begins to wait afterwards.
+    /// The consumer returns no more records. Set under the state lock, so that no poll can start waiting afterwards.
     closed: AtomicBool,
     stop: CancellationToken,
 }
@@ -128,13 +130,15 @@ impl Shared {
 }
 
 impl Consumer {
-    /// The next record; `None` once the client is closed. Cancel-safe.
+    /// Returns the next record, or `None` once the client is closed. Cancel-safe.
     pub async fn next_record(&mut self) -> Option<Result<ConsumedRecord, ConsumeError>> {
         poll_fn(|context| self.poll_record(context)).await
     }
 
-    /// The next records of one partition, as many as arrived together: the cheap way to read much. Cancel-safe.
-    /// The position is then behind all of them. `None` once the client is closed.
+    /// Returns the next run of records that arrived together from one partition, or `None` once the client is closed.
+    /// Cancel-safe.
+    ///
+    /// This is the most efficient way to read many records. The position advances past the whole run.
     pub async fn next_batch(&mut self) -> Option<Result<RecordRun, ConsumeError>> {
         if let Some(run) = self.current.take_if(|_| !self.shared.is_closed()) {
             self.moved(run.index, run.next_offset());
@@ -155,7 +159,7 @@ impl Consumer {
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<ConsumedRecord, ConsumeError>>> {
-        // What has arrived and was not given out is nobody's then, as if it had not arrived.
+        // After closing, buffered records are discarded.
         if self.shared.is_closed() {
             return Poll::Ready(None);
         }
@@ -177,7 +181,7 @@ impl Consumer {
                     return Poll::Ready(next);
                 }
                 Some(Err(_)) => {
-                    // The position stays in front of what cannot be read.
+                    // The position stays before the unreadable record.
                     self.current = None;
                     self.shared.state.lock().stop(index);
                     self.shared.notify_all();
@@ -229,7 +233,7 @@ impl Consumer {
         }
     }
 
-    /// It begins anew in this partition.
+    /// Resets a partition's progress to `position`.
     fn place(&mut self, index: usize, position: Position) {
         if let Some(progress) = self.positions.get_mut(index) {
             *progress = Progress::starting_at(position);
@@ -242,17 +246,17 @@ impl Consumer {
         state.partitions.iter().position(is_meant)
     }
 
-    /// Begins to read these partitions, each from its own place.
+    /// Starts reading these partitions, each from its own position.
     fn start(client: Arc<Handle>, partitions: Vec<Assigned>, options: ReadOptions) -> Self {
         let core = &client.core;
-        // Where the application begins, not where the session will be when somebody looks.
+        // Copy the start positions before the session task can advance them.
         let positions = partitions.iter().map(|one| Progress::starting_at(one.position())).collect();
         let shared = Arc::new(Shared::new(Arc::clone(core), partitions, options));
         core.spawn(session::run(Arc::clone(&shared)));
         Self { shared, _client: client, positions, current: None }
     }
 
-    /// One more partition.
+    /// Adds a partition to the assignment.
     fn install(&mut self, assigned: Assigned) {
         let position = assigned.position();
         let index = self.shared.state.lock().install(assigned);
@@ -261,14 +265,14 @@ impl Consumer {
         self.shared.installed.notify_one();
     }
 
-    /// Stops a partition until a seek, and tells the application why.
+    /// Stops a partition until the next seek and queues `error` for the application.
     fn refuse(&mut self, topic: &str, partition: u32, error: ConsumeError) {
         if let Some(index) = self.find(topic, partition) {
             self.shared.state.lock().fail(index, error);
         }
     }
 
-    /// One partition less: nothing of it is given out afterwards. Its position, if it was there.
+    /// Removes a partition and discards its buffered records. Returns its position if it was assigned.
     fn uninstall(&mut self, topic: &str, partition: u32) -> Option<Position> {
         let index = self.find(topic, partition)?;
         self.leave(index);
@@ -283,18 +287,19 @@ impl Consumer {
         })
     }
 
-    /// Drops what is left of the current run if it is of this partition.
+    /// Drops the rest of the current run if it belongs to this partition.
     fn leave(&mut self, index: usize) {
         if self.current.as_ref().is_some_and(|run| run.index == index) {
             self.current = None;
         }
     }
 
-    /// Goes on elsewhere in one partition; nothing of the old place is given out afterwards. If the topic was deleted and made
-    /// anew meanwhile, it goes on in the new one.
+    /// Moves the position in one partition. Records buffered from the old position are discarded.
+    ///
+    /// If the topic was deleted and recreated, the consumer continues in the new topic.
     ///
     /// # Errors
-    /// The partition is not assigned, or no broker could say where that is.
+    /// Fails if the partition is not assigned or the offset lookup fails.
     pub async fn seek(&mut self, topic: &str, partition: u32, at: StartAt) -> Result<(), ConsumeError> {
         let index = self.assigned(topic, partition)?;
         let places = builder::resolve(&self.shared.core, topic, &[partition], at).await?;
@@ -303,7 +308,7 @@ impl Consumer {
             self.shared.state.lock().adopt(index, route);
         }
         self.go_on(index, place);
-        // Nothing may have been read yet from where the new one is.
+        // A recreated topic may be on a broker that has no fetch task yet.
         self.shared.installed.notify_one();
         Ok(())
     }
@@ -321,10 +326,10 @@ impl Consumer {
         self.shared.notify_all();
     }
 
-    /// Gives out nothing of this partition until [`resume`](Self::resume). The position stays.
+    /// Stops returning records from this partition until [`resume`](Self::resume) is called. The position is unchanged.
     ///
     /// # Errors
-    /// The partition is not assigned.
+    /// Fails if the partition is not assigned.
     pub fn pause(&mut self, topic: &str, partition: u32) -> Result<(), ConsumeError> {
         let index = self.assigned(topic, partition)?;
         self.leave(index);
@@ -334,10 +339,10 @@ impl Consumer {
         Ok(())
     }
 
-    /// Ends a [`pause`](Self::pause).
+    /// Resumes a partition after [`pause`](Self::pause).
     ///
     /// # Errors
-    /// The partition is not assigned.
+    /// Fails if the partition is not assigned.
     pub fn resume(&mut self, topic: &str, partition: u32) -> Result<(), ConsumeError> {
         let index = self.assigned(topic, partition)?;
         self.shared.state.lock().resume(index);
@@ -345,7 +350,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// The offset of the next record to be given out; `None` for a partition that is not assigned.
+    /// Returns the offset of the next record to be returned, or `None` if the partition is not assigned.
     #[must_use]
     pub fn position(&self, topic: &str, partition: u32) -> Option<i64> {
         self.progress(topic, partition)?.position().map(|position| position.offset)
@@ -355,15 +360,15 @@ impl Consumer {
         self.positions.get(self.find(topic, partition)?)
     }
 
-    /// The end of what can be read, as last heard of: at `build` and with every push. `None` for a partition that is
-    /// not assigned.
+    /// Returns the last known high watermark, or `None` if the partition is not assigned. The value is set by `build`
+    /// and updated with every push from the broker.
     #[must_use]
     pub fn high_watermark(&self, topic: &str, partition: u32) -> Option<i64> {
         let index = self.find(topic, partition)?;
         self.shared.state.lock().partitions.get(index).map(|one| one.high_watermark)
     }
 
-    /// All assigned partitions, by topic and number.
+    /// Returns all assigned partitions, by topic and partition number.
     #[must_use]
     pub fn assignment(&self) -> Vec<(Arc<str>, u32)> {
         let state = self.shared.state.lock();

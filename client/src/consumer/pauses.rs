@@ -1,6 +1,6 @@
-//! Pauses of a task that reads. What has arrived is given out without a wait: a task that does nothing else would hold up all others
-//! of its worker until nothing is left, among them heartbeats, commits and the connections themselves. So now and then there is nothing
-//! yet, and the task is woken when the others have had their turn.
+//! Cooperative yielding for consumers. Buffered records are returned without waiting, so a task that only reads would
+//! starve the other tasks on its worker, including heartbeats, commits and connections. To prevent that, a poll
+//! occasionally returns `Pending` and wakes the task after the others have run.
 
 use std::{
     pin::pin,
@@ -9,11 +9,11 @@ use std::{
 };
 use tokio::task::{coop::poll_proceed, yield_now};
 
-/// What an application does with one record may take long, and a member of a group is expelled without heartbeats: it pauses at
-/// least this often.
+/// A group consumer yields at least this often. Processing one record can take long, and a member that misses its
+/// heartbeats is removed from the group.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// Asks `poll`, unless it is the turn of other tasks.
+/// Calls `poll` unless the task has used up its Tokio coop budget.
 pub(super) fn in_turn<T>(
     context: &mut Context<'_>,
     poll: impl FnOnce(&mut Context<'_>) -> Poll<T>,
@@ -26,15 +26,15 @@ pub(super) fn in_turn<T>(
     polled
 }
 
-/// The pauses of a member of a group.
+/// Makes a group consumer yield at regular intervals.
 #[derive(Debug, Default)]
 pub(super) struct Pauses {
-    /// Since when there was none.
+    /// When the task first polled after its last yield.
     busy_since: Option<Instant>,
 }
 
 impl Pauses {
-    /// `Pending` if a pause is due; the task is woken by itself.
+    /// Returns `Pending` and schedules a wakeup if it is time to yield.
     pub(super) fn poll(&mut self, now: Instant, context: &mut Context<'_>) -> Poll<()> {
         let busy_since = *self.busy_since.get_or_insert(now);
         if now.saturating_duration_since(busy_since) < INTERVAL {
@@ -44,7 +44,7 @@ impl Pauses {
         pin!(yield_now()).poll(context)
     }
 
-    /// The task waits, for whatever reason.
+    /// Records that the task is yielding, for any reason.
     pub(super) fn pause(&mut self) {
         self.busy_since = None;
     }

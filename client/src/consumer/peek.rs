@@ -1,19 +1,19 @@
-//! The times of single records: how old is what a group has not read yet.
+//! Reads the timestamps of individual records, to compute a group's lag in time.
 
 use super::{Consumer, ReadOptions, state::Assigned};
 use crate::{ConsumeError, OutOfRange, client::Handle, clock, consumer::builder::no_route};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-/// What may be pushed ahead of a look: only the first batch of each partition is wanted.
+/// The fetch buffer is small because only the first batch of each partition is needed.
 const BUFFER_BYTES: usize = 64 * 1024;
-/// Partitions that are looked at at a time.
+/// Maximum partitions read concurrently.
 const AT_A_TIME: usize = 64;
 
-/// A partition and an offset of it.
+/// A topic, partition and offset.
 pub(crate) type Spot = (String, u32, i64);
 
-/// For each spot the timestamp of the first record there or behind it; a spot without one, or whose partition cannot be read
-/// in time, is missing.
+/// Returns the timestamp of the first record at or after each offset. Omits partitions that have no such record or
+/// cannot be read in time.
 pub(crate) async fn first_timestamps(
     client: &Arc<Handle>,
     spots: &[Spot],
@@ -35,7 +35,7 @@ pub(crate) async fn first_timestamps(
             let next = tokio::time::timeout_at(give_up.into(), consumer.next_record()).await;
             let record = match next {
                 Ok(Some(Ok(record))) => record,
-                // One that is damaged there has no time that could be told.
+                // An unreadable record has no timestamp to report.
                 Ok(Some(Err(_))) => {
                     left -= 1;
                     continue;

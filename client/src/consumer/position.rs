@@ -1,10 +1,10 @@
-//! How far a partition was given out, and of which leader epochs what was given out is: with that, a commit says not only where
-//! the group stopped but also in which history, so that a log that was cut off meanwhile is noticed.
+//! Tracks a consumer's position in a partition and the leader epochs of the records it returned. A commit includes the
+//! epoch, so that the next reader can detect log truncation.
 
-/// More changes of leader are not remembered: an older commit then says nothing of its epoch.
+/// Maximum leader epochs remembered. A commit of an older offset has an unknown epoch.
 const EPOCHS_MAX: usize = 16;
 
-/// The next offset to read, and the leader epoch of the record before it, -1 unknown.
+/// The next offset to read, and the leader epoch of the preceding record (-1 if unknown).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Position {
     pub(super) offset: i64,
@@ -12,26 +12,26 @@ pub(super) struct Position {
 }
 
 impl Position {
-    /// Of a partition for which nobody has said yet where to begin: nothing of it is read, and nothing committed.
+    /// The position of a partition that has no start offset yet. Such a partition is neither read nor committed.
     pub(super) const NOWHERE: Self = Self { offset: -1, last_epoch: -1 };
 }
 
-/// The leader epochs of what was read, and the first offset that was read of each, oldest first.
+/// The leader epochs of the consumed records, each with its first consumed offset, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Epochs {
     firsts: Vec<(i64, i32)>,
-    /// More was read before the first of them, and nothing is known of it.
+    /// Records before the first entry were consumed too, but their epochs are unknown.
     is_partial: bool,
 }
 
 impl Epochs {
-    /// Nothing but the epoch of the record before is known.
+    /// Creates a history that knows only the epoch of the record before the position.
     pub(super) fn behind(Position { offset, last_epoch }: Position) -> Self {
         let known = (last_epoch >= 0).then_some((offset.saturating_sub(1), last_epoch));
         Self { is_partial: known.is_some(), firsts: known.into_iter().collect() }
     }
 
-    /// A batch that continues what was read, or replaces its end.
+    /// Records a batch that continues the history or replaces its end.
     pub(super) fn reads(&mut self, base_offset: i64, leader_epoch: i32) {
         if self.firsts.last().is_some_and(|(first, epoch)| *epoch == leader_epoch && *first <= base_offset) {
             return;
@@ -44,18 +44,18 @@ impl Epochs {
         }
     }
 
-    /// The epoch of the last record, -1 unknown.
+    /// Returns the epoch of the last record, or -1 if unknown.
     pub(super) fn last(&self) -> i32 {
         self.firsts.last().map_or(-1, |(_, epoch)| *epoch)
     }
 
-    /// Of what was read before this offset.
+    /// Returns the part of the history before `offset`.
     pub(super) fn before(&self, offset: i64) -> Self {
         let firsts = self.firsts.iter().copied().take_while(|(first, _)| *first < offset).collect();
         Self { firsts, is_partial: self.is_partial }
     }
 
-    /// The first offset that was read of any epoch behind this one; `None` if there was none, or nobody knows.
+    /// Returns the first consumed offset of any epoch after `epoch`, or `None` if there is none or it is unknown.
     pub(super) fn first_behind(&self, epoch: i32) -> Option<i64> {
         let known = self.firsts.partition_point(|(_, read)| *read <= epoch);
         if known == 0 && self.is_partial {
@@ -65,10 +65,10 @@ impl Epochs {
     }
 }
 
-/// See the top of the file.
+/// The application's position in a partition, with the leader epoch history.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Progress {
-    /// The offset of the next record to be given out.
+    /// The offset of the next record to return.
     pub(super) offset: i64,
     epochs: Epochs,
 }
@@ -78,17 +78,17 @@ impl Progress {
         Self { offset: position.offset, epochs: Epochs::behind(position) }
     }
 
-    /// Where it stands, if anywhere.
+    /// Returns the current position, if there is one.
     pub(super) fn position(&self) -> Option<Position> {
         (self.offset != Position::NOWHERE.offset).then(|| self.at(self.offset))
     }
 
-    /// A batch that is about to be given out.
+    /// Records a batch that is about to be returned.
     pub(super) fn reads(&mut self, base_offset: i64, leader_epoch: i32) {
         self.epochs.reads(base_offset, leader_epoch);
     }
 
-    /// An offset up to which was read, as it is committed.
+    /// Returns the position to commit for `offset`, including the leader epoch if known.
     pub(super) fn at(&self, offset: i64) -> Position {
         let firsts = &self.epochs.firsts;
         let before = firsts.partition_point(|(first, _)| *first < offset);
@@ -107,9 +107,9 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_names_the_epoch_of_the_record_before_it() {
+    fn commit_position_has_epoch_of_preceding_record() {
         let mut progress = Progress::starting_at(Position { offset: 10, last_epoch: 2 });
-        assert_eq!(epochs(&progress, &[9, 10, 11]), [-1, 2, -1], "only where it stands something is known");
+        assert_eq!(epochs(&progress, &[9, 10, 11]), [-1, 2, -1], "only the start position has a known epoch");
         for (base_offset, epoch) in [(10, 2), (20, 2), (30, 5), (40, 5)] {
             progress.reads(base_offset, epoch);
         }
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_read_again_is_known_anew() {
+    fn reread_batch_replaces_end_of_epoch_history() {
         let mut progress = Progress::starting_at(Position { offset: 0, last_epoch: -1 });
         (0..40).for_each(|number| progress.reads(i64::from(number) * 10, number));
         progress.offset = 400;
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_offset_of_a_later_epoch_is_known_from_where_reading_began() {
+    fn first_offset_of_later_epoch_is_known_only_within_history() {
         let mut whole = Epochs::default();
         let mut resumed = Epochs::behind(Position { offset: 30, last_epoch: 4 });
         for epochs in [&mut whole, &mut resumed] {

@@ -1,5 +1,5 @@
-//! A fetch stream as it comes in: the generated client would copy every batch twice, here batches are slices of what HTTP/2
-//! received.
+//! The receiving side of a fetch stream. The generated client would copy every batch twice; here batches are slices of
+//! the HTTP/2 frames.
 
 use crate::config::DECODED_MESSAGE_BYTES_MAX;
 use cairn_proto::{
@@ -24,14 +24,14 @@ use tonic_prost::ProstEncoder;
 
 const FETCH_PATH: &str = "/cairn.v1.Log/Fetch";
 
-/// What a broker pushes.
+/// The stream of responses that a broker pushes.
 pub(super) struct Pushes {
     body: Body,
     chunks: Chunks,
 }
 
 impl Pushes {
-    /// Opens the stream; what comes out of `requests` is sent.
+    /// Opens the stream and sends `requests` on it.
     pub(super) async fn open(
         mut channel: Channel,
         requests: UnboundedReceiver<FetchRequest>,
@@ -52,12 +52,12 @@ impl Pushes {
             _ => {}
         }
         if !response.status().is_success() {
-            return Err(Status::unavailable(format!("an answer of HTTP status {}", response.status())));
+            return Err(Status::unavailable(format!("unexpected HTTP status {}", response.status())));
         }
         Ok(Self { body: response.into_body(), chunks: Chunks::default() })
     }
 
-    /// The next one; `None` at the stream's end. Cancel-safe.
+    /// Returns the next response, or `None` at the end of the stream. Cancel-safe.
     pub(super) async fn message(&mut self) -> Result<Option<FetchResponse>, Status> {
         loop {
             let message = self.chunks.next_message(DECODED_MESSAGE_BYTES_MAX);

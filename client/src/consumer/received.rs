@@ -1,10 +1,10 @@
-//! Checks what a broker pushed before anything of it is given out: every batch whole, with a correct checksum, and in the
-//! order of the log.
+//! Validates pushed batches before the application sees them: each must be complete, have a correct checksum and be in
+//! log order.
 
 use bytes::Bytes;
 use cairn_proto::record::Batch;
 
-/// The batches of one message, or what is wrong with them.
+/// The batches of one message, or the reason why they are invalid.
 pub(super) type Received = Result<Vec<Batch>, String>;
 
 /// Splits a run of batches and checks each checksum.
@@ -22,15 +22,15 @@ pub(super) fn parse(mut bytes: Bytes) -> Received {
     }
 }
 
-/// Whether the batches go on where `offset` is wanted: the first one holds it or lies behind it (compaction leaves gaps),
-/// each further one lies behind the one before. Returns the offset behind the last one.
+/// Checks that the batches continue from `offset`: the first one contains it or starts after it (compaction leaves
+/// gaps), and each later one starts after its predecessor. Returns the offset after the last batch.
 pub(super) fn check_run(batches: &[Batch], offset: i64) -> Result<i64, String> {
     let mut next_offset = offset;
     for (position, batch) in batches.iter().enumerate() {
         let header = batch.header();
         if header.last_offset() < next_offset || (position > 0 && header.base_offset < next_offset) {
             return Err(format!(
-                "offsets {}..={} came where {next_offset} was wanted",
+                "received offsets {}..={}, expected {next_offset}",
                 header.base_offset,
                 header.last_offset()
             ));

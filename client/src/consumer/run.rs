@@ -1,23 +1,25 @@
-//! Records given out: owned, yet slices of the batch that they came in. Batches in here have a checked checksum; what is
-//! malformed all the same ends the run with an error, never with silence.
+//! Consumed records: owned values that are slices of the received batches. The batches' checksums are already verified.
+//! A malformed record ends the run with an error and is never skipped.
 
 use crate::{ConsumeError, Headers, config::DECOMPRESSED_BATCH_BYTES_MAX};
 use bytes::Bytes;
 use cairn_proto::record::{Batch, BatchError, DecompressLimit, Record, RecordIter};
 use std::{sync::Arc, vec};
 
-/// One record, owned. Key, value and headers are slices of everything that the broker pushed together, and keep all of that in
-/// memory: about 1 MiB, however small they are. Whoever keeps a few of many records for long copies them
-/// (`Bytes::copy_from_slice`).
+/// An owned record.
+///
+/// The key, value and headers are slices of the message that the broker pushed, and keep that whole message (about 1
+/// MiB) in memory however small they are. To keep a few records for a long time, copy them with
+/// `Bytes::copy_from_slice`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumedRecord {
-    /// The topic's name.
+    /// The topic name.
     pub topic: Arc<str>,
-    /// The partition.
+    /// The partition number.
     pub partition: u32,
-    /// The offset.
+    /// The record's offset in the partition.
     pub offset: i64,
-    /// Milliseconds since the epoch, -1 for none.
+    /// The timestamp in milliseconds since the Unix epoch, or -1 if the record has none.
     pub timestamp_ms: i64,
     /// The key, if it is not null.
     pub key: Option<Bytes>,
@@ -27,7 +29,7 @@ pub struct ConsumedRecord {
     pub headers: Headers,
 }
 
-/// Consecutive records of one partition: an iterator that decodes as it goes. An `Err` item ends it.
+/// An iterator that lazily decodes consecutive records of one partition. It ends after the first error.
 #[derive(Debug)]
 pub struct RecordRun {
     topic: Arc<str>,
@@ -35,7 +37,7 @@ pub struct RecordRun {
     pub(super) index: usize,
     batches: vec::IntoIter<Batch>,
     records: Option<RecordIter>,
-    /// The offset of the next record; what lies before it in the first batch was not asked for.
+    /// The offset of the next record. Earlier records in the first batch are skipped.
     position: i64,
     next_offset: i64,
     batch_bytes: usize,
@@ -54,31 +56,31 @@ impl RecordRun {
         Self { topic, partition, index, batches, records: None, position, next_offset, batch_bytes }
     }
 
-    /// The topic's name.
+    /// Returns the topic name.
     #[must_use]
     pub fn topic(&self) -> &Arc<str> {
         &self.topic
     }
 
-    /// The partition. (`partition` alone is what every iterator has.)
+    /// Returns the partition number. (The name `partition` is taken by [`Iterator::partition`].)
     #[must_use]
     pub fn partition_number(&self) -> u32 {
         self.partition
     }
 
-    /// The offset behind the last record.
+    /// Returns the offset after the last record.
     #[must_use]
     pub fn next_offset(&self) -> i64 {
         self.next_offset
     }
 
-    /// Bytes of the batches as they came over the network.
+    /// Returns the size of the batches as received over the network.
     #[must_use]
     pub fn batch_bytes(&self) -> usize {
         self.batch_bytes
     }
 
-    /// The offset of the next record, or behind the last one.
+    /// Returns the offset of the next record, or the offset after the last one.
     pub(super) fn next_position(&self) -> i64 {
         self.position
     }
@@ -86,7 +88,7 @@ impl RecordRun {
     fn open(&mut self) -> Option<Result<(), BatchError>> {
         loop {
             let batch = self.batches.next()?;
-            // Control batches tell brokers about transactions; they hold nothing of an application's.
+            // Control batches hold transaction markers and no application data.
             if !batch.header().is_control() {
                 let limit = DecompressLimit { bytes_max: DECOMPRESSED_BATCH_BYTES_MAX };
                 return Some(batch.records(limit).map(|records| self.records = Some(records)));

@@ -1,5 +1,5 @@
-//! The tasks of a consumer: one that follows the routing, and one for each broker that leads something, which subscribes,
-//! grants credit, and takes what is pushed. A lost connection is opened again and goes on exactly where the last one ended.
+//! A consumer's tasks. One follows routing changes. One per source broker subscribes, grants credit and receives pushed
+//! batches. After a disconnect, that task reconnects and resumes at exactly the same offsets.
 
 use super::{
     Shared, cut,
@@ -25,7 +25,7 @@ use tonic::transport::Channel;
 /// would look dead to the broker.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Runs until the consumer ends; then the stream ends.
+/// Runs until the consumer stops, then ends the record stream.
 pub(super) async fn run(shared: Arc<Shared>) {
     let _ends = EndsWithDriver(Arc::clone(&shared));
     let stop = shared.stop.clone();
@@ -35,7 +35,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Also when the runtime drops the task.
+/// Ends the record stream on drop, which also covers the runtime dropping the task.
 struct EndsWithDriver(Arc<Shared>);
 
 impl Drop for EndsWithDriver {
@@ -50,7 +50,7 @@ async fn drive(shared: &Arc<Shared>) {
         tables.mark_unchanged();
         let leaders = {
             let mut state = shared.state.lock();
-            // Looked at under the lock: an older one must not follow a newer one.
+            // Read the table under the lock, so that an older table is never applied after a newer one.
             state.reroute(&shared.core.routing.table());
             state.readers()
         };
@@ -89,13 +89,13 @@ async fn serve(shared: &Arc<Shared>, broker: u32, changed: &Notify) {
         let reason = connect(shared, broker, changed, &mut backoff, &mut log).await;
         log.failed("fetch", &reason);
         let news = shared.core.routing.refresh_and_hear();
-        // News may say that it is back, or that nothing is read from it any more.
+        // A routing update may show that the broker is back or is no longer needed.
         let _ = tokio::time::timeout(backoff.wait(rand::random()), news).await;
     }
 }
 
 impl Shared {
-    /// Takes a message of a broker, and does what follows from it.
+    /// Handles a message from a broker and runs the resulting action.
     fn take(self: &Arc<Self>, broker: u32, push: &FetchResponse, batches: Received) {
         let (then, place) = {
             let mut state = self.state.lock();
@@ -108,7 +108,7 @@ impl Shared {
         match then {
             Then::GoOn => {}
             Then::AskWhoLeads => drop(self.core.routing.refresh(None)),
-            // Nothing may have been read from there yet.
+            // The leader may not have a fetch task yet.
             Then::ReadFromLeader => self.installed.notify_one(),
             Then::AskWhereItParts(cut) => {
                 let policy = self.state.lock().policy();
@@ -118,7 +118,7 @@ impl Shared {
     }
 }
 
-/// Returns why the connection ended.
+/// Runs one fetch stream. Returns the reason why it ended.
 async fn connect(
     shared: &Arc<Shared>,
     broker: u32,
@@ -133,7 +133,7 @@ async fn connect(
         Ok(channel) => channel,
         Err(error) => return error.to_string(),
     };
-    // Bounded by what is worth telling: one message for each change or quarter of the credit.
+    // Bounded in practice: there is one message per subscription change or per quarter of the credit.
     let (requests, stream) = mpsc::unbounded_channel::<FetchRequest>();
     shared.state.lock().begin_session(broker);
     let first = shared.state.lock().plan(broker, clock::now());
@@ -172,10 +172,10 @@ async fn connect(
         if let Some(request) = request
             && requests.send(request).is_err()
         {
-            return format!("{address} takes no more requests");
+            return format!("{address} no longer accepts requests on the stream");
         }
     }
 }
 
-/// Wakes the tasks of brokers.
+/// The waker of each broker's fetch task.
 pub(super) type Lanes = HashMap<u32, Arc<Notify>>;

@@ -1,9 +1,11 @@
-//! The assigned partitions of one consumer and what has arrived for them, behind one short lock. Pure: messages and times
-//! in, requests and events out.
+//! A consumer's assigned partitions and buffered records, guarded by one briefly held lock. Does no I/O; it takes
+//! messages and times, and returns requests and events.
 //!
-//! What always holds: events of one partition come in the order of its offsets, without a gap that the log does not have;
-//! what arrives for a place that was left (by a seek, a pause, a new subscription) is dropped; what was pushed and not yet
-//! taken, and what may still be pushed, is together at most the buffer, but for one batch per partition.
+//! Invariants:
+//!
+//! * A partition's events are in offset order, with no gaps other than those in the log.
+//! * Batches for an abandoned position (after a seek, a pause or a new subscription) are dropped.
+//! * Buffered bytes plus outstanding credit exceed the buffer size by at most one batch per partition.
 
 mod arrived;
 mod assigned;
@@ -24,17 +26,18 @@ use std::{
     time::Instant,
 };
 
-/// What the application gets next.
+/// An entry in the queue that the application reads from.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// By partition: batches, the first wanted offset and the one behind, and the broker whose credit it took.
+    /// Batches of one partition, with the first wanted offset, the offset after the last record, and the broker whose
+    /// credit they used.
     Records {
         index: usize,
         batches: Vec<Batch>,
         offsets: (i64, i64),
         broker: u32,
     },
-    /// The policy for offsets out of range moved the partition here.
+    /// The out-of-range policy moved the partition to this offset.
     Moved {
         index: usize,
         offset: i64,
@@ -53,34 +56,34 @@ impl Event {
     }
 }
 
-/// One broker's connection.
+/// The state of the fetch stream to one broker.
 #[derive(Debug, Default)]
 struct Lane {
-    /// Subscriptions on the connection that is open now, with their partitions.
+    /// Maps the subscription ids on the current connection to partition indexes.
     subscriptions: HashMap<u32, usize>,
-    /// Bytes granted and not yet pushed, counted as the broker does: a batch is pushed whole, and takes what it exceeds the credit
-    /// by from the next grants.
+    /// Bytes granted and not yet pushed, counted as the broker counts them: it pushes whole batches and deducts any
+    /// excess from later grants.
     credit_bytes: i64,
     /// Bytes pushed and not yet taken by the application.
     buffered_bytes: usize,
-    /// Something may have to be subscribed or ended.
+    /// Subscriptions may need to be added or removed.
     stale: bool,
 }
 
-/// See the top of the file.
+/// A consumer's partitions, buffered events and fetch streams.
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) partitions: Vec<Assigned>,
     events: VecDeque<Event>,
     lanes: HashMap<u32, Lane>,
-    /// The buffer is shared among as many brokers.
+    /// The number of brokers that share the buffer.
     reader_count: usize,
-    /// Some partition may wait to be subscribed again.
+    /// Some partition may be waiting to resubscribe.
     retrying: bool,
     next_subscription: u32,
     buffer_bytes: usize,
     policy: OutOfRange,
-    /// Where the consumer stands; empty for anywhere.
+    /// The consumer's rack, or empty if it has none.
     rack: String,
     pub(super) waker: Option<Waker>,
 }
@@ -108,7 +111,7 @@ impl State {
         self.policy
     }
 
-    /// The brokers that something of the assignment is read from.
+    /// Returns the brokers that serve at least one assigned partition.
     pub(super) fn readers(&self) -> Vec<u32> {
         let mut leaders: Vec<u32> = self.partitions.iter().filter_map(|one| one.reader).collect();
         leaders.sort_unstable();
@@ -116,12 +119,12 @@ impl State {
         leaders
     }
 
-    /// Whether a connection to this broker would have anything to do.
+    /// Whether this broker serves any active partition.
     pub(super) fn is_wanted(&self, broker: u32) -> bool {
         self.partitions.iter().any(|one| one.reader == Some(broker) && !one.paused && !one.stopped)
     }
 
-    /// A new connection to this broker: nothing is subscribed there, and no credit granted.
+    /// Resets the subscriptions and credit for a new connection to this broker.
     pub(super) fn begin_session(&mut self, broker: u32) {
         let lane = self.lanes.entry(broker).or_default();
         lane.credit_bytes = 0;
@@ -135,9 +138,9 @@ impl State {
         }
     }
 
-    /// What to tell the broker now, if anything.
+    /// Returns the next request for this broker, if one is needed.
     pub(super) fn plan(&mut self, broker: u32, now: Instant) -> Option<FetchRequest> {
-        // Without any credit a broker pushes nothing.
+        // Grant at least one byte: a broker pushes nothing without credit.
         let share_bytes = signed(self.buffer_bytes / self.reader_count).max(1);
         let lane = self.lanes.entry(broker).or_default();
         let mut request = FetchRequest::default();
@@ -171,7 +174,7 @@ impl State {
             }
         }
         let missing_bytes = share_bytes - lane.credit_bytes - signed(lane.buffered_bytes);
-        // Small grants are saved up: each is a message.
+        // Accumulate small grants, because each one costs a message.
         if missing_bytes > 0 && missing_bytes >= share_bytes / 4 {
             lane.credit_bytes += missing_bytes;
             request.add_credit_bytes = missing_bytes.unsigned_abs();
@@ -181,7 +184,7 @@ impl State {
         (!silent).then_some(request)
     }
 
-    /// When a partition of this broker waits to be subscribed again.
+    /// Returns the earliest time at which one of this broker's partitions is due to resubscribe.
     pub(super) fn next_retry(&mut self, broker: u32) -> Option<Instant> {
         if !self.retrying {
             return None;
@@ -191,12 +194,12 @@ impl State {
         mine.filter_map(|one| one.retry_at).min()
     }
 
-    /// A time of [`next_retry`](Self::next_retry) has come.
+    /// Handles the expiry of the time from [`next_retry`](Self::next_retry).
     pub(super) fn retry(&mut self, broker: u32) {
         self.lanes.entry(broker).or_default().stale = true;
     }
 
-    /// The next event, if there is one; the broker whose credit it gives back.
+    /// Removes the next event. Also returns the broker whose credit this frees, if any.
     pub(super) fn pop(&mut self) -> Option<(Event, Option<u32>)> {
         let event = self.events.pop_front()?;
         let Event::Records { batches, broker, .. } = &event else { return Some((event, None)) };
@@ -211,7 +214,7 @@ impl State {
         lane.buffered_bytes = lane.buffered_bytes.saturating_sub(bytes);
     }
 
-    /// Takes news of leaders and topics.
+    /// Applies leader and topic changes from the routing table.
     pub(super) fn reroute(&mut self, table: &RoutingTable) {
         for index in 0..self.partitions.len() {
             let Some(one) = self.partitions.get_mut(index).filter(|one| !one.removed) else { continue };
@@ -239,7 +242,7 @@ impl State {
     }
 }
 
-/// To count with; a few of them together do not overflow.
+/// Converts a byte count for credit arithmetic, capped so that adding a few cannot overflow.
 fn signed(bytes: usize) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX).min(i64::MAX / 4)
 }

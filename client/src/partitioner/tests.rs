@@ -1,10 +1,10 @@
-//! Known answers of Kafka's hash, and the habits of the sticky partition.
+//! Test vectors for Kafka's hash, and the behavior of the sticky partitioner.
 
 use super::*;
 
-/// Known answers of the Java client's own test of the hash (as signed numbers there).
+/// Test vectors from the Java client's test of the hash, where they are signed numbers.
 #[test]
-fn hashes_as_kafka_does() {
+fn hash_matches_kafka() {
     let known: [(&[u8], i32); 7] = [
         (b"21", -973_932_308),
         (b"foobar", -790_332_482),
@@ -25,7 +25,7 @@ fn hashes_as_kafka_does() {
 }
 
 #[test]
-fn a_negative_hash_loses_its_sign_bit() {
+fn negative_hash_has_sign_bit_masked() {
     // "foobar" hashes to -790332482; 1357151166 without the sign bit.
     assert_eq!(partition_for_key(b"foobar", 1_000), 166);
     assert_eq!(partition_for_key(b"foobar", 1), 0);
@@ -33,7 +33,7 @@ fn a_negative_hash_loses_its_sign_bit() {
 }
 
 #[test]
-fn the_sticky_partition_changes_after_a_batch_of_bytes() {
+fn sticky_partition_changes_after_one_batch_of_bytes() {
     let mut sticky = Sticky::default();
     let mut seen = Vec::new();
     for step in 0..12 {
@@ -43,7 +43,7 @@ fn the_sticky_partition_changes_after_a_batch_of_bytes() {
 }
 
 #[test]
-fn partitions_without_a_leader_are_passed_over_while_there_is_another() {
+fn sticky_partitioner_prefers_partitions_with_a_leader() {
     let mut sticky = Sticky::default();
     assert_eq!(sticky.next((1, 10), 4, |partition| partition == 2, || 0), 2);
     assert_eq!(
@@ -54,12 +54,12 @@ fn partitions_without_a_leader_are_passed_over_while_there_is_another() {
     assert_eq!(
         Sticky::default().next((1, 10), 4, |_| false, || 5),
         1,
-        "no leader at all: it will wait there"
+        "without any leader, any partition is used"
     );
 }
 
 #[test]
-fn a_single_partition_stays() {
+fn single_partition_is_always_chosen() {
     let mut sticky = Sticky::default();
     assert!((0..9).all(|step| sticky.next((10, 10), 1, |_| true, || step) == 0));
 }

@@ -1,4 +1,4 @@
-//! The options of a producer, and which of them contradict each other.
+//! [`ProducerBuilder`] and the validation of its options.
 
 use super::{Producer, Shared, driver, identity};
 use crate::{
@@ -9,12 +9,12 @@ use crate::{
 use std::{sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 
-/// The choices, as the producer uses them.
+/// A producer's configuration.
 #[derive(Clone, Debug)]
 pub(crate) struct ProducerOptions {
     pub(crate) acks: Acks,
     pub(crate) idempotent: bool,
-    /// `None`: at once while nothing of the partition is unanswered, else at most the default.
+    /// `None` sends immediately if the partition has no batch in flight, and otherwise lingers up to the default.
     pub(crate) linger: Option<Duration>,
     pub(crate) batch_bytes: usize,
     pub(crate) compression: Compression,
@@ -23,15 +23,15 @@ pub(crate) struct ProducerOptions {
 }
 
 impl ProducerOptions {
-    /// The longest that a record waits for company.
+    /// Returns the longest time that a batch waits for more records.
     pub(crate) fn linger_max(&self) -> Duration {
         self.linger.unwrap_or(LINGER_DEFAULT)
     }
 }
 
-/// Options of a [`Producer`].
+/// Configures and creates a [`Producer`].
 #[derive(Clone, Debug)]
-#[must_use = "nothing happens before build"]
+#[must_use = "a builder does nothing until `build` is called"]
 pub struct ProducerBuilder {
     client: Arc<Handle>,
     options: ProducerOptions,
@@ -51,47 +51,49 @@ impl ProducerBuilder {
         Self { client, options }
     }
 
-    /// What must have happened before a send is acknowledged. Default [`Acks::All`]. The others exclude
-    /// idempotence: switch that off too.
+    /// Sets the acknowledgement level. Default [`Acks::All`]. The other levels require
+    /// [`idempotent(false)`](Self::idempotent).
     pub fn acks(mut self, acks: Acks) -> Self {
         self.options.acks = acks;
         self
     }
 
-    /// Whether retries are recognised by the broker, so that each record is appended once and in order. Default true.
-    /// Without it a retry may append a record twice, and behind its successors.
+    /// Sets whether the broker deduplicates retries, so that each record is appended exactly once and in order. Default
+    /// true.
+    ///
+    /// Without idempotence, a retry can append a record twice or out of order.
     pub fn idempotent(mut self, idempotent: bool) -> Self {
         self.options.idempotent = idempotent;
         self
     }
 
-    /// How long a record waits for others to share its batch. Unless set, a record is sent at once while nothing of
-    /// its partition is unanswered, and otherwise waits at most 5 ms.
+    /// Sets how long a batch waits for more records. By default, a record is sent immediately if its partition has no
+    /// batch in flight, and otherwise waits at most 5 ms.
     pub fn linger(mut self, linger: Duration) -> Self {
         self.options.linger = Some(linger);
         self
     }
 
-    /// The size at which a batch is closed, before compression, in bytes. Default 256 KiB; a topic's
-    /// `max.message.bytes` bounds it.
+    /// Sets the uncompressed size in bytes at which a batch is closed. Default 256 KiB. The topic's `max.message.bytes`
+    /// also limits it.
     pub fn batch_bytes(mut self, batch_bytes: usize) -> Self {
         self.options.batch_bytes = batch_bytes;
         self
     }
 
-    /// How batches are compressed. Default [`Compression::None`].
+    /// Sets the compression codec for batches. Default [`Compression::None`].
     pub fn compression(mut self, compression: Compression) -> Self {
         self.options.compression = compression;
         self
     }
 
-    /// Bytes of records that may be unanswered before a send waits. Default 64 MiB.
+    /// Sets how many bytes of records may be unacknowledged before `send` waits. Default 64 MiB.
     pub fn buffer_bytes(mut self, buffer_bytes: usize) -> Self {
         self.options.buffer_bytes = buffer_bytes;
         self
     }
 
-    /// From a record's send to its last possible answer. Default 2 minutes.
+    /// Sets the maximum time from sending a record until it succeeds or fails. Default 2 minutes.
     ///
     /// This includes the time in the buffer. If the application can send faster than the link carries, keep
     /// [`buffer_bytes`](Self::buffer_bytes) below what the link carries in this time.
@@ -100,10 +102,10 @@ impl ProducerBuilder {
         self
     }
 
-    /// Makes the producer; an idempotent one asks a broker for its producer id.
+    /// Creates the producer. An idempotent producer requests its producer id from a broker.
     ///
     /// # Errors
-    /// The options contradict each other, or no broker could be asked within the request timeout.
+    /// Fails if the options are invalid or no broker responds within the request timeout.
     pub async fn build(self) -> Result<Producer, ProduceError> {
         let Self { client, options } = self;
         check(&options)?;
@@ -120,21 +122,24 @@ fn check(options: &ProducerOptions) -> Result<(), ProduceError> {
     let problem = |text: String| Err(ProduceError::InvalidOptions(text));
     if options.idempotent && options.acks != Acks::All {
         return problem(format!(
-            "acks {:?} excludes idempotence: use Acks::All, or switch it off with idempotent(false) and accept that \
-             a retry may append a record twice",
+            "acks {:?} is incompatible with idempotence: use Acks::All, or call idempotent(false) and accept \
+             that a retry may append a record twice",
             options.acks
         ));
     }
     if options.batch_bytes == 0 {
-        return problem("batch_bytes is 0: give at least 1".to_owned());
+        return problem("batch_bytes must be at least 1".to_owned());
     }
     let buffer_bytes_max = Semaphore::MAX_PERMITS.min(usize::try_from(u32::MAX).unwrap_or(usize::MAX));
     if options.buffer_bytes == 0 || options.buffer_bytes > buffer_bytes_max {
-        return problem(format!("buffer_bytes is {}: give 1 to {buffer_bytes_max}", options.buffer_bytes));
+        return problem(format!(
+            "buffer_bytes is {}: it must be 1 to {buffer_bytes_max}",
+            options.buffer_bytes
+        ));
     }
     if options.delivery_timeout <= options.linger_max() {
         return problem(format!(
-            "delivery_timeout {:?} is not longer than linger {:?}: no record could be delivered",
+            "delivery_timeout ({:?}) must be longer than linger ({:?})",
             options.delivery_timeout,
             options.linger_max()
         ));

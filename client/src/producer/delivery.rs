@@ -1,7 +1,8 @@
-//! What becomes of one record: a share in its batch's one outcome, without an allocation of its own.
+//! The result of sending one record. All records of a batch share one outcome, so a record needs no allocation of its
+//! own.
 //!
-//! What always holds: an outcome is set once; everybody who waits then is woken. What was refused of a batch whose rest went on is known
-//! before the outcome of that.
+//! Invariants: an outcome is set once, and setting it wakes all waiters. If some records of a batch are rejected and
+//! the rest are resent, the rejections are recorded before the outcome of the rest.
 
 use crate::ProduceError;
 use parking_lot::Mutex;
@@ -12,29 +13,30 @@ use std::{
     task::{Context, Poll, Waker, ready},
 };
 
-/// Where a record went.
+/// The location and timestamp of a delivered record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivered {
-    /// The topic's name.
+    /// The topic name.
     pub topic: Arc<str>,
-    /// The partition.
+    /// The partition number.
     pub partition: u32,
-    /// The record's offset; -1 under [`Acks::None`](crate::Acks::None), where nobody says.
+    /// The record's offset, or -1 with [`Acks::None`](crate::Acks::None), where the broker does not report it.
     pub offset: i64,
-    /// The record's timestamp in the log, in ms since the epoch; the broker's time where the topic says so.
+    /// The record's timestamp in the log, in milliseconds since the Unix epoch. This is the broker's time if the topic
+    /// uses `LogAppendTime`.
     pub timestamp_ms: i64,
 }
 
-/// What the broker said about a batch.
+/// The broker's acknowledgement of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Appended {
-    /// Of the first record; -1 where nobody says.
+    /// The offset of the first record, or -1 without acknowledgements.
     pub(crate) base_offset: i64,
-    /// Where the broker stamps it.
+    /// The broker's timestamp, if the topic uses log append time.
     pub(crate) append_time_ms: Option<i64>,
 }
 
-/// The outcome of one batch, shared by the deliveries of its records and by those who flush.
+/// The outcome of one batch, shared by its records' deliveries and by `flush` calls.
 #[derive(Debug)]
 pub(crate) struct BatchOutcome {
     topic: Arc<str>,
@@ -44,14 +46,14 @@ pub(crate) struct BatchOutcome {
 
 #[derive(Debug, Default)]
 struct State {
-    /// What was refused while the rest of the batch was sent again: each time the records, by their place in what was sent then.
+    /// One entry per partial rejection, with the indexes of the rejected records in the batch as it was sent that time.
     refused: Vec<(Vec<i32>, ProduceError)>,
     outcome: Option<Result<Appended, ProduceError>>,
     waiters: Vec<Waiter>,
 }
 
 impl State {
-    /// What became of the record that was at `index` first, and its place among those appended.
+    /// Returns the result for the record originally at `index`, with its index among the appended records.
     fn of(&self, mut index: i32) -> Option<Result<(Appended, i32), ProduceError>> {
         for (refused, error) in &self.refused {
             match refused.binary_search(&index) {
@@ -63,11 +65,11 @@ impl State {
     }
 }
 
-/// A task that waits.
+/// A task waiting for the outcome.
 #[derive(Debug)]
 struct Waiter {
     waker: Waker,
-    /// Several deliveries count on this waker: none of them may replace it.
+    /// Several deliveries rely on this waker, so none of them may replace it.
     shared: bool,
 }
 
@@ -76,7 +78,7 @@ impl BatchOutcome {
         Self { topic, partition, state: Mutex::new(State::default()) }
     }
 
-    /// Sets the outcome and wakes everybody. A second outcome is ignored.
+    /// Sets the outcome and wakes all waiters. Later calls are ignored.
     pub(crate) fn resolve(&self, result: Result<Appended, ProduceError>) {
         let waiters = {
             let mut state = self.state.lock();
@@ -89,15 +91,15 @@ impl BatchOutcome {
         waiters.into_iter().for_each(|waiter| waiter.waker.wake());
     }
 
-    /// These records, by their place in what was sent last, are refused for good, and the others are sent again. Whom to wake.
+    /// Fails the records at these indexes of the last sent batch; the others are resent. Returns the wakers to wake.
     pub(crate) fn refuse(&self, records: Vec<i32>, error: ProduceError) -> Vec<Waker> {
         let mut state = self.state.lock();
         state.refused.push((records, error));
-        // All of them stay: every delivery knows its waker by its place.
+        // Keep all waiters, because each delivery refers to its waker by index.
         state.waiters.iter().map(|waiter| waiter.waker.clone()).collect()
     }
 
-    /// `slot` is where the caller's waker stands, so that polling again replaces it.
+    /// Polls with `look`. `slot` holds the index of the caller's waker, so that the next poll can replace it.
     fn poll<T>(
         &self,
         slot: &mut Option<usize>,
@@ -118,7 +120,7 @@ impl BatchOutcome {
             _ => {}
         }
         match waiters.last_mut() {
-            // A task that waits for many records of the batch in turn is noted once.
+            // Register a task only once, even if it waits for many records of the batch.
             Some(last) if last.waker.will_wake(waker) => last.shared = true,
             _ => {
                 *slot = Some(waiters.len());
@@ -128,7 +130,7 @@ impl BatchOutcome {
         Poll::Pending
     }
 
-    /// Waits until the outcome is set, whatever it is.
+    /// Waits until the outcome is set, whether success or failure.
     pub(crate) async fn wait(&self) {
         let mut slot = None;
         std::future::poll_fn(|context| {
@@ -138,13 +140,15 @@ impl BatchOutcome {
     }
 }
 
-/// Resolves when the record is acknowledged, or certainly will not be, or when nobody can know any more: at the
-/// latest when the delivery timeout has passed. Dropping it changes nothing about the record.
+/// A future for the result of one record.
+///
+/// It resolves when the record is acknowledged, has definitely failed, or has an unknown outcome, and at the latest
+/// when the delivery timeout expires. Dropping it does not cancel the send.
 #[derive(Debug)]
-#[must_use = "the record's outcome is here; drop it explicitly if it does not matter"]
+#[must_use = "await this to get the record's result, or drop it explicitly"]
 pub struct Delivery {
     outcome: Arc<BatchOutcome>,
-    /// Of the record in its batch.
+    /// The record's index in its batch.
     index: i32,
     timestamp_ms: i64,
     waker_slot: Option<usize>,
@@ -184,7 +188,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn every_record_of_a_batch_learns_its_own_offset() {
+    async fn each_record_of_a_batch_gets_its_own_offset() {
         let outcome = outcome();
         let deliveries: Vec<_> =
             (0..3).map(|index| Delivery::new(Arc::clone(&outcome), index, 100 + i64::from(index))).collect();
@@ -204,15 +208,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_refused_of_a_batch_takes_nothing_else_with_it() {
+    async fn partial_rejection_fails_only_the_rejected_records() {
         let outcome = outcome();
         let deliveries: Vec<_> = (0..6).map(|index| Delivery::new(Arc::clone(&outcome), index, 0)).collect();
         let refuse = |records| {
-            let error = ProduceError::InvalidRecord { reason: "as told".to_owned() };
-            assert!(outcome.refuse(records, error).is_empty(), "nobody waits yet");
+            let error = ProduceError::InvalidRecord { reason: "rejected".to_owned() };
+            assert!(outcome.refuse(records, error).is_empty(), "there are no waiters yet");
         };
         refuse(vec![1, 4]);
-        // Of 0, 2, 3 and 5.
+        // Index 2 of the remaining records 0, 2, 3 and 5.
         refuse(vec![2]);
         outcome.resolve(Ok(Appended { base_offset: 40, append_time_ms: None }));
         let mut offsets = Vec::new();
@@ -223,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delivery_that_moves_takes_no_waker_away_from_others() {
+    fn moved_delivery_does_not_replace_a_shared_waker() {
         struct Count(std::sync::atomic::AtomicUsize);
         impl std::task::Wake for Count {
             fn wake(self: Arc<Self>) {
@@ -244,7 +248,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_moved_delivery_wakes_its_new_owner() {
+    async fn moved_delivery_wakes_its_new_task() {
         let outcome = outcome();
         let mut delivery = Delivery::new(Arc::clone(&outcome), 0, 1);
         let first = tokio::time::timeout(std::time::Duration::from_millis(5), &mut delivery).await;

@@ -1,11 +1,11 @@
-//! The one task of a producer that watches clocks and news: it ends lingering and waiting, looks at the delivery timeout,
-//! follows the routing, asks for new identities, and starts a task for each broker that gets work.
+//! A producer's driver task. It runs the linger, retry and delivery timers, follows routing changes, requests new
+//! producer identities, and starts a task for each broker that has work.
 
 use super::{Shared, identity, session, window::Identity};
 use crate::clock;
 use std::{future::pending, sync::Arc};
 
-/// Runs until the producer ends; whatever ends it, nothing pending is left unresolved.
+/// Runs until the producer stops. However it stops, all pending deliveries are resolved.
 pub(super) async fn run(shared: Arc<Shared>) {
     let _ends = EndsWithDriver(Arc::clone(&shared));
     let stop = shared.stop.clone();
@@ -15,7 +15,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Also when the runtime drops the task.
+/// Stops the producer on drop, which also covers the runtime dropping the task.
 struct EndsWithDriver(Arc<Shared>);
 
 impl Drop for EndsWithDriver {
@@ -56,7 +56,7 @@ async fn drive(shared: &Arc<Shared>) {
                 if news.is_err() {
                     return;
                 }
-                // Looked at under the lock: an older one must not follow a newer one.
+                // Read the table under the lock, so that an older table is never applied after a newer one.
                 shared.change(|state, effects| state.reroute(&shared.core.routing.table(), effects));
             }
             identity = &mut identity, if asking => {

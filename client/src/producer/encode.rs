@@ -1,5 +1,5 @@
-//! A batch on its way from builder to bytes. The bytes are made once, outside of any lock, and stay the same through all
-//! attempts; only a new identity makes them anew, from the old ones, or a broker that takes only some of the records.
+//! Encodes batches. A batch is encoded once, outside any lock, and every attempt sends the same bytes. It is re-encoded
+//! from those bytes only after an identity change or a partial rejection.
 
 use super::{BatchOutcome, window::Identity};
 use crate::{batcher::PendingBatch, config::DECOMPRESSED_BATCH_BYTES_MAX};
@@ -10,14 +10,14 @@ use cairn_proto::record::{
 };
 use std::{mem, sync::Arc, time::Instant};
 
-/// As whom, and with which sequence, a batch is encoded.
+/// The producer identity and base sequence to encode in a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
     pub(crate) identity: Option<Identity>,
     pub(crate) sequence: i32,
 }
 
-/// A batch that has a sequence.
+/// A batch that has been assigned a sequence number.
 #[derive(Debug)]
 pub(crate) struct InFlight {
     pub(crate) outcome: Arc<BatchOutcome>,
@@ -30,14 +30,14 @@ pub(crate) struct InFlight {
 #[derive(Debug)]
 enum Encoding {
     Builder(Box<BatchBuilder>),
-    /// Somebody is at it.
+    /// A task is encoding the batch outside the lock.
     Busy,
     Bytes(Bytes, Stamp),
-    /// These of its records will not be sent again.
+    /// The encoded batch and the indexes of the records to omit when it is resent.
     Without(Bytes, Vec<i32>),
 }
 
-/// What has to be done, without a lock, before the batch can be sent.
+/// Encoding work to run outside the lock before the batch can be sent.
 #[derive(Debug)]
 pub(crate) enum Work {
     Encode(Box<BatchBuilder>, Stamp),
@@ -64,7 +64,7 @@ impl InFlight {
         }
     }
 
-    /// The bytes under this stamp, or the work that makes them.
+    /// Returns the bytes for this stamp, or the work that produces them.
     pub(crate) fn prepare(&mut self, stamp: Stamp) -> Prepared {
         if let Encoding::Bytes(bytes, known) = &self.encoding
             && *known == stamp
@@ -79,23 +79,23 @@ impl InFlight {
         }
     }
 
-    /// It was sent, and is to be sent again without these records.
+    /// Marks records of a sent batch to be omitted when it is resent.
     pub(crate) fn leave_out(&mut self, records: Vec<i32>) {
         self.encoding = match mem::replace(&mut self.encoding, Encoding::Busy) {
             Encoding::Bytes(bytes, _) => Encoding::Without(bytes, records),
-            // What was sent has bytes.
+            // Not reached: a batch that was sent is encoded.
             other => other,
         };
     }
 
-    /// Takes the result of the work.
+    /// Stores the result of the encoding work.
     pub(crate) fn prepared(&mut self, bytes: Bytes, stamp: Stamp) {
         self.encoding = Encoding::Bytes(bytes, stamp);
     }
 }
 
 impl Work {
-    /// Does it.
+    /// Encodes the batch.
     pub(crate) fn run(self) -> Result<(Bytes, Stamp), BatchError> {
         match self {
             Self::Encode(mut builder, stamp) => {
@@ -112,7 +112,7 @@ impl Work {
     }
 }
 
-/// The other records of a batch.
+/// Returns a builder with the batch's records except those at the `left_out` indexes.
 fn without(bytes: Bytes, left_out: &[i32]) -> Result<BatchBuilder, BatchError> {
     let batch = Batch::parse(bytes)?;
     let compression = batch.header().compression()?;
@@ -133,7 +133,7 @@ fn without(bytes: Bytes, left_out: &[i32]) -> Result<BatchBuilder, BatchError> {
     Ok(rest)
 }
 
-/// The same batch as from another producer id, epoch and sequence.
+/// Copies a batch with a different producer id, epoch and base sequence.
 fn restamp(bytes: &Bytes, stamp: Stamp) -> Result<Bytes, BatchError> {
     const CHECKED_FROM: usize = 21;
     let mut header = BatchHeader::parse(bytes)?;
@@ -158,7 +158,7 @@ mod tests {
     use cairn_proto::record::Compression;
 
     #[test]
-    fn what_is_left_out_changes_nothing_of_the_others() {
+    fn omitting_records_preserves_the_others() {
         let mut builder =
             BatchBuilder::new(BatchOptions { compression: Compression::Lz4, ..BatchOptions::default() });
         let value = [b'v'; 100];
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_identity_changes_nothing_but_itself() {
+    fn restamp_changes_only_producer_fields() {
         let identity = |producer_id, epoch| Some(Identity { producer_id, epoch, generation: 1 });
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.append(7, Some(b"k"), Some(b"v"), &[]).unwrap();

@@ -1,4 +1,4 @@
-//! Asks for the producer id and epoch under which batches are recognised, any broker that answers.
+//! Requests a producer id and epoch, which brokers use for deduplication, from any reachable broker.
 
 use super::window::Identity;
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
 };
 use cairn_proto::v1::{ErrorCode, InitProducerIdRequest};
 
-/// A new producer's identity; waits for a broker at most the request timeout.
+/// Requests the identity of a new producer, retrying until the request timeout.
 pub(super) async fn first(core: &Core) -> Result<Identity, ProduceError> {
     let give_up = clock::after(core.options.request_timeout);
     let mut backoff = Backoff::retrying();
@@ -30,17 +30,17 @@ pub(super) async fn first(core: &Core) -> Result<Identity, ProduceError> {
     }
 }
 
-/// The identity after this one; asks until a broker answers.
+/// Requests the identity that succeeds `used`, retrying indefinitely.
 pub(super) async fn next(core: &Core, used: Identity) -> Identity {
     let mut backoff = Backoff::retrying();
-    // Where the broker does not raise the epoch any more, a new id does as well.
+    // If the broker cannot bump the epoch, a new producer id works equally well.
     let mut of = Some(used);
     loop {
         match ask(core, of, used.generation + 1).await {
             Ok(identity) => return identity,
             Err(error) if error.retryable() => {}
             Err(error) => {
-                tracing::debug!(%error, "no next epoch for this producer id; asking for a new id");
+                tracing::debug!(%error, "cannot bump the producer epoch; requesting a new producer id");
                 of = None;
             }
         }
@@ -53,7 +53,7 @@ async fn ask(core: &Core, of: Option<Identity>, generation: u64) -> Result<Ident
         producer_id: of.map_or(-1, |identity| identity.producer_id),
         producer_epoch: of.map_or(-1, |identity| i32::from(identity.epoch)),
     };
-    // A producer id that got lost on the way costs nothing.
+    // The request is safe to repeat, because an unused producer id costs nothing.
     let reply = core
         .ask_any(true, |channel| async move { log_client(channel).init_producer_id(request).await })
         .await
@@ -70,13 +70,13 @@ async fn ask(core: &Core, of: Option<Identity>, generation: u64) -> Result<Ident
         (producer_id @ 0.., Ok(epoch @ 0..)) => Ok(Identity { producer_id, epoch, generation }),
         (producer_id, _) => Err(refused(
             ErrorCode::Unknown,
-            format!("producer id {producer_id} with epoch {} cannot be", reply.producer_epoch),
+            format!("received invalid producer id {producer_id} with epoch {}", reply.producer_epoch),
         )),
     }
 }
 
 fn refused(code: ErrorCode, reason: String) -> ProduceError {
-    // Whether an id was given out that nobody will use does not matter.
+    // An unknown outcome is retryable, because allocating an unused id is harmless.
     let retryable = refused_for_now(code) || code == ErrorCode::OutcomeUnknown;
     ProduceError::Refused { code: code_name(code), reason, retryable }
 }

@@ -1,13 +1,13 @@
-//! Sends records: order kept, each once, memory bounded.
+//! The producer. It sends records in order, without duplicates and with bounded memory.
 //!
 //! ```text
 //! send ─► buffer permit ─► batcher (open, closed) ─► window (sequence, ≤ 5 in flight) ─► queue of the leader
-//!                          one per partition, behind one lock                              │ taken by the transport
-//! delivery ◄─ outcome of the batch ◄─ window ◄─ answers ◄─ one task per broker ◄───────────┘
+//!                          one per partition, under one lock                               │ taken by the transport
+//! delivery ◄─ outcome of the batch ◄─ window ◄─ responses ◄─ one task per broker ◄─────────┘
 //! ```
 //!
-//! What always holds: a batch that was handed over resolves exactly once, at the latest one tick after the delivery
-//! timeout, on a drop or a close; the bytes it reserved are given back then.
+//! Invariant: every batch resolves exactly once and then releases its buffer space. That happens at the latest one tick
+//! after the delivery timeout, or when the producer is dropped or closed.
 
 mod builder;
 mod delivery;
@@ -39,17 +39,17 @@ use tokio::sync::{Notify, Semaphore, SemaphorePermit, TryAcquireError};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use window::Identity;
 
-/// Sends records. Cheap to clone; clones share one buffer and one order.
+/// Sends records to topics. Cloning is cheap; clones share one buffer and one send order.
 ///
-/// A drop of the last clone never blocks: what is pending resolves as
-/// [`OutcomeUnknown`](ProduceError::OutcomeUnknown) if it may have been sent, else as
-/// [`Closed`](ProduceError::Closed). Call [`close`](Self::close) to wait for it instead.
+/// Dropping the last clone never blocks. Pending records then fail with
+/// [`OutcomeUnknown`](ProduceError::OutcomeUnknown) if they may have been sent, and with
+/// [`Closed`](ProduceError::Closed) otherwise. Call [`close`](Self::close) to wait for them instead.
 #[derive(Clone, Debug)]
 pub struct Producer {
     guard: Arc<Guard>,
 }
 
-/// Ends the producer with its last handle; no task holds it.
+/// Stops the producer when its last handle is dropped. No task holds it.
 #[derive(Debug)]
 struct Guard {
     shared: Arc<Shared>,
@@ -62,7 +62,7 @@ impl Drop for Guard {
     }
 }
 
-/// What handles and tasks share.
+/// State shared by the producer's handles and tasks.
 #[derive(Debug)]
 pub(crate) struct Shared {
     core: Arc<Core>,
@@ -71,7 +71,7 @@ pub(crate) struct Shared {
     buffer: Semaphore,
     state: Mutex<State>,
     driver: Notify,
-    /// The tasks that carry batches to brokers.
+    /// The tasks that send batches to brokers.
     sessions: TaskTracker,
     stop: CancellationToken,
 }
@@ -89,7 +89,7 @@ impl Shared {
         }
     }
 
-    /// Changes the state under its lock, then does what follows from it.
+    /// Changes the state under its lock, then runs the resulting effects outside the lock.
     fn change<T>(&self, change: impl FnOnce(&mut State, &mut Effects) -> T) -> T {
         let mut effects = Effects::default();
         let result = change(&mut self.state.lock(), &mut effects);
@@ -117,7 +117,7 @@ impl Shared {
         }
     }
 
-    /// Ends everything at once.
+    /// Stops the producer immediately and fails all pending records.
     fn end(&self) {
         self.buffer.close();
         self.change(State::abandon);
@@ -130,11 +130,13 @@ impl Producer {
         Self { guard: Arc::new(Guard { shared, _client: client }) }
     }
 
-    /// Hands a record over. Waits only for room in the buffer and, for a topic's first record, for its routing; the
-    /// [`Delivery`] resolves when the record is acknowledged, and may be dropped.
+    /// Queues a record for sending.
+    ///
+    /// Waits only for buffer space and, on a topic's first record, for the topic's metadata. The returned [`Delivery`]
+    /// resolves when the record is acknowledged. Dropping it does not cancel the send.
     ///
     /// # Errors
-    /// The record cannot be sent: see [`ProduceError`]. Nothing was appended.
+    /// Fails if the record cannot be queued; see [`ProduceError`]. The record was not appended.
     pub async fn send(&self, record: Record) -> Result<Delivery, ProduceError> {
         let shared = &*self.guard.shared;
         let bytes = shared.buffer_bytes(&record)?;
@@ -142,7 +144,7 @@ impl Producer {
             Ok(permit) => permit,
             Err(TryAcquireError::Closed) => return Err(ProduceError::Closed),
             Err(TryAcquireError::NoPermits) => {
-                // What is collected would otherwise wait for company that cannot come.
+                // Stop lingering: no more records can join a batch while the buffer is full.
                 shared.change(State::hurry);
                 shared.buffer.acquire_many(bytes).await.or(Err(ProduceError::Closed))?
             }
@@ -155,7 +157,7 @@ impl Producer {
                     return Ok(delivery);
                 }
                 Ok(None) => {}
-                // It may have been added since: asked once.
+                // The partition may have been added recently, so refresh the route once.
                 Err(ProduceError::UnknownPartition { partition, .. }) if wanted.is_none() => {
                     wanted = Some(partition);
                 }
@@ -170,11 +172,11 @@ impl Producer {
         }
     }
 
-    /// [`send`](Self::send) that refuses where that would wait.
+    /// Like [`send`](Self::send), but fails instead of waiting.
     ///
     /// # Errors
-    /// As for `send`; [`BufferFull`](ProduceError::BufferFull) and [`RoutingUnknown`](ProduceError::RoutingUnknown)
-    /// where it would wait.
+    /// The same as for `send`, plus [`BufferFull`](ProduceError::BufferFull) and
+    /// [`RoutingUnknown`](ProduceError::RoutingUnknown) where `send` would wait.
     pub fn try_send(&self, record: Record) -> Result<Delivery, ProduceError> {
         let shared = &*self.guard.shared;
         let bytes = shared.buffer_bytes(&record)?;
@@ -191,7 +193,7 @@ impl Producer {
             if !shared.learn(&record.topic) {
                 let (routing, topic) = (&shared.core.routing, record.topic.to_string());
                 let is_missing = routing.table().is_missing(&topic);
-                // Also then: somebody may make it.
+                // Refresh even if the topic is known to be missing, because it may have been created since.
                 routing.refresh(Some(&topic));
                 return Err(match is_missing {
                     true => ProduceError::UnknownTopic { topic },
@@ -205,8 +207,8 @@ impl Producer {
         Ok(delivery)
     }
 
-    /// Sends everything at once and waits until all that was handed over before this call is answered, one way or
-    /// the other; the deliveries say which.
+    /// Sends all buffered records immediately, and waits until every record queued before this call has succeeded or
+    /// failed. The deliveries report the individual results.
     pub async fn flush(&self) {
         let outcomes = self.guard.shared.change(|state, effects| {
             state.hurry(effects);
@@ -217,10 +219,11 @@ impl Producer {
         }
     }
 
-    /// Refuses further records and flushes. What is not answered by the deadline resolves as it would on a drop.
+    /// Rejects further records and flushes. Records still pending at the deadline fail as they do when the producer is
+    /// dropped.
     ///
     /// # Errors
-    /// [`TimedOut`](ProduceError::TimedOut) when the deadline passed first.
+    /// Returns [`TimedOut`](ProduceError::TimedOut) if the deadline passes before the flush completes.
     pub async fn close(&self, deadline: Duration) -> Result<(), ProduceError> {
         let shared = &self.guard.shared;
         shared.state.lock().close();
@@ -228,7 +231,8 @@ impl Producer {
         let flushed = tokio::time::timeout(deadline, async {
             self.flush().await;
             if shared.options.acks == Acks::None {
-                // Nobody answers: the broker has everything when it ends its side of the streams.
+                // There are no acknowledgements. A broker has received everything once it closes its side of the
+                // stream.
                 shared.change(State::abandon);
                 shared.sessions.close();
                 shared.sessions.wait().await;
@@ -236,19 +240,19 @@ impl Producer {
         })
         .await;
         shared.end();
-        let reason = "not everything was answered; the deliveries say what was".to_owned();
+        let reason = "some records were still pending at the deadline; check their deliveries".to_owned();
         flushed.map_err(|_elapsed| ProduceError::TimedOut { timeout: deadline, reason })
     }
 }
 
 impl Shared {
-    /// Takes in what is known of a topic by now; the driver may not have come to it yet. False where nothing is.
+    /// Applies a topic's current route without waiting for the driver. Returns false if there is no route.
     fn learn(&self, topic: &str) -> bool {
-        // The table is looked at under the lock: an older one must not follow a newer one.
+        // Read the table under the lock, so that an older table is never applied after a newer one.
         self.change(|state, effects| state.learn(topic, &self.core.routing.table(), effects))
     }
 
-    /// What the record takes of the buffer.
+    /// Returns the buffer space that a record needs.
     fn buffer_bytes(&self, record: &Record) -> Result<u32, ProduceError> {
         let bytes = record.payload_bytes().saturating_add(RECORD_OVERHEAD_BYTES);
         match u32::try_from(bytes) {
@@ -268,7 +272,8 @@ impl Shared {
     ) -> Result<Option<Delivery>, ProduceError> {
         let timestamp_ms = record.timestamp_ms.unwrap_or_else(clock::wall_ms);
         if timestamp_ms < NO_TIMESTAMP_MS {
-            let reason = format!("its timestamp is {timestamp_ms} ms: give 0 or more, or -1 for none");
+            let reason =
+                format!("its timestamp is {timestamp_ms} ms: it must be 0 or greater, or -1 for none");
             return Err(ProduceError::InvalidRecord { reason });
         }
         self.change(|state, effects| state.append(record, timestamp_ms, permit.num_permits(), effects))

@@ -1,5 +1,5 @@
-//! The task that carries batches to one broker: a stream of requests that takes the next batch when the transport has room
-//! for it, and a loop that reads the answers. A lost connection is opened again while there is work.
+//! The task that sends batches to one broker. A request stream takes the next batch whenever the transport has room,
+//! and a loop reads the responses. The task reconnects as long as there is work.
 
 use super::{Effects, Shared, state::Job};
 use crate::{
@@ -18,7 +18,7 @@ use std::{
 };
 use tonic::{Request, transport::Channel};
 
-/// Looks after one broker until the producer ends.
+/// Serves one broker until the producer stops.
 pub(super) async fn run(shared: Arc<Shared>, broker: u32) {
     let stop = shared.stop.clone();
     tokio::select! {
@@ -49,12 +49,12 @@ async fn serve(shared: &Arc<Shared>, broker: u32) {
         }
         log.failed("produce", &reason);
         let news = shared.core.routing.refresh_and_hear();
-        // News may say that it is back, or that there is nothing more to do for it.
+        // A routing update may show that the broker is back or has no more work.
         let _ = tokio::time::timeout(backoff.wait(rand::random()), news).await;
     }
 }
 
-/// Returns why the connection ended.
+/// Runs one produce stream. Returns the reason why it ended.
 async fn connect(
     shared: &Arc<Shared>,
     broker: u32,
@@ -92,7 +92,7 @@ async fn connect(
     }
 }
 
-/// The requests of one connection, made as the transport asks for them.
+/// The request stream of one connection. It builds each request when the transport polls for it.
 #[derive(Debug)]
 struct Requests {
     shared: Arc<Shared>,

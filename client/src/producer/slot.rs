@@ -1,5 +1,5 @@
-//! One partition of a producer: what is collected, what is on its way, and what each answer means for it. Pure: answers
-//! and times in, results out.
+//! A producer's state for one partition: its unsent and in-flight batches, and the handling of responses. Does no I/O;
+//! it takes responses and times, and returns results.
 
 use super::{
     Appended, BatchOutcome,
@@ -17,10 +17,10 @@ use bytes::Bytes;
 use cairn_proto::v1::{ErrorCode, ProduceResponse};
 use std::{sync::Arc, task::Waker, time::Duration, time::Instant};
 
-/// Behind a pause of this length a broker may have forgotten the producer: half of the least `producer-expiry-ms`.
+/// After this much idle time, a broker may have expired the producer. It is half the minimum `producer-expiry-ms`.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
 
-/// A batch that is over and done with.
+/// A completed batch and its result.
 #[derive(Debug)]
 pub(crate) struct Finished {
     pub(crate) outcome: Arc<BatchOutcome>,
@@ -28,16 +28,16 @@ pub(crate) struct Finished {
     pub(crate) result: Result<Appended, ProduceError>,
 }
 
-/// What the partition can do for a connection.
+/// A partition's next action on a connection.
 #[derive(Debug)]
 pub(crate) enum Step {
     Send(Bytes),
-    /// Of the batch with this number.
+    /// Encoding work for the batch with this number.
     Work(u64, Work),
     Nothing,
 }
 
-/// See the top of the file.
+/// The batches, route and retry state of one partition.
 #[derive(Debug)]
 pub(crate) struct Slot {
     pub(crate) topic_id: Bytes,
@@ -46,17 +46,17 @@ pub(crate) struct Slot {
     pub(crate) limits: BatchLimits,
     pub(crate) batcher: Batcher,
     pub(crate) window: Window<InFlight>,
-    /// When the newest batch of the window was begun.
+    /// When the newest batch in the window was opened.
     last_opened_at: Option<Instant>,
-    /// The connection on which batches are on their way, and where the partition was led then.
+    /// The connection that carries the in-flight batches. `sent_to` is the route when they were sent.
     pub(crate) session: u64,
     sent_to: PartitionRoute,
-    /// Stands in its leader's queue.
+    /// The partition is in its leader's queue.
     pub(crate) queued: bool,
-    /// Waits before it repeats something.
+    /// The partition is backing off before a retry.
     pub(crate) waiting: bool,
     pub(crate) backoff: Backoff,
-    /// What stands in the way, for the error that the application may get in the end.
+    /// The last error, reported to the application if the batch eventually fails.
     trouble: String,
 }
 
@@ -85,15 +85,15 @@ impl Slot {
         }
     }
 
-    /// Whether a connection to the leader would find something to do.
+    /// Whether the partition has a batch to encode or send.
     pub(crate) fn is_ready(&mut self) -> bool {
         !self.waiting
             && ((self.window.has_room() && self.batcher.is_due()) || self.window.next_to_send().is_some())
     }
 
-    /// The next thing to do on this connection. After `Send` the caller must call [`sent`](Self::sent).
+    /// Returns the next action for this connection. After `Send`, the caller must call [`sent`](Self::sent).
     pub(crate) fn step(&mut self, session: u64) -> Step {
-        // What is on its way elsewhere has to be answered or lost first: two connections keep no order.
+        // Batches in flight on another connection must complete first, because two connections have no common order.
         if self.waiting || (self.session != session && self.window.is_sending()) {
             return Step::Nothing;
         }
@@ -118,27 +118,28 @@ impl Slot {
         }
     }
 
-    /// The batch of the last step went out as `request`.
+    /// Records that the batch from the last step was sent as `request`.
     pub(crate) fn sent(&mut self, session: u64, request: u64) {
         self.window.sent(request);
         self.session = session;
         self.sent_to = self.route;
     }
 
-    /// Without acknowledgements a batch is done when it went out.
+    /// Completes a batch as soon as it is sent, for producers without acknowledgements.
     pub(crate) fn assume_appended(&mut self, request: u64) -> Option<Finished> {
         let entry = self.window.acknowledged(request)?;
         Some(finished(entry, Ok(Appended { base_offset: -1, append_time_ms: None })))
     }
 
-    /// The work on batch `number` is done.
+    /// Stores the encoding result of batch `number`. Returns the batch if it failed.
     pub(crate) fn worked(
         &mut self,
         number: u64,
         result: Result<(Bytes, Stamp), cairn_proto::record::BatchError>,
     ) -> Option<Finished> {
         let encoded = result.map_err(|error| ProduceError::InvalidRecord { reason: error.to_string() });
-        // A broker ends the connection on which it is sent more than it takes, and with it everything that others wait for.
+        // Check the size here: a broker closes the connection on an oversized request, which would affect other
+        // batches.
         let checked =
             encoded.and_then(|(bytes, stamp)| self.limits.check(bytes.len()).map(|()| (bytes, stamp)));
         match checked {
@@ -157,7 +158,7 @@ impl Slot {
         }
     }
 
-    /// Takes an answer. Says which batch it finished, if one, and whether the leader may be elsewhere.
+    /// Handles a response. Returns the batch that it completed, if any, and whether the leader may have changed.
     pub(crate) fn answered(&mut self, response: ProduceResponse) -> (Option<Finished>, bool) {
         let code = code_of(response.error);
         let request = response.request_id;
@@ -183,10 +184,10 @@ impl Slot {
                 (None, false)
             }
             Verdict::OutOfOrder => {
-                // Anything else follows from a batch before it, whose own trouble is what the application has to know.
+                // The other cases are caused by an earlier batch, whose error is the one to report.
                 if self.window.out_of_order(request) == OutOfOrder::Forgotten {
                     self.trouble = trouble();
-                    tracing::debug!(partition = self.partition, "the broker lost this producer's sequences");
+                    tracing::debug!(partition = self.partition, "the broker has no state for this producer");
                 }
                 (None, false)
             }
@@ -195,7 +196,7 @@ impl Slot {
                 (None, false)
             }
             Verdict::Never => {
-                // Whoever waited did so for what is decided now.
+                // The backoff was for this batch, which is now complete.
                 self.backoff.reset();
                 let entry = self.window.refused(request);
                 let finish = |entry: Entry<InFlight>| {
@@ -211,7 +212,8 @@ impl Slot {
         }
     }
 
-    /// A refusal that names single records is of those only: the rest of their batch is sent again. Whom to wake then.
+    /// Handles a rejection of individual records: fails those records and resends the rest of the batch. Returns the
+    /// wakers to wake, or `None` if the response is not a partial rejection.
     pub(crate) fn refused_in_part(&mut self, response: &ProduceResponse) -> Option<Vec<Waker>> {
         let code = code_of(response.error);
         if verdict(code) != Verdict::Never {
@@ -226,7 +228,7 @@ impl Slot {
         Some(waiting)
     }
 
-    /// Everything that was sent or collected before `limit` has waited too long.
+    /// Fails all batches, sent or not, that were opened at or before `limit`.
     pub(crate) fn expire(&mut self, limit: Instant, timeout: Duration) -> Vec<Finished> {
         let late = ProduceError::TimedOut { timeout, reason: self.reason() };
         let sent = self.window.give_up(|entry| entry.batch.opened_at <= limit);
@@ -244,11 +246,11 @@ impl Slot {
         match (&self.trouble, self.route.leader) {
             (trouble, _) if !trouble.is_empty() => trouble.clone(),
             (_, None) => "the partition has no leader".to_owned(),
-            _ => "the broker did not answer in time".to_owned(),
+            _ => "the broker did not respond in time".to_owned(),
         }
     }
 
-    /// Gives everything up: what was certainly not appended ends with `error`.
+    /// Fails all batches. Those that were definitely not appended get `error`.
     pub(crate) fn abandon(&mut self, error: &ProduceError) -> Vec<Finished> {
         let sent = self.window.give_up(|_| true).into_iter().map(|entry| {
             let error = unsent(&entry, error.clone());
@@ -259,27 +261,27 @@ impl Slot {
         all
     }
 
-    /// Numbers what is left anew, if that is due. See [`Window::renew`].
+    /// Renumbers the remaining batches under a new identity, if needed. See [`Window::renew`].
     pub(crate) fn renew(&mut self, identity: Identity) -> Vec<Finished> {
         let ambiguous = self.window.renew(identity).unwrap_or_default();
-        let reason = format!("an earlier batch was given up ({})", self.reason());
+        let reason = format!("an earlier batch failed ({})", self.reason());
         let finish = |entry| finished(entry, Err(ProduceError::OutcomeUnknown { reason: reason.clone() }));
         ambiguous.into_iter().map(finish).collect()
     }
 
-    /// The connection is lost.
+    /// Handles the loss of the connection.
     pub(crate) fn disconnected(&mut self, reason: &str) {
         self.window.disconnected();
         reason.clone_into(&mut self.trouble);
     }
 
-    /// Whether there was news of the leader since the last batch went out: a refusal of it needs no wait.
+    /// Whether the route changed since the last batch was sent. If so, a rejected batch is retried without backoff.
     pub(crate) fn has_moved(&self) -> bool {
         self.sent_to != self.route
     }
 
-    /// Takes news of the leader: what waited to be repeated waits no longer. What is still on its way to an earlier leader
-    /// goes to the new one at once, if that recognises what it has already: the old one may never answer.
+    /// Applies a route change and cancels any backoff. An idempotent producer immediately resends in-flight batches to
+    /// the new leader, because the old one may never respond.
     pub(crate) fn moved(&mut self, route: PartitionRoute) {
         if self.route == route {
             return;
@@ -292,11 +294,11 @@ impl Slot {
         self.backoff.reset();
         let elsewhere = route.leader.is_some() && route.leader != self.sent_to.leader;
         if elsewhere && self.window.is_sending() && self.window.identity().is_some() {
-            self.disconnected("the partition is led by another broker now");
+            self.disconnected("the partition's leader changed");
         }
     }
 
-    /// The outcomes of all that is not answered.
+    /// Returns the outcomes of all pending batches.
     pub(crate) fn outcomes(&self) -> impl Iterator<Item = &Arc<BatchOutcome>> {
         self.window.entries().map(|entry| &entry.batch.outcome).chain(self.batcher.outcomes())
     }
@@ -311,14 +313,14 @@ fn never_sent(batch: PendingBatch, error: ProduceError) -> Finished {
     Finished { outcome: batch.outcome, reserved_bytes: batch.reserved_bytes, result: Err(error) }
 }
 
-/// `error`, unless the batch may be in the log all the same.
+/// Returns `error`, or `OutcomeUnknown` if the batch may have been appended.
 fn unsent(entry: &Entry<InFlight>, error: ProduceError) -> ProduceError {
     if !entry.may_be_appended() {
         return error;
     }
     let reason = match error {
-        ProduceError::Closed => "the producer was closed before the answer".to_owned(),
-        ProduceError::TimedOut { timeout, reason } => format!("no answer within {timeout:?} ({reason})"),
+        ProduceError::Closed => "the producer was closed before the response arrived".to_owned(),
+        ProduceError::TimedOut { timeout, reason } => format!("no response within {timeout:?} ({reason})"),
         error => error.to_string(),
     };
     ProduceError::OutcomeUnknown { reason }

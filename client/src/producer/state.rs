@@ -1,8 +1,8 @@
-//! All partitions of one producer and who is served next, behind one short lock. What has to happen outside of the lock
-//! (wake, resolve, give memory back) is collected in [`Effects`].
+//! A producer's partitions and send queues, guarded by one briefly held lock. [`Effects`] collects the work to do
+//! outside the lock: waking tasks, resolving deliveries and releasing buffer space.
 //!
-//! What always holds: a partition that has something to send stands in the queue of its leader, or waits for a time or
-//! an answer that will put it there.
+//! Invariant: a partition with something to send is either in its leader's queue or waiting for a timer or response
+//! that will put it there.
 
 mod sessions;
 mod timing;
@@ -27,50 +27,50 @@ use std::{
 };
 use topics::{Topic, choose};
 
-/// What is to be done once the lock is released.
+/// Work to do after the lock is released.
 #[derive(Debug, Default)]
 pub(crate) struct Effects {
     pub(crate) wake: Vec<Waker>,
     pub(crate) driver: bool,
     pub(crate) finished: Vec<Finished>,
-    /// The leader of something may be elsewhere.
+    /// Some partition's leader may have changed.
     pub(crate) reroute: bool,
-    /// By topic id and partition: what a refusal said of its leader.
+    /// Leader hints from rejections, by topic id and partition.
     pub(crate) leaders: Vec<(Bytes, u32, CurrentLeader)>,
 }
 
-/// See the top of the file.
+/// The mutable state of a producer.
 #[derive(Debug)]
 pub(crate) struct State {
     options: ProducerOptions,
     topics: HashMap<Arc<str>, Topic>,
     slots: Vec<Slot>,
-    /// Slots of topics that are gone.
+    /// Reusable slots of deleted topics.
     vacant: Vec<usize>,
     lanes: HashMap<u32, Lane>,
-    /// Open batches that become due, in the order of their times.
+    /// Lingering batches, ordered by the time they become due.
     lingering: VecDeque<(Instant, usize, u64)>,
-    /// Partitions that wait before they repeat.
+    /// Partitions that are backing off before a retry.
     retries: BTreeSet<(Instant, usize)>,
-    /// Brokers for which a task has to be started.
+    /// Brokers that need a task started.
     pub(crate) lanes_to_start: Vec<u32>,
     identity: Option<Identity>,
-    /// Identities up to this generation numbered batches of topics that are gone. Should one of those come back, its brokers would
-    /// take new batches with the same numbers for repetitions.
+    /// Identities up to this generation were used for topics that have disappeared. If such a topic reappears, its
+    /// brokers would treat new batches with the same sequence numbers as duplicates.
     retired_generation: u64,
-    /// A partition waits for an identity newer than this one.
+    /// A partition is waiting for an identity newer than this one.
     pub(crate) identity_used_up: Option<Identity>,
-    /// When the driver will look again.
+    /// The driver's next wakeup.
     armed: Option<Instant>,
-    /// When the delivery timeout is looked at again.
+    /// The next check of the delivery timeout.
     expire_at: Option<Instant>,
     next_number: u64,
     next_request: u64,
     next_session: u64,
     unanswered_batches: usize,
-    /// No further records.
+    /// The producer accepts no more records.
     refusing: bool,
-    /// Nothing at all any more.
+    /// The producer has stopped completely.
     closed: bool,
 }
 
@@ -99,7 +99,7 @@ impl State {
         }
     }
 
-    /// Puts a record into its partition's batch. `None`: the topic has to be [learnt](Self::learn) first.
+    /// Appends a record to its partition's batch. Returns `None` if [`learn`](Self::learn) must add the topic first.
     pub(crate) fn append(
         &mut self,
         record: &Record,
@@ -141,7 +141,7 @@ impl State {
         self.unanswered_batches = self.unanswered_batches.saturating_sub(effects.finished.len() - before);
     }
 
-    /// What every change of a partition may bring: a new identity, a batch that need not wait any longer, the queue.
+    /// Runs after every change to a partition: renews its identity, ends lingering and queues it, as needed.
     fn after(&mut self, index: usize, effects: &mut Effects) {
         let Some(slot) = self.slots.get_mut(index) else { return };
         if slot.window.needs_renewal() && !slot.window.is_sending() {
@@ -165,19 +165,19 @@ impl State {
         self.enqueue(index, effects);
     }
 
-    /// The identity that was asked for is there.
+    /// Installs a newly received identity.
     pub(crate) fn renew(&mut self, identity: Identity, effects: &mut Effects) {
         self.identity = Some(identity);
         self.identity_used_up = None;
         (0..self.slots.len()).for_each(|index| self.after(index, effects));
     }
 
-    /// The outcomes of everything that is not answered.
+    /// Returns the outcomes of all pending batches.
     pub(crate) fn outcomes(&self) -> Vec<Arc<BatchOutcome>> {
         self.slots.iter().flat_map(Slot::outcomes).cloned().collect()
     }
 
-    /// Refuses records from now on.
+    /// Rejects all further records.
     pub(crate) fn close(&mut self) {
         self.refusing = true;
     }
@@ -186,7 +186,7 @@ impl State {
         self.closed
     }
 
-    /// Gives up everything, at once and for good.
+    /// Fails all pending batches and stops the producer permanently.
     pub(crate) fn abandon(&mut self, effects: &mut Effects) {
         self.refusing = true;
         self.closed = true;

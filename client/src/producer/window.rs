@@ -1,30 +1,32 @@
-//! The batches of one partition that have a sequence and no answer yet, at most five. Pure: events in, what may be sent
-//! out.
+//! The in-flight window of one partition: up to five batches that have a sequence number but no final response. Does no
+//! I/O; it takes events and decides what may be sent.
 //!
-//! What always holds:
-//! * Batches are sent in the order of their sequences, and one is repeated only when nothing behind it is on its way:
-//!   then its successors, which the broker must have refused, follow it again in order.
-//! * From the oldest unanswered batch on at most five were sent, answered or not: what a broker remembers.
-//! * Until one was appended under an identity, one is on its way at a time. A broker that does not know a producer may take any
-//!   sequence of it, and would not miss a predecessor that it refused. So it is behind a long pause, too.
-//! * A sequence is used once: by one batch, whose bytes do not change between attempts. What is left of a batch that was refused in part
-//!   is another one.
-//! * A batch that may have been appended is never sent under another producer id or sequence. When a gap in the
-//!   sequences is left behind (a batch given up or refused), the window asks for a new identity, fails what is ambiguous,
-//!   and numbers the rest anew from 0, once nothing is on its way any more (KIP-360).
+//! Invariants:
+//! * Batches are sent in sequence order. A batch is retried only when no later batch is in flight. Its successors,
+//!   which the broker must have rejected, are then resent in order.
+//! * At most five batches, acknowledged or not, are sent from the oldest unacknowledged one on. A broker remembers that
+//!   many for deduplication.
+//! * Until a batch has been appended under an identity, only one is in flight at a time. A broker may accept any
+//!   sequence from an unknown producer and would not notice a rejected predecessor. The same applies after a long idle
+//!   time.
+//! * Each sequence is used by one batch, whose bytes are the same in every attempt. The remainder of a partially
+//!   rejected batch counts as a new batch.
+//! * A batch that may have been appended is never sent under another producer id or sequence. When an abandoned or
+//!   rejected batch leaves a sequence gap, the window requests a new identity. Once nothing is in flight, it fails the
+//!   ambiguous batches and renumbers the rest from 0 (KIP-360).
 
 use std::collections::VecDeque;
 
-/// As whom a partition's batches are sent.
+/// The producer id and epoch under which a partition's batches are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(crate) producer_id: i64,
     pub(crate) epoch: i16,
-    /// Counts identities of one producer, so that a used-up one is told from its successor.
+    /// Increases with each identity of a producer, to distinguish an exhausted identity from its successor.
     pub(crate) generation: u64,
 }
 
-/// The sequence behind `count` records that begin at `sequence`: after 2³¹ − 1 comes 0.
+/// Returns the sequence after `count` records that start at `sequence`. Wraps from 2³¹ − 1 to 0.
 pub(crate) fn sequence_after(sequence: i32, count: i32) -> i32 {
     let sum = i64::from(sequence) + i64::from(count);
     let wrapped = if sum > i64::from(i32::MAX) { sum - i64::from(i32::MAX) - 1 } else { sum };
@@ -35,36 +37,36 @@ pub(crate) fn sequence_after(sequence: i32, count: i32) -> i32 {
 #[derive(Debug)]
 pub(crate) struct Entry<B> {
     pub(crate) batch: B,
-    /// Of its first record; -1 without idempotence.
+    /// The sequence of the first record, or -1 without idempotence.
     pub(crate) sequence: i32,
     records: i32,
-    /// Counts the window's batches.
+    /// The batch's position in the order of admission.
     ordinal: u64,
-    /// The request that is on its way.
+    /// The id of the request in flight.
     sent: Option<u64>,
     /// Whether an earlier attempt may have appended it.
     pub(crate) ambiguous: bool,
 }
 
 impl<B> Entry<B> {
-    /// Whether it may be in the log, now that no answer will be waited for.
+    /// Whether the batch may be in the log if the producer stops waiting for it now.
     pub(crate) fn may_be_appended(&self) -> bool {
         self.ambiguous || self.sent.is_some()
     }
 }
 
-/// What an out-of-order answer means for the batch it names.
+/// The meaning of an out-of-order error for a batch.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum OutOfOrder {
-    /// A predecessor has to be repeated first, or was given up; the batch will be sent again.
+    /// An earlier batch must be retried first or was abandoned. This batch will be resent.
     Repeat,
-    /// It was first in line: the broker does not know this producer's sequences any more.
+    /// This was the oldest batch, so the broker has lost this producer's sequence state.
     Forgotten,
-    /// No such request.
+    /// The request is no longer in flight.
     Stale,
 }
 
-/// See the top of the file.
+/// The sequenced batches of one partition. The module documentation lists the invariants.
 #[derive(Debug)]
 pub(crate) struct Window<B> {
     entries: VecDeque<Entry<B>>,
@@ -73,9 +75,9 @@ pub(crate) struct Window<B> {
     /// `None` without idempotence.
     identity: Option<Identity>,
     next_sequence: i32,
-    /// A batch was appended under the identity: the broker knows it, and what comes next.
+    /// A batch was appended under this identity, so the broker knows the next expected sequence.
     is_known: bool,
-    /// There is a gap in the sequences: nothing is sent under this identity any more.
+    /// The sequences have a gap, so nothing more is sent under this identity.
     renewal: bool,
 }
 
@@ -92,12 +94,12 @@ impl<B> Window<B> {
         }
     }
 
-    /// The broker may not know the identity any more: one batch is on its way at a time, until it has appended one.
+    /// Assumes that the broker has expired the identity. Only one batch is in flight at a time until one is appended.
     pub(crate) fn assume_forgotten(&mut self) {
         self.is_known = false;
     }
 
-    /// Whether batches may follow one that is not answered yet.
+    /// Whether a batch may be sent while an earlier one is unacknowledged.
     fn may_follow(&self) -> bool {
         self.is_known || self.identity.is_none()
     }
@@ -114,14 +116,16 @@ impl<B> Window<B> {
         self.entries.iter()
     }
 
-    /// The first batch of which this is true.
+    /// Returns the first batch that matches the predicate.
     pub(crate) fn find(&mut self, is_it: impl Fn(&B) -> bool) -> Option<&mut B> {
         self.entries.iter_mut().map(|entry| &mut entry.batch).find(|batch| is_it(batch))
     }
 
-    /// Whether a batch more may join. Not while another waits to be repeated: it could not be sent anyway, and may yet
-    /// grow. The oldest batch counts with all that followed it, answered or not: a broker remembers that many, so that
-    /// it still recognises the oldest one when that is repeated.
+    /// Whether another batch can be admitted.
+    ///
+    /// There is no room while a batch awaits a retry: the new batch could not be sent, and it can keep growing in the
+    /// batcher. The limit counts the oldest batch and all later ones, acknowledged or not, so that the broker still
+    /// recognizes a retry of the oldest.
     pub(crate) fn has_room(&self) -> bool {
         let oldest = self.entries.front().map_or(self.next_ordinal, |entry| entry.ordinal);
         !self.renewal
@@ -130,7 +134,7 @@ impl<B> Window<B> {
             && self.entries.iter().all(|entry| entry.sent.is_some())
     }
 
-    /// Whether any batch is on its way.
+    /// Whether any batch is in flight.
     pub(crate) fn is_sending(&self) -> bool {
         self.entries.iter().any(|entry| entry.sent.is_some())
     }
@@ -140,9 +144,9 @@ impl<B> Window<B> {
         self.renewal
     }
 
-    /// Gives a batch of `records` records the next sequence and returns that; -1 without idempotence.
+    /// Admits a batch of `records` records. Returns its base sequence, or -1 without idempotence.
     pub(crate) fn admit(&mut self, batch: B, records: i32) -> i32 {
-        assert!(self.has_room(), "a batch joins a window only where there is room");
+        assert!(self.has_room(), "a batch was admitted to a window without room");
         let sequence = if self.identity.is_some() { self.next_sequence } else { -1 };
         self.next_sequence = sequence_after(self.next_sequence, records);
         let ordinal = self.next_ordinal;
@@ -164,10 +168,10 @@ impl<B> Window<B> {
         self.entries.get_mut(first)
     }
 
-    /// Notes that [`next_to_send`](Self::next_to_send)'s batch goes out as `request`.
+    /// Records that the batch from [`next_to_send`](Self::next_to_send) was sent as `request`.
     pub(crate) fn sent(&mut self, request: u64) {
         let entry = self.next_to_send();
-        assert!(entry.is_some(), "only the next batch is sent");
+        assert!(entry.is_some(), "`sent` was called with no batch ready to send");
         if let Some(entry) = entry {
             entry.sent = Some(request);
         }
@@ -177,25 +181,26 @@ impl<B> Window<B> {
         self.entries.iter().position(|entry| entry.sent == Some(request))
     }
 
-    /// Whether an answer to this request is still waited for.
+    /// Whether this request is still in flight.
     pub(crate) fn awaits(&self, request: u64) -> bool {
         self.position(request).is_some()
     }
 
-    /// The broker says that it is appended: the batch leaves. `None` for a request that nobody waits for any more.
+    /// Removes a batch that the broker appended. Returns `None` for a stale request.
     pub(crate) fn appended(&mut self, request: u64) -> Option<Entry<B>> {
         let entry = self.acknowledged(request)?;
         self.is_known = true;
         Some(entry)
     }
 
-    /// No answer is waited for any more: the batch leaves. `None` if none was.
+    /// Removes the batch of this request. Returns `None` for a stale request.
     pub(crate) fn acknowledged(&mut self, request: u64) -> Option<Entry<B>> {
         let position = self.position(request)?;
         self.entries.remove(position)
     }
 
-    /// It is to be repeated. `ambiguous`: this attempt may have appended it. False for an unknown request.
+    /// Marks a batch for retry. `ambiguous` means that this attempt may have appended it. Returns false for a stale
+    /// request.
     pub(crate) fn repeat(&mut self, request: u64, ambiguous: bool) -> bool {
         let Some(position) = self.position(request) else { return false };
         if let Some(entry) = self.entries.get_mut(position) {
@@ -205,7 +210,7 @@ impl<B> Window<B> {
         true
     }
 
-    /// The broker expects another sequence.
+    /// Handles an out-of-order sequence error.
     pub(crate) fn out_of_order(&mut self, request: u64) -> OutOfOrder {
         match self.position(request) {
             None => OutOfOrder::Stale,
@@ -221,22 +226,22 @@ impl<B> Window<B> {
         }
     }
 
-    /// The broker knows a newer epoch of this producer id. False for an unknown request.
+    /// Handles a fencing error: the broker knows a newer epoch of this producer id. Returns false for a stale request.
     pub(crate) fn fenced(&mut self, request: u64) -> bool {
         let known = self.repeat(request, false);
         self.renewal |= known && self.identity.is_some();
         known
     }
 
-    /// It will never be appended: the batch leaves.
+    /// Removes a batch that the broker rejected permanently.
     pub(crate) fn refused(&mut self, request: u64) -> Option<Entry<B>> {
         let entry = self.acknowledged(request)?;
         self.require_renewal();
         Some(entry)
     }
 
-    /// These of its records, by their place, will never be appended; the others are sent again as a batch of their own. `None` if
-    /// that cannot be: nothing is left, or an earlier attempt may have appended all of it.
+    /// Handles the permanent rejection of the records at these indexes. The others are resent as a new batch. Returns
+    /// `None` if that is impossible: no record remains, or an earlier attempt may have appended the whole batch.
     pub(crate) fn refused_in_part(&mut self, request: u64, records: &[i32]) -> Option<&mut B> {
         let position = self.position(request)?;
         let entry = self.entries.get_mut(position)?;
@@ -251,7 +256,7 @@ impl<B> Window<B> {
         Some(&mut entry.batch)
     }
 
-    /// All batches that `give_up` says yes to leave; whether they were appended, nobody will know.
+    /// Removes all batches that match `give_up`, without waiting to learn whether they were appended.
     pub(crate) fn give_up(&mut self, mut give_up: impl FnMut(&Entry<B>) -> bool) -> Vec<Entry<B>> {
         let mut left = Vec::new();
         let mut kept = VecDeque::with_capacity(self.entries.len());
@@ -269,20 +274,20 @@ impl<B> Window<B> {
         left
     }
 
-    /// The connection is lost with everything on its way: whether it was appended, a repetition will show.
+    /// Marks all in-flight batches as ambiguous and due for a retry, which reveals whether they were appended.
     pub(crate) fn disconnected(&mut self) {
         for entry in &mut self.entries {
             entry.ambiguous |= entry.sent.take().is_some();
         }
     }
 
-    /// Nothing more is sent under this identity.
+    /// Stops sending under the current identity.
     pub(crate) fn require_renewal(&mut self) {
         self.renewal |= self.identity.is_some();
     }
 
-    /// Takes a new identity, if one is needed and nothing is on its way: what is ambiguous leaves (returned), the rest
-    /// gets sequences from 0. `None` where it is too early, or the identity is the old one.
+    /// Switches to a new identity if one is needed and nothing is in flight. Removes and returns the ambiguous batches,
+    /// and renumbers the rest from 0. Returns `None` if it is too early or the identity is not newer.
     pub(crate) fn renew(&mut self, identity: Identity) -> Option<Vec<Entry<B>>> {
         let newer = self.identity.is_some_and(|old| identity.generation > old.generation);
         if !self.renewal || self.is_sending() || !newer {

@@ -1,7 +1,7 @@
-//! What a client knows of the cluster: brokers, and who leads which partition. Pure: messages in, a table out.
+//! The client's view of the cluster: brokers and partition leaders. Does no I/O.
 //!
-//! What always holds: of a partition's leaders the one with the greatest epoch stays, whoever told of it and when; and a whole
-//! image is never older than what it replaces.
+//! Invariants: for each partition, the leader with the highest epoch wins, regardless of the source or order of
+//! updates. A full image is never older than the table that it replaces.
 
 use bytes::Bytes;
 use cairn_proto::v1::{BrokerEndpoint, CurrentLeader, TopicRouting, WatchResponse};
@@ -16,7 +16,7 @@ pub(crate) struct TopicRoute {
     pub(crate) name: Arc<str>,
     pub(crate) topic_id: Bytes,
     pub(crate) partitions: Vec<PartitionRoute>,
-    /// By partition: the brokers that have everything, from which consumers may read too.
+    /// The ISR of each partition. Consumers may read from any of these brokers.
     in_sync: Vec<Vec<u32>>,
     /// The topic's `max.message.bytes`.
     pub(crate) message_bytes_max: usize,
@@ -32,7 +32,7 @@ impl TopicRoute {
     }
 }
 
-/// Where one partition is led.
+/// The leader of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PartitionRoute {
     pub(crate) leader: Option<u32>,
@@ -40,32 +40,32 @@ pub(crate) struct PartitionRoute {
 }
 
 impl PartitionRoute {
-    /// Nothing is known.
+    /// The route of a partition whose leader is unknown.
     pub(crate) const UNKNOWN: Self = Self { leader: None, leader_epoch: -1 };
 }
 
-/// A broker.
+/// A broker's address, rack and state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct BrokerRoute {
     address: Arc<str>,
     rack: String,
-    /// It is gone or about to go: others are asked first.
+    /// The broker is fenced or shutting down, so other brokers are tried first.
     leaving: bool,
 }
 
-/// What is known of the cluster.
+/// A snapshot of the cluster's brokers and of the watched topics.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RoutingTable {
-    /// Wishes up to this one are answered.
+    /// The highest wish version that this table covers.
     pub(super) covers: u64,
     pub(crate) metadata_index: u64,
     pub(super) cluster_id: String,
     brokers: BTreeMap<u32, BrokerRoute>,
     topics: HashMap<Arc<str>, Arc<TopicRoute>>,
     missing: BTreeSet<String>,
-    /// A name that is not here is no topic's.
+    /// The table covers all topics, so a topic that it lacks does not exist.
     pub(super) has_everything: bool,
-    /// Why there is no news at the moment.
+    /// Why the table is currently not being updated.
     pub(super) trouble: Option<String>,
 }
 
@@ -82,24 +82,25 @@ impl RoutingTable {
         self.brokers.get(&broker).map(|broker| &broker.address).filter(|address| !address.is_empty())
     }
 
-    /// All brokers; those that are gone come last.
+    /// Returns all brokers' addresses, with fenced and stopping brokers last.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = &Arc<str>> {
         let staying = self.brokers.values().filter(|broker| !broker.leaving);
         let leaving = self.brokers.values().filter(|broker| broker.leaving);
         staying.chain(leaving).map(|broker| &broker.address).filter(|address| !address.is_empty())
     }
 
-    /// Whether the cluster says that the broker of this address is gone.
+    /// Whether the broker at this address is fenced or shutting down.
     pub(crate) fn is_gone(&self, address: &str) -> bool {
         self.brokers.values().any(|broker| broker.leaving && *broker.address == *address)
     }
 
-    /// How many brokers there are to ask.
+    /// Returns the number of brokers that are neither fenced nor shutting down.
     pub(crate) fn brokers_alive(&self) -> usize {
         self.brokers.values().filter(|broker| !broker.leaving).count()
     }
 
-    /// Whom a consumer in `rack` reads a partition from: the leader, unless an in-sync replica is nearer.
+    /// Returns the broker that a consumer in `rack` reads from: the leader, unless only an in-sync follower is in that
+    /// rack.
     pub(crate) fn reader(&self, topic: &TopicRoute, partition: u32, rack: &str) -> Option<u32> {
         let leader = topic.partition(partition)?.leader?;
         let is_near =
@@ -109,22 +110,22 @@ impl RoutingTable {
         }
         let in_sync = topic.in_sync.get(usize::try_from(partition).ok()?)?;
         let near: Vec<u32> = in_sync.iter().copied().filter(|broker| is_near(*broker)).collect();
-        // Where there are several, partitions are spread over them.
+        // Spread the partitions over the replicas in the rack.
         let chosen = usize::try_from(partition).ok()?.checked_rem(near.len());
         chosen.and_then(|chosen| near.get(chosen).copied()).or(Some(leader))
     }
 
-    /// Whether this knows more of the same cluster.
+    /// Whether this table has newer metadata of the same cluster.
     pub(super) fn is_ahead_of(&self, image: &WatchResponse) -> bool {
         self.cluster_id == image.cluster_id && self.metadata_index > image.metadata_index
     }
 
-    /// Whether this is of a cluster that was at the same addresses before.
+    /// Whether this table describes a different cluster that used the same addresses.
     pub(super) fn is_of_another_cluster(&self, image: &WatchResponse) -> bool {
         !self.cluster_id.is_empty() && self.cluster_id != image.cluster_id
     }
 
-    /// Takes in a message of a watch; with `covers` it is the first one, a whole image.
+    /// Applies a watch response. `covers` is set for the first response, which is a full image.
     pub(crate) fn apply(&mut self, response: WatchResponse, covers: Option<u64>) {
         let before = covers.map(|covers| std::mem::replace(self, Self { covers, ..Self::default() }));
         let same_cluster = before.as_ref().is_some_and(|before| before.cluster_id == response.cluster_id);
@@ -144,7 +145,7 @@ impl RoutingTable {
             let known = before.as_ref().filter(|_| same_cluster).unwrap_or(self).topic(&route.name);
             if let Some(known) = known.filter(|known| known.topic_id == route.topic_id) {
                 keep_newer(&mut route, known);
-                // Whoever compares by identity sees that nothing has changed.
+                // Keep the same `Arc`, so that pointer comparisons show no change.
                 if **known == route {
                     let known = Arc::clone(known);
                     self.topics.insert(Arc::clone(&known.name), known);
@@ -155,7 +156,7 @@ impl RoutingTable {
         }
     }
 
-    /// Takes in what a broker said with a refusal. Whether that was news.
+    /// Applies the leader hint from a rejection. Returns whether the table changed.
     pub(super) fn correct(&mut self, topic_id: &[u8], partition: u32, told: &CurrentLeader) -> bool {
         let Some(topic) = self.topics.values_mut().find(|topic| topic.topic_id == topic_id) else {
             return false;
@@ -164,7 +165,7 @@ impl RoutingTable {
         let leader = u32::try_from(told.leader).ok();
         match topic.partitions.get(index) {
             Some(known) if told.leader_epoch > known.leader_epoch => {}
-            // Nobody led in this epoch when it was told.
+            // The table has this epoch, but no leader for it yet.
             Some(PartitionRoute { leader: None, leader_epoch })
                 if told.leader_epoch == *leader_epoch && leader.is_some() => {}
             _ => return false,
@@ -191,7 +192,7 @@ fn broker(told: BrokerEndpoint) -> (u32, BrokerRoute) {
     (told.broker_id, BrokerRoute { address: told.grpc_address.into(), rack: told.rack, leaving })
 }
 
-/// A broker that is behind must not send anybody back to an earlier leader.
+/// Keeps known leaders with a higher epoch, so that a lagging broker cannot revert them.
 fn keep_newer(route: &mut TopicRoute, known: &TopicRoute) {
     for (new, old) in route.partitions.iter_mut().zip(&known.partitions) {
         if old.leader_epoch > new.leader_epoch {
@@ -201,7 +202,7 @@ fn keep_newer(route: &mut TopicRoute, known: &TopicRoute) {
 }
 
 fn route(topic: TopicRouting) -> TopicRoute {
-    // Numbers beyond the count would be gaps; they get no room by claiming it.
+    // Size the vectors by the entry count, not by partition numbers from the wire. Larger numbers are ignored.
     let mut partitions = vec![PartitionRoute::UNKNOWN; topic.partitions.len()];
     let mut in_sync = vec![Vec::new(); topic.partitions.len()];
     for partition in topic.partitions {
@@ -219,7 +220,7 @@ fn route(topic: TopicRouting) -> TopicRoute {
         topic_id: topic.topic_id,
         partitions,
         in_sync,
-        // A broker that does not say has its say when it sees the batch.
+        // If the broker reports no limit, it enforces its own when it receives the batch.
         message_bytes_max: match topic.max_message_bytes {
             0 => usize::MAX,
             bytes => usize::try_from(bytes).unwrap_or(usize::MAX),
@@ -256,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_replaces_everything_and_news_adds_to_it() {
+    fn image_replaces_table_and_update_extends_it() {
         let mut table = RoutingTable::default();
         let first = WatchResponse {
             missing: vec!["u".to_owned()],
@@ -282,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_is_behind_takes_nothing_back() {
+    fn older_leader_epoch_is_ignored() {
         let mut table = RoutingTable::default();
         table.apply(image(&[], &[topic("t", &[2], 7)]), Some(1));
         table.apply(image(&[], &[topic("t", &[1], 6)]), Some(2));
@@ -292,14 +293,14 @@ mod tests {
         );
         table.apply(image(&[], &[topic("t", &[1], 6)]), None);
         assert_eq!(table.topic("t").unwrap().partition(0).unwrap().leader, Some(2));
-        // A topic that was made anew begins anew.
+        // A recreated topic restarts its epochs.
         let again = TopicRouting { topic_id: vec![1; 16].into(), ..topic("t", &[3], 0) };
         table.apply(image(&[], &[again]), None);
         assert_eq!(table.topic("t").unwrap().partition(0).unwrap().leader, Some(3));
     }
 
     #[test]
-    fn a_refusal_that_names_the_leader_is_news_once() {
+    fn leader_hint_changes_the_table_once() {
         let mut table = RoutingTable::default();
         table.apply(image(&[broker(1, "a:1")], &[topic("t", &[1], 4)]), Some(1));
         let told = |leader, leader_epoch| CurrentLeader { leader, leader_epoch, grpc_address: "b:1".into() };
@@ -312,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_consumer_reads_in_its_rack_where_a_replica_is_in_sync() {
+    fn consumer_reads_from_in_sync_replica_in_its_rack() {
         let mut table = RoutingTable::default();
         let brokers = [broker(1, "a:1"), broker(2, "b:1"), broker(3, "c:1")];
         table.apply(image(&brokers, &[topic("t", &[1, -1], 4)]), Some(1));
@@ -322,7 +323,7 @@ mod tests {
         assert_eq!(reader(&table, "rack-1"), Some(1));
         assert_eq!(reader(&table, "rack-3"), Some(3));
         assert_eq!(reader(&table, "elsewhere"), Some(1));
-        assert_eq!(table.reader(&route, 1, "rack-3"), None, "nobody leads");
+        assert_eq!(table.reader(&route, 1, "the partition has no leader"), None, "nobody leads");
         let gone = BrokerEndpoint { fenced: true, ..broker(3, "c:1") };
         table.apply(image(&[gone], &[]), None);
         assert_eq!(reader(&table, "rack-3"), Some(1));
@@ -331,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claimed_partition_number_gets_no_room() {
+    fn out_of_range_partition_number_is_ignored() {
         let mut routing = topic("t", &[1, 1], 4);
         routing.partitions[1].partition = u32::MAX;
         let route = route(routing);

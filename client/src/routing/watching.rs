@@ -1,5 +1,5 @@
-//! The task that listens for news: one watch at a time, on any broker that answers. When that one goes, the next is asked at
-//! once, and a host that says nothing holds nobody up.
+//! The task that receives routing updates. It keeps one watch open on any reachable broker. When the watch fails, it
+//! immediately tries the next broker, with hedging so that an unresponsive host does not block it.
 
 use super::Wishes;
 use crate::{
@@ -13,27 +13,27 @@ use cairn_proto::v1::{WatchRequest, WatchResponse};
 use std::{convert::Infallible, future::pending, pin::pin, sync::Arc, time::Duration};
 use tonic::{Code, Status, Streaming, transport::Channel};
 
-/// Watches are not opened more often than this, however many refreshes are asked for.
+/// Minimum interval between opening watches, regardless of how many refreshes are requested.
 const REOPEN_INTERVAL: Duration = Duration::from_millis(20);
-/// And not more often than this where nobody waits for a topic, but what this one told is doubted.
+/// Minimum interval when the table only seems stale and no caller is waiting for a topic.
 const DOUBT_INTERVAL: Duration = Duration::from_millis(200);
-/// A watch that told nothing for so long, or up to twice as long, gives way to another one, at another broker if one answers. That costs an image of the
-/// wanted topics, also while nothing happens.
+/// A watch that is silent for this long (randomized up to twice as long) is replaced, on another broker if possible.
+/// Each replacement costs an image of the watched topics, even in an idle cluster.
 const SILENCE_MIN: Duration = Duration::from_secs(60);
 
-/// A broker that tells news.
+/// An open watch on one broker.
 struct Watch {
     address: String,
     stream: Streaming<WatchResponse>,
     _channel: Arc<Channel>,
-    /// The wishes that it answered.
+    /// The wish version that the watch covers.
     version: u64,
-    /// It tells of all topics.
+    /// The watch covers all topics.
     everything: bool,
 }
 
 impl Watch {
-    /// The next news, or why there is none any more.
+    /// Returns the next update, or the reason why the watch ended.
     async fn next(&mut self) -> Result<WatchResponse, String> {
         match self.stream.message().await {
             Ok(Some(news)) => Ok(news),
@@ -43,7 +43,7 @@ impl Watch {
     }
 }
 
-/// Listens until the client is closed.
+/// Receives routing updates until the client is closed.
 pub(crate) async fn run(core: Arc<Core>) {
     let stop = core.stop.clone();
     tokio::select! {
@@ -65,17 +65,17 @@ async fn listen(core: &Core) {
                 backoff.reset();
             }
             Err(trouble) => {
-                tracing::debug!(%trouble, "no broker tells who leads");
+                tracing::debug!(%trouble, "cannot open a metadata watch on any broker");
                 core.routing.publish(|table| table.trouble = Some(trouble));
                 follow_for(core, &mut watch, backoff.wait(rand::random())).await;
                 continue;
             }
         }
         let doubts_after = tokio::time::Instant::from_std(clock::now()) + DOUBT_INTERVAL;
-        // Every wish within this is answered by one more watch.
+        // One new watch covers all wishes that arrive during this interval.
         follow_for(core, &mut watch, REOPEN_INTERVAL).await;
         let Some(version) = watch.as_ref().map(|watch| watch.version) else { continue };
-        // Not all clients at the same moment: the last news came to all of them together.
+        // Add jitter, because all clients received the last update at the same time.
         let silence = SILENCE_MIN.mul_f64(1.0 + rand::random::<f64>());
         tokio::select! {
             () = follow(core, &mut watch) => {}
@@ -84,7 +84,7 @@ async fn listen(core: &Core) {
     }
 }
 
-/// Takes in news for so long, where there is any.
+/// Applies updates, if any arrive, for `period`.
 async fn follow_for(core: &Core, watch: &mut Option<Watch>, period: Duration) {
     let mut over = pin!(tokio::time::sleep(period));
     tokio::select! {
@@ -93,7 +93,7 @@ async fn follow_for(core: &Core, watch: &mut Option<Watch>, period: Duration) {
     }
 }
 
-/// Takes in news until the watch ends; it is `None` then.
+/// Applies updates until the watch ends, then sets it to `None`.
 async fn follow(core: &Core, watch: &mut Option<Watch>) {
     while let Some(telling) = watch {
         match telling.next().await {
@@ -110,13 +110,13 @@ async fn follow(core: &Core, watch: &mut Option<Watch>) {
     }
 }
 
-/// Opens a watch for all that is wished, and takes in its image. The old one goes on telling meanwhile.
+/// Opens a watch that covers all wishes and applies its image. Keeps following the old watch in the meantime.
 async fn open(core: &Core, old: &mut Option<Watch>) -> Result<Watch, String> {
     let wishes = core.routing.wishes();
     let mut addresses = core.addresses();
     let is_doubted = old.as_ref().is_some_and(|old| wishes.doubted > old.version);
     if is_doubted && let Some(old) = old {
-        // Whoever told what turned out wrong is asked last.
+        // Try the broker that supplied the stale table last.
         let told = addresses.iter().position(|address| *address == old.address);
         let told = told.map(|place| addresses.remove(place));
         addresses.extend(told);
@@ -134,8 +134,8 @@ async fn open(core: &Core, old: &mut Option<Watch>) -> Result<Watch, String> {
     let (watch, image) = opened.map_err(|failures| failures.join("; "))?;
     core.connections.note(&watch.address, true);
     if core.routing.table().is_ahead_of(&image) {
-        // What the old watch told meanwhile would be forgotten: topics, even, whose producers would begin anew.
-        return Err(format!("{} has not heard yet what another broker told", watch.address));
+        // This image would discard updates from the old watch, even whole topics, which would reset their producers.
+        return Err(format!("{} has older metadata than another broker", watch.address));
     }
     core.routing.publish_image(image, watch.version, watch.everything);
     Ok(watch)
@@ -148,7 +148,7 @@ async fn open_at(core: &Core, address: String, wishes: &Wishes) -> Result<(Watch
     let names = wishes.names.iter().cloned().collect();
     let opening = async {
         match ask(core, &channel, names, wishes.seen_index).await {
-            // No names mean all topics.
+            // An empty list means all topics.
             Err(status) if !wishes.everything && names_too_much(&status) => {
                 let told = ask(core, &channel, Vec::new(), wishes.seen_index).await;
                 told.map(|(stream, image)| (stream, image, true))
@@ -163,12 +163,12 @@ async fn open_at(core: &Core, address: String, wishes: &Wishes) -> Result<(Watch
         }
         Ok(Ok((_, None, _))) => Err(format!("{address} ended the watch")),
         Ok(Err(status)) => Err(describe(&address, &status)),
-        Err(_) => Err(format!("{address} did not answer within {timeout:?}")),
+        Err(_) => Err(format!("{address} did not respond within {timeout:?}")),
     }
 }
 
-/// Whether the names are longer or more than the broker takes. For their number it names its setting; the code alone may also come
-/// from one that has too many connections, or waits for its quorum.
+/// Whether the broker rejected the topic list as too large or too long. For too many topics, match the name of the
+/// setting: the status code alone can also mean too many connections, or a broker that is waiting for its quorum.
 fn names_too_much(status: &Status) -> bool {
     status.code() == Code::OutOfRange || status.message().contains("watch-topics-max")
 }

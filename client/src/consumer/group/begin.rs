@@ -1,5 +1,5 @@
-//! Where a member begins in partitions that it was given: where the group stopped, or where the reset says. Tried until it is
-//! known, or the partitions are somebody else's again.
+//! Finds the start position of newly assigned partitions: the committed offset, or else the offset reset policy.
+//! Retries until the position is known or the partition is revoked.
 
 use super::{
     Inbound, Ready, Shared,
@@ -40,7 +40,7 @@ async fn until_known(shared: &Shared, topic: Arc<str>, mut added: Added) {
         match attempt(shared, &topic, &mut added).await {
             Ok(ready) if ready.is_empty() => {}
             Ok(ready) => shared.push(Inbound::Assigned(ready)),
-            Err(error) => tracing::debug!(%topic, "where to begin is not known yet: {error}"),
+            Err(error) => tracing::debug!(%topic, "cannot determine the start offset yet: {error}"),
         }
         if added.is_empty() {
             return;
@@ -50,13 +50,14 @@ async fn until_known(shared: &Shared, topic: Arc<str>, mut added: Added) {
     }
 }
 
-/// Takes out of `added` what can begin: the others may be without a leader for long.
+/// Removes and returns the partitions in `added` whose start position is known. They do not wait for the others, which
+/// may be leaderless for a long time.
 async fn attempt(shared: &Shared, topic: &Arc<str>, added: &mut Added) -> Result<Vec<Ready>, ConsumeError> {
     let core = shared.core();
     let committed = committed(shared, topic, added).await?;
     let route = core.route(topic).await.map_err(|error| no_route(topic, error))?;
     if added.iter().any(|(place, _)| place.topic_id != route.topic_id) {
-        return Err(ConsumeError::Unreachable("the topic is another one by now".to_owned()));
+        return Err(ConsumeError::Unreachable("the topic was deleted and recreated".to_owned()));
     }
     let bounds = |(place, _): &(Place, Stay)| {
         [OffsetAt::Earliest, OffsetAt::Latest].map(|at| (place.partition.partition, at))
@@ -68,7 +69,7 @@ async fn attempt(shared: &Shared, topic: &Arc<str>, added: &mut Added) -> Result
         let (start, end) = match (answers.next(), answers.next()) {
             (Some(Ok(start)), Some(Ok(end))) => (start.offset.unwrap_or(0), end.offset.unwrap_or(0)),
             unanswered => {
-                tracing::debug!(partition = %place.partition, ?unanswered, "where to begin is not known yet");
+                tracing::debug!(partition = %place.partition, ?unanswered, "cannot determine the start offset yet");
                 return true;
             }
         };
@@ -77,7 +78,7 @@ async fn attempt(shared: &Shared, topic: &Arc<str>, added: &mut Added) -> Result
         let position = known.unwrap_or(match shared.options.reset {
             OffsetReset::Earliest => Position { offset: start, last_epoch: -1 },
             OffsetReset::Latest => Position { offset: end, last_epoch: -1 },
-            // The application has to say it.
+            // The application must seek.
             OffsetReset::None => Position::NOWHERE,
         });
         ready.push(Ready {
@@ -92,7 +93,7 @@ async fn attempt(shared: &Shared, topic: &Arc<str>, added: &mut Added) -> Result
     Ok(ready)
 }
 
-/// What the group has committed, by partition.
+/// Fetches the group's committed positions, by partition.
 async fn committed(
     shared: &Shared,
     topic: &Arc<str>,

@@ -1,5 +1,6 @@
-//! Commits, one after the other, by one task: whatever was asked for meanwhile goes together, in as many requests as that
-//! takes. A commit that a restarting broker did not answer is repeated until the request timeout.
+//! The commit task. It sends commits in order, merging those that queued up in the meantime and splitting them into as
+//! many requests as needed. A commit that gets no response, as during a broker restart, is retried until the request
+//! timeout.
 
 use super::{
     Shared,
@@ -19,22 +20,23 @@ use tokio::sync::{
     oneshot::{self, error::TryRecvError},
 };
 
-/// What one request commits: a coordinator refuses more than `offset-queries-max`, and writes all of a request as one batch.
+/// Maximum offsets per request. A coordinator rejects more than `offset-queries-max`, and writes each request as one
+/// batch.
 const OFFSETS_AT_ONCE: usize = 1000;
 
-/// Where each partition is read on, and in which stay of it that is so.
+/// The position to commit for each partition, with the assignment in which it was reached.
 pub(super) type Offsets = BTreeMap<Place, (Stay, Position)>;
 
-/// A commit that is wanted.
+/// A commit request, queued for the commit task.
 #[derive(Debug)]
 pub(super) struct Wanted {
     offsets: Offsets,
     answer: oneshot::Sender<Result<(), GroupError>>,
 }
 
-/// A commit on its way. It goes on when this is dropped.
+/// A pending offset commit. Await it to get the result. Dropping it does not cancel the commit.
 #[derive(Debug)]
-#[must_use = "a commit goes on by itself; await it to know what became of it, or drop it"]
+#[must_use = "the commit runs in the background; await it to get the result, or drop it"]
 pub struct Commit {
     answer: oneshot::Receiver<Result<(), GroupError>>,
 }
@@ -42,12 +44,12 @@ pub struct Commit {
 impl Commit {
     pub(super) fn new(wanted: &mpsc::UnboundedSender<Wanted>, offsets: Offsets) -> Self {
         let (answer, answered) = oneshot::channel();
-        // A task that is gone has dropped its end, which says it all.
+        // If the task has ended, the sender is dropped and the commit resolves to `Closed`.
         let _ = wanted.send(Wanted { offsets, answer });
         Self { answer: answered }
     }
 
-    /// What became of it, if that is known by now. It must not be asked for again then.
+    /// Returns the result if it is available. Must not be called again after it has returned one.
     pub(super) fn outcome(&mut self) -> Option<Result<(), GroupError>> {
         match self.answer.try_recv() {
             Ok(outcome) => Some(outcome),
@@ -65,7 +67,7 @@ impl Future for Commit {
     }
 }
 
-/// Runs until nobody can want a commit any more; what was wanted until then is still sent.
+/// Runs until all senders are dropped and the queued commits have been sent.
 pub(super) async fn run(shared: Arc<Shared>, mut wanted: mpsc::UnboundedReceiver<Wanted>) {
     let mut number = 0;
     let interval = shared.options.auto_commit.unwrap_or(clock::FOR_EVER);
@@ -77,7 +79,8 @@ pub(super) async fn run(shared: Arc<Shared>, mut wanted: mpsc::UnboundedReceiver
             () = shared.core().stop.cancelled() => return,
             first = wanted.recv() => first,
             _ = ticks.tick() => {
-                // The application looks at it, because only it knows what it has handled.
+                // The application's next poll starts the commit, because only then is it known which records are
+                // processed.
                 shared.commit_is_due.store(true, Ordering::Relaxed);
                 shared.wake();
                 continue;
@@ -110,12 +113,12 @@ async fn commit(shared: &Shared, together: Vec<Wanted>, number: &mut u64) {
                 partitions => Err(GroupError::NotAssigned { partitions }),
             },
         };
-        // Nobody has to wait for it.
+        // The caller may have dropped the `Commit`.
         let _ = answer.send(result);
     }
 }
 
-/// The partitions that were refused.
+/// Commits all offsets and returns the rejected partitions.
 async fn send_all(
     shared: &Shared,
     offsets: &Offsets,
@@ -130,7 +133,7 @@ async fn send_all(
     Ok(refused)
 }
 
-/// One request; the partitions that were refused.
+/// Sends one request and returns the rejected partitions.
 async fn send(
     shared: &Shared,
     offsets: &[(&Place, &(Stay, Position))],
@@ -147,7 +150,8 @@ async fn send(
     };
     let (request, earlier) = {
         let membership = &shared.state.lock().membership;
-        // The member may have been expelled and have joined again since: what it read before would take the group back.
+        // The member may have been removed and have rejoined. Committing positions from before that would rewind the
+        // group.
         let (ours, earlier): (Vec<_>, Vec<_>) =
             offsets.iter().copied().partition(|(place, (stay, _))| membership.may_commit(place, *stay));
         let request = CommitOffsetsRequest {
@@ -166,7 +170,7 @@ async fn send(
     let answer: Result<CommitOffsetsResponse, GroupError> = shared
         .coordinator
         .ask(give_up, |mut client| {
-            // Each attempt has a number of its own: one that comes late does not overtake the next.
+            // Number each attempt, so that a delayed one cannot overwrite a later one.
             *number += 1;
             let request = CommitOffsetsRequest { commit_number: *number, ..request.clone() };
             async move { client.commit_offsets(request).await }
@@ -177,7 +181,7 @@ async fn send(
             let name = |one: RefusedOffset| format!("{}/{}", one.topic, one.partition);
             Ok(earlier.chain(answer.refused.into_iter().map(name)).collect())
         }
-        // The membership is over: everything belongs to somebody else by now.
+        // The membership has ended, so all partitions now belong to other members.
         Err(GroupError::Refused { code: "UNKNOWN_MEMBER" | "STALE_MEMBER_EPOCH", .. }) => {
             Ok(offsets.iter().map(|(place, _)| place.partition.to_string()).collect())
         }

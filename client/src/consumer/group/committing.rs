@@ -1,4 +1,4 @@
-//! What a member has handed out, and its commits of that, asked for or by itself.
+//! Manual and automatic commits of a group consumer's positions.
 
 use super::{
     GroupConsumer,
@@ -9,10 +9,10 @@ use crate::{GroupError, consumer::position::Position};
 use std::sync::atomic::Ordering;
 
 impl GroupConsumer {
-    /// Commits by itself what the application has come back from.
+    /// Starts an automatic commit of the processed records if one is due.
     pub(super) fn commit_if_due(&mut self) {
         let is_due = self.shared.commit_is_due.load(Ordering::Relaxed);
-        // While one is under way the next is not due: it will have more to say later.
+        // Do not start a commit while one is in flight. The next one covers the additional records.
         if self.shared.options.auto_commit.is_none() || !is_due || self.committing.is_some() {
             return;
         }
@@ -24,7 +24,8 @@ impl GroupConsumer {
         }
     }
 
-    /// Looks what became of the last commit by itself. What is not known to be committed is committed again.
+    /// Collects the result of the last automatic commit. Offsets that are not known to be committed are committed
+    /// again.
     pub(super) fn note_committed(&mut self) {
         let Some((_, commit)) = &mut self.committing else { return };
         let Some(outcome) = commit.outcome() else { return };
@@ -36,7 +37,7 @@ impl GroupConsumer {
             }
             Err(error) => {
                 let group = &self.shared.coordinator.group;
-                tracing::warn!(group, "an automatic commit failed: {error}");
+                tracing::warn!(group, "automatic commit failed: {error}");
             }
         }
     }
@@ -55,20 +56,22 @@ impl GroupConsumer {
         self.installed.iter().filter_map(position).collect()
     }
 
-    /// Commits everything that was handed out, at once: it goes on if the result is not awaited. What it says is durable when
-    /// it resolves.
+    /// Commits the positions after all records returned so far.
     ///
-    /// When the group has gone on without this member meanwhile, it is refused as [`GroupError::NotAssigned`], also if the member has
-    /// its partitions again: others may have read on. The next event tells. After any other error some of it may be committed, and it
-    /// can be committed again.
+    /// The commit starts immediately and continues even if the result is not awaited. The offsets are durable once it
+    /// resolves successfully.
+    ///
+    /// If the member was removed from the group in the meantime, the commit fails with [`GroupError::NotAssigned`].
+    /// This applies even if it has regained its partitions, because other members may have read further. The next event
+    /// reports the loss. After any other error, some offsets may have been committed, and the commit can be retried.
     pub fn commit(&self) -> Commit {
         Commit::new(&self.wanted, self.positions())
     }
 
-    /// Commits these offsets, each the next one to read of a partition that is assigned.
+    /// Commits the given offsets. Each entry is a topic, an assigned partition and the next offset to read.
     ///
     /// # Errors
-    /// One of them is not assigned; nothing is committed.
+    /// Fails without committing anything if one of the partitions is not assigned.
     pub fn commit_offsets<'a>(
         &self,
         offsets: impl IntoIterator<Item = (&'a str, u32, i64)>,

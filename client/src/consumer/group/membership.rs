@@ -1,7 +1,9 @@
-//! What a member of a group may read, and what it has to say about that. Pure: answers and times in, changes out.
+//! A group member's state machine: which partitions it may read and which epoch it confirms. Does no I/O; it takes
+//! responses and times, and returns assignment changes.
 //!
-//! What always holds: an epoch is confirmed only once nothing is read any more that it took away; and the session counts from
-//! the moment when an answered heartbeat was *sent*, so that it never ends later here than at the coordinator.
+//! Invariants: the member confirms an epoch only after it has stopped reading the partitions that the epoch revoked.
+//! The session timeout runs from when the last acknowledged heartbeat was *sent*, so the session never expires later
+//! here than at the coordinator.
 
 use super::GroupPartition;
 use bytes::Bytes;
@@ -10,40 +12,41 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// A partition of one topic, not of another one that has its name later.
+/// A partition with its topic id, which distinguishes it from a recreated topic of the same name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place {
     pub(super) partition: GroupPartition,
     pub(super) topic_id: Bytes,
 }
 
-/// Names one stay of a partition with this member: what belongs to an earlier one is not for it.
+/// Identifies one continuous assignment of a partition to this member, so that results from an earlier one can be
+/// ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stay {
     life: u64,
     epoch: i32,
 }
 
-/// What an answer changes.
+/// The assignment change that a heartbeat response causes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Change {
     pub(super) added: Vec<(Place, Stay)>,
     pub(super) revoked: Vec<Place>,
-    /// What is confirmed when they are given up.
+    /// The epoch to confirm once the revoked partitions are released.
     pub(super) epoch: Option<Stay>,
 }
 
-/// See the top of the file.
+/// The member's id, epochs, assignment and session.
 #[derive(Debug)]
 pub(super) struct Membership {
     member_id: String,
-    /// Counts member ids.
+    /// The incarnation, which increases with each new member id.
     life: u64,
     confirmed: i32,
     known: i32,
     held: BTreeMap<Place, Stay>,
     session: Duration,
-    /// When the last heartbeat was sent that was answered.
+    /// When the last acknowledged heartbeat was sent.
     heard: Option<Instant>,
 }
 
@@ -56,33 +59,33 @@ impl Membership {
         &self.member_id
     }
 
-    /// The epoch that was carried out, and the latest one.
+    /// Returns the confirmed epoch and the latest known epoch.
     pub(super) fn epochs(&self) -> (i32, i32) {
         (self.confirmed, self.known)
     }
 
-    /// Whether the coordinator cannot have given anything to somebody else yet.
+    /// Whether the session is still valid, so that the coordinator cannot have reassigned this member's partitions.
     pub(super) fn is_alive(&self, now: Instant) -> bool {
         self.heard.is_some_and(|heard| now.saturating_duration_since(heard) < self.session)
     }
 
-    /// Whether this is still the same stay of a partition.
+    /// Whether the member still holds the partition under the same assignment.
     pub(super) fn holds(&self, place: &Place, stay: Stay) -> bool {
         self.held.get(place) == Some(&stay)
     }
 
-    /// Whether nobody else can have read on, and committed that, since what was read in this stay. That is so for a partition that was
-    /// taken away, too, until it is given up; from then on the coordinator refuses it.
+    /// Whether positions from this assignment are safe to commit: no other member can have read further and committed.
+    /// This includes a revoked partition until it is released. After that, the coordinator rejects the commit.
     pub(super) fn may_commit(&self, place: &Place, stay: Stay) -> bool {
         self.goes_on(stay) && self.held.get(place).is_none_or(|held| *held == stay)
     }
 
-    /// Whether the membership in which this stay began is not over.
+    /// Whether this assignment belongs to the current incarnation of the member.
     pub(super) fn goes_on(&self, stay: Stay) -> bool {
         stay.life == self.life
     }
 
-    /// A heartbeat that was sent then is answered: nothing new, or a new epoch with everything that is to be read.
+    /// Handles the response to a heartbeat sent at `sent`. `news` holds the new epoch and its full assignment, if any.
     pub(super) fn answered(&mut self, sent: Instant, news: Option<(i32, Vec<Place>)>) -> Change {
         self.heard = Some(self.heard.map_or(sent, |heard| heard.max(sent)));
         let Some((epoch, share)) = news.filter(|(epoch, _)| *epoch > self.known) else {
@@ -111,14 +114,14 @@ impl Membership {
         change
     }
 
-    /// What an epoch took away is not read any more; nothing, if that epoch is of an earlier life.
+    /// Confirms an epoch after its revoked partitions were released. Ignores an outdated epoch or incarnation.
     pub(super) fn released(&mut self, stay: Stay) {
         if stay == (Stay { life: self.life, epoch: self.known }) {
             self.confirmed = self.known;
         }
     }
 
-    /// The group does not know this member any more: it begins anew. Everything that it had.
+    /// Starts a new incarnation after the group has removed this member. Returns all partitions that it held.
     pub(super) fn lost(&mut self, member_id: String) -> Vec<Place> {
         (self.member_id, self.heard) = (member_id, None);
         self.life += 1;
@@ -141,33 +144,36 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_is_confirmed_once_everything_is_given_up() {
+    fn epoch_is_confirmed_after_revoked_partitions_are_released() {
         let (start, second) = (crate::clock::now(), Duration::from_secs(1));
         let mut membership = Membership::new("m".into(), 10 * second);
         assert!(!membership.is_alive(start), "it has not joined");
         let change = membership.answered(start, Some((2, places(&[0, 1]))));
         assert_eq!((change.added.len(), change.revoked), (2, vec![]));
-        assert_eq!(membership.epochs(), (2, 2), "there was nothing to give up");
+        assert_eq!(membership.epochs(), (2, 2), "nothing was revoked");
         let stay = change.added[0].1;
         let change = membership.answered(start + second, Some((3, places(&[0, 2]))));
         assert_eq!(change.revoked, places(&[1]));
         assert_eq!(change.added.len(), 1);
-        assert!(membership.holds(&place(0), stay), "what is kept is the same stay");
+        assert!(membership.holds(&place(0), stay), "a retained partition keeps its assignment");
         assert_eq!(membership.epochs(), (2, 3));
-        assert!(membership.may_commit(&place(1), stay), "the last moment to commit");
-        // The answer comes again, and nothing changes.
+        assert!(
+            membership.may_commit(&place(1), stay),
+            "a revoked partition can be committed until it is released"
+        );
+        // A duplicate response changes nothing.
         assert_eq!(membership.answered(start + second, Some((3, places(&[0, 2])))), Change::default());
         membership.released(stay);
         assert_eq!(membership.epochs(), (2, 3), "that was an earlier epoch");
         membership.released(change.epoch.unwrap());
         assert_eq!(membership.epochs(), (3, 3));
         let again = membership.answered(start + second, Some((4, places(&[0, 1, 2]))));
-        assert!(!membership.holds(&place(1), stay) && again.added.len() == 1, "another stay");
+        assert!(!membership.holds(&place(1), stay) && again.added.len() == 1, "a new assignment");
         assert!(!membership.may_commit(&place(1), stay) && membership.may_commit(&place(0), stay));
     }
 
     #[test]
-    fn a_session_counts_from_when_the_heartbeat_was_sent() {
+    fn session_timeout_runs_from_heartbeat_send_time() {
         let (start, second) = (crate::clock::now(), Duration::from_secs(1));
         let mut membership = Membership::new("m".into(), 10 * second);
         let stay = membership.answered(start, Some((2, places(&[0])))).added[0].1;
@@ -178,6 +184,6 @@ mod tests {
         assert_eq!((lost, membership.epochs()), (places(&[0]), (0, 0)));
         assert!(!membership.is_alive(start + 8 * second));
         membership.answered(start + 9 * second, Some((2, places(&[0]))));
-        assert!(!membership.may_commit(&place(0), stay), "others had it meanwhile");
+        assert!(!membership.may_commit(&place(0), stay), "other members held it in between");
     }
 }

@@ -1,16 +1,18 @@
-//! Reads topics together with the other members of a group: the coordinator says which partitions, and remembers how far they
-//! are read.
+//! The group consumer. The coordinator assigns partitions to the members and stores their committed offsets.
 //!
 //! ```text
-//! session: heartbeats ◄──► coordinator        commits: one after the other ──► coordinator
+//! session: heartbeats ◄──► coordinator        commits: sent one at a time  ──► coordinator
 //!    │ assigned, revoked, lost                    ▲ offsets
 //!    ▼                                            │
-//! next_record / next_event / Stream ──────────────┘   gives up what was revoked when the application comes back
+//! next_record / next_event / Stream ──────────────┘   releases revoked partitions at the application's next poll
 //! ```
 //!
-//! What always holds: a record is handed out only while no other member can have its partition; a partition is given up only
-//! when the application has come back from everything that it was handed of it; what is committed by itself was handed out
-//! before, and the application has come back from it; what was read before a partition was somebody else's is never committed.
+//! A record counts as processed once the application polls again after receiving it. Invariants:
+//!
+//! * A record is returned only while no other member can own its partition.
+//! * A partition is released only after all records returned from it are processed.
+//! * Automatic commits cover only processed records.
+//! * A position from before another member owned the partition is never committed.
 
 mod begin;
 mod builder;
@@ -40,15 +42,15 @@ use std::{
 };
 use tokio::sync::mpsc;
 
-/// How long `close` waits for the coordinator to hear of it.
+/// How long `close` waits for the coordinator to acknowledge that the member left.
 const LEAVE_WITHIN: Duration = Duration::from_secs(5);
 
-/// A partition that the group has given to this consumer.
+/// A partition that the group has assigned to this consumer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GroupPartition {
-    /// The topic's name.
+    /// The topic name.
     pub topic: Arc<str>,
-    /// The partition.
+    /// The partition number.
     pub partition: u32,
 }
 
@@ -58,29 +60,34 @@ impl fmt::Display for GroupPartition {
     }
 }
 
-/// What comes to a consumer of a group.
+/// A record or an assignment change, as returned by [`GroupConsumer::next_event`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupEvent {
-    /// A record.
+    /// A record from an assigned partition.
     Record(ConsumedRecord),
-    /// These partitions are read as well from now on.
+    /// These partitions were added to the assignment.
     Assigned(Vec<GroupPartition>),
-    /// These partitions go to other members, who read on from what is committed. They are given up when the application asks
-    /// for the next event: until then it can finish and commit. A commit that is under way by then is waited for.
+    /// These partitions are moving to other members, which resume from the committed offsets.
+    ///
+    /// The consumer releases them when the application requests the next event. Until then, the application can finish
+    /// its work and commit. The consumer waits for commits in flight before it releases the partitions.
     Revoked(Vec<GroupPartition>),
-    /// These partitions are other members' already: nothing was heard of this one for too long. What was not committed is
-    /// read again by them. This one joins again now that it has come back.
+    /// These partitions already belong to other members, because this member timed out. The new owners read the
+    /// uncommitted records again. This member now rejoins the group.
     Lost(Vec<GroupPartition>),
 }
 
-/// A stream of the records of the partitions that the group gives to this member. It ends only when the client is closed.
+/// A stream of records from the partitions that the group assigns to this member. It ends only when the client is
+/// closed.
 ///
-/// An `Err` of one partition stops that partition, as with a [`Consumer`]; a [`ConsumeError::Group`] ends the membership.
+/// An error in one partition stops that partition, as with a [`Consumer`]. A [`ConsumeError::Group`] ends the
+/// membership.
 ///
-/// As with a [`Consumer`], whoever polls only once may get nothing although there is more.
+/// As with a [`Consumer`], a single poll can return `Pending` even though records are buffered.
 ///
-/// Records come at least once: what was handed out and not committed when a member ends is handed out again to another.
-/// Dropping it ends the membership without a wait and without a commit: [`close`](Self::close) does it in order.
+/// Delivery is at least once: when a member stops, another member receives the records that it had not committed.
+/// Dropping the consumer ends the membership without waiting or committing. Use [`close`](Self::close) for a clean
+/// shutdown.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -91,7 +98,7 @@ pub enum GroupEvent {
 /// while let Some(event) = consumer.next_event().await {
 ///     match event? {
 ///         GroupEvent::Record(record) => println!("{:?}", record.value),
-///         // They go to somebody else when the next event is asked for: the last moment to commit.
+///         // Last chance to commit: the next call to `next_event` releases the partitions.
 ///         GroupEvent::Revoked(_) => consumer.commit().await?,
 ///         GroupEvent::Assigned(_) | GroupEvent::Lost(_) => {}
 ///     }
@@ -105,11 +112,11 @@ pub struct GroupConsumer {
     shared: Arc<Shared>,
     wanted: mpsc::UnboundedSender<Wanted>,
     installed: BTreeMap<Place, Stay>,
-    /// The application was told, and has not come back yet.
+    /// Partitions reported as revoked, to be released at the application's next poll.
     revoking: Option<(Vec<Place>, Stay)>,
-    /// What is known to be committed: by itself, or before this member had it.
+    /// Offsets known to be committed, either automatically or before the partition was assigned to this member.
     committed: Offsets,
-    /// A commit by itself that has no answer yet.
+    /// The automatic commit in flight.
     committing: Option<(Offsets, Commit)>,
     pauses: Pauses,
     failed: bool,
@@ -137,13 +144,14 @@ impl GroupConsumer {
         }
     }
 
-    /// The next record; `None` once the client is closed. Cancel-safe. Partitions come and go meanwhile; to hear of that, use
-    /// [`next_event`](Self::next_event).
+    /// Returns the next record, or `None` once the client is closed. Cancel-safe.
+    ///
+    /// Assignment changes are applied silently. Use [`next_event`](Self::next_event) to observe them.
     pub async fn next_record(&mut self) -> Option<Result<ConsumedRecord, ConsumeError>> {
         poll_fn(|context| self.poll_record(context)).await
     }
 
-    /// The next record or change of the assignment; `None` once the client is closed. Cancel-safe.
+    /// Returns the next record or assignment change, or `None` once the client is closed. Cancel-safe.
     pub async fn next_event(&mut self) -> Option<Result<GroupEvent, ConsumeError>> {
         poll_fn(|context| self.poll_event(context)).await
     }
@@ -163,7 +171,7 @@ impl GroupConsumer {
         }
     }
 
-    /// Whoever calls this has come back from everything that was handed out before.
+    /// Polls for the next event. Calling this marks all previously returned records as processed.
     fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<GroupEvent, ConsumeError>>> {
         self.note_committed();
         self.give_up_revoked();
@@ -206,7 +214,7 @@ impl GroupConsumer {
             };
             if !may_read {
                 let mut state = self.consumer.shared.state.lock();
-                // It is closed under this lock, and whoever waits here is woken.
+                // Closing takes this lock and wakes the stored waker, so the wakeup cannot be missed.
                 if !self.consumer.shared.is_closed() {
                     state.waker = Some(context.waker().clone());
                     return Poll::Pending;
@@ -222,7 +230,7 @@ impl GroupConsumer {
     fn take(&mut self, inbound: Inbound) -> Option<Result<GroupEvent, ConsumeError>> {
         match inbound {
             Inbound::Assigned(ready) => self.assigned(ready),
-            // The group did not wait for so long: there is nothing to finish any more.
+            // The group has already removed this member, so it is too late to commit.
             Inbound::Revoked(places, epoch) if !self.shared.state.lock().membership.goes_on(epoch) => {
                 self.take(Inbound::Lost(places))
             }
@@ -230,12 +238,12 @@ impl GroupConsumer {
                 let ours: Vec<Place> =
                     places.into_iter().filter(|place| self.installed.contains_key(place)).collect();
                 for place in &ours {
-                    // Nothing more of it is handed out; where it stands stays known for the commit.
+                    // Stop returning its records, but keep its position for the commit.
                     let _ = self.consumer.pause(&place.partition.topic, place.partition.partition);
                 }
                 let told = named(&ours);
                 if told.is_empty() {
-                    // It never began: there is nobody to wait for.
+                    // The application never saw these partitions, so there is nothing to wait for.
                     self.confirm(Offsets::new(), epoch);
                     return None;
                 }
@@ -277,8 +285,8 @@ impl GroupConsumer {
                 let error = ConsumeError::NoCommittedOffset { topic: topic.to_string(), partition };
                 self.consumer.refuse(&topic, partition, error);
             } else if is_committed {
-                // It is not committed again before it moves. Where nothing is, the beginning is: whoever comes next
-                // begins there too.
+                // Skip commits until the position moves. A partition without a committed offset does get its start
+                // position committed, so that the next owner starts there too.
                 self.committed.insert(place.clone(), (stay, position));
             }
             told.push(place.partition.clone());
@@ -293,7 +301,7 @@ impl GroupConsumer {
         self.installed.remove(place).zip(position)
     }
 
-    /// The application has come back: what was revoked is given up.
+    /// Releases the revoked partitions, now that the application has polled again.
     fn give_up_revoked(&mut self) {
         let Some((places, epoch)) = self.revoking.take() else { return };
         let mut offsets = Offsets::new();
@@ -313,11 +321,13 @@ impl GroupConsumer {
         self.shared.changed.notify_one();
     }
 
-    /// Ends the membership: commits what was handed out (unless commits are manual), waits for commits that are under way, and
-    /// leaves the group, so that the others take over at once; the place of a static member is kept for the session timeout.
+    /// Leaves the group cleanly.
+    ///
+    /// Commits the returned records (unless commits are manual), waits for commits in flight, and leaves the group so
+    /// that the other members take over immediately. A static member keeps its assignment until the session timeout.
     ///
     /// # Errors
-    /// The commit failed; the membership has ended all the same.
+    /// Fails if the commit fails. The membership ends regardless.
     pub async fn close(mut self) -> Result<(), GroupError> {
         self.note_committed();
         let offsets = match self.shared.options.auto_commit {
@@ -325,69 +335,72 @@ impl GroupConsumer {
             _ => Offsets::new(),
         };
         let has_some = !offsets.is_empty();
-        // Without any, too: commits are answered in their order, and the application's own may be under way.
+        // Queue the commit even if it is empty: commits complete in order, so this waits for the application's own.
         let outcome = Commit::new(&self.wanted, offsets).await;
         let committed = if has_some { outcome } else { Ok(()) };
         let shared = Arc::clone(&self.shared);
-        // The connections stay until the coordinator has heard of it.
+        // Keep the connections open until the coordinator has received the leave request.
         let _client = Arc::clone(&self.consumer._client);
         let leaves = shared.options.instance_id.is_none() && !self.failed;
         drop(self);
         if leaves {
-            // Nobody to tell, or too late to: the session ends by itself.
+            // If the coordinator is unreachable or too slow, the session expires instead.
             let _ = tokio::time::timeout(LEAVE_WITHIN, shared.left.notified()).await;
         }
         committed
     }
 
-    /// Goes on elsewhere in one partition; nothing of the old place is given out afterwards.
+    /// Moves the position in one partition. Records buffered from the old position are discarded.
     ///
     /// # Errors
-    /// The partition is not assigned, or no broker could say where that is.
+    /// Fails if the partition is not assigned or the offset lookup fails.
     pub async fn seek(&mut self, topic: &str, partition: u32, at: StartAt) -> Result<(), ConsumeError> {
         let index = self.consumer.assigned(topic, partition)?;
         let places = resolve(&self.consumer.shared.core, topic, &[partition], at).await?;
-        // Not in a topic that was made anew: the group gives its partitions anew, too.
+        // Unlike `Consumer::seek`, do not switch to a recreated topic: the group assigns its partitions separately.
         places.first().into_iter().for_each(|place| self.consumer.go_on(index, *place));
         Ok(())
     }
 
-    /// Gives out nothing of this partition until [`resume`](Self::resume), or until the group gives it to somebody else.
+    /// Stops returning records from this partition until [`resume`](Self::resume) is called or the partition is
+    /// revoked.
     ///
     /// # Errors
-    /// The partition is not assigned.
+    /// Fails if the partition is not assigned.
     pub fn pause(&mut self, topic: &str, partition: u32) -> Result<(), ConsumeError> {
         self.consumer.pause(topic, partition)
     }
 
-    /// Ends a [`pause`](Self::pause).
+    /// Resumes a partition after [`pause`](Self::pause).
     ///
     /// # Errors
-    /// The partition is not assigned.
+    /// Fails if the partition is not assigned.
     pub fn resume(&mut self, topic: &str, partition: u32) -> Result<(), ConsumeError> {
         let is_revoked =
             |place: &Place| *place.partition.topic == *topic && place.partition.partition == partition;
         if self.revoking.iter().flat_map(|(places, _)| places).any(is_revoked) {
-            let text = format!("{topic}/{partition} is not assigned to this consumer any more");
+            let text = format!("{topic}/{partition} is no longer assigned to this consumer");
             return Err(ConsumeError::InvalidOptions(text));
         }
         self.consumer.resume(topic, partition)
     }
 
-    /// The offset of the next record to be given out; `None` for a partition that is not assigned, and for one that waits for a
-    /// [`seek`](Self::seek) because nothing is committed ([`OffsetReset::None`](crate::OffsetReset::None)).
+    /// Returns the offset of the next record to be returned.
+    ///
+    /// Returns `None` if the partition is not assigned, or if it has no committed offset and is waiting for a
+    /// [`seek`](Self::seek) ([`OffsetReset::None`](crate::OffsetReset::None)).
     #[must_use]
     pub fn position(&self, topic: &str, partition: u32) -> Option<i64> {
         self.consumer.position(topic, partition)
     }
 
-    /// The end of what can be read, as last heard of. `None` for a partition that is not assigned.
+    /// Returns the last known high watermark, or `None` if the partition is not assigned.
     #[must_use]
     pub fn high_watermark(&self, topic: &str, partition: u32) -> Option<i64> {
         self.consumer.high_watermark(topic, partition)
     }
 
-    /// All partitions that are read now.
+    /// Returns the currently assigned partitions.
     #[must_use]
     pub fn assignment(&self) -> Vec<GroupPartition> {
         named(self.installed.keys())

@@ -1,5 +1,5 @@
-//! The task of a member: one heartbeat after the other, each of which waits at the coordinator for news. What it hears goes to the
-//! application, which does it when it comes for the next record; then the next heartbeat says so.
+//! A group member's heartbeat task. Each heartbeat long-polls the coordinator for assignment changes. The consumer
+//! applies a change at the application's next poll, and the following heartbeat confirms it.
 
 use super::{
     GroupConsumer, Inbound, Options, Shared, begin, commits,
@@ -24,15 +24,15 @@ use std::{
 };
 use tokio::{sync::mpsc, task::JoinHandle};
 
-/// A heartbeat waits at the coordinator for this part of the session.
+/// A heartbeat waits at the coordinator for the session timeout divided by this number.
 const WAITS_OF_A_SESSION: u32 = 3;
-/// How long a member that ends tries to say so, and holds its client for that.
+/// How long a stopping member tries to leave the group. It keeps the client alive for that time.
 const LEAVE_WITHIN: Duration = Duration::from_secs(2);
 
-/// A commit before partitions are given up.
+/// The final commit before revoked partitions are released.
 type Finishing = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Joins a group and begins to follow it.
+/// Joins a group and starts the member's tasks.
 pub(super) async fn join(
     client: Arc<Handle>,
     group: String,
@@ -47,7 +47,7 @@ pub(super) async fn join(
     let shared = Arc::new(Shared::new(coordinator, options, &consumer));
     let sent = clock::now();
     let give_up = clock::after(core.options.request_timeout);
-    // A wait would only delay the first answer of a group where nothing is free.
+    // Do not long-poll: if no partition is free, that would only delay the first response.
     let request = GroupHeartbeatRequest { wait_ms: 0, ..shared.heartbeat() };
     let answer = shared.coordinator.ask(give_up, |mut client| {
         let request = request.clone();
@@ -60,7 +60,7 @@ pub(super) async fn join(
     Ok(GroupConsumer::new(consumer, shared, wanted))
 }
 
-/// Follows the group until the consumer ends, and leaves then.
+/// Sends heartbeats until the consumer stops, then leaves the group.
 async fn run(
     shared: Arc<Shared>,
     wanted: mpsc::WeakUnboundedSender<commits::Wanted>,
@@ -75,7 +75,7 @@ async fn run(
         return;
     }
     shared.wake();
-    // What was to be committed is, before anybody else reads on from there.
+    // Finish pending commits before another member can resume from them.
     let leave = async {
         let _ = committer.await;
         if shared.options.instance_id.is_none() {
@@ -103,17 +103,17 @@ async fn leave(shared: &Shared) {
     let left =
         shared.coordinator.attempt(LEAVE_WITHIN, |mut client| async move { client.leave(request).await });
     if let Ok(Err(error)) = tokio::time::timeout(LEAVE_WITHIN, left).await {
-        tracing::debug!(?error, "leaving a group");
+        tracing::debug!(?error, "failed to leave the group");
     }
     shared.left.notify_one();
 }
 
-/// Returns why this cannot go on.
+/// Runs the heartbeat loop. Returns only on a fatal error.
 async fn follow(shared: &Arc<Shared>, wanted: &mpsc::WeakUnboundedSender<commits::Wanted>) -> GroupError {
     let mut backoff = Backoff::retrying();
     let mut finishing: Option<(Finishing, Stay)> = None;
     loop {
-        // An application that hangs would be given its share again, and nobody would read that.
+        // Do not rejoin until the application polls: a stalled application would get partitions and not read them.
         while shared.state.lock().is_left_behind {
             shared.changed.notified().await;
         }
@@ -136,7 +136,7 @@ async fn follow(shared: &Arc<Shared>, wanted: &mpsc::WeakUnboundedSender<commits
         };
         let answer = tokio::select! {
             answer = call => answer,
-            // The answer to a heartbeat that was overtaken must not be looked at: it is given up.
+            // The heartbeat in flight is outdated. Cancel it, because its response must not be applied.
             () = shared.changed.notified() => continue,
             epoch = finished => {
                 finishing = None;
@@ -167,7 +167,7 @@ fn heard(shared: &Arc<Shared>, sent: Instant, answer: Result<GroupHeartbeatRespo
             Heard::Answered
         }
         Err(Attempt::Again(reason)) => {
-            tracing::debug!(group = shared.coordinator.group, %reason, "a heartbeat was not answered");
+            tracing::debug!(group = shared.coordinator.group, %reason, "heartbeat failed");
             Heard::Nothing
         }
         Err(Attempt::Refused(ErrorCode::UnknownMember, _)) => {
@@ -183,7 +183,7 @@ fn heard(shared: &Arc<Shared>, sent: Instant, answer: Result<GroupHeartbeatRespo
     }
 }
 
-/// Takes what the coordinator says.
+/// Applies a heartbeat response.
 fn take(shared: &Arc<Shared>, sent: Instant, answer: GroupHeartbeatResponse) {
     let news = answer.changed.then(|| (answer.member_epoch, places(answer.assigned)));
     let change = shared.state.lock().membership.answered(sent, news);
@@ -193,7 +193,7 @@ fn take(shared: &Arc<Shared>, sent: Instant, answer: GroupHeartbeatResponse) {
     if !change.added.is_empty() {
         shared.core().spawn(begin::run(Arc::clone(shared), change.added));
     }
-    // Records were held back if the session might have been over.
+    // The consumer holds back records while the session may have expired, so wake it.
     shared.wake();
 }
 
@@ -208,17 +208,19 @@ fn places(assigned: Vec<AssignedTopic>) -> Vec<Place> {
     assigned.into_iter().flat_map(of_topic).collect()
 }
 
-/// Commits what was handled of partitions that are given up. If that fails, records come twice, to somebody else.
+/// Commits the positions of revoked partitions. If that fails, the next owner receives the records again.
 fn finish(wanted: &mpsc::WeakUnboundedSender<commits::Wanted>, offsets: commits::Offsets) -> Finishing {
     let has_some = !offsets.is_empty();
-    // Without any, too: commits are answered in their order, and the application's own may be under way.
+    // Queue the commit even if it is empty: commits complete in order, so this waits for the application's own.
     let commit = wanted.upgrade().map(|wanted| commits::Commit::new(&wanted, offsets));
     Box::pin(async move {
         if let Some(commit) = commit
             && let Err(error) = commit.await
             && has_some
         {
-            tracing::warn!("not committed before partitions were given up, they are read again: {error}");
+            tracing::warn!(
+                "failed to commit revoked partitions, so their next owner will read records again: {error}"
+            );
         }
     })
 }

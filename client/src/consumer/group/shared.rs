@@ -1,5 +1,5 @@
-//! What the consumer of a group and its tasks share: the membership, what the session has for the application, and what the
-//! application has for the session.
+//! State shared by a group consumer and its tasks: the membership, and the messages between the heartbeat task and the
+//! application.
 
 use super::{
     commits::Offsets,
@@ -22,7 +22,7 @@ use std::{
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-/// What was chosen.
+/// The group consumer's configuration.
 #[derive(Clone, Debug)]
 pub(super) struct Options {
     pub(super) topics: BTreeSet<String>,
@@ -43,19 +43,19 @@ impl OffsetReset {
     }
 }
 
-/// A partition of which it is known where to begin.
+/// A newly assigned partition whose start position is resolved.
 #[derive(Debug)]
 pub(super) struct Ready {
     pub(super) place: Place,
     pub(super) stay: Stay,
     pub(super) assigned: Assigned,
-    /// It begins where the group stopped.
+    /// The start position is the group's committed offset.
     pub(super) is_committed: bool,
-    /// Nothing is committed, and that is to be an error.
+    /// There is no committed offset, and the reset policy is to fail.
     pub(super) is_refused: bool,
 }
 
-/// What the session has for the application.
+/// An event from the member's tasks, applied at the application's next poll.
 #[derive(Debug)]
 pub(super) enum Inbound {
     Assigned(Vec<Ready>),
@@ -68,26 +68,27 @@ pub(super) enum Inbound {
 pub(super) struct GroupState {
     pub(super) membership: Membership,
     pub(super) inbox: VecDeque<Inbound>,
-    /// What was revoked is not read any more; these offsets of it are to be committed.
+    /// The final offsets of released partitions, and the epoch to confirm after committing them.
     pub(super) given_up: Option<(Offsets, Stay)>,
-    /// The group went on without this member, and the application has not come back to hear of it.
+    /// The group removed this member, and the application has not polled since.
     pub(super) is_left_behind: bool,
     pub(super) waker: Option<Waker>,
 }
 
-/// What the consumer and its tasks share.
+/// State shared by the consumer and its tasks.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) coordinator: Coordinator,
     pub(super) options: Options,
     pub(super) state: Mutex<GroupState>,
-    /// There is something to say to the coordinator.
+    /// Wakes the heartbeat task when it has an update for the coordinator.
     pub(super) changed: Notify,
-    /// The coordinator was told that the member leaves, as far as it could be.
+    /// Notified when the leave request has completed or failed.
     pub(super) left: Notify,
     pub(super) commit_is_due: AtomicBool,
     pub(super) stop: CancellationToken,
-    /// From the end of the consumer on: the last handle of a client ends its tasks, and the group has to hear first.
+    /// Set when the consumer is dropped. Dropping the last handle stops the client's tasks, so this one keeps them
+    /// running until the member has left the group.
     pub(super) client: Mutex<Option<Arc<Handle>>>,
 }
 
@@ -130,7 +131,7 @@ impl Shared {
         waker.into_iter().for_each(Waker::wake);
     }
 
-    /// What there is to say.
+    /// Builds the next heartbeat request.
     pub(super) fn heartbeat(&self) -> GroupHeartbeatRequest {
         let milliseconds = |duration: Duration| u32::try_from(duration.as_millis()).unwrap_or(u32::MAX);
         let state = self.state.lock();

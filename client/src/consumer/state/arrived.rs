@@ -1,4 +1,4 @@
-//! What brokers push: batches that continue a partition, and refusals that say how it goes on.
+//! Handles fetch responses: batches that continue a partition, and errors that end its subscription.
 
 use super::{Event, State, signed};
 use crate::{
@@ -17,27 +17,28 @@ use cairn_proto::{
 };
 use std::{sync::Arc, time::Instant};
 
-/// What follows from a message.
+/// The action that the fetch task must take after a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::consumer) enum Then {
     GoOn,
-    /// The leader may be elsewhere, and nobody said where.
+    /// The leader may have changed, and the response did not name the new one.
     AskWhoLeads,
-    /// A follower served the partition and does not any more: its leader does.
+    /// A follower stopped serving the partition, so the consumer falls back to the leader.
     ReadFromLeader,
-    /// The log was cut off: the leader knows where.
+    /// The log was truncated, so the consumer asks the leader for the divergence point.
     AskWhereItParts(Cut),
 }
 
 impl State {
-    /// The partition of a subscription at this broker, unless that is over: its place may be another partition's by now.
+    /// Returns the topic id and partition of an active subscription. Returns `None` for one that has ended, because
+    /// another partition may have reused its index.
     pub(in crate::consumer) fn place(&self, broker: u32, subscription: u32) -> Option<(Bytes, u32)> {
         let index = self.lanes.get(&broker)?.subscriptions.get(&subscription)?;
         let one = self.partitions.get(*index).filter(|one| one.subscription == subscription)?;
         Some((one.topic_id.clone(), one.partition))
     }
 
-    /// Takes a message of a broker, whose batches have been parsed and their checksums checked already.
+    /// Handles a response whose batches have already been parsed and checksummed.
     pub(in crate::consumer) fn received(
         &mut self,
         broker: u32,
@@ -102,12 +103,12 @@ impl State {
         lane.stale = true;
         let Some(one) = self.partitions.get_mut(index) else { return Then::GoOn };
         one.subscription = 0;
-        // Whatever a follower refuses, the leader decides.
+        // After any error from a follower, retry at the leader, whose response is authoritative.
         if one.leave_follower() {
             self.touch(index);
             return Then::ReadFromLeader;
         }
-        // There was news since: the new leader is asked at once.
+        // If the route changed since the subscription, retry at the new leader immediately.
         let has_moved = one.subscribed_at != one.route;
         match code {
             ErrorCode::OffsetOutOfRange => {
@@ -192,7 +193,7 @@ mod tests {
     use cairn_proto::v1::{PartitionRouting, TopicRouting, WatchResponse};
 
     #[test]
-    fn a_subscription_that_is_over_is_of_no_partition() {
+    fn ended_subscription_maps_to_no_partition() {
         let topic = |name: &str| TopicRouting {
             name: name.to_owned(),
             topic_id: name.to_owned().into(),
@@ -209,7 +210,7 @@ mod tests {
         let subscription = state.plan(1, clock::now()).unwrap().subscribe[0].subscription_id;
         assert_eq!(state.place(1, subscription), Some(("a".into(), 0)));
         state.remove(0);
-        assert_eq!(state.install(assigned("b")), 0, "the place is used again");
+        assert_eq!(state.install(assigned("the index is reused")), 0, "the place is used again");
         assert_eq!(state.place(1, subscription), None);
     }
 }

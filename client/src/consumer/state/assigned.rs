@@ -1,4 +1,4 @@
-//! One assigned partition: where it stands, who serves it, and whether it wants to be served.
+//! The fetch state of one assigned partition: its position, its source broker and whether it needs a subscription.
 
 use crate::{
     ConsumeError,
@@ -10,32 +10,32 @@ use bytes::Bytes;
 use cairn_proto::v1::{ErrorCode, FetchResponse};
 use std::{sync::Arc, time::Instant};
 
-/// One partition.
+/// One assigned partition.
 #[derive(Debug)]
 pub(in crate::consumer) struct Assigned {
     pub(in crate::consumer) topic: Arc<str>,
     pub(super) topic_id: Bytes,
     pub(in crate::consumer) partition: u32,
     pub(super) route: PartitionRoute,
-    /// Who serves it: the leader, or an in-sync follower near by.
+    /// The broker to read from: the leader, or an in-sync follower in the consumer's rack.
     pub(super) reader: Option<u32>,
-    /// A follower refused to serve it while it was led so.
+    /// The route under which a follower rejected the fetch. Only the leader is used until the route changes.
     leader_only: Option<PartitionRoute>,
-    /// Where the partition was led when it was subscribed.
+    /// The route at the time of the subscription.
     pub(super) subscribed_at: PartitionRoute,
-    /// Behind everything that has arrived.
+    /// The offset after the last received record.
     pub(super) fetch_offset: i64,
-    /// The leader epochs of what was read before it.
+    /// The leader epochs of the records received before `fetch_offset`.
     pub(super) epochs: Epochs,
     pub(in crate::consumer) high_watermark: i64,
-    /// The subscription that serves it now; 0 for none.
+    /// The current subscription id, or 0 for none.
     pub(super) subscription: u32,
     pub(super) paused: bool,
-    /// The application was told of an error, or is about to be, and has to seek.
+    /// An error was returned or is queued. The application must seek to continue.
     pub(super) stopped: bool,
-    /// Its log was cut off below what was read of it: the leader is asked where to go on.
+    /// The log was truncated below the position, and the lookup of the divergence point is in progress.
     pub(super) parting: bool,
-    /// It is not assigned any more; its number is free for another one.
+    /// The partition is no longer assigned, and its index can be reused.
     pub(in crate::consumer) removed: bool,
     pub(super) retry_at: Option<Instant>,
     pub(super) backoff: Backoff,
@@ -70,7 +70,7 @@ impl Assigned {
         }
     }
 
-    /// The record before the first one is of this epoch; -1 for unknown.
+    /// Sets the leader epoch of the record before the start offset (-1 if unknown).
     pub(in crate::consumer) fn behind(mut self, last_epoch: i32) -> Self {
         self.epochs = Epochs::behind(Position { offset: self.fetch_offset, last_epoch });
         self
@@ -89,7 +89,7 @@ impl Assigned {
             && self.retry_at.is_none_or(|at| at <= now)
     }
 
-    /// Goes on at the leader, where a follower served it. Whether one did.
+    /// Switches from a follower to the leader. Returns whether a follower was serving the partition.
     pub(super) fn leave_follower(&mut self) -> bool {
         let followed = self.reader != self.route.leader;
         if followed {
@@ -99,7 +99,7 @@ impl Assigned {
         followed
     }
 
-    /// Takes news: who leads, and from whom to read. Whether anything has changed.
+    /// Updates the leader and the broker to read from. Returns whether either changed.
     pub(super) fn moved(&mut self, route: PartitionRoute, reader: Option<u32>) -> bool {
         let reader = if self.leader_only == Some(route) { route.leader } else { reader };
         if (route, reader) == (self.route, self.reader) {

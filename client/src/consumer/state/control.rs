@@ -1,4 +1,4 @@
-//! What the application asks for: seek, pause, resume; and what a group gives and takes. What has arrived for a place that is left is dropped.
+//! Seek, pause and resume, and assignment changes from a group. Each drops the batches buffered for the old position.
 
 use super::{Assigned, Event, State};
 use crate::{
@@ -12,7 +12,7 @@ use cairn_proto::record::Batch;
 use std::time::Instant;
 
 impl State {
-    /// One more partition; its number.
+    /// Adds a partition and returns its index.
     pub(in crate::consumer) fn install(&mut self, assigned: Assigned) -> usize {
         let index = match self.partitions.iter_mut().enumerate().find(|(_, one)| one.removed) {
             Some((index, place)) => {
@@ -28,7 +28,7 @@ impl State {
         index
     }
 
-    /// This partition is not read any more; nothing of it is given out afterwards.
+    /// Removes a partition and drops its buffered events.
     pub(in crate::consumer) fn remove(&mut self, index: usize) {
         self.discard(index, true);
         self.touch(index);
@@ -40,7 +40,7 @@ impl State {
         }
     }
 
-    /// Forgets what has arrived for a partition and goes on at `offset`.
+    /// Drops a partition's buffered events and continues at `offset`.
     pub(in crate::consumer) fn seek(&mut self, index: usize, offset: i64) {
         self.discard(index, true);
         if let Some(one) = self.partitions.get_mut(index) {
@@ -54,8 +54,7 @@ impl State {
         self.touch(index);
     }
 
-    /// The topic was deleted and made anew, if this is another one than before: it is read from here on, once the application has
-    /// said from where.
+    /// Switches to the recreated topic if the topic id has changed. The partition stays stopped until the next seek.
     pub(in crate::consumer) fn adopt(&mut self, index: usize, topic: &TopicRoute) {
         if let Some(one) = self.partitions.get_mut(index).filter(|one| one.topic_id != topic.topic_id) {
             let mut anew = Assigned::new(topic, one.partition, Position::NOWHERE.offset, -1);
@@ -64,7 +63,7 @@ impl State {
         }
     }
 
-    /// Stops pushing; what has arrived and was not given out will be asked for again.
+    /// Pauses a partition. Its buffered records are dropped and fetched again on resume.
     pub(in crate::consumer) fn pause(&mut self, index: usize, position: Position) {
         self.discard(index, false);
         if let Some(one) = self.partitions.get_mut(index) {
@@ -78,7 +77,7 @@ impl State {
         self.touch(index);
     }
 
-    /// Ends a pause.
+    /// Resumes a paused partition.
     pub(in crate::consumer) fn resume(&mut self, index: usize) {
         if let Some(one) = self.partitions.get_mut(index) {
             one.paused = false;
@@ -86,7 +85,7 @@ impl State {
         self.touch(index);
     }
 
-    /// A run of this partition turned out malformed while it was read.
+    /// Stops a partition after a malformed record was found in one of its runs.
     pub(in crate::consumer) fn stop(&mut self, index: usize) {
         self.discard(index, false);
         if let Some(one) = self.partitions.get_mut(index) {
@@ -97,7 +96,7 @@ impl State {
         self.touch(index);
     }
 
-    /// It is known where the log parts from what was read, or nobody could say: then it is tried again.
+    /// Applies the result of a divergence lookup. Schedules a retry if the lookup failed.
     pub(in crate::consumer) fn parted(&mut self, cut: &Cut, found: Option<(i64, Epochs)>, now: Instant) {
         let Some(one) = self.partitions.get_mut(cut.index).filter(|one| one.parting) else { return };
         one.parting = false;
@@ -116,7 +115,7 @@ impl State {
         self.touch(cut.index);
     }
 
-    /// Drops what has arrived for a partition; with `errors` also those that were not given out yet.
+    /// Drops a partition's buffered events. Queued errors are dropped only if `errors` is set.
     fn discard(&mut self, index: usize, errors: bool) {
         let mut freed = Vec::new();
         self.events.retain(|event| {

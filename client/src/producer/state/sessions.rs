@@ -1,4 +1,5 @@
-//! Between partitions and connections: the queue of each broker, what a connection does next, and what it brings back.
+//! Connects partitions to broker connections: the per-broker send queues, the choice of the next job, and response
+//! handling.
 
 use super::{Effects, State};
 use crate::{
@@ -19,33 +20,33 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// A request id names its partition in the bits above these.
+/// The bits of a request id above these hold the partition's slot index.
 const REQUEST_BITS: u32 = 40;
 
-/// What a connection does next.
+/// A connection's next job.
 #[derive(Debug)]
 pub(crate) enum Job {
     Send(ProduceRequest),
-    /// Of a batch, by partition and number; the result goes to [`State::worked`].
+    /// Encoding work, with the slot index and batch number. The result goes to [`State::worked`].
     Work(usize, u64, Work),
 }
 
-/// What goes to one broker.
+/// The send queue of one broker.
 #[derive(Debug, Default)]
 pub(super) struct Lane {
     ready: VecDeque<usize>,
     pub(super) waker: Option<Waker>,
-    /// The connection that may take from it; 0 for none.
+    /// The connection that may take from the queue, or 0 for none.
     session: u64,
-    /// Whether a task looks after it.
+    /// Whether the broker's task has been started.
     running: bool,
-    /// Requests that have no answer yet.
+    /// The number of requests in flight.
     unanswered: usize,
-    /// Since when there are some and none is answered.
+    /// Since when requests have been in flight without any response.
     silent_since: Option<Instant>,
 }
 
-/// A broker that answers nothing for so long may be gone: another one is asked who leads.
+/// If a broker does not respond for this long, it may be down, and the producer refreshes its routing.
 pub(super) const SILENCE_MAX: Duration = Duration::from_millis(500);
 
 impl Lane {
@@ -60,7 +61,7 @@ impl Lane {
 }
 
 impl State {
-    /// Puts a partition into its leader's queue if it has something to do and does not stand there already.
+    /// Adds a partition to its leader's queue if it has work and is not queued already.
     pub(super) fn enqueue(&mut self, index: usize, effects: &mut Effects) {
         let Some(slot) = self.slots.get_mut(index) else { return };
         if slot.queued || !slot.is_ready() {
@@ -78,13 +79,13 @@ impl State {
         }
     }
 
-    /// Whether there is something for this broker, or nothing will ever be; if not, the waker is called when there is.
+    /// Whether this broker has work or the producer has stopped. If neither, registers the waker.
     pub(crate) fn has_work(&mut self, broker: u32, waker: &Waker) -> bool {
         if self.closed {
             return true;
         }
         let lane = self.lanes.entry(broker).or_default();
-        // What has moved stands in another queue as well.
+        // Drop partitions whose leader changed. They are also in the new leader's queue.
         while let Some(index) = lane.ready.front()
             && self.slots.get(*index).is_none_or(|slot| slot.route.leader != Some(broker))
         {
@@ -96,7 +97,7 @@ impl State {
         !lane.ready.is_empty()
     }
 
-    /// A new connection to this broker takes over.
+    /// Starts a new connection to this broker and returns its session id.
     pub(crate) fn begin_session(&mut self, broker: u32) -> u64 {
         let session = self.next_session;
         self.next_session += 1;
@@ -106,7 +107,7 @@ impl State {
         session
     }
 
-    /// The connection is lost, with everything on its way.
+    /// Handles the loss of a connection and of its in-flight batches.
     pub(crate) fn end_session(&mut self, broker: u32, session: u64, reason: &str, effects: &mut Effects) {
         if let Some(lane) = self.lanes.get_mut(&broker) {
             lane.session = 0;
@@ -122,8 +123,8 @@ impl State {
         }
     }
 
-    /// What the connection does next. `Err(())`: it is not the one that serves this broker any more. `Ok(None)`: nothing
-    /// at the moment; the waker is called.
+    /// Returns the connection's next job. `Err(())` means that the connection no longer serves this broker. `Ok(None)`
+    /// means that there is no job yet and the waker is registered.
     pub(crate) fn next_job(
         &mut self,
         broker: u32,
@@ -142,7 +143,7 @@ impl State {
             };
             let Some(slot) = self.slots.get_mut(index) else { continue };
             if slot.route.leader != Some(broker) {
-                // It moved, and stands in another queue.
+                // The leader changed, and the partition is in another queue.
                 continue;
             }
             slot.queued = false;
@@ -177,7 +178,7 @@ impl State {
         request
     }
 
-    /// Notes that the broker of this connection owes one more answer.
+    /// Records that one more response is expected on this connection.
     fn expect_answer(&mut self, session: u64, effects: &mut Effects) {
         if self.options.acks == Acks::None {
             return;
@@ -191,7 +192,7 @@ impl State {
         }
     }
 
-    /// Whether a broker owes answers and gives none. Each is told once for every such period.
+    /// Whether a broker with requests in flight has been silent for `SILENCE_MAX`. Reports each broker once per period.
     pub(super) fn notices_silence(&mut self, now: Instant) -> bool {
         let mut is_silent = false;
         for lane in self.lanes.values_mut() {
@@ -203,12 +204,12 @@ impl State {
         is_silent
     }
 
-    /// When to look for silence again.
+    /// Returns the time of the next silence check.
     pub(super) fn next_silence(&self) -> Option<Instant> {
         self.lanes.values().filter_map(|lane| lane.silent_since).min().map(|since| since + SILENCE_MAX)
     }
 
-    /// Takes the result of a [`Job::Work`].
+    /// Stores the result of a [`Job::Work`].
     pub(crate) fn worked(
         &mut self,
         index: usize,
@@ -222,7 +223,7 @@ impl State {
         self.after(index, effects);
     }
 
-    /// Takes an answer.
+    /// Handles a produce response.
     pub(crate) fn answered(
         &mut self,
         broker: u32,
@@ -242,7 +243,7 @@ impl State {
         let appended = response.error == 0;
         let told = response.current_leader.take();
         let is_elsewhere = told.is_some();
-        // The place of a request that nobody waits for may be another partition's by now: who leads is asked, not taken from it.
+        // Another partition may have reused the slot of a stale request, so ignore its leader hint and refresh instead.
         let leader = told.filter(|_| slot.window.awaits(response.request_id));
         let (finished, reroute) = slot.answered(response);
         effects.reroute |= leader.is_none() && (reroute || (is_elsewhere && !slot.has_moved()));

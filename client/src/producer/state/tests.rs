@@ -1,11 +1,11 @@
-//! What an answer may change when the partition that it is of has left its place to another one, and what a pause does.
+//! Tests for stale responses after a slot is reused, and for sending after a long idle time.
 
 use super::*;
 use crate::{Acks, Compression, batcher::BatchLimits, producer::slot::Step, routing::RoutingTable};
 use cairn_proto::v1::{ErrorCode, PartitionRouting, ProduceResponse, TopicRouting, WatchResponse};
 use std::time::Duration;
 
-/// One topic, of one partition that broker 1 leads, and the name of one that does not exist.
+/// Returns a table with `topic`, whose one partition broker 1 leads, and with `missing` marked as nonexistent.
 fn table(topic: &str, missing: &str) -> RoutingTable {
     let partition = PartitionRouting { leader: 1, leader_epoch: 1, ..PartitionRouting::default() };
     let routing = TopicRouting {
@@ -20,7 +20,7 @@ fn table(topic: &str, missing: &str) -> RoutingTable {
     table
 }
 
-/// Broker 1 refuses a request, because another broker leads: how many partitions that is noted for.
+/// Delivers a `NotLeader` response with a leader hint from broker 1. Returns the number of hints recorded.
 fn leaders_told(state: &mut State, request_id: u64) -> usize {
     let leader = CurrentLeader { leader: 2, leader_epoch: 9, grpc_address: "b:1".to_owned() };
     let mut refusal =
@@ -32,7 +32,7 @@ fn leaders_told(state: &mut State, request_id: u64) -> usize {
 }
 
 #[test]
-fn a_late_refusal_says_nothing_of_the_partition_that_took_the_place() {
+fn stale_leader_hint_is_ignored_after_slot_reuse() {
     let mut state = State::new(
         ProducerOptions {
             acks: Acks::All,
@@ -59,17 +59,17 @@ fn a_late_refusal_says_nothing_of_the_partition_that_took_the_place() {
             other => panic!("{other:?}"),
         }
     };
-    assert_eq!(leaders_told(&mut state, request), 1, "it is waited for");
+    assert_eq!(leaders_told(&mut state, request), 1, "the request is in flight");
     let now = table("b", "a");
     state.reroute(&now, &mut effects);
     assert!(state.learn("b", &now, &mut effects));
-    assert_eq!(state.slots.len(), 1, "the place is used again");
+    assert_eq!(state.slots.len(), 1, "the slot is reused");
     assert_eq!(leaders_told(&mut state, request), 0);
 }
 
-/// A broker that has forgotten a producer would take its second batch after it has refused the first.
+/// A broker that has expired a producer would accept its second batch after rejecting the first.
 #[test]
-fn behind_a_long_pause_one_batch_goes_ahead_alone() {
+fn first_batch_after_long_idle_is_sent_alone() {
     let limits = BatchLimits { batch_bytes: 1, message_bytes_max: 1_000, compression: Compression::None };
     let table = table("a", "b");
     let identity = Identity { producer_id: 1, epoch: 0, generation: 0 };

@@ -1,11 +1,11 @@
-//! What becomes due: batches that wait for company, partitions that wait before they repeat, deliveries that take too long.
+//! The producer's timers: linger, retry backoff and delivery timeout.
 
 use super::{Effects, State};
 use crate::clock;
 use std::time::{Duration, Instant};
 
 impl State {
-    /// Decides how long the batch that was just opened waits for company.
+    /// Schedules the linger time of a newly opened batch.
     pub(super) fn opened(&mut self, index: usize, number: u64, now: Instant, effects: &mut Effects) {
         self.unanswered_batches += 1;
         let at_once = match self.options.linger {
@@ -24,12 +24,12 @@ impl State {
         }
     }
 
-    /// How often the delivery timeout is looked at.
+    /// Returns the interval between checks of the delivery timeout.
     fn tick(&self) -> Duration {
         (self.options.delivery_timeout / 20).clamp(Duration::from_millis(5), Duration::from_secs(1))
     }
 
-    /// Wakes the driver if it would look only later.
+    /// Wakes the driver if `at` is earlier than its next wakeup.
     pub(super) fn arm(&mut self, at: Instant, effects: &mut Effects) {
         if self.armed.is_none_or(|armed| at < armed) {
             self.armed = Some(at);
@@ -37,7 +37,7 @@ impl State {
         }
     }
 
-    /// Everything that is due by now. Returns when to look again.
+    /// Runs all expired timers. Returns the time of the next wakeup.
     pub(crate) fn on_time(&mut self, now: Instant, effects: &mut Effects) -> Option<Instant> {
         self.armed = None;
         while let Some((due, index, number)) = self.lingering.front().copied()
@@ -59,7 +59,7 @@ impl State {
             self.after(index, effects);
         }
         effects.reroute |= self.notices_silence(now);
-        // Not with every batch that becomes due: it looks at all partitions.
+        // The expiry check scans all partitions, so it runs once per tick instead of on every wakeup.
         if self.expire_at.is_some_and(|at| at <= now) {
             self.expire_at = None;
             self.expire(now, effects);
@@ -87,7 +87,7 @@ impl State {
         }
     }
 
-    /// Nothing collected waits for company any longer.
+    /// Makes all lingering batches ready to send.
     pub(crate) fn hurry(&mut self, effects: &mut Effects) {
         for (_, index, number) in std::mem::take(&mut self.lingering) {
             if let Some(slot) = self.slots.get_mut(index) {

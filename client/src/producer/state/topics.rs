@@ -1,4 +1,4 @@
-//! Topics and their partitions: which one a record goes to, and what becomes of them when the routing changes.
+//! A producer's topics: choosing a record's partition, and applying routing changes.
 
 use super::{Effects, State};
 use crate::{
@@ -17,7 +17,7 @@ pub(super) struct Topic {
     pub(super) sticky: Sticky,
 }
 
-/// The partition for a record.
+/// Chooses the partition for a record.
 pub(super) fn choose(topic: &mut Topic, record: &Record, record_bytes: usize, stay_bytes: usize) -> u32 {
     let partitions = topic.route.partition_count();
     match (record.partition, &record.key) {
@@ -33,7 +33,7 @@ pub(super) fn choose(topic: &mut Topic, record: &Record, record_bytes: usize, st
 }
 
 impl State {
-    /// Takes in what the table says of one topic. False if that is nothing.
+    /// Applies one topic's route from the table. Returns false if the table has none.
     pub(crate) fn learn(&mut self, name: &str, table: &RoutingTable, effects: &mut Effects) -> bool {
         self.reroute_topic(name, table, effects);
         table.topic(name).map(|route| self.add_topic(route, effects)).is_some()
@@ -72,7 +72,7 @@ impl State {
         }
     }
 
-    /// Takes news of leaders and topics.
+    /// Applies leader and topic changes from the routing table.
     pub(crate) fn reroute(&mut self, table: &RoutingTable, effects: &mut Effects) {
         let names: Vec<Arc<str>> = self.topics.keys().cloned().collect();
         names.iter().for_each(|name| self.reroute_topic(name, table, effects));
@@ -102,7 +102,7 @@ impl State {
         }
     }
 
-    /// The topic does not exist any more.
+    /// Fails the batches of a deleted topic and frees its slots.
     fn retire(&mut self, topic: &Topic, effects: &mut Effects) {
         let error = ProduceError::UnknownTopic { topic: topic.route.name.to_string() };
         self.retired_generation = self.identity.map_or(0, |identity| identity.generation);

@@ -1,18 +1,18 @@
-//! The window against a model broker: whatever is acknowledged, refused, lost or cut off in between, the log holds each
-//! batch at most once, in order, without gaps, and what the application is told agrees with the log.
+//! Tests the window against a model broker. Under any mix of acknowledgements, rejections, losses and disconnects, the
+//! log holds each batch at most once, in order and without gaps, and the reported results agree with the log.
 
 use super::*;
 use proptest::prelude::*;
 
 const FIRST: Identity = Identity { producer_id: 7, epoch: 0, generation: 1 };
 
-/// One whose producer the broker knows.
+/// Returns a window whose producer the broker already knows.
 fn window() -> Window<u32> {
     Window { is_known: true, ..Window::new(5, Some(FIRST)) }
 }
 
 #[test]
-fn nothing_follows_the_first_batch_before_it_is_appended() {
+fn first_batch_is_sent_alone_until_appended() {
     let mut window = Window::new(5, Some(FIRST));
     window.admit(0, 1);
     window.sent(0);
@@ -21,7 +21,7 @@ fn nothing_follows_the_first_batch_before_it_is_appended() {
     assert!(window.renew(Identity { generation: 2, epoch: 1, ..FIRST }).is_some());
     window.admit(1, 1);
     window.sent(1);
-    assert!(!window.has_room(), "a refusal says nothing of what the broker knows");
+    assert!(!window.has_room(), "a rejection does not show that the broker knows the producer");
     assert!(window.appended(1).is_some());
     for batch in 2..4_u32 {
         window.admit(batch, 1);
@@ -39,7 +39,7 @@ fn sequences_wrap_to_zero() {
 }
 
 #[test]
-fn five_batches_and_no_more() {
+fn window_holds_at_most_five_batches() {
     let mut window = window();
     for batch in 0..5 {
         assert_eq!(window.admit(batch, 2), i32::try_from(batch).unwrap() * 2);
@@ -52,7 +52,7 @@ fn five_batches_and_no_more() {
 }
 
 #[test]
-fn answered_successors_of_the_oldest_batch_count() {
+fn acknowledged_successors_of_oldest_batch_count_toward_limit() {
     let mut window = window();
     for batch in 0..3 {
         window.admit(batch, 1);
@@ -71,14 +71,14 @@ fn answered_successors_of_the_oldest_batch_count() {
 }
 
 #[test]
-fn a_repeated_batch_waits_for_its_successors_to_be_answered() {
+fn retry_waits_for_responses_to_later_batches() {
     let mut window = window();
     for batch in 0..3 {
         window.admit(batch, 1);
         window.sent(u64::from(batch));
     }
     assert!(window.repeat(0, false));
-    assert!(window.next_to_send().is_none(), "1 and 2 are on their way");
+    assert!(window.next_to_send().is_none(), "1 and 2 are in flight");
     assert_eq!(window.out_of_order(1), OutOfOrder::Repeat);
     assert_eq!(window.out_of_order(2), OutOfOrder::Repeat);
     for (expected, request) in [(0, 10), (1, 11), (2, 12)] {
@@ -89,7 +89,7 @@ fn a_repeated_batch_waits_for_its_successors_to_be_answered() {
 }
 
 #[test]
-fn a_gap_asks_for_a_new_identity_and_fails_only_what_is_ambiguous() {
+fn sequence_gap_renews_identity_and_fails_only_ambiguous_batches() {
     let mut window = window();
     for batch in 0..4 {
         window.admit(batch, 1);
@@ -98,8 +98,8 @@ fn a_gap_asks_for_a_new_identity_and_fails_only_what_is_ambiguous() {
     assert_eq!(window.refused(0).map(|entry| entry.batch), Some(0));
     assert!(window.needs_renewal() && !window.has_room() && window.next_to_send().is_none());
     let second = Identity { generation: 2, epoch: 1, ..FIRST };
-    assert!(window.renew(second).is_none(), "three are on their way");
-    assert_eq!(window.out_of_order(1), OutOfOrder::Repeat, "the gap is this window's own");
+    assert!(window.renew(second).is_none(), "three are in flight");
+    assert_eq!(window.out_of_order(1), OutOfOrder::Repeat, "this window caused the gap");
     window.repeat(2, true);
     window.out_of_order(3);
     assert!(window.renew(FIRST).is_none(), "that identity is used up");
@@ -111,7 +111,7 @@ fn a_gap_asks_for_a_new_identity_and_fails_only_what_is_ambiguous() {
 }
 
 #[test]
-fn what_is_left_of_a_batch_keeps_its_place_under_a_new_identity() {
+fn partially_rejected_batch_keeps_its_order_after_renewal() {
     let mut window = window();
     for batch in 0..3 {
         window.admit(batch, 4);
@@ -121,7 +121,7 @@ fn what_is_left_of_a_batch_keeps_its_place_under_a_new_identity() {
         assert_eq!(window.refused_in_part(1, nonsense), None, "{nonsense:?}");
     }
     assert_eq!(window.refused_in_part(1, &[0, 3]), Some(&mut 1));
-    assert_eq!(window.refused_in_part(1, &[0]), None, "that answer was taken");
+    assert_eq!(window.refused_in_part(1, &[0]), None, "that response was already handled");
     assert!(window.acknowledged(0).is_some());
     assert_eq!(window.out_of_order(2), OutOfOrder::Repeat);
     let second = Identity { generation: 2, epoch: 1, ..FIRST };
@@ -131,7 +131,7 @@ fn what_is_left_of_a_batch_keeps_its_place_under_a_new_identity() {
 }
 
 #[test]
-fn without_idempotence_a_gap_is_nobodys_business() {
+fn sequence_gap_needs_no_renewal_without_idempotence() {
     let mut window: Window<u32> = Window::new(5, None);
     assert_eq!(window.admit(0, 1), -1);
     window.sent(0);
@@ -149,7 +149,7 @@ impl Window<u32> {
     }
 }
 
-/// The broker's side: what it appended, and what it remembers of each identity.
+/// The model broker: its log and its producer state.
 #[derive(Default)]
 struct Log {
     batches: Vec<u32>,
@@ -167,7 +167,7 @@ enum Reply {
 
 impl Log {
     fn produce(&mut self, generation: u64, sequence: i32, batch: u32) -> Reply {
-        // Who is not known may be in the middle of its sequence.
+        // An unknown producer may start at any sequence.
         let (current, next) = self.identity.unwrap_or((generation, sequence));
         if generation < current {
             return Reply::Fenced;
@@ -194,24 +194,24 @@ impl Log {
     }
 }
 
-/// What may happen next; numbers choose among what is possible.
+/// One step of a randomly generated schedule.
 #[derive(Clone, Copy, Debug)]
 enum Event {
     Admit,
     Send,
-    /// The broker takes the next request off the wire and answers.
+    /// The broker processes the next request and responds.
     Serve,
-    /// It refuses it for now, nothing appended.
+    /// The broker rejects the next request with a retryable error and appends nothing.
     RefuseForNow,
-    /// It appends, or not, and says that nobody knows.
+    /// The broker appends the batch or not, and reports an unknown outcome.
     Unclear(bool),
-    /// It refuses it for good.
+    /// The broker rejects the next request permanently.
     RefuseForGood,
-    /// The client reads the next answer.
+    /// The client reads the next response.
     Answer,
-    /// Requests up to this many are still served, their answers lost.
+    /// The broker processes up to this many more requests, but the responses are lost.
     Disconnect(usize),
-    /// The oldest batch is given up.
+    /// The producer abandons the oldest batch.
     GiveUp,
     Renew,
 }
@@ -380,7 +380,7 @@ impl World {
         }
     }
 
-    /// Everything is answered in the end.
+    /// Runs without faults until every batch has completed.
     fn settle(&mut self) {
         for _ in 0..100 {
             self.send();
@@ -409,19 +409,19 @@ proptest! {
     }
 
     #[test]
-    fn what_the_application_is_told_agrees_with_the_log(events in events(true)) {
+    fn reported_results_agree_with_the_log(events in events(true)) {
         let mut world = World::new();
         events.into_iter().for_each(|event| world.step(event));
         world.settle();
         let mut in_order = world.log.batches.clone();
         in_order.sort_unstable();
         in_order.dedup();
-        prop_assert_eq!(&world.log.batches, &in_order, "order kept, nothing twice");
+        prop_assert_eq!(&world.log.batches, &in_order, "in order, without duplicates");
         for batch in &world.acknowledged {
             prop_assert!(world.log.batches.contains(batch), "{} was acknowledged", batch);
         }
         for batch in &world.certainly_not {
-            prop_assert!(!world.log.batches.contains(batch), "{} was said not to be appended", batch);
+            prop_assert!(!world.log.batches.contains(batch), "{} was reported as not appended", batch);
         }
         for batch in 0..world.next_batch {
             let told = [&world.acknowledged, &world.certainly_not, &world.unknown];
