@@ -1,4 +1,5 @@
-//! Connecting and administration: errors say what is wrong and what to do, and a lost answer is not taken for a refusal.
+//! Connecting and admin calls: errors name the problem and the remedy, and a lost response is not treated as a
+//! rejection.
 
 use crate::fake::FakeBroker;
 use cairn_client::{AdminError, Client, ConnectError, NewTopic, OffsetAt, Record, TopicAlteration};
@@ -11,7 +12,7 @@ fn closed_port() -> String {
 }
 
 #[tokio::test]
-async fn several_addresses_are_tried_in_turn() {
+async fn addresses_are_tried_in_order() {
     let broker = FakeBroker::start(&[]);
     let client = Client::connect([closed_port().as_str(), broker.address().as_str()]).await.unwrap();
     assert_eq!(client.admin().cluster_status().await.unwrap().cluster_id, "fake");
@@ -25,7 +26,7 @@ async fn several_addresses_are_tried_in_turn() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_that_is_about_to_start_can_be_waited_for() {
+async fn wait_for_broker_connects_once_the_broker_starts() {
     let mut broker = FakeBroker::start(&[]);
     let address = broker.address();
     broker.kill();
@@ -39,7 +40,7 @@ async fn a_broker_that_is_about_to_start_can_be_waited_for() {
 }
 
 #[tokio::test]
-async fn a_wait_may_be_for_ever() {
+async fn maximum_durations_do_not_overflow() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let for_ever = Duration::MAX;
     let builder = Client::builder(broker.address()).wait_for_broker(for_ever).request_timeout(for_ever);
@@ -78,7 +79,7 @@ async fn topics_are_created_listed_page_by_page_and_deleted() {
 }
 
 #[tokio::test]
-async fn offsets_are_told_of_more_partitions_than_one_request_may_name() {
+async fn list_offsets_splits_large_requests() {
     let broker = FakeBroker::start(&[("t", 2_500)]);
     {
         let mut memory = broker.memory.lock();
@@ -94,12 +95,12 @@ async fn offsets_are_told_of_more_partitions_than_one_request_may_name() {
 }
 
 #[tokio::test]
-async fn a_partition_can_be_used_as_soon_as_it_was_added() {
+async fn added_partition_is_usable_immediately() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = Client::connect(broker.address()).await.unwrap();
     let producer = client.producer().build().await.unwrap();
     producer.send(Record::to("t").value("v")).await.unwrap().await.unwrap();
-    // Nobody is told but who asks.
+    // The broker pushes no updates, so the client must refresh.
     broker.memory.lock().tells_no_news = true;
     let added = async |client: &Client, partition: u32| {
         let alteration = TopicAlteration::of("t").partitions(partition + 1);
@@ -113,7 +114,7 @@ async fn a_partition_can_be_used_as_soon_as_it_was_added() {
     added(&client, 3).await;
     assert_eq!(client.consumer().assign_all("t").build().await.unwrap().assignment().len(), 4);
 
-    // Also where it was somebody else.
+    // The same applies if another client added the partition.
     let other = Client::connect(broker.address()).await.unwrap();
     let record = added(&other, 4).await;
     producer.send(record).await.unwrap().await.unwrap();
@@ -122,7 +123,7 @@ async fn a_partition_can_be_used_as_soon_as_it_was_added() {
 }
 
 #[tokio::test]
-async fn a_broker_without_an_address_for_clients_is_named_and_not_called_silent() {
+async fn broker_without_grpc_address_is_named_and_not_reported_silent() {
     let broker = FakeBroker::start(&[]);
     let controller = BrokerStatus { broker_id: 7, ..BrokerStatus::default() };
     broker.memory.lock().status =
@@ -138,7 +139,7 @@ async fn a_broker_without_an_address_for_clients_is_named_and_not_called_silent(
 }
 
 #[tokio::test]
-async fn a_partition_is_not_called_well_when_its_leader_does_not_answer() {
+async fn describe_topic_reports_unresponsive_leader() {
     let mut brokers = FakeBroker::cluster(2, &[("t", 2)]);
     brokers[0].move_leader("t", 1, 1);
     let client = Client::connect(brokers[1].address()).await.unwrap();
@@ -149,12 +150,12 @@ async fn a_partition_is_not_called_well_when_its_leader_does_not_answer() {
     };
     assert_eq!(problems().await, [Vec::<String>::new(), Vec::new()]);
     brokers[0].kill();
-    let silent = "its leader, broker 0, does not answer: see cairn cluster status".to_owned();
+    let silent = "its leader, broker 0, does not respond: run `cairn cluster status`".to_owned();
     assert_eq!(problems().await, [vec![silent], vec![]]);
 }
 
 #[tokio::test]
-async fn a_change_without_an_answer_has_an_unknown_outcome() {
+async fn change_without_response_has_unknown_outcome() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client =
         Client::builder(broker.address()).request_timeout(Duration::from_millis(100)).build().await.unwrap();

@@ -1,5 +1,5 @@
-//! The client against several brokers, of which some die, move or fall silent: sends go on in order and each once, reads go on
-//! where they were, and nobody waits for a host that is gone.
+//! Tests the client against several brokers that crash, change leaders or stop responding. Sends stay ordered and
+//! exactly once, reads resume at their position, and a dead host blocks nothing.
 
 use crate::fake::{FakeBroker, Fault};
 use cairn_client::{Client, Delivery, Record, StartAt};
@@ -11,7 +11,7 @@ use std::{
 use tokio::time::timeout;
 
 const SOON: Duration = Duration::from_secs(20);
-/// What a client may add to the cluster's own time to elect.
+/// The delay that the client may add to the cluster's election time.
 const AT_ONCE: Duration = Duration::from_millis(400);
 
 #[expect(clippy::disallowed_methods, reason = "tests of real time")]
@@ -43,7 +43,7 @@ fn texts(count: usize) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn sends_go_on_at_the_new_leader_in_order_and_each_once() {
+async fn sends_stay_ordered_and_unique_across_leader_changes() {
     let mut brokers = FakeBroker::cluster(3, &[("t", 1)]);
     let client = client(addresses(&brokers)).await;
     let producer = client.producer().batch_bytes(1).build().await.unwrap();
@@ -51,13 +51,13 @@ async fn sends_go_on_at_the_new_leader_in_order_and_each_once() {
     for number in 0..300 {
         deliveries.push(producer.send(record(number)).await.unwrap());
         match number {
-            // Dies with up to five batches under way, some of which it has appended.
+            // The leader crashes with up to five batches in flight, some of them appended.
             100 => {
                 brokers[1].next_faults(&[Fault::None, Fault::AppendAndCut]);
                 brokers[0].kill();
                 brokers[1].move_leader("t", 0, 1);
             }
-            // Moves while all are well.
+            // The leader changes while all brokers are healthy.
             200 => brokers[1].move_leader("t", 0, 2),
             _ => {}
         }
@@ -69,14 +69,14 @@ async fn sends_go_on_at_the_new_leader_in_order_and_each_once() {
 }
 
 #[tokio::test]
-async fn news_wakes_what_waits() {
+async fn routing_update_cancels_backoff() {
     let mut brokers = FakeBroker::cluster(3, &[("t", 1)]);
     let client = client(addresses(&brokers)).await;
     let producer = client.producer().build().await.unwrap();
     resolved(vec![producer.send(record(0)).await.unwrap()]).await;
     brokers[0].kill();
     let delivery = producer.send(record(1)).await.unwrap();
-    // Long enough for waits to have grown.
+    // Long enough for the backoff to grow.
     tokio::time::sleep(Duration::from_millis(1500)).await;
     let moved = now();
     brokers[1].move_leader("t", 0, 2);
@@ -86,14 +86,14 @@ async fn news_wakes_what_waits() {
 }
 
 #[tokio::test]
-async fn a_refusal_that_names_the_leader_is_followed_at_once() {
+async fn leader_hint_is_followed_immediately() {
     let brokers = FakeBroker::cluster(2, &[("t", 1)]);
     let client = client(addresses(&brokers)).await;
     let producer = client.producer().build().await.unwrap();
     resolved(vec![producer.send(record(0)).await.unwrap()]).await;
     let mut consumer = client.consumer().assign("t", [0]).from(StartAt::Beginning).build().await.unwrap();
     assert_eq!(timeout(SOON, consumer.next_record()).await.unwrap().unwrap().unwrap().offset, 0);
-    // Nobody is told but who asks.
+    // The broker pushes no updates, so only the hint names the new leader.
     brokers[0].memory.lock().tells_no_news = true;
     brokers[0].move_leader("t", 0, 1);
     let moved = now();
@@ -105,7 +105,7 @@ async fn a_refusal_that_names_the_leader_is_followed_at_once() {
 }
 
 #[tokio::test]
-async fn a_leader_that_falls_silent_is_left_when_there_is_another() {
+async fn producer_leaves_silent_leader_after_leader_change() {
     let brokers = FakeBroker::cluster(3, &[("t", 1)]);
     let client = client(addresses(&brokers)).await;
     let producer = client.producer().build().await.unwrap();
@@ -122,9 +122,9 @@ async fn a_leader_that_falls_silent_is_left_when_there_is_another() {
 }
 
 #[tokio::test]
-async fn a_host_that_says_nothing_holds_nobody_up() {
+async fn silent_bootstrap_host_does_not_block_the_client() {
     let brokers = FakeBroker::cluster(2, &[("t", 1)]);
-    // Connections are taken by the kernel, and nobody ever speaks.
+    // The kernel accepts connections, but nothing ever responds.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let silent = silent.local_addr().unwrap().to_string();
     let begun = now();
@@ -136,7 +136,7 @@ async fn a_host_that_says_nothing_holds_nobody_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_outlives_the_runtime_that_needed_it_first() {
+async fn connection_outlives_runtime_of_first_caller() {
     async fn ask_the_leader(client: Client) {
         client.consumer().assign("t", [0]).build().await.unwrap();
     }
@@ -156,7 +156,7 @@ async fn a_connection_outlives_the_runtime_that_needed_it_first() {
 }
 
 #[tokio::test]
-async fn a_consumer_goes_on_at_the_new_leader() {
+async fn consumer_resumes_at_new_leader() {
     let mut brokers = FakeBroker::cluster(3, &[("t", 1)]);
     let client = client(addresses(&brokers)).await;
     let producer = client.producer().build().await.unwrap();
@@ -171,14 +171,14 @@ async fn a_consumer_goes_on_at_the_new_leader() {
             }
         }
         drop(producer.send(record(number)).await.unwrap());
-        let next = timeout(SOON, consumer.next_record()).await.expect("records come");
+        let next = timeout(SOON, consumer.next_record()).await.expect("records arrive");
         assert_eq!(next.unwrap().unwrap().offset, i64::try_from(number).unwrap());
     }
     client.close().await;
 }
 
 #[tokio::test]
-async fn a_consumer_reads_in_its_rack_and_from_the_leader_where_that_fails() {
+async fn consumer_reads_in_its_rack_and_falls_back_to_leader() {
     let brokers = FakeBroker::cluster(3, &[("t", 1)]);
     let client = client(addresses(&brokers)).await;
     let producer = client.producer().build().await.unwrap();
@@ -188,7 +188,7 @@ async fn a_consumer_reads_in_its_rack_and_from_the_leader_where_that_fails() {
     assert_eq!(timeout(SOON, consumer.next_record()).await.unwrap().unwrap().unwrap().offset, 0);
     let served = brokers[0].memory.lock().served.clone();
     assert!(served.contains_key(&2), "{served:?}");
-    // The follower has lost its place.
+    // The follower stops serving the partition.
     brokers[0].memory.lock().fetch_fault = Some(cairn_proto::v1::FetchResponse {
         error: ErrorCode::NotLeader.into(),
         ..cairn_proto::v1::FetchResponse::default()
@@ -199,7 +199,7 @@ async fn a_consumer_reads_in_its_rack_and_from_the_leader_where_that_fails() {
 }
 
 #[tokio::test]
-async fn an_old_picture_of_the_cluster_takes_no_topic_back() {
+async fn stale_image_does_not_remove_a_topic() {
     let brokers = FakeBroker::cluster(2, &[("other", 1)]);
     let client = client(addresses(&brokers)).await;
     let producer = client.producer().build().await.unwrap();
@@ -214,7 +214,7 @@ async fn an_old_picture_of_the_cluster_takes_no_topic_back() {
         }
         let somebody = Client::connect(brokers[0].address()).await.unwrap();
         somebody.admin().create_topic(cairn_client::NewTopic::named("t")).await.unwrap();
-        // The watch that there was tells of it.
+        // The existing watch reports the new topic.
         let first = loop {
             match producer.try_send(record(0)) {
                 Ok(delivery) => break delivery,

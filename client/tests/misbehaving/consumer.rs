@@ -1,5 +1,5 @@
-//! The consumer against a broker that misbehaves on command: nothing is skipped, nothing comes twice, errors name the
-//! place, and the buffer stays bounded.
+//! Tests the consumer against a broker with injected faults: no record is skipped or duplicated, errors name the
+//! position, and the buffer stays bounded.
 
 use crate::fake::{FakeBroker, STREAMS_PER_CONNECTION_MAX};
 use cairn_client::{Client, ConsumeError, Consumer, OutOfRange, Record, StartAt};
@@ -32,7 +32,7 @@ async fn consumer(client: &Client, start: StartAt) -> Consumer {
 async fn take(consumer: &mut Consumer, count: usize) -> Vec<(i64, String)> {
     let mut taken = Vec::new();
     while taken.len() < count {
-        let record = timeout(SOON, consumer.next()).await.expect("records come").unwrap().unwrap();
+        let record = timeout(SOON, consumer.next()).await.expect("records arrive").unwrap().unwrap();
         taken.push((record.offset, String::from_utf8(record.value.unwrap().to_vec()).unwrap()));
     }
     taken
@@ -48,7 +48,7 @@ async fn quiet(consumer: &mut Consumer) {
 }
 
 #[tokio::test]
-async fn reads_from_wherever_it_is_told() {
+async fn consumer_starts_at_each_kind_of_position() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = filled(&broker, 300).await;
     let starts = [
@@ -72,7 +72,7 @@ async fn reads_from_wherever_it_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn goes_on_exactly_where_it_was_when_the_broker_comes_back() {
+async fn consumer_resumes_at_same_offset_after_broker_restart() {
     let mut broker = FakeBroker::start(&[("t", 1)]);
     let client = filled(&broker, 2_000).await;
     let consumer = client.consumer().assign_all("t").from(StartAt::Beginning).buffer_bytes(2_000);
@@ -86,7 +86,7 @@ async fn goes_on_exactly_where_it_was_when_the_broker_comes_back() {
 }
 
 #[tokio::test]
-async fn a_seek_gives_out_nothing_of_the_old_place() {
+async fn seek_discards_buffered_records() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = filled(&broker, 300).await;
     let mut consumer = consumer(&client, StartAt::Beginning).await;
@@ -100,7 +100,7 @@ async fn a_seek_gives_out_nothing_of_the_old_place() {
 }
 
 #[tokio::test]
-async fn a_paused_partition_waits_and_goes_on_at_its_position() {
+async fn paused_partition_resumes_at_its_position() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = filled(&broker, 300).await;
     let mut consumer = consumer(&client, StartAt::Beginning).await;
@@ -113,7 +113,7 @@ async fn a_paused_partition_waits_and_goes_on_at_its_position() {
 }
 
 #[tokio::test]
-async fn runs_hold_the_same_records() {
+async fn next_batch_returns_same_records_as_next_record() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = filled(&broker, 300).await;
     let mut consumer = consumer(&client, StartAt::Offset(3)).await;
@@ -131,20 +131,20 @@ async fn runs_hold_the_same_records() {
 }
 
 #[tokio::test]
-async fn who_only_reads_lets_others_have_their_turn() {
+async fn busy_consumer_yields_to_other_tasks() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = filled(&broker, 300).await;
     let mut consumer = consumer(&client, StartAt::Beginning).await;
     assert_eq!(take(&mut consumer, 1).await, expected(0..1));
     let mut others = tokio::task::JoinSet::new();
     others.spawn(async {});
-    // All of it has arrived with the first one.
+    // All records arrived together with the first one.
     assert_eq!(take(&mut consumer, 299).await, expected(1..300));
-    assert!(others.try_join_next().is_some(), "it had no turn");
+    assert!(others.try_join_next().is_some(), "the other task never ran");
 }
 
 #[tokio::test]
-async fn credit_bounds_what_is_buffered() {
+async fn credit_bounds_buffered_bytes() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = filled(&broker, 5_000).await;
     let consumer = client.consumer().assign_all("t").from(StartAt::Beginning).buffer_bytes(4_000);
@@ -160,7 +160,7 @@ async fn credit_bounds_what_is_buffered() {
 }
 
 #[tokio::test]
-async fn batches_larger_than_the_buffer_come_one_by_one() {
+async fn batches_larger_than_the_buffer_are_delivered() {
     let brokers = FakeBroker::cluster(2, &[("t", 2)]);
     brokers[0].move_leader("t", 1, 1);
     let client = filled(&brokers[0], 300).await;
@@ -169,16 +169,16 @@ async fn batches_larger_than_the_buffer_come_one_by_one() {
         drop(producer.send(Record::to("t").partition(1).value(number.to_string())).await.unwrap());
     }
     producer.close(SOON).await.unwrap();
-    // Not even a byte for each broker.
+    // The buffer is less than one byte per broker.
     let consumer = client.consumer().assign_all("t").from(StartAt::Beginning).buffer_bytes(1);
     let mut taken = take(&mut consumer.build().await.unwrap(), 600).await;
     taken.sort_unstable();
     taken.dedup();
-    assert_eq!(taken, expected(0..300), "each of both partitions");
+    assert_eq!(taken, expected(0..300), "the records of both partitions");
 }
 
 #[tokio::test]
-async fn an_offset_out_of_range_is_an_error_unless_the_policy_says_otherwise() {
+async fn out_of_range_offset_follows_the_policy() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = filled(&broker, 300).await;
     broker.memory.lock().topics.get_mut("t").unwrap()[0].start = 200;
@@ -208,7 +208,7 @@ async fn an_offset_out_of_range_is_an_error_unless_the_policy_says_otherwise() {
 }
 
 #[tokio::test]
-async fn damage_truncation_and_refusals_name_the_place_and_stop_the_partition() {
+async fn corruption_and_truncation_errors_name_offsets_and_stop_partition() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = filled(&broker, 30).await;
     let fault = |code: ErrorCode| {
@@ -229,14 +229,14 @@ async fn damage_truncation_and_refusals_name_the_place_and_stop_the_partition() 
     let error = timeout(SOON, consumer.next()).await.unwrap().unwrap().unwrap_err();
     assert!(matches!(error, ConsumeError::LogTruncated { offset: 9, .. }), "{error}");
 
-    // What passes by itself is not the application's business.
+    // The consumer retries transient errors without reporting them.
     fault(ErrorCode::NotLeader);
     consumer.seek("t", 0, StartAt::Offset(9)).await.unwrap();
     assert_eq!(take(&mut consumer, 21).await, expected(9..30));
 }
 
 #[tokio::test]
-async fn a_corrupt_batch_is_never_given_out() {
+async fn corrupt_batch_is_never_returned() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = filled(&broker, 300).await;
     {
@@ -264,7 +264,7 @@ async fn a_corrupt_batch_is_never_given_out() {
 }
 
 #[tokio::test]
-async fn what_does_not_exist_is_said_at_build() {
+async fn build_fails_for_unknown_topic_or_partition() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = filled(&broker, 1).await;
     let missing = client.consumer().assign_all("nowhere").build().await.unwrap_err();
@@ -275,7 +275,7 @@ async fn what_does_not_exist_is_said_at_build() {
 }
 
 #[tokio::test]
-async fn a_topic_that_is_deleted_is_an_error_not_silence() {
+async fn deleted_topic_is_reported_as_error() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = filled(&broker, 3).await;
     let mut consumer = consumer(&client, StartAt::Beginning).await;
@@ -286,11 +286,11 @@ async fn a_topic_that_is_deleted_is_an_error_not_silence() {
 }
 
 #[tokio::test]
-async fn nothing_comes_once_the_client_is_closed() {
+async fn no_records_are_returned_after_client_close() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = filled(&broker, 300).await;
     let mut consumer = consumer(&client, StartAt::Beginning).await;
-    // The rest of its batch is there already.
+    // The rest of the batch is already buffered.
     assert_eq!(take(&mut consumer, 1).await, expected(0..1));
     client.close().await;
     assert!(timeout(SOON, consumer.next()).await.unwrap().is_none());
@@ -299,7 +299,7 @@ async fn nothing_comes_once_the_client_is_closed() {
 }
 
 #[tokio::test]
-async fn more_consumers_than_a_connection_has_streams_share_a_client() {
+async fn client_supports_more_consumers_than_streams_per_connection() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = filled(&broker, 1).await;
     let mut consumers = Vec::new();

@@ -1,4 +1,4 @@
-//! Members of a group, and administrators of groups, against a coordinator that misbehaves on command.
+//! Tests group consumers and group administration against a coordinator with injected faults.
 
 use crate::fake::{Deed, FakeBroker};
 use cairn_client::{
@@ -21,28 +21,28 @@ async fn send(client: &Client, topic: &str, partition: u32) {
 }
 
 async fn next(member: &mut GroupConsumer) -> (String, u32, i64) {
-    let record = timeout(SOON, member.next_record()).await.expect("records come").unwrap().unwrap();
+    let record = timeout(SOON, member.next_record()).await.expect("records arrive").unwrap().unwrap();
     (record.topic.to_string(), record.partition, record.offset)
 }
 
 async fn next_event(member: &mut GroupConsumer) -> GroupEvent {
-    timeout(SOON, member.next_event()).await.expect("something happens").unwrap().unwrap()
+    timeout(SOON, member.next_event()).await.expect("an event arrives").unwrap().unwrap()
 }
 
-/// It comes for the next event again and again, as an application does.
+/// Polls briefly for the next event, as an application's loop does.
 async fn come_back(member: &mut GroupConsumer) -> Option<GroupEvent> {
     let event = timeout(Duration::from_millis(5), member.next_event()).await.ok().flatten();
     event.map(Result::unwrap)
 }
 
-/// Commits wait until this says that they may go on.
+/// Holds all commits until the returned sender is set to true.
 fn hold_commits(broker: &FakeBroker) -> watch::Sender<bool> {
     let open = watch::Sender::new(false);
     broker.memory.lock().groups.commits_open = Some(open.subscribe());
     open
 }
 
-/// A partition is taken away by the group's second share, while a commit is held.
+/// Asserts that the member confirms epoch 2, which revokes a partition, only after the held commit completes.
 async fn gives_up_after_the_commit(
     broker: &FakeBroker,
     member: &mut GroupConsumer,
@@ -50,7 +50,7 @@ async fn gives_up_after_the_commit(
 ) {
     for _ in 0..40 {
         assert_eq!(come_back(member).await, None);
-        assert!(!has_done(broker, &Deed::Confirmed(2)), "the commit is still under way");
+        assert!(!has_done(broker, &Deed::Confirmed(2)), "the commit is still in flight");
     }
     commits_open.send_replace(true);
     until(|| has_done(broker, &Deed::Confirmed(2))).await;
@@ -62,7 +62,7 @@ async fn until(is_so: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     });
-    waited.await.expect("it comes to that");
+    waited.await.expect("the condition becomes true");
 }
 
 fn has_done(broker: &FakeBroker, deed: &Deed) -> bool {
@@ -70,7 +70,7 @@ fn has_done(broker: &FakeBroker, deed: &Deed) -> bool {
 }
 
 #[tokio::test]
-async fn a_partition_without_a_leader_holds_up_no_other() {
+async fn leaderless_partition_does_not_block_other_partitions() {
     let broker = FakeBroker::start(&[("a", 2), ("b", 1)]);
     let client = client(&broker).await;
     for (topic, partition) in [("a", 0), ("a", 1), ("b", 0)] {
@@ -87,7 +87,7 @@ async fn a_partition_without_a_leader_holds_up_no_other() {
 }
 
 #[tokio::test]
-async fn lag_is_told_where_there_is_a_leader() {
+async fn lag_is_reported_for_partitions_with_a_leader() {
     let broker = FakeBroker::start(&[("a", 2)]);
     let client = client(&broker).await;
     send(&client, "a", 0).await;
@@ -117,7 +117,7 @@ async fn lag_is_told_where_there_is_a_leader() {
 }
 
 #[tokio::test]
-async fn a_member_that_is_dropped_with_its_client_leaves_the_group() {
+async fn member_dropped_with_its_client_leaves_the_group() {
     let broker = FakeBroker::start(&[("a", 1)]);
     let client = client(&broker).await;
     send(&client, "a", 0).await;
@@ -130,7 +130,7 @@ async fn a_member_that_is_dropped_with_its_client_leaves_the_group() {
 }
 
 #[tokio::test]
-async fn a_deletion_whose_answer_was_lost_or_says_nothing_is_one() {
+async fn delete_group_succeeds_after_lost_or_unclear_response() {
     let broker = FakeBroker::start(&[]);
     let client = client(&broker).await;
     for (lost, unclear) in [(1, 0), (0, 1)] {
@@ -146,7 +146,7 @@ async fn a_deletion_whose_answer_was_lost_or_says_nothing_is_one() {
 }
 
 #[tokio::test]
-async fn a_partition_is_given_up_only_when_its_last_commit_is_answered() {
+async fn revoked_partition_is_released_after_auto_commit_completes() {
     let broker = FakeBroker::start(&[("a", 2)]);
     let client = client(&broker).await;
     broker.share(&[("a", &[0, 1])]);
@@ -169,7 +169,7 @@ async fn a_partition_is_given_up_only_when_its_last_commit_is_answered() {
 }
 
 #[tokio::test]
-async fn a_partition_is_given_up_only_when_the_applications_own_commit_is_answered() {
+async fn revoked_partition_is_released_after_manual_commit_completes() {
     let broker = FakeBroker::start(&[("a", 2)]);
     let client = client(&broker).await;
     broker.share(&[("a", &[0, 1])]);
@@ -186,7 +186,7 @@ async fn a_partition_is_given_up_only_when_the_applications_own_commit_is_answer
 }
 
 #[tokio::test]
-async fn a_static_member_ends_only_when_the_applications_own_commit_is_answered() {
+async fn static_member_close_waits_for_manual_commit() {
     let broker = FakeBroker::start(&[("a", 1)]);
     let client = client(&broker).await;
     broker.share(&[("a", &[0])]);
@@ -196,14 +196,14 @@ async fn a_static_member_ends_only_when_the_applications_own_commit_is_answered(
     let commits_open = hold_commits(&broker);
     drop(member.commit());
     let mut end = pin!(member.close());
-    assert!(timeout(Duration::from_millis(50), end.as_mut()).await.is_err(), "the commit is still under way");
+    assert!(timeout(Duration::from_millis(50), end.as_mut()).await.is_err(), "the commit is still in flight");
     commits_open.send_replace(true);
     timeout(SOON, end).await.unwrap().unwrap();
     assert_eq!(broker.memory.lock().groups.committed.len(), 1);
 }
 
 #[tokio::test]
-async fn what_is_handled_without_a_wait_is_committed_meanwhile() {
+async fn auto_commit_runs_while_buffered_records_are_processed() {
     const RECORDS: usize = 300;
     let broker = FakeBroker::start(&[("a", 1)]);
     let client = client(&broker).await;
@@ -218,7 +218,7 @@ async fn what_is_handled_without_a_wait_is_committed_meanwhile() {
     let committed = || broker.memory.lock().groups.committed.get(&("a".to_owned(), 0)).copied();
     let mut handled = 0;
     while committed().unwrap_or(0) == 0 {
-        assert!(handled < RECORDS, "nothing is committed before all is handled");
+        assert!(handled < RECORDS, "no commit happened before all records were processed");
         next(&mut member).await;
         handled += 1;
         std::thread::sleep(Duration::from_millis(5));
@@ -226,7 +226,7 @@ async fn what_is_handled_without_a_wait_is_committed_meanwhile() {
 }
 
 #[tokio::test]
-async fn a_member_may_have_more_partitions_than_one_request_may_name() {
+async fn large_assignment_is_committed_in_several_requests() {
     let broker = FakeBroker::start(&[("a", 1_100)]);
     let client = client(&broker).await;
     let partitions: Vec<u32> = (0..1_100).collect();
@@ -240,7 +240,7 @@ async fn a_member_may_have_more_partitions_than_one_request_may_name() {
 }
 
 #[tokio::test]
-async fn a_coordinator_without_an_address_is_looked_for_again() {
+async fn coordinator_without_address_is_looked_up_again() {
     let broker = FakeBroker::start(&[("a", 1)]);
     let client = client(&broker).await;
     send(&client, "a", 0).await;

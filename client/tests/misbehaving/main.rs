@@ -1,9 +1,9 @@
-//! The client against a broker in memory that misbehaves on command.
+//! Tests the client against an in-memory broker with fault injection.
 
 #![expect(
     clippy::unwrap_used,
     clippy::expect_used,
-    reason = "all of it is tests, and a panic fails them; clippy takes only the test functions for tests"
+    reason = "this crate is all test code, where a panic fails the test; clippy exempts only test functions"
 )]
 
 mod admin;

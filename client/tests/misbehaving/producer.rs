@@ -1,5 +1,5 @@
-//! The producer against a broker that misbehaves on command: what the application is told agrees with the log, each record
-//! stands there once and in order, and nothing waits longer than it must.
+//! Tests the producer against a broker with injected faults: reported results agree with the log, each record is
+//! appended once and in order, and no call waits longer than necessary.
 
 use crate::fake::{FakeBroker, Fault};
 use cairn_client::{Acks, Client, Compression, Delivered, Delivery, ProduceError, Producer, Record};
@@ -21,7 +21,7 @@ fn texts(count: usize) -> Vec<String> {
     (0..count).map(|number| number.to_string()).collect()
 }
 
-/// One record a batch, so that faults hit single records.
+/// Sends one record in its own batch, so that each fault affects a single record.
 async fn single(producer: &Producer, number: usize) -> Delivery {
     let delivery = producer.send(record(number)).await.unwrap();
     tokio::task::yield_now().await;
@@ -37,7 +37,7 @@ async fn all(deliveries: Vec<Delivery>) -> Vec<Result<Delivered, ProduceError>> 
 }
 
 #[tokio::test]
-async fn records_arrive_in_order_and_know_their_offsets() {
+async fn records_are_appended_in_order_and_report_their_offsets() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = client(&broker).await;
     for compression in [Compression::None, Compression::Lz4] {
@@ -59,7 +59,7 @@ async fn records_arrive_in_order_and_know_their_offsets() {
 }
 
 #[tokio::test]
-async fn refusals_lost_answers_and_lost_connections_change_nothing_but_the_time() {
+async fn transient_faults_cause_no_loss_duplicates_or_reordering() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = client(&broker).await;
     let producer = client.producer().batch_bytes(1).build().await.unwrap();
@@ -92,7 +92,7 @@ async fn refusals_lost_answers_and_lost_connections_change_nothing_but_the_time(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_that_dies_and_comes_back_is_latency_not_an_error() {
+async fn broker_restart_causes_no_errors() {
     let mut broker = FakeBroker::start(&[("t", 1)]);
     let client = client(&broker).await;
     let producer = client.producer().build().await.unwrap();
@@ -113,7 +113,7 @@ async fn a_broker_that_dies_and_comes_back_is_latency_not_an_error() {
 }
 
 #[tokio::test]
-async fn after_the_delivery_timeout_what_was_sent_is_unknown_and_what_was_not_is_not_appended() {
+async fn delivery_timeout_reports_sent_as_unknown_and_unsent_as_not_appended() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = client(&broker).await;
     let options = client.producer().batch_bytes(1).delivery_timeout(Duration::from_millis(300));
@@ -127,31 +127,31 @@ async fn after_the_delivery_timeout_what_was_sent_is_unknown_and_what_was_not_is
     }
     let results = all(deliveries).await;
     let is_unknown = |result: &Result<_, _>| matches!(result, Err(ProduceError::OutcomeUnknown { .. }));
-    assert!(results[..5].iter().all(is_unknown), "five batches were on their way: {results:?}");
-    // The others take their places as these are given up, or never get one.
+    assert!(results[..5].iter().all(is_unknown), "five batches were in flight: {results:?}");
+    // The other batches are sent as these expire, or are never sent.
     let unknown = results.iter().filter(|result| is_unknown(result)).count();
-    assert!(unknown >= broker.requests() - 1, "what a broker saw is unknown: {results:?}");
+    assert!(unknown >= broker.requests() - 1, "every batch that the broker saw is unknown: {results:?}");
     for late in results.iter().filter(|result| !is_unknown(result)) {
         assert!(
             matches!(late, Err(error @ ProduceError::TimedOut { .. }) if error.nothing_appended()),
             "{late:?}"
         );
     }
-    // The sequences that nobody used leave no trace: a new epoch begins at 0.
+    // The unused sequences leave no gap, because a new epoch starts at 0.
     broker.standing_fault(None);
     assert_eq!(timeout(SOON, single(&producer, 99).await).await.unwrap().unwrap().offset, 1);
     assert_eq!(broker.values("t", 0), ["0", "99"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_never_reached_a_connection_is_certainly_not_appended() {
+async fn unsent_record_times_out_as_not_appended() {
     let mut broker = FakeBroker::start(&[("t", 1)]);
     let client = client(&broker).await;
     let options = client.producer().delivery_timeout(Duration::from_millis(300));
     let producer = options.build().await.unwrap();
     producer.send(record(0)).await.unwrap().await.unwrap();
     broker.kill();
-    // Until the client has noticed.
+    // Wait for the client to notice.
     tokio::time::sleep(Duration::from_millis(200)).await;
     let late = timeout(SOON, producer.send(record(1)).await.unwrap()).await.unwrap().unwrap_err();
     assert!(matches!(late, ProduceError::TimedOut { .. }) && late.retryable(), "{late}");
@@ -161,7 +161,7 @@ async fn what_never_reached_a_connection_is_certainly_not_appended() {
 }
 
 #[tokio::test]
-async fn a_batch_that_is_refused_for_good_does_not_take_its_successors_with_it() {
+async fn permanently_rejected_batch_does_not_fail_later_batches() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = client(&broker).await;
     let producer = client.producer().batch_bytes(1).build().await.unwrap();
@@ -178,7 +178,7 @@ async fn a_batch_that_is_refused_for_good_does_not_take_its_successors_with_it()
 }
 
 #[tokio::test]
-async fn a_record_that_is_not_valid_takes_no_neighbour_with_it() {
+async fn invalid_record_does_not_fail_rest_of_its_batch() {
     for is_idempotent in [true, false] {
         let broker = FakeBroker::start(&[("t", 1)]);
         broker.memory.lock().keys_required = true;
@@ -190,7 +190,7 @@ async fn a_record_that_is_not_valid_takes_no_neighbour_with_it() {
             let record = if number % 10 == 3 { record(number) } else { record(number).key("k") };
             deliveries.push(producer.send(record).await.unwrap());
         }
-        // All of them are one batch until then.
+        // All records stay in one batch until the flush.
         timeout(SOON, producer.flush()).await.unwrap();
         let mut next_offset = 0;
         for (number, result) in all(deliveries).await.into_iter().enumerate() {
@@ -208,7 +208,7 @@ async fn a_record_that_is_not_valid_takes_no_neighbour_with_it() {
 }
 
 #[tokio::test]
-async fn a_drop_resolves_everything_at_once() {
+async fn dropping_producer_resolves_all_deliveries() {
     let broker = FakeBroker::start(&[("t", 1), ("never", 1)]);
     let client = client(&broker).await;
     broker.standing_fault(Some(Fault::Swallow));
@@ -227,7 +227,7 @@ async fn a_drop_resolves_everything_at_once() {
 }
 
 #[tokio::test]
-async fn close_waits_until_the_deadline_and_refuses_afterwards() {
+async fn close_waits_until_deadline_and_rejects_later_sends() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = client(&broker).await;
     let producer = client.producer().linger(Duration::from_secs(60)).build().await.unwrap();
@@ -246,7 +246,7 @@ async fn close_waits_until_the_deadline_and_refuses_afterwards() {
 }
 
 #[tokio::test]
-async fn a_full_buffer_makes_send_wait_and_try_send_refuse() {
+async fn full_buffer_blocks_send_and_fails_try_send() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = client(&broker).await;
     let producer = client.producer().buffer_bytes(1_000).build().await.unwrap();
@@ -265,7 +265,7 @@ async fn a_full_buffer_makes_send_wait_and_try_send_refuse() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_sent_is_refused_at_once_and_says_why() {
+async fn invalid_sends_fail_immediately_with_a_reason() {
     let broker = FakeBroker::start(&[("t", 2)]);
     let client = client(&broker).await;
     let options = client.producer().acks(Acks::Leader).build().await.unwrap_err();
@@ -280,16 +280,16 @@ async fn what_cannot_be_sent_is_refused_at_once_and_says_why() {
     assert!(early.to_string().contains("-1 for none"), "{early}");
     let large = producer.send(Record::to("t").value(vec![0; 2 << 20])).await.unwrap_err();
     assert!(large.to_string().contains("max.message.bytes = 1048576"), "{large}");
-    // A topic that is created after it was missed is found.
+    // A topic that is created after a failed lookup is found.
     client.admin().create_topic(cairn_client::NewTopic::named("nowhere")).await.unwrap();
     let delivery = timeout(SOON, producer.send(Record::to("nowhere").value("here"))).await.unwrap().unwrap();
     assert_eq!(delivery.await.unwrap().offset, 0);
-    // And one that is deleted ends what is pending.
+    // Deleting a topic fails its pending records.
     broker.standing_fault(Some(Fault::Refuse(ErrorCode::UnknownTopicOrPartition)));
     let delivery = producer.send(Record::to("nowhere").value("gone")).await.unwrap();
     client.admin().delete_topic("nowhere").await.unwrap();
     let gone = timeout(SOON, delivery).await.unwrap().unwrap_err();
-    // It is unknown if it was just on its way again.
+    // The outcome is unknown if a retry was in flight.
     assert!(
         matches!(gone, ProduceError::UnknownTopic { .. } | ProduceError::OutcomeUnknown { .. }),
         "{gone}"
@@ -297,7 +297,7 @@ async fn what_cannot_be_sent_is_refused_at_once_and_says_why() {
 }
 
 #[tokio::test]
-async fn what_compression_leaves_too_large_is_refused_at_once() {
+async fn record_too_large_after_compression_is_not_sent() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = client(&broker).await;
     let producer = client.producer().compression(Compression::Lz4).build().await.unwrap();
@@ -306,12 +306,16 @@ async fn what_compression_leaves_too_large_is_refused_at_once() {
     let refused = timeout(SOON, large).await.unwrap().unwrap_err();
     assert!(matches!(refused, ProduceError::RecordTooLarge { limit_bytes: 1_048_576, .. }), "{refused}");
     let small = producer.send(Record::to("t").value(vec![0; 2 << 20])).await.unwrap();
-    assert_eq!(timeout(SOON, small).await.unwrap().unwrap().offset, 0, "this one is made small");
+    assert_eq!(
+        timeout(SOON, small).await.unwrap().unwrap().offset,
+        0,
+        "this record compresses below the limit"
+    );
     assert_eq!(broker.requests(), 1);
 }
 
 #[tokio::test]
-async fn a_try_to_send_learns_that_a_topic_does_not_exist() {
+async fn try_send_eventually_reports_unknown_topic() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = client(&broker).await;
     let producer = client.producer().build().await.unwrap();
@@ -322,7 +326,8 @@ async fn a_try_to_send_learns_that_a_topic_does_not_exist() {
         }
     };
     assert!(timeout(SOON, decided("t")).await.unwrap().is_ok());
-    let missing = timeout(SOON, decided("later")).await.expect("it is known at some time").unwrap_err();
+    let missing =
+        timeout(SOON, decided("the lookup completes")).await.expect("it is known at some time").unwrap_err();
     assert_eq!(missing, ProduceError::UnknownTopic { topic: "later".to_owned() });
     client.admin().create_topic(cairn_client::NewTopic::named("later")).await.unwrap();
     producer.try_send(Record::to("later")).unwrap().await.unwrap();
@@ -341,12 +346,12 @@ async fn weaker_acknowledgements_work_without_idempotence() {
     assert_eq!(
         broker.values("t", 0).len(),
         2,
-        "close waits until what nobody acknowledges is on the other side"
+        "close waits until the broker has received unacknowledged records"
     );
 }
 
 #[tokio::test]
-async fn nothing_outlives_a_closed_client() {
+async fn client_close_stops_its_producers() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = client(&broker).await;
     broker.standing_fault(Some(Fault::Swallow));
@@ -359,7 +364,7 @@ async fn nothing_outlives_a_closed_client() {
 }
 
 #[tokio::test]
-async fn a_key_always_goes_to_its_partition() {
+async fn key_always_maps_to_same_partition() {
     let broker = FakeBroker::start(&[("t", 10)]);
     let client = client(&broker).await;
     let producer = client.producer().build().await.unwrap();
@@ -370,7 +375,7 @@ async fn a_key_always_goes_to_its_partition() {
 }
 
 #[tokio::test]
-async fn a_client_may_ask_for_more_names_than_a_watch_may_have() {
+async fn client_handles_more_topics_than_the_watch_limit() {
     let broker = FakeBroker::start(&[("t", 1)]);
     broker.memory.lock().watch_topics_max = Some(5);
     let client = client(&broker).await;
@@ -381,7 +386,7 @@ async fn a_client_may_ask_for_more_names_than_a_watch_may_have() {
         assert_eq!(missing, ProduceError::UnknownTopic { topic });
     }
     assert_eq!(timeout(SOON, producer.send(record(0))).await.unwrap().unwrap().await.unwrap().offset, 0);
-    // What comes and goes is still heard of.
+    // The client still sees topics being created and deleted.
     client.admin().create_topic(cairn_client::NewTopic::named("nowhere-7")).await.unwrap();
     let later = || Record::to("nowhere-7").value("here");
     producer.send(later()).await.unwrap().await.unwrap();
@@ -395,7 +400,7 @@ async fn a_client_may_ask_for_more_names_than_a_watch_may_have() {
 }
 
 #[tokio::test]
-async fn a_producer_waits_until_the_cluster_can_give_out_ids() {
+async fn producer_build_retries_until_id_is_allocated() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = client(&broker).await;
     let errors = [ErrorCode::OutcomeUnknown, ErrorCode::TimedOut, ErrorCode::OutcomeUnknown];

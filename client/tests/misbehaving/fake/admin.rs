@@ -1,4 +1,4 @@
-//! What the fake broker answers to administrators.
+//! The fake broker's `Admin` service.
 
 use super::services::{Services, topic_id};
 use cairn_proto::v1::{self, ErrorCode};
@@ -99,7 +99,7 @@ impl v1::admin_server::Admin for Services {
         &self,
         _: Request<v1::DeleteRecordsRequest>,
     ) -> Result<Response<v1::DeleteRecordsResponse>, Status> {
-        // Long enough for the caller's patience to end.
+        // Sleep past the caller's request timeout.
         tokio::time::sleep(Duration::from_secs(60)).await;
         Err(Status::internal("too late"))
     }
@@ -108,14 +108,14 @@ impl v1::admin_server::Admin for Services {
         &self,
         _: Request<v1::AlterReassignmentsRequest>,
     ) -> Result<Response<v1::AlterReassignmentsResponse>, Status> {
-        Err(Status::unimplemented("not by this one"))
+        Err(Status::unimplemented("not implemented by the fake broker"))
     }
 
     async fn list_reassignments(
         &self,
         _: Request<v1::ListReassignmentsRequest>,
     ) -> Result<Response<v1::ListReassignmentsResponse>, Status> {
-        Err(Status::unimplemented("not by this one"))
+        Err(Status::unimplemented("not implemented by the fake broker"))
     }
 
     async fn remove_broker(
@@ -129,34 +129,34 @@ impl v1::admin_server::Admin for Services {
         &self,
         _: Request<v1::DrainBrokerRequest>,
     ) -> Result<Response<v1::DrainBrokerResponse>, Status> {
-        Err(Status::unimplemented("not by this one"))
+        Err(Status::unimplemented("not implemented by the fake broker"))
     }
 
     async fn elect_leaders(
         &self,
         _: Request<v1::ElectLeadersRequest>,
     ) -> Result<Response<v1::ElectLeadersResponse>, Status> {
-        Err(Status::unimplemented("not by this one"))
+        Err(Status::unimplemented("not implemented by the fake broker"))
     }
 
     async fn describe_quorum(
         &self,
         _: Request<v1::DescribeQuorumRequest>,
     ) -> Result<Response<v1::DescribeQuorumResponse>, Status> {
-        Err(Status::unimplemented("not by this one"))
+        Err(Status::unimplemented("not implemented by the fake broker"))
     }
 
     async fn add_voter(
         &self,
         _: Request<v1::AddVoterRequest>,
     ) -> Result<Response<v1::ChangeVotersResponse>, Status> {
-        Err(Status::unimplemented("not by this one"))
+        Err(Status::unimplemented("not implemented by the fake broker"))
     }
 
     async fn remove_voter(
         &self,
         _: Request<v1::RemoveVoterRequest>,
     ) -> Result<Response<v1::ChangeVotersResponse>, Status> {
-        Err(Status::unimplemented("not by this one"))
+        Err(Status::unimplemented("not implemented by the fake broker"))
     }
 }

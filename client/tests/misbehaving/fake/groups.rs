@@ -1,4 +1,5 @@
-//! Groups of the fake broker: every member has the same share, which is what the test says, and what members do is noted in order.
+//! The fake broker's `Groups` service. Every member gets the assignment that the test sets, and the members' actions
+//! are recorded in order.
 
 use super::services::{Services, topic_id};
 use cairn_proto::v1::{self, ErrorCode};
@@ -9,41 +10,41 @@ use std::{
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 
-/// What a member did.
+/// An action of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Deed {
-    /// It reads nothing but what this epoch assigned.
+    /// The member confirmed this epoch: it reads only the partitions that the epoch assigned.
     Confirmed(i32),
-    /// By topic and partition.
+    /// The member committed these offsets, by topic and partition.
     Committed(Vec<(String, u32, i64)>),
     Left,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Groups {
-    /// Rises with the share.
+    /// Increases with every assignment change.
     pub(crate) epoch: i32,
     pub(crate) share: BTreeMap<String, Vec<u32>>,
     pub(crate) committed: BTreeMap<(String, u32), i64>,
     pub(crate) deeds: Vec<Deed>,
-    /// Of groups that can be deleted.
+    /// The names of the groups that can be deleted.
     pub(crate) names: BTreeSet<String>,
-    /// The coordinator's address is told as these first.
+    /// Coordinator addresses to return before the real one.
     pub(crate) addresses: VecDeque<String>,
-    /// Deletions that are carried out, and not answered.
+    /// The number of deletions to execute without responding.
     pub(crate) lost_deletions: usize,
-    /// Deletions that are carried out, and answered as if that were not known.
+    /// The number of deletions to execute and then report as `OutcomeUnknown`.
     pub(crate) unclear_deletions: usize,
     /// Commits wait until this is true.
     pub(crate) commits_open: Option<watch::Receiver<bool>>,
-    /// Commits that have arrived.
+    /// The number of commits received.
     pub(crate) commits: usize,
-    /// By member: the number of its latest commit.
+    /// Each member's latest commit number.
     commit_numbers: BTreeMap<String, u64>,
 }
 
 impl super::FakeBroker {
-    /// From now on members have these partitions, and nothing else.
+    /// Replaces the assignment of all members.
     pub(crate) fn share(&self, share: &[(&str, &[u32])]) {
         let mut memory = self.memory.lock();
         memory.groups.epoch += 1;
@@ -171,21 +172,21 @@ impl v1::groups_server::Groups for Services {
         &self,
         _: Request<v1::DeleteOffsetsRequest>,
     ) -> Result<Response<v1::DeleteOffsetsResponse>, Status> {
-        Err(Status::unimplemented("not by this one"))
+        Err(Status::unimplemented("not implemented by the fake broker"))
     }
 
     async fn list_groups(
         &self,
         _: Request<v1::ListGroupsRequest>,
     ) -> Result<Response<v1::ListGroupsResponse>, Status> {
-        Err(Status::unimplemented("not by this one"))
+        Err(Status::unimplemented("not implemented by the fake broker"))
     }
 
     async fn describe_group(
         &self,
         _: Request<v1::DescribeGroupRequest>,
     ) -> Result<Response<v1::DescribeGroupResponse>, Status> {
-        Err(Status::unimplemented("not by this one"))
+        Err(Status::unimplemented("not implemented by the fake broker"))
     }
 
     async fn delete_group(

@@ -1,4 +1,4 @@
-//! One partition in memory, with what a broker remembers of its producers.
+//! An in-memory partition log with producer state.
 
 use bytes::Bytes;
 use cairn_proto::{
@@ -26,7 +26,7 @@ struct Producer {
     recent: VecDeque<(i32, i64)>,
 }
 
-/// Which records of a batch have no key.
+/// Returns the indexes of the records that have no key.
 pub(super) fn without_a_key(batch: &Bytes) -> Vec<i32> {
     let rules = RecordRules { keys_required: true, ..RecordRules::default() };
     match Batch::parse(batch.clone()).unwrap().validate_produced_under(LIMIT, rules) {
@@ -36,7 +36,7 @@ pub(super) fn without_a_key(batch: &Bytes) -> Vec<i32> {
 }
 
 impl PartitionLog {
-    /// The base offset, the original one for a duplicate.
+    /// Appends a batch and returns its base offset. For a duplicate, returns the original offset.
     pub(crate) fn append(&mut self, bytes: Bytes) -> Result<i64, ErrorCode> {
         let batch = Batch::parse(bytes).or(Err(ErrorCode::CorruptBatch))?;
         batch.validate_produced(LIMIT).or(Err(ErrorCode::InvalidRecord))?;
@@ -68,7 +68,7 @@ impl PartitionLog {
         Ok(base)
     }
 
-    /// Whole batches from `offset` on, at least one if there is one.
+    /// Returns whole batches from `offset` on, at least one if any exists.
     pub(crate) fn read(&self, offset: i64, bytes_max: usize) -> Vec<Bytes> {
         let mut taken = Vec::new();
         let mut bytes = 0;

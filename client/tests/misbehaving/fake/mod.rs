@@ -1,5 +1,5 @@
-//! A broker in memory that does on command what real brokers do at bad moments: refuse, append and say nothing, lose the
-//! connection, die and come back on the same port. What it has appended outlives its deaths.
+//! An in-memory broker with fault injection. It can reject a batch, append it without responding, drop the connection,
+//! or crash and restart on the same port. Appended records survive a crash.
 
 #![expect(
     clippy::unwrap_used,
@@ -26,70 +26,70 @@ use tonic::transport::Server;
 pub(crate) use groups::Deed;
 pub(crate) use log::PartitionLog;
 
-/// What HTTP/2 advises to allow at least.
+/// The minimum that HTTP/2 recommends.
 pub(crate) const STREAMS_PER_CONNECTION_MAX: u32 = 100;
 
-/// How many offsets one request may ask for, or commit.
+/// Maximum offsets that one request may query or commit.
 const OFFSETS_PER_REQUEST_MAX: usize = 1000;
 
-/// What happens to one produce request.
+/// The fault to inject into one produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// Refused with this code, nothing appended.
+    /// Reject with this code without appending.
     Refuse(ErrorCode),
-    /// Appended, and answered with this code.
+    /// Append, then respond with this code.
     AppendAndSay(ErrorCode),
-    /// Appended; the connection is lost before the answer.
+    /// Append, then drop the connection without responding.
     AppendAndCut,
-    /// The connection is lost before anything is appended.
+    /// Drop the connection without appending.
     Cut,
-    /// Never answered, not appended.
+    /// Neither append nor respond.
     Swallow,
-    /// Served as usual.
+    /// Serve the request normally.
     None,
 }
 
-/// What outlives a death.
+/// The state that survives a crash.
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
     pub(crate) topics: BTreeMap<String, Vec<PartitionLog>>,
     pub(crate) faults: VecDeque<Fault>,
-    /// Every request gets this one while it is set.
+    /// While set, this fault applies to every request.
     pub(crate) standing_fault: Option<Fault>,
     pub(crate) fetch_fault: Option<v1::FetchResponse>,
     pub(crate) producer_ids: i64,
-    /// What the next requests for one are answered.
+    /// The errors to return for the next `InitProducerId` requests.
     pub(crate) producer_id_errors: VecDeque<ErrorCode>,
     pub(crate) requests: usize,
     pub(crate) max_message_bytes: u32,
-    /// Records without a key are refused, as in a compacted topic.
+    /// Reject records without a key, as a compacted topic does.
     pub(crate) keys_required: bool,
-    /// The most bytes that were pushed beyond what was taken, and what credit allowed.
+    /// Total bytes pushed to consumers. `granted_bytes` is the total credit that they granted.
     pub(crate) pushed_bytes: u64,
     pub(crate) granted_bytes: u64,
-    /// By id: where each broker of the cluster listens.
+    /// The address of each broker, by id.
     pub(crate) brokers: BTreeMap<u32, String>,
-    /// By topic and partition, where it is not broker 0 in epoch 1.
+    /// The leader and epoch by topic and partition. The default is broker 0 in epoch 1.
     pub(crate) leaders: BTreeMap<(String, u32), (u32, i32)>,
-    /// Partitions that nobody leads, by topic.
+    /// Partitions without a leader.
     pub(crate) leaderless: BTreeSet<(String, u32)>,
-    /// Brokers that take everything and answer nothing.
+    /// Brokers that accept produce requests and never respond.
     pub(crate) silent: BTreeSet<u32>,
-    /// By broker: how often a subscription was looked at.
+    /// How often each broker has polled a subscription.
     pub(crate) served: BTreeMap<u32, u64>,
-    /// Whether watches hear of new leaders and partitions.
+    /// If set, watches are not notified of new leaders and partitions.
     pub(crate) tells_no_news: bool,
-    /// How many topics a watch may name, if that is limited.
+    /// Maximum topics per watch, if limited.
     pub(crate) watch_topics_max: Option<usize>,
-    /// What is told of the cluster beside its id.
+    /// The status response, except for the cluster id.
     pub(crate) status: v1::StatusResponse,
     pub(crate) late: Option<Late>,
-    /// Watches that were or are late.
+    /// The number of watches that have been delayed.
     pub(crate) late_watches: usize,
     pub(crate) groups: groups::Groups,
 }
 
-/// New watches are told nothing until this opens, and then how the cluster was when it began.
+/// Delays new watches until `opens` is true, then sends them the stale image from when the delay began.
 #[derive(Clone, Debug)]
 pub(crate) struct Late {
     metadata_index: u64,
@@ -98,13 +98,13 @@ pub(crate) struct Late {
 }
 
 impl Memory {
-    /// Who leads a partition, and in which epoch.
+    /// Returns a partition's leader and leader epoch.
     pub(crate) fn leader(&self, topic: &str, partition: u32) -> (u32, i32) {
         self.leaders.get(&(topic.to_owned(), partition)).copied().unwrap_or((0, 1))
     }
 }
 
-/// One incarnation, in a runtime of its own so that its death is abrupt.
+/// One broker. It runs in its own runtime, so that it can be killed abruptly.
 pub(crate) struct FakeBroker {
     runtime: Option<Runtime>,
     pub(crate) memory: Arc<Mutex<Memory>>,
@@ -130,7 +130,7 @@ impl FakeBroker {
         broker
     }
 
-    /// Several brokers that have the same logs, as if each held a replica of everything.
+    /// Starts several brokers that share their logs, as if each held a replica of every partition.
     pub(crate) fn cluster(brokers: u32, topics: &[(&str, usize)]) -> Vec<Self> {
         let first = Self::start(topics);
         let (memory, changes) = (Arc::clone(&first.memory), first.changes.clone());
@@ -145,7 +145,7 @@ impl FakeBroker {
         std::iter::once(first).chain(others).collect()
     }
 
-    /// Another broker leads from here on, in the next epoch.
+    /// Makes another broker the leader, in the next epoch.
     pub(crate) fn move_leader(&self, topic: &str, partition: u32, to: u32) {
         let mut memory = self.memory.lock();
         let (_, epoch) = memory.leader(topic, partition);
@@ -157,7 +157,7 @@ impl FakeBroker {
         }
     }
 
-    /// Whether nobody leads a partition.
+    /// Sets whether a partition has no leader.
     pub(crate) fn set_leaderless(&self, topic: &str, partition: u32, is_leaderless: bool) {
         let place = (topic.to_owned(), partition);
         let leaderless = &mut self.memory.lock().leaderless;
@@ -165,7 +165,7 @@ impl FakeBroker {
         self.changes.send_modify(|version| *version += 1);
     }
 
-    /// Holds back new watches; what is returned lets them go on.
+    /// Delays new watches. The returned closure releases them.
     pub(crate) fn hold_watches(&self) -> impl FnOnce() {
         let (open, opens) = watch::channel(false);
         let mut memory = self.memory.lock();
@@ -182,7 +182,7 @@ impl FakeBroker {
         self.address.to_string()
     }
 
-    /// Dies: every connection breaks, answers under way are lost.
+    /// Crashes the broker: all connections break and responses in flight are lost.
     pub(crate) fn kill(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
@@ -250,7 +250,7 @@ impl Drop for FakeBroker {
     }
 }
 
-/// Blocks on a future of this runtime although the caller is inside of another one.
+/// Blocks on a future of this runtime from inside another runtime.
 trait BlockOnElsewhere {
     fn block_on_elsewhere<T: Send + 'static>(&self, future: impl Future<Output = T> + Send + 'static) -> T;
 }

@@ -1,4 +1,4 @@
-//! The services of the fake broker, as thin as the tests allow.
+//! Minimal `Log` and `Cluster` services of the fake broker.
 
 use super::{Fault, Memory};
 use bytes::Bytes;
@@ -30,7 +30,7 @@ impl Memory {
         topic.1.get_mut(partition as usize)
     }
 
-    /// Who leads, if this broker does not.
+    /// Returns a leader hint if broker `id` is not the leader.
     fn elsewhere(&self, id: u32, topic: &[u8], partition: u32) -> Option<v1::CurrentLeader> {
         let (name, _) = self.topics.iter().find(|(name, _)| topic_id(name) == topic)?;
         let (leader, leader_epoch) = self.leader(name, partition);
@@ -43,7 +43,7 @@ impl Memory {
 }
 
 impl Services {
-    /// `None`: no answer. Err: the connection is cut.
+    /// Handles one request. `None` sends no response, and `Err` drops the connection.
     fn produce_one(&self, request: v1::ProduceRequest) -> Result<Option<v1::ProduceResponse>, Status> {
         let mut memory = self.memory.lock();
         memory.requests += 1;
@@ -96,7 +96,7 @@ impl Services {
         }
     }
 
-    /// Without names it is of all topics.
+    /// Builds an image of the named topics, or of all topics if `names` is empty.
     fn image(&self, names: &[String]) -> v1::WatchResponse {
         let memory = self.memory.lock();
         let all: Vec<String> = memory.topics.keys().cloned().collect();
@@ -138,7 +138,7 @@ impl Services {
         image
     }
 
-    /// One push for each subscription that has something and credit for it.
+    /// Builds one response for each subscription that has data and credit.
     fn pushes(&self, places: &mut HashMap<u32, v1::Subscribe>, credit: &mut i64) -> Vec<v1::FetchResponse> {
         let mut memory = self.memory.lock();
         let mut pushes = Vec::new();
