@@ -1,5 +1,7 @@
-//! Prints how fast this machine builds, validates, stamps and reads batches of 1 KiB records, uncompressed and in each
-//! codec. Figures for people; nothing depends on them. `cargo run --release -p cairn-proto --example record_speed`
+//! Prints how fast this machine builds, validates, stamps and reads batches of 1 KiB records, uncompressed and with
+//! each codec. The figures are informational only.
+//!
+//! `cargo run --release -p cairn-proto --example record_speed`
 #![expect(clippy::print_stdout, clippy::disallowed_methods, reason = "it measures and prints")]
 
 use cairn_proto::record::{Batch, BatchBuilder, BatchError, BatchOptions, Compression, DecompressLimit};
@@ -39,7 +41,7 @@ fn main() -> Result<(), BatchError> {
     })
 }
 
-/// Text-like values, so that the codecs have something to do.
+/// Builds a batch of text-like values, so that they are compressible.
 fn build(compression: Compression) -> Result<bytes::Bytes, BatchError> {
     let options = BatchOptions { compression, capacity_bytes: BATCH_BYTES, ..BatchOptions::default() };
     let mut builder = BatchBuilder::new(options);

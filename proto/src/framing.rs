@@ -1,9 +1,9 @@
-//! gRPC's length-prefixed messages, out of the chunks in which HTTP/2 delivers them and into such chunks, without copying
-//! what is large: a `bytes` field that lies within one chunk is a slice of it, and the last field of a message may be sent
-//! as it stands in memory.
+//! Decodes gRPC's length-prefixed messages from HTTP/2 chunks, and encodes them, without copying large fields. A
+//! `bytes` field that lies within one chunk is a slice of that chunk, and the last field of a message can be sent from
+//! where it is in memory.
 //!
-//! What always holds: nothing is allocated for a length that is only declared; a slice keeps at most [`SHARE_MAX`] times
-//! its own length of a chunk alive; many small chunks cost no more memory than their bytes.
+//! Invariants: a declared length alone causes no allocation; a slice keeps a chunk of at most [`SHARE_MAX`] times its
+//! own length alive; many small chunks use no more memory than their bytes.
 
 use bytes::{Buf, BufMut as _, Bytes, BytesMut};
 use prost::{
@@ -12,40 +12,40 @@ use prost::{
 };
 use std::collections::VecDeque;
 
-/// In front of each message: a flag for compression, and the length in four bytes, big-endian.
+/// Size of the message prefix: a compression flag and a four-byte big-endian length.
 pub const PREFIX_BYTES: usize = 5;
-/// Chunks below this are copied together.
+/// Chunks smaller than this are copied into one buffer.
 const CHUNK_BYTES_MIN: usize = 16 << 10;
-/// A field that is smaller than this part of its chunk is copied, so that it does not keep the rest alive.
+/// A field smaller than `1 / SHARE_MAX` of its chunk is copied, so that it does not keep the whole chunk alive.
 pub const SHARE_MAX: usize = 4;
 
-/// Bytes that are no message, or too long a one. The stream cannot go on behind it.
+/// A malformed or oversized message. The stream cannot continue after it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FramingError {
-    /// Compression was not negotiated.
-    #[error("a compressed message, and no compression was agreed on")]
+    /// The message is compressed, but compression was not negotiated.
+    #[error("received a compressed message, but compression was not negotiated")]
     Compressed,
-    /// Neither compressed nor uncompressed.
-    #[error("a message begins with the compression flag {0}; valid are 0 and 1")]
+    /// The compression flag is neither 0 nor 1.
+    #[error("invalid compression flag {0} in a message prefix: expected 0 or 1")]
     Flag(u8),
-    /// Longer than is allowed.
-    #[error("a message of {bytes} bytes, at most {bytes_max} are allowed")]
+    /// The message exceeds the size limit.
+    #[error("message of {bytes} bytes exceeds the limit of {bytes_max} bytes")]
     TooLong {
-        /// Its declared length.
+        /// The declared length.
         bytes: usize,
-        /// The longest that is taken.
+        /// The size limit.
         bytes_max: usize,
     },
-    /// Not what protobuf expects.
+    /// The message is not valid protobuf.
     #[error(transparent)]
     Malformed(#[from] DecodeError),
 }
 
-/// What came in and was not taken out yet.
+/// A buffer of received chunks that have not been decoded yet.
 #[derive(Debug, Default)]
 pub struct Chunks {
     whole: VecDeque<Chunk>,
-    /// Small chunks behind the whole ones.
+    /// Small chunks that arrived after those in `whole`.
     gathered: BytesMut,
     bytes: usize,
 }
@@ -53,12 +53,12 @@ pub struct Chunks {
 #[derive(Debug)]
 struct Chunk {
     rest: Bytes,
-    /// As it came in.
+    /// The chunk's original length.
     bytes: usize,
 }
 
 impl Chunks {
-    /// Takes the next chunk.
+    /// Appends a received chunk.
     pub fn push(&mut self, chunk: Bytes) {
         self.bytes += chunk.len();
         if chunk.len() < CHUNK_BYTES_MIN {
@@ -69,16 +69,17 @@ impl Chunks {
         }
     }
 
-    /// Whether everything was taken out: no message has begun.
+    /// Whether the buffer is empty, with no partial message.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.bytes == 0
     }
 
-    /// Takes the next message; `None` until it is complete.
+    /// Decodes and removes the next message. Returns `None` until the message is complete.
     ///
     /// # Errors
-    /// It is longer than `bytes_max` (told before it is complete), compressed, or malformed.
+    /// Fails if the message is compressed, malformed or longer than `bytes_max`. The length is checked as soon as the
+    /// prefix arrives.
     pub fn next_message<M: Message + Default>(
         &mut self,
         bytes_max: usize,
@@ -118,14 +119,14 @@ impl Chunks {
     }
 }
 
-/// The first bytes, of which there are at least so many and all of them in whole chunks.
+/// A `Buf` over the first `left` buffered bytes, which must all be in `whole`.
 struct Front<'a> {
     chunks: &'a mut Chunks,
     left: usize,
 }
 
 impl Front<'_> {
-    /// The next `count` bytes, if one chunk has them and they are worth keeping it.
+    /// Returns the next `count` bytes as a slice, if they lie in one chunk and are a large enough part of it.
     fn share(&mut self, count: usize) -> Option<Bytes> {
         let chunk = self.chunks.whole.front_mut()?;
         if chunk.rest.len() < count || count.saturating_mul(SHARE_MAX) < chunk.bytes {
@@ -148,7 +149,7 @@ impl Buf for Front<'_> {
     }
 
     fn advance(&mut self, count: usize) {
-        assert!(count <= self.left, "{count} bytes are taken of {}", self.left);
+        assert!(count <= self.left, "cannot take {count} bytes with {} remaining", self.left);
         self.left -= count;
         self.chunks.bytes -= count;
         let mut count = count;
@@ -164,7 +165,7 @@ impl Buf for Front<'_> {
     }
 
     fn copy_to_bytes(&mut self, count: usize) -> Bytes {
-        assert!(count <= self.left, "{count} bytes are taken of {}", self.left);
+        assert!(count <= self.left, "cannot take {count} bytes with {} remaining", self.left);
         self.share(count).unwrap_or_else(|| {
             let mut copy = BytesMut::with_capacity(count);
             copy.put(self.take(count));
@@ -173,8 +174,10 @@ impl Buf for Front<'_> {
     }
 }
 
-/// A message with its prefix, all but the bytes of its last field: the field `tag`, of the type `bytes`, which is unset in
-/// `message` and whose `field_bytes` bytes are sent behind this. `None` for a message beyond 4 GiB.
+/// Encodes a message with its prefix, except for the contents of its last field.
+///
+/// That field has number `tag` and type `bytes`, and must be unset in `message`. The caller sends its `field_bytes`
+/// bytes after the returned ones. Returns `None` if the message exceeds 4 GiB.
 #[must_use]
 pub fn encode_before_last_field(message: &impl Message, tag: u32, field_bytes: usize) -> Option<Bytes> {
     let before = message.encoded_len();

@@ -1,5 +1,5 @@
-//! Fuzz bodies: each takes any bytes, drives the decoders and asserts what must hold of their answers. Property tests
-//! and fuzz targets call the same functions. A panic in here is a bug, whatever the bytes.
+//! Fuzz entry points. Each one takes arbitrary bytes, runs the decoders and asserts their invariants. Property tests
+//! and fuzz targets call the same functions. A panic here is a bug for any input.
 
 use crate::{
     record::{Batch, BatchHeader, Compression, DecompressLimit, HEADER_BYTES, LENGTH_PREFIX_BYTES, crc32c},
@@ -9,11 +9,11 @@ use bytes::Bytes;
 use prost::Message;
 use std::fmt::Debug;
 
-/// Small, so that exceeding it is common.
+/// Small, so that inputs often exceed it.
 const LIMIT: DecompressLimit = DecompressLimit { bytes_max: 64 * 1024 };
 
-/// A run of batches, and the same bytes as one batch whose magic, length and checksum are put right, so that the layers
-/// behind those checks see the bytes too.
+/// Decodes the bytes as a run of batches. Then decodes them as one batch with the magic, length and checksum corrected,
+/// so that the input also reaches the code after those checks.
 pub fn batch(data: &[u8]) {
     run_of_batches(data);
     if let Some(repaired) = repair(data) {
@@ -21,7 +21,7 @@ pub fn batch(data: &[u8]) {
     }
 }
 
-/// Bytes as the (compressed) body of an otherwise plausible batch. The record count comes from the bytes.
+/// Decodes the bytes as the (compressed) body of an otherwise valid batch. The record count is derived from the bytes.
 pub fn records(codec: Compression, data: &[u8]) {
     let count = data.first_chunk::<2>().map_or(0, |two| i32::from(u16::from_be_bytes(*two) % 64));
     for record_count in [1, count] {
@@ -47,7 +47,7 @@ pub fn records(codec: Compression, data: &[u8]) {
     }
 }
 
-/// Bytes as every request of the protobuf API. What decodes says the same after encoding and decoding again.
+/// Decodes the bytes as each protobuf request type, and checks that decoded messages survive a round trip.
 pub fn protobuf_request(data: &[u8]) {
     message::<v1::ProduceRequest>(data);
     message::<v1::FetchRequest>(data);
@@ -66,11 +66,11 @@ pub fn protobuf_request(data: &[u8]) {
 fn message<M: Message + Default + PartialEq + Debug>(data: &[u8]) {
     if let Ok(decoded) = M::decode(data) {
         let again = M::decode(decoded.encode_to_vec().as_slice());
-        assert_eq!(again, Ok(decoded), "a message says the same after a round trip");
+        assert_eq!(again, Ok(decoded), "a message is unchanged by a round trip");
     }
 }
 
-/// `data` with the magic, the batch length and the checksum of one whole batch; `None` if it is too short or long.
+/// Returns `data` with the magic, length and checksum of a single batch, or `None` if it is too short or too long.
 fn repair(data: &[u8]) -> Option<Vec<u8>> {
     let batch_length = i32::try_from(data.len().checked_sub(LENGTH_PREFIX_BYTES)?).ok()?;
     let mut bytes = data.to_vec();
@@ -87,11 +87,11 @@ fn run_of_batches(data: &[u8]) {
         let before = rest.clone();
         match Batch::split_first(&mut rest) {
             Ok(Some(batch)) => {
-                assert_eq!(before.len(), batch.total_bytes() + rest.len(), "a split loses nothing");
+                assert_eq!(before.len(), batch.total_bytes() + rest.len(), "a split preserves all bytes");
                 one_batch(&batch);
             }
-            Ok(None) => return assert!(before.is_empty(), "only nothing is no batch"),
-            Err(_) => return assert_eq!(rest, before, "a refused split takes nothing"),
+            Ok(None) => return assert!(before.is_empty(), "only empty input yields no batch"),
+            Err(_) => return assert_eq!(rest, before, "a failed split consumes nothing"),
         }
     }
 }
@@ -99,19 +99,19 @@ fn run_of_batches(data: &[u8]) {
 fn one_batch(batch: &Batch) {
     let header = batch.header();
     assert_eq!(batch.bytes().get(..HEADER_BYTES), Some(header.encode().as_slice()), "parse inverts encode");
-    assert_eq!(Batch::parse(batch.bytes().clone()).as_ref(), Ok(batch), "a split batch is a batch");
+    assert_eq!(Batch::parse(batch.bytes().clone()).as_ref(), Ok(batch), "a split batch parses on its own");
     let intact = iterate(batch);
     if batch.validate_produced(LIMIT).is_ok() {
-        assert!(intact == Some(header.record_count) && batch.crc_ok(), "what is accepted can be read");
+        assert!(intact == Some(header.record_count) && batch.crc_ok(), "an accepted batch is readable");
         let stamped = batch.stamp(7_000, 3, Some(11));
-        assert!(stamped.crc_ok(), "stamping keeps the checksum right");
+        assert!(stamped.crc_ok(), "stamping keeps the checksum valid");
         let stored = Batch::parse(stamped.to_bytes());
         let readable = stored.as_ref().ok().and_then(iterate);
-        assert_eq!(readable, Some(header.record_count), "what is stored can be read");
+        assert_eq!(readable, Some(header.record_count), "a stored batch is readable");
     }
 }
 
-/// The number of records if all can be read and nothing follows them.
+/// Returns the number of records if all are readable and no bytes follow them.
 fn iterate(batch: &Batch) -> Option<i32> {
     let header = batch.header();
     let mut records = batch.records(LIMIT).ok()?;
@@ -119,17 +119,17 @@ fn iterate(batch: &Batch) -> Option<i32> {
     let mut next_offset = header.base_offset;
     for record in records.by_ref() {
         let Ok(record) = record else {
-            assert!(records.next().is_none(), "nothing follows an error");
+            assert!(records.next().is_none(), "iteration ends after an error");
             return None;
         };
         assert!(
             (next_offset..=header.last_offset()).contains(&record.offset),
-            "offsets rise within the batch"
+            "offsets increase within the batch"
         );
-        assert_eq!(record.headers.iter().count(), record.headers.len(), "every header is there");
+        assert_eq!(record.headers.iter().count(), record.headers.len(), "the header count matches");
         next_offset = record.offset + 1;
         count += 1;
     }
-    assert_eq!(count, header.record_count, "every record is there");
+    assert_eq!(count, header.record_count, "the record count matches");
     Some(count)
 }

@@ -1,5 +1,5 @@
-//! What crosses a process or a machine: the protobuf services, Kafka's wire messages and the record batch codec. No I/O,
-//! no runtime; every decoder checks each declared length against the bytes that remain before it acts on it.
+//! Cairn's wire formats: the protobuf services, Kafka's messages and the record batch codec. The crate does no I/O and
+//! needs no runtime. Every decoder checks each declared length against the remaining bytes before using it.
 
 #![forbid(unsafe_code)]
 
@@ -22,7 +22,7 @@ pub mod v1 {
     tonic::include_proto!("cairn.v1");
 }
 
-/// What brokers say to each other, version 1: service `Peer`.
+/// The protocol between brokers, version 1: service `Peer`.
 #[allow(
     missing_docs,
     clippy::all,

@@ -1,5 +1,5 @@
-//! What the batch codec allocates, counted: nothing per record, and never more than the cap for bytes of any kind.
-//! Memory that a C library takes for itself is not seen here (zstd's context, of a fixed size).
+//! Counts the batch codec's allocations: none per record, and bounded by the limit for any input. Memory that a C
+//! library allocates itself (zstd's fixed-size context) is not counted.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test, helpers included")]
 
 use bytes::Bytes;
@@ -19,10 +19,10 @@ static GLOBAL: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const CAP_BYTES: usize = 64 * 1024;
 const LIMIT: DecompressLimit = DecompressLimit { bytes_max: CAP_BYTES };
-/// What a decoder itself keeps: gzip's tables and window, error texts, the header.
+/// A decoder's own state: gzip's tables and window, error messages and the header.
 const CODEC_STATE_BYTES: usize = 128 * 1024;
 
-/// One test, so that nothing else allocates while it counts.
+/// A single test, so that no other test allocates during the measurement.
 #[test]
 fn allocations_are_bounded() {
     nothing_per_record();
@@ -82,14 +82,15 @@ fn never_beyond_the_cap() {
         let accepted = batch.validate_produced(LIMIT).is_ok();
         let read = batch.records(LIMIT).map(|records| records.take(1000).count());
         let spent = region.change().bytes_allocated;
-        // Twice: validated and read; each at most doubles its way up to the cap.
+        // The batch is decompressed twice, to validate and to read. Each time the buffer at most doubles up to the
+        // limit.
         prop_assert!(spent <= 2 * (2 * CAP_BYTES + CODEC_STATE_BYTES), "{spent} bytes, {accepted}, {read:?}");
         Ok(())
     });
     outcome.unwrap();
 }
 
-/// A few bytes that claim 32 MiB, which the cap would allow, cost next to nothing.
+/// A few bytes that declare 32 MiB, which is within the limit, must allocate almost nothing.
 fn never_for_a_claim() {
     let claims: [(Compression, &[u8]); 3] = [
         (Compression::Snappy, b"\x80\x80\x80\x10\0x"),
@@ -105,7 +106,7 @@ fn never_for_a_claim() {
     }
 }
 
-/// Starts of frames that declare as much as they can.
+/// Returns a frame prefix that declares the largest possible size.
 fn magic(compression: Compression) -> &'static [u8] {
     match compression {
         Compression::None => b"",
@@ -116,7 +117,7 @@ fn magic(compression: Compression) -> &'static [u8] {
     }
 }
 
-/// A batch that claims as many records as there can be.
+/// Wraps `body` in a batch that declares the maximum record count.
 fn around(compression: Compression, body: &[u8]) -> Batch {
     let mut header = BatchHeader {
         base_offset: 0,

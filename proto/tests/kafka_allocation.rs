@@ -1,5 +1,5 @@
-//! What the Kafka codec allocates, counted: never for a declared count, never for record data, and for any frame at most
-//! a small multiple of its own length.
+//! Counts the Kafka codec's allocations: none for a declared count, none for record data, and at most a small multiple
+//! of the frame's length for any frame.
 #![expect(clippy::unwrap_used, reason = "a test, helpers included")]
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -21,13 +21,13 @@ use std::alloc::System;
 #[global_allocator]
 static GLOBAL: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// An array of empty strings takes 24 bytes for each of its own; every string its length besides.
+/// An array of empty strings takes 24 bytes per input byte. Each string also takes its own length.
 const BYTES_PER_FRAME_BYTE: usize = 26;
 const RECORD_BYTES: usize = 1 << 20;
-/// For all that is not record data.
+/// The allowance for everything except record data.
 const ENVELOPE_BYTES: usize = 4096;
 
-/// One test, so that nothing else allocates while it counts.
+/// A single test, so that no other test allocates during the measurement.
 #[test]
 fn allocations_are_bounded() {
     records_are_not_copied();
@@ -67,7 +67,8 @@ fn records_are_not_copied() {
     assert_eq!(body, RequestBody::Produce(produce));
 }
 
-/// Decodes `frame` as the request and the response of this API and version, and counts. Says whether one was whole.
+/// Decodes `frame` as both the request and the response of this API and version, and checks the allocations. Returns
+/// whether either decoded successfully.
 fn count(api: ApiKey, version: i16, frame: &[u8]) -> bool {
     let frame = Bytes::copy_from_slice(frame);
     let limit_bytes = BYTES_PER_FRAME_BYTE * frame.len();
@@ -87,7 +88,7 @@ fn count(api: ApiKey, version: i16, frame: &[u8]) -> bool {
     header.is_ok() && request.is_ok() || answered.is_ok() && response.is_ok()
 }
 
-/// One byte over and over, behind a good header: counts of every size, all claiming as much as they can.
+/// A valid header followed by one repeated byte, which yields oversized counts of every width.
 fn hostile_frames() {
     for api in ApiKey::ALL {
         for version in api.served() {
@@ -109,7 +110,7 @@ fn hostile_frames() {
     }
 }
 
-/// Whole messages with bytes changed, counts among them.
+/// Valid messages with some bytes changed, including counts.
 fn damaged_frames() {
     let whole = std::cell::Cell::new(0);
     let changes = vec((any::<Index>(), prop_oneof![any::<u8>(), Just(0xff), Just(0x7f)]), 0..6);

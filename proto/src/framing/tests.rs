@@ -1,4 +1,4 @@
-//! Messages out of chunks, however they were cut; what is shared and what is copied; what is refused.
+//! Tests decoding across arbitrary chunk boundaries, when fields are shared or copied, and invalid messages.
 
 use super::*;
 use crate::v1::{FetchResponse, ProduceRequest};
@@ -25,7 +25,7 @@ fn take_all(chunks: &mut Chunks) -> Vec<ProduceRequest> {
 
 proptest! {
     #[test]
-    fn messages_come_out_as_they_went_in_however_they_were_cut(
+    fn messages_round_trip_across_any_chunk_boundaries(
         sizes in prop::collection::vec(0_usize..70_000, 1..5),
         cuts in prop::collection::vec(1_usize..40_000, 1..40),
     ) {
@@ -44,7 +44,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_messages_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_decode_or_fail_without_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let mut chunks = Chunks::default();
         chunks.push(bytes.into());
         while let Ok(Some(_)) = chunks.next_message::<ProduceRequest>(100) {}
@@ -52,7 +52,7 @@ proptest! {
 }
 
 #[test]
-fn a_large_field_is_a_slice_and_a_small_one_is_not() {
+fn field_is_shared_only_if_large_relative_to_its_chunk() {
     for (batch_bytes, others_bytes, is_shared) in [(100_000, 0, true), (100_000, 500_000, false)] {
         let mut bytes = framed(&request(1, batch_bytes));
         bytes.extend(framed(&request(2, others_bytes)));
@@ -68,7 +68,7 @@ fn a_large_field_is_a_slice_and_a_small_one_is_not() {
 }
 
 #[test]
-fn what_is_declared_too_long_is_refused_before_it_comes() {
+fn oversized_message_is_rejected_from_its_prefix() {
     let mut chunks = Chunks::default();
     chunks.push(Bytes::from_static(&[0, 0xff, 0xff, 0xff]));
     assert_eq!(chunks.next_message::<ProduceRequest>(10), Ok(None));
@@ -79,7 +79,7 @@ fn what_is_declared_too_long_is_refused_before_it_comes() {
 }
 
 #[test]
-fn flags_other_than_uncompressed_are_refused() {
+fn nonzero_compression_flag_is_rejected() {
     for (flag, refusal) in [(1, FramingError::Compressed), (7, FramingError::Flag(7))] {
         let mut chunks = Chunks::default();
         chunks.push(Bytes::copy_from_slice(&[flag, 0, 0, 0, 0]));
@@ -88,7 +88,7 @@ fn flags_other_than_uncompressed_are_refused() {
 }
 
 #[test]
-fn a_last_field_may_follow_by_itself() {
+fn last_field_can_be_sent_separately() {
     for length in [0, 1, 127, 128, 70_000] {
         let batches = Bytes::from(vec![5; length]);
         let rest = FetchResponse { subscription_id: 3, high_watermark: -1, ..FetchResponse::default() };

@@ -1,5 +1,5 @@
-//! One whole batch as a view over shared bytes: its header is parsed once and agrees with the bytes' length; the bytes
-//! themselves are never changed and never copied.
+//! One complete batch as a view of shared bytes. The header is parsed once and matches the length of the bytes. The
+//! bytes are never modified or copied.
 
 use super::{
     BatchError, BatchHeader, Compression, DecompressLimit, HEADER_BYTES, RecordIter, RecordRules,
@@ -7,7 +7,7 @@ use super::{
 };
 use bytes::Bytes;
 
-/// One whole record batch. A clone shares the bytes.
+/// One complete record batch. Clones share the bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
     header: BatchHeader,
@@ -16,10 +16,10 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Takes `bytes` as exactly one batch.
+    /// Parses `bytes` as exactly one batch.
     ///
     /// # Errors
-    /// The header is not one (see [`BatchHeader::parse`]), or the bytes are fewer or more than it says.
+    /// Fails if the header is invalid (see [`BatchHeader::parse`]) or declares a different length.
     pub fn parse(bytes: Bytes) -> Result<Self, BatchError> {
         let header = BatchHeader::parse(&bytes)?;
         let batch_bytes = header.total_bytes();
@@ -32,10 +32,10 @@ impl Batch {
         Ok(Self { header, bytes })
     }
 
-    /// Takes the first batch off a run of batches; `None` when there are no bytes left.
+    /// Removes the first batch from a run of batches. Returns `None` if `bytes` is empty.
     ///
     /// # Errors
-    /// What stands first is not a whole batch; `bytes` is as before then.
+    /// Fails if `bytes` does not start with a complete batch. `bytes` is then unchanged.
     pub fn split_first(bytes: &mut Bytes) -> Result<Option<Self>, BatchError> {
         if bytes.is_empty() {
             return Ok(None);
@@ -48,25 +48,25 @@ impl Batch {
         Ok(Some(Self { header, bytes: bytes.split_to(batch_bytes) }))
     }
 
-    /// The parsed header.
+    /// Returns the parsed header.
     #[must_use]
     pub fn header(&self) -> &BatchHeader {
         &self.header
     }
 
-    /// The whole batch, header included.
+    /// Returns the whole batch, including the header.
     #[must_use]
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// The records as they are on the wire, perhaps compressed.
+    /// Returns the records in wire format, which may be compressed.
     #[must_use]
     pub fn body(&self) -> Bytes {
         self.bytes.slice(HEADER_BYTES..)
     }
 
-    /// Bytes of the whole batch.
+    /// Returns the size of the whole batch in bytes.
     #[must_use]
     pub fn total_bytes(&self) -> usize {
         self.bytes.len()
@@ -78,10 +78,10 @@ impl Batch {
         self.computed_crc() == self.header.crc
     }
 
-    /// Checks the checksum and says both numbers when it does not match.
+    /// Verifies the checksum.
     ///
     /// # Errors
-    /// The checksum does not match the bytes.
+    /// Fails with the stored and the computed checksum if they differ.
     pub fn check_crc(&self) -> Result<(), BatchError> {
         let computed = self.computed_crc();
         if computed == self.header.crc {
@@ -95,42 +95,49 @@ impl Batch {
         crc32c(self.bytes.get(CRC_FROM..).unwrap_or_default())
     }
 
-    /// The records, decompressed under `limit` at once if need be; each is a zero-copy slice of that.
+    /// Returns an iterator over the records. A compressed batch is decompressed up front, subject to `limit`. Records
+    /// are zero-copy slices of the uncompressed bytes.
     ///
     /// # Errors
-    /// The codec is unknown, or the body does not decompress or exceeds the limit. A malformed record shows as an
-    /// `Err` item of the iterator.
+    /// Fails if the codec is unknown, or if the body does not decompress or exceeds the limit. The iterator yields an
+    /// `Err` for a malformed record.
     pub fn records(&self, limit: DecompressLimit) -> Result<RecordIter, BatchError> {
         Ok(RecordIter::new(self.header, self.plain_records(limit)?))
     }
 
-    /// The records' bytes, decompressed.
+    /// Returns the decompressed bytes of the records.
     pub(super) fn plain_records(&self, limit: DecompressLimit) -> Result<Bytes, BatchError> {
         let compression = self.header.compression()?;
         let body = self.body();
-        // A batch that compaction emptied has no body, whatever its attributes say.
+        // A batch emptied by compaction has no body, regardless of its compression attribute.
         if compression == Compression::None || (body.is_empty() && self.header.record_count == 0) {
             return Ok(body);
         }
         compression.decompress(&body, limit)
     }
 
-    /// Whether this is what a producer may send: correct checksum, base offset 0, at least one record, the records
-    /// framed exactly to the last byte with offset deltas 0, 1, 2, …, no control or append-time bit, a consistent
-    /// producer id, epoch and sequence, and a max timestamp that is the records' greatest. Compressed records are
-    /// decompressed under `limit`, only to check them, and must be in a form that the common Kafka clients can read.
+    /// Checks that a producer may send this batch. It must have:
+    ///
+    /// * a correct checksum, base offset 0 and at least one record;
+    /// * records that end exactly at the last byte, with offset deltas 0, 1, 2, …;
+    /// * no control or append-time bit;
+    /// * a consistent producer id, epoch and sequence;
+    /// * a max timestamp equal to the highest record timestamp.
+    ///
+    /// Compressed records are decompressed for this check only, subject to `limit`. They must be in a form that the
+    /// common Kafka clients can read.
     ///
     /// # Errors
-    /// The first of these that does not hold.
+    /// Returns the first violation.
     pub fn validate_produced(&self, limit: DecompressLimit) -> Result<(), BatchError> {
         self.validate_produced_under(limit, RecordRules::default())
     }
 
-    /// [`validate_produced`](Self::validate_produced), in a topic that asks more of each record. What every batch must be
-    /// is looked at first; keys last, so that the error can name all records without one.
+    /// Like [`validate_produced`](Self::validate_produced), with a topic's additional rules for each record. The
+    /// general rules are checked before keys, so that the error can list all records without a key.
     ///
     /// # Errors
-    /// The first thing that does not hold.
+    /// Returns the first violation.
     pub fn validate_produced_under(
         &self,
         limit: DecompressLimit,
@@ -139,8 +146,7 @@ impl Batch {
         super::validate::produced(self, limit, rules)
     }
 
-    /// This batch with the greatest timestamp of its records in its header, where [`ProducedProblem::MaxTimestamp`] tells
-    /// of another. This copies.
+    /// Returns a copy of this batch with a corrected max timestamp, to repair a [`ProducedProblem::MaxTimestamp`].
     ///
     /// [`ProducedProblem::MaxTimestamp`]: super::ProducedProblem::MaxTimestamp
     #[must_use]
@@ -149,7 +155,8 @@ impl Batch {
         Self { header: *changed.header(), bytes: changed.to_bytes() }
     }
 
-    /// This batch at its place in a log. With an append time, that becomes the timestamp of every record.
+    /// Stamps the batch with its base offset and leader epoch for appending to a log. An append time, if given, becomes
+    /// the timestamp of every record.
     #[must_use]
     pub fn stamp(&self, base_offset: i64, leader_epoch: i32, append_time_ms: Option<i64>) -> StampedBatch {
         StampedBatch::new(&self.header, self.body(), base_offset, leader_epoch, append_time_ms)

@@ -1,5 +1,5 @@
-//! Builds one batch in one growing buffer: records are encoded as they come, the header is written last. A refused
-//! record leaves the batch as it was.
+//! Builds one batch in a growing buffer. Records are encoded as they are appended, and the header is written last. A
+//! rejected record leaves the batch unchanged.
 
 use super::{
     BatchError, BatchHeader, Compression, HEADER_BYTES, LENGTH_PREFIX_BYTES, NO_PRODUCER_EPOCH,
@@ -9,10 +9,10 @@ use super::{
 };
 use bytes::Bytes;
 
-/// A header to append: key and value, null allowed for the value.
+/// A borrowed record header: a key and a nullable value.
 pub type HeaderRef<'a> = (&'a str, Option<&'a [u8]>);
 
-/// What a batch has apart from its records.
+/// The batch-level settings of a new batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchOptions {
     /// Codec of the records.
@@ -25,7 +25,7 @@ pub struct BatchOptions {
     pub base_sequence: i32,
     /// Whether the batch belongs to a transaction.
     pub transactional: bool,
-    /// Bytes to reserve at once, so that a batch of the expected size never grows its buffer.
+    /// The initial buffer capacity, so that a batch of the expected size never reallocates.
     pub capacity_bytes: usize,
 }
 
@@ -46,7 +46,7 @@ impl Default for BatchOptions {
 #[derive(Clone, Debug)]
 pub struct BatchBuilder {
     options: BatchOptions,
-    /// Room for the header, then the records.
+    /// Space for the header, followed by the records.
     buffer: Vec<u8>,
     record_count: i32,
     base_timestamp_ms: i64,
@@ -54,7 +54,7 @@ pub struct BatchBuilder {
 }
 
 impl BatchBuilder {
-    /// An empty batch.
+    /// Creates an empty batch.
     #[must_use]
     pub fn new(options: BatchOptions) -> Self {
         let mut buffer = Vec::with_capacity(options.capacity_bytes.max(HEADER_BYTES));
@@ -65,7 +65,7 @@ impl BatchBuilder {
     /// Appends a record and returns its index in the batch.
     ///
     /// # Errors
-    /// The batch is full (2 GiB or 2³¹ − 1 records), or the timestamp is too far from the first one.
+    /// Fails if the batch is full (2 GiB or 2³¹ − 1 records) or the timestamp is too far from the first one.
     pub fn append(
         &mut self,
         timestamp_ms: i64,
@@ -76,10 +76,10 @@ impl BatchBuilder {
         self.append_with(timestamp_ms, key, value, headers.iter().copied())
     }
 
-    /// [`append`](Self::append) for headers that do not lie in a slice of references.
+    /// Like [`append`](Self::append), but takes the headers as an iterator.
     ///
     /// # Errors
-    /// As for `append`.
+    /// The same as for `append`.
     pub fn append_with<'h, H>(
         &mut self,
         timestamp_ms: i64,
@@ -112,10 +112,10 @@ impl BatchBuilder {
         Ok(index)
     }
 
-    /// Bytes this batch would have, uncompressed, with one more record; what a batcher compares with its limit.
+    /// Returns the uncompressed size that the batch would have with this record, for comparison with a size limit.
     ///
     /// # Errors
-    /// As for [`append`](Self::append), which would refuse the record.
+    /// Fails if [`append`](Self::append) would reject the record.
     pub fn bytes_with<'h, H>(
         &self,
         timestamp_ms: i64,
@@ -153,7 +153,7 @@ impl BatchBuilder {
         }
         let batch_bytes = self.buffer.len().saturating_add(length_bytes(length)).saturating_add(length);
         let full = BatchError::Full { record_count: self.record_count, bytes: batch_bytes };
-        // A batch whose length fits its field has parts that fit theirs.
+        // If the batch length fits in an i32, so do the lengths of its parts.
         if i32::try_from(batch_bytes).is_err() || self.record_count == i32::MAX {
             return Err(full);
         }
@@ -165,36 +165,36 @@ impl BatchBuilder {
         }
     }
 
-    /// Sets producer id, epoch and the first record's sequence, perhaps long after the records were appended.
+    /// Sets the producer id, epoch and base sequence. This can be called after the records were appended.
     pub fn set_producer(&mut self, producer_id: i64, producer_epoch: i16, base_sequence: i32) {
         self.options.producer_id = producer_id;
         self.options.producer_epoch = producer_epoch;
         self.options.base_sequence = base_sequence;
     }
 
-    /// Bytes of the batch as it is now: exact without compression, else before compression.
+    /// Returns the current size of the batch before compression.
     #[must_use]
     pub fn estimated_bytes(&self) -> usize {
         self.buffer.len()
     }
 
-    /// Records so far.
+    /// Returns the number of records appended so far.
     #[must_use]
     pub fn record_count(&self) -> i32 {
         self.record_count
     }
 
-    /// Whether there is no record yet.
+    /// Whether the batch has no records.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.record_count == 0
     }
 
-    /// The finished batch: compressed, header written, checksum set. Base offset 0 and leader epoch -1 are the
-    /// broker's to replace.
+    /// Compresses the records, writes the header and checksum, and returns the batch. Its base offset is 0 and its
+    /// leader epoch -1; the broker replaces both.
     ///
     /// # Errors
-    /// The codec failed, or made 2 GiB out of less.
+    /// Fails if compression fails or expands the batch to 2 GiB.
     pub fn finish(mut self) -> Result<Bytes, BatchError> {
         if let Some(compressed) = self.compressed()? {
             self.buffer = compressed;
@@ -202,11 +202,11 @@ impl BatchBuilder {
         self.seal()
     }
 
-    /// [`finish`](Self::finish), but without compression where that makes nothing smaller: the batch never has more than
-    /// its [`estimated_bytes`](Self::estimated_bytes).
+    /// Like [`finish`](Self::finish), but skips compression if it does not reduce the size. The batch is therefore
+    /// never larger than [`estimated_bytes`](Self::estimated_bytes).
     ///
     /// # Errors
-    /// The codec failed.
+    /// Fails if compression fails.
     pub fn finish_smallest(mut self) -> Result<Bytes, BatchError> {
         match self.compressed()? {
             Some(compressed) if compressed.len() < self.buffer.len() => self.buffer = compressed,
@@ -215,7 +215,7 @@ impl BatchBuilder {
         self.seal()
     }
 
-    /// Room for the header, then the records compressed, if they are to be.
+    /// Returns space for the header followed by the compressed records, or `None` if there is nothing to compress.
     fn compressed(&self) -> Result<Option<Vec<u8>>, BatchError> {
         if self.options.compression == Compression::None || self.is_empty() {
             return Ok(None);
@@ -251,13 +251,13 @@ impl BatchBuilder {
     }
 }
 
-/// Sizes of a record that was not written yet.
+/// The sizes of a record that has not been written yet.
 struct Layout {
     timestamp_delta_ms: i64,
-    /// Bytes of the record behind its length field.
+    /// The size of the record after its length field.
     length: i32,
     header_count: i32,
-    /// Bytes of the batch with this record.
+    /// The size of the batch including this record.
     batch_bytes: usize,
 }
 
@@ -267,7 +267,7 @@ fn put_front(buffer: &mut [u8], header: &BatchHeader) {
     }
 }
 
-/// Bytes of a length field. Lengths beyond the field are refused before they are written.
+/// Returns the encoded size of a length field. Lengths that overflow the field are rejected before they are written.
 fn length_bytes(length: usize) -> usize {
     varlong_bytes(i64::try_from(length).unwrap_or(i64::MAX))
 }

@@ -1,5 +1,5 @@
-//! The codecs of a batch's records. Decompression writes into a buffer that cannot grow beyond the caller's cap: a size
-//! that the input declares is at most a reason to refuse early, never a reason to allocate.
+//! The compression codecs. Decompression writes into a buffer that cannot grow beyond the caller's limit. A size
+//! declared in the input can cause an early rejection, but is never trusted for allocation.
 
 use super::{BatchError, HEADER_BYTES, lz4};
 use bytes::Bytes;
@@ -13,12 +13,12 @@ use zstd::zstd_safe;
 /// How the records of a batch are compressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub enum Compression {
-    /// Not at all.
+    /// No compression.
     #[default]
     None,
     /// gzip (RFC 1952).
     Gzip,
-    /// Snappy, read raw or in the xerial framing of Java clients, written in the framing.
+    /// Snappy. Reads raw blocks and the xerial framing of Java clients; writes the xerial framing.
     Snappy,
     /// LZ4 frames.
     Lz4,
@@ -26,14 +26,14 @@ pub enum Compression {
     Zstd,
 }
 
-/// The most bytes that one batch may decompress to.
+/// The maximum decompressed size of one batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DecompressLimit {
-    /// The cap, in bytes.
+    /// The limit in bytes.
     pub bytes_max: usize,
 }
 
-/// A name that is none of the codecs'.
+/// The error for an unknown codec name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("unknown compression {0:?}: use none, gzip, snappy, lz4 or zstd")]
 pub struct UnknownCompressionName(pub String);
@@ -42,7 +42,7 @@ pub(super) const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'
 /// Version 1, readable by version 1.
 pub(super) const XERIAL_VERSIONS: [u8; 8] = [0, 0, 0, 1, 0, 0, 0, 1];
 const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
-/// Snappy's densest element is 3 bytes for 64, so that no valid input expands more than this.
+/// Snappy's densest element encodes 64 bytes in 3, so no valid input expands by more than this factor.
 const SNAPPY_EXPANSION_MAX: usize = 22;
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 
@@ -50,7 +50,7 @@ impl Compression {
     /// All codecs.
     pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
 
-    /// The codec's number in a batch's attributes.
+    /// Returns the codec's id in a batch's attributes.
     #[must_use]
     pub fn id(self) -> u8 {
         match self {
@@ -62,13 +62,13 @@ impl Compression {
         }
     }
 
-    /// The codec with this number.
+    /// Returns the codec with this id, if there is one.
     #[must_use]
     pub fn from_id(id: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|compression| compression.id() == id)
     }
 
-    /// The lower-case name, as in configuration.
+    /// Returns the lower-case name used in configuration.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -92,7 +92,7 @@ impl Compression {
         result.map_err(|error| BatchError::Compress { compression: self, reason: error.to_string() })
     }
 
-    /// A batch's plain records behind room for its header: the same room, and behind it the records compressed.
+    /// Compresses the records in `plain`. Both the input and the output start with space for the batch header.
     pub(super) fn pack(self, plain: &[u8]) -> Result<Vec<u8>, BatchError> {
         let mut packed = Vec::with_capacity(HEADER_BYTES + plain.len() / 2);
         packed.resize(HEADER_BYTES, 0);
@@ -107,7 +107,7 @@ impl Compression {
         }
     }
 
-    /// The decompressed form of `packed`, at most `limit` bytes of it.
+    /// Decompresses `packed` to at most `limit` bytes.
     pub(crate) fn decompress(self, packed: &Bytes, limit: DecompressLimit) -> Result<Bytes, BatchError> {
         let result = match self {
             Self::None if packed.len() > limit.bytes_max => Err(Unpack::TooLarge),
@@ -138,11 +138,11 @@ impl FromStr for Compression {
     }
 }
 
-/// Why a codec gave up.
+/// Why decompression failed.
 pub(super) enum Unpack {
-    /// The output passed the cap.
+    /// The output exceeded the limit.
     TooLarge,
-    /// The input is not what it should be.
+    /// The input is malformed.
     Invalid(String),
 }
 
@@ -152,7 +152,7 @@ impl Unpack {
     }
 }
 
-/// Makes room for `more_bytes` behind `out`, which never gets a capacity beyond `bytes_max`.
+/// Reserves `more_bytes` in `out` without growing its capacity beyond `bytes_max`.
 pub(super) fn reserve(out: &mut Vec<u8>, more_bytes: usize, bytes_max: usize) -> Result<(), Unpack> {
     let needed = out.len().saturating_add(more_bytes);
     if needed > bytes_max {
@@ -165,7 +165,7 @@ pub(super) fn reserve(out: &mut Vec<u8>, more_bytes: usize, bytes_max: usize) ->
     Ok(())
 }
 
-/// Reads a decoder to its end. The first allocation follows the size of the input.
+/// Reads a decoder to its end. The initial allocation is proportional to the input size.
 pub(super) fn read_all(
     mut decoder: impl Read,
     packed_bytes: usize,
@@ -197,8 +197,8 @@ fn zstd_compress(plain: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
     encoder.finish().map(drop)
 }
 
-/// In one pass into the output itself, so that no window is allocated, whatever size the frame declares. When the
-/// output proves too small, again with twice as much, up to the cap.
+/// Decompresses in one pass directly into the output, so no window is allocated regardless of the declared size. If the
+/// output is too small, retries with twice the capacity, up to the limit.
 pub(super) fn zstd_decompress(packed: &[u8], limit: DecompressLimit) -> Result<Vec<u8>, Unpack> {
     check_zstd_frames(packed)?;
     let mut context = zstd_safe::DCtx::try_create().ok_or_else(|| Unpack::invalid("out of memory"))?;
@@ -220,7 +220,8 @@ pub(super) fn zstd_decompress(packed: &[u8], limit: DecompressLimit) -> Result<V
     }
 }
 
-/// The declared size where the input is large enough to make it plausible, else a multiple of the input.
+/// Returns the initial output capacity: the declared size if it is plausible for the input, otherwise a multiple of the
+/// input size.
 fn zstd_first_guess(packed: &[u8]) -> usize {
     let plausible_max = packed.len().saturating_mul(16);
     let declared = zstd_safe::get_frame_content_size(packed).ok().flatten();
@@ -230,24 +231,24 @@ fn zstd_first_guess(packed: &[u8]) -> usize {
         .min(plausible_max)
 }
 
-/// Every frame is of today's format: the library would also read those from before the first release.
+/// Checks that every frame has the standard format. The library would also accept legacy pre-release formats.
 fn check_zstd_frames(packed: &[u8]) -> Result<(), Unpack> {
     let mut rest = packed;
     while !rest.is_empty() {
         if !rest.starts_with(&ZSTD_MAGIC) {
-            return Err(Unpack::invalid("it does not begin with a frame"));
+            return Err(Unpack::invalid("the frame's magic number is missing"));
         }
         let frame_bytes = zstd_safe::find_frame_compressed_size(rest)
             .map_err(|code| Unpack::invalid(zstd_safe::get_error_name(code)))?;
         rest = rest
             .get(frame_bytes..)
             .filter(|_| frame_bytes > 0)
-            .ok_or_else(|| Unpack::invalid("a frame is cut"))?;
+            .ok_or_else(|| Unpack::invalid("a frame is truncated"))?;
     }
     Ok(())
 }
 
-/// The library's errors are negative numbers of its error list, in which this one is 70 (`zstd_errors.h`, stable).
+/// The library returns negated error codes. This one is 70 in `zstd_errors.h`, where it is marked stable.
 fn is_output_too_small(code: usize) -> bool {
     const OUTPUT_TOO_SMALL: usize = 70;
     code.wrapping_neg() == OUTPUT_TOO_SMALL
@@ -273,11 +274,12 @@ pub(super) fn snappy_decompress(packed: &[u8], limit: DecompressLimit) -> Result
         snappy_block(packed, &mut out, limit)?;
         return Ok(out);
     };
-    let mut rest =
-        framed.get(XERIAL_VERSIONS.len()..).ok_or_else(|| Unpack::invalid("the xerial header is cut"))?;
+    let mut rest = framed
+        .get(XERIAL_VERSIONS.len()..)
+        .ok_or_else(|| Unpack::invalid("the xerial header is truncated"))?;
     while !rest.is_empty() {
         let (length, behind) =
-            rest.split_first_chunk::<4>().ok_or_else(|| Unpack::invalid("a block length is cut"))?;
+            rest.split_first_chunk::<4>().ok_or_else(|| Unpack::invalid("a block length is truncated"))?;
         let length = u32::from_be_bytes(*length) as usize;
         let (block, behind) = behind
             .split_at_checked(length)
@@ -288,7 +290,8 @@ pub(super) fn snappy_decompress(packed: &[u8], limit: DecompressLimit) -> Result
     Ok(out)
 }
 
-/// Decompresses one raw block behind `out`. The block's own length is believed only as far as its bytes can make it.
+/// Decompresses one raw block and appends it to `out`. Rejects a declared length that the block is too short to
+/// produce.
 fn snappy_block(block: &[u8], out: &mut Vec<u8>, limit: DecompressLimit) -> Result<(), Unpack> {
     let declared = snap::raw::decompress_len(block).map_err(Unpack::invalid)?;
     if declared > block.len().saturating_mul(SNAPPY_EXPANSION_MAX) {

@@ -1,44 +1,44 @@
-//! What can be wrong with a batch: every fact is a variant that carries its numbers, so that a caller can map it to an
-//! error code and a person can find the byte. Nothing here is ever the result of a bug of ours.
+//! Batch errors. Each variant carries the relevant values, so that a caller can map it to an error code and a user can
+//! locate the bad byte. None of them indicates a bug in Cairn.
 
 use super::Compression;
 
-/// Why bytes are not a usable record batch, or records do not make one.
+/// Why a record batch cannot be parsed, accepted or built.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BatchError {
     /// The bytes end before the batch does.
-    #[error("the batch is cut short: it needs {needed_bytes} bytes and has {have_bytes}")]
+    #[error("the batch is truncated: it needs {needed_bytes} bytes and has {have_bytes}")]
     Truncated {
-        /// Bytes the header, or the batch by its declared length, needs.
+        /// The size of the header, or the declared size of the batch.
         needed_bytes: usize,
-        /// Bytes there are.
+        /// The number of bytes available.
         have_bytes: usize,
     },
     /// One batch was expected and more bytes follow it.
     #[error(
-        "{have_bytes} bytes were sent as one batch, and the batch ends after {batch_bytes}: send exactly one batch"
+        "{have_bytes} bytes were sent as one batch, but the batch ends after {batch_bytes}: send exactly one batch"
     )]
     TrailingBytes {
         /// Length of the first batch.
         batch_bytes: usize,
-        /// Bytes there are.
+        /// The number of bytes available.
         have_bytes: usize,
     },
-    /// Another message format than v2.
+    /// The message format is not v2.
     #[error("message format {magic} is not supported: use format 2 (record batches, clients since 2017)")]
     UnsupportedMagic {
         /// The magic byte found.
         magic: i8,
     },
-    /// The declared length cannot even hold the header.
-    #[error("the batch length field says {batch_length}; the smallest batch says 49")]
+    /// The declared length is too small for the header.
+    #[error("the batch length field is {batch_length}; the minimum is 49")]
     BatchLength {
         /// The declared length, counted from byte 12.
         batch_length: i32,
     },
-    /// Base offset or last offset delta is negative, or their sum is not an offset.
-    #[error("base offset {base_offset} with last offset delta {last_offset_delta} is not a range of offsets")]
+    /// The base offset or last offset delta is negative, or their sum overflows.
+    #[error("base offset {base_offset} with last offset delta {last_offset_delta} is not a valid range")]
     OffsetRange {
         /// Base offset of the header.
         base_offset: i64,
@@ -54,14 +54,16 @@ pub enum BatchError {
         last_offset_delta: i32,
     },
     /// The checksum does not match the bytes.
-    #[error("the batch is damaged: its checksum is {stored:#010x}, its bytes give {computed:#010x}")]
+    #[error(
+        "the batch is corrupt: its stored checksum is {stored:#010x}, but the computed one is {computed:#010x}"
+    )]
     Checksum {
         /// CRC-32C in the header.
         stored: u32,
         /// CRC-32C of the bytes.
         computed: u32,
     },
-    /// Compression bits that name no codec.
+    /// The compression bits do not name a known codec.
     #[error("compression codec {id} is unknown: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd")]
     UnknownCompression {
         /// The codec's number in the attributes.
@@ -72,35 +74,35 @@ pub enum BatchError {
     Decompress {
         /// The codec of the batch.
         compression: Compression,
-        /// What the codec found.
+        /// The codec's error message.
         reason: String,
     },
-    /// The compressed records grow beyond the cap.
+    /// The decompressed records exceed the limit.
     #[error(
         "the {compression} records decompress to more than the allowed {bytes_max} bytes: send smaller batches"
     )]
     DecompressedTooLarge {
         /// The codec of the batch.
         compression: Compression,
-        /// The cap in bytes.
+        /// The limit in bytes.
         bytes_max: usize,
     },
-    /// Compression failed; the codec ran out of memory or refused its parameters.
+    /// Compression failed: the codec ran out of memory or rejected its parameters.
     #[error("the records could not be compressed with {compression}: {reason}")]
     Compress {
         /// The codec of the batch.
         compression: Compression,
-        /// What the codec said.
+        /// The codec's error message.
         reason: String,
     },
-    /// A record's framing is wrong.
+    /// A record is malformed.
     #[error("record {index} of the batch is malformed at byte {position} of the records: {problem}")]
     Record {
-        /// Which record, from 0.
+        /// The zero-based index of the record.
         index: i32,
-        /// Where in the (decompressed) records.
+        /// The byte position in the decompressed records.
         position: usize,
-        /// What is wrong there.
+        /// What is wrong with the record.
         problem: RecordProblem,
     },
     /// Bytes follow the last record.
@@ -108,30 +110,30 @@ pub enum BatchError {
     BytesAfterRecords {
         /// Record count of the header.
         record_count: i32,
-        /// How many bytes are left over.
+        /// The number of extra bytes.
         extra_bytes: usize,
     },
-    /// A whole batch that a producer must not send.
+    /// The batch is well-formed, but a producer must not send it.
     #[error("the batch cannot be accepted from a producer: {0}")]
     Produced(#[from] ProducedProblem),
-    /// Records without a key, in a topic that keeps one record of each key.
-    #[error("{} of its records have no key (the first is record {}), which a compacted topic needs", indexes.len(), indexes.first().unwrap_or(&0))]
+    /// Some records have no key, and the topic is compacted.
+    #[error("{} of its records have no key (the first is record {}), which a compacted topic requires", indexes.len(), indexes.first().unwrap_or(&0))]
     Keyless {
-        /// Which records, from 0, ascending; at most the first thousand.
+        /// The zero-based indexes of the records, ascending; at most the first 1000.
         indexes: Vec<i32>,
     },
-    /// The builder was handed more than one batch can hold.
+    /// The record does not fit in the builder's batch.
     #[error("the batch is full: {record_count} records and {bytes} bytes with this one; start another batch")]
     Full {
-        /// Records in the batch without the refused one.
+        /// The number of records in the batch, excluding the rejected one.
         record_count: i32,
-        /// Bytes the batch would have.
+        /// The size that the batch would have.
         bytes: usize,
     },
-    /// A timestamp too far from the batch's first one to be expressed.
-    #[error("timestamp {timestamp_ms} cannot stand in one batch with {base_timestamp_ms}")]
+    /// A timestamp is too far from the batch's first timestamp to encode as a delta.
+    #[error("timestamp {timestamp_ms} is too far from the batch's base timestamp {base_timestamp_ms}")]
     TimestampSpan {
-        /// Timestamp of the refused record.
+        /// Timestamp of the rejected record.
         timestamp_ms: i64,
         /// Timestamp of the first record.
         base_timestamp_ms: i64,
@@ -139,7 +141,7 @@ pub enum BatchError {
 }
 
 impl BatchError {
-    /// Whether sending the same batch again can help. Only damage on the way (a wrong checksum) may vanish.
+    /// Whether resending the same batch may succeed. Only a checksum error, which can arise in transit, is retryable.
     #[must_use]
     pub fn retryable(&self) -> bool {
         matches!(self, Self::Checksum { .. })
@@ -150,10 +152,10 @@ impl BatchError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecordProblem {
-    /// The records end inside this one.
-    #[error("the bytes end here")]
+    /// The input ends in the middle of this record.
+    #[error("unexpected end of input")]
     Truncated,
-    /// A variable-length number with more bytes or bits than its type has.
+    /// A varint has more bytes or bits than its type allows.
     #[error("a variable-length number is too long")]
     VarintTooLong,
     /// A length that is negative where null is not allowed, or below -1.
@@ -162,8 +164,8 @@ pub enum RecordProblem {
         /// The declared length or count.
         length: i32,
     },
-    /// A length or count that exceeds what remains.
-    #[error("a length of {length} is declared and {remaining_bytes} bytes remain")]
+    /// A length or count exceeds the remaining bytes.
+    #[error("a length of {length} is declared, but only {remaining_bytes} bytes remain")]
     LengthBeyondEnd {
         /// The declared length or count.
         length: i32,
@@ -173,7 +175,7 @@ pub enum RecordProblem {
     /// The record's fields end before its declared length.
     #[error("{extra_bytes} bytes follow the record's last field")]
     BytesAfterFields {
-        /// How many bytes are left over.
+        /// The number of extra bytes.
         extra_bytes: usize,
     },
     /// The offset delta is out of the batch's range, or not in order.
@@ -186,7 +188,7 @@ pub enum RecordProblem {
         /// Highest delta allowed here.
         expected_max: i32,
     },
-    /// Base timestamp plus delta is not a timestamp.
+    /// The base timestamp plus the delta overflows.
     #[error("timestamp delta {timestamp_delta_ms} overflows")]
     TimestampOverflow {
         /// The delta found.
@@ -198,18 +200,19 @@ pub enum RecordProblem {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProducedProblem {
-    /// It holds no record.
-    #[error("it holds no record")]
+    /// The batch has no records.
+    #[error("it has no records")]
     Empty,
-    /// The base offset is the broker's to assign.
-    #[error("its base offset is {base_offset}; a producer sends 0")]
+    /// The base offset is not 0. Only the broker assigns offsets.
+    #[error("its base offset is {base_offset}; a producer must send 0")]
     BaseOffset {
         /// Base offset found.
         base_offset: i64,
     },
     /// Count and last offset delta disagree; only compaction leaves gaps.
     #[error(
-        "its record count is {record_count} and its last offset delta {last_offset_delta}; it must be one less"
+        "its record count is {record_count} and its last offset delta is {last_offset_delta}; the delta \
+         must be one less than the count"
     )]
     LastOffsetDelta {
         /// Record count found.
@@ -223,16 +226,16 @@ pub enum ProducedProblem {
     /// Append time is stamped by brokers only.
     #[error("it has the append-time bit, which only brokers set")]
     AppendTime,
-    /// Attribute bits without a meaning in a producer's batch.
+    /// Attribute bits are set that have no meaning in a produced batch.
     #[error("its attributes {attributes:#06x} have bits that no producer sets (only 0x0017 may be set)")]
     Attributes {
         /// Attributes found.
         attributes: i16,
     },
-    /// Producer id, epoch and sequence do not fit together.
+    /// The producer id, epoch and sequence are inconsistent.
     #[error(
-        "producer id {producer_id} with epoch {producer_epoch} and sequence {base_sequence} is inconsistent: all three \
-         are -1, or all three at least 0"
+        "producer id {producer_id} with epoch {producer_epoch} and sequence {base_sequence} is \
+         inconsistent: all three must be -1, or all three at least 0"
     )]
     Producer {
         /// Producer id found.
@@ -245,10 +248,10 @@ pub enum ProducedProblem {
     /// A transaction needs a producer id.
     #[error("it is transactional and has no producer id")]
     TransactionWithoutProducer,
-    /// A record's timestamp lies before the epoch.
+    /// A record's timestamp is before the Unix epoch.
     #[error("record {index} has timestamp {timestamp_ms} ms; it must be -1 (none) or not negative")]
     Timestamp {
-        /// Which record, from 0.
+        /// The zero-based index of the record.
         index: i32,
         /// The record's timestamp.
         timestamp_ms: i64,
@@ -256,15 +259,15 @@ pub enum ProducedProblem {
     /// A record's timestamp is further in the past than the topic allows.
     #[error("record {index} has timestamp {timestamp_ms} ms, which is before {timestamp_min_ms} ms")]
     TooOld {
-        /// Which record, from 0.
+        /// The zero-based index of the record.
         index: i32,
         /// The record's timestamp.
         timestamp_ms: i64,
-        /// The least that is allowed.
+        /// The earliest allowed timestamp.
         timestamp_min_ms: i64,
     },
-    /// The header's maximum is not the records' maximum.
-    #[error("its header says a max timestamp of {declared_ms} ms, its records {actual_ms} ms")]
+    /// The header's max timestamp differs from the highest record timestamp.
+    #[error("its header has a max timestamp of {declared_ms} ms, but its records have {actual_ms} ms")]
     MaxTimestamp {
         /// Max timestamp of the header.
         declared_ms: i64,

@@ -1,12 +1,12 @@
-//! The 61 bytes in front of a batch's records. A [`BatchHeader`] that was parsed describes a possible range of offsets
-//! and a length that holds at least itself; it says nothing about the records or the checksum.
+//! The 61-byte batch header. A parsed [`BatchHeader`] has a valid offset range and a length that covers at least the
+//! header. Parsing does not validate the records or the checksum.
 
 use super::{BatchError, Compression, RecordProblem};
 use bytes::{Buf, BufMut};
 
-/// The whole header, from the base offset to the record count.
+/// Size of the header, from the base offset through the record count.
 pub const HEADER_BYTES: usize = 61;
-/// Base offset and batch length: what the batch length does not count.
+/// Size of the base offset and batch length fields, which the batch length excludes.
 pub const LENGTH_PREFIX_BYTES: usize = 12;
 /// Producer id of a batch without one.
 pub const NO_PRODUCER_ID: i64 = -1;
@@ -18,7 +18,7 @@ pub const NO_SEQUENCE: i32 = -1;
 pub const NO_TIMESTAMP_MS: i64 = -1;
 
 pub(super) const MAGIC: i8 = 2;
-/// Where the checksummed part begins.
+/// The byte position at which the checksummed part starts.
 pub const CRC_FROM: usize = 21;
 pub(super) const COMPRESSION_MASK: i16 = 0b111;
 pub(super) const APPEND_TIME_BIT: i16 = 1 << 3;
@@ -27,19 +27,19 @@ pub(super) const CONTROL_BIT: i16 = 1 << 5;
 pub(super) const DELETE_HORIZON_BIT: i16 = 1 << 6;
 const BATCH_LENGTH_MIN: i32 = 49;
 
-/// Who set the timestamps of a batch.
+/// The source of a batch's timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum TimestampType {
-    /// The producer, one for each record.
+    /// The producer set a timestamp for each record.
     Create,
-    /// The broker at append: every record has the batch's max timestamp.
+    /// The broker set the append time. Every record has the batch's max timestamp.
     LogAppend,
 }
 
 /// The fields of a batch's header, in their order on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
-    /// Offset of the first record (after compaction: of the first record there once was).
+    /// Offset of the first record. Compaction does not change it, even if it removes that record.
     pub base_offset: i64,
     /// Bytes from the leader epoch to the end of the batch.
     pub batch_length: i32,
@@ -51,9 +51,9 @@ pub struct BatchHeader {
     pub crc: u32,
     /// Bits: 0–2 compression, 3 append time, 4 transactional, 5 control, 6 delete horizon.
     pub attributes: i16,
-    /// Offset of the last record, less the base offset; kept by compaction.
+    /// Offset of the last record minus the base offset. Compaction does not change it.
     pub last_offset_delta: i32,
-    /// What the records' timestamp deltas count from, in ms.
+    /// The base for the records' timestamp deltas, in ms.
     pub base_timestamp_ms: i64,
     /// The greatest timestamp in the batch, in ms; with append time the timestamp of every record.
     pub max_timestamp_ms: i64,
@@ -63,15 +63,15 @@ pub struct BatchHeader {
     pub producer_epoch: i16,
     /// Sequence of the first record, or -1.
     pub base_sequence: i32,
-    /// Records there are.
+    /// The number of records.
     pub record_count: i32,
 }
 
 impl BatchHeader {
-    /// Reads the header at the front of `bytes`, which may go on behind it. The checksum is not looked at.
+    /// Parses the header at the start of `bytes`, ignoring any later bytes. Does not verify the checksum.
     ///
     /// # Errors
-    /// Fewer than 61 bytes, another magic, a length below 49, or offsets and counts that cannot be.
+    /// Fails on fewer than 61 bytes, an unsupported magic, a length below 49, or invalid offsets or counts.
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchError> {
         let Some(fixed) = bytes.first_chunk::<HEADER_BYTES>() else {
             return Err(BatchError::Truncated { needed_bytes: HEADER_BYTES, have_bytes: bytes.len() });
@@ -104,7 +104,7 @@ impl BatchHeader {
         if batch_length < BATCH_LENGTH_MIN {
             return Err(BatchError::BatchLength { batch_length });
         }
-        // The offset after the last one must be an offset too.
+        // The offset after the last record must not overflow either.
         let end = base_offset.checked_add(i64::from(last_offset_delta)).and_then(|last| last.checked_add(1));
         if base_offset < 0 || last_offset_delta < 0 || end.is_none() {
             return Err(BatchError::OffsetRange { base_offset, last_offset_delta });
@@ -115,7 +115,7 @@ impl BatchHeader {
         Ok(())
     }
 
-    /// The 61 bytes of this header.
+    /// Encodes the header as 61 bytes.
     #[must_use]
     pub fn encode(&self) -> [u8; HEADER_BYTES] {
         let mut out = [0; HEADER_BYTES];
@@ -136,35 +136,35 @@ impl BatchHeader {
         out
     }
 
-    /// Bytes of the whole batch.
+    /// Returns the size of the whole batch in bytes.
     #[must_use]
     pub fn total_bytes(&self) -> usize {
         LENGTH_PREFIX_BYTES.saturating_add(usize::try_from(self.batch_length).unwrap_or(0))
     }
 
-    /// Offset of the last record.
+    /// Returns the offset of the last record.
     #[must_use]
     pub fn last_offset(&self) -> i64 {
         self.base_offset.saturating_add(i64::from(self.last_offset_delta))
     }
 
-    /// The first offset behind this batch.
+    /// Returns the first offset after this batch.
     #[must_use]
     pub fn next_offset(&self) -> i64 {
         self.last_offset().saturating_add(1)
     }
 
-    /// The codec of the records.
+    /// Returns the compression codec of the records.
     ///
     /// # Errors
-    /// The number in the attributes names none.
+    /// Fails if the codec id in the attributes is unknown.
     pub fn compression(&self) -> Result<Compression, BatchError> {
         // The mask leaves 0 to 7.
         let id = u8::try_from(self.attributes & COMPRESSION_MASK).unwrap_or(u8::MAX);
         Compression::from_id(id).ok_or(BatchError::UnknownCompression { id })
     }
 
-    /// Who set the timestamps.
+    /// Returns the source of the timestamps.
     #[must_use]
     pub fn timestamp_type(&self) -> TimestampType {
         if self.attributes & APPEND_TIME_BIT == 0 { TimestampType::Create } else { TimestampType::LogAppend }
@@ -176,7 +176,7 @@ impl BatchHeader {
         self.attributes & TRANSACTIONAL_BIT != 0
     }
 
-    /// Whether the batch holds a control record (commit, abort, …), not an application's.
+    /// Whether the batch holds a control record (commit, abort, …) instead of application records.
     #[must_use]
     pub fn is_control(&self) -> bool {
         self.attributes & CONTROL_BIT != 0
@@ -188,18 +188,18 @@ impl BatchHeader {
         self.attributes & DELETE_HORIZON_BIT != 0
     }
 
-    /// Sequence of the last record: after `i32::MAX` comes 0. -1 where the batch has none.
+    /// Returns the sequence of the last record, wrapping from `i32::MAX` to 0, or -1 if the batch has no sequence.
     #[must_use]
     pub fn last_sequence(&self) -> i32 {
         if self.base_sequence < 0 {
             return NO_SEQUENCE;
         }
-        // Two numbers of 31 bits: the sum is exact in i64, and the mask is the wrap.
+        // The sum of two 31-bit numbers cannot overflow an i64. The mask performs the wraparound.
         let sum = i64::from(self.base_sequence) + i64::from(self.last_offset_delta);
         i32::try_from(sum & i64::from(i32::MAX)).unwrap_or(NO_SEQUENCE)
     }
 
-    /// The timestamp of a record with this delta.
+    /// Returns the timestamp of a record with this delta.
     pub(super) fn record_timestamp(&self, timestamp_delta_ms: i64) -> Result<i64, RecordProblem> {
         match self.timestamp_type() {
             TimestampType::LogAppend => Ok(self.max_timestamp_ms),

@@ -1,5 +1,5 @@
-//! The headers of one record, kept as the bytes they came in: order and duplicate keys stay, nothing is allocated.
-//! The bytes were walked once when the record was read, so iterating cannot fail.
+//! The headers of one record, kept in encoded form. This preserves order and duplicate keys, and allocates nothing. The
+//! bytes were validated when the record was read, so iteration cannot fail.
 
 use super::varint::Reader;
 use bytes::Bytes;
@@ -8,17 +8,17 @@ use std::str::Utf8Error;
 /// One header of a record: a key and a value that may be null.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// The key's bytes; UTF-8 by the protocol, which nobody on the way enforces.
+    /// The key's bytes. The protocol specifies UTF-8, but nothing enforces it.
     pub key: Bytes,
     /// The value, if it is not null.
     pub value: Option<Bytes>,
 }
 
 impl Header {
-    /// The key as text.
+    /// Returns the key as text.
     ///
     /// # Errors
-    /// The producer sent a key that is not UTF-8.
+    /// Fails if the producer sent a key that is not UTF-8.
     pub fn key_str(&self) -> Result<&str, Utf8Error> {
         std::str::from_utf8(&self.key)
     }
@@ -33,30 +33,30 @@ pub struct Headers {
 }
 
 impl Headers {
-    /// `bytes` must have been walked as exactly `count` headers.
+    /// `bytes` must already be validated as exactly `count` headers.
     pub(super) fn new(count: usize, bytes: Bytes) -> Self {
         Self { count, bytes }
     }
 
-    /// How many there are.
+    /// Returns the number of headers.
     #[must_use]
     pub fn len(&self) -> usize {
         self.count
     }
 
-    /// Whether there are none.
+    /// Whether there are no headers.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// The headers in order, as slices of the batch.
+    /// Iterates over the headers in order, as slices of the batch.
     #[must_use]
     pub fn iter(&self) -> HeadersIter<'_> {
         HeadersIter { bytes: &self.bytes, position: 0, remaining: self.count }
     }
 
-    /// The last header with this key, the one that counts where keys are meant to be unique.
+    /// Returns the last header with this key. For keys that are meant to be unique, the last one takes precedence.
     #[must_use]
     pub fn last(&self, key: &str) -> Option<Header> {
         self.iter().filter(|header| header.key == key.as_bytes()).last()

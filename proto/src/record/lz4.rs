@@ -25,7 +25,7 @@ const UNCOMPRESSED_BIT: u32 = 1 << 31;
 const LAST_LITERALS: usize = 5;
 /// How far back a match in a linked block may reach.
 const WINDOW_BYTES: usize = 64 * 1024;
-/// A run-length byte stands for at most 255 bytes; nothing in a block is denser.
+/// A run-length byte encodes at most 255 bytes, and nothing in a block is denser.
 const EXPANSION_MAX: usize = 255;
 
 /// Appends `plain` as one frame of independent 64 KiB blocks, the kind every client reads.
@@ -36,7 +36,7 @@ pub(super) fn compress(plain: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
     encoder.finish().map_err(io::Error::other).map(drop)
 }
 
-/// The content of the one frame in `packed`, at most `bytes_max` bytes.
+/// Decompresses the single frame in `packed` to at most `bytes_max` bytes.
 pub(super) fn decompress(packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, Unpack> {
     let (frame, blocks) = Frame::parse(packed)?;
     frame.unpack(blocks, bytes_max, Checks::Stored)
@@ -54,7 +54,7 @@ pub(super) fn decompress_portable(packed: &[u8], bytes_max: usize) -> Result<Vec
     let (stored, descriptor) = header.split_last().ok_or_else(cut)?;
     let [flags, block_descriptor] = *descriptor.first_chunk().ok_or_else(cut)?;
     if flags & RESERVED_FLAG_BIT != 0 || block_descriptor & RESERVED_DESCRIPTOR_BITS != 0 {
-        return Err(Unpack::invalid("the frame's header has bits without a meaning"));
+        return Err(Unpack::invalid("the frame's header has reserved bits set"));
     }
     let [_, computed, ..] = XxHash32::oneshot(0, descriptor).to_le_bytes();
     if *stored != computed {
@@ -89,7 +89,7 @@ impl Checks {
         }
         if content.is_empty() && !rest.starts_with(&[0; 4]) {
             return Err(Unpack::invalid(
-                "data follows an empty block, which the Java client takes for the end",
+                "data follows an empty block, which the Java client treats as the end",
             ));
         }
         // Literals are stored verbatim, so a valid block ends like its content. Comparing the ends avoids a second pass over
@@ -102,7 +102,7 @@ impl Checks {
     }
 }
 
-/// What a frame's header says about its blocks.
+/// The block settings from a frame's header.
 struct Frame {
     linked: bool,
     block_checksums: bool,
@@ -112,11 +112,11 @@ struct Frame {
 }
 
 impl Frame {
-    /// The header, and what follows it.
+    /// Parses the header and returns it with the remaining bytes.
     fn parse(packed: &[u8]) -> Result<(Self, &[u8]), Unpack> {
         let mut rest = packed;
         if *chunk(&mut rest)? != MAGIC {
-            return Err(Unpack::invalid("it does not begin with a frame"));
+            return Err(Unpack::invalid("the frame's magic number is missing"));
         }
         let [flags, block_descriptor] = *chunk(&mut rest)?;
         if flags & VERSION_MASK != VERSION_1 {
@@ -179,12 +179,12 @@ impl Frame {
             return Err(Unpack::invalid(format!("{} bytes follow the frame", rest.len())));
         }
         if self.content_bytes.is_some_and(|declared| declared != out.len() as u64) {
-            return Err(Unpack::invalid("the content is not as long as the frame says"));
+            return Err(Unpack::invalid("the content length differs from the size that the frame declares"));
         }
         Ok(out)
     }
 
-    /// Decompresses one block behind `out`, which is what a linked block refers back to.
+    /// Decompresses one block and appends it to `out`, whose contents a linked block can refer to.
     fn unpack_block(&self, block: &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<(), Unpack> {
         let start = out.len();
         let possible = self.block_bytes_max.min(block.len().saturating_mul(EXPANSION_MAX));
@@ -222,5 +222,5 @@ fn slice<'a>(rest: &mut &'a [u8], length: usize) -> Result<&'a [u8], Unpack> {
 }
 
 fn cut() -> Unpack {
-    Unpack::invalid("the frame is cut short")
+    Unpack::invalid("the frame is truncated")
 }

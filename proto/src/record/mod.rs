@@ -1,10 +1,10 @@
-//! The record batch v2: the one format that producers encode and everybody else passes on byte for byte.
+//! The record batch v2 format. Producers encode it, and all other components pass it on byte for byte.
 //!
 //! ```text
 //! bytes   0..8   base offset (i64)            23..27  last offset delta (i32)    51..53  producer epoch (i16)
 //!         8..12  batch length (i32)           27..35  base timestamp, ms (i64)   53..57  base sequence (i32)
 //!        12..16  leader epoch (i32)           35..43  max timestamp, ms (i64)    57..61  record count (i32)
-//!        16      magic, always 2 (i8)         43..51  producer id (i64)          61..    records, perhaps compressed
+//!        16      magic, always 2 (i8)         43..51  producer id (i64)          61..    records, possibly compressed
 //!        17..21  CRC-32C of 21.. (u32)        21..23  attributes (i16)
 //! ```
 //!
@@ -12,8 +12,8 @@
 //! (KIP-98, KIP-82 for headers, KIP-534 for the delete horizon). Base offset, batch length, leader epoch and magic
 //! lie outside the checksum, so that a leader can stamp the first three without touching the rest.
 //!
-//! What always holds here: a [`Batch`] has a header whose numbers agree with its bytes; whatever the bytes, parsing,
-//! iterating and decompressing end in a value or a [`BatchError`], in time and memory bounded by the input and the
+//! Invariants: a [`Batch`] has a header that is consistent with its bytes. For any input, parsing, iterating and
+//! decompressing return a value or a [`BatchError`], in time and memory bounded by the input size and the
 //! [`DecompressLimit`].
 
 mod batch;

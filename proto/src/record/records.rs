@@ -1,5 +1,5 @@
-//! Reads records one by one out of decompressed bytes. One walk checks all framing of a record before anything is made
-//! of it; after a malformed record nothing more is read, because nothing behind it can be trusted.
+//! Decodes records one at a time from decompressed bytes. A record's framing is fully validated before the record is
+//! built. Decoding stops at a malformed record, because the bytes after it cannot be trusted.
 
 use super::{BatchError, BatchHeader, Headers, RecordProblem, varint::Reader};
 use bytes::Bytes;
@@ -31,13 +31,14 @@ pub(super) struct RawRecord<'a> {
 }
 
 impl<'a> RawRecord<'a> {
-    /// Reads the record at the front, all framing checked: every length within the record, every byte accounted for.
+    /// Reads the next record and validates its framing: every length lies within the record, and no bytes are left
+    /// over.
     #[inline]
     pub(super) fn read(records: &mut Reader<'a>) -> Result<Self, RecordProblem> {
         let length = records.length()?;
         let start = records.position();
         let mut field = Reader::new(records.take(length)?, start);
-        // Attributes of a record: no bit has a meaning so far.
+        // Skip the record attributes, which have no defined bits.
         field.byte()?;
         let timestamp_delta_ms = field.varlong()?;
         let offset_delta = field.varint()?;
@@ -106,7 +107,7 @@ impl RecordIter {
         Ok(record)
     }
 
-    /// What to say when the header's number of records has been read.
+    /// Returns an error if bytes remain after the declared number of records.
     fn end(&self) -> Option<Result<Record, BatchError>> {
         let extra_bytes = self.bytes.len().saturating_sub(self.position);
         let record_count = self.header.record_count;
@@ -135,7 +136,8 @@ impl Iterator for RecordIter {
         if self.done {
             return (0, Some(0));
         }
-        // The count is a claim; it is no reason to reserve memory. At most one error follows the records.
+        // The count is untrusted, so the lower bound is 0 to prevent preallocation. At most one error follows the
+        // records.
         let left = usize::try_from(self.header.record_count.saturating_sub(self.index)).unwrap_or(0);
         (0, Some(left.saturating_add(1)))
     }

@@ -1,6 +1,5 @@
-//! A batch of a log without some of its records, as compaction leaves it: offsets, producer, leader epoch and the range of
-//! offsets stay; the records that stay are byte for byte what they were, unless a delete horizon (KIP-534) becomes the
-//! base of their timestamps.
+//! Removes records from a batch for compaction. The offsets, offset range, producer and leader epoch are preserved.
+//! Retained records are byte-identical, unless a delete horizon (KIP-534) becomes the base of their timestamps.
 
 use super::{
     Batch, BatchError, BatchHeader, Compression, DecompressLimit, HEADER_BYTES, LENGTH_PREFIX_BYTES,
@@ -12,40 +11,40 @@ use super::{
 use bytes::Bytes;
 use std::ops::Range;
 
-/// A record, as far as it matters to whether it stays.
+/// The parts of a record that determine whether compaction retains it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyedRecord<'a> {
     /// Absolute offset.
     pub offset: i64,
     /// The key, if it is not null.
     pub key: Option<&'a [u8]>,
-    /// Whether the value is null: in a compacted topic the key is deleted.
+    /// Whether the value is null, which deletes the key in a compacted topic.
     pub is_tombstone: bool,
 }
 
-/// What is left of a batch.
+/// The result of [`Batch::retain`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Retained {
-    /// Everything, byte for byte.
+    /// The batch is unchanged.
     Whole,
-    /// Another batch of the same offsets, with fewer records or a delete horizon.
+    /// A new batch with the same offset range, and with fewer records or a delete horizon.
     Rewritten(Batch),
-    /// No record.
+    /// No record was retained.
     Nothing,
 }
 
-/// A record that stays.
+/// A retained record.
 struct Kept {
-    /// Its bytes among the plain records, length field included.
+    /// Its byte range in the decompressed records, including the length field.
     bytes: Range<usize>,
     timestamp_delta_ms: i64,
 }
 
 impl Batch {
-    /// Shows every record to `visit`, in order.
+    /// Calls `visit` for every record, in order.
     ///
     /// # Errors
-    /// As for [`Batch::records`]; a part of the records may have been shown then.
+    /// The same as for [`Batch::records`]. Some records may have been visited before the error.
     pub fn visit_records(
         &self,
         limit: DecompressLimit,
@@ -55,11 +54,11 @@ impl Batch {
         walk(self.header(), &plain, |record, _, _| visit(record))
     }
 
-    /// The batch with the records that `keep` says `true` to. If a tombstone stays and the batch has no delete horizon yet,
-    /// it gets `delete_horizon_ms`, if there is one. The codec stays.
+    /// Retains the records for which `keep` returns `true`, with the same codec. If a tombstone is retained and the
+    /// batch has no delete horizon yet, sets it to `delete_horizon_ms`, if given.
     ///
     /// # Errors
-    /// As for [`Batch::records`], or the codec failed.
+    /// The same as for [`Batch::records`]; also fails if compression fails.
     pub fn retain(
         &self,
         limit: DecompressLimit,
@@ -85,7 +84,7 @@ impl Batch {
         self.with_records(&plain, &kept, horizon_ms).map(Retained::Rewritten)
     }
 
-    /// The batch without any record: its offsets, its producer and sequence, and when it was written.
+    /// Returns the batch without records. Its offset range, producer, sequence and max timestamp are preserved.
     #[must_use]
     pub fn emptied(&self) -> Batch {
         let header = BatchHeader {
@@ -97,7 +96,8 @@ impl Batch {
         assemble(header, vec![0; HEADER_BYTES])
     }
 
-    /// Without its producer. Only an [emptied](Self::emptied) one may lose it.
+    /// Returns the batch without its producer id, epoch and sequence. Use this only on an [emptied](Self::emptied)
+    /// batch.
     #[must_use]
     pub fn of_nobody(&self) -> Batch {
         let header = BatchHeader { producer_id: -1, producer_epoch: -1, base_sequence: -1, ..*self.header() };
@@ -137,10 +137,10 @@ impl Batch {
         }
     }
 
-    /// This batch with its records compressed by another codec; not at all, where that makes them no smaller.
+    /// Recompresses the records with another codec. Leaves them uncompressed if that codec does not reduce their size.
     ///
     /// # Errors
-    /// As for [`Batch::records`], or the codec failed.
+    /// The same as for [`Batch::records`]; also fails if compression fails.
     pub fn with_compression(
         &self,
         compression: Compression,
@@ -162,7 +162,7 @@ impl Batch {
     }
 }
 
-/// Shows every record, its place among the plain ones and its timestamp delta.
+/// Calls `visit` with every record, its byte range in `plain` and its timestamp delta.
 fn walk<'a>(
     header: &BatchHeader,
     plain: &'a [u8],
@@ -192,7 +192,7 @@ fn walk<'a>(
     Ok(())
 }
 
-/// Appends a record whose timestamp is now counted from another base.
+/// Appends a record with its timestamp delta rebased to `base_ms`.
 fn put_rebased(
     out: &mut Vec<u8>,
     record: &[u8],
@@ -215,11 +215,13 @@ fn put_rebased(
     Ok(())
 }
 
-/// A batch of these bytes behind room for the header: its length and checksum are set. The bytes come from one batch whose
-/// length fitted its field, and grow by some bytes a record at most.
+/// Writes the header, with length and checksum, into the space at the start of `bytes`. The records come from a batch
+/// whose length fit its field, and each has grown by at most a few bytes.
 fn assemble(mut header: BatchHeader, mut bytes: Vec<u8>) -> Batch {
     let length = bytes.len().saturating_sub(LENGTH_PREFIX_BYTES);
-    let Ok(length) = i32::try_from(length) else { panic!("a batch of {length} bytes") };
+    let Ok(length) = i32::try_from(length) else {
+        panic!("a rewritten batch of {length} bytes is too large")
+    };
     header.batch_length = length;
     for _ in 0..2 {
         if let Some(front) = bytes.first_chunk_mut::<HEADER_BYTES>() {
@@ -229,6 +231,6 @@ fn assemble(mut header: BatchHeader, mut bytes: Vec<u8>) -> Batch {
     }
     match Batch::parse(Bytes::from(bytes)) {
         Ok(batch) => batch,
-        Err(error) => panic!("a batch that was made of one is none: {error}"),
+        Err(error) => panic!("a rewritten batch does not parse: {error}"),
     }
 }

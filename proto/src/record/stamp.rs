@@ -1,5 +1,5 @@
-//! A batch at its place in a log: 61 bytes of its own and the producer's untouched body. The checksum of a stamped
-//! batch is right exactly if that of the sent one was.
+//! A batch stamped for a log: a new 61-byte header and the producer's unchanged body. The stamped batch has a valid
+//! checksum if and only if the original had.
 
 use super::{
     BatchHeader, Crc32c, HEADER_BYTES, checksum,
@@ -7,7 +7,7 @@ use super::{
 };
 use bytes::{Bytes, BytesMut};
 
-/// A batch with offset, leader epoch and perhaps append time set by the leader. Nobody copies the body.
+/// A batch whose base offset, leader epoch and optional append time the leader has set. The body is not copied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StampedBatch {
     header: BatchHeader,
@@ -37,7 +37,7 @@ impl StampedBatch {
         Self { header, header_bytes, body }
     }
 
-    /// The batch as it was sent, but for the greatest timestamp in its header.
+    /// Returns the original batch with a different max timestamp in its header.
     pub(super) fn with_max_timestamp(sent: &BatchHeader, body: Bytes, max_timestamp_ms: i64) -> Self {
         let mut header = BatchHeader { max_timestamp_ms, ..*sent };
         let (old, new) = (sent.encode(), header.encode());
@@ -45,25 +45,25 @@ impl StampedBatch {
         Self { header, header_bytes: header.encode(), body }
     }
 
-    /// The header with everything stamped.
+    /// Returns the stamped header.
     #[must_use]
     pub fn header(&self) -> &BatchHeader {
         &self.header
     }
 
-    /// The first 61 bytes of the batch.
+    /// Returns the encoded 61-byte header.
     #[must_use]
     pub fn header_bytes(&self) -> &[u8; HEADER_BYTES] {
         &self.header_bytes
     }
 
-    /// The bytes behind the header, as the producer sent them.
+    /// Returns the bytes after the header, as the producer sent them.
     #[must_use]
     pub fn body(&self) -> &Bytes {
         &self.body
     }
 
-    /// Bytes of the whole batch.
+    /// Returns the size of the whole batch in bytes.
     #[must_use]
     pub fn total_bytes(&self) -> usize {
         HEADER_BYTES.saturating_add(self.body.len())
@@ -78,7 +78,7 @@ impl StampedBatch {
         crc.finish() == self.header.crc
     }
 
-    /// The whole batch in one piece. This copies: a hot path writes header and body one after the other.
+    /// Copies the batch into one buffer. Hot paths should write the header and body separately instead.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
         let mut bytes = BytesMut::with_capacity(self.total_bytes());
@@ -88,7 +88,7 @@ impl StampedBatch {
     }
 }
 
-/// The part of the header that the checksum covers.
+/// Returns the part of the header that the checksum covers.
 fn covered(header_bytes: &[u8; HEADER_BYTES]) -> &[u8] {
     header_bytes.get(CRC_FROM..).unwrap_or_default()
 }

@@ -1,5 +1,5 @@
-//! What a leader accepts from a producer. One pass over the header and one over the records, nothing allocated unless
-//! the batch is compressed; the first thing wrong is the answer.
+//! The leader's validation of produced batches. It makes one pass over the header and one over the records, allocates
+//! only for compressed batches, and returns the first error.
 
 use super::{
     Batch, BatchError, BatchHeader, DecompressLimit, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE,
@@ -9,15 +9,15 @@ use super::{
     varint::Reader,
 };
 
-/// Records without a key that an error names at most.
+/// Maximum number of keyless records listed in an error.
 const KEYLESS_NAMED_MAX: usize = 1000;
 
-/// What a topic asks of each record, beyond what holds for every batch.
+/// A topic's rules for each record, in addition to the rules for all batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordRules {
     /// Every record needs a key: the topic is compacted.
     pub keys_required: bool,
-    /// A record with a timestamp below this is refused, in ms; one without a timestamp is not.
+    /// The earliest allowed timestamp, in ms. Records without a timestamp are exempt.
     pub timestamp_min_ms: i64,
 }
 
@@ -60,8 +60,8 @@ fn check_header(header: &BatchHeader) -> Result<(), ProducedProblem> {
     check_producer(header)
 }
 
-/// Without a producer id, epoch and sequence mean nothing: -1 by the protocol, and 0 from clients that leave the
-/// fields alone. Anything else is a producer that lost its id.
+/// Without a producer id, the epoch and sequence are unused: -1 according to the protocol, or 0 from clients that leave
+/// them unset. Any other value indicates a producer that lost its id.
 fn check_producer(header: &BatchHeader) -> Result<(), ProducedProblem> {
     let BatchHeader { producer_id, producer_epoch, base_sequence, .. } = *header;
     let consistent = if producer_id == NO_PRODUCER_ID {
@@ -105,7 +105,7 @@ fn check_records(header: &BatchHeader, records: &[u8], rules: RecordRules) -> Re
     if !keyless.is_empty() {
         return Err(BatchError::Keyless { indexes: keyless });
     }
-    // The last of all: who puts it right has a batch that may be sent.
+    // Check this last, so that a caller that corrects the max timestamp has a valid batch.
     let declared_ms = header.max_timestamp_ms;
     if declared_ms != actual_ms {
         return Err(ProducedProblem::MaxTimestamp { declared_ms, actual_ms }.into());
@@ -113,7 +113,7 @@ fn check_records(header: &BatchHeader, records: &[u8], rules: RecordRules) -> Re
     Ok(())
 }
 
-/// The record's timestamp and whether it has a key, once its framing and its offset are right.
+/// Validates a record's framing and offset delta. Returns its timestamp and whether it has a key.
 fn check_record(
     header: &BatchHeader,
     reader: &mut Reader<'_>,

@@ -1,14 +1,14 @@
-//! Variable-length numbers (zigzag, 7 bits a byte, least significant first, as in protobuf) and a reader that cannot
-//! leave its slice. A number longer than its type is refused; a needlessly long one that fits is not.
+//! Varints (zigzag, 7 bits per byte, least significant first, as in protobuf) and a bounds-checked reader. A varint
+//! that overflows its type is rejected. A non-minimal encoding that fits is accepted.
 
 use super::RecordProblem;
 
-/// Bytes of `value` as a varint.
+/// Returns the encoded size of `value` as a varint.
 pub(super) fn varint_bytes(value: i32) -> usize {
     varlong_bytes(i64::from(value))
 }
 
-/// Bytes of `value` as a varlong. A varint of the same value has the same bytes.
+/// Returns the encoded size of `value` as a varlong. A varint of the same value has the same encoding.
 pub(super) fn varlong_bytes(value: i64) -> usize {
     let significant_bits = 64 - (zigzag(value) | 1).leading_zeros();
     // 1 to 10.
@@ -39,7 +39,7 @@ fn zigzag(value: i64) -> u64 {
     ((value << 1) ^ (value >> 63)).cast_unsigned()
 }
 
-/// Reads fields from the front of a slice and knows where it stands.
+/// Reads fields from a slice and tracks its position.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
@@ -47,7 +47,7 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Starts at the front of `bytes`, which itself starts at `position` of something larger.
+    /// Starts reading `bytes`, which begin at `position` in a larger buffer.
     pub(super) fn new(bytes: &'a [u8], position: usize) -> Self {
         Self { rest: bytes, position }
     }
@@ -68,7 +68,7 @@ impl<'a> Reader<'a> {
         Ok(*first)
     }
 
-    /// The next `length` bytes.
+    /// Reads the next `length` bytes.
     #[inline]
     pub(super) fn take(&mut self, length: usize) -> Result<&'a [u8], RecordProblem> {
         let (taken, rest) = self.rest.split_at_checked(length).ok_or(RecordProblem::Truncated)?;
@@ -89,14 +89,14 @@ impl<'a> Reader<'a> {
         Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
     }
 
-    /// A length that may be -1 for null: `Some` is at most what remains.
+    /// Reads a length that may be -1 for null. The length is at most the remaining bytes.
     #[inline]
     pub(super) fn nullable_length(&mut self) -> Result<Option<usize>, RecordProblem> {
         let length = self.varint()?;
         if length == -1 { Ok(None) } else { self.within(length).map(Some) }
     }
 
-    /// A length or a count of things of at least one byte each: at most what remains.
+    /// Reads a length, or a count of items of at least one byte each. The value is at most the remaining bytes.
     #[inline]
     pub(super) fn length(&mut self) -> Result<usize, RecordProblem> {
         let length = self.varint()?;

@@ -1,4 +1,4 @@
-//! Arbitrary bytes, and valid batches with a few bytes changed, through the fuzz bodies.
+//! Runs the fuzz entry points on arbitrary bytes and on valid batches with a few bytes changed.
 
 use super::samples::{build, codec, sample};
 use crate::{
@@ -21,12 +21,12 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_behind_a_codecs_magic(codec in codec(), data in vec(any::<u8>(), 0..300)) {
+    fn any_bytes_after_a_codec_magic(codec in codec(), data in vec(any::<u8>(), 0..300)) {
         fuzz::records(codec, &[magic(codec), &data].concat());
     }
 
     #[test]
-    fn changed_batches(
+    fn mutated_batches(
         codec in codec(),
         samples in vec(sample(), 1..4),
         changes in vec((any::<prop::sample::Index>(), any::<u8>()), 0..6),

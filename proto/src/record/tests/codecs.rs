@@ -1,4 +1,4 @@
-//! The codecs against bytes from elsewhere, against bombs, and against sizes that lie.
+//! Tests the codecs with output of the reference tools, decompression bombs and false declared sizes.
 
 use super::samples::{LIMIT, build, read};
 use crate::record::{
@@ -30,7 +30,7 @@ fn pack(codec: Compression, plain: &[u8]) -> Vec<u8> {
 
 /// Written by gzip 1.12, zstd 1.5 and lz4 1.9 at the command line.
 #[test]
-fn what_the_reference_tools_write() {
+fn reference_tool_output_decompresses() {
     let fixtures = [
         (
             Compression::Gzip,
@@ -87,7 +87,7 @@ fn snappy_raw_and_framed() {
 }
 
 #[test]
-fn bombs_stop_at_the_cap() {
+fn decompression_bombs_stop_at_the_limit() {
     let plain = vec![0; 64 << 20];
     for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
         let mut builder = BatchBuilder::new(BatchOptions { compression: codec, ..BatchOptions::default() });
@@ -105,9 +105,9 @@ fn bombs_stop_at_the_cap() {
     }
 }
 
-/// Each declares far more than it holds and than the cap: refused for what it is, not for what it claims to be.
+/// Each input declares far more than it holds and than the limit. It must be rejected as malformed, not as too large.
 #[test]
-fn declared_sizes_are_not_believed() {
+fn false_declared_sizes_are_rejected_as_malformed() {
     let cap = 1 << 20;
     let lies: [(Compression, &[u8]); 5] = [
         (Compression::Snappy, &[0xff, 0xff, 0xff, 0xff, 0x0f, 0, b'x']),
@@ -123,9 +123,9 @@ fn declared_sizes_are_not_believed() {
     }
 }
 
-/// Linked blocks of 64 KiB whose matches reach 60,000 bytes back, into the block before.
+/// Linked blocks of 64 KiB whose matches reach 60,000 bytes back, into the previous block.
 #[test]
-fn lz4_matches_reach_far_into_the_block_before() {
+fn lz4_matches_can_reach_into_the_previous_block() {
     let mut state = 1_u32;
     let noise: Vec<u8> = std::iter::repeat_with(|| {
         state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
@@ -138,23 +138,23 @@ fn lz4_matches_reach_far_into_the_block_before() {
     let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
     encoder.write_all(&plain).unwrap();
     let packed = encoder.finish().unwrap();
-    assert!(packed.len() < 150_000, "{} bytes: the matches are there", packed.len());
+    assert!(packed.len() < 150_000, "{} bytes: the encoder must find the matches", packed.len());
     assert_eq!(unpack(Compression::Lz4, packed, plain.len()), Ok(Bytes::from(plain)));
 }
 
-/// A skippable frame in front, which no client writes, is refused like any other frame that is not of today's format.
+/// A leading skippable frame, which no client writes, is rejected like any other non-standard frame.
 #[test]
-fn zstd_reads_nothing_but_plain_frames() {
+fn zstd_accepts_only_standard_frames() {
     let packed = pack(Compression::Zstd, PHRASE);
     let skippable = [b"\x50\x2a\x4d\x18\0\0\0\0".as_slice(), &packed].concat();
-    assert!(zstd::decode_all(skippable.as_slice()).is_ok(), "the library would take it");
+    assert!(zstd::decode_all(skippable.as_slice()).is_ok(), "the library accepts it");
     assert!(matches!(unpack(Compression::Zstd, skippable, 1000), Err(BatchError::Decompress { .. })));
     let two = [packed.as_slice(), &packed].concat();
     assert_eq!(unpack(Compression::Zstd, two, 1000), Ok(Bytes::from(PHRASE.repeat(2))));
 }
 
 #[test]
-fn bytes_behind_the_end_are_refused() {
+fn trailing_bytes_are_rejected() {
     for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
         let mut packed = pack(codec, PHRASE);
         packed.push(b'x');
@@ -163,7 +163,7 @@ fn bytes_behind_the_end_are_refused() {
 }
 
 #[test]
-fn names_and_numbers() {
+fn codec_names_and_ids_round_trip() {
     let table = [("none", 0), ("gzip", 1), ("snappy", 2), ("lz4", 3), ("zstd", 4)];
     for (codec, (name, id)) in Compression::ALL.into_iter().zip(table) {
         assert_eq!((codec.to_string().as_str(), codec.id()), (name, id));
@@ -174,7 +174,7 @@ fn names_and_numbers() {
 }
 
 #[test]
-fn what_compression_does_not_shorten_stays_as_it_is() {
+fn incompressible_batch_stays_uncompressed() {
     let mut noise = vec![0; 5_000];
     let mut state = 1_u32;
     noise.fill_with(|| {
@@ -201,7 +201,7 @@ fn what_compression_does_not_shorten_stays_as_it_is() {
 }
 
 #[test]
-fn an_empty_batch_of_any_codec_reads_as_no_records() {
+fn empty_batch_has_no_records_in_any_codec() {
     for codec in Compression::ALL {
         let batch = build(BatchOptions { compression: codec, ..BatchOptions::default() }, &[]);
         assert_eq!(read(&batch), []);
@@ -209,7 +209,7 @@ fn an_empty_batch_of_any_codec_reads_as_no_records() {
     }
 }
 
-/// Compressible and incompressible stretches.
+/// Generates a mix of compressible and incompressible runs.
 fn content() -> impl Strategy<Value = Vec<u8>> {
     let stretch =
         prop_oneof![vec(any::<u8>(), 0..600), (any::<u8>(), 0..90_000_usize).prop_map(|(b, n)| vec![b; n])];
@@ -220,7 +220,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(150))]
 
     #[test]
-    fn every_codec_gives_back_what_it_got(plain in content()) {
+    fn every_codec_round_trips(plain in content()) {
         for codec in Compression::ALL {
             let packed = pack(codec, &plain);
             prop_assert_eq!(unpack(codec, packed.clone(), plain.len()), Ok(Bytes::from(plain.clone())), "{}", codec);
@@ -234,7 +234,7 @@ proptest! {
     }
 
     #[test]
-    fn every_kind_of_lz4_frame(plain in content(), linked: bool, checksums: bool, size: bool, cut: prop::sample::Index) {
+    fn every_kind_of_lz4_frame_decompresses(plain in content(), linked: bool, checksums: bool, size: bool, cut: prop::sample::Index) {
         let info = FrameInfo::new()
             .block_mode(if linked { BlockMode::Linked } else { BlockMode::Independent })
             .block_size(BlockSize::Max64KB)
@@ -245,7 +245,7 @@ proptest! {
         encoder.write_all(&plain).unwrap();
         let packed = encoder.finish().unwrap();
         let portable = Compression::Lz4.decompress_portable(&packed.clone().into(), LIMIT);
-        prop_assert_eq!(portable.is_err(), linked, "Java reads independent blocks alone");
+        prop_assert_eq!(portable.is_err(), linked, "Java reads only independent blocks");
         let cut = packed[..cut.index(packed.len())].to_vec();
         prop_assert_eq!(unpack(Compression::Lz4, packed, plain.len()), Ok(Bytes::from(plain)));
         prop_assert!(unpack(Compression::Lz4, cut, 1 << 30).is_err());
@@ -254,7 +254,7 @@ proptest! {
 
 proptest! {
     #[test]
-    fn another_codec_changes_nothing_but_the_bytes(
+    fn recompression_preserves_records_and_header(
         samples in vec(super::samples::sample(), 1..5),
         (from, to) in (super::samples::codec(), super::samples::codec()),
     ) {

@@ -1,4 +1,4 @@
-//! Damaged batches: no truncation and no flipped bit goes unnoticed, in any codec.
+//! Corrupt batches: every truncation and every flipped bit is detected, in every codec.
 
 use super::samples::{LIMIT, small};
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
 use bytes::Bytes;
 
 #[test]
-fn every_truncation_is_refused() {
+fn every_truncation_is_rejected() {
     for codec in Compression::ALL {
         let whole = small(codec);
         for length in 0..whole.total_bytes() {
@@ -26,7 +26,7 @@ fn every_truncation_is_refused() {
 }
 
 #[test]
-fn every_flipped_bit_is_noticed() {
+fn every_flipped_bit_is_detected() {
     for codec in Compression::ALL {
         let whole = small(codec);
         whole.validate_produced(LIMIT).unwrap();
@@ -35,7 +35,7 @@ fn every_flipped_bit_is_noticed() {
             bytes[bit / 8] ^= 1 << (bit % 8);
             fuzz::batch(&bytes);
             let outcome = Batch::parse(Bytes::from(bytes)).and_then(|batch| batch.validate_produced(LIMIT));
-            // The leader epoch of a produced batch means nothing: the leader writes its own there.
+            // The leader epoch of a produced batch is not validated, because the leader overwrites it.
             let leader_epoch = (12..16).contains(&(bit / 8));
             assert_eq!(outcome.is_ok(), leader_epoch, "{codec}, bit {bit}: {outcome:?}");
             let in_body = bit / 8 >= HEADER_BYTES;

@@ -1,4 +1,4 @@
-//! Batches written out by hand: the bytes on the wire are the specification, whatever builder and parser agree on.
+//! Batches written out byte by byte, to check the wire format independently of the builder and the parser.
 
 use crate::record::{Batch, BatchBuilder, BatchOptions, Compression, DecompressLimit, TimestampType, crc32c};
 use bytes::Bytes;
@@ -26,7 +26,7 @@ fn golden() -> Bytes {
 }
 
 #[test]
-fn the_checksum_is_castagnoli() {
+fn checksum_is_crc32c() {
     // Check value of CRC-32C, and 32 zero bytes from RFC 3720 B.4.
     assert_eq!(crc32c(b"123456789"), 0xe306_9283);
     assert_eq!(crc32c(&[0; 32]), 0x8a91_36aa);
@@ -71,7 +71,7 @@ fn parser_reads_the_golden_bytes() {
 }
 
 #[test]
-fn stamping_changes_only_what_it_should() {
+fn stamping_changes_only_offset_epoch_and_append_time() {
     let batch = Batch::parse(golden()).unwrap();
     let plain = batch.stamp(1000, 5, None);
     assert!(plain.crc_ok());
@@ -93,7 +93,7 @@ fn stamping_changes_only_what_it_should() {
 }
 
 #[test]
-fn append_time_does_not_hide_damage() {
+fn append_time_does_not_hide_corruption() {
     let mut bytes = golden().to_vec();
     let last = bytes.len() - 1;
     bytes[last] ^= 1;
@@ -103,7 +103,7 @@ fn append_time_does_not_hide_damage() {
 }
 
 #[test]
-fn append_time_gives_the_right_checksum_at_every_size() {
+fn append_time_checksum_is_correct_at_every_size() {
     for value_bytes in [0, 1, 4000, 4096, 30_000, 98_200, 98_260, 98_300, 1_000_000] {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.append(1, None, Some(&vec![0xa5; value_bytes]), &[]).unwrap();

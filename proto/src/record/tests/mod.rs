@@ -1,4 +1,4 @@
-//! Tests of the batch codec: golden bytes, refusals one by one, the oracle, and damaged or arbitrary bytes.
+//! Tests of the batch codec: golden bytes, each kind of rejection, the oracle, and corrupt or arbitrary bytes.
 
 mod arbitrary;
 mod codecs;

@@ -1,6 +1,6 @@
-//! The `kafka-protocol` crate as an oracle, in both directions and in every codec. It keeps headers in a map: of
-//! duplicate keys it has the first one's place and the last one's value, and the comparison allows exactly that. Its
-//! codecs are handed in here, so that what is compared are the codec libraries' own writers and readers.
+//! Uses the `kafka-protocol` crate as an oracle, in both directions and with every codec. The crate keeps headers in a
+//! map, so a duplicate key has the first occurrence's position and the last one's value; the comparison allows exactly
+//! that. The tests supply its codecs, so that they compare against the codec libraries' own readers and writers.
 
 use super::samples::{Sample, as_sample, build, codec, read, sample};
 use crate::record::{Batch, BatchOptions, Compression};
@@ -90,7 +90,7 @@ fn to_oracle(sample: &Sample, index: usize) -> oracle::Record {
     }
 }
 
-/// What is left of duplicate header keys in the oracle.
+/// Collapses duplicate header keys as the oracle does.
 fn collapsed(sample: &Sample) -> Sample {
     let headers: IndexMap<String, Option<Vec<u8>>> = sample.headers.iter().cloned().collect();
     Sample { headers: headers.into_iter().collect(), ..sample.clone() }
@@ -100,7 +100,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn the_oracle_reads_what_we_write(codec in codec(), samples in vec(sample(), 1..12)) {
+    fn oracle_decodes_our_batches(codec in codec(), samples in vec(sample(), 1..12)) {
         let options = BatchOptions {
             compression: codec, producer_id: 12, producer_epoch: 2, base_sequence: 100, transactional: true,
             ..BatchOptions::default()
@@ -112,14 +112,14 @@ proptest! {
         prop_assert_eq!(set.compression, oracle_codec(codec));
         let expected: Vec<_> = samples.iter().enumerate().map(|(index, sample)| to_oracle(sample, index)).collect();
         prop_assert_eq!(set.records, expected);
-        // And we read our own, duplicate keys included.
+        // Our own decoder also preserves duplicate keys.
         let ours = Batch::parse(stamped.to_bytes()).unwrap();
         prop_assert!(ours.crc_ok());
         prop_assert_eq!(read(&ours).iter().map(as_sample).collect::<Vec<_>>(), samples);
     }
 
     #[test]
-    fn we_read_what_the_oracle_writes(codec in codec(), samples in vec(sample(), 1..12)) {
+    fn oracle_batches_decode_correctly(codec in codec(), samples in vec(sample(), 1..12)) {
         let records: Vec<_> = samples.iter().enumerate().map(|(index, sample)| to_oracle(sample, index)).collect();
         let mut bytes = BytesMut::new();
         let options = RecordEncodeOptions { version: 2, compression: oracle_codec(codec) };
@@ -134,7 +134,7 @@ proptest! {
         let found = read(&batch);
         prop_assert_eq!(found.iter().map(as_sample).collect::<Vec<_>>(), expected);
         prop_assert!(found.iter().map(|record| record.offset).eq(BASE_OFFSET..=header.last_offset()));
-        // As it would come from a producer it is acceptable.
+        // With a producer's base offset and leader epoch, the batch passes validation.
         let produced = Batch::parse(batch.stamp(0, -1, None).to_bytes()).unwrap();
         prop_assert_eq!(produced.validate_produced(super::samples::LIMIT), Ok(()));
     }

@@ -1,4 +1,4 @@
-//! Every refusal of a header, a record and a produced batch, one by one, from a batch that is right but for that.
+//! Tests each rejection of a header, a record and a produced batch, using a batch that is otherwise valid.
 
 use super::samples::{LIMIT, Sample, build, read, small};
 use crate::record::{
@@ -7,7 +7,7 @@ use crate::record::{
 };
 use bytes::Bytes;
 
-/// The batch with a changed header and a right checksum.
+/// Returns the batch with a modified header and a valid checksum.
 fn with_header(batch: &Batch, change: impl FnOnce(&mut BatchHeader)) -> Bytes {
     let mut header = *batch.header();
     change(&mut header);
@@ -49,7 +49,7 @@ fn record_problem(body: &[u8]) -> RecordProblem {
 }
 
 #[test]
-fn headers_that_cannot_be() {
+fn invalid_headers_are_rejected() {
     let batch = small(Compression::None);
     let parse = |change: fn(&mut BatchHeader)| Batch::parse(with_header(&batch, change)).unwrap_err();
     assert_eq!(parse(|header| header.magic = 1), BatchError::UnsupportedMagic { magic: 1 });
@@ -69,7 +69,7 @@ fn headers_that_cannot_be() {
 }
 
 #[test]
-fn a_max_timestamp_is_put_right() {
+fn wrong_max_timestamp_is_detected_and_correctable() {
     for compression in Compression::ALL {
         let batch = small(compression);
         let right = batch.header().max_timestamp_ms;
@@ -83,11 +83,11 @@ fn a_max_timestamp_is_put_right() {
 }
 
 #[test]
-fn batches_that_no_producer_may_send() {
+fn invalid_produced_batches_are_rejected() {
     let batch = small(Compression::None);
     let refused = |change: fn(&mut BatchHeader)| match validate(with_header(&batch, change)) {
         Err(BatchError::Produced(problem)) => problem,
-        other => panic!("not refused as a whole: {other:?}"),
+        other => panic!("expected a batch-level rejection: {other:?}"),
     };
     assert_eq!(refused(|header| header.base_offset = 5), ProducedProblem::BaseOffset { base_offset: 5 });
     assert_eq!(refused(|header| header.record_count = 0), ProducedProblem::Empty);
@@ -118,7 +118,7 @@ fn batches_that_no_producer_may_send() {
 }
 
 #[test]
-fn producer_fields_fit_together() {
+fn producer_fields_must_be_consistent() {
     let batch = small(Compression::Lz4);
     let outcome = |producer_id, producer_epoch, base_sequence, transactional: bool| {
         validate(with_header(&batch, |header| {
@@ -127,7 +127,7 @@ fn producer_fields_fit_together() {
             header.attributes |= i16::from(transactional) << 4;
         }))
     };
-    // The last two: clients that leave the fields without a meaning at 0.
+    // The last two are from clients that leave the unused fields at 0.
     for accepted in [(9, 0, 0), (0, 0, 0), (9, 5, i32::MAX), (-1, -1, -1), (-1, -1, 0), (-1, 0, 0)] {
         assert_eq!(outcome(accepted.0, accepted.1, accepted.2, false), Ok(()), "{accepted:?}");
     }
@@ -143,7 +143,7 @@ fn producer_fields_fit_together() {
 }
 
 #[test]
-fn records_that_are_not_framed_to_the_byte() {
+fn malformed_record_framing_is_rejected() {
     // length, attributes, timestamp delta, offset delta, key, value, header count
     let right = [12, 0, 0, 0, 1, 1, 0];
     assert_eq!(with_body(1, &right).validate_produced(LIMIT), Ok(()));
@@ -181,7 +181,7 @@ fn records_that_are_not_framed_to_the_byte() {
 
 #[test]
 fn compacted_batches_read_with_gaps() {
-    // Offsets 3 and 7 of 0..=9 are left.
+    // Offsets 3 and 7 of 0..=9 remain.
     let body = [12, 0, 0, 6, 1, 1, 0, 12, 0, 2, 14, 1, 1, 0];
     let bytes = with_header(&with_body(2, &body), |header| {
         header.last_offset_delta = 9;
@@ -191,7 +191,7 @@ fn compacted_batches_read_with_gaps() {
     let offsets: Vec<_> = read(&batch).iter().map(|record| record.offset).collect();
     assert_eq!((offsets, batch.header().next_offset()), (vec![103, 107], 110));
     assert!(batch.validate_produced(LIMIT).is_err());
-    // Nothing is left.
+    // No record remains.
     let emptied =
         Batch::parse(with_header(&with_body(0, &[]), |header| header.last_offset_delta = 9)).unwrap();
     assert_eq!((read(&emptied), emptied.header().next_offset()), (Vec::new(), 10));
@@ -206,7 +206,7 @@ fn control_batches_parse() {
 }
 
 #[test]
-fn a_run_of_batches_splits() {
+fn split_first_takes_batches_in_order() {
     let [first, second] = [small(Compression::None), small(Compression::Zstd)];
     let mut run = Bytes::from([first.bytes().as_ref(), second.bytes(), &first.bytes()[..70]].concat());
     assert_eq!(Batch::split_first(&mut run), Ok(Some(first)));
@@ -229,7 +229,7 @@ fn sequences_wrap_to_zero() {
 }
 
 #[test]
-fn a_refused_record_leaves_the_builder_as_it_was() {
+fn rejected_record_leaves_builder_unchanged() {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(i64::MAX, None, None, &[]).unwrap();
     let before = builder.estimated_bytes();
@@ -239,7 +239,7 @@ fn a_refused_record_leaves_the_builder_as_it_was() {
 }
 
 #[test]
-fn timestamps_need_not_rise() {
+fn timestamps_need_not_increase() {
     let sample = |timestamp_ms| Sample { timestamp_ms, key: None, value: None, headers: Vec::new() };
     let batch = build(BatchOptions::default(), &[sample(50), sample(10), sample(-1), sample(90), sample(20)]);
     assert_eq!((batch.header().base_timestamp_ms, batch.header().max_timestamp_ms), (50, 90));

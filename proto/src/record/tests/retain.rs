@@ -1,4 +1,4 @@
-//! What compaction leaves of a batch: the records that stay read as before, at their offsets, whatever the codec.
+//! Compaction of a batch: retained records keep their contents and offsets, in every codec.
 
 use super::samples::{LIMIT, build, codec, read, sample, small};
 use crate::record::{Batch, BatchError, BatchOptions, Compression, RecordRules, Retained};
@@ -7,14 +7,14 @@ use proptest::{collection::vec, prelude::*};
 const OFFSET: i64 = 1_000;
 const HORIZON_MS: i64 = 1_700_000_000_000;
 
-/// The batch in a log.
+/// Returns the batch as stored in a log.
 fn stored(batch: &Batch, append_time_ms: Option<i64>) -> Batch {
     Batch::parse(batch.stamp(OFFSET, 5, append_time_ms).to_bytes()).unwrap()
 }
 
 proptest! {
     #[test]
-    fn the_records_that_stay_read_as_before(
+    fn retained_records_are_unchanged(
         samples in vec((sample(), any::<bool>()), 1..20),
         compression in codec(),
         append_time_ms in proptest::option::of(0..1_i64 << 45),
@@ -48,7 +48,7 @@ proptest! {
                 prop_assert_eq!((new.compression(), new.timestamp_type()), (old.compression(), old.timestamp_type()));
                 prop_assert_eq!(new.max_timestamp_ms, expected.iter().map(|record| record.timestamp_ms).max().unwrap());
                 prop_assert_eq!(read(&rewritten), expected);
-                // A second pass with other ideas of the horizon leaves the first one.
+                // A second pass with a different horizon keeps the first one.
                 let again = rewritten.retain(LIMIT, Some(1), |_| true).unwrap();
                 let tombstones = gets_horizon || !read(&rewritten).iter().any(|record| record.value.is_none());
                 prop_assert!(!tombstones || again == Retained::Whole);
@@ -58,7 +58,7 @@ proptest! {
 }
 
 #[test]
-fn an_emptied_batch_keeps_what_others_rely_on() {
+fn emptied_batch_keeps_offsets_producer_and_max_timestamp() {
     for compression in Compression::ALL {
         let batch = stored(&small(compression), None);
         let empty = batch.emptied();
@@ -72,7 +72,7 @@ fn an_emptied_batch_keeps_what_others_rely_on() {
 }
 
 #[test]
-fn records_are_shown_with_key_and_offset() {
+fn visit_records_reports_key_and_offset() {
     let batch = stored(&small(Compression::Lz4), None);
     let mut shown = Vec::new();
     batch
@@ -86,7 +86,7 @@ fn records_are_shown_with_key_and_offset() {
 }
 
 #[test]
-fn a_topic_may_ask_more_of_records() {
+fn topic_rules_reject_keyless_and_old_records() {
     let batch = small(Compression::Zstd);
     let keyed = RecordRules { keys_required: true, ..RecordRules::default() };
     assert_eq!(batch.validate_produced_under(LIMIT, keyed), Err(BatchError::Keyless { indexes: vec![1] }));

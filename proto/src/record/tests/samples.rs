@@ -1,4 +1,4 @@
-//! Records to test with, and the batch that our builder makes of them.
+//! Sample records, and helpers that build batches from them.
 
 use crate::record::{Batch, BatchBuilder, BatchOptions, Compression, DecompressLimit, Record};
 use bytes::Bytes;
@@ -57,7 +57,7 @@ pub(super) fn as_sample(record: &Record) -> Sample {
     }
 }
 
-/// A small batch with everything in it.
+/// Builds a small batch that covers null keys, null values, headers and producer fields.
 pub(super) fn small(compression: Compression) -> Batch {
     let sample = |number: u8| Sample {
         timestamp_ms: 1_700_000_000_000 + i64::from(number),

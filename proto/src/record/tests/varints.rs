@@ -29,7 +29,7 @@ fn golden_numbers() {
 }
 
 #[test]
-fn numbers_too_long_are_refused() {
+fn overflowing_varints_are_rejected() {
     let too_long = Err(RecordProblem::VarintTooLong);
     assert_eq!(Reader::new(&[0x80, 0x80, 0x80, 0x80, 0x10], 0).varint(), too_long, "bit 32");
     assert_eq!(Reader::new(&[0x80, 0x80, 0x80, 0x80, 0x80, 0], 0).varint(), too_long, "six bytes");
@@ -39,13 +39,13 @@ fn numbers_too_long_are_refused() {
     let mut bit_64 = [0x80; 10];
     bit_64[9] = 2;
     assert_eq!(Reader::new(&bit_64, 0).varlong(), Err(RecordProblem::VarintTooLong));
-    assert_eq!(Reader::new(&[0x80, 0], 0).varint(), Ok(0), "longer than need be, and fits");
+    assert_eq!(Reader::new(&[0x80, 0], 0).varint(), Ok(0), "a non-minimal encoding that fits");
     assert_eq!(Reader::new(&[0x80], 0).varint(), Err(RecordProblem::Truncated));
 }
 
 proptest! {
     #[test]
-    fn every_number_comes_back(wide in any::<i64>(), shift in 0..64_u32) {
+    fn varints_round_trip(wide in any::<i64>(), shift in 0..64_u32) {
         let wide = wide >> shift;
         let mut out = Vec::new();
         put_varlong(&mut out, wide);
