@@ -1,17 +1,18 @@
-//! Where reading goes on behind damage. What is found is whole, checksum and all, and stands where a batch can stand: bytes
-//! inside a batch are never taken for one, even if somebody's records are batches.
+//! Finds the position where reading resumes after corruption. The batch found there is intact, checksum included, and
+//! lies on a valid batch boundary: bytes inside a batch are never mistaken for a batch, even if record values contain
+//! batches.
 
 use super::walk::{BadBatch, Pages, Paging, Stretch, Walk};
 use crate::ids::Offset;
 use cairn_proto::record::{BatchHeader, HEADER_BYTES};
 
-/// Bytes that are searched for a batch where no length can be trusted.
+/// Maximum number of bytes scanned for a batch when no length field can be trusted.
 const SEARCH_BYTES_MAX: u64 = 4 << 20;
-/// Where a batch has the number of its format, and that number.
+/// Position and value of the magic byte in a batch.
 const MAGIC: (usize, u8) = (16, 2);
 
-/// The offset and position of the first whole batch behind a bad one; the segment's end if there is none. `whole` is the
-/// segment, `indexed_behind` gives the first indexed batch behind a position.
+/// Returns the offset and position of the first intact batch after `bad`, or the segment's end if there is none.
+/// `whole` is the entire segment. `indexed_behind` returns the first indexed batch after a position.
 pub(super) fn readable_behind<P: Pages + ?Sized>(
     file: &P,
     whole: Stretch,
@@ -36,13 +37,13 @@ pub(super) fn readable_behind<P: Pages + ?Sized>(
 
 struct Behind<'a, P: ?Sized> {
     file: &'a P,
-    /// The segment from the damage on.
+    /// The segment from the corrupt batch on.
     stretch: Stretch,
 }
 
 impl<P: Pages + ?Sized> Behind<'_, P> {
-    /// The header at a position, if it makes sense, and whether all of its batch is good. No checksum covers its offset: what
-    /// follows it has to fit.
+    /// Returns the header at `position`, if it is plausible, and whether its batch is intact. No checksum covers the
+    /// base offset, so the batch must also be consistent with what follows it.
     fn look(&self, position: u64) -> (Option<BatchHeader>, bool) {
         let mut walk = Walk::new(self.file, Stretch { position, gapless: false, ..self.stretch });
         let Ok(Some(header)) = walk.peek() else { return (None, false) };
@@ -58,7 +59,7 @@ impl<P: Pages + ?Sized> Behind<'_, P> {
         (Some(header), fits)
     }
 
-    /// From length to length as long as they make sense: several batches may be damaged one behind the other.
+    /// Follows the length fields while the headers are plausible. Several consecutive batches may be corrupt.
     fn by_lengths(&self, bad: &BadBatch) -> Option<(Offset, u64)> {
         let (mut header, mut position) = (bad.header, bad.position);
         while let Some(damaged) = header {
@@ -68,7 +69,8 @@ impl<P: Pages + ?Sized> Behind<'_, P> {
             }
             let (following, is_whole) = self.look(position);
             if let Some(following) = following.filter(|_| is_whole) {
-                // Offsets between them belong to no batch, unless the damaged one has a wrong length there too.
+                // Offsets between the two batches belong to no batch, unless the corrupt batch's offset range is wrong
+                // too.
                 let (end, base) = (Offset(damaged.next_offset()), Offset(following.base_offset));
                 let has_gap = !self.stretch.gapless && end > self.stretch.offset && end < base;
                 return Some((if has_gap { end } else { base }, position));
@@ -78,7 +80,7 @@ impl<P: Pages + ?Sized> Behind<'_, P> {
         None
     }
 
-    /// The first of several good batches that lead exactly to the next place that is known.
+    /// Scans for the first of a chain of intact batches that ends exactly at the next known batch boundary.
     fn search(&self, from: u64, known: (Offset, u64)) -> Option<(Offset, u64)> {
         let length = usize::try_from(known.1.checked_sub(from)?.min(SEARCH_BYTES_MAX)).ok()?;
         self.file.prefault(from, length).ok()?;
@@ -93,7 +95,7 @@ impl<P: Pages + ?Sized> Behind<'_, P> {
         places.filter_map(|position| Some((self.leads_to(position, known)?, position))).next()
     }
 
-    /// The offset of the batch at this position, if good batches go on from it up to the known place.
+    /// Returns the base offset of the batch at `position` if intact batches lead from it to the known boundary.
     fn leads_to(&self, position: u64, (end, limit): (Offset, u64)) -> Option<Offset> {
         let first = Offset(self.look(position).0?.base_offset);
         let mut walk = Walk::new(self.file, Stretch { position, offset: first, limit, end, ..self.stretch });

@@ -1,5 +1,5 @@
-//! The checkpoint file: every log of the store, and the frame sequence below which the journal is not needed any more. It
-//! holds its content twice, each copy with its own checksum; it is replaced atomically.
+//! The checkpoint file: the state of every log in the store, and the frame sequence below which the journal is no
+//! longer needed. The file holds its content twice, each copy with its own checksum, and is replaced atomically.
 
 use super::{
     DeletionCause, OpenError,
@@ -11,36 +11,36 @@ use crate::{
 };
 use std::{collections::BTreeMap, path::Path};
 
-/// Its name.
+/// File name of the checkpoint in the store's directory.
 pub(super) const CHECKPOINT_FILE: &str = "checkpoint";
 const MAGIC: [u8; 8] = *b"CAIRNCKP";
-/// The newest format known.
+/// The newest format that this build can read.
 const FORMAT: u32 = 1;
 /// Magic, format, length, checksum.
 const HEADER_BYTES: usize = 8 + 4 + 8 + 4;
-/// A checkpoint of a million logs with much in them is smaller than this. A larger one is neither written nor read.
+/// Size limit for writing and reading the file. A checkpoint of a million large logs fits.
 const FILE_BYTES_MAX: usize = 2 << 30;
 
-/// What a checkpoint says.
+/// The content of a checkpoint.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Checkpoint {
-    /// Every frame below is part of it.
+    /// The checkpoint includes the effect of every frame below this sequence.
     pub(super) covers: u64,
-    /// Logs that are deleted and whose files may still be there.
+    /// Deleted logs whose files may still exist.
     pub(super) deleted: BTreeMap<LogId, DeletionCause>,
-    /// Every log.
+    /// The encoded entry of every log.
     pub(super) logs: BTreeMap<LogId, Box<[u8]>>,
 }
 
-/// A checkpoint that was read.
+/// A checkpoint read from disk.
 #[derive(Debug)]
 pub(super) struct Found {
     pub(super) checkpoint: Checkpoint,
-    /// Where one of the two copies is damaged.
+    /// Position and description of the corruption, if one of the two copies is corrupt.
     pub(super) damaged_copy: Option<(u64, String)>,
 }
 
-/// The number of a cause on disk.
+/// Returns the on-disk code of a deletion cause.
 fn cause_number(cause: DeletionCause) -> u8 {
     match cause {
         DeletionCause::Retention => 1,
@@ -58,15 +58,15 @@ fn cause_of(number: u8) -> Option<DeletionCause> {
 }
 
 impl Checkpoint {
-    /// The whole file.
+    /// Encodes the complete file, with both copies.
     pub(super) fn encode_file(&self) -> Vec<u8> {
         Self::file_of(&self.encode())
     }
 
-    /// Before it is written: whether a start could read it.
+    /// Checks, before writing, that the file will be small enough for recovery to read.
     ///
     /// # Errors
-    /// `TooLarge`: the one that is there has to stay.
+    /// `TooLarge`: the existing checkpoint must stay in place.
     pub(super) fn check_size(&self, store: &Path) -> DiskResult<()> {
         self.check_within(store, FILE_BYTES_MAX)
     }
@@ -80,13 +80,13 @@ impl Checkpoint {
         Err(DiskError { operation: "replace", ..error })
     }
 
-    /// Bytes of one copy without its head.
+    /// Returns the size of one copy without its header.
     fn content_bytes(&self) -> usize {
         let logs_bytes: usize = self.logs.values().map(|entry| 12 + entry.len()).sum();
         16 + 9 * self.deleted.len() + logs_bytes
     }
 
-    /// A file whose two copies have this content and are sound.
+    /// Builds a file with two valid copies of `content`.
     pub(super) fn file_of(content: &[u8]) -> Vec<u8> {
         let mut file = Vec::with_capacity(2 * (HEADER_BYTES + content.len()));
         for _ in 0..2 {
@@ -122,7 +122,7 @@ impl Checkpoint {
         for _ in 0..bytes.count(9)? {
             let before = bytes;
             let (log, cause) = (LogId(bytes.u64()?), bytes.u8()?);
-            let cause = cause_of(cause).ok_or_else(|| before.error("an unknown cause of a deletion"))?;
+            let cause = cause_of(cause).ok_or_else(|| before.error("unknown deletion cause"))?;
             found.deleted.insert(log, cause);
         }
         for _ in 0..bytes.count(12)? {
@@ -138,10 +138,10 @@ impl Checkpoint {
         Ok(found)
     }
 
-    /// Reads the checkpoint of a store; `None` if there is none.
+    /// Reads a store's checkpoint. Returns `None` if there is none.
     ///
     /// # Errors
-    /// Both copies are damaged, it is newer than this build, or the disk's.
+    /// Both copies are corrupt, the format is newer than this build supports, or I/O fails.
     pub(super) fn read(disk: &dyn Disk, store: &Path) -> Result<Option<Found>, OpenError> {
         let path = store.join(CHECKPOINT_FILE);
         let file = match read_file(disk, &path, FILE_BYTES_MAX) {
@@ -152,7 +152,7 @@ impl Checkpoint {
         Self::decode_file(&path, &file).map(Some)
     }
 
-    /// What the bytes of a whole file say.
+    /// Decodes a complete checkpoint file.
     pub(super) fn decode_file(path: &Path, file: &[u8]) -> Result<Found, OpenError> {
         let (first, second) = file.split_at(file.len() / 2);
         let (first, second) = (sealed_copy(path, first, 0)?, sealed_copy(path, second, first.len())?);
@@ -177,10 +177,10 @@ impl Checkpoint {
     }
 }
 
-/// Where and how a copy is damaged.
+/// Position and description of the corruption in one copy.
 type CopyDamage = (u64, String);
 
-/// The content of one copy whose checksum is right, or where and how it is damaged.
+/// Returns the content of one copy if its checksum matches, or else the position and description of the corruption.
 fn sealed_copy<'a>(
     path: &Path,
     copy: &'a [u8],
@@ -195,7 +195,7 @@ fn sealed_copy<'a>(
     };
     let content = bytes.rest();
     if magic != MAGIC || usize::try_from(length) != Ok(content.len()) {
-        return damaged(DecodeError { at: 0, detail: "this is no header of a checkpoint of this length" });
+        return damaged(DecodeError { at: 0, detail: "the checkpoint header has the wrong magic or length" });
     }
     if checksum(format, content) != stored {
         return damaged(DecodeError { at: HEADER_BYTES, detail: "the checksum does not match" });
@@ -219,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_no_start_could_read_is_not_written() {
+    fn checkpoint_over_the_size_limit_is_rejected() {
         let checkpoint = Checkpoint {
             covers: 7,
             deleted: BTreeMap::from([(LogId(1), DeletionCause::Moved)]),

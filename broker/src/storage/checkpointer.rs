@@ -1,7 +1,13 @@
-//! Writing a checkpoint. In order: the frame sequence that is synced already; then for each log that changed, its state as an
-//! entry and the list of what that entry relies on; that list made durable; the checkpoint file replaced; and only then the
-//! journal told that it may recycle. An entry may know frames that are not synced yet: what it relies on is durable, and a
-//! start gives none of those sequences again.
+//! Writes checkpoints. The order of the steps matters:
+//!
+//! 1. Read the frame sequence that the journal has already synced.
+//! 2. For each changed log, encode its state as an entry and list the files that the entry depends on.
+//! 3. Make those files durable.
+//! 4. Replace the checkpoint file.
+//! 5. Only then allow the journal to recycle its files.
+//!
+//! An entry may include frames that are not synced yet. That is safe because the data it depends on is durable, and
+//! recovery never reuses those sequence numbers.
 
 mod refused;
 
@@ -24,33 +30,33 @@ use std::{
     time::Duration,
 };
 
-/// Producer state that the checkpoint itself holds at most, in bytes, before it goes to a snapshot.
+/// Maximum bytes of a log's producer state stored inline in the checkpoint. More goes to a producer snapshot.
 const PRODUCERS_BYTES_MAX: usize = 4096;
-/// The newest snapshots of a log that are kept, besides those that are needed.
+/// Number of most recent producer snapshots kept per log, in addition to those that are still needed.
 const SNAPSHOTS_KEPT: usize = 2;
 
-/// How often a checkpoint looks whether the frames that it knows are synced.
+/// Interval at which a checkpoint polls whether the frames it includes are synced.
 const SYNC_POLL: Duration = Duration::from_millis(1);
 
-/// What one log's entry relies on.
+/// One log's checkpoint entry and the files it depends on.
 struct Plan {
     log: LogId,
     entry: Box<[u8]>,
-    /// Segments with bytes that no sync has covered.
+    /// Segments with unsynced bytes.
     dirty: Vec<Dirty>,
-    /// Whole small files: an index or a snapshot.
+    /// Complete small files to write: indexes and producer snapshots.
     small: Vec<(LogFile, Vec<u8>)>,
-    /// Snapshots that are not needed once the checkpoint is durable.
+    /// Producer snapshots to remove once the checkpoint is durable.
     old_snapshots: Vec<Offset>,
-    /// Segments that the entry does not know any more, because compaction has replaced them.
+    /// Segments that the entry no longer lists because compaction replaced them.
     replaced: Vec<SegmentId>,
     names_changed: u32,
     sync_names: bool,
-    /// Every frame of the log below this is part of the entry.
+    /// The entry includes every frame of the log below this sequence.
     covers: u64,
-    /// The truncate frame that the entry does not know yet.
+    /// Sequence of a pending truncate frame that the entry does not include yet.
     truncating: Option<u64>,
-    /// Sealed segments whose index entries need not stay in memory: base, generation, entries.
+    /// Sealed segments whose index entries can be dropped from memory: base offset, generation, entry count.
     indexed: Vec<(Offset, u32, usize)>,
 }
 
@@ -59,18 +65,19 @@ struct Dirty {
     generation: u32,
     bytes: u64,
     open: Option<Arc<OpenSegment>>,
-    /// Nothing is appended to it any more: space behind its end is given back.
+    /// The segment receives no more appends, so the space allocated after its end is released.
     sealed: bool,
 }
 
 impl Engine {
-    /// Writes a checkpoint if anything changed since the newest one. A full disk is a refusal: `false`, and the next round
-    /// tries again.
+    /// Writes a checkpoint if anything changed since the last one. A full disk is not fatal: the call returns `false`
+    /// and the next maintenance round retries.
     pub(super) fn write_checkpoint(&self) -> Result<bool, StoreFailure> {
         self.write_checkpoint_if(false)
     }
 
-    /// As [`Engine::write_checkpoint`], also when no log changed: the frames that it covers need not be kept then.
+    /// Like [`Engine::write_checkpoint`], but also writes if no log changed, so that the journal can discard the
+    /// covered frames.
     pub(super) fn write_covering_checkpoint(&self) -> Result<bool, StoreFailure> {
         self.write_checkpoint_if(true)
     }
@@ -82,7 +89,7 @@ impl Engine {
         }
         let mut covers = self.journal.synced();
         let touched = std::mem::take(&mut *self.touched.lock());
-        // Frames that the newest checkpoint knew already may have been synced since: then it may cover them now.
+        // Frames that the last checkpoint already included may have been synced since, so a new one can cover them.
         let more_covered = covers > newest.covers && self.checkpoint_is_urgent();
         if !anyway && touched.is_empty() && !more_covered && *self.deleted.lock() == newest.deleted {
             return Ok(false);
@@ -98,7 +105,7 @@ impl Engine {
             Err(error) => return self.refused(&touched, plans, error),
         }
         self.wait_for_known(&plans)?;
-        // In this order: a log that is missing from the first is in the second.
+        // Read in this order, so that a log missing from `existing` is found in `deleted`.
         let existing: BTreeSet<LogId> = self.logs.read().keys().copied().collect();
         let deleted = self.deleted.lock().clone();
         newest.logs.retain(|log, _| existing.contains(log));
@@ -116,7 +123,7 @@ impl Engine {
             self.reserve.with_space(replace)
         });
         if let Err(error) = written {
-            // Otherwise nothing would seem to have changed since, where no log is left that could be touched.
+            // Roll back. Otherwise, if no log is left to mark as changed, the next attempt would see nothing to write.
             (newest.covers, newest.deleted) = written_before;
             return self.refused(&touched, plans, error);
         }
@@ -127,8 +134,9 @@ impl Engine {
         Ok(true)
     }
 
-    /// Waits until the frames that the entries know are synced, unless they wait for this very checkpoint. A start after a
-    /// crash in between has to write the entries again: that is slow, not wrong.
+    /// Waits until the frames that the entries include are synced, unless those frames are waiting for this checkpoint.
+    /// If the broker crashes before they are synced, recovery has to write the entries again, which is slow but
+    /// correct.
     fn wait_for_known(&self, plans: &[Plan]) -> Result<(), StoreFailure> {
         let known = plans.iter().map(|plan| plan.covers).max().unwrap_or(0);
         while self.journal.synced() < known {
@@ -146,16 +154,17 @@ impl Engine {
         Ok(())
     }
 
-    /// What the log is at this moment, and what that relies on.
+    /// Captures the log's current state and the files it depends on.
     fn plan(&self, core: &LogCore, now_ms: Option<i64>) -> Plan {
         let mut state = core.state.lock();
         state.touched = false;
         if state.truncating.is_some() {
-            // The next checkpoint must not pass this log over and cover its truncate frame: the cut is still to come.
+            // The truncation is still pending, so the next checkpoint must not skip this log and cover its truncate
+            // frame.
             self.touch(core.id, &mut state);
         }
-        // Silence is counted from this opening or the last jump of the wall clock: before it, any time may have passed, and a
-        // producer that is forgotten too early has its retries taken for new batches.
+        // Idle time counts from when the store was opened or the wall clock last jumped. The time elapsed before that
+        // is unknown, and if a producer expires too early its retries are treated as new batches.
         let (expiry_ms, steady_since_ms) =
             (self.options.producer_expiry_ms, self.clock_watch.lock().steady_since_ms());
         if let Some(now_ms) = now_ms.filter(|now_ms| now_ms.saturating_sub(steady_since_ms) >= expiry_ms) {
@@ -183,7 +192,8 @@ impl Engine {
         plan
     }
 
-    /// The index of a sealed segment goes to its file as a whole; that of the active one when its tail has grown.
+    /// Plans index files. A sealed segment's index is written in full. The active segment's is written once enough
+    /// entries have accumulated in the checkpoint.
     fn plan_indexes(&self, state: &mut LogState, plan: &mut Plan) {
         let active = state.segments.last().map(|segment| segment.base);
         for segment in &mut state.segments {
@@ -203,7 +213,8 @@ impl Engine {
         }
     }
 
-    /// The snapshots that were taken at rolls, and one of now when the producers that changed since the last one are many.
+    /// Plans the producer snapshots taken at segment rolls, plus a current one if many producers changed since the
+    /// last.
     fn plan_snapshot(&self, state: &mut LogState, plan: &mut Plan) {
         if state.truncating.is_some() {
             return;
@@ -223,7 +234,8 @@ impl Engine {
         state.snapshots.sort();
         state.snapshots.dedup();
         let kept_from = state.snapshots.len().saturating_sub(SNAPSHOTS_KEPT);
-        // From here the state is built again if the log is cut back as far as it can be.
+        // Producer state is rebuilt from this snapshot if the log is truncated as far as possible, to the high
+        // watermark.
         let committed = state.snapshots.iter().rev().find(|end| **end <= state.high_watermark);
         let needed = [state.snapshot_base, committed.copied()];
         let old = state.snapshots.iter().take(kept_from).copied();
@@ -231,7 +243,7 @@ impl Engine {
         state.snapshots.retain(|end| !plan.old_snapshots.contains(end));
     }
 
-    /// Everything that the entries rely on.
+    /// Makes every file that the entries depend on durable.
     fn make_durable(&self, plans: &[Plan]) -> DiskResult<()> {
         let mut new_directories = false;
         for plan in plans {
@@ -255,8 +267,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Syncs a segment through the file now in place. One that is gone was truncated or deleted meanwhile, or is known to be
-    /// missing: a frame or a damaged range says so.
+    /// Syncs the file that currently holds a segment. If the file is gone, it was truncated or deleted concurrently, or
+    /// is known to be missing; a frame or a corrupt range records that.
     fn sync_segment(&self, log: LogId, dirty: &Dirty) -> DiskResult<()> {
         let open = match &dirty.open {
             Some(open) => Arc::clone(open),
@@ -271,14 +283,14 @@ impl Engine {
         open.sync()
     }
 
-    /// A log that has begun anew knows producers before it has a record. Nothing of one that was deleted meanwhile is removed
-    /// before this checkpoint is written.
+    /// Creates a log's directory: a log that was reset has producer state before it has a record. If the log was
+    /// deleted concurrently, none of its files are removed before this checkpoint is written.
     fn make_directory(&self, log: LogId) -> DiskResult<()> {
         let Some(core) = self.logs.read().get(&log).cloned() else { return self.files.create_directory(log) };
         self.files.make_directory(log, &mut core.state.lock().has_directory)
     }
 
-    /// Replaces a small file of a log; its name is synced with all others of the directory.
+    /// Replaces an index or snapshot file. The caller syncs the directory once for all files.
     fn write_small(&self, log: LogId, file: LogFile, content: &[u8]) -> DiskResult<()> {
         let directory = self.files.directory(log);
         let temporary = directory.join(format!("{}{TEMPORARY_SUFFIX}", file.name()));
@@ -289,7 +301,7 @@ impl Engine {
         self.files.disk.rename(&temporary, &directory.join(file.name()))
     }
 
-    /// The checkpoint is durable: what it made needless goes, and the logs learn what is synced.
+    /// Runs once the checkpoint is durable: records in each log what is synced, and removes obsolete files.
     fn settle(&self, plans: &[Plan]) -> DiskResult<()> {
         for plan in plans {
             let core = self.logs.read().get(&plan.log).cloned();
@@ -335,10 +347,12 @@ impl Engine {
     }
 }
 
-/// How many index entries of an active segment the checkpoint itself holds, before all of them go to the index file, which has so
-/// many already. A checkpoint is written as a whole each time, for all logs: what it holds of one must not grow with its data. An
-/// index file is written anew each time, too: that costs at most a sixteenth of what its segment takes, and while it is short, a
-/// small multiple of its size.
+/// Returns how many index entries of an active segment the checkpoint holds inline before all entries are written to
+/// the index file, which already has `index_on_disk` of them.
+///
+/// Every checkpoint is written in full, for all logs, so a log's share of it must not grow with the log's data. The
+/// index file is also rewritten in full. That costs at most a sixteenth of the bytes appended to the segment and, while
+/// the index is short, a small multiple of its size.
 fn index_tail_max(index_on_disk: usize) -> usize {
     (index_on_disk / 4).clamp(64, 256).max(index_on_disk / 64)
 }

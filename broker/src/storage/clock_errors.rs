@@ -1,36 +1,38 @@
-//! How wrong the wall clock was before it jumped. Stamps that it gave then stay as they are; whoever counts an age from one asks
-//! here what it means by the clock of now. Only this process life is known.
+//! Tracks how wrong the wall clock was before each jump. Existing timestamps are never changed; code that computes an
+//! age first converts the timestamp to the current clock here. Only jumps seen by this process are known.
 
 use std::ops::RangeInclusive;
 
-/// Jumps that are remembered. What was stamped before older ones counts as its stamp says.
+/// Number of jumps remembered. Timestamps from before older jumps are not corrected.
 const JUMPS_MAX: usize = 100;
-/// More than this between wall and monotonic time is a jump, or a clock that runs wrong.
+/// A larger difference between wall-clock and monotonic time means that the wall clock jumped or runs at the wrong
+/// rate.
 pub(super) const DRIFT_MAX_MS: u64 = 60_000;
 
-/// A time without a jump.
+/// A period without a clock jump.
 #[derive(Clone, Debug)]
 struct Steady {
-    /// What the wall clock said meanwhile.
+    /// The wall-clock readings during the period.
     said_ms: RangeInclusive<i64>,
-    /// How far it was behind, by all jumps since.
+    /// How far the clock was behind during the period: the sum of all later jumps.
     behind_ms: i64,
 }
 
-/// The wall clock's errors, as far as its jumps have shown them.
+/// The wall clock's past errors, as revealed by its jumps.
 #[derive(Clone, Debug, Default)]
 pub struct ClockErrors(Vec<Steady>);
 
 impl ClockErrors {
-    /// When that was which has this stamp. Never before the stamp: in doubt nothing is older than it says.
+    /// Converts a timestamp to the current clock. The result is never earlier than `stamp_ms`, so a correction never
+    /// makes anything older.
     pub fn corrected_ms(&self, stamp_ms: i64) -> i64 {
         let then = self.0.iter().filter(|steady| steady.said_ms.contains(&stamp_ms));
         stamp_ms.saturating_add(then.map(|steady| steady.behind_ms).fold(0, i64::max))
     }
 
-    /// The clock went on from `from_ms` to `to_ms` and then jumped by so much, forward if that is positive.
+    /// Records that the clock ran steadily from `from_ms` to `to_ms` and then jumped by `by_ms` (forward if positive).
     pub(super) fn note_jump(&mut self, (from_ms, to_ms): (i64, i64), by_ms: i64) {
-        // A negative stamp is none.
+        // A negative timestamp means that there is none.
         let from_ms = from_ms.saturating_sub_unsigned(DRIFT_MAX_MS).max(0);
         let said_ms = from_ms..=to_ms.saturating_add_unsigned(DRIFT_MAX_MS);
         self.0.push(Steady { said_ms, behind_ms: 0 });
@@ -46,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_later_jump_counts_and_none_makes_older() {
+    fn correction_sums_later_jumps_and_never_increases_age() {
         let mut errors = ClockErrors::default();
         errors.note_jump((1_000_000, 2_000_000), 5_000_000);
         errors.note_jump((7_000_000, 8_000_000), 300_000);

@@ -1,10 +1,11 @@
-//! Whether an age can be trusted, of records and of unused groups: a wall clock that jumped deletes nothing by age for a while.
+//! Decides whether the age of records and unused groups can be trusted. After the wall clock jumps, age-based deletion
+//! pauses for a while.
 
 use super::clock_errors::{ClockErrors, DRIFT_MAX_MS};
 use crate::clock::{Clock, Monotonic};
 use std::time::Duration;
 
-/// How long age is not trusted after a jump, and how long a baseline is compared with: slow drift adds up in it.
+/// How long ages are distrusted after a jump. Also the lifetime of a baseline, over which slow drift accumulates.
 const BASELINE: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, Copy)]
@@ -13,11 +14,11 @@ struct Baseline {
     at: Monotonic,
 }
 
-/// Compares the two clocks of the machine.
+/// Compares the wall clock with the monotonic clock.
 pub(super) struct ClockWatch {
     baseline: Baseline,
     paused_until: Option<Monotonic>,
-    /// What the wall clock said at the beginning, or behind the last jump.
+    /// The wall-clock time at creation, or right after the last jump.
     steady_since_ms: i64,
     errors: ClockErrors,
 }
@@ -29,7 +30,7 @@ impl ClockWatch {
         Self { baseline, paused_until: None, steady_since_ms: baseline.wall_ms, errors }
     }
 
-    /// Whether the wall clock may decide an age now.
+    /// Returns whether ages may be computed from the wall clock now.
     pub(super) fn trusts_age(&mut self, clock: &dyn Clock) -> bool {
         let now = Baseline::now(clock);
         let elapsed = now.at.since(self.baseline.at);
@@ -37,7 +38,7 @@ impl ClockWatch {
         let expected_ms = self.baseline.wall_ms.saturating_add(elapsed_ms);
         if now.wall_ms.abs_diff(expected_ms) > DRIFT_MAX_MS {
             tracing::warn!(
-                "the wall clock is {} ms away from where it should be: nothing is deleted by age for {} minutes",
+                "the wall clock is {} ms off the expected time: age-based deletion is paused for {} minutes",
                 now.wall_ms.abs_diff(expected_ms),
                 BASELINE.as_secs() / 60
             );
@@ -54,21 +55,21 @@ impl ClockWatch {
         self.paused_until.is_none()
     }
 
-    /// Since when the wall clock has gone on without a jump, in its own time. What happened earlier may have happened at any time.
+    /// Returns the wall-clock time since which the clock has not jumped. Earlier timestamps are unreliable.
     pub(super) fn steady_since_ms(&self) -> i64 {
         self.steady_since_ms
     }
 
-    /// What its jumps say of earlier stamps.
+    /// Returns the corrections for timestamps taken before the jumps.
     pub(super) fn errors(&self) -> ClockErrors {
         self.errors.clone()
     }
 
-    /// For people.
+    /// Returns a status message for operators while age-based deletion is paused.
     pub(super) fn problem(&self) -> Option<String> {
         let paused = self.paused_until.is_some();
         paused.then(|| {
-            "the wall clock jumped: nothing is deleted by age until it has been steady for an hour".into()
+            "the wall clock jumped: age-based deletion is paused until the clock has been steady for an hour".into()
         })
     }
 }
@@ -84,7 +85,7 @@ pub(super) mod tests {
     use super::*;
     use parking_lot::Mutex;
 
-    /// Wall and monotonic time, each moved by hand.
+    /// A clock whose wall time and monotonic time the test advances separately.
     pub(in crate::storage) struct Hands(pub(in crate::storage) Mutex<(i64, Duration)>);
 
     impl Hands {
@@ -107,7 +108,7 @@ pub(super) mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
 
     #[test]
-    fn a_jump_pauses_for_an_hour_either_way() {
+    fn jump_in_either_direction_pauses_deletion_for_an_hour() {
         for jump_ms in [3_600_000, -3_600_000] {
             let hands = Hands(Mutex::new((1_000_000_000, Duration::ZERO)));
             let mut watch = ClockWatch::new(&hands);
@@ -126,7 +127,7 @@ pub(super) mod tests {
         }
     }
 
-    /// A machine that sleeps all the time but for moments.
+    /// The clock of a machine that is suspended almost all the time.
     struct Sleeper(Hands);
 
     impl Clock for Sleeper {
@@ -143,7 +144,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn time_that_the_machine_slept_is_no_jump() {
+    fn suspend_is_not_a_clock_jump() {
         let sleeper = Sleeper(Hands(Mutex::new((1_000_000_000, Duration::ZERO))));
         let mut watch = ClockWatch::new(&sleeper);
         sleeper.0.advance(8 * 3_600_000, 480 * MINUTE);
@@ -152,7 +153,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_clock_that_runs_a_tenth_too_fast_is_noticed() {
+    fn clock_running_ten_percent_fast_is_detected() {
         let hands = Hands(Mutex::new((0, Duration::ZERO)));
         let mut watch = ClockWatch::new(&hands);
         let trusted = (0..60).filter(|_| {

@@ -1,6 +1,8 @@
-//! What a completed write and a completed sync mean to the logs: written and durable ends rise, and the listener is told.
-//! Always: durable ≤ written; written runs ahead only for logs that ask for it. No lock of a log's state is taken
-//! here, so that a slow append of one log never delays the acknowledgements of another.
+//! Applies completed journal writes and syncs to the logs: advances their written and durable ends and notifies the
+//! listener.
+//!
+//! Invariant: `durable ≤ written`, and `written` runs ahead only for logs that opt in. This module never locks a log's
+//! state, so a slow append to one log never delays another log's acknowledgements.
 
 use super::{
     DamagedRange, StoreFailure, StoreListener,
@@ -16,16 +18,16 @@ use std::{
     },
 };
 
-/// How far one log has come in the journal.
+/// One log's written and durable end offsets in the journal.
 pub(super) struct JournaledEnds {
     durable: AtomicI64,
-    /// Not below `durable`.
+    /// At least `durable`.
     written: AtomicI64,
-    /// Whether anybody wants `written` to run ahead.
+    /// Whether `written` is tracked separately and may run ahead of `durable`.
     counts_written: AtomicBool,
-    /// Whether its syncs are awaited all the same.
+    /// Whether appends are synced immediately even though `written` is tracked.
     syncs_at_once: AtomicBool,
-    /// The sequence of the last truncate frame: older frames raise nothing any more.
+    /// Sequence of the last truncate frame. Older frames no longer advance either end.
     cut: Mutex<u64>,
 }
 
@@ -48,18 +50,18 @@ impl JournaledEnds {
         Offset(self.written.load(Ordering::Acquire))
     }
 
-    /// Whether its appends are synced as soon as they are written, though nobody may wait for that.
+    /// Sets whether appends are synced as soon as they are written, even if no caller waits for the sync.
     pub(super) fn sync_at_once(&self, wanted: bool) {
         self.syncs_at_once.store(wanted, Ordering::Release);
     }
 
-    /// Whether the sync of an append may come later.
+    /// Returns whether the sync of an append may be deferred.
     fn is_patient(&self) -> bool {
         self.counts_written.load(Ordering::Acquire) && !self.syncs_at_once.load(Ordering::Acquire)
     }
 
-    /// The log ends at `end` now, by the truncate frame of this sequence. A write or sync of frames before it raises
-    /// nothing.
+    /// Records that the truncate frame `sequence` lowered the log's end to `end`. Writes and syncs of earlier frames no
+    /// longer advance the ends.
     pub(super) fn cut(&self, sequence: u64, end: Offset) {
         let mut cut = self.cut.lock();
         *cut = (*cut).max(sequence);
@@ -67,14 +69,14 @@ impl JournaledEnds {
         self.written.fetch_min(end.get(), Ordering::AcqRel);
     }
 
-    /// The log has begun anew at `start`, behind its old end, and that is durable: there is nothing below.
+    /// Records that the log was durably reset to `start`, after its old end. It holds nothing below `start`.
     pub(super) fn begin_at(&self, start: Offset) {
         self.written.fetch_max(start.get(), Ordering::AcqRel);
         self.durable.fetch_max(start.get(), Ordering::AcqRel);
     }
 
-    /// The frame of this sequence, by which the log ends at `end`, is written. The new written end, if it rose and is
-    /// counted.
+    /// Records that frame `sequence`, after which the log ends at `end`, is written. Returns the new written end if it
+    /// is tracked and advanced.
     fn raise_written(&self, sequence: u64, end: Offset) -> Option<Offset> {
         if !self.counts_written.load(Ordering::Acquire) {
             return None;
@@ -87,7 +89,7 @@ impl JournaledEnds {
         (before < end.get()).then_some(end)
     }
 
-    /// The same frame is durable. The new durable end, if it rose.
+    /// Records that frame `sequence` is durable. Returns the new durable end if it advanced.
     fn raise_durable(&self, sequence: u64, end: Offset) -> Option<Offset> {
         let cut = self.cut.lock();
         if sequence < *cut {
@@ -99,10 +101,10 @@ impl JournaledEnds {
     }
 }
 
-/// All logs' ends in the journal, and whom to tell.
+/// The journal ends of all logs, and the listener to notify when they advance.
 pub(super) struct Commits {
     ends: RwLock<BTreeMap<LogId, Arc<JournaledEnds>>>,
-    /// How many of them count what is written.
+    /// Number of logs that track their written end.
     counting_written: AtomicUsize,
     listener: Arc<dyn StoreListener>,
 }
@@ -123,12 +125,12 @@ impl Commits {
         }
     }
 
-    /// Tells the listener of damage. No lock of the log is held.
+    /// Notifies the listener of corruption. The caller holds none of the log's locks.
     pub(super) fn tell_damage(&self, log: LogId, range: &DamagedRange) {
         self.listener.damage_found(log, range);
     }
 
-    /// Tells the listener that there is less of it, or none. The log's lock may be held.
+    /// Notifies the listener that some or all of the corruption is gone. The caller may hold the log's lock.
     pub(super) fn tell_damage_gone(&self, log: LogId) {
         self.listener.damage_gone(log);
     }
@@ -138,9 +140,9 @@ impl Commits {
         self.listener.cleaning_changed(log);
     }
 
-    /// Whether the listener is told what is written of this log.
+    /// Sets whether the listener is notified of this log's written end.
     pub(super) fn count_written(&self, log: LogId, wanted: bool) {
-        // Not while it is being removed.
+        // Hold the lock so that the log is not removed concurrently.
         let known = self.ends.read();
         let Some(ends) = known.get(&log) else { return };
         match (ends.counts_written.swap(wanted, Ordering::AcqRel), wanted) {
@@ -150,7 +152,7 @@ impl Commits {
         };
     }
 
-    /// The ends that rose, as `raise` tells.
+    /// Applies `raise` to each log and returns the ends that advanced.
     fn advances(
         &self,
         ends: &[(LogId, JournalEnd)],
@@ -202,7 +204,7 @@ mod tests {
 
     const LOG: LogId = LogId(7);
 
-    /// What was told: whether of a write, and the end.
+    /// The notifications received: `true` for a write or `false` for a sync, and the end offset.
     #[derive(Default)]
     struct Told(Mutex<Vec<(bool, Offset)>>);
 
@@ -229,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_is_told_only_of_logs_that_ask() {
+    fn writes_are_reported_only_for_logs_that_opt_in() {
         let (told, commits, ends) = rig();
         assert!(!commits.wants_written());
         commits.written(&at(1, 10));
@@ -245,11 +247,11 @@ mod tests {
         assert_eq!(ends.durable(), Offset(20));
         assert_eq!(*told.0.lock(), [(false, Offset(10)), (true, Offset(20)), (false, Offset(20))]);
         commits.remove(LOG);
-        assert!(!commits.wants_written(), "nobody is left who asks");
+        assert!(!commits.wants_written(), "no remaining log tracks its written end");
     }
 
     #[test]
-    fn a_sync_may_come_later_if_all_logs_of_the_group_count_what_is_written_and_none_wants_it_at_once() {
+    fn sync_is_deferred_only_if_every_log_in_the_group_allows_it() {
         let (_told, commits, ends) = rig();
         assert!(!commits.written(&at(1, 10)));
         commits.count_written(LOG, true);
@@ -261,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_takes_written_down_and_older_frames_raise_nothing() {
+    fn truncation_lowers_written_end_and_ignores_older_frames() {
         let (told, commits, ends) = rig();
         commits.count_written(LOG, true);
         commits.written(&at(1, 10));
@@ -271,7 +273,7 @@ mod tests {
         assert_eq!((ends.durable(), ends.written()), (Offset(10), Offset(15)));
         commits.written(&at(3, 30));
         commits.synced(4, &at(3, 30));
-        assert_eq!((ends.durable(), ends.written()), (Offset(10), Offset(15)), "frame 3 was cut off");
+        assert_eq!((ends.durable(), ends.written()), (Offset(10), Offset(15)), "frame 3 was truncated");
         commits.synced(5, &at(4, 15));
         commits.written(&at(5, 25));
         assert_eq!((ends.durable(), ends.written()), (Offset(15), Offset(25)));

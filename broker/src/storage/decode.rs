@@ -1,14 +1,14 @@
-//! Reading small persisted values: numbers taken one after the other off a slice. Nothing is read past the end, and no
-//! count is believed before the bytes that it promises are seen to be there.
+//! Decodes small persisted values from a byte slice. The decoder never reads past the end, and accepts a count only if
+//! the remaining bytes can hold that many items.
 
 use std::fmt;
 
-/// Why bytes are not the value that they should be.
+/// The reason why a value could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) struct DecodeError {
-    /// Where, in bytes from the beginning of what was decoded.
+    /// Position of the error, in bytes from the start of the input.
     pub at: usize,
-    /// What is wrong there.
+    /// Description of the error.
     pub detail: &'static str,
 }
 
@@ -18,7 +18,7 @@ impl fmt::Display for DecodeError {
     }
 }
 
-/// A position in bytes that are being decoded. All numbers are little-endian.
+/// A read position in the input. All numbers are little-endian.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cursor<'a> {
     rest: &'a [u8],
@@ -26,107 +26,107 @@ pub(super) struct Cursor<'a> {
 }
 
 impl<'a> Cursor<'a> {
-    /// At the beginning.
+    /// Creates a cursor at the start of `bytes`.
     pub(super) fn new(bytes: &'a [u8]) -> Self {
         Self { rest: bytes, at: 0 }
     }
 
-    /// An error at this place.
+    /// Returns an error at the current position.
     pub(super) fn error(&self, detail: &'static str) -> DecodeError {
         DecodeError { at: self.at, detail }
     }
 
-    /// Bytes not yet taken.
+    /// Returns the number of unread bytes.
     pub(super) fn remaining(&self) -> usize {
         self.rest.len()
     }
 
-    /// Takes a fixed number of bytes.
+    /// Reads a fixed number of bytes.
     pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
         let Some((taken, rest)) = self.rest.split_first_chunk::<N>() else {
-            return Err(self.error("the bytes end too early"));
+            return Err(self.error("unexpected end of data"));
         };
         self.rest = rest;
         self.at += N;
         Ok(*taken)
     }
 
-    /// Takes an `u8`.
+    /// Reads a `u8`.
     pub(super) fn u8(&mut self) -> Result<u8, DecodeError> {
         self.array().map(u8::from_le_bytes)
     }
 
-    /// Takes an `i16`.
+    /// Reads an `i16`.
     pub(super) fn i16(&mut self) -> Result<i16, DecodeError> {
         self.array().map(i16::from_le_bytes)
     }
 
-    /// Takes an `u32`.
+    /// Reads a `u32`.
     pub(super) fn u32(&mut self) -> Result<u32, DecodeError> {
         self.array().map(u32::from_le_bytes)
     }
 
-    /// Takes an `i32`.
+    /// Reads an `i32`.
     pub(super) fn i32(&mut self) -> Result<i32, DecodeError> {
         self.array().map(i32::from_le_bytes)
     }
 
-    /// Takes an `u64`.
+    /// Reads a `u64`.
     pub(super) fn u64(&mut self) -> Result<u64, DecodeError> {
         self.array().map(u64::from_le_bytes)
     }
 
-    /// Takes an `i64`.
+    /// Reads an `i64`.
     pub(super) fn i64(&mut self) -> Result<i64, DecodeError> {
         self.array().map(i64::from_le_bytes)
     }
 
-    /// Takes a count of items that each need at least so many bytes; one that the remaining bytes cannot hold is refused, so
-    /// that it may be used to reserve memory.
+    /// Reads a count of items that each take at least `item_bytes_min` bytes. Rejects a count that the remaining bytes
+    /// cannot hold, so the caller can safely use it to reserve memory.
     pub(super) fn count(&mut self, item_bytes_min: usize) -> Result<usize, DecodeError> {
         let before = *self;
         let count = usize::try_from(self.u32()?).unwrap_or(usize::MAX);
         if count.saturating_mul(item_bytes_min.max(1)) > self.remaining() {
-            return Err(before.error("a count is larger than the bytes behind it can hold"));
+            return Err(before.error("a count exceeds the remaining data"));
         }
         Ok(count)
     }
 
-    /// Everything not yet taken.
+    /// Returns the unread bytes.
     pub(super) fn rest(&self) -> &'a [u8] {
         self.rest
     }
 
-    /// Takes so many bytes.
+    /// Reads `length` bytes.
     pub(super) fn take(&mut self, length: usize) -> Result<&'a [u8], DecodeError> {
         let Some((taken, rest)) = self.rest.split_at_checked(length) else {
-            return Err(self.error("the bytes end too early"));
+            return Err(self.error("unexpected end of data"));
         };
         self.rest = rest;
         self.at += length;
         Ok(taken)
     }
 
-    /// There must be nothing left.
+    /// Fails if any bytes are unread.
     pub(super) fn finish(self) -> Result<(), DecodeError> {
-        if self.rest.is_empty() { Ok(()) } else { Err(self.error("there are bytes left over")) }
+        if self.rest.is_empty() { Ok(()) } else { Err(self.error("unexpected trailing data")) }
     }
 }
 
-/// Appends the CRC-32 of everything so far: the end of a whole file.
+/// Completes a file by appending the CRC-32 of `content`.
 pub(super) fn seal(mut content: Vec<u8>) -> Vec<u8> {
     let checksum = crc32fast::hash(&content);
     content.extend_from_slice(&checksum.to_le_bytes());
     content
 }
 
-/// The content in front of the checksum that [`seal`] appended.
+/// Verifies the checksum that [`seal`] appended and returns the content before it.
 ///
 /// # Errors
-/// The bytes do not have that checksum.
+/// The checksum is missing or does not match.
 pub(super) fn unseal(sealed: &[u8]) -> Result<&[u8], DecodeError> {
     let Some((content, checksum)) = sealed.split_last_chunk::<4>() else {
-        return Err(DecodeError { at: sealed.len(), detail: "the bytes end before a checksum" });
+        return Err(DecodeError { at: sealed.len(), detail: "the data is too short for a checksum" });
     };
     if crc32fast::hash(content) == u32::from_le_bytes(*checksum) {
         Ok(content)
@@ -135,7 +135,7 @@ pub(super) fn unseal(sealed: &[u8]) -> Result<&[u8], DecodeError> {
     }
 }
 
-/// A count as it is written. More than four thousand million items is a broken invariant: nothing here grows so far.
+/// Encodes a count. Panics above `u32::MAX`, which would be a bug: no persisted collection grows that large.
 pub(super) fn count_of(items: usize) -> [u8; 4] {
     match u32::try_from(items) {
         Ok(count) => count.to_le_bytes(),

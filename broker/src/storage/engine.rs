@@ -1,5 +1,8 @@
-//! What all logs of a store share. Locks are taken in this order: a log's change, removal, checkpoint, table of logs, a log's
-//! state, then any of the small ones (touched logs, doomed files, open files, the journal's own); never two logs' states at once.
+//! State shared by all logs of a store.
+//!
+//! Lock order: a log's `changing` lock, the file removal lock, the checkpoint, the table of logs, a log's state, then
+//! any of the small locks (changed logs, files pending deletion, open files, the journal's locks). A thread never locks
+//! the states of two logs at once.
 
 use super::{
     AppendError, CommitDriver, DeletionCause, StoreFailure, StoreOptions, TruncateError,
@@ -34,29 +37,31 @@ use std::{
     time::Duration,
 };
 
-/// How often a wait for a sync looks.
+/// Poll interval while waiting for a sync.
 const SYNC_POLL: Duration = Duration::from_micros(200);
 
-/// After a refusal it is left to others, or to the next round of background work, for so long.
+/// Back-off after a checkpoint finds no space. During it, retries are left to other threads or the next maintenance
+/// round.
 pub(super) const REFUSED: Duration = Duration::from_secs(1);
 
 /// One log, shared by its handles.
 pub(super) struct LogCore {
     pub(super) id: LogId,
-    /// Copies of the state's start and end, for reading without the lock.
+    /// Copies of the state's start and end offsets, for lock-free reads.
     pub(super) start: AtomicI64,
     pub(super) end: AtomicI64,
-    /// The first damaged offset; `i64::MAX`: none.
+    /// The first corrupt offset, or `i64::MAX` if there is none.
     pub(super) first_damaged: AtomicI64,
     pub(super) journaled: Arc<JournaledEnds>,
     pub(super) cleaning: CleaningMarks,
-    /// What the opening found.
+    /// The high watermark recovered when the store was opened.
     pub(super) stored_high_watermark: AtomicI64,
-    /// Held by whoever changes the log, before its state is locked: a truncation lets go of the state while its frame is
-    /// being synced, so that a checkpoint can go on, and an append while it writes, so that others can read.
+    /// Serializes changes to the log. Taken before the state lock, which a writer may release midway: a truncation does
+    /// so while its frame is being synced, so that a checkpoint can proceed, and an append while it writes, so that
+    /// reads can.
     pub(super) changing: Mutex<()>,
     pub(super) state: Mutex<LogState>,
-    /// Whoever must not wait has found the state locked for long, and nobody has got it so since.
+    /// Set when a non-blocking caller timed out on the state lock, and cleared when such a caller next acquires it.
     pub(super) is_held_up: AtomicBool,
 }
 
@@ -76,7 +81,8 @@ impl LogCore {
         })
     }
 
-    /// Shows the state's start, end and first damage to readers that take no lock. Whether damage has gone.
+    /// Publishes the state's start, end and first corrupt offset to lock-free readers. Returns whether corruption went
+    /// away.
     fn publish(&self, state: &LogState) -> bool {
         self.start.store(state.start.get(), Ordering::Release);
         self.end.store(state.end.get(), Ordering::Release);
@@ -87,16 +93,16 @@ impl LogCore {
     }
 }
 
-/// What may be removed once a frame is durable.
+/// Files to remove once a frame is durable.
 pub(super) struct Doomed {
-    /// The frame that is the cause.
+    /// Sequence of the frame that makes the files obsolete.
     pub(super) sequence: u64,
     pub(super) log: LogId,
-    /// The file; `None`: everything of the log.
+    /// The file to remove, or `None` for all files of the log.
     pub(super) file: Option<LogFile>,
 }
 
-/// What a store's handles and logs share.
+/// State shared by a store's handles and logs.
 pub(super) struct Engine {
     pub(super) files: SegmentFiles,
     pub(super) options: StoreOptions,
@@ -110,31 +116,31 @@ pub(super) struct Engine {
     pub(super) compactor: Compactor,
     pub(super) scrubber: Scrubber,
     pub(super) logs: RwLock<BTreeMap<LogId, Arc<LogCore>>>,
-    /// The newest checkpoint. Its lock makes checkpoints one after the other.
+    /// The latest checkpoint. Its lock serializes checkpoint writes.
     pub(super) checkpoint: Mutex<Checkpoint>,
     pub(super) checkpoints_written: AtomicU64,
-    /// Logs that changed since the newest checkpoint took notice of them.
+    /// Logs that changed since a checkpoint last captured their state.
     pub(super) touched: Mutex<BTreeSet<LogId>>,
-    /// Deleted logs whose files may still be there.
+    /// Deleted logs whose files may still exist.
     pub(super) deleted: Mutex<BTreeMap<LogId, DeletionCause>>,
     pub(super) doomed: Mutex<Vec<Doomed>>,
     pub(super) upkeep: Upkeep,
     pub(super) clock_watch: Mutex<ClockWatch>,
     pub(super) closed: AtomicBool,
-    /// What the journal took last as its largest batch; asked for again when a batch is larger.
+    /// Cached batch size limit of the journal. Refreshed when a batch exceeds it.
     pub(super) batch_bytes_max: AtomicUsize,
-    /// The largest batch that a file of the ring can take, as the journal said last.
+    /// The largest batch that fits in an existing journal file, as last reported by the journal.
     pub(super) batch_bytes_now: AtomicUsize,
-    /// When a checkpoint found no space, if the last one did.
+    /// When the last checkpoint attempt failed for lack of space, if it did.
     pub(super) refused_at: Mutex<Option<Monotonic>>,
     pub(super) refusals: Refusals,
-    /// The opening replayed frames, or a log is suspect no more: the next background round writes a checkpoint, so that the next
-    /// start need not do it again.
+    /// Requests a checkpoint in the next maintenance round, so that the next startup need not repeat work. Set when
+    /// recovery replayed frames or a log is no longer suspect.
     pub(super) checkpoint_wanted: AtomicBool,
 }
 
 impl Engine {
-    /// Whether the store was closed: nothing is appended any more.
+    /// Returns whether the store is closed and rejects appends.
     pub(super) fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Acquire)
     }
@@ -144,7 +150,8 @@ impl Engine {
         self.journal.fail(cause)
     }
 
-    /// What an error before an append means: no space is a refusal, anything else is final.
+    /// Classifies an I/O error before an append: a full disk rejects the append, and any other error fences the
+    /// directory.
     pub(super) fn append_error(&self, cause: DiskError) -> AppendError {
         match cause.kind {
             DiskErrorKind::NoSpace => self.refuse_append(cause),
@@ -154,19 +161,23 @@ impl Engine {
 
     fn refuse_append(&self, cause: DiskError) -> AppendError {
         if self.refusals.refused(self.clock.now()) {
-            tracing::warn!("records are refused until there is space again: {cause}");
+            tracing::warn!("rejecting appends until disk space is available: {cause}");
         }
         AppendError::NoSpace(Arc::new(cause))
     }
 
-    /// An append was given space on the disk.
+    /// Records that an append was able to allocate disk space.
     pub(super) fn note_space_given(&self) {
         if self.refusals.given() {
-            tracing::info!("there is space again below {}: records are taken", self.files.path.display());
+            tracing::info!(
+                "disk space is available again in {}: accepting appends",
+                self.files.path.display()
+            );
         }
     }
 
-    /// The same for a truncation.
+    /// Classifies an I/O error in a truncation: a full disk rejects the truncation, and any other error fences the
+    /// directory.
     pub(super) fn truncate_error(&self, cause: DiskError) -> TruncateError {
         match cause.kind {
             DiskErrorKind::NoSpace => TruncateError::NoSpace(Arc::new(cause)),
@@ -174,12 +185,13 @@ impl Engine {
         }
     }
 
-    /// Before an append takes space: refused while the reserve is not whole, unless appends may use it.
+    /// Called before an append allocates space. Fails while the reserve is incomplete, unless appends may use the
+    /// reserve.
     pub(super) fn check_reserve(&self) -> DiskResult<()> {
         if self.options.reserve_for_appends || self.reserve.leaves_space()? {
             return Ok(());
         }
-        Err(self.no_space("what space there is stays reserved for starts, checkpoints and deletions"))
+        Err(self.no_space("the remaining space is reserved for startup, checkpoints and deletions"))
     }
 
     pub(super) fn no_space(&self, detail: &str) -> DiskError {
@@ -191,7 +203,7 @@ impl Engine {
         }
     }
 
-    /// A piece of the journal's next file, if there is space for it. Whether more is to do.
+    /// Prepares a chunk of the journal's next file, if there is space for it. Returns whether more work remains.
     pub(super) fn prepare(&self) -> Result<bool, StoreFailure> {
         let may = self.options.reserve_for_appends
             || !self.journal.wants_space()
@@ -199,23 +211,27 @@ impl Engine {
         if may { self.journal.prepare() } else { Ok(false) }
     }
 
-    /// Before an append, without any lock: waits until the journal takes one. A ring that is full is helped, so that this ends
-    /// even when nobody else does background work; where that finds no space it is a refusal. Nobody else would make room, or
-    /// whoever does has just been refused.
+    /// Waits until the journal can accept an append. The caller must hold no lock.
+    ///
+    /// If the ring is full, this thread checkpoints and prepares files itself, so the wait ends even without background
+    /// maintenance. If that finds no space, the append is rejected when no other thread would make room or a checkpoint
+    /// has just failed for lack of space.
     pub(super) fn wait_for_room(&self, batch_bytes: usize) -> Result<(), AppendError> {
         self.wait_for_file(batch_bytes)?;
         while let Room::RingFull = self.journal.wait_for_room()? {
             let helped = !self.is_refused_lately() && (self.write_checkpoint()? | self.prepare()?);
             let nobody_else = self.driver == CommitDriver::Stepped || self.is_refused_lately();
             if !helped && nobody_else && matches!(self.journal.wait_for_room()?, Room::RingFull) {
-                let cause = self.no_space("the journal's ring, and there is no space for a checkpoint");
+                let cause =
+                    self.no_space("the journal's ring is full and there is no space for a checkpoint");
                 return Err(self.refuse_append(cause));
             }
         }
         Ok(())
     }
 
-    /// Nothing is let in that no file of the ring can take: behind it everything would wait. The file for it is made here.
+    /// Ensures that a journal file can hold the batch, creating one if needed. A queued batch that fits no file would
+    /// block every frame after it.
     fn wait_for_file(&self, batch_bytes: usize) -> Result<(), AppendError> {
         if batch_bytes <= self.batch_bytes_now.load(Ordering::Relaxed)
             || self.too_large(batch_bytes).is_some()
@@ -229,20 +245,20 @@ impl Engine {
                 return Ok(());
             }
             if !self.prepare()? && self.journal.make_fit(batch_bytes) < batch_bytes {
-                let cause = self.no_space("the journal has no file that can take a batch of this size");
+                let cause = self.no_space("no journal file is large enough for this batch");
                 return Err(self.refuse_append(cause));
             }
         }
     }
 
-    /// Whether a checkpoint found no space a moment ago: the next round of background work tries again.
+    /// Returns whether a checkpoint recently failed for lack of space. The next maintenance round retries it.
     fn is_refused_lately(&self) -> bool {
         let refused_at = *self.refused_at.lock();
         refused_at.is_some_and(|at| self.clock.now().since(at) < REFUSED)
     }
 
-    /// Waits until all frames below the sequence are durable. A ring that is full meanwhile is helped, so that this ends
-    /// even when nobody else does background work.
+    /// Waits until all frames below sequence `below` are durable. If the ring is full, this thread checkpoints and
+    /// prepares files itself, so the wait ends even without background maintenance.
     pub(super) fn wait_synced(&self, below: u64) -> Result<(), StoreFailure> {
         while self.driver == CommitDriver::Thread && self.journal.synced() < below {
             self.journal.want_sync();
@@ -257,22 +273,22 @@ impl Engine {
         }
         while !self.journal.wait_synced(below)? {
             if !self.write_checkpoint()? && !self.prepare()? {
-                // A full disk: it goes on when there is space again.
+                // The disk is full. The journal resumes when space is available.
                 self.clock.sleep(SYNC_POLL);
             }
         }
         Ok(())
     }
 
-    /// Shows a log's new state, which is locked, to readers that take no lock. Damage that has gone is told: it was healed,
-    /// deleted or cut off, or reads well again.
+    /// Publishes a log's locked state to lock-free readers. Notifies the listener if corruption went away because it
+    /// was repaired, deleted or truncated, or has become readable again.
     pub(super) fn publish(&self, core: &LogCore, state: &LogState) {
         if core.publish(state) {
             self.commits.tell_damage_gone(core.id);
         }
     }
 
-    /// Queues a frame of a log whose state is locked. The next checkpoint looks at the log.
+    /// Queues a frame for a log whose state is locked, and marks the log for the next checkpoint.
     pub(super) fn enqueue(
         &self,
         log: LogId,
@@ -307,7 +323,7 @@ impl Engine {
         Ok(sequence)
     }
 
-    /// The next checkpoint looks at this log.
+    /// Marks the log as changed, for the next checkpoint.
     pub(super) fn touch(&self, log: LogId, state: &mut LogState) {
         if !state.touched {
             state.touched = true;
@@ -315,13 +331,13 @@ impl Engine {
         }
     }
 
-    /// The wall clock, unless it has jumped a while ago: age deletes nothing then (replication rules, time and retention).
+    /// Returns the wall-clock time, or `None` if the clock jumped recently. Nothing may be deleted by age in that case.
     pub(super) fn trusted_wall_ms(&self) -> Option<i64> {
         let is_trusted = self.clock_watch.lock().trusts_age(&*self.clock);
         is_trusted.then(|| self.clock.wall_ms())
     }
 
-    /// The largest batch that the journal takes, if a batch of so many bytes is too large.
+    /// Returns the journal's batch size limit if `bytes` exceeds it.
     pub(super) fn too_large(&self, bytes: usize) -> Option<usize> {
         if bytes <= self.batch_bytes_max.load(Ordering::Relaxed) {
             return None;
@@ -337,7 +353,7 @@ impl Engine {
         logs.insert(core.id, Arc::clone(core));
     }
 
-    /// Files of segments that left a log: they go once the frame is durable.
+    /// Schedules the files of segments removed from a log for deletion once frame `sequence` is durable.
     pub(super) fn doom_segments(&self, log: LogId, segments: &[super::segment::Segment], sequence: u64) {
         let mut doomed = self.doomed.lock();
         for segment in segments {
@@ -350,7 +366,7 @@ impl Engine {
     }
 }
 
-/// An offset read without a lock.
+/// Loads an atomic offset.
 pub(super) fn load(offset: &AtomicI64) -> Offset {
     Offset(offset.load(Ordering::Acquire))
 }

@@ -1,32 +1,32 @@
-//! Which leader epoch began at which offset (KIP-101): what truncation is decided by. Epochs and start offsets strictly
-//! increase (I17).
+//! The leader epoch cache (KIP-101): the start offset of each leader epoch, which determines where a follower
+//! truncates. Epochs and start offsets strictly increase (I17).
 
 use super::decode::{Cursor, DecodeError, count_of};
 use crate::ids::{LeaderEpoch, Offset};
 use cairn_proto::record::BatchHeader;
 
-/// Bytes of one entry as persisted.
+/// Encoded size of one entry.
 const ENTRY_BYTES: usize = 12;
 
 /// A leader epoch and the first offset that may carry it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct EpochStart {
-    /// The epoch.
+    /// The leader epoch.
     pub epoch: LeaderEpoch,
-    /// The log's end when it began.
+    /// The log end offset when the epoch began.
     pub start: Offset,
 }
 
-/// The epochs of one log, oldest first. An empty one holds no memory.
+/// The epochs of one log, oldest first. An empty cache allocates no memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct EpochCache {
     entries: Vec<EpochStart>,
 }
 
 impl EpochCache {
-    /// Notes that `epoch` begins at `start`. Entries at the tail with the same or a higher epoch, or beginning at or behind
-    /// `start`, were written by a history that is gone: they are dropped. The latest epoch going on is no change. Says
-    /// whether anything changed.
+    /// Records that `epoch` begins at `start`, and returns whether the cache changed. Drops trailing entries with the
+    /// same or a higher epoch, or that begin at or after `start`, because they belong to a discarded history.
+    /// Continuing the latest epoch changes nothing.
     pub(super) fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
         if self.entries.last().is_some_and(|last| last.epoch == epoch && last.start <= start) {
             return false;
@@ -36,7 +36,7 @@ impl EpochCache {
         true
     }
 
-    /// Batches that were missing show where an epoch really began: in front of what was known.
+    /// Records that recovered batches show an epoch to begin earlier than the cache knew.
     pub(super) fn refine(&mut self, found: EpochStart) {
         self.entries.retain(|entry| entry.epoch != found.epoch || entry.start < found.start);
         let at = self.entries.partition_point(|entry| entry.epoch < found.epoch);
@@ -48,9 +48,11 @@ impl EpochCache {
         }
     }
 
-    /// Where the records of the largest epoch that is not above `epoch` end: what a replica whose last epoch is `epoch` shares
-    /// with this log at most. The latest epoch ends at `log_end`; an epoch below the first ends where the first begins.
-    /// `None` for an epoch above the latest, or when nothing is known.
+    /// Returns the largest epoch not above `epoch` and its end offset. A replica whose last epoch is `epoch` shares at
+    /// most that prefix with this log.
+    ///
+    /// The latest epoch ends at `log_end`, and an epoch below the first ends where the first begins. Returns `None` for
+    /// an epoch above the latest, or if the cache is empty.
     pub(super) fn end_offset_for(
         &self,
         epoch: LeaderEpoch,
@@ -69,18 +71,19 @@ impl EpochCache {
         Some((found.map_or(epoch, |entry| entry.epoch), end))
     }
 
-    /// The epoch that a record at this offset has. `None` below the first entry.
+    /// Returns the epoch of the record at `offset`, or `None` below the first entry.
     pub(super) fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
         let behind = self.entries.partition_point(|entry| entry.start <= offset);
         behind.checked_sub(1).and_then(|index| self.entries.get(index)).map(|entry| entry.epoch)
     }
 
-    /// The epoch that this batch must have. Its last offset says so, which is the log's even where its first ones are deleted.
+    /// Returns the epoch that this batch must have. Uses its last offset, which is in the log even if its first ones
+    /// are deleted.
     pub(super) fn epoch_of(&self, header: &BatchHeader) -> Option<LeaderEpoch> {
         self.epoch_at(Offset(header.next_offset().saturating_sub(1)))
     }
 
-    /// Whether an epoch begins with this batch.
+    /// Returns whether an epoch begins with this batch.
     pub(super) fn begins_with(&self, header: &BatchHeader) -> bool {
         let is_first = |entry: &EpochStart| entry.epoch.get() == header.leader_epoch;
         self.entries
@@ -88,12 +91,13 @@ impl EpochCache {
             .is_ok_and(|at| self.entries.get(at).is_some_and(is_first))
     }
 
-    /// The log now ends at `end`: epochs that begin there or later are gone.
+    /// Removes the epochs that begin at or after `end`, the new log end.
     pub(super) fn truncate_from_end(&mut self, end: Offset) {
         while self.entries.pop_if(|last| last.start >= end).is_some() {}
     }
 
-    /// The log now begins at `start`: epochs that end there or before are gone, the one that reaches over it begins there.
+    /// Removes the epochs that end at or before `start`, the new log start. The epoch that spans `start` now begins
+    /// there.
     pub(super) fn truncate_from_start(&mut self, start: Offset) {
         let behind = self.entries.partition_point(|entry| entry.start <= start);
         let Some(kept) = behind.checked_sub(1) else { return };
@@ -103,17 +107,17 @@ impl EpochCache {
         }
     }
 
-    /// The newest entry.
+    /// Returns the newest entry.
     pub(super) fn latest(&self) -> Option<EpochStart> {
         self.entries.last().copied()
     }
 
-    /// All of them, oldest first.
+    /// Returns all entries, oldest first.
     pub(super) fn entries(&self) -> &[EpochStart] {
         &self.entries
     }
 
-    /// Appends the persisted form: a count, then epoch (i32) and start (i64) of each. No checksum of its own.
+    /// Appends the encoded cache: a count, then each entry's epoch (i32) and start (i64). Adds no checksum.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&count_of(self.entries.len()));
         for entry in &self.entries {
@@ -122,10 +126,10 @@ impl EpochCache {
         }
     }
 
-    /// Takes the persisted form off the front of some bytes.
+    /// Decodes a cache at the cursor.
     ///
     /// # Errors
-    /// They end early, or epochs or starts are negative or do not increase.
+    /// The data ends early, or epochs or start offsets are negative or do not increase.
     pub(super) fn decode(bytes: &mut Cursor<'_>) -> Result<Self, DecodeError> {
         let count = bytes.count(ENTRY_BYTES)?;
         let mut entries: Vec<EpochStart> = Vec::with_capacity(count);

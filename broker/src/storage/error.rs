@@ -1,5 +1,6 @@
-//! One enum per operation of the storage engine; each variant is one fact that callers tell apart. A failed sync or a
-//! failed write into allocated blocks is a permanent, typed state of the directory: [`StoreFailure`].
+//! Errors of the storage engine: one enum per operation, with a variant for each case that callers distinguish. A
+//! failed sync, or a failed write into allocated blocks, puts the directory into a permanent failed state:
+//! [`StoreFailure`].
 
 use crate::{
     disk::DiskError,
@@ -7,111 +8,111 @@ use crate::{
 };
 use std::{path::PathBuf, sync::Arc};
 
-/// The directory is fenced until the process restarts (design: failure or refusal).
+/// An unrecoverable I/O error has fenced the directory until the process restarts.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("the data directory is fenced until restart: {cause}")]
 pub struct StoreFailure {
-    /// What failed first.
+    /// The first error.
     pub cause: Arc<DiskError>,
 }
 
-/// Why nothing was appended.
+/// The reason why an append failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum AppendError {
-    /// The directory failed.
+    /// The directory is fenced.
     #[error(transparent)]
     Failed(#[from] StoreFailure),
-    /// No space to roll or to allocate; a later attempt may succeed.
-    #[error("refused, no space left: {0}")]
+    /// There is no space to roll a segment or to allocate blocks. A retry may succeed.
+    #[error("rejected, no space left: {0}")]
     NoSpace(Arc<DiskError>),
-    /// Larger than the log accepts.
-    #[error("a batch of {bytes} bytes, at most {bytes_max} are accepted (max.message.bytes)")]
+    /// The batch exceeds the log's size limit.
+    #[error("a batch of {bytes} bytes exceeds the limit of {bytes_max} (max.message.bytes)")]
     TooLarge {
-        /// Bytes of the batch.
+        /// Size of the batch.
         bytes: usize,
-        /// The limit.
+        /// The log's limit.
         bytes_max: usize,
     },
-    /// Larger than the journal can ever take, whatever the log accepts.
+    /// The batch exceeds the journal's size limit, which applies regardless of the log's.
     #[error(
-        "a batch of {bytes} bytes, this broker's journal takes up to {bytes_max} (journal-file-bytes-max, journal-ring-bytes-max)"
+        "a batch of {bytes} bytes exceeds this broker's journal limit of {bytes_max} (journal-file-bytes-max, journal-ring-bytes-max)"
     )]
     BeyondJournal {
-        /// Bytes of the batch.
+        /// Size of the batch.
         bytes: usize,
-        /// The limit.
+        /// The journal's limit.
         bytes_max: usize,
     },
-    /// The sequence does not follow the last one of this producer.
+    /// The sequence number does not follow the producer's last one.
     #[error("producer {producer_id} epoch {producer_epoch} sent sequence {sequence}, expected {expected}")]
     OutOfOrderSequence {
-        /// The producer.
+        /// The producer id in the batch.
         producer_id: i64,
-        /// Its epoch.
+        /// The producer epoch in the batch.
         producer_epoch: i16,
-        /// What it sent.
+        /// The base sequence of the batch.
         sequence: i32,
-        /// What would have followed.
+        /// The next valid sequence number.
         expected: i32,
-        /// Whether the log has anything of this producer.
+        /// Whether the log has state for this producer.
         is_known: bool,
     },
-    /// A newer epoch of this producer has written.
+    /// The log has a batch from a newer epoch of this producer.
     #[error("producer {producer_id} epoch {producer_epoch} is fenced by epoch {current_epoch}")]
     ProducerFenced {
-        /// The producer.
+        /// The producer id in the batch.
         producer_id: i64,
-        /// Its epoch.
+        /// The producer epoch in the batch.
         producer_epoch: i16,
-        /// The newer one.
+        /// The producer's current epoch.
         current_epoch: i16,
     },
-    /// A follower's batch that does not continue the log.
+    /// A replicated batch does not continue the log.
     #[error("a batch at {base_offset} (epoch {leader_epoch}) cannot follow log end {log_end}")]
     NotContiguous {
-        /// Its base offset.
+        /// The base offset of the batch.
         base_offset: Offset,
-        /// Its epoch.
+        /// The leader epoch of the batch.
         leader_epoch: LeaderEpoch,
-        /// The log's end.
+        /// The log end offset.
         log_end: Offset,
     },
-    /// The log was deleted, or its offsets are used up.
+    /// The log was deleted, or its offsets are exhausted.
     #[error("the log is closed: {0}")]
     Closed(&'static str),
 }
 
-/// Why a read gave nothing.
+/// The reason why a read failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ReadError {
-    /// Outside `[log start, log end]`.
-    #[error("offset {offset} is outside the log's {start} to {end}")]
+    /// The offset is outside `[log start, log end]`.
+    #[error("offset {offset} is outside the log's range {start} to {end}")]
     OutOfRange {
-        /// The wanted offset.
+        /// The requested offset.
         offset: Offset,
-        /// The log start.
+        /// The log start offset.
         start: Offset,
-        /// The log end.
+        /// The log end offset.
         end: Offset,
     },
-    /// The offsets `[from, to)` cannot be read from this copy.
+    /// The offsets `[from, to)` are corrupt or missing on this replica.
     #[error("offsets {from} to {to} (exclusive) are damaged in {file} at byte {position}: {detail}")]
     Damaged {
         /// First unreadable offset.
         from: Offset,
-        /// First offset behind the damage that can be read again.
+        /// First readable offset after the corruption.
         to: Offset,
-        /// The file.
+        /// The segment file.
         file: PathBuf,
-        /// Where in it.
+        /// Byte position of the corruption in the file.
         position: u64,
-        /// What was found there.
+        /// Description of the corruption.
         detail: String,
     },
-    /// The bytes are not in memory, or the log waits for the disk: repeat the read on a thread that may block.
+    /// The data is not in memory, or the log is blocked on disk I/O. Repeat the read on a thread that may block.
     #[error("the range is not in memory")]
     WouldBlock,
-    /// The file could not be opened or mapped; no statement about its bytes.
+    /// The file could not be opened or mapped. This does not imply corruption.
     #[error(transparent)]
     Disk(Arc<DiskError>),
     /// The log was deleted.
@@ -119,21 +120,21 @@ pub enum ReadError {
     Closed,
 }
 
-/// Why a truncation, a log-start move or a deletion did not happen.
+/// The reason why a truncation, a log start change or a deletion failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum TruncateError {
-    /// The directory failed.
+    /// The directory is fenced.
     #[error(transparent)]
     Failed(#[from] StoreFailure),
-    /// No space for the copy.
-    #[error("refused, no space left: {0}")]
+    /// There is no space to copy the retained part of the segment.
+    #[error("rejected, no space left: {0}")]
     NoSpace(Arc<DiskError>),
-    /// Outside the log.
-    #[error("offset {offset} is outside the log's {start} to {end}")]
+    /// The offset is outside the log.
+    #[error("offset {offset} is outside the log's range {start} to {end}")]
     OutOfRange {
-        /// The wanted offset.
+        /// The requested offset.
         offset: Offset,
-        /// The log start.
+        /// The log start offset.
         start: Offset,
         /// The greatest offset allowed.
         end: Offset,
@@ -143,28 +144,28 @@ pub enum TruncateError {
     Closed,
 }
 
-/// Why a damaged segment was not healed. The log is as it was.
+/// The reason why a corrupt segment was not repaired. The log is unchanged.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum HealError {
-    /// The directory failed.
+    /// The directory is fenced.
     #[error(transparent)]
     Failed(#[from] StoreFailure),
-    /// No space for the new file, or for the checkpoint that knows it.
-    #[error("refused, no space left: {0}")]
+    /// There is no space for the new file, or for the checkpoint that records it.
+    #[error("rejected, no space left: {0}")]
     NoSpace(Arc<DiskError>),
-    /// What was given is not what is missing: another replica may have it.
-    #[error("these are not the missing batches, at {offset}: {detail}")]
+    /// The supplied batches are not the missing ones. Another replica may have them.
+    #[error("the supplied batches do not match the missing ones at offset {offset}: {detail}")]
     Refused {
-        /// Where it does not fit.
+        /// The offset of the mismatch.
         offset: Offset,
-        /// What does not.
+        /// Description of the mismatch.
         detail: String,
     },
-    /// A file could not be opened; no statement about its bytes.
+    /// A file could not be opened. This does not imply corruption.
     #[error(transparent)]
     Disk(Arc<DiskError>),
-    /// The segment has changed meanwhile: begin anew.
-    #[error("the segment has changed meanwhile")]
+    /// The segment changed concurrently. Restart the repair.
+    #[error("the segment changed during the repair")]
     Overtaken,
     /// The log was deleted, or the store is closed.
     #[error("the log is closed")]
@@ -172,38 +173,38 @@ pub enum HealError {
 }
 
 impl HealError {
-    /// Whether the same may work later, or with what another replica gives.
+    /// Returns whether the repair may succeed later, or with batches from another replica.
     pub fn retryable(&self) -> bool {
         !matches!(self, Self::Failed(_) | Self::Closed)
     }
 }
 
-/// Why a store did not open.
+/// The reason why a store could not be opened.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum OpenError {
-    /// A disk call failed.
+    /// An I/O operation failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// Written by a newer version.
+    /// A file was written by a newer version.
     #[error(
         "{file} has format {found}, this build reads up to {known}: start the newer version on this directory"
     )]
     NewerFormat {
-        /// The file.
+        /// The file with the unsupported format.
         file: PathBuf,
-        /// Its format.
+        /// The file's format version.
         found: u32,
-        /// The newest one known.
+        /// The newest format version that this build reads.
         known: u32,
     },
-    /// Damage that cannot be worked around.
+    /// Corruption that recovery cannot work around.
     #[error("{file} is damaged at byte {position}: {detail}")]
     Damaged {
-        /// The file.
+        /// The corrupt file.
         file: PathBuf,
-        /// Where in it.
+        /// Byte position of the corruption in the file.
         position: u64,
-        /// What was found, and what to do.
+        /// Description of the corruption, and what the operator should do.
         detail: String,
     },
 }

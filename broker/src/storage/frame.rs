@@ -1,5 +1,5 @@
-//! What the journal records. A frame describes one change of one log completely: replaying frames in order from a
-//! checkpoint, even twice, gives the same logs.
+//! Journal records. A frame fully describes one change to one log: replaying frames in order from a checkpoint, even
+//! twice, produces the same logs.
 
 use crate::{
     ids::{LeaderEpoch, LogId, Offset},
@@ -8,104 +8,105 @@ use crate::{
 use bytes::Bytes;
 use cairn_proto::record::{BatchHeader, StampedBatch};
 
-/// The numbers that stand on disk. Unlisted numbers refuse to start; 7 is reserved for compaction
+/// On-disk codes of the frame kinds. Startup fails on an unlisted code. 7 is reserved for compaction
 /// (replace-segments).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum FrameKind {
-    /// A batch.
+    /// A batch is appended.
     Append = 1,
-    /// The log's end falls.
+    /// The log is truncated.
     Truncate = 2,
-    /// The log's start rises.
+    /// The log start offset advances.
     LogStart = 3,
-    /// A log begins to exist in this directory.
+    /// A log is created in this directory.
     Create = 4,
-    /// A log ceases to exist.
+    /// A log is deleted.
     Delete = 5,
     /// A leader epoch begins.
     Epoch = 6,
-    /// A follower's log begins anew, where its leader's begins.
+    /// A follower's log is reset to the leader's log start offset.
     BeginAnew = 8,
-    /// Witness that everything before it was synced.
+    /// A sync marker: all earlier frames were synced.
     Synced = 9,
-    /// A batch that the segment already held durably.
+    /// A batch is appended that was already durable in its segment.
     InPlace = 10,
 }
 
-/// One change of one log.
+/// One change to one log.
 #[derive(Clone, Debug)]
 pub struct Frame {
-    /// Which log; `LogId(0)` for `Synced`.
+    /// The log that changes, or `LogId(0)` for `Synced`.
     pub log: LogId,
-    /// The change.
+    /// The kind of change and its data.
     pub body: FrameBody,
 }
 
-/// The change.
+/// The change that a frame records.
 #[derive(Clone, Debug)]
 pub enum FrameBody {
-    /// A batch, and where it stands: replay writes it there again without looking.
+    /// A batch and its location. Replay rewrites the batch there unconditionally.
     Append {
-        /// Base offset of the segment (it may be new with this batch).
+        /// Base offset of the segment, which this batch may be the first of.
         segment_base: Offset,
         /// Byte position in the segment.
         position: u64,
-        /// The batch as it stands in the segment.
+        /// The batch as stored in the segment.
         batch: StampedBatch,
     },
-    /// A batch that was durable in its segment before this frame was written: replay only notes it.
+    /// A batch that was durable in its segment before this frame was written. Replay only updates the log's state.
     InPlace {
-        /// Base offset of the segment (it may be new with this batch).
+        /// Base offset of the segment, which this batch may be the first of.
         segment_base: Offset,
         /// Byte position in the segment.
         position: u64,
-        /// The batch's header as it stands there.
+        /// The batch's header as stored in the segment.
         header: BatchHeader,
     },
-    /// Everything at or above this offset is gone.
+    /// Removes everything at or above an offset.
     Truncate {
-        /// The new end.
+        /// The new log end offset.
         end: Offset,
-        /// Bytes that stay of the last segment that has any.
+        /// Bytes retained of the last non-empty segment.
         position: u64,
-        /// A producer snapshot of that offset where the log is cut to its start: the batches that would say it go too. Empty
-        /// otherwise.
+        /// A producer snapshot at `end` if the log is truncated to its start, because no batches remain to rebuild
+        /// producer state from. Empty otherwise.
         producers: Bytes,
     },
-    /// Everything below this offset is gone.
+    /// Removes everything below an offset.
     LogStart {
-        /// The new start.
+        /// The new log start offset.
         start: Offset,
-        /// Why.
+        /// The reason for the deletion.
         cause: DeletionCause,
     },
-    /// Everything is gone, and the log goes on at or behind its end, where its leader's begins.
+    /// Removes everything. The log continues at the leader's log start offset, which is at or after the old end.
     BeginAnew {
-        /// The new start and end.
+        /// The new log start and end offset.
         start: Offset,
-        /// Why the leader has nothing older.
+        /// The reason why the leader deleted the older records.
         cause: DeletionCause,
-        /// What the leader knows of producers from below the start: a producer snapshot of that offset.
+        /// The leader's state of producers that wrote below `start`, as a producer snapshot at that offset.
         producers: Bytes,
     },
-    /// The log exists from here on, empty, beginning at this offset.
+    /// Creates an empty log.
     Create {
-        /// Its first offset.
+        /// The first offset of the log.
         start: Offset,
     },
-    /// The log is gone; another of its id begins with another creation, if its partition comes back.
+    /// Deletes the log. If its partition returns to this broker, another `Create` frame starts a new log with the same
+    /// id.
     Delete {
-        /// Why.
+        /// The reason for the deletion.
         cause: DeletionCause,
     },
     /// A leader epoch begins.
     Epoch {
-        /// The epoch.
+        /// The new leader epoch.
         epoch: LeaderEpoch,
-        /// The log's end at that moment.
+        /// The log end offset when the epoch began.
         start: Offset,
     },
-    /// Nothing new: all before it is synced.
+    /// A sync marker. It changes no log and proves that all earlier frames were synced.
     Synced,
 }

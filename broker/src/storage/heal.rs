@@ -1,6 +1,8 @@
-//! What a damaged journal lost and the segments still hold. Journal and segment each hold every batch that no checkpoint
-//! covers yet: frames that are missing are made good from the batches that stand where they belong. What neither holds is a
-//! hole: its offsets are known, they are never given again, and reading them is an error that names them.
+//! Recovers batches from the segments when a corrupt journal has lost their frames.
+//!
+//! Every batch that no checkpoint covers yet is in both the journal and its segment, so missing frames are
+//! reconstructed from the batches found at the expected positions. What is in neither becomes a hole: its offsets are
+//! recorded and never reassigned, and reading them returns an error that names them.
 
 use super::{
     LogOptions, OpenError,
@@ -20,7 +22,7 @@ use crate::{
 use cairn_proto::record::BatchHeader;
 use std::path::PathBuf;
 
-/// Where an append frame says that its batch stands: the log has to reach exactly there.
+/// The location of a batch according to its append frame. Recovery must extend the log exactly to it.
 #[derive(Clone, Copy)]
 struct Goal {
     segment: Offset,
@@ -44,7 +46,7 @@ impl Goal {
 }
 
 impl Replay<'_> {
-    /// Before a frame behind a gap is applied: what is missing in front of it is looked for.
+    /// Recovers what is missing before a frame that follows a gap in the journal. Runs before the frame is applied.
     pub(super) fn heal_before(
         &mut self,
         (log, sequence): (LogId, u64),
@@ -84,15 +86,15 @@ impl Replay<'_> {
         }
         self.missing.confirm(log);
         if goal.base < state.end && goal.base >= state.start {
-            // The log was cut there: only a truncation goes back.
+            // The log was truncated here: only a truncation lowers the end.
             let place = self.place_of_end(log, state, goal.base)?;
             self.truncate(log, state, place, None)?;
         }
         self.reach(log, state, goal)
     }
 
-    /// At the end of the tail: every log's segments may hold batches whose frames are missing, also of logs whose creation
-    /// is among these.
+    /// Runs at the end of the journal's tail. Any log's segments may hold batches whose frames are missing, including
+    /// logs whose create frame is missing.
     pub(super) fn heal_rest(&mut self) -> Result<(), OpenError> {
         let mut logs = std::mem::take(&mut self.logs);
         for entry in self.files.disk.read_dir(&self.files.path.join(LOGS_DIRECTORY))? {
@@ -110,7 +112,7 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// A log of which nothing is known but its directory: it begins with its first segment.
+    /// Recovers a log known only from its directory. The log starts at its first segment.
     pub(super) fn adopt(&mut self, log: LogId) -> Result<Option<LogState>, OpenError> {
         let directory = self.files.directory(log);
         if !self.files.disk.exists(&directory)? {
@@ -118,7 +120,7 @@ impl Replay<'_> {
         }
         let entries = self.files.disk.read_dir(&directory)?;
         let bases = entries.iter().filter_map(|entry| match LogFile::parse(&entry.name) {
-            // Another version would be known to the checkpoint.
+            // The checkpoint would list a segment of any other version.
             Some(LogFile::Segment(SegmentId { base, version: 0 })) => Some(base),
             _ => None,
         });
@@ -128,13 +130,13 @@ impl Replay<'_> {
         self.heal(log, &mut state, None)?;
         self.missing.found += 1;
         self.problems.push(format!(
-            "the creation of log {log} is missing in the damaged journal: it was taken from its files, from {start} to {}",
+            "the creation of log {log} is missing from the damaged journal: recovered offsets {start} to {} from its files",
             state.end
         ));
         Ok(Some(state))
     }
 
-    /// Brings a log to where its next frame stands; what cannot be found on the way becomes a hole.
+    /// Extends a log to the location of its next frame. Offsets that cannot be recovered become a hole.
     fn reach(&mut self, log: LogId, state: &mut LogState, goal: Goal) -> Result<(), OpenError> {
         if goal.is_reached(state) || goal.base < state.end {
             return Ok(());
@@ -157,7 +159,7 @@ impl Replay<'_> {
         if let Some(last) = state.segments.last_mut().filter(|last| goal.is_in(last) && end < goal.base) {
             let hole = Hole { from: end, to: goal.base, segment: last.base, position: last.bytes };
             (last.end, last.bytes) = (goal.base, goal.position);
-            // Nothing in front of it is trusted: a read that comes near looks at what stands there.
+            // Trust nothing before this position: reads there must verify the bytes.
             last.fresh_from = goal.position;
             last.index.mark(goal.base, goal.position);
             self.leave_hole((log, state), hole);
@@ -183,7 +185,7 @@ impl Replay<'_> {
         state.holes.push(hole);
     }
 
-    /// Takes the batches that stand behind a log's end in its segments, as far as they are whole and follow each other.
+    /// Adds the batches stored after the log's end in its segments, as long as they are intact and consecutive.
     fn heal(&mut self, log: LogId, state: &mut LogState, goal: Option<Goal>) -> Result<(), OpenError> {
         loop {
             self.heal_segment(log, state, goal)?;
@@ -245,12 +247,12 @@ impl Replay<'_> {
     }
 }
 
-/// The file of the segment that begins there, as it was appended.
+/// Returns the path of the original (version 0) segment with this base offset.
 fn next(files: &SegmentFiles, log: LogId, base: Offset) -> PathBuf {
     files.file(log, LogFile::Segment(SegmentId::appended(base)))
 }
 
-/// The header of the next batch, if a whole one stands there whose epoch may follow.
+/// Returns the header of the next batch if the batch is intact and its leader epoch may follow `latest`.
 fn next_whole(walk: &mut Walk<'_>, latest: Option<LeaderEpoch>) -> DiskResult<Option<BatchHeader>> {
     let header = match walk.peek() {
         Ok(header) => header,

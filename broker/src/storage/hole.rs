@@ -1,6 +1,7 @@
-//! Offsets that were acknowledged once and that this directory does not hold any more, or not as they were. They are part of a
-//! log's persisted form: where the journal was damaged nobody would find them again by looking; and a copy with damage counts
-//! for less, from the first moment after a start. They are never given again.
+//! Holes: acknowledged offsets that are now missing or corrupt in this directory. They are never reassigned.
+//!
+//! Holes are persisted with the log for two reasons: those left by a corrupt journal could not be found again by
+//! reading, and a replica with corruption must rank lower from the moment the broker starts.
 
 use super::{
     DamagedRange,
@@ -9,21 +10,21 @@ use super::{
 };
 use crate::ids::{LogId, Offset};
 
-/// How it is reported.
-pub(super) const DETAIL: &str = "these offsets were lost or damaged when they were last looked for";
+/// The description reported for a hole.
+pub(super) const DETAIL: &str = "these offsets were lost or damaged when they were last checked";
 
-/// Offsets that are missing here.
+/// A range of offsets that is missing on this replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Hole {
     pub(super) from: Offset,
     pub(super) to: Offset,
-    /// The segment in which they stood, and where.
+    /// Base offset of the segment that held the offsets. `position` is their byte position in it.
     pub(super) segment: Offset,
     pub(super) position: u64,
 }
 
 impl Hole {
-    /// As it is reported.
+    /// Converts the hole to the range that is reported to callers.
     pub(super) fn range(&self, files: &SegmentFiles, log: LogId) -> DamagedRange {
         let file = files.file(log, LogFile::Segment(SegmentId::appended(self.segment)));
         let detail = DETAIL.to_string();

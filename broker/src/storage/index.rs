@@ -1,28 +1,28 @@
-//! The sparse index of one segment: where to begin looking for an offset or a timestamp. It only ever points at or before
-//! the batch that is wanted, so a missing entry costs time and never an answer.
+//! The sparse index of one segment: where to start scanning for an offset or a timestamp. A lookup always points at or
+//! before the requested batch, so a missing entry costs time but never changes the result.
 
 use super::decode::{Cursor, DecodeError, count_of, seal, unseal};
 use crate::ids::Offset;
 
-/// Bytes of one entry as persisted.
+/// Encoded size of one entry.
 pub(super) const ENTRY_BYTES: usize = 16;
 const FILE_MAGIC: [u8; 4] = *b"CIDX";
 const FILE_VERSION: u8 = 1;
-/// The greatest timestamp of no record at all.
+/// The greatest timestamp when there are no records.
 const NO_TIMESTAMP_MS: i64 = -1;
 
-/// A batch that the index knows.
+/// An indexed batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct IndexEntry {
-    /// Its base offset, less the segment's.
+    /// Base offset of the batch, relative to the segment's.
     relative_offset: u32,
-    /// Its byte position in the segment.
+    /// Byte position of the batch in the segment.
     position: u32,
     /// The greatest timestamp of the batches **before** it in the segment.
     max_timestamp_before_ms: i64,
 }
 
-/// The index of one segment, and the times that retention asks for. An empty one holds no memory.
+/// The index of one segment, and the timestamps that retention needs. An empty index allocates no memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Index {
     base: Offset,
@@ -33,14 +33,15 @@ pub(super) struct Index {
 }
 
 impl Index {
-    /// Of an empty segment. `interval_bytes`: at most one entry per so many bytes.
+    /// Creates the index of an empty segment, with at most one entry per `interval_bytes`.
     pub(super) fn new(base: Offset, interval_bytes: u64) -> Self {
         let (max_timestamp_ms, last_append_ms) = (NO_TIMESTAMP_MS, NO_TIMESTAMP_MS);
         Self { base, interval_bytes, entries: Vec::new(), max_timestamp_ms, last_append_ms }
     }
 
-    /// Notes the batch that was written at `position`. Batches are noted in the order of their positions; noting the last
-    /// indexed one again changes nothing. Offsets or positions beyond 32 bits are not indexed, only looked through.
+    /// Records the batch written at `position`. Batches must be recorded in position order; recording the last indexed
+    /// one again changes nothing. Batches whose relative offset or position exceeds 32 bits are not indexed and are
+    /// found by scanning.
     pub(super) fn note(&mut self, base_offset: Offset, position: u64, max_timestamp_ms: i64, append_ms: i64) {
         let last_position = self.entries.last().map_or(0, |entry| u64::from(entry.position));
         if position >= last_position.saturating_add(self.interval_bytes.max(1)) {
@@ -54,8 +55,7 @@ impl Index {
         self.last_append_ms = self.last_append_ms.max(append_ms);
     }
 
-    /// Notes that a batch begins at `position`, however near the last entry is: what stands in front of it cannot be walked
-    /// over.
+    /// Adds an entry at `position` regardless of the index interval, because a scan cannot cross the bytes before it.
     pub(super) fn mark(&mut self, base_offset: Offset, position: u64) {
         let interval_bytes = std::mem::replace(&mut self.interval_bytes, 1);
         self.note(base_offset, position, NO_TIMESTAMP_MS, NO_TIMESTAMP_MS);
@@ -86,7 +86,8 @@ impl Index {
         self.last_batch(|entry| entry.max_timestamp_before_ms < timestamp_ms)
     }
 
-    /// The first indexed batch behind a position: where to go on when the bytes at that position cannot be read.
+    /// Returns the first indexed batch after `position`, where a scan can resume if the bytes at `position` are
+    /// unreadable.
     pub(super) fn first_behind(&self, position: u64) -> Option<(Offset, u64)> {
         let behind = self.entries.partition_point(|entry| u64::from(entry.position) <= position);
         self.entries.get(behind).map(|entry| self.place(entry))
@@ -109,23 +110,23 @@ impl Index {
         found.map_or(0, |entry| u64::from(entry.position))
     }
 
-    /// The greatest timestamp of all batches noted; negative when there is none.
+    /// Returns the greatest timestamp of all recorded batches; negative if there is none.
     pub(super) fn max_timestamp_ms(&self) -> i64 {
         self.max_timestamp_ms
     }
 
-    /// When the last batch was written, by the wall clock of its writer; negative when there is none.
+    /// Returns when the last batch was written, by the writing broker's wall clock; negative if there is none.
     pub(super) fn last_append_ms(&self) -> i64 {
         self.last_append_ms
     }
 
-    /// Entries there are.
+    /// Returns the number of entries.
     pub(super) fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// The segment now ends at `end_position`. Returns the position from which the caller notes the batches again, up to that
-    /// end, because the greatest timestamp behind the last entry is not known otherwise.
+    /// Truncates the index to `end_position`. Returns the position from which the caller must record the batches again,
+    /// up to that end, because the greatest timestamp after the last entry is otherwise unknown.
     pub(super) fn truncate(&mut self, end_position: u64) -> u64 {
         while self.entries.pop_if(|entry| u64::from(entry.position) >= end_position).is_some() {}
         self.max_timestamp_ms =
@@ -133,8 +134,8 @@ impl Index {
         self.entries.last().map_or(0, |entry| u64::from(entry.position))
     }
 
-    /// Appends the entries from the `from`-th on, and the times: what a checkpoint adds to the part that it already has. No
-    /// checksum of its own.
+    /// Appends the timestamps and the entries from index `from` on: the part that a checkpoint stores in addition to
+    /// the index file. Adds no checksum.
     pub(super) fn encode_tail(&self, from: usize, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.max_timestamp_ms.to_le_bytes());
         out.extend_from_slice(&self.last_append_ms.to_le_bytes());
@@ -147,11 +148,11 @@ impl Index {
         }
     }
 
-    /// Takes what [`Index::encode_tail`] wrote off the front of some bytes, and adds it behind the present entries; the times
-    /// replace the present ones.
+    /// Decodes what [`Index::encode_tail`] wrote, appends the entries to this index and replaces its timestamps.
     ///
     /// # Errors
-    /// The bytes end early, or offsets, positions or timestamps fall. The index may hold a part of the tail then.
+    /// The data ends early, or offsets, positions or timestamps are out of order. The index may then hold part of the
+    /// tail.
     pub(super) fn decode_tail(&mut self, bytes: &mut Cursor<'_>) -> Result<(), DecodeError> {
         let times = *bytes;
         self.max_timestamp_ms = bytes.i64()?;
@@ -181,17 +182,17 @@ impl Index {
         Ok(())
     }
 
-    /// Keeps only so many entries, the first ones. `false`: there are fewer.
+    /// Keeps only the first `entries` entries. Returns `false` if there are fewer.
     pub(super) fn keep_first(&mut self, entries: usize) -> bool {
         let has_them = self.entries.len() >= entries;
         self.entries.truncate(entries);
         has_them
     }
 
-    /// Adds the entries of an index that goes on where this one ends.
+    /// Appends the entries of an index that continues this one.
     ///
     /// # Errors
-    /// It does not go on from here. This index may hold a part of it then.
+    /// `tail` does not continue this index, which may then hold part of it.
     pub(super) fn extend_from(&mut self, tail: &Index) -> Result<(), DecodeError> {
         let mut encoded = Vec::new();
         tail.encode_tail(0, &mut encoded);
@@ -199,18 +200,18 @@ impl Index {
         self.decode_tail(&mut bytes)
     }
 
-    /// The batch that is indexed at exactly this position, or the segment's first.
+    /// Returns the batch indexed at exactly this position, or else the segment's first batch.
     pub(super) fn lookup_position(&self, position: u64) -> (Offset, u64) {
         let found = self.entries.iter().rev().find(|entry| u64::from(entry.position) == position);
         found.map_or((self.base, 0), |entry| self.place(entry))
     }
 
-    /// The index of the same segment that knows nothing yet.
+    /// Returns an empty index for the same segment.
     pub(super) fn emptied(&self) -> Self {
         Self::new(self.base, self.interval_bytes)
     }
 
-    /// The same index without its entries: what stays in memory of a sealed segment.
+    /// Returns this index without its entries: the part that stays in memory for a sealed segment.
     pub(super) fn without_entries(&self) -> Self {
         let mut index = Self::new(self.base, self.interval_bytes);
         index.max_timestamp_ms = self.max_timestamp_ms;
@@ -218,7 +219,7 @@ impl Index {
         index
     }
 
-    /// The whole index file of a segment of `segment_bytes` bytes.
+    /// Encodes the complete index file for a segment of `segment_bytes` bytes.
     pub(super) fn encode_file(&self, segment_bytes: u64) -> Vec<u8> {
         let mut out = Vec::with_capacity(64 + self.entries.len() * ENTRY_BYTES);
         out.extend_from_slice(&FILE_MAGIC);
@@ -229,10 +230,11 @@ impl Index {
         seal(out)
     }
 
-    /// Reads a whole index file, and the bytes of the segment that it was written for.
+    /// Decodes a complete index file. Returns the index and the segment size it was written for.
     ///
     /// # Errors
-    /// It is damaged, of another version, or of another segment: it can be built again from the batches.
+    /// The file is corrupt, has another version or belongs to another segment. The index can be rebuilt from the
+    /// batches.
     pub(super) fn decode_file(
         sealed: &[u8],
         base: Offset,
@@ -243,10 +245,10 @@ impl Index {
             return Err(bytes.error("this is not an index"));
         }
         if bytes.u8()? != FILE_VERSION {
-            return Err(bytes.error("an index of another version"));
+            return Err(bytes.error("unsupported index version"));
         }
         if bytes.i64()? != base.get() {
-            return Err(bytes.error("the index of another segment"));
+            return Err(bytes.error("the index belongs to another segment"));
         }
         let segment_bytes = bytes.u64()?;
         let mut index = Self::new(base, interval_bytes);

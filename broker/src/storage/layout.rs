@@ -1,31 +1,32 @@
-//! The name of every file below a store's directory, in one place. Names are made and read back here only, and what is
-//! read back makes the same name again: a file of any other name is not ours.
+//! The names of all files in a store's directory. Only this module formats and parses them. A name parses only if
+//! formatting the result gives the same name; a file with any other name is not Cairn's.
 
 use crate::ids::{LogId, Offset};
 use std::path::{Path, PathBuf};
 
 /// Directory of the journal's ring.
 pub(super) const JOURNAL_DIRECTORY: &str = "journal";
-/// Directory of the logs, one below it for each log that has bytes.
+/// Directory of the logs, with a subdirectory for each log that has data.
 pub(super) const LOGS_DIRECTORY: &str = "logs";
-/// Where unknown things go.
+/// Directory that unrecognized files are moved to.
 pub(super) const QUARANTINE_DIRECTORY: &str = "quarantine";
-/// Space that a full disk's checkpoint, truncation or start may use.
+/// File that reserves space for a checkpoint, a truncation or startup on a full disk.
 pub(super) const RESERVE_FILE: &str = "reserve";
-/// Behind the name of a file that is not yet in its place.
+/// Suffix of a file that has not been renamed into place yet.
 pub(super) const TEMPORARY_SUFFIX: &str = ".tmp";
 
-/// Which file holds a segment. Compaction never changes a file: what it writes is the next version of its first segment.
+/// Identifies a segment's file. Compaction never modifies a file: its output is the next version of its first input
+/// segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SegmentId {
-    /// Offset of the first record that there once was.
+    /// Offset of the segment's original first record.
     pub(super) base: Offset,
-    /// 0 as it was appended.
+    /// 0 for the file that appends wrote.
     pub(super) version: u32,
 }
 
 impl SegmentId {
-    /// As it is appended.
+    /// Returns the id of the original file, version 0.
     pub(super) fn appended(base: Offset) -> Self {
         Self { base, version: 0 }
     }
@@ -38,10 +39,10 @@ impl SegmentId {
     }
 }
 
-/// What a file of a log's directory is.
+/// A file in a log's directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum LogFile {
-    /// Batches from an offset on.
+    /// Record batches from a base offset on.
     Segment(SegmentId),
     /// The index of a sealed segment.
     Index(SegmentId),
@@ -50,7 +51,7 @@ pub(super) enum LogFile {
 }
 
 impl LogFile {
-    /// Its name in the log's directory.
+    /// Returns the file's name in the log's directory.
     pub(super) fn name(self) -> String {
         match self {
             LogFile::Segment(id) => id.name("log"),
@@ -59,7 +60,7 @@ impl LogFile {
         }
     }
 
-    /// What a name means; `None` for one that we do not give.
+    /// Parses a file name. Returns `None` for a name that Cairn does not generate.
     pub(super) fn parse(name: &str) -> Option<Self> {
         let (number, rest) = name.split_once('.')?;
         let (version, kind) = match rest.split_once('.') {
@@ -78,23 +79,24 @@ impl LogFile {
     }
 }
 
-/// The directory of a log below a store's path.
+/// Returns the directory of a log in a store.
 pub(super) fn log_directory(store: &Path, log: LogId) -> PathBuf {
     store.join(LOGS_DIRECTORY).join(log.get().to_string())
 }
 
-/// The log that a directory's name below `logs` stands for.
+/// Parses the name of a subdirectory of `logs` as a log id.
 pub(super) fn log_of_directory(name: &str) -> Option<LogId> {
     let log = LogId(name.parse().ok()?);
     (log.get().to_string() == name).then_some(log)
 }
 
-/// A file of the journal's ring. Its number says nothing about its place in time: the head of the file does.
+/// Returns the name of a file in the journal's ring. The file's header, not its number, determines its order in the
+/// ring.
 pub(super) fn journal_file_name(number: u32) -> String {
     format!("{number:04}.journal")
 }
 
-/// Which file of the ring a name stands for; `None` for one that we do not give.
+/// Parses a journal file name. Returns `None` for a name that Cairn does not generate.
 pub(super) fn journal_file_number(name: &str) -> Option<u32> {
     let number = name.strip_suffix(".journal")?.parse().ok()?;
     (journal_file_name(number) == name).then_some(number)

@@ -1,5 +1,5 @@
-//! One log: the public handle. All methods take `&self`; a lock inside orders the changes. Ends are copied to atomics, so
-//! that asking for them never waits.
+//! The public handle of one log. All methods take `&self`, and an internal lock serializes changes. Start and end
+//! offsets are mirrored in atomics, so reading them never blocks.
 
 mod append;
 mod cleaning;
@@ -29,13 +29,14 @@ pub(super) use truncate::{cut_index, position_of, rebuild_producers};
 /// Whether a read may touch pages that are not in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Residency {
-    /// No: such bytes give [`ReadError::WouldBlock`], as does a log that waits for the disk.
+    /// The data must be in memory. Otherwise, or if the log is blocked on disk I/O, the read returns
+    /// [`ReadError::WouldBlock`].
     Required,
-    /// Yes: the calling thread may block.
+    /// The calling thread may block on disk I/O.
     MayBlock,
 }
 
-/// One log. Cheap to clone.
+/// A handle to one log. Cheap to clone.
 #[derive(Clone)]
 pub struct Log {
     engine: Arc<Engine>,
@@ -58,12 +59,12 @@ impl Log {
         Self { engine, core }
     }
 
-    /// Its id.
+    /// Returns the log's id.
     pub fn id(&self) -> LogId {
         self.core.id
     }
 
-    /// Gives it other options, from the next append on.
+    /// Replaces the log's options, effective from the next append.
     pub fn set_options(&self, options: LogOptions) {
         let mut state = self.core.state.lock();
         let is_compacted = options.compaction.is_some();
@@ -74,46 +75,47 @@ impl Log {
         }
     }
 
-    /// The first offset that can be read. No lock is taken.
+    /// Returns the log start offset, the first that can be read. Takes no lock.
     pub fn start(&self) -> Offset {
         load(&self.core.start)
     }
 
-    /// The exclusive end. No lock is taken.
+    /// Returns the log end offset (exclusive). Takes no lock.
     pub fn end(&self) -> Offset {
         load(&self.core.end)
     }
 
-    /// The exclusive end of what the journal has synced. No lock is taken.
+    /// Returns the exclusive end of what the journal has synced. Takes no lock.
     pub fn durable(&self) -> Offset {
         self.core.journaled.durable()
     }
 
-    /// The exclusive end of what the journal has written, where [`Log::count_written`] asked for it: what a crash of the
-    /// process does not lose. At least [`Log::durable`]. No lock is taken.
+    /// Returns the exclusive end of what the journal has written, if enabled with [`Log::count_written`]. Records below
+    /// it survive a process crash. At least [`Log::durable`]. Takes no lock.
     pub fn written(&self) -> Offset {
         self.core.journaled.written()
     }
 
-    /// Whether [`Log::written`] runs ahead of [`Log::durable`], and the listener is told of it. A sync that nobody else waits
-    /// for comes up to a fifth of a second later then.
+    /// Sets whether [`Log::written`] runs ahead of [`Log::durable`] and is reported to the listener. If enabled, a sync
+    /// that nothing else waits for may be deferred by up to 200 ms.
     pub fn count_written(&self, wanted: bool) {
         self.engine.commits.count_written(self.core.id, wanted);
     }
 
-    /// The first offset that this copy cannot serve, as far as is known: a replica counts for nothing at or above it. No
-    /// lock is taken. [`StoreListener::damage_found`](super::StoreListener::damage_found) tells of new damage.
+    /// Returns the first offset that this replica is known to be unable to serve. The replica does not count as holding
+    /// anything at or above it. Takes no lock. [`StoreListener::damage_found`](super::StoreListener::damage_found)
+    /// reports new corruption.
     pub fn first_damaged(&self) -> Option<Offset> {
         Some(load(&self.core.first_damaged)).filter(|first| first.get() < i64::MAX)
     }
 
-    /// Bytes of batches between start and end, whole segments counted.
+    /// Returns the size of the log's batches in bytes, counting whole segments.
     pub fn size_bytes(&self) -> u64 {
         self.core.state.lock().size_bytes()
     }
 
-    /// A leader begins `epoch` at the log's end (replication rules, epoch cache): noted at once, its frame is queued in
-    /// front of the next append. An epoch that is not above the latest changes nothing.
+    /// Begins leader epoch `epoch` at the log end. Updates the epoch cache immediately, and queues the epoch's frame
+    /// before the next append. Does nothing unless `epoch` is above the latest epoch.
     pub fn begin_epoch(&self, epoch: LeaderEpoch) {
         let _changing = self.core.changing.lock();
         let mut state = self.core.state.lock();
@@ -124,17 +126,18 @@ impl Log {
         }
     }
 
-    /// A leader's append: sequence check, stamp, segment write, frame queued. The caller has validated the batch
-    /// ([`Batch::validate_produced`]). Blocks while the journal's queue is full.
+    /// Appends as the leader: checks the producer sequence, stamps the batch, writes it to the segment and queues its
+    /// frame. The caller must have validated the batch ([`Batch::validate_produced`]). Blocks while the journal's queue
+    /// is full.
     ///
     /// # Errors
-    /// Nothing was appended, except after [`AppendError::Failed`], which leaves the outcome open.
+    /// Nothing was appended, except after [`AppendError::Failed`], when the outcome is unknown.
     pub fn append(&self, batch: &Batch, epoch: LeaderEpoch) -> Result<Appended, AppendError> {
         self.append_checked(batch, epoch, false)
     }
 
-    /// Makes room for an append of so many bytes at the end, so that it will not be refused for want of space. Blocks while
-    /// the journal's queue is full.
+    /// Allocates `bytes` at the log end, so that an append of that size will not be rejected for lack of space. Blocks
+    /// while the journal's queue is full.
     ///
     /// # Errors
     /// As [`Log::append`]; nothing changed.
@@ -142,11 +145,11 @@ impl Log {
         self.allocate_for(bytes)
     }
 
-    /// A follower's append: offsets and epoch stay as the leader gave them; gaps are allowed. Epoch cache and producer
-    /// state follow the batch.
+    /// Appends as a follower. The batch keeps the offsets and epoch that the leader assigned, and gaps are allowed.
+    /// Updates the epoch cache and producer state from the batch.
     ///
     /// # Errors
-    /// As [`Log::append`], and `NotContiguous` for a batch below the end or of an older epoch.
+    /// As [`Log::append`], and `NotContiguous` for a batch below the log end or from an older epoch.
     pub fn append_as_follower(&self, batch: &Batch) -> Result<Appended, AppendError> {
         self.append_of_leader(std::slice::from_ref(batch), Urgency::Awaited)?;
         let (base_offset, end_offset) =
@@ -154,16 +157,16 @@ impl Log {
         Ok(Appended { base_offset, end_offset, append_time_ms: None, duplicate: false })
     }
 
-    /// The same for several batches, in as few writes as their segments allow.
+    /// Appends several batches as a follower, in as few writes as segment boundaries allow.
     ///
     /// # Errors
-    /// As [`Log::append_as_follower`]; those before the one that is refused are appended, as far as [`Log::end`] says.
+    /// As [`Log::append_as_follower`]. The batches before the rejected one are appended, up to [`Log::end`].
     pub fn append_all_as_follower(&self, batches: &[Batch], urgency: Urgency) -> Result<(), AppendError> {
         self.append_of_leader(batches, urgency)
     }
 
-    /// Whole batches from the one that contains `offset` on, below `bound` (exclusive, clamped to the end), at most
-    /// `bytes_max` but at least one batch.
+    /// Reads whole batches, from the one that contains `offset` up to `bound` (exclusive, clamped to the log end).
+    /// Returns at most `bytes_max` bytes, but at least one batch.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -177,7 +180,7 @@ impl Log {
         self.read_run(read::Wanted { offset, bound, bytes_max }, residency)
     }
 
-    /// The first record below `bound` whose timestamp is at least `timestamp_ms`. May block.
+    /// Returns the first record below `bound` whose timestamp is at least `timestamp_ms`. May block.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -189,7 +192,7 @@ impl Log {
         self.first_at_or_after(timestamp_ms, bound)
     }
 
-    /// The record below `bound` with the greatest timestamp, the first of several. May block.
+    /// Returns the record below `bound` with the greatest timestamp, or the first such record on a tie. May block.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -197,20 +200,20 @@ impl Log {
         self.greatest_timestamp(bound)
     }
 
-    /// Whether somebody has the log who seems to wait for the disk, for space or for a copy: whatever looks into the log waits too
-    /// then. To be asked first by whoever must not wait.
+    /// Returns whether the holder of the log's lock appears to be blocked on disk I/O (a space allocation or a file
+    /// copy). Any method that takes the lock would then block too, so callers that must not block check this first.
     pub fn is_held_up(&self) -> bool {
         self.core.state_at_once().is_none()
     }
 
-    /// The largest epoch of the log that is not above `epoch`, and where it ends (replication rules §5).
+    /// Returns the log's largest epoch that is not above `epoch`, and that epoch's end offset.
     pub fn end_offset_for(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         let state = self.core.state.lock();
         state.epochs.end_offset_for(epoch, state.end)
     }
 
-    /// Forgets epochs that began at the log's end and never got a record: a follower's next records may be of an earlier one.
-    /// Returns the epoch of the last record, as far as it is known.
+    /// Removes epochs that began at the log end and have no records, because a follower's next records may be from an
+    /// earlier epoch. Returns the epoch of the last record, if known.
     pub fn trim_epochs(&self) -> Option<LeaderEpoch> {
         let mut state = self.core.state.lock();
         let end = state.end;
@@ -222,13 +225,15 @@ impl Log {
         state.latest_epoch()
     }
 
-    /// The latest epoch that began.
+    /// Returns the latest leader epoch that has begun.
     pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
         self.core.state.lock().latest_epoch()
     }
 
-    /// Removes everything at or above `end`, durably before it returns. `end` is lowered to the batch or the damage that
-    /// contains it, or to the beginning of a segment in which compaction has left nothing below it, but not below the start.
+    /// Removes everything at or above `end`. The truncation is durable on return.
+    ///
+    /// `end` is lowered to the start of the batch or corrupt range that contains it, or to the base of a segment in
+    /// which compaction has left nothing below it, but never below the log start.
     ///
     /// # Errors
     /// Nothing changed, except after `Failed`.
@@ -236,7 +241,8 @@ impl Log {
         self.truncate_to(end)
     }
 
-    /// Raises the log's start; a frame is queued. Files below it are removed once that is synced.
+    /// Advances the log start offset and queues a frame. Files below the new start are removed once that frame is
+    /// synced.
     ///
     /// # Errors
     /// Nothing changed, except after `Failed`.
@@ -244,11 +250,11 @@ impl Log {
         self.raise_start(start, cause)
     }
 
-    /// Removes everything, and goes on at `start`. For a follower whose leader has deleted what would come next; `producers` is what
-    /// the leader's [`Log::beginning`] said. Durable before it returns.
+    /// Removes everything and continues the log at `start`. A follower calls this when the leader has deleted the
+    /// records it needs next. `producers` comes from the leader's [`Log::beginning`]. The reset is durable on return.
     ///
     /// # Errors
-    /// Nothing changed, or only what stood at or above `start` is gone; except after `Failed`.
+    /// Except after `Failed`, either nothing changed or only the records at or above `start` were removed.
     pub fn begin_anew(
         &self,
         start: Offset,
@@ -258,8 +264,8 @@ impl Log {
         self.begin_at(start, cause, producers)
     }
 
-    /// The log's start, and what it knows of producers whose batches lay below: whoever begins there cannot learn it from the
-    /// records, and would take a retry for a new batch.
+    /// Returns the log start offset and the state of producers whose batches were below it. A replica that starts there
+    /// cannot derive this state from the records, and without it would treat a retry as a new batch.
     pub fn beginning(&self) -> (Offset, Bytes) {
         self.start_with_producers()
     }
@@ -272,24 +278,25 @@ impl Log {
         self.retain(high_watermark)
     }
 
-    /// The next checkpoint stores this.
+    /// Records the high watermark for the next checkpoint to store.
     pub fn note_high_watermark(&self, high_watermark: Offset) {
         let mut state = self.core.state.lock();
         let noted = high_watermark.clamp(state.start, state.end);
         state.high_watermark = noted;
     }
 
-    /// The high watermark that the opening found, at most the end.
+    /// Returns the high watermark recovered when the store was opened, at most the log end.
     pub fn stored_high_watermark(&self) -> Offset {
         load(&self.core.stored_high_watermark)
     }
 
-    /// The producers that this log remembers, by rising id. May wait for an append that waits for the disk.
+    /// Returns the producers that this log has state for, by ascending id. May wait for an append that is blocked on
+    /// disk I/O.
     pub fn producers(&self) -> Vec<ProducerFacts> {
         self.core.state.lock().producers.facts()
     }
 
-    /// What cannot be read from this copy, ascending.
+    /// Returns the ranges that cannot be read from this replica, in ascending order.
     pub fn damaged_ranges(&self) -> Vec<DamagedRange> {
         self.core.state.lock().damaged.clone()
     }

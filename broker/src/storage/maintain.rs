@@ -1,6 +1,6 @@
-//! Background work, one round at a time: write-back, the journal's next file, a checkpoint when one is due, the removal of
-//! what a durable frame has doomed, a piece of a compaction, a piece of the scrubber's. With nothing changed a round does
-//! nothing and asks for no other.
+//! Background maintenance. Each round starts write-back, prepares the journal's next file, writes a checkpoint if one
+//! is due, removes files made obsolete by durable frames, and runs one step each of compaction and scrubbing. If
+//! nothing changed, a round does nothing and schedules no further round.
 
 use super::{
     CommitDriver, StoreFailure,
@@ -20,27 +20,28 @@ use std::{
     time::Duration,
 };
 
-/// Write-back of a segment is asked for when so many bytes of it wait.
+/// Write-back of a segment starts when this many bytes are pending.
 const WRITE_BACK_BYTES: u64 = 1 << 20;
-/// When to look again while appends go on.
+/// Interval between rounds while appends continue.
 const BUSY: Duration = Duration::from_millis(50);
 
-/// What rounds tell each other.
+/// State shared between maintenance rounds.
 #[derive(Default)]
 pub(super) struct Upkeep {
-    /// Held by whoever removes files.
+    /// Held while removing files.
     pub(super) removing: Mutex<()>,
-    /// Logs that had much appended to them since their write-back was asked for.
+    /// Logs with enough new data to start write-back.
     written: Mutex<Vec<LogId>>,
 }
 
 impl Engine {
-    /// One round. When to call again at the latest; `None`: not before the next append.
+    /// Runs one round. Returns the maximum delay until the next one, or `None` if none is needed before the next
+    /// append.
     pub(super) fn maintain(self: &Arc<Self>) -> Option<Duration> {
         match self.round() {
             Ok(next) => next,
             Err(failure) => {
-                tracing::debug!(%failure, "no background work in a fenced directory");
+                tracing::debug!(%failure, "skipping maintenance: the directory is fenced");
                 None
             }
         }
@@ -63,11 +64,12 @@ impl Engine {
             pieces -= 1;
             more = self.prepare()?;
         }
-        // What still wants to be prepared and cannot was refused.
+        // If the journal still needs a file and preparation cannot continue, the disk is full.
         busy |= more && self.journal.wants_prepare();
         refused |= !more && self.journal.wants_prepare();
         busy |= self.remove_doomed().map_err(|error| self.fail(error))?;
-        // The journal's writer tells nobody that a frame has found no place. It has tried all of them once nothing is on its way.
+        // The journal's writer does not report a frame that found no room. It has tried all frames only once none is in
+        // flight.
         busy |= self.driver == CommitDriver::Thread && self.journal.synced() < self.journal.next_sequence();
         self.reserve.restore().map_err(|error| self.fail(error))?;
         let (compaction, scrub) = (self.compact()?, self.scrub());
@@ -79,14 +81,14 @@ impl Engine {
         self.checkpoint_wanted.swap(false, Ordering::AcqRel) || self.checkpoint_is_urgent()
     }
 
-    /// Whether the journal holds more than it should.
+    /// Returns whether the ring is full or the journal holds too much data that no checkpoint covers.
     pub(super) fn checkpoint_is_urgent(&self) -> bool {
         self.journal.is_ring_full()
             || self.journal.uncheckpointed_bytes() >= self.options.checkpoint_after_bytes
     }
 
-    /// Behind an append to a log whose state is locked: once much of it waits, the next round looks at it. Rounds come often, and
-    /// logs are many.
+    /// Called after an append, with the log's state locked. Queues the log for write-back once enough data is pending,
+    /// so that the frequent rounds need not scan all logs.
     pub(super) fn note_written(&self, log: LogId, state: &mut LogState) {
         let waits = |active: &Segment| active.bytes - active.written_back >= WRITE_BACK_BYTES;
         if !state.write_back_due && state.segments.last().is_some_and(waits) {
@@ -95,7 +97,7 @@ impl Engine {
         }
     }
 
-    /// Asks for the write-back of what was appended lately. Whether there was any.
+    /// Starts write-back of recently appended data. Returns whether there was any.
     fn write_back(&self) -> DiskResult<bool> {
         let written = std::mem::take(&mut *self.upkeep.written.lock());
         let mut any = false;
@@ -122,9 +124,10 @@ impl Engine {
         Ok(any)
     }
 
-    /// Removes what a frame that is durable now has doomed. Whether anything is left to do.
+    /// Removes the files pending deletion whose frames are durable. Returns whether any remain pending.
     fn remove_doomed(&self) -> DiskResult<bool> {
-        // Another thread may have a deleted log in its hands: it is waited for, so that the log can be created again behind this.
+        // Another thread may be removing a deleted log. Wait for it, so that the log can be created again after this
+        // call.
         if self.doomed.lock().is_empty() && self.deleted.lock().is_empty() {
             return Ok(false);
         }
@@ -134,7 +137,8 @@ impl Engine {
             self.doomed.lock().extract_if(.., |doomed| doomed.sequence < synced).collect();
         let mut gone = BTreeSet::new();
         for Doomed { log, file, .. } in ready {
-            // No checkpoint looks at these files meanwhile. Behind each of them one can be written: producers may wait for it.
+            // Keep checkpoints away from these files, but release the lock after each removal: producers may be waiting
+            // for a checkpoint.
             let _no_checkpoint = self.checkpoint.lock();
             match file {
                 Some(file) => self.remove_unused(log, file)?,
@@ -145,17 +149,19 @@ impl Engine {
             }
         }
         if !gone.is_empty() {
-            // One sync for all of them, however many partitions a topic had.
+            // One directory sync covers all removed logs, however many partitions a topic had.
             self.files.disk.sync_dir(&self.files.path.join(LOGS_DIRECTORY))?;
             self.deleted.lock().retain(|log, _| !gone.contains(log));
         }
         Ok(!self.doomed.lock().is_empty())
     }
 
-    /// Removes a file, unless a segment goes by its name again. None is made under that name meanwhile: the log is locked.
+    /// Removes a file unless a segment uses its name again. Locks the log so that no such segment is created
+    /// concurrently.
     fn remove_unused(&self, log: LogId, file: LogFile) -> DiskResult<()> {
         let Some(core) = self.logs.read().get(&log).cloned() else { return self.files.remove(log, file) };
-        // The last one to close it gives its space back, which takes longer than the log should be locked.
+        // The last close frees the file's space, which is slow. Keep a handle so that this happens after the log is
+        // unlocked.
         let _closed_later =
             self.files.disk.open(&self.files.file(log, file), OpenMode::Read, Caching::Buffered);
         let mut state = core.state.lock();

@@ -1,31 +1,33 @@
-//! The account of the frames that a damaged journal lacks: how many are missing, how many were made good, and whose logs may
-//! lack something without anybody being able to tell.
+//! Accounts for the frames that a corrupt journal has lost: how many are missing, how many were recovered, and which
+//! logs may have lost data undetectably.
 
 use super::state::LogState;
 use crate::ids::LogId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Frames that are missing in the tail.
+/// Frames missing from the journal's tail.
 #[derive(Debug, Default)]
 pub(super) struct Missing {
-    /// How many.
+    /// Number of missing frames.
     pub(super) frames: u64,
-    /// How many were made good: each batch that was found was one, and each epoch that began with one.
+    /// Number of recovered frames: one for each batch found in a segment, and one for each epoch that such a batch
+    /// begins.
     pub(super) found: u64,
-    /// More may be missing than can be counted.
+    /// Whether more frames may be missing than `frames` counts.
     pub(super) uncounted: bool,
-    /// Logs with an append behind the last gap: it says where the log ended, so that nothing of theirs is missing unnoticed.
+    /// Logs with an append after the last gap. That frame shows where the log ended, so no loss in these logs goes
+    /// undetected.
     confirmed: BTreeSet<LogId>,
 }
 
 impl Missing {
-    /// Notes a gap in the sequence.
+    /// Records a gap in the frame sequence.
     pub(super) fn note_gap(&mut self, frames: u64) {
         self.frames += frames;
         self.confirmed.clear();
     }
 
-    /// Notes a gap at the end of the tail: nothing behind it says how long it is.
+    /// Records a gap at the end of the tail. No later frame shows its length.
     pub(super) fn note_tail(&mut self, frames_at_least: u64) {
         if frames_at_least > 0 {
             self.note_gap(frames_at_least);
@@ -33,7 +35,7 @@ impl Missing {
         }
     }
 
-    /// An append of the log stands behind the last gap.
+    /// Records that the log has an append after the last gap.
     pub(super) fn confirm(&mut self, log: LogId) {
         self.confirmed.insert(log);
     }
@@ -43,8 +45,8 @@ impl Missing {
         self.frames > 0
     }
 
-    /// Logs that may lack synced frames without anybody being able to tell: for what is missing now, and those that the
-    /// checkpoint names, because nobody has made good since what they may lack.
+    /// Returns the logs that may have lost synced frames undetectably. These are the logs affected by the current gaps,
+    /// and those that the checkpoint marks as suspect because their possible loss has not been resolved since.
     pub(super) fn suspects(&self, logs: &mut BTreeMap<LogId, LogState>) -> Vec<LogId> {
         if self.frames > self.found || self.uncounted {
             for (_, state) in logs.iter_mut().filter(|(log, _)| !self.confirmed.contains(*log)) {

@@ -1,28 +1,30 @@
-//! Every size and time that the storage engine is given, with its default. Tests shrink them so that rolls, laps and
-//! checkpoints happen in every test.
+//! The storage engine's sizes and intervals, with their defaults. Tests shrink them so that segment rolls, journal file
+//! reuse and checkpoints happen in every test.
 
 use crate::levels::FeatureLevel;
 use std::time::Duration;
 
-/// Of the journal's ring.
+/// Options for the journal's ring of files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JournalOptions {
-    /// All journal files together never exceed this.
+    /// Maximum total size of all journal files.
     pub ring_bytes_max: u64,
-    /// The file that a start makes when there is none to go on in: small, because the start waits for it.
+    /// Size of the file that startup creates if it has none to continue in. Small, because startup waits for it.
     pub file_bytes_at_start: u64,
-    /// Files made in the background double from this up to `file_bytes_max`.
+    /// Files created in the background double in size from this up to `file_bytes_max`.
     pub file_bytes_first: u64,
-    /// The largest file.
+    /// Maximum size of one file.
     pub file_bytes_max: u64,
     /// One write and sync covers at most this many payload bytes.
     pub group_bytes_max: usize,
-    /// A group with at least so much to append leaves it in the segments, and makes these durable, where it brings them at
-    /// least an eighth of that. Of less a copy is written: one sync for all logs.
+    /// A commit group that appends at least this many bytes leaves the data in the segments and syncs them, for each
+    /// segment that receives at least an eighth of this. Smaller amounts are copied into the journal, where one sync
+    /// covers all logs.
     pub in_place_bytes_min: usize,
     /// Appends wait while more than this is queued and not yet written.
     pub queue_bytes_max: usize,
-    /// A group that nothing followed for this long gets a `synced` frame as its witness.
+    /// If no commit group follows within this time, the journal writes a sync marker (a `Synced` frame) after the last
+    /// one.
     pub witness_after: Duration,
 }
 
@@ -41,14 +43,14 @@ impl Default for JournalOptions {
     }
 }
 
-/// Of the compaction of all logs of a store.
+/// Compaction options shared by all logs of a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CompactorOptions {
-    /// The table of keys takes so much memory at most, while a log is being compacted. A round goes as far as it holds.
+    /// Maximum memory for the key map while a log is being compacted. A round covers as many keys as fit.
     pub memory_bytes: usize,
-    /// Bytes that are read and written in a second at most.
+    /// Maximum bytes read and written per second.
     pub bytes_per_second: u64,
-    /// How often the logs that may be due are looked at.
+    /// Interval at which logs are checked for due compaction.
     pub interval: Duration,
 }
 
@@ -58,13 +60,13 @@ impl Default for CompactorOptions {
     }
 }
 
-/// Of the scrubber, which reads every batch again to find damage while other copies can still heal it.
+/// Options for the scrubber, which rereads every batch to find corruption while other replicas can still repair it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScrubOptions {
-    /// Bytes that are read in a second at most; 0: it never runs.
+    /// Maximum bytes read per second. 0 disables the scrubber.
     pub bytes_per_second: u64,
-    /// From the end of a pass over everything to the beginning of the next one. The first begins after ten minutes, or after
-    /// this if it is less.
+    /// Time from the end of one full pass to the start of the next. The first pass starts after ten minutes, or after
+    /// this interval if it is shorter.
     pub interval: Duration,
 }
 
@@ -74,23 +76,24 @@ impl Default for ScrubOptions {
     }
 }
 
-/// Of appends that go past the page cache: they gather in a buffer, the tail of their segment.
+/// Options for appends that bypass the page cache. They collect in a direct I/O write buffer, the segment's tail.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TailOptions {
-    /// Segments that have a tail at a time, each with two buffers at most; 0: none.
+    /// Maximum number of segments with a tail at a time, each with at most two buffers. 0 disables tails.
     pub files_max: usize,
-    /// Of one buffer.
+    /// Size of one buffer.
     pub buffer_bytes: usize,
-    /// A log that takes less has none.
+    /// A log with a lower append rate gets no tail.
     pub bytes_per_second_min: u64,
-    /// Nor has one that was read less than this ago.
+    /// A log that was read within this time gets no tail.
     pub unread_for: Duration,
-    /// Whether a leader's appends go there too, not only a follower's. Consumers that come later read them from the disk.
+    /// Whether a leader's appends also bypass the page cache, not only a follower's. Later consumers then read them
+    /// from disk.
     pub for_leaders: bool,
 }
 
 impl TailOptions {
-    /// Everything goes through the page cache.
+    /// Returns options that send all appends through the page cache.
     pub fn none() -> Self {
         Self { files_max: 0, ..Self::default() }
     }
@@ -111,69 +114,69 @@ impl Default for TailOptions {
 /// The largest window that an append fills with zeros.
 pub const WINDOW_BYTES_MAX: usize = 32 << 10;
 
-/// Of a store: one directory's logs, journal and checkpoint.
+/// Options for a store: the logs, journal and checkpoint of one directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreOptions {
-    /// The journal.
+    /// Journal options.
     pub journal: JournalOptions,
     /// A checkpoint begins when the journal holds this much that no checkpoint covers.
     pub checkpoint_after_bytes: u64,
-    /// One index entry per so many bytes of a segment at most.
+    /// Minimum number of segment bytes between index entries.
     pub index_interval_bytes: u64,
-    /// Space is allocated ahead in doubling steps between these two.
+    /// The smallest preallocation step. Steps double up to `allocate_bytes_max`.
     pub allocate_bytes_min: u64,
-    /// The largest step.
+    /// The largest preallocation step.
     pub allocate_bytes_max: u64,
-    /// An append into a new window of so many bytes fills it with zeros, once its segment holds as much: the page cache takes
-    /// a window as one piece, and the appends that follow cost it half of what single pages do. At most
-    /// [`WINDOW_BYTES_MAX`]; 0: none.
+    /// An append that enters a new window of this size fills the window with zeros, once the segment is at least that
+    /// large. The page cache then allocates the window as one unit, which halves its cost for the following appends
+    /// compared with single pages. At most [`WINDOW_BYTES_MAX`]; 0 disables this.
     pub window_bytes: usize,
-    /// What goes past the page cache.
+    /// Options for appends that bypass the page cache.
     pub tail: TailOptions,
-    /// Open segment files (and maps) kept.
+    /// Maximum number of segment files (and their maps) kept open.
     pub open_segments_max: usize,
-    /// Size of the reserve file that a full disk's checkpoint, truncation or start may use up.
+    /// Size of the reserve file, whose space a checkpoint, a truncation or startup may use on a full disk.
     pub reserve_bytes: u64,
-    /// Appends may use it up too: for a store whose appends are few, and a start or a deletion needs them.
+    /// Whether appends may use the reserve too. For a store with few appends, which startup or a deletion depends on.
     pub reserve_for_appends: bool,
-    /// Idempotent producers that wrote nothing for this long are forgotten.
+    /// The state of an idempotent producer expires after it has written nothing for this long.
     pub producer_expiry_ms: i64,
-    /// How compaction works.
+    /// Compaction options.
     pub compaction: CompactorOptions,
-    /// How the scrubber works.
+    /// Scrubber options.
     pub scrub: ScrubOptions,
     /// The level whose file formats the store may write, from recovery until [`Store::raise_level`](super::Store::raise_level).
     pub feature_level: FeatureLevel,
-    /// What is wrong on purpose.
+    /// The planted bug to enable.
     #[cfg(feature = "planted-bugs")]
     pub plant: Option<StorePlant>,
 }
 
-/// Bugs for showing that the checkers find them. Never in a release.
+/// Planted bugs, which show that the checkers detect them. Never part of a release build.
 #[cfg(feature = "planted-bugs")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StorePlant {
-    /// A truncation queues a frame that says nothing.
+    /// A truncation queues a frame that has no effect.
     TruncateNotJournaled,
-    /// Compaction removes what it has replaced at once, and not when a checkpoint knows it.
+    /// Compaction removes replaced segments immediately instead of after a checkpoint records the swap.
     ReplacedRemovedAtOnce,
-    /// Compaction puts what it has written in place without a sync.
+    /// Compaction swaps in its output without syncing it.
     CompactedNotSynced,
-    /// What is given for damaged offsets is believed, whatever offsets it has.
+    /// A repair accepts the supplied batches whatever their offsets.
     HealedUnchecked,
-    /// Compaction drops the last record of a key now and then.
+    /// Compaction occasionally drops the last record of a key.
     LastOfKeyDropped,
-    /// A batch stays in place, and nobody makes it durable there.
+    /// The segment of an in-place batch is not synced.
     InPlaceNotSynced,
-    /// Nor its file's name.
+    /// The directory entry of an in-place batch's segment is not synced.
     InPlaceNotNamed,
-    /// A batch stays in place where a start may write an older one.
+    /// A batch is kept in place at a position where recovery may rewrite an older batch.
     InPlaceReused,
-    /// A backlog passes for durable in its segment without a sync.
+    /// A follower's backlog is treated as durable in its segment without a sync.
     BacklogNotSynced,
-    /// A sync of a segment leaves its tail in memory.
+    /// Syncing a segment does not flush its direct I/O write buffer.
     TailNotSynced,
-    /// Of an idempotent producer one batch too few is known.
+    /// The log caches four batches per idempotent producer instead of five.
     FourBatchesKnown,
 }
 
@@ -200,20 +203,20 @@ impl Default for StoreOptions {
     }
 }
 
-/// When a log is compacted, and what of it goes.
+/// Determines when a log is compacted and which records are removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CompactionOptions {
-    /// It is due once more than this share of the bytes in its closed segments was never compacted, in millionths.
+    /// Compaction is due once the never-compacted share of the bytes in closed segments exceeds this, in millionths.
     pub dirty_ratio_min_millionths: u32,
-    /// Records that were appended less than this ago are left alone.
+    /// Records appended less than this long ago are not compacted.
     pub lag_min_ms: i64,
-    /// It is due, whatever the share, once a record that never was compacted was appended longer ago than this.
+    /// Compaction is due regardless of the dirty ratio once a never-compacted record was appended longer ago than this.
     pub lag_max_ms: Option<i64>,
-    /// A record without a value stays so long behind the compaction that removed what it deletes.
+    /// How long a tombstone is kept after the compaction that removed the records it deletes.
     pub delete_retention_ms: i64,
 }
 
-/// Of one log; may change while it is open.
+/// Options for one log. They may change while the log is open.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogOptions {
     /// A segment is rolled before it would exceed this.
@@ -224,13 +227,13 @@ pub struct LogOptions {
     pub retention_bytes: Option<u64>,
     /// Segments are deleted once their newest record is older than this.
     pub retention_ms: Option<i64>,
-    /// Of each key only the last record is kept.
+    /// If set, the log is compacted: only the last record of each key is kept.
     pub compaction: Option<CompactionOptions>,
-    /// The largest batch that is appended.
+    /// Maximum size of an appended batch.
     pub batch_bytes_max: usize,
     /// Whether the broker stamps batches with its own time (message.timestamp.type=LogAppendTime).
     pub stamp_append_time: bool,
-    /// Whether appends are synced as soon as they are written, though nobody may wait for that
+    /// Whether appends are synced as soon as they are written, even if no caller waits for the sync
     /// ([`Log::count_written`](super::Log::count_written)).
     pub syncs_at_once: bool,
 }

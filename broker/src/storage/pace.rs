@@ -1,37 +1,36 @@
-//! How much background work may read and write now: a bucket that fills with time, so that other work has the disk in
-//! between.
+//! A token bucket that limits the rate of background reads and writes, leaving disk time for other work.
 
 use crate::clock::Monotonic;
 use std::time::Duration;
 
-/// One step moves at most so much, however long nothing was done: a round of background work stays short.
+/// Capacity of the bucket. It bounds one step, however long the idle time was, so that a maintenance round stays short.
 const STEP_BYTES_MAX: u64 = 4 << 20;
-/// Less than this is not worth a round.
+/// A smaller budget is not worth a step.
 const STEP_BYTES_MIN: u64 = 64 << 10;
-/// Between two steps at the most.
+/// Maximum wait between two steps.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The bucket.
+/// A token bucket, counted in bytes.
 pub(super) struct Pace {
     bytes_per_second: u64,
     at: Monotonic,
     bytes: u64,
-    /// Used and not yet earned: a step ends with a whole batch.
+    /// Bytes used beyond the budget, because a step always finishes its last batch.
     owed_bytes: u64,
 }
 
 impl Pace {
-    /// A full one.
+    /// Creates a full bucket.
     pub(super) fn new(bytes_per_second: u64, now: Monotonic) -> Self {
         Self { bytes_per_second: bytes_per_second.max(1), at: now, bytes: STEP_BYTES_MAX, owed_bytes: 0 }
     }
 
-    /// Bytes that may be used now; 0: wait.
+    /// Returns the bytes that may be used now. 0 means that the caller must wait.
     pub(super) fn budget_bytes(&mut self, now: Monotonic) -> u64 {
         let nanos = now.since(self.at).as_nanos();
         let earned = nanos.saturating_mul(u128::from(self.bytes_per_second)) / 1_000_000_000;
         let earned = u64::try_from(earned).unwrap_or(u64::MAX);
-        // A moment in which nothing was earned goes on to count.
+        // If the elapsed time earned nothing, let it keep accumulating.
         if earned > 0 {
             self.at = now;
         }
@@ -41,13 +40,13 @@ impl Pace {
         if self.owed_bytes > 0 || self.bytes < STEP_BYTES_MIN { 0 } else { self.bytes }
     }
 
-    /// So much was used.
+    /// Consumes `bytes` of the budget.
     pub(super) fn use_up(&mut self, bytes: u64) {
         self.owed_bytes = self.owed_bytes.saturating_add(bytes.saturating_sub(self.bytes));
         self.bytes = self.bytes.saturating_sub(bytes);
     }
 
-    /// Until there is something to use.
+    /// Returns the time until budget is available.
     pub(super) fn wait(&self) -> Duration {
         let missing = self.owed_bytes.saturating_add(STEP_BYTES_MIN.saturating_sub(self.bytes));
         let millis = missing.saturating_mul(1_000) / self.bytes_per_second;
@@ -66,12 +65,12 @@ mod tests {
     }
 
     #[test]
-    fn no_second_moves_more_than_the_rate_in_the_long_run() {
+    fn average_throughput_matches_the_rate() {
         let mut pace = Pace::new(RATE, at(0.0));
         let mut used = 0;
         for step in 0..10_000_u32 {
             let budget = pace.budget_bytes(at(f64::from(step) / 100.0));
-            // A batch goes beyond the budget now and then.
+            // A batch occasionally exceeds the budget.
             let bytes = if budget > 0 { budget + u64::from(step % 7) * 10_000 } else { 0 };
             pace.use_up(bytes);
             used += bytes;
@@ -81,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn it_says_how_long_to_wait() {
+    fn wait_reports_the_time_until_budget_is_available() {
         let mut pace = Pace::new(RATE, at(0.0));
         assert_eq!((pace.budget_bytes(at(0.0)), pace.wait()), (STEP_BYTES_MAX, Duration::ZERO));
         pace.use_up(STEP_BYTES_MAX + RATE / 2);

@@ -1,6 +1,6 @@
-//! What a log knows of its idempotent producers (KIP-98): enough to tell a retry from a new batch, so that no batch is in the
-//! log twice. The state is a function of the batches in the log alone, up to expiry (I40): leader, follower and recovery all
-//! build it by [`Producers::record`].
+//! A log's idempotent producer state (KIP-98). It distinguishes a retry from a new batch, so that no batch is appended
+//! twice. Apart from expiry, the state is a function of the log's batches alone (I40): leader, follower and recovery
+//! all build it with [`Producers::record`].
 
 mod snapshot;
 
@@ -12,21 +12,21 @@ use crate::{
 use cairn_proto::record::{BatchHeader, TimestampType};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Batches of each producer that a retry may repeat; a client has at most as many in flight.
+/// Batches cached per producer to detect retries. A client has at most this many in flight.
 const BATCHES_MAX: usize = 5;
 /// Stands for the highest forgotten producer id where that is not known.
 const ANY_ID: i64 = i64::MAX;
 
-/// What to do with a batch.
+/// The result of checking a batch's sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It is new.
+    /// The batch is new.
     Append,
-    /// It is in the log already: answer as the first time (I25).
+    /// The batch is already in the log. Respond with the original result (I25).
     Duplicate {
         /// The offset of its first record.
         base_offset: Offset,
-        /// The offset behind its last record.
+        /// The offset after its last record.
         end_offset: Offset,
         /// The append time stamped into it, if one was.
         append_time_ms: Option<i64>,
@@ -43,22 +43,22 @@ struct CachedBatch {
     append_time_ms: Option<i64>,
 }
 
-/// One producer.
+/// The state of one producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Producer {
     epoch: i16,
-    /// The newest last; all of the present epoch, all with a sequence.
+    /// Cached batches, newest last. All are from the current epoch and have a sequence number.
     batches: VecDeque<CachedBatch>,
     /// The end of its newest batch, control batches included.
     end_offset: Offset,
     /// Where its open transaction began.
     transaction_start: Option<Offset>,
-    /// When its newest batch was recorded, by the recorder's wall clock: for expiry only.
+    /// When its newest batch was recorded, by this broker's wall clock. Used only for expiry.
     recorded_ms: i64,
 }
 
 impl Producer {
-    /// As it was where the log ended at `end`; `None` if nothing of that is known any more.
+    /// Returns the producer's state as of log end offset `end`, or `None` if none of that state is cached any more.
     fn known_at(&self, end: Offset) -> Option<Self> {
         if self.end_offset <= end {
             return Some(self.clone());
@@ -71,12 +71,12 @@ impl Producer {
     }
 }
 
-/// A producer as people see it.
+/// A producer's state as reported to operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerFacts {
-    /// Its id.
+    /// The producer id.
     pub producer_id: i64,
-    /// Its present epoch.
+    /// The producer's current epoch.
     pub epoch: i16,
     /// The last sequence number of its newest batch; `None` if there is none in the present epoch.
     pub last_sequence: Option<i32>,
@@ -86,7 +86,7 @@ pub struct ProducerFacts {
     pub transaction_start: Option<Offset>,
 }
 
-/// All producers of one log. An empty one holds no memory.
+/// All producers of one log. An empty set allocates no memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Producers {
     by_id: BTreeMap<i64, Producer>,
@@ -100,11 +100,11 @@ impl Producers {
         Self { by_id: BTreeMap::new(), forgotten_max: Some(ANY_ID) }
     }
 
-    /// Whether a batch is the next one of its producer, a repetition, or neither. An unknown producer must start at sequence 0,
-    /// unless it `resumes`.
+    /// Checks whether a batch is its producer's next one, a duplicate, or neither. An unknown producer must start at
+    /// sequence 0, unless it `resumes`.
     ///
     /// # Errors
-    /// `ProducerFenced`, or `OutOfOrderSequence`: nothing may be appended.
+    /// `ProducerFenced` or `OutOfOrderSequence`: the batch must not be appended.
     pub(super) fn check(&self, header: &BatchHeader, resumes: bool) -> Result<Verdict, AppendError> {
         if header.producer_id < 0 {
             return Ok(Verdict::Append);
@@ -136,9 +136,9 @@ impl Producers {
         in_sequence(header, expected, true)
     }
 
-    /// Takes in a batch of the log, stamped with its offset. Batches come in the order of the log; one that was recorded already
-    /// (a journal frame replayed over a checkpoint) changes nothing. `now_ms` is the wall clock, for expiry: a rebuilt state
-    /// lives longer, never shorter.
+    /// Records a batch of the log, stamped with its offset. Batches must be passed in log order. A batch that was
+    /// already recorded (a journal frame replayed over a checkpoint) changes nothing. `now_ms` is the wall-clock time,
+    /// used for expiry, so rebuilt state expires later, never earlier.
     pub(super) fn record(&mut self, header: &BatchHeader, now_ms: i64) {
         if header.producer_id < 0 {
             return;
@@ -184,7 +184,8 @@ impl Producers {
         });
     }
 
-    /// What was known where the log ended at `end`, as far as it still is: of at most `producers_max` producers, the newest.
+    /// Returns the state as of log end offset `end`, as far as it is still cached, for the `producers_max` most recent
+    /// producers.
     pub(super) fn known_at(&self, end: Offset, producers_max: usize) -> Self {
         let known = self.by_id.iter().filter_map(|(id, producer)| Some((*id, producer.known_at(end)?)));
         let mut newest: Vec<(i64, Producer)> = known.collect();
@@ -218,7 +219,8 @@ impl Producers {
         }
     }
 
-    /// Takes over what another state of the same log knows better, because the batches that said it are deleted.
+    /// Merges in the producers for which `other`, another state of the same log, has newer or more batches. This state
+    /// lacks them because those batches were deleted.
     pub(super) fn complete(&mut self, other: Self) {
         let weight = |producer: &Producer| (producer.end_offset, producer.batches.len());
         for (id, producer) in other.by_id {
@@ -229,7 +231,7 @@ impl Producers {
         self.forgotten_max = self.forgotten_max.max(other.forgotten_max);
     }
 
-    /// Forgets the producers that recorded nothing for `expiry_ms` and have no open transaction. Says how many.
+    /// Forgets the producers that recorded nothing for `expiry_ms` and have no open transaction. Returns their number.
     pub(super) fn expire(&mut self, now_ms: i64, expiry_ms: i64) -> usize {
         let before = self.by_id.len();
         self.by_id.retain(|id, producer| {
@@ -243,7 +245,7 @@ impl Producers {
         before - self.by_id.len()
     }
 
-    /// A bug on purpose.
+    /// A planted bug: caches only four batches per producer.
     #[cfg(feature = "planted-bugs")]
     pub(super) fn forget_fifth_batches(&mut self) {
         for producer in self.by_id.values_mut().filter(|producer| producer.batches.len() == BATCHES_MAX) {
@@ -251,13 +253,13 @@ impl Producers {
         }
     }
 
-    /// Whether any of this comes from batches at or behind `end`: a truncation there then needs a rebuild from a snapshot and the
-    /// batches that stay.
+    /// Returns whether any state comes from batches at or after `end`. If so, truncating there requires a rebuild from
+    /// a snapshot and the remaining batches.
     pub(super) fn reaches_beyond(&self, end: Offset) -> bool {
         self.by_id.values().any(|producer| producer.end_offset > end)
     }
 
-    /// Those that are known, by rising id.
+    /// Returns the known producers by ascending id.
     pub(super) fn facts(&self) -> Vec<ProducerFacts> {
         let facts = |(producer_id, producer): (&i64, &Producer)| ProducerFacts {
             producer_id: *producer_id,
@@ -269,7 +271,7 @@ impl Producers {
         self.by_id.iter().map(facts).collect()
     }
 
-    /// Whether this producer is known, and not forgotten.
+    /// Returns whether the log currently has state for this producer.
     pub(super) fn know(&self, producer_id: i64) -> bool {
         self.by_id.contains_key(&producer_id)
     }
@@ -279,7 +281,7 @@ impl Producers {
         self.by_id.values().filter_map(|producer| producer.transaction_start).min()
     }
 
-    /// Producers known.
+    /// Returns the number of known producers.
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         self.by_id.len()
@@ -291,7 +293,7 @@ impl Producers {
     }
 }
 
-/// After 2³¹−1 comes 0.
+/// Returns the next sequence number, wrapping from 2³¹−1 to 0.
 fn sequence_after(sequence: i32) -> i32 {
     sequence.checked_add(1).unwrap_or(0)
 }

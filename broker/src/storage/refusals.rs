@@ -1,5 +1,6 @@
-//! When the log is told that appends find no space, and that they find some again. A full disk refuses thousands of them in a
-//! minute; and while it is nearly full, one partition is refused a large step and another one still given a small one.
+//! Rate-limits the log messages saying that appends fail for lack of space and that space is available again. A full
+//! disk rejects thousands of appends per minute. A nearly full one may reject one partition's large allocation and
+//! still grant another's small one.
 
 use crate::clock::Monotonic;
 use parking_lot::Mutex;
@@ -8,21 +9,21 @@ use std::{
     time::Duration,
 };
 
-/// So long after one such story another one is not begun.
+/// Minimum time between two disk-full warnings.
 const BETWEEN: Duration = Duration::from_secs(60);
 
-/// What the log knows.
+/// Tracks which disk-full messages have been logged.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
-    /// It was told that appends are refused, and not yet that this is over.
+    /// Whether a disk-full warning was logged and the matching recovery message was not yet.
     is_told: AtomicBool,
     told_at: Mutex<Option<Monotonic>>,
-    /// The last one, told or not.
+    /// Time of the last rejection, logged or not.
     last: Mutex<Option<Monotonic>>,
 }
 
 impl Refusals {
-    /// An append was refused: whether to tell.
+    /// Records a rejected append. Returns whether to log a warning.
     pub(super) fn refused(&self, now: Monotonic) -> bool {
         *self.last.lock() = Some(now);
         let mut told_at = self.told_at.lock();
@@ -35,12 +36,12 @@ impl Refusals {
         is_news
     }
 
-    /// When an append was refused last.
+    /// Returns when an append was last rejected.
     pub(super) fn last(&self) -> Option<Monotonic> {
         *self.last.lock()
     }
 
-    /// An append was given space: whether to tell.
+    /// Records that an append got space. Returns whether to log the recovery.
     pub(super) fn given(&self) -> bool {
         self.is_told.load(Ordering::Relaxed) && self.is_told.swap(false, Ordering::Relaxed)
     }
@@ -51,14 +52,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_full_disk_is_told_once_and_so_is_its_end() {
+    fn disk_full_and_recovery_are_each_logged_once() {
         let at = |seconds| Monotonic(Duration::from_secs(seconds));
         let refusals = Refusals::default();
-        assert!(!refusals.given(), "nothing was refused");
+        assert!(!refusals.given(), "no append was rejected");
         assert!(refusals.refused(at(1)) && !refusals.refused(at(2)) && !refusals.refused(at(900)));
         assert!(refusals.given() && !refusals.given());
         assert!(refusals.refused(at(901)) && refusals.given());
-        // Nearly full: told when it lasts.
+        // A nearly full disk is logged again only if the condition persists.
         assert!(!refusals.refused(at(902)) && !refusals.given() && !refusals.refused(at(930)));
         assert!(refusals.refused(at(961)) && refusals.given());
     }

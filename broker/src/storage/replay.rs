@@ -1,6 +1,8 @@
-//! Replaying the journal's tail over the checkpoint. A frame is applied to a log exactly once: an entry says which frames it
-//! has. Appends are written again at their exact place, so that a lost page, size, name or file of a segment comes back;
-//! nothing is read but to index the end of a segment that is cut, and where frames are missing.
+//! Replays the journal's tail on top of the checkpoint. Each frame is applied to its log exactly once, because a
+//! checkpoint entry records which frames it includes.
+//!
+//! Appends are rewritten at their exact position, which restores a segment's lost page, size, directory entry or file.
+//! Replay reads segments only to index the end of a truncated one, and where frames are missing.
 
 use super::{
     DamagedRange, LogOptions, OpenError, StoreOptions,
@@ -33,9 +35,9 @@ pub(super) struct Replay<'a> {
     pub(super) reserve: &'a Reserve,
     pub(super) now_ms: i64,
     pub(super) logs: BTreeMap<LogId, LogState>,
-    /// Logs whose delete frame is in the tail: their other frames mean nothing any more.
+    /// Logs whose delete frame is in the tail. Their other frames are ignored.
     pub(super) deleted: BTreeSet<LogId>,
-    /// Logs that were deleted and created again, and the frame that did it: earlier ones mean nothing any more.
+    /// Logs that were deleted and created again, with the sequence of the create frame. Earlier frames are ignored.
     pub(super) reborn: BTreeMap<LogId, u64>,
     /// Truncations in the tail.
     pub(super) cuts: Cuts,
@@ -50,7 +52,7 @@ impl Replay<'_> {
     /// Applies one frame.
     ///
     /// # Errors
-    /// The disk's. A frame that does not fit its log is a problem to report, not an error.
+    /// An I/O operation failed. A frame that is inconsistent with its log is added to `problems` and is not an error.
     pub(super) fn apply(&mut self, sequence: u64, frame: Frame) -> Result<(), OpenError> {
         let Frame { log, body } = frame;
         if sequence > self.next_sequence {
@@ -82,7 +84,7 @@ impl Replay<'_> {
         self.frames += 1;
         let applied = self.apply_to(log, &mut state, sequence, body);
         (state.covers, state.touched) = (sequence + 1, true);
-        // What an earlier process did with names for this frame may never have been synced.
+        // The previous process may not have synced its directory changes for this frame.
         state.names_changed += 1;
         self.logs.insert(log, state);
         applied
@@ -116,12 +118,14 @@ impl Replay<'_> {
             FrameBody::Truncate { end, position, producers } => {
                 if end < state.start || end > state.end {
                     let (start, log_end) = (state.start, state.end);
-                    self.problems.push(format!("log {log} is to end at {end}, outside {start} to {log_end}"));
+                    self.problems.push(format!(
+                        "cannot truncate log {log} to {end}: outside its range {start} to {log_end}"
+                    ));
                     return Ok(());
                 }
                 let known = Some(producers).filter(|producers| !producers.is_empty());
                 let known = known.map(|producers| self.known(producers, (log, sequence), end));
-                // Where frames are missing, the segment may not be the one that was cut.
+                // If frames are missing, the segment may not be the one that was truncated.
                 let is_certain = !self.missing.any();
                 let place = if is_certain { (end, position) } else { self.place_of_end(log, state, end)? };
                 self.truncate(log, state, place, known)?;
@@ -140,7 +144,8 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Whether a batch goes on where its log ends. If not, that is a problem, unless nothing of it would stay.
+    /// Returns whether a batch continues its log. If not, reports a problem, unless later frames remove the batch
+    /// anyway.
     fn fits(
         &mut self,
         (log, sequence): (LogId, u64),
@@ -149,7 +154,7 @@ impl Replay<'_> {
         header: &BatchHeader,
     ) -> bool {
         let Some(problem) = misfit(state, place, header) else { return true };
-        // Behind a truncation that was passed over nothing fits, and nothing stays; nor below the log's start.
+        // After a skipped truncation no batch fits, and none is retained. The same holds below a later log start.
         if !self.cuts.undo(log, sequence, Offset(header.base_offset))
             && !self.cuts.is_below_start(log, Offset(header.next_offset()))
         {
@@ -158,7 +163,7 @@ impl Replay<'_> {
         false
     }
 
-    /// The producers that a frame tells of.
+    /// Decodes the producer snapshot in a frame.
     fn known(&mut self, producers: Bytes, (log, sequence): (LogId, u64), at: Offset) -> Producers {
         Producers::decode_snapshot(&producers, at).unwrap_or_else(|problem| {
             self.problems.push(format!("journal frame {sequence} of log {log}: {problem}"));
@@ -177,7 +182,7 @@ impl Replay<'_> {
             let version =
                 state.segments.last().filter(|last| last.base == segment_base).map_or(0, |last| last.version);
             let file = self.files.file(log, LogFile::Segment(SegmentId { base: segment_base, version }));
-            // Made anew, it would take space that others may have by now.
+            // Do not recreate a deleted segment: other files may have taken its space by now.
             if !self.files.disk.exists(&file)? {
                 self.note_in_place(state, segment_base, batch.header());
                 return Ok(());
@@ -194,13 +199,13 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// A batch that its segment held durably before the frame was written. A segment that is not there now was removed for a later
-    /// frame, or is missed when the directory is held against the logs.
+    /// Records a batch that was durable in its segment before the frame was written. If the segment is missing, either
+    /// a later frame removed it, or recovery detects the loss when it compares the directory with the logs.
     fn note_in_place(&self, state: &mut LogState, segment_base: Offset, header: &BatchHeader) {
         self.enter_segment(state, segment_base);
         state.note_batch(header, header.total_bytes(), self.now_ms);
         if let Some(segment) = state.segments.last_mut() {
-            // Nobody has looked at it in this process life.
+            // This process has not verified these bytes.
             segment.fresh_from = segment.bytes;
         }
     }
@@ -213,10 +218,10 @@ impl Replay<'_> {
         }
     }
 
-    /// The active segment's file with room at its end; made anew if it is not there.
+    /// Returns the active segment's file with space allocated at its end. Recreates the file if it is missing.
     fn place(&self, log: LogId, state: &mut LogState, bytes: u64) -> DiskResult<Arc<OpenSegment>> {
         let Some(active) = state.segments.last_mut() else {
-            panic!("a frame is replayed into no segment");
+            panic!("cannot replay an append frame: the log has no segment");
         };
         let (id, published) = (active.id(), active.bytes);
         let open = match active.file(self.files, log) {
@@ -228,7 +233,7 @@ impl Replay<'_> {
                 if published > 0 {
                     let file = self.files.file(log, LogFile::Segment(id));
                     let (from, to) = (id.base, active.end);
-                    let detail = "the segment was missing at a start".to_string();
+                    let detail = "the segment was missing at startup".to_string();
                     state.damaged.push(DamagedRange { from, to, file, position: 0, detail });
                 }
                 open
@@ -244,7 +249,7 @@ impl Replay<'_> {
         Ok(open)
     }
 
-    /// Where a log is cut of which frames are missing: found by looking.
+    /// Finds the truncation point by scanning the segment, for use when frames are missing.
     pub(super) fn place_of_end(
         &mut self,
         log: LogId,
@@ -252,12 +257,13 @@ impl Replay<'_> {
         end: Offset,
     ) -> DiskResult<(Offset, u64)> {
         match position_of(self.files, log, state, end) {
-            // What a later log start removed is not looked for.
+            // Do not search for data that a later log start removed.
             Ok((found, _)) if found != end && self.cuts.is_below_start(log, end) => Ok((end, 0)),
             Ok((found, position)) => {
                 if found != end {
-                    let problem = "what follows is damaged or missing";
-                    self.problems.push(format!("log {log} is cut at {found} instead of {end}: {problem}"));
+                    let problem = "the following data is damaged or missing";
+                    self.problems
+                        .push(format!("log {log} is truncated at {found} instead of {end}: {problem}"));
                 }
                 Ok((found, position))
             }
@@ -265,7 +271,7 @@ impl Replay<'_> {
         }
     }
 
-    /// `known`: the producers at the new end, where the batches do not say.
+    /// Truncates the log. `known` is the producer state at the new end, if it cannot be derived from the batches.
     pub(super) fn truncate(
         &mut self,
         log: LogId,
@@ -278,11 +284,11 @@ impl Replay<'_> {
         }
         if let Some(segment) = state.segments.last_mut().filter(|_| position > 0) {
             match cut_index(self.files, log, segment) {
-                // A later log start has removed it; or it is missing, which is told when it is asked for.
+                // A later log start removed the segment, or it is missing, which a read of it will report.
                 Err(error) if error.kind == DiskErrorKind::NotFound => {}
                 other => other?,
             }
-            // Cut again before the next append: nobody reads yet.
+            // The file is truncated again before the next append. There are no readers yet.
             (segment.cut_due, segment.allocated) = (true, 0);
         }
         if known.is_some() || state.producers.reaches_beyond(end) {
@@ -294,8 +300,8 @@ impl Replay<'_> {
     }
 }
 
-/// Producer state built again before the directory was held against the logs: nobody has looked yet which snapshots there
-/// are, and without them every batch of the log is read.
+/// Rebuilds producer state before recovery has compared the directory with the logs. The producer snapshots have not
+/// been listed yet, so this lists them first. Without them it would read every batch of the log.
 pub(super) fn rebuild_at_start(
     files: &SegmentFiles,
     log: LogId,
@@ -306,7 +312,7 @@ pub(super) fn rebuild_at_start(
     rebuild_producers(files, log, state, (end, now_ms))
 }
 
-/// Why a batch does not go on where its log ends.
+/// Returns the reason why a batch does not continue its log, if it does not.
 fn misfit(state: &LogState, (segment_base, position): (Offset, u64), header: &BatchHeader) -> Option<String> {
     let base = Offset(header.base_offset);
     if !state.takes(header) {

@@ -1,26 +1,26 @@
-//! Which of the oldest segments may go: pure, so that no clock and no disk decides. Only whole segments that lie entirely
-//! below the high watermark are chosen (I39), oldest first; the active one only when nothing has been appended for as long as
-//! records are kept.
+//! Chooses the segments that retention deletes. Reads no clock and does no I/O. Only whole segments entirely below the
+//! high watermark are chosen (I39), oldest first. The active segment is chosen only if nothing was appended for the
+//! whole retention time.
 
 use super::LogOptions;
 use crate::ids::Offset;
 
-/// What retention needs to know of a segment.
+/// The properties of a segment that retention uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SegmentFacts {
     /// The end of its records: the next segment's base.
     pub end: Offset,
     /// Bytes of its records.
     pub bytes: u64,
-    /// The greatest timestamp of its records; negative: none has one.
+    /// The greatest timestamp of its records; negative if none has one.
     pub max_timestamp_ms: i64,
     /// When the last batch was written into it, by this machine's wall clock.
     pub last_append_ms: i64,
 }
 
 impl SegmentFacts {
-    /// How new its newest record is. A client's timestamp from the future must not keep it for ever, so the append time bounds
-    /// it; one from the past counts, as the topic's owner expects of data that was loaded late.
+    /// Returns the time of the newest record. The append time caps it, so that a future client timestamp cannot keep
+    /// the segment indefinitely. A past timestamp is used as is, as the topic's owner expects for backfilled data.
     fn newest_ms(&self) -> i64 {
         if self.max_timestamp_ms < 0 {
             self.last_append_ms
@@ -30,11 +30,12 @@ impl SegmentFacts {
     }
 }
 
-/// The log start after the segments have been deleted that size or age ask for; `None` when all stay.
+/// Returns the log start offset after deleting segments by size and age, or `None` if all are kept.
 ///
-/// `segments` are in order, the active one last. `now_ms` is `None` while the wall clock is not to be trusted: then age deletes
-/// nothing. By size the oldest segment goes while the log would still hold `retention_bytes` without it. What a client
-/// appended just now stays for a while whatever its timestamp: the active segment goes by the append time.
+/// `segments` are in order, the active one last. `now_ms` is `None` while the wall clock is not trusted, which disables
+/// deletion by age. By size, the oldest segment is deleted while the log would still hold `retention_bytes` without it.
+/// The active segment's age is based on its append time, so newly appended records are kept for a while whatever their
+/// timestamps.
 pub(super) fn start_after_retention(
     segments: &[SegmentFacts],
     options: &LogOptions,

@@ -1,5 +1,6 @@
-//! What a log knows of one of its segments. `bytes` is the published length: below it stand whole batches that never change,
-//! behind it zeros (or, before the first append of a process life, bytes that no journal frame knows of: they are cut).
+//! The in-memory state of one segment. `bytes` is the published length. Below it are whole batches that never change.
+//! After it are zeros or, until this process first appends, bytes that no journal frame records, which are then
+//! truncated.
 
 use super::{
     decode::{Cursor, DecodeError, count_of},
@@ -15,54 +16,54 @@ use crate::{
 use cairn_proto::record::BatchHeader;
 use std::sync::{Arc, Weak};
 
-/// An index file is smaller than this: 32 bits of positions, one entry of 16 bytes per some KiB.
+/// Upper bound on the size of an index file: positions have 32 bits, and there is one 16-byte entry every few KiB.
 pub(super) const INDEX_BYTES_MAX: usize = 256 << 20;
 const GAPLESS: u8 = 1;
 const CUT_DUE: u8 = 2;
 const COMPACTED: u8 = 4;
-/// Base, end, bytes, time of the first append, flags, indexed entries on disk, and an empty index tail.
+/// Minimum encoded size: base, end, bytes, first append time, flags, index entries on disk, and an empty index tail.
 const SEGMENT_BYTES_MIN: usize = 8 + 8 + 8 + 8 + 1 + 4 + 20;
 
-/// One segment.
+/// One segment of a log.
 pub(super) struct Segment {
-    /// Offset of its first batch (after compaction: of the first that there once was), and its name.
+    /// Offset of the first batch (after compaction: of the original first batch). The file is named after it.
     pub(super) base: Offset,
-    /// Which of the files of that name holds it.
+    /// Version of the file that holds the segment.
     pub(super) version: u32,
-    /// The end of its last batch.
+    /// The end offset of the last batch.
     pub(super) end: Offset,
     /// The published length.
     pub(super) bytes: u64,
-    /// Wall clock of the first append.
+    /// Wall-clock time of the first append.
     pub(super) first_append_ms: i64,
-    /// Whether every batch begins where the one before it ends.
+    /// Whether every batch begins at the offset where the previous one ends.
     pub(super) gapless: bool,
-    /// Whether bytes behind `bytes` may not be zero.
+    /// Whether the file may have non-zero data after `bytes`, which must be truncated before the next append.
     pub(super) cut_due: bool,
-    /// The entries of this process life, or since `index_on_disk`.
+    /// The index entries in memory: all of them if `index_whole`, otherwise those after the first `index_on_disk`.
     pub(super) index: Index,
     /// Whether `index` holds the entries of the index file too.
     pub(super) index_whole: bool,
     /// Entries in the index file.
     pub(super) index_on_disk: usize,
-    /// Space that the file has; 0 until it was opened for an append.
+    /// Bytes allocated to the file; 0 until it is opened for an append.
     pub(super) allocated: u64,
-    /// The end of the last window that an append has filled.
+    /// The end of the last window that an append padded with zeros.
     pub(super) filled_to: u64,
-    /// Published bytes that a sync has covered.
+    /// Published bytes that have been synced.
     pub(super) synced_bytes: u64,
-    /// Published bytes whose write-back was asked for.
+    /// Published bytes for which write-back was started.
     pub(super) written_back: u64,
-    /// Bytes from here on were written to the page cache in this process life.
+    /// This process wrote the bytes from this position on through the page cache.
     pub(super) fresh_from: u64,
-    /// Rises with each file that takes this segment's name.
+    /// Increases with each file that takes this segment's name.
     pub(super) generation: u32,
-    /// The open file, while it is open.
+    /// The file handle, while the file is open.
     pub(super) open: Weak<OpenSegment>,
 }
 
 impl Segment {
-    /// An empty segment.
+    /// Creates an empty segment.
     pub(super) fn new(base: Offset, index_interval_bytes: u64, now_ms: i64) -> Self {
         Self {
             base,
@@ -85,14 +86,14 @@ impl Segment {
         }
     }
 
-    /// The open file, if it is open.
+    /// Returns the file if it is already open.
     pub(super) fn opened(&self) -> Option<Arc<OpenSegment>> {
         let open = self.open.upgrade()?;
         open.touch();
         Some(open)
     }
 
-    /// The file, opened if need be.
+    /// Returns the file, opening it if necessary.
     pub(super) fn file(&mut self, files: &SegmentFiles, log: LogId) -> DiskResult<Arc<OpenSegment>> {
         if let Some(open) = self.opened() {
             return Ok(open);
@@ -102,10 +103,10 @@ impl Segment {
         Ok(open)
     }
 
-    /// Makes sure that there is space for so many bytes at the end, in doubling steps.
+    /// Ensures that `bytes` are allocated at the end, growing the file in doubling steps.
     ///
     /// # Errors
-    /// The disk's; no space is a refusal that changes nothing.
+    /// An I/O operation failed. Lack of space is retryable and changes nothing.
     pub(super) fn allocate(
         &mut self,
         files: &SegmentFiles,
@@ -113,7 +114,7 @@ impl Segment {
         bytes: u64,
     ) -> DiskResult<()> {
         if self.cut_due {
-            // Whatever stands behind the end, no frame of the journal knows it.
+            // No journal frame records anything after the published end.
             if open.file.len()? > self.bytes {
                 open.file.set_len(self.bytes)?;
             }
@@ -122,9 +123,9 @@ impl Segment {
         self.extend(files, open, bytes)
     }
 
-    /// As [`Segment::allocate`], for writing again what the journal holds: the space was there before, so the file keeps all
-    /// that it has, and where there is no space for a step the batch alone will do. Behind the end may stand anything: the
-    /// next append cuts it.
+    /// Like [`Segment::allocate`], for rewriting batches during replay. The space was allocated before, so the file is
+    /// not shortened, and if a full step does not fit, only the batch is allocated. Arbitrary data may follow the end;
+    /// the next append truncates it.
     ///
     /// # Errors
     /// As [`Segment::allocate`].
@@ -145,7 +146,7 @@ impl Segment {
         }
     }
 
-    /// Whether so many bytes may need more space than the file has.
+    /// Returns whether appending `bytes` may need more space than the file has.
     pub(super) fn needs_space(&self, bytes: u64) -> bool {
         self.allocated == 0 || self.bytes.saturating_add(bytes) > self.allocated
     }
@@ -165,11 +166,11 @@ impl Segment {
         Ok(())
     }
 
-    /// The zeros to write behind so many bytes at the end, in the same write. They stand in allocated space.
+    /// Returns the zeros to write after an append of `bytes`, in the same write. They stay within allocated space.
     pub(super) fn padding(&mut self, bytes: u64, window_bytes: usize) -> &'static [u8] {
         static ZEROS: [u8; WINDOW_BYTES_MAX] = [0; WINDOW_BYTES_MAX];
         let (end, window_bytes) = (self.bytes + bytes, window_bytes as u64);
-        // A log that takes little does not pay for what it never fills.
+        // Do not pad a small segment, which may never fill the window.
         if window_bytes == 0 || self.bytes < window_bytes || end <= self.filled_to {
             return &[];
         }
@@ -178,7 +179,7 @@ impl Segment {
         ZEROS.get(..padding).unwrap_or_default()
     }
 
-    /// Notes a batch that was written at the published end.
+    /// Records a batch that was written at the published end.
     pub(super) fn note(&mut self, header: &BatchHeader, bytes: u64, now_ms: i64) {
         let (base, end) = (Offset(header.base_offset), Offset(header.next_offset()));
         assert!(base >= self.end && end > base, "a batch at {base} cannot follow {}", self.end);
@@ -188,35 +189,38 @@ impl Segment {
         self.end = end;
     }
 
-    /// Offsets behind its last batch belong to it too.
+    /// Extends the segment's offset range to `end`, past its last batch.
     pub(super) fn end_at(&mut self, end: Offset) {
         self.gapless &= end <= self.end;
         self.end = self.end.max(end);
     }
 
-    /// Which file holds it.
+    /// Returns the id of the segment's file.
     pub(super) fn id(&self) -> SegmentId {
         SegmentId { base: self.base, version: self.version }
     }
 
-    /// Its name.
+    /// Returns the name of the segment's file.
     pub(super) fn name(&self) -> LogFile {
         LogFile::Segment(self.id())
     }
 
-    /// Its index's name.
+    /// Returns the name of the segment's index file.
     pub(super) fn index_name(&self) -> LogFile {
         LogFile::Index(self.id())
     }
 
-    /// The index entries that are not in the index file.
+    /// Returns the position in `index` of the first entry that is not in the index file.
     fn index_tail_from(&self) -> usize {
         if self.index_whole { self.index_on_disk } else { 0 }
     }
 
-    /// Reads the index file's entries, so that this index is whole; `false`: the file is not the one that was written. It may have
-    /// more entries than are known: what a kill between an index file and the checkpoint that knows it leaves. Entries are only ever
-    /// added to a file, and a cut, which removes it, is in the journal: so the first ones are the same.
+    /// Loads the index file's entries to complete the in-memory index. Returns `false` if the file is not the expected
+    /// one.
+    ///
+    /// The file may have extra entries if the broker was killed between writing it and writing the checkpoint that
+    /// records it. Its first entries are still the same: entries are only ever added to a file, and a truncation, which
+    /// removes the file, is recorded in the journal.
     pub(super) fn load_index(&mut self, files: &SegmentFiles, log: LogId) -> bool {
         let path = files.file(log, self.index_name());
         let Ok(sealed) = read_file(&*files.disk, &path, INDEX_BYTES_MAX) else { return false };
@@ -229,12 +233,12 @@ impl Segment {
         true
     }
 
-    /// Index entries that no file holds.
+    /// Returns the number of index entries that are not in the index file.
     pub(super) fn index_tail_entries(&self) -> usize {
         self.index.len().saturating_sub(self.index_tail_from())
     }
 
-    /// Appends the persisted form, for a checkpoint.
+    /// Appends the segment's encoding for a checkpoint.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.base.get().to_le_bytes());
         out.extend_from_slice(&self.end.get().to_le_bytes());
@@ -251,10 +255,10 @@ impl Segment {
         self.index.encode_tail(self.index_tail_from(), out);
     }
 
-    /// Takes the persisted form off the front of some bytes.
+    /// Decodes a segment at the cursor.
     ///
     /// # Errors
-    /// They end early or describe an impossible segment.
+    /// The data ends early or describes an impossible segment.
     pub(super) fn decode(bytes: &mut Cursor<'_>, index_interval_bytes: u64) -> Result<Self, DecodeError> {
         let before = *bytes;
         let (base, end) = (Offset(bytes.i64()?), Offset(bytes.i64()?));
@@ -286,10 +290,10 @@ impl Segment {
         })
     }
 
-    /// Takes a run of segments, oldest first.
+    /// Decodes a list of segments, oldest first.
     ///
     /// # Errors
-    /// They are damaged or overlap.
+    /// The data is corrupt or the segments overlap.
     pub(super) fn decode_all(
         bytes: &mut Cursor<'_>,
         index_interval_bytes: u64,
@@ -313,15 +317,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_window_is_filled_once_and_never_beyond_the_space_there_is() {
+    fn window_is_padded_once_and_only_within_allocated_space() {
         let mut segment = Segment::new(Offset(0), 4096, 0);
         let mut append = |bytes: u64| {
             let padding = segment.padding(bytes, 1000).len();
             segment.bytes += bytes;
             padding
         };
-        assert_eq!(append(900), 0, "a small segment takes no more than it needs");
-        assert_eq!(append(300), 0, "nor does the append that makes it large");
+        assert_eq!(append(900), 0, "a small segment is not padded");
+        assert_eq!(append(300), 0, "the append that first exceeds one window is not padded");
         segment.allocated = 3500;
         let mut append = |bytes: u64| {
             let padding = segment.padding(bytes, 1000).len();
@@ -329,8 +333,8 @@ mod tests {
             (segment.bytes, padding)
         };
         assert_eq!(append(100), (1300, 700));
-        assert_eq!(append(700), (2000, 0), "the window had been filled");
+        assert_eq!(append(700), (2000, 0), "the window was already padded");
         assert_eq!(append(1), (2001, 999));
-        assert_eq!(append(1400), (3401, 99), "the file ends there");
+        assert_eq!(append(1400), (3401, 99), "padding stops at the allocated size");
     }
 }

@@ -1,5 +1,5 @@
-//! Everything a log knows, behind its lock: segments, epochs, producers. Plain bookkeeping without a file call; appends,
-//! truncation, replay and checkpoints all change a log through here, so that recovery cannot drift from the live path.
+//! A log's in-memory state, protected by its lock: segments, epochs and producers. Does no I/O. Appends, truncation,
+//! replay and checkpoints all change a log through this module, so recovery cannot drift from the live path.
 
 use super::{
     DamagedRange, LogOptions, cleaning::CleaningState, epochs::EpochCache, frame::FrameBody, hole::Hole,
@@ -8,67 +8,68 @@ use super::{
 use crate::ids::{LeaderEpoch, Offset};
 use cairn_proto::record::BatchHeader;
 
-/// One log.
+/// The state of one log.
 pub(super) struct LogState {
     pub(super) options: LogOptions,
-    /// Deleted: nothing is appended or read any more.
+    /// Whether the log was deleted and rejects appends and reads.
     pub(super) closed: bool,
     pub(super) start: Offset,
     pub(super) end: Offset,
     pub(super) high_watermark: Offset,
-    /// Oldest first; the last one is active, and alone may be empty.
+    /// Oldest first. The last one is the active segment, and only it may be empty.
     pub(super) segments: Vec<Segment>,
-    /// Everything below was compacted; the start or less where nothing was.
+    /// Everything below this offset was compacted. At most `start` if nothing was.
     pub(super) compacted_to: Offset,
-    /// Where the last round came to in this process life, though it may have left damaged segments alone.
+    /// The offset that this process's last compaction round reached, even if the round skipped corrupt segments.
     pub(super) round_to: Offset,
     pub(super) cleaning: CleaningState,
-    /// The highest version that a new file of this log was given in this process life.
+    /// The highest version that this process has assigned to a new file of this log.
     pub(super) version_given: u32,
     /// The next append begins a new segment, whatever the size of the active one.
     pub(super) roll_due: bool,
-    /// Files of segments that were replaced: the newest checkpoint may still know them, the next one does not.
+    /// Files of replaced segments. The latest checkpoint may still list them; the next one will not.
     pub(super) replaced: Vec<SegmentId>,
     pub(super) epochs: EpochCache,
-    /// The latest epoch has no frame yet.
+    /// Whether the latest epoch's frame still has to be queued.
     pub(super) epoch_frame_due: bool,
     pub(super) producers: Producers,
-    /// Ends of the producer snapshots on disk, ascending.
+    /// End offsets of the producer snapshots on disk, ascending.
     pub(super) snapshots: Vec<Offset>,
-    /// The snapshot that the checkpoint's producer part adds to.
+    /// The snapshot that the producer state in the checkpoint is a delta against.
     pub(super) snapshot_base: Option<Offset>,
-    /// Snapshots taken at rolls, ascending, to be written by the next checkpoint.
+    /// Snapshots taken at segment rolls, ascending, to be written by the next checkpoint.
     pub(super) snapshots_due: Vec<(Offset, Vec<u8>)>,
-    /// Every frame of this log below this sequence is part of this state.
+    /// This state includes every frame of the log below this sequence.
     pub(super) covers: u64,
-    /// The truncate frame that is queued and not yet part of this state.
+    /// Sequence of a truncate frame that is queued but not yet applied to this state.
     pub(super) truncating: Option<u64>,
-    /// The newest frame behind which a place in a segment may be used a second time. Until a checkpoint knows it, a start writes
-    /// again what stood there first, so every batch that follows is written to the journal as a whole.
+    /// The newest frame after which a position in a segment may be reused. Until a checkpoint includes that frame,
+    /// recovery rewrites the earlier content of the position, so every later batch is written to the journal in full.
     pub(super) reused_by: Option<u64>,
-    /// It may lack synced frames, because the journal was damaged, and nobody has made that good yet. The checkpoint that covers the
-    /// damage says so.
+    /// Whether the log may have lost synced frames to journal corruption, and that has not been resolved yet. The
+    /// checkpoint that covers the corruption stores this flag.
     pub(super) suspect: bool,
-    /// Whether the next checkpoint looks at this log.
+    /// Whether the log is marked as changed for the next checkpoint.
     pub(super) touched: bool,
-    /// Whether the next round of background work asks for its write-back.
+    /// Whether the log is queued for write-back in the next maintenance round.
     pub(super) write_back_due: bool,
     pub(super) demand: Demand,
-    /// Names made or removed in the log's directory, and how many of them a sync has covered.
+    /// Counts files created in or removed from the log's directory. `names_synced` is the count that a directory sync
+    /// has covered.
     pub(super) names_changed: u32,
     pub(super) names_synced: u32,
-    /// Whether the log has a directory; known once a start has held the directory against the logs.
+    /// Whether the log has a directory. Valid once recovery has compared the directory with the logs.
     pub(super) has_directory: bool,
     pub(super) damaged: Vec<DamagedRange>,
-    /// Those of them that nobody would find again: they are part of the persisted form.
+    /// The ranges in `damaged` that are persisted in the checkpoint, because recovery would not find them again.
     pub(super) holes: Vec<Hole>,
 }
 
-/// Damaged ranges that are remembered of one log; the ranges found next are reported as they are met.
+/// Maximum number of corrupt ranges recorded per log. Further ranges are only reported when they are encountered.
 const DAMAGED_RANGES_MAX: usize = 1000;
 
 impl LogState {
-    /// An empty log.
+    /// Creates the state of an empty log.
     pub(super) fn new(start: Offset, options: LogOptions) -> Self {
         Self {
             options,
@@ -104,46 +105,47 @@ impl LogState {
         }
     }
 
-    /// The latest epoch.
+    /// Returns the latest leader epoch.
     pub(super) fn latest_epoch(&self) -> Option<LeaderEpoch> {
         self.epochs.latest().map(|latest| latest.epoch)
     }
 
-    /// The segment that holds an offset, or the first one behind it where offsets are missing.
+    /// Returns the index of the segment that holds `offset`, or of the next segment if `offset` is in a gap.
     pub(super) fn segment_index(&self, offset: Offset) -> Option<usize> {
         let index = self.segments.partition_point(|segment| segment.end <= offset);
         (index < self.segments.len()).then_some(index)
     }
 
-    /// The segment of this base.
+    /// Returns the segment with this base offset.
     pub(super) fn segment_of_base(&mut self, base: Offset) -> Option<&mut Segment> {
         let index = self.segments.binary_search_by_key(&base, |segment| segment.base).ok()?;
         self.segments.get_mut(index)
     }
 
-    /// The name of a file that is to take the place of a segment: no other file ever had it or gets it.
+    /// Returns a unique id for a file that will replace segment `of`. No other file has had it or will get it.
     pub(super) fn new_version(&mut self, of: SegmentId) -> SegmentId {
         self.version_given = self.version_given.max(of.version).saturating_add(1);
         SegmentId { version: self.version_given, ..of }
     }
 
-    /// Whether what follows this frame may stand where something stood before. Asked before the frame changes the log.
+    /// Returns whether batches after this frame may be written to previously used positions. Call before applying the
+    /// frame.
     pub(super) fn may_reuse_places_behind(&self, body: &FrameBody) -> bool {
         match body {
             FrameBody::Truncate { .. } | FrameBody::BeginAnew { .. } => true,
-            // Nothing stays, and the next batch may begin in front of the start, where a segment's name was used.
+            // The log becomes empty. The next batch may begin below the start, and so reuse a segment's file name.
             FrameBody::LogStart { start, .. } => *start >= self.end,
             _ => false,
         }
     }
 
-    /// Bytes of all segments.
+    /// Returns the total size of all segments.
     pub(super) fn size_bytes(&self) -> u64 {
         self.segments.iter().map(|segment| segment.bytes).sum()
     }
 
-    /// A segment begins: the next checkpoint writes what is known of producers here. The segments before it may be deleted, and
-    /// with them the batches that say it.
+    /// Takes a producer snapshot at a segment roll, for the next checkpoint to write. The earlier segments may be
+    /// deleted, and with them the batches that the state derives from.
     pub(super) fn note_producers(&mut self) {
         if self.producers.is_empty() {
             return;
@@ -151,26 +153,27 @@ impl LogState {
         self.owe_snapshots([(self.end, self.producers.encode_snapshot(self.end))]);
     }
 
-    /// The next checkpoint writes these snapshots.
+    /// Queues these snapshots for the next checkpoint.
     pub(super) fn owe_snapshots(&mut self, snapshots: impl IntoIterator<Item = (Offset, Vec<u8>)>) {
         self.snapshots_due.extend(snapshots);
         self.snapshots_due.sort_by_key(|(at, _)| *at);
         self.snapshots_due.dedup_by_key(|(at, _)| *at);
-        // The log is never cut below its high watermark.
+        // The log is never truncated below its high watermark.
         let behind = self.snapshots_due.partition_point(|(at, _)| *at <= self.high_watermark);
         self.snapshots_due.drain(..behind.saturating_sub(1));
     }
 
-    /// Notes a batch that was written at the end of the active segment: index, producers, epoch, end.
+    /// Records a batch written at the end of the active segment. Updates the index, producers, epochs and log end.
     pub(super) fn note_batch(&mut self, header: &BatchHeader, total_bytes: usize, now_ms: i64) {
         let (base, end) = (Offset(header.base_offset), Offset(header.next_offset()));
         let Some(segment) = self.segments.last_mut() else {
-            panic!("a batch was written and there is no segment");
+            panic!("a batch was written to a log without a segment");
         };
         segment.note(header, total_bytes as u64, now_ms);
         let epoch = LeaderEpoch(header.leader_epoch);
         if self.epochs.latest().is_some_and(|latest| latest.epoch > epoch) {
-            // It never got a record: this broker began to follow before. Replay comes here; see `Log::trim_epochs`.
+            // The latest epoch never got a record, because this broker became a follower first. Replay reaches this
+            // case; see `Log::trim_epochs`.
             self.epochs.truncate_from_end(base);
         }
         if self.epochs.latest().is_none_or(|latest| latest.epoch < epoch) {
@@ -180,13 +183,14 @@ impl LogState {
         self.end = end;
     }
 
-    /// Whether a leader's batch can follow. The first one of a log that began at a start inside a batch holds that start.
+    /// Returns whether a batch from the leader can be appended next. If an empty log starts in the middle of a batch,
+    /// its first batch contains the start offset.
     pub(super) fn takes(&self, header: &BatchHeader) -> bool {
         let is_first = self.segments.is_empty() && self.start == self.end;
         header.base_offset >= self.end.get() || (is_first && header.next_offset() > self.end.get())
     }
 
-    /// Raises the start; segments that lie below it leave and are returned.
+    /// Advances the log start. Removes and returns the segments below it.
     pub(super) fn raise_start(&mut self, start: Offset) -> Vec<Segment> {
         if start > self.end {
             self.forget();
@@ -201,7 +205,8 @@ impl LogState {
         self.segments.drain(..gone).collect()
     }
 
-    /// What it knew belongs to records that it never had in full, or to another history.
+    /// Discards epochs and producer state, which describe records that the log never had in full, or a discarded
+    /// history.
     fn forget(&mut self) {
         self.epochs = EpochCache::default();
         (self.epoch_frame_due, self.producers) = (false, Producers::default());
@@ -209,7 +214,8 @@ impl LogState {
         self.snapshots_due.clear();
     }
 
-    /// Begins anew at or behind the end, with what its leader knows of producers. Segments leave and are returned.
+    /// Resets the log to `start`, at or after its end, with the leader's producer state. Removes and returns the
+    /// segments.
     pub(super) fn begin_anew(&mut self, start: Offset, producers: Producers) -> Vec<Segment> {
         self.forget();
         let gone = self.raise_start(start);
@@ -217,8 +223,9 @@ impl LogState {
         gone
     }
 
-    /// Lowers the end to a batch's base; the last segment that stays ends at `position`. Segments that lie at or behind the
-    /// end leave and are returned, as does the last one if nothing of it stays. Producers and the index tail are the caller's.
+    /// Lowers the log end to a batch's base offset. The last retained segment ends at byte `position`. Removes and
+    /// returns the segments at or after `end`, and the last one if nothing of it is retained. The caller must update
+    /// the producer state and the end of the index.
     pub(super) fn lower_end(&mut self, end: Offset, position: u64) -> Vec<Segment> {
         let is_kept = |segment: &Segment| segment.end <= end || (segment.base < end && position > 0);
         let kept = self.segments.partition_point(is_kept);
@@ -244,7 +251,8 @@ impl LogState {
         gone
     }
 
-    /// Remembers a damaged range once, unless it lies below the start: nobody can miss it. Whether it is new.
+    /// Records a corrupt range and returns whether it is new. Ignores a range below the log start, which no reader can
+    /// request.
     pub(super) fn note_damage(&mut self, range: DamagedRange) -> bool {
         if range.to <= self.start {
             return false;
@@ -258,13 +266,13 @@ impl LogState {
         is_new
     }
 
-    /// The first damaged offset that belongs to the log; the greatest of all where there is none.
+    /// Returns the first corrupt offset in the log, or `i64::MAX` if there is none.
     pub(super) fn first_damaged(&self) -> Offset {
         let first = self.damaged.iter().find(|range| range.to > self.start);
         first.map_or(Offset(i64::MAX), |range| range.from.max(self.start))
     }
 
-    /// The known damage that an offset lies in.
+    /// Returns the known corrupt range that contains `offset`.
     pub(super) fn damage_at(&self, offset: Offset) -> Option<&DamagedRange> {
         self.damaged.iter().find(|range| range.from <= offset && offset < range.to)
     }

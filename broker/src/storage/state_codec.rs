@@ -1,4 +1,4 @@
-//! A log as an entry of the checkpoint. An empty log is 26 bytes; what is not there takes no room.
+//! Encodes and decodes a log's state as a checkpoint entry. An empty log takes 33 bytes; absent parts take no space.
 
 use super::{
     LogOptions,
@@ -19,14 +19,14 @@ const IS_COMPACTED: u8 = 32;
 const IS_SUSPECT: u8 = 64;
 const ALL: u8 =
     HAS_SEGMENTS | HAS_EPOCHS | HAS_PRODUCERS | HAS_SNAPSHOT | HAS_HOLES | IS_COMPACTED | IS_SUSPECT;
-/// From, to, segment, position.
+/// Encoded size of a hole: from, to, segment, position.
 const HOLE_BYTES: usize = 4 * 8;
 
 impl LogState {
-    /// The persisted form. No checksum of its own.
+    /// Encodes the checkpoint entry. Adds no checksum.
     pub(super) fn encode(&self) -> Box<[u8]> {
         let mut out = Vec::with_capacity(64);
-        // One that was made for an append that has not come yet is made again.
+        // Omit an empty segment: it was created for an append that has not happened yet, and will be created again.
         let segments: Vec<&Segment> = self.segments.iter().filter(|segment| segment.bytes > 0).collect();
         let snapshot = self.snapshot_base.filter(|_| !self.producers.is_empty());
         let flags = [
@@ -73,10 +73,11 @@ impl LogState {
         out.into_boxed_slice()
     }
 
-    /// Reads the persisted form. Producers that add to a snapshot are not read: the bytes to lay over it are returned.
+    /// Decodes a checkpoint entry. If the producer state is a delta against a snapshot, returns its bytes undecoded,
+    /// for the caller to apply to that snapshot.
     ///
     /// # Errors
-    /// The bytes describe no log.
+    /// The bytes are not a valid entry.
     pub(super) fn decode(
         entry: &[u8],
         options: LogOptions,

@@ -1,136 +1,136 @@
-//! What a store says about itself: at its opening, at any moment, and offline. Plain values.
+//! Plain report types for a store: the result of recovery, the current status, and the result of offline verification.
 
 use crate::ids::{LogId, Offset};
 use std::{collections::BTreeSet, path::PathBuf};
 
-/// What an opening found and did.
+/// What recovery found and did when the store was opened.
 #[derive(Clone, Debug, Default)]
 pub struct RecoveryReport {
-    /// Logs that exist now.
+    /// Number of logs after recovery.
     pub logs: usize,
     /// Journal frames that were replayed.
     pub frames_replayed: u64,
     /// Bytes of the journal that were read.
     pub journal_bytes_read: u64,
-    /// The journal ended in a torn frame and was cut there: where, in words. Nothing acknowledged is missing.
+    /// Describes where the journal was truncated, if it ended in a torn frame. No acknowledged data is lost.
     pub torn_tail: Option<String>,
-    /// Logs that may miss synced frames, because the journal is damaged.
+    /// Logs that may have lost synced frames because the journal is corrupt.
     pub suspect_logs: Vec<LogId>,
-    /// Everything else that was wrong, in words that name file and position.
+    /// All other problems, as messages that name the file and position.
     pub problems: Vec<String>,
 }
 
-/// Offsets of a log that cannot be read from this copy.
+/// Offsets of a log that cannot be read from this replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedRange {
     /// First unreadable offset.
     pub from: Offset,
-    /// First offset behind the damage that can be read again.
+    /// First readable offset after the corruption.
     pub to: Offset,
-    /// The file.
+    /// The segment file.
     pub file: PathBuf,
-    /// Where in it.
+    /// Byte position of the corruption in the file.
     pub position: u64,
-    /// What was found there.
+    /// Description of the corruption.
     pub detail: String,
 }
 
-/// A store at one moment.
+/// A snapshot of a store's status.
 #[derive(Clone, Debug, Default)]
 pub struct StoreStatus {
-    /// Logs that exist.
+    /// Number of logs.
     pub logs: usize,
-    /// Bytes of batches in all of them.
+    /// Total size of the batches in all logs.
     pub log_bytes: u64,
     /// Journal bytes that no checkpoint covers.
     pub journal_bytes_uncheckpointed: u64,
     /// Segments with an open file.
     pub open_segments: usize,
-    /// Checkpoints written since the opening.
+    /// Checkpoints written since the store was opened.
     pub checkpoints: u64,
-    /// Whether all of the reserve is there.
+    /// Whether the reserve file has its full size.
     pub reserve_present: bool,
-    /// Every known damaged range.
+    /// Every known corrupt range.
     pub damaged: Vec<(LogId, DamagedRange)>,
-    /// Logs that may miss synced frames.
+    /// Logs that may have lost synced frames.
     pub suspect_logs: Vec<LogId>,
-    /// Compaction since the opening.
+    /// Compaction statistics.
     pub compaction: CompactionStatus,
-    /// The scrubber since the opening.
+    /// Scrubber statistics.
     pub scrub: ScrubStatus,
 }
 
-/// What the scrubber has done since the opening.
+/// Scrubber statistics since the store was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScrubStatus {
-    /// Passes over everything that came to their end.
+    /// Completed passes over all logs.
     pub passes: u64,
     /// Bytes that were read and checked.
     pub bytes_read: u64,
-    /// Damaged ranges that it found.
+    /// Corrupt ranges found.
     pub damage_found: u64,
 }
 
-/// What compaction has done since the opening.
+/// Compaction statistics since the store was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CompactionStatus {
-    /// Rounds over a log that came to their end.
+    /// Completed rounds, each over one log.
     pub rounds: u64,
     /// Bytes that were read.
     pub bytes_read: u64,
     /// Bytes that were written.
     pub bytes_written: u64,
-    /// Bytes that logs became smaller by.
+    /// Bytes by which the logs shrank.
     pub bytes_freed: u64,
-    /// Segments that were left alone because a batch in them is damaged.
+    /// Segments skipped because they contain a corrupt batch.
     pub segments_left_alone: u64,
-    /// Logs that may be due, now.
+    /// Logs that may currently be due for compaction.
     pub logs_waiting: usize,
 }
 
-/// How far an offline verification is.
+/// Progress of an offline verification.
 #[derive(Clone, Debug)]
 pub struct VerifyProgress {
     /// Bytes read so far.
     pub bytes_done: u64,
-    /// Bytes to read in all.
+    /// Total bytes to read.
     pub bytes_total: u64,
     /// The file being read.
     pub file: PathBuf,
 }
 
-/// One thing that is wrong in a file.
+/// One instance of corruption in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifyDamage {
-    /// The file.
+    /// The corrupt file.
     pub file: PathBuf,
-    /// Where in it.
+    /// Byte position of the corruption in the file.
     pub position: u64,
-    /// The offsets that are concerned, as `[from, to)`, where they are known.
+    /// The affected offsets as `[from, to)`, if known.
     pub offsets: Option<(Offset, Offset)>,
-    /// What is wrong.
+    /// Description of the corruption.
     pub detail: String,
 }
 
 /// What an offline verification found.
 #[derive(Clone, Debug, Default)]
 pub struct VerifyReport {
-    /// Logs that exist.
+    /// Number of logs.
     pub logs: u64,
     /// Files that were read.
     pub files: u64,
     /// Batches whose checksum was computed.
     pub batches: u64,
-    /// Journal frames.
+    /// Journal frames that were checked.
     pub journal_frames: u64,
     /// Bytes that were read.
     pub bytes: u64,
-    /// What is wrong; empty: nothing.
+    /// The corruption found; empty if there is none.
     pub damage: Vec<VerifyDamage>,
-    /// What is worth knowing and no damage, a torn tail first of all.
+    /// Findings that are not corruption, such as a torn write at the end of the journal.
     pub notes: Vec<String>,
-    /// Stores of which a log may lack records that were synced, without anybody being able to tell.
+    /// Stores in which a log may have lost synced records undetectably.
     pub doubtful_stores: BTreeSet<PathBuf>,
-    /// A broker does not start on this directory.
+    /// Whether a broker would fail to start on this directory.
     pub refuses_start: bool,
 }

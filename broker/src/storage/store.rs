@@ -1,4 +1,4 @@
-//! A store: all logs of one directory behind one handle. This file is the public face.
+//! The public handle of a store, which holds all logs of one directory.
 
 use super::{
     AppendError, ClockErrors, DeletionCause, Log, LogOptions, OpenError, RecoveryReport, StoreFailure,
@@ -19,29 +19,30 @@ use std::{
     time::Duration,
 };
 
-/// Who commits the journal's groups.
+/// Determines which thread commits the journal's groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommitDriver {
     /// The store's own writer thread.
     Thread,
-    /// Whoever calls [`Store::step`]: tests and simulations. An append that would wait for room steps by itself.
+    /// The caller of [`Store::step`], for tests and simulations. An append that would wait for journal space steps by
+    /// itself.
     Stepped,
 }
 
-/// What a store is opened with.
+/// The arguments of [`Store::open`].
 #[derive(Clone)]
 pub struct StoreSetup {
     /// The file system.
     pub disk: SharedDisk,
     /// The store's directory; created if it is missing (its parent must exist).
     pub path: PathBuf,
-    /// Sizes and times.
+    /// Sizes and intervals.
     pub options: StoreOptions,
-    /// What time it is.
+    /// The source of wall-clock and monotonic time.
     pub clock: SharedClock,
-    /// Who commits.
+    /// Which thread commits the journal's groups.
     pub driver: CommitDriver,
-    /// Whom to tell of durable ends and of a failure.
+    /// Receives notifications of durable ends and of a failure.
     pub listener: Arc<dyn StoreListener>,
 }
 
@@ -58,10 +59,11 @@ impl std::fmt::Debug for Store {
 }
 
 impl Store {
-    /// Opens or creates the store: checkpoint, journal tail, a new lap. Blocking.
+    /// Opens or creates the store: loads the checkpoint, replays the journal's tail and starts a new journal file
+    /// generation. Blocks.
     ///
     /// # Errors
-    /// A disk call failed, a file is newer than this build, or damage leaves no way to know the logs.
+    /// An I/O operation failed, a file's format is newer than this build, or corruption makes the logs unrecoverable.
     pub fn open(setup: StoreSetup) -> Result<(Store, RecoveryReport), OpenError> {
         let (engine, report) = super::recovery::open(setup)?;
         Ok((Store { engine }, report))
@@ -82,21 +84,21 @@ impl Store {
         self.engine.level.raise(level);
     }
 
-    /// Every log, ascending.
+    /// Returns the ids of all logs, ascending.
     pub fn log_ids(&self) -> Vec<LogId> {
         self.engine.logs.read().keys().copied().collect()
     }
 
-    /// The log, if it exists.
+    /// Returns the log, if it exists.
     pub fn log(&self, id: LogId) -> Option<Log> {
         let core = self.engine.logs.read().get(&id).cloned()?;
         Some(Log::new(Arc::clone(&self.engine), core))
     }
 
-    /// Creates a log, or returns the one that exists. A frame is queued; nothing is waited for and no file is made.
+    /// Creates a log, or returns it if it exists. Queues a frame without waiting for it, and creates no file.
     ///
     /// # Errors
-    /// The directory failed, or the id belonged to a log that was deleted.
+    /// The directory is fenced, the store is closed, or a log with this id is still being deleted.
     pub fn create_log(&self, id: LogId, start: Offset, options: LogOptions) -> Result<Log, AppendError> {
         let engine = &self.engine;
         let mut logs = engine.logs.write();
@@ -123,11 +125,11 @@ impl Store {
         Ok(Log::new(Arc::clone(engine), core))
     }
 
-    /// Deletes a log: its frame is queued, its handles are closed, its files are removed by [`Store::maintain`] once the
-    /// frame is synced. A log that does not exist is no error.
+    /// Deletes a log: queues its delete frame and closes its handles. [`Store::maintain`] removes its files once the
+    /// frame is synced. Deleting a log that does not exist is not an error.
     ///
     /// # Errors
-    /// The directory failed.
+    /// The directory is fenced, or the store is closed.
     pub fn delete_log(&self, id: LogId, cause: DeletionCause) -> Result<(), TruncateError> {
         let engine = &self.engine;
         let Some(core) = engine.logs.read().get(&id).cloned() else { return Ok(()) };
@@ -144,7 +146,8 @@ impl Store {
         for open in state.segments.iter().filter_map(|segment| segment.open.upgrade()) {
             engine.files.forget(&open);
         }
-        // For the checkpoint: a log whose frame it covers is among the deleted ones, and so is one that is not in the table.
+        // Checkpoints rely on this order: a log is in `deleted` before one can cover its delete frame, and before it
+        // leaves the table.
         engine.deleted.lock().insert(id, cause);
         drop(state);
         engine.logs.write().remove(&id);
@@ -153,38 +156,39 @@ impl Store {
         Ok(())
     }
 
-    /// Returns once everything queued before this call is synced; with [`CommitDriver::Stepped`] by stepping.
+    /// Waits until everything queued before this call is synced. With [`CommitDriver::Stepped`], commits the groups
+    /// itself.
     ///
     /// # Errors
-    /// The directory failed.
+    /// The directory is fenced.
     pub fn sync(&self) -> Result<(), StoreFailure> {
         self.engine.wait_synced(self.engine.journal.next_sequence())?;
-        // Also where nothing was queued: after a failure nothing counts as done (I33).
+        // Check even if nothing was queued: after a failure, no operation may report success (I33).
         self.failure().map_or(Ok(()), Err)
     }
 
-    /// Commits one group; `false` when there was nothing to do. Only with [`CommitDriver::Stepped`].
+    /// Commits one group. Returns `false` if there was nothing to do. Only for [`CommitDriver::Stepped`].
     pub fn step(&self) -> bool {
         self.engine.driver == CommitDriver::Stepped && self.engine.journal.step()
     }
 
-    /// One round of background work, blocking: write-back, journal preparation, a checkpoint when one is due, recycling,
-    /// removal of deleted files, also where another thread has begun with it. Returns when to call again at the latest;
-    /// `None`: not before the next append.
+    /// Runs one blocking maintenance round: write-back, journal file preparation, a checkpoint if one is due, journal
+    /// recycling, and removal of deleted files. If another thread is already removing files, waits for it. Returns the
+    /// maximum delay until the next call, or `None` if none is needed before the next append.
     pub fn maintain(&self) -> Option<Duration> {
         self.engine.maintain()
     }
 
-    /// Writes a checkpoint now, if anything changed since the last.
+    /// Writes a checkpoint now, if anything changed since the last one.
     ///
     /// # Errors
-    /// The directory failed.
+    /// The directory is fenced.
     pub fn checkpoint(&self) -> Result<(), StoreFailure> {
         self.engine.write_checkpoint().map(|_| ())
     }
 
-    /// Whatever this log may have lacked, it has it now, or nobody has. Until this is said of a suspect log, every opening's report
-    /// names it, whatever ended the process before.
+    /// Clears a log's suspect flag. Call it when any records that the log lost are restored, or exist on no replica.
+    /// Until then every recovery report lists the log as suspect, however the previous process ended.
     pub fn trust(&self, log: LogId) {
         let engine = &self.engine;
         let Some(core) = engine.logs.read().get(&log).cloned() else { return };
@@ -195,8 +199,8 @@ impl Store {
         }
     }
 
-    /// Runs something else that a start or a shutdown must write to this file system; on a full disk once more in the space
-    /// of the reserve.
+    /// Runs another write that startup or shutdown needs on this file system. On a full disk, retries it once with the
+    /// reserved space.
     ///
     /// # Errors
     /// Those of `run`.
@@ -204,44 +208,45 @@ impl Store {
         self.engine.reserve.with_space(run)
     }
 
-    /// The largest batch that the journal takes, if one of so many bytes is larger.
+    /// Returns the journal's batch size limit if `bytes` exceeds it.
     pub fn beyond_journal(&self, bytes: usize) -> Option<usize> {
         self.engine.too_large(bytes)
     }
 
-    /// Why the directory is fenced, if it is.
+    /// Returns the failure that fenced the directory, if any.
     pub fn failure(&self) -> Option<StoreFailure> {
         self.engine.journal.failure()
     }
 
-    /// Whether anything may be deleted for its age now: not for a while after the wall clock has jumped.
+    /// Returns whether anything may be deleted by age now. This is false for a while after the wall clock jumps.
     pub fn trusts_age(&self) -> bool {
         self.engine.trusted_wall_ms().is_some()
     }
 
-    /// How wrong the wall clock was before its jumps, for whoever counts an age from a stamp.
+    /// Returns the wall clock's errors before its jumps, for correcting a timestamp before computing an age.
     pub fn clock_errors(&self) -> ClockErrors {
         self.engine.clock_watch.lock().errors()
     }
 
-    /// What is wrong with the wall clock, for people.
+    /// Returns a message for operators if the wall clock is not trusted.
     pub fn clock_problem(&self) -> Option<String> {
         self.engine.clock_watch.lock().problem()
     }
 
-    /// When an append found no space last.
+    /// Returns when an append was last rejected for lack of space.
     pub fn refused_at(&self) -> Option<Monotonic> {
         self.engine.refusals.last()
     }
 
-    /// Whether there is space for the largest step that a segment takes, beside a reserve that is whole. Asks the file system.
+    /// Returns whether the disk has room for a segment's largest allocation step, on top of a full reserve. Queries the
+    /// file system.
     pub fn has_space(&self) -> bool {
         let (files, options) = (&self.engine.files, &self.engine.options);
         self.engine.check_reserve().is_ok()
             && files.disk.free_bytes(&files.path).is_ok_and(|free| free >= options.allocate_bytes_max)
     }
 
-    /// The store at this moment.
+    /// Returns the store's current status.
     pub fn status(&self) -> StoreStatus {
         let engine = &self.engine;
         let cores: Vec<_> = engine.logs.read().values().cloned().collect();
@@ -264,15 +269,15 @@ impl Store {
         status
     }
 
-    /// Makes everything durable, writes snapshots and a checkpoint and ends the writer thread. Appends are refused from
-    /// then on; reads go on. Idempotent.
+    /// Makes everything durable, writes producer snapshots and a checkpoint, and stops the writer thread. Afterwards
+    /// appends are rejected, but reads still work. Idempotent.
     ///
     /// # Errors
-    /// The directory failed, before or meanwhile.
+    /// The directory was fenced before or during the call.
     pub fn close(&self) -> Result<(), StoreFailure> {
         let engine = &self.engine;
         engine.closed.store(true, Ordering::Release);
-        // Whoever saw the store open has queued its frame before its log's lock is free again.
+        // A writer that saw the store open queues its frame before it releases the log's `changing` lock.
         let cores: Vec<_> = engine.logs.read().values().cloned().collect();
         for core in cores {
             drop(core.changing.lock());

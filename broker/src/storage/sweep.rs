@@ -1,6 +1,6 @@
-//! What stands in a store's directory and what the logs know of, held against each other at a start. A known file without a
-//! use goes, because a durable frame is its cause; a known use without a file is damage; everything else is moved away and
-//! kept.
+//! Compares a store's directory with the recovered logs at startup. A recognized file that no log uses is removed,
+//! because a durable frame made it obsolete. A missing file that a log uses is corruption. Anything else is moved to
+//! quarantine and kept.
 
 use super::{
     DamagedRange,
@@ -18,19 +18,20 @@ use std::{
     path::Path,
 };
 
-/// What a sweep is held against, and what it says.
+/// The inputs of a sweep, and the problems it found.
 pub(super) struct Sweep<'a> {
     pub(super) files: &'a SegmentFiles,
     pub(super) reserve: &'a Reserve,
     /// Logs that are deleted, by a durable frame or by the checkpoint.
     pub(super) deleted: &'a BTreeSet<LogId>,
-    /// Whether the journal is damaged: then files that the logs do not know may hold what the damage hides, and stay.
+    /// Whether the journal is corrupt. If so, segments that no log lists may hold the lost data, and are quarantined
+    /// instead of removed.
     pub(super) journal_damaged: bool,
     pub(super) problems: Vec<String>,
 }
 
 impl Sweep<'_> {
-    /// Looks at every directory of `logs`.
+    /// Checks every entry of the `logs` directory.
     pub(super) fn run(&mut self, logs: &mut BTreeMap<LogId, LogState>) -> DiskResult<()> {
         let directory = self.files.path.join(LOGS_DIRECTORY);
         let mut removed = false;
@@ -46,7 +47,7 @@ impl Sweep<'_> {
                         self.log(log, state)?;
                     }
                 }
-                _ => self.quarantine(&directory, &entry.name, "nothing knows of it")?,
+                _ => self.quarantine(&directory, &entry.name, "it belongs to no known log")?,
             }
         }
         if removed {
@@ -69,7 +70,7 @@ impl Sweep<'_> {
             let known = match LogFile::parse(&entry.name).filter(|_| !entry.is_directory) {
                 Some(LogFile::Segment(id)) => {
                     let known = state.segment_of_base(id.base).is_some_and(|found| found.id() == id);
-                    // The journal knows nothing of other versions: what it hides is not in them.
+                    // The journal records only version 0, so data lost from it cannot be in a file of another version.
                     is_version |= !known && id.version > 0;
                     known && segments.insert(id.base)
                 }
@@ -85,7 +86,7 @@ impl Sweep<'_> {
                 }
                 None if entry.name.ends_with(TEMPORARY_SUFFIX) => false,
                 None => {
-                    self.quarantine(&directory, &entry.name, "no file of a log has such a name")?;
+                    self.quarantine(&directory, &entry.name, "its name is not a valid log file name")?;
                     continue;
                 }
             };
@@ -93,7 +94,7 @@ impl Sweep<'_> {
                 self.quarantine(
                     &directory,
                     &entry.name,
-                    "the journal is damaged and the log does not know it",
+                    "the journal is damaged and the log does not list this segment",
                 )?;
             } else if !known {
                 self.files.disk.remove_file(&directory.join(&entry.name))?;
@@ -101,7 +102,7 @@ impl Sweep<'_> {
             }
         }
         if removed {
-            // A stale snapshot must not come back when the log has grown past it.
+            // A stale snapshot must not reappear after a crash, when the log may have grown past its offset.
             self.files.disk.sync_dir(&directory)?;
         }
         state.snapshots.sort();
@@ -109,7 +110,7 @@ impl Sweep<'_> {
         Ok(())
     }
 
-    /// Notes segments that are known and not there.
+    /// Records as corrupt the segments that the log lists but whose files are missing.
     fn missing(&mut self, log: LogId, state: &mut LogState, found: &BTreeSet<Offset>) {
         let missing: Vec<_> = state
             .segments
@@ -122,11 +123,11 @@ impl Sweep<'_> {
             self.problems.push(format!("{}: {detail}: offsets {from} to {to} of log {log}", file.display()));
             state.note_damage(DamagedRange { from, to, file, position: 0, detail });
         }
-        // Nothing is appended to a file that is not there.
+        // If the active segment's file is missing, the next append starts a new segment.
         state.roll_due |= state.segments.last().is_some_and(|active| !found.contains(&active.base));
     }
 
-    /// Moves something out of the way, under a name that says where it was.
+    /// Moves a file or directory to quarantine, under a name that includes its original path.
     fn quarantine(&mut self, directory: &Path, name: &str, why: &str) -> DiskResult<()> {
         let files = self.files;
         let quarantine = files.path.join(QUARANTINE_DIRECTORY);

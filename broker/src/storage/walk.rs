@@ -1,6 +1,6 @@
-//! Walking over the batches of a segment, header by header. What does not parse, or does not stand where the log says, ends
-//! the walk with a [`BadBatch`]: the bytes behind it are not interpreted. No page is touched before it is known to be in
-//! memory, or was read in by a call that reports a disk error as an error.
+//! Scans the batches of a segment, header by header. A batch that does not parse, or is not where the log expects it,
+//! ends the scan with a [`BadBatch`], and the bytes after it are not interpreted. A mapped page is accessed only if it
+//! is known to be in memory, or was loaded by a call that returns disk errors as errors.
 
 use crate::{
     disk::{DiskError, DiskFile, DiskResult},
@@ -9,21 +9,21 @@ use crate::{
 use bytes::Bytes;
 use cairn_proto::record::{Batch, BatchHeader, HEADER_BYTES};
 
-/// Bytes that are asked for, or read in, at a time.
+/// Bytes checked for residency, or loaded, at a time.
 const STRETCH_BYTES: u64 = 1 << 20;
 
-/// Bytes at a position that are not the batch that should be there.
+/// A position that does not hold the expected batch.
 #[derive(Clone, Debug)]
 pub(super) struct BadBatch {
     pub(super) position: u64,
-    /// The offset that should be there.
+    /// The offset expected at this position.
     pub(super) offset: Offset,
-    /// The batch that stands there, if its header makes sense.
+    /// The header found there, if it is plausible.
     pub(super) header: Option<BatchHeader>,
     pub(super) detail: String,
 }
 
-/// Why a step did not find a batch.
+/// The reason why a step of the scan returned no batch.
 #[derive(Clone, Debug)]
 pub(super) enum WalkError {
     Bad(Box<BadBatch>),
@@ -31,43 +31,43 @@ pub(super) enum WalkError {
     Disk(DiskError),
 }
 
-/// How pages come into memory.
+/// How a scan handles pages that are not in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Paging {
-    /// Those that are not there end the walk with [`WalkError::WouldBlock`].
+    /// End the scan with [`WalkError::WouldBlock`].
     Resident,
-    /// They are read in.
+    /// Load them from disk.
     Read,
 }
 
-/// The part of a segment to walk over, and what the log knows of it: the checksum covers neither offset nor epoch nor
-/// length.
+/// The byte range to scan and what the log expects in it. The expectations are needed because a batch's checksum does
+/// not cover its offset, epoch or length.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stretch {
-    /// A batch's position, to begin with.
+    /// Position of the first batch to scan.
     pub(super) position: u64,
-    /// That batch's offset.
+    /// Offset of the first batch to scan.
     pub(super) offset: Offset,
     /// The published length.
     pub(super) limit: u64,
-    /// Bytes from here on were written lately: they are in memory and right.
+    /// Bytes from this position on were written recently, and are assumed to be in memory and correct.
     pub(super) trusted_from: u64,
-    /// Whether a batch begins exactly where the one before it ends.
+    /// Whether each batch begins exactly at the offset where the previous one ends.
     pub(super) gapless: bool,
-    /// The end of the segment's last batch.
+    /// The end offset of the segment's last batch.
     pub(super) end: Offset,
     pub(super) paging: Paging,
 }
 
-/// The bytes that are walked over.
+/// The source of the bytes that are scanned.
 pub(super) trait Pages {
-    /// The length of the file now.
+    /// Returns the current length of the file.
     fn len(&self) -> DiskResult<u64>;
-    /// Some of them, which [`Pages::prefault`] has read in.
+    /// Returns a range that [`Pages::prefault`] has loaded.
     fn slice(&self, position: u64, length: usize) -> DiskResult<Bytes>;
-    /// Whether they are in memory.
+    /// Returns whether a range is in memory.
     fn is_resident(&self, position: u64, length: usize) -> DiskResult<bool>;
-    /// Reads them in.
+    /// Loads a range into memory.
     fn prefault(&self, position: u64, length: usize) -> DiskResult<()>;
 }
 
@@ -86,7 +86,7 @@ impl Pages for dyn DiskFile {
     }
 }
 
-/// A place in a segment between two batches.
+/// A cursor on a batch boundary in a segment.
 pub(super) struct Walk<'a, P: ?Sized = dyn DiskFile> {
     file: &'a P,
     stretch: Stretch,
@@ -94,7 +94,7 @@ pub(super) struct Walk<'a, P: ?Sized = dyn DiskFile> {
     pub(super) position: u64,
     /// The lowest offset that the next batch may have.
     pub(super) offset: Offset,
-    /// Bytes up to here may be touched.
+    /// Bytes below this position are safe to access.
     ready: u64,
 }
 
@@ -109,12 +109,16 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
         WalkError::Bad(Box::new(BadBatch { position, offset, header, detail: detail.into() }))
     }
 
-    /// A file that is shorter than its published length is damaged; another failure says nothing about its bytes.
+    /// Classifies an I/O error. A file shorter than its published length is corrupt; other errors do not imply
+    /// corruption.
     fn failed(&self, error: DiskError, length: u64) -> WalkError {
         match self.file.len() {
             Ok(file_bytes) if file_bytes < self.position + length => self.bad(
                 None,
-                format!("the file ends at byte {file_bytes}, its log goes on to {}", self.stretch.limit),
+                format!(
+                    "the file ends at byte {file_bytes}, but the segment's length is {}",
+                    self.stretch.limit
+                ),
             ),
             _ => WalkError::Disk(error),
         }
@@ -124,7 +128,7 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
         self.file.slice(self.position, length).map_err(|error| self.failed(error, length as u64))
     }
 
-    /// Makes sure that the next `length` bytes may be touched.
+    /// Ensures that the next `length` bytes are safe to access.
     fn make_ready(&mut self, length: u64) -> Result<(), WalkError> {
         let end = self.position + length;
         if end <= self.ready || self.position >= self.stretch.trusted_from {
@@ -138,7 +142,7 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
                     Ok(true) => {}
                     Ok(false) if bytes > length => continue,
                     Ok(false) => return Err(WalkError::WouldBlock),
-                    // The file may be shorter than its log.
+                    // The file may be shorter than its published length.
                     Err(_) if bytes > length => continue,
                     Err(error) => return Err(self.failed(error, length)),
                 },
@@ -154,52 +158,55 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
         Ok(())
     }
 
-    /// The header of the next batch, without going on; `None` at the end.
+    /// Returns the next batch's header without advancing, or `None` at the end.
     pub(super) fn peek(&mut self) -> Result<Option<BatchHeader>, WalkError> {
         let left = self.stretch.limit.saturating_sub(self.position);
         if left == 0 {
             return Ok(None);
         }
         if left < HEADER_BYTES as u64 {
-            return Err(self.bad(None, format!("{left} bytes are no batch")));
+            return Err(self.bad(None, format!("the remaining {left} bytes are too short for a batch")));
         }
         self.make_ready(HEADER_BYTES as u64)?;
         let bytes = self.slice(HEADER_BYTES)?;
         let header = BatchHeader::parse(&bytes).map_err(|error| self.bad(None, error.to_string()))?;
         if header.total_bytes() as u64 > left {
             let bytes = header.total_bytes();
-            return Err(self.bad(None, format!("a batch of {bytes} bytes where {left} are left")));
+            return Err(
+                self.bad(None, format!("a batch of {bytes} bytes exceeds the remaining {left} bytes"))
+            );
         }
         let base = Offset(header.base_offset);
         let follows = if self.stretch.gapless { base == self.offset } else { base >= self.offset };
         if !follows || header.next_offset() > self.stretch.end.get() {
             let belongs = self.offset;
-            return Err(self.bad(None, format!("a batch of offset {base} where {belongs} belongs")));
+            return Err(self.bad(None, format!("found a batch at offset {base}, expected {belongs}")));
         }
         Ok(Some(header))
     }
 
-    /// As [`Walk::peek`], and the whole batch is checked: no bit of its offsets and lengths is wrong but by those in front of
-    /// the checksum.
+    /// Like [`Walk::peek`], but also verifies the batch's checksum. After that, only the offset and length fields that
+    /// precede the checksum can still be wrong.
     pub(super) fn peek_whole(&mut self) -> Result<Option<BatchHeader>, WalkError> {
         let Some(header) = self.peek()? else { return Ok(None) };
         self.batch(&header, None)?;
         Ok(Some(header))
     }
 
-    /// Goes over the batch whose header was seen.
+    /// Advances past the batch with this header.
     pub(super) fn pass(&mut self, header: &BatchHeader) {
         self.position += header.total_bytes() as u64;
         self.offset = Offset(header.next_offset());
     }
 
-    /// Goes on at another place behind this one: an offset, and where its batch begins.
+    /// Jumps forward to the batch with this offset and position.
     pub(super) fn go_on_at(&mut self, (offset, position): (Offset, u64)) {
         (self.offset, self.position) = (offset, position);
         (self.stretch.offset, self.stretch.position) = (offset, position);
     }
 
-    /// What a walk from header to header really ran into: a wrong number in one of them may have led it astray.
+    /// Rescans with checksums to find the first corrupt batch. A scan of headers alone may have been misled by a wrong
+    /// field before it failed at `met`.
     pub(super) fn first_damage(&self, met: Box<BadBatch>) -> Box<BadBatch> {
         let mut walk = Walk::new(self.file, self.stretch);
         while walk.position < met.position {
@@ -212,7 +219,8 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
         met
     }
 
-    /// Makes sure that the batch with this header may be served: in memory, and checked unless it was written lately.
+    /// Ensures that the batch with this header can be served: it is in memory, and verified unless it was written
+    /// recently.
     pub(super) fn check(
         &mut self,
         header: &BatchHeader,
@@ -224,7 +232,7 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
         self.batch(header, epoch).map(|_| ())
     }
 
-    /// The whole batch with this header, its checksum and epoch checked.
+    /// Returns the batch with this header, after verifying its checksum and epoch.
     pub(super) fn batch(
         &mut self,
         header: &BatchHeader,
@@ -236,7 +244,7 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
     }
 }
 
-/// Takes bytes as one batch whose checksum is right and whose epoch is the one that the log knows for it.
+/// Parses `bytes` as one batch. Verifies its checksum and, if `epoch` is given, its leader epoch.
 pub(super) fn checked_batch(bytes: Bytes, epoch: Option<LeaderEpoch>) -> Result<Batch, String> {
     let batch = Batch::parse(bytes).map_err(|error| error.to_string())?;
     batch.check_crc().map_err(|error| error.to_string())?;

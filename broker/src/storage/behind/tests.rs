@@ -1,4 +1,4 @@
-//! Where reading goes on, for damage of every byte of a batch.
+//! Tests where reading resumes after corruption in each byte of a batch.
 
 use super::*;
 use crate::disk::DiskResult;
@@ -47,7 +47,7 @@ fn segment(batches: &[Vec<u8>], end: i64, gapless: bool) -> (Memory, Stretch) {
     (Memory(bytes), stretch)
 }
 
-/// The first damage, and where it goes on behind it.
+/// Returns the position of the first corruption, and the offset and position where reading resumes.
 fn found(file: &Memory, whole: Stretch) -> Option<(u64, (Offset, u64))> {
     let mut walk = Walk::new(file, whole);
     loop {
@@ -63,8 +63,8 @@ fn found(file: &Memory, whole: Stretch) -> Option<(u64, (Offset, u64))> {
 }
 
 #[test]
-fn one_wrong_bit_costs_one_batch_wherever_it_is() {
-    // A record that is a batch itself is not taken for one.
+fn flipped_bit_at_any_position_loses_only_one_batch() {
+    // A record value that is itself a batch must not be mistaken for one.
     let inner = batch(5, 1, b"inner");
     let batches = [batch(0, 2, b"a"), batch(2, 3, &inner), batch(5, 1, b"c"), batch(6, 4, b"d")];
     let (from, behind) = (batches[0].len(), (batches[0].len() + batches[1].len()) as u64);
@@ -74,7 +74,7 @@ fn one_wrong_bit_costs_one_batch_wherever_it_is() {
         for bit in [0, 3, 7] {
             file.0[at] ^= 1 << bit;
             match found(&file, whole) {
-                // No checksum covers the leader epoch: the log's epochs tell.
+                // No checksum covers the leader epoch; the log's epoch cache detects that corruption.
                 None => assert!((from + 12..from + 16).contains(&at), "byte {at}, bit {bit}"),
                 Some(found) => {
                     assert_eq!(found, (from as u64, (Offset(5), behind)), "byte {at}, bit {bit}");
@@ -86,7 +86,7 @@ fn one_wrong_bit_costs_one_batch_wherever_it_is() {
 }
 
 #[test]
-fn where_nothing_good_follows_it_is_the_end() {
+fn reading_resumes_at_segment_end_if_no_intact_batch_follows() {
     let batches = [batch(0, 2, b"a"), batch(2, 3, b"b"), batch(5, 1, b"c")];
     let (mut file, whole) = segment(&batches, 6, true);
     let from = batches[0].len();
@@ -95,11 +95,11 @@ fn where_nothing_good_follows_it_is_the_end() {
 }
 
 #[test]
-fn offsets_may_be_missing_behind_damage() {
+fn reading_resumes_across_an_offset_gap_after_corruption() {
     let batches = [batch(1, 2, b"a"), batch(7, 3, b"b"), batch(20, 1, b"c"), batch(24, 1, b"d")];
     let (mut file, whole) = segment(&batches, 30, false);
     let (from, behind) = (batches[0].len(), (batches[0].len() + batches[1].len()) as u64);
-    // Where its length is wrong, the offsets up to the next batch may have been its own.
+    // If the length is corrupt, the offsets up to the next batch may have belonged to the corrupt batch.
     for (at, to) in [(from + 9, 20), (from + 50, 10), (from + 65, 10)] {
         file.0[at] ^= 1;
         assert_eq!(found(&file, whole), Some((from as u64, (Offset(to), behind))), "byte {at}");

@@ -1,4 +1,5 @@
-//! A checkpoint that found no space, or that no start could read. Nothing relies on it, so that whatever it has planned is to do again.
+//! Handles a checkpoint that found no space, or would be too large for recovery to read. Nothing may depend on it, so
+//! all the work it planned has to be redone.
 
 use super::Plan;
 use crate::{
@@ -9,7 +10,8 @@ use crate::{
 use std::collections::BTreeSet;
 
 impl Engine {
-    /// A full disk, or too many logs for one file: everything is looked at again by the next checkpoint. Anything else is final.
+    /// Handles a failed checkpoint write. After a full disk or an oversized file, the next checkpoint processes the
+    /// same logs again. Any other error, and any failed sync, fences the directory.
     pub(super) fn refused(
         &self,
         touched: &BTreeSet<LogId>,
@@ -20,7 +22,7 @@ impl Engine {
         if !is_refusal || error.operation == "sync" {
             return Err(self.fail(error));
         }
-        tracing::warn!(%error, "a checkpoint was refused; it is tried again");
+        tracing::warn!(%error, "cannot write a checkpoint, will retry");
         *self.refused_at.lock() = Some(self.clock.now());
         for plan in plans {
             let core = self.logs.read().get(&plan.log).cloned();
@@ -38,8 +40,8 @@ impl Engine {
     }
 }
 
-/// The files that were planned may be there or not: no entry may rely on them. A snapshot stays among those that a
-/// truncation removes.
+/// Rolls back a plan. Its files may or may not exist, so no entry may depend on them. Its snapshots stay listed, so
+/// that a truncation removes them.
 fn take_back(state: &mut LogState, plan: Plan) {
     state.replaced.extend(plan.replaced);
     state.snapshots.extend(plan.old_snapshots);

@@ -1,4 +1,5 @@
-//! A checkpoint, and another one, while a truncation is between its frame and its cut.
+//! Tests of checkpoints: during a truncation whose frame is queued but not yet applied, after a failed write, and entry
+//! size.
 
 #![expect(clippy::disallowed_methods, reason = "a test copies the directory, as a kill would leave it")]
 
@@ -26,7 +27,7 @@ struct Gate {
     somebody_waits: bool,
 }
 
-/// The system's clock, but a thread that truncates sleeps as long as the gate is closed.
+/// The system clock, except that the truncating thread sleeps for as long as the gate is closed.
 struct GateClock {
     system: SharedClock,
     gate: Mutex<Gate>,
@@ -76,7 +77,7 @@ impl Rig {
             driver: CommitDriver::Thread,
             listener: Arc::new(Told::default()),
         };
-        let (store, _) = Store::open(setup).expect("it opens");
+        let (store, _) = Store::open(setup).expect("the store opens");
         let engine = Arc::clone(store.engine());
         Self { directory, clock, store, engine }
     }
@@ -93,7 +94,8 @@ impl Rig {
         self.engine.wait_synced(self.engine.journal.next_sequence()).expect("synced");
     }
 
-    /// Truncates the log until a truncation is caught behind its frame's place in the queue: the thread, and the sequence.
+    /// Truncates the log repeatedly until a truncation is paused after queuing its frame. Returns its thread and frame
+    /// sequence.
     fn catch_truncation(&self) -> (thread::JoinHandle<()>, u64) {
         for _ in 0..10_000 {
             fill(&self.log(LOG), 2);
@@ -111,9 +113,9 @@ impl Rig {
                 return (thread, sequence);
             }
             self.let_pass();
-            thread.join().expect("it ends");
+            thread.join().expect("the truncation finishes");
         }
-        panic!("every truncation was synced before anybody looked");
+        panic!("every truncation was synced before the test could pause it");
     }
 
     fn let_pass(&self) {
@@ -121,7 +123,7 @@ impl Rig {
         self.clock.changed.notify_all();
     }
 
-    /// The directory as a kill at this moment leaves it, opened.
+    /// Opens a copy of the directory as a kill at this moment would leave it.
     fn after_kill(&self, name: &str) -> Store {
         let copy = self.directory.path().join(name);
         copy_directory(&self.directory.path().join("store"), &copy);
@@ -145,7 +147,7 @@ fn copy_directory(from: &Path, to: &Path) {
 }
 
 #[test]
-fn no_checkpoint_covers_a_truncate_frame_before_the_cut() {
+fn checkpoint_does_not_cover_a_truncate_frame_before_it_is_applied() {
     let rig = Rig::new();
     let other = LogId(8);
     rig.store.create_log(LOG, Offset(0), small_log()).expect("created");
@@ -155,8 +157,8 @@ fn no_checkpoint_covers_a_truncate_frame_before_the_cut() {
     while rig.engine.journal.synced() <= sequence {
         thread::yield_now();
     }
-    // The first one finds the log among those that changed. Another log changes, and the next one does not look at this one
-    // any more.
+    // The first checkpoint finds the log among the changed ones. After that only the other log changes, and later
+    // checkpoints must still not cover the truncate frame.
     for number in 0..3 {
         assert!(rig.engine.write_checkpoint().expect("written"));
         let covers = rig.engine.checkpoint.lock().covers;
@@ -166,20 +168,20 @@ fn no_checkpoint_covers_a_truncate_frame_before_the_cut() {
     }
     assert_eq!(core.state.lock().truncating, Some(sequence));
     let killed = rig.after_kill("killed before the cut");
-    let log = killed.log(LOG).expect("it is there");
-    assert_eq!(log.end(), Offset(end.get() - 1), "the record behind a durable truncate frame is back");
+    let log = killed.log(LOG).expect("the log exists");
+    assert_eq!(log.end(), Offset(end.get() - 1), "a durably truncated record reappeared");
     check_all(&log);
 
     rig.let_pass();
-    thread.join().expect("it ends");
+    thread.join().expect("the truncation finishes");
     assert!(rig.engine.write_checkpoint().expect("written"));
     assert!(rig.engine.checkpoint.lock().covers > sequence);
     let killed = rig.after_kill("killed after the cut");
-    assert_eq!(killed.log(LOG).expect("it is there").end(), Offset(end.get() - 1));
+    assert_eq!(killed.log(LOG).expect("the log exists").end(), Offset(end.get() - 1));
 }
 
 #[test]
-fn a_checkpoint_behind_a_refused_one_names_no_file_that_was_never_written() {
+fn checkpoint_after_a_failed_one_lists_only_written_files() {
     let rig = Rig::new();
     let log = rig.store.create_log(LOG, Offset(0), small_log()).expect("created");
     for producer in 0..100 {
@@ -190,8 +192,9 @@ fn a_checkpoint_behind_a_refused_one_names_no_file_that_was_never_written() {
     for _ in 0..2 {
         let plan = engine.plan(&core, None);
         assert!(plan.small.len() > 3, "indexes and snapshots");
-        let refused = engine.refused(&BTreeSet::from([LOG]), vec![plan], engine.no_space("a test's"));
-        assert!(!refused.expect("no failure"));
+        let refused =
+            engine.refused(&BTreeSet::from([LOG]), vec![plan], engine.no_space("injected by the test"));
+        assert!(!refused.expect("the directory is not fenced"));
     }
     assert!(rig.engine.write_checkpoint().expect("written"));
     let state = core.state.lock();
@@ -205,7 +208,7 @@ fn a_checkpoint_behind_a_refused_one_names_no_file_that_was_never_written() {
 }
 
 #[test]
-fn a_refused_checkpoint_is_written_once_there_is_space_though_no_log_is_left() {
+fn failed_checkpoint_is_retried_even_if_no_log_is_left() {
     let rig = Rig::new();
     let log = rig.store.create_log(LOG, Offset(0), small_log()).expect("created");
     fill(&log, 5);
@@ -215,10 +218,10 @@ fn a_refused_checkpoint_is_written_once_there_is_space_though_no_log_is_left() {
     let covered = covers();
     rig.store.delete_log(LOG, DeletionCause::TopicDelete).expect("deleted");
     rig.sync();
-    // The next file has no space for a single byte.
+    // Make every write to the next checkpoint file fail for lack of space.
     let next = rig.directory.path().join("store").join(format!("{CHECKPOINT_FILE}.tmp"));
     std::os::unix::fs::symlink("/dev/full", &next).expect("linked");
-    assert!(!rig.engine.write_checkpoint().expect("a refusal is no failure"));
+    assert!(!rig.engine.write_checkpoint().expect("the directory is not fenced"));
     assert_eq!(covers(), covered);
     std::fs::remove_file(&next).expect("removed");
     assert!(rig.engine.write_checkpoint().expect("written"));
@@ -226,7 +229,7 @@ fn a_refused_checkpoint_is_written_once_there_is_space_though_no_log_is_left() {
 }
 
 #[test]
-fn an_append_behind_a_cut_takes_space_that_a_refused_checkpoint_has_given_back() {
+fn append_after_truncation_reallocates_space_released_by_a_failed_checkpoint() {
     let rig = Rig::new();
     let log = rig.store.create_log(LOG, Offset(0), small_log()).expect("created");
     fill(&log, 50);
@@ -235,33 +238,33 @@ fn an_append_behind_a_cut_takes_space_that_a_refused_checkpoint_has_given_back()
     let plan = engine.plan(&core, None);
     // Closed segments are trimmed here.
     engine.make_durable(std::slice::from_ref(&plan)).expect("durable");
-    let refused = engine.refused(&BTreeSet::from([LOG]), vec![plan], engine.no_space("a test's"));
-    assert!(!refused.expect("no failure"));
+    let refused = engine.refused(&BTreeSet::from([LOG]), vec![plan], engine.no_space("injected by the test"));
+    assert!(!refused.expect("the directory is not fenced"));
     let end = core.state.lock().segments[0].end;
     log.truncate(end).expect("cut");
-    // The first segment is not full any more.
+    // With the default segment size, the first segment is no longer full.
     log.set_options(LogOptions::default());
     log.append(&batch(0, 100), EPOCH).expect("appended");
     let state = core.state.lock();
-    let [active] = state.segments.as_slice() else { panic!("it goes on in the first segment") };
+    let [active] = state.segments.as_slice() else { panic!("the log must continue in the first segment") };
     let file_bytes = engine.files.file(LOG, active.name()).metadata().expect("there").len();
     assert!(file_bytes >= active.allocated, "the file has {file_bytes} bytes, not {}", active.allocated);
 }
 
 #[test]
-fn a_checkpoint_that_would_be_too_large_is_refused_and_fences_nothing() {
+fn oversized_checkpoint_fails_without_fencing_the_directory() {
     let rig = Rig::new();
     let error = DiskError::too_large(Path::new(CHECKPOINT_FILE), 2, 1);
-    assert!(!rig.engine.refused(&BTreeSet::new(), Vec::new(), error).expect("a refusal is no failure"));
+    assert!(!rig.engine.refused(&BTreeSet::new(), Vec::new(), error).expect("the directory is not fenced"));
 }
 
 #[test]
-fn a_checkpoint_holds_little_of_a_segment_however_long_that_is() {
+fn checkpoint_entry_stays_small_as_the_segment_grows() {
     let rig = Rig::new();
     let log = rig.store.create_log(LOG, Offset(0), LogOptions::default()).expect("created");
     let mut entry_bytes = 0;
     for number in 0..3_000 {
-        // The index has an entry for each of them.
+        // Each batch gets an index entry.
         log.append(&batch(number, 300), EPOCH).expect("appended");
         if number % 125 == 124 {
             rig.sync();
@@ -273,12 +276,12 @@ fn a_checkpoint_holds_little_of_a_segment_however_long_that_is() {
 }
 
 #[test]
-fn a_checkpoint_holds_little_of_a_segment_though_one_before_it_was_killed_behind_its_index() {
+fn checkpoint_entry_stays_small_after_a_kill_between_index_and_checkpoint_writes() {
     let rig = Rig::new();
     let append_more = |log: &Log| {
         for _ in 0..100 {
             let number = u64::try_from(log.end().get()).expect("positive");
-            // The index has an entry for each of them.
+            // Each batch gets an index entry.
             log.append(&batch(number, 300), EPOCH).expect("appended");
         }
     };
@@ -292,7 +295,7 @@ fn a_checkpoint_holds_little_of_a_segment_though_one_before_it_was_killed_behind
     assert!(!plan.small.is_empty(), "a longer index");
     rig.engine.make_durable(std::slice::from_ref(&plan)).expect("durable");
     let store = rig.after_kill("killed before the checkpoint file was replaced");
-    let log = store.log(LOG).expect("it is there");
+    let log = store.log(LOG).expect("the log exists");
     for _ in 0..5 {
         append_more(&log);
         store.checkpoint().expect("written");

@@ -1,5 +1,5 @@
-//! Which part of a log may be compacted, whether it is time, and whether segments become one: pure, so that no clock and no
-//! disk decides.
+//! Decides which part of a log may be compacted, whether compaction is due, and which segments are merged. Reads no
+//! clock and does no I/O.
 
 use super::Tombstones;
 use crate::{
@@ -7,14 +7,14 @@ use crate::{
     storage::{Cleaning, CompactionOptions, state::LogState},
 };
 
-/// A log that is due. The greatest goes first.
+/// A log that is due for compaction. The greatest value has the highest priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Due {
-    /// A record has waited for too long.
+    /// Whether a record has exceeded the maximum compaction lag.
     is_late: bool,
     /// Share of uncompacted bytes, in millionths.
     dirty_millionths: u32,
-    /// Everything below may be compacted: the end of a segment.
+    /// Everything below this offset, the end of a segment, may be compacted.
     pub(super) end: Offset,
     /// The job only reads, to find the tombstones below `end`.
     pub(super) is_survey: bool,
@@ -27,7 +27,7 @@ impl Due {
     }
 }
 
-/// Whether a log is to be compacted.
+/// Whether a log is due for compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Due(Due),
@@ -37,7 +37,7 @@ pub(super) enum Verdict {
     Idle,
 }
 
-/// What is asked of a segment.
+/// The properties of a segment that the decision uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Facts {
     end: Offset,
@@ -46,7 +46,7 @@ struct Facts {
     last_append_ms: i64,
 }
 
-/// Of a log as it is. `now_ms` is `None` while the wall clock is not to be trusted.
+/// Decides whether a log is due. `now_ms` is `None` while the wall clock is not trusted.
 pub(super) fn verdict(state: &LogState, cleaning: Cleaning, now_ms: Option<i64>) -> Verdict {
     let Some(options) = &state.options.compaction else { return Verdict::Idle };
     let Some((active, closed)) = state.segments.split_last() else { return Verdict::Idle };
@@ -114,8 +114,8 @@ fn ready<'a>(
     closed.get(..closed.iter().take_while(may_go).count()).unwrap_or_default()
 }
 
-/// `closed` are the segments that a round may replace, oldest first; `compacted_to` is where the last round came to, `bound` what
-/// is committed.
+/// Decides by dirty ratio and lag. `closed` are the segments that a round may replace, oldest first. `compacted_to` is
+/// the offset that the last round reached, and `bound` is the end of the committed records.
 fn verdict_on(
     closed: &[Facts],
     (compacted_to, bound): (Offset, Offset),
@@ -142,8 +142,8 @@ fn verdict_on(
     }
 }
 
-/// Whether a segment joins those that become one with what was left of them so far: neither the bytes nor the offsets are
-/// too many for one segment, even if all of it stays.
+/// Returns whether a segment can be merged into the current output: the size and the offset span must fit in one
+/// segment even if all of its records are kept.
 pub(super) fn joins(
     (first_base, left_bytes): (Offset, u64),
     (end, bytes): (Offset, u64),

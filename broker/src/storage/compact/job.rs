@@ -1,6 +1,6 @@
-//! One round over one log, piece by piece: first the keys of the part that was never compacted, then every closed segment
-//! from the oldest to the last that the map of keys knows something of. It may end early anywhere: what was put in place
-//! until then stays right.
+//! One compaction round over one log, run in steps. It first collects the keys of the never-compacted part. It then
+//! rewrites every closed segment, from the oldest to the last one that the key map covers. A round may stop at any
+//! point: the segments swapped in so far remain valid.
 
 mod bounds;
 mod reading;
@@ -29,41 +29,41 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-/// How far a round is.
+/// The state of a round after a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Progress {
     Working,
-    /// Everything was done.
+    /// The round is complete.
     Finished,
     /// A survey has found the log's tombstones.
     Surveyed,
-    /// It ends here: the log has changed or is gone, or there is no space.
+    /// The round stopped early: the log changed or was deleted, or there is no space.
     Ended,
 }
 
-/// Why a piece did not come to its end.
+/// The reason why a step was interrupted.
 enum Stop {
     /// A batch cannot be read.
     Damaged(String),
-    /// There is no space.
+    /// There is no space, or a read failed. A later round may succeed.
     Refused(DiskError),
-    /// The log is not what it was.
+    /// The log changed concurrently.
     Overtaken,
     Failed(DiskError),
 }
 
-/// The group that is being written.
+/// The group of segments that is being merged into one output file.
 struct Rewriting {
     /// Index of its first source.
     from: usize,
     /// Index of the source being read.
     at: usize,
     output: Option<Output>,
-    /// Whether anything of the present group was changed.
+    /// Whether compaction changed anything in the current group.
     is_changed: bool,
 }
 
-/// A round.
+/// One compaction round or survey.
 pub(super) struct Job {
     core: Arc<LogCore>,
     sources: Vec<Source>,
@@ -82,18 +82,19 @@ pub(super) struct Job {
     reading: Option<Reading>,
     /// Sources in which a batch cannot be read, by index.
     left_alone: BTreeSet<usize>,
-    /// Not all keys had a place in memory: the round ends before them.
+    /// Whether the key map filled up. The round then ends before the first key that did not fit.
     is_map_full: bool,
-    /// While the keys are being collected: the index of the source.
+    /// Index of the current source, while keys are being collected.
     collecting: Option<usize>,
     rewriting: Rewriting,
 }
 
 impl Job {
-    /// Goes on for so many bytes, and to the end of a batch. How many were read and written, and how far it is.
+    /// Processes `budget_bytes`, rounded up to the end of a batch. Returns the bytes read and written, and the round's
+    /// state.
     ///
     /// # Errors
-    /// The directory failed.
+    /// The directory is fenced.
     pub(super) fn step(
         &mut self,
         engine: &Engine,
@@ -122,22 +123,23 @@ impl Job {
         Ok((used_bytes, progress))
     }
 
-    /// Damage costs one segment or group; everything else ends the round.
+    /// Handles an interruption. Corruption skips one segment and discards the current group's output. Anything else
+    /// ends the round.
     fn stopped(&mut self, engine: &Engine, stop: Stop) -> Result<Progress, StoreFailure> {
         self.reading = None;
         self.discard_output(engine)?;
         let log = self.core.id;
         match stop {
             Stop::Damaged(detail) => {
-                tracing::error!(%log, detail, "compaction leaves a damaged segment alone");
+                tracing::error!(%log, detail, "compaction is skipping a damaged segment");
                 engine.compactor.done.segments_left_alone.fetch_add(1, Ordering::Relaxed);
                 match &mut self.collecting {
-                    // Its keys supersede nothing.
+                    // The keys of a skipped segment supersede nothing.
                     Some(at) => {
                         self.left_alone.insert(*at);
                         *at += 1;
                     }
-                    // What stands in front of it in its group is done again without it.
+                    // Redo the earlier segments of the group without the corrupt one.
                     None => {
                         self.left_alone.insert(self.rewriting.at);
                         self.next_group(self.rewriting.from);
@@ -146,7 +148,7 @@ impl Job {
                 Ok(Progress::Working)
             }
             Stop::Refused(error) => {
-                tracing::warn!(%log, %error, "compaction waits");
+                tracing::warn!(%log, %error, "compaction is postponed");
                 if error.kind == DiskErrorKind::NoSpace {
                     engine.note_refusal(log);
                 }
@@ -166,7 +168,7 @@ impl Job {
         (self.rewriting.from, self.rewriting.at, self.rewriting.is_changed) = (from, from, false);
     }
 
-    /// Notes the keys of one batch, or goes on to the next segment or to what follows.
+    /// Collects the keys of one batch, or advances to the next segment or to the rewrite phase.
     fn collect(&mut self, engine: &Engine, used_bytes: &mut u64) -> Result<(), Stop> {
         let Some(at) = self.collecting else { return Ok(()) };
         let Some(source) = self.sources.get(at).copied() else {
@@ -200,7 +202,7 @@ impl Job {
             Stop::Damaged(format!("{} at {}: {error}", source.id.base, batch.header().base_offset))
         })?;
         if let Some(full_at) = full_at {
-            // The rest is for another round.
+            // Leave the remaining keys for another round.
             (self.round.known_to, self.is_map_full) = (full_at, true);
             self.begin_rewriting();
         }
@@ -212,7 +214,8 @@ impl Job {
         producer_id >= 0 && self.core.state.lock().producers.know(producer_id)
     }
 
-    /// A copy of this log learns its epochs from the batches alone.
+    /// Returns whether the batch begins a leader epoch. A replica of this log derives its epochs from the batches
+    /// alone.
     fn begins_an_epoch(&self, batch: &Batch) -> bool {
         self.core.state.lock().epochs.begins_with(batch.header())
     }
@@ -233,7 +236,7 @@ impl Job {
         };
         if !self.goes_into_the_group(at, &source) {
             self.end_group(engine)?;
-            // What is lost may come back from a replica, and with it what a record behind it has deleted.
+            // Lost offsets may be restored from a replica, including records that a later tombstone deletes.
             self.round.keeps_tombstones |= self.follows_lost_offsets(at, &source);
             if self.left_alone.contains(&at) {
                 self.round.keeps_tombstones = true;
@@ -255,7 +258,7 @@ impl Job {
         Ok(Progress::Working)
     }
 
-    /// Whether a source is part of the present group, or becomes a part of it.
+    /// Returns whether a source belongs to the current group or can join it.
     fn goes_into_the_group(&self, at: usize, source: &Source) -> bool {
         let Some(output) = &self.rewriting.output else { return !self.left_alone.contains(&at) };
         let is_begun = self.reading.is_some();
@@ -264,8 +267,8 @@ impl Job {
         is_begun || at == self.rewriting.from || may_join()
     }
 
-    /// Whether offsets between a source and the one before it are lost. A file that held both would read well, and they would count
-    /// as deleted.
+    /// Returns whether offsets are lost between a source and the previous one. A merged file would read without error,
+    /// so the lost offsets would appear to be deleted.
     fn follows_lost_offsets(&self, at: usize, source: &Source) -> bool {
         let before = at.checked_sub(1).and_then(|before| self.sources.get(before));
         let is_between = |end: Offset| {
@@ -275,7 +278,7 @@ impl Job {
         before.is_some_and(|before| is_between(before.end))
     }
 
-    /// Bytes that were written of it.
+    /// Writes what compaction keeps of a batch. Returns the number of bytes written.
     fn rewrite_batch(&mut self, engine: &Engine, source: &Source, batch: &Batch) -> Result<u64, Stop> {
         let fate = self.round.fate(batch).map_err(|error| {
             Stop::Damaged(format!("segment {} at {}: {error}", source.id.base, batch.header().base_offset))
@@ -289,7 +292,7 @@ impl Job {
             }
             _ => fate,
         };
-        // What a transaction wrote may be what a later record deletes.
+        // A later tombstone may delete a record of this transaction, which is kept.
         self.round.keeps_tombstones |= !Round::looks_into(batch);
         let stays = match fate {
             Retained::Whole => Some(batch.clone()),
@@ -320,7 +323,7 @@ impl Job {
         }
     }
 
-    /// Puts what was written in the place of the group, if there is one and it differs.
+    /// Replaces the current group with its output file, if there is one and it differs from the group.
     fn end_group(&mut self, engine: &Engine) -> Result<(), Stop> {
         let (from, at) = (self.rewriting.from, self.rewriting.at);
         let Some(output) = self.rewriting.output.take() else { return Ok(()) };
@@ -352,7 +355,7 @@ impl Job {
     }
 }
 
-/// No space before anything is written is a refusal; everything else is final.
+/// Classifies an I/O error: lack of space before a write is retryable, and any other error fences the directory.
 fn stop_of(error: DiskError) -> Stop {
     match error.kind {
         DiskErrorKind::NoSpace if error.operation != "sync" && error.operation != "write" => {

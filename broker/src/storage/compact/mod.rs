@@ -1,24 +1,27 @@
-//! Compaction: of each key the last record stays, offsets never change (KIP-58, KIP-354, KIP-534).
+//! Log compaction: keeps the last record of each key and never changes offsets (KIP-58, KIP-354, KIP-534).
 //!
-//! ```text
-//!  closed segments below the high watermark ─► keys of the uncompacted part ─► offset map (bounded)
-//!                                           └► each group of segments ─► a new file without what is superseded ─► synced
-//!  the log names the new file ─► the next checkpoint knows it ─► the old files go
-//! ```
+//! A round works on the closed segments below the high watermark:
 //!
-//! What always holds:
-//! * The checkpoint decides. Until one knows a new file, a start finds the old ones, which are still there; afterwards
-//!   nothing refers to them. Both say the same of every key, and the journal knows neither.
-//! * A file is never changed: readers keep the bytes that they hold.
-//! * Segments are replaced oldest first. So a record without a value never goes before what it deletes.
+//! 1. Collect the keys of the uncompacted part in a bounded offset map.
+//! 2. Rewrite each group of segments into a new file without the superseded records, and sync it.
+//! 3. Swap the new file into the log. The next checkpoint records it, and then the old files are removed.
+//!
+//! Invariants:
+//! * The checkpoint is the commit point. Until a checkpoint lists a new file, recovery uses the old files, which still
+//!   exist; afterwards nothing refers to them. Both give the same value for every key, and the journal records neither.
+//! * A file is never modified, so the bytes that readers hold stay valid.
+//! * Segments are replaced oldest first, so a tombstone is never removed before the records it deletes.
 //! * A tombstone is dropped only after its delete horizon, and only below the cleaning floor (`storage/cleaning.rs`).
-//! * Whatever the high watermark or an open transaction does not cover is left alone. So is the active segment, unless the
-//!   cleaning target lies in it: then the round closes it.
-//! * Of each producer that is known the last five batches stay, empty if need be, and so do the first one of every leader epoch, from
-//!   which a copy learns where it began, and the last one of every segment: every offset lies in or before a batch of its segment.
-//! * Segments with lost offsets between them do not become one: every file that holds an offset can tell whether it is readable.
-//! * One log at a time, a piece in each round of background work, at most so many bytes in a second.
-//! * Where there is no space nothing is read, and what was read in vain is not read again before there is more.
+//! * Records at or above the high watermark or the start of an open transaction are not compacted. Neither is the
+//!   active segment, unless the cleaning target lies in it: then the round closes it.
+//! * Some batches are kept even if they become empty: the last five of each known producer; the first of every leader
+//!   epoch, from which a replica learns where the epoch began; and the last of every segment, so that every offset lies
+//!   in or before a batch of its segment.
+//! * Segments with lost offsets between them are not merged, so the file that covers an offset shows whether it is
+//!   readable.
+//! * One log is compacted at a time, one step per maintenance round, at a limited rate.
+//! * Without free space nothing is read. A round that ran out of space is not repeated until there is more, or an hour
+//!   has passed.
 
 mod choose;
 mod fate;
@@ -49,9 +52,9 @@ use std::{
     time::Duration,
 };
 
-/// Of one store.
+/// The compaction state of one store.
 pub(super) struct Compactor {
-    /// Logs that may be due. One that cannot become due without [`Compactor::note`] is not among them.
+    /// Logs that may be due. A log that cannot become due without a call to [`Compactor::note`] is not listed.
     waiting: Mutex<BTreeSet<LogId>>,
     /// Logs whose last round found no space.
     refusals: Mutex<BTreeMap<LogId, Refusal>>,
@@ -62,11 +65,11 @@ pub(super) struct Compactor {
 struct Work {
     job: Option<Job>,
     pace: Pace,
-    /// When the waiting logs are looked at next.
+    /// When to check the waiting logs next.
     look_at: Monotonic,
 }
 
-/// Counted since the opening.
+/// Counters since the store was opened.
 #[derive(Default)]
 struct Done {
     rounds: AtomicU64,
@@ -83,7 +86,8 @@ impl Compactor {
         Self { waiting: Mutex::default(), refusals: Mutex::default(), work, done: Done::default() }
     }
 
-    /// A log with compaction has another segment, or other options, floor or target. Call it after the change.
+    /// Marks a compacted log as possibly due. Call it after adding a segment or changing the log's options, floor or
+    /// target.
     pub(super) fn note(&self, log: LogId) {
         self.waiting.lock().insert(log);
     }
@@ -102,7 +106,8 @@ impl Compactor {
 }
 
 impl Engine {
-    /// A piece of a compaction, if one is due. When to call again at the latest; `None`: not before an append.
+    /// Runs one compaction step, if one is due. Returns the maximum delay until the next call, or `None` if none is
+    /// needed before the next append.
     pub(super) fn compact(&self) -> Result<Option<Duration>, StoreFailure> {
         let Some(mut work) = self.compactor.work.try_lock() else { return Ok(None) };
         if self.is_closed() {
@@ -131,14 +136,14 @@ impl Engine {
                 self.compactor.done.rounds.fetch_add(1, Ordering::Relaxed);
                 // Another log may be due, or the rest of this one.
                 *look_at = now;
-                // What was replaced goes with the next checkpoint.
+                // The next checkpoint removes the replaced files.
                 self.checkpoint_wanted.store(true, Ordering::Release);
             }
         }
         Ok(Some(pace.wait()))
     }
 
-    /// The log that has waited too long, or else the one with the largest share of uncompacted bytes.
+    /// Starts a job for the log that has exceeded its maximum lag, or else for the one with the highest dirty ratio.
     fn most_due(&self) -> Option<Job> {
         let waiting: Vec<LogId> = self.compactor.waiting.lock().iter().copied().collect();
         if waiting.is_empty() {
@@ -163,7 +168,7 @@ impl Engine {
         }
         let (due, core) = most?;
         if let Err(error) = self.check_reserve() {
-            tracing::debug!(log = %core.id, %error, "compaction waits");
+            tracing::debug!(log = %core.id, %error, "compaction is postponed");
             return None;
         }
         self.compactor.refusals.lock().remove(&core.id);
@@ -187,7 +192,7 @@ impl Engine {
         verdict
     }
 
-    /// A round has found no space, and has given back what it had taken.
+    /// Records that a round ran out of space. The round has already released the space it used.
     fn note_refusal(&self, log: LogId) {
         let refusal = Refusal { at: self.clock.now(), free_bytes: self.free_bytes() };
         self.compactor.refusals.lock().insert(log, refusal);

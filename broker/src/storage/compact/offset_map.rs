@@ -1,16 +1,15 @@
-//! The newest offset of each key, in memory of a fixed size. A key is known by 128 bits of a keyed hash (two of SipHash-1-3
-//! under keys made at random for each map): that two keys are ever taken for one is out of the question, by chance or by
-//! intent.
+//! A fixed-size map from each key to its newest offset. A key is identified by 128 bits of keyed hash (two SipHash-1-3
+//! values, with random hash keys for each map), so neither accidental nor deliberate collisions are feasible.
 
 use crate::ids::Offset;
 use std::hash::{BuildHasher, RandomState};
 
-/// Of 64 bits each.
+/// The two 64-bit hashes of a key.
 type Hashes = (u64, u64);
 
-/// No offset is negative.
+/// Marks an empty slot. Real offsets are never negative.
 const FREE: i64 = -1;
-/// Slots are filled up to this share, in percent.
+/// Maximum load factor, in percent.
 const FILLED_MAX_PERCENT: usize = 80;
 const SLOTS_MIN: usize = 16;
 
@@ -23,7 +22,7 @@ struct Slot {
 /// Bytes of one slot.
 const SLOT_BYTES: usize = size_of::<Slot>();
 
-/// Open addressing, linear probing.
+/// A hash table with open addressing and linear probing.
 pub(super) struct OffsetMap {
     slots: Vec<Slot>,
     filled: usize,
@@ -31,16 +30,16 @@ pub(super) struct OffsetMap {
     hashers: (RandomState, RandomState),
 }
 
-/// What became of a key.
+/// The result of inserting a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Noted {
     Yes,
-    /// It is new, and there is no room for another one.
+    /// The key is new and the map is full.
     Full,
 }
 
 impl OffsetMap {
-    /// An empty one of at most so many bytes, and no larger than so many records need.
+    /// Creates an empty map of at most `memory_bytes`, and no larger than `records_max` records need.
     pub(super) fn new(memory_bytes: usize, records_max: u64) -> Self {
         let records_max = usize::try_from(records_max).unwrap_or(usize::MAX);
         let needed = (records_max / FILLED_MAX_PERCENT + 1).saturating_mul(100);
@@ -51,7 +50,7 @@ impl OffsetMap {
         Self { slots: vec![free; slots], filled: 0, filled_max, hashers }
     }
 
-    /// Notes that a record of this key stands at this offset; offsets come in ascending order.
+    /// Records that `key` has a record at `offset`. Offsets must be passed in ascending order.
     pub(super) fn note(&mut self, key: &[u8], offset: Offset) -> Noted {
         let hashes = self.hashes(key);
         let is_full = self.filled >= self.filled_max;
@@ -69,7 +68,7 @@ impl OffsetMap {
         Noted::Yes
     }
 
-    /// The newest offset that was noted for this key.
+    /// Returns the newest offset recorded for `key`.
     pub(super) fn newest(&self, key: &[u8]) -> Option<Offset> {
         let slot = self.slots.get(self.find(self.hashes(key))?)?;
         (slot.offset != FREE).then_some(Offset(slot.offset))
@@ -79,7 +78,7 @@ impl OffsetMap {
         (self.hashers.0.hash_one(key), self.hashers.1.hash_one(key))
     }
 
-    /// The slot of this key, or the free one where it belongs.
+    /// Returns the key's slot, or the empty slot where it belongs.
     fn find(&self, key: Hashes) -> Option<usize> {
         let slots = self.slots.len();
         let first = usize::try_from(key.0 % slots as u64).unwrap_or(0);
@@ -94,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_offset_of_each_key_is_found() {
+    fn map_returns_the_newest_offset_of_each_key() {
         let mut map = OffsetMap::new(1 << 20, 10_000);
         for offset in 0..9_000_i64 {
             let key = format!("key {}", offset % 3_000);
@@ -109,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_map_knows_its_keys_and_takes_no_other() {
+    fn full_map_updates_existing_keys_and_rejects_new_ones() {
         let mut map = OffsetMap::new(100 * SLOT_BYTES, u64::MAX);
         let taken = (0..1_000_i64)
             .take_while(|number| map.note(&number.to_be_bytes(), Offset(*number)) == Noted::Yes);
@@ -117,7 +116,7 @@ mod tests {
         assert_eq!(map.note(&7_i64.to_be_bytes(), Offset(500)), Noted::Yes);
         assert_eq!(map.newest(&7_i64.to_be_bytes()), Some(Offset(500)));
         assert_eq!(map.newest(&80_i64.to_be_bytes()), None);
-        assert!(map.slots.len() * SLOT_BYTES <= 100 * SLOT_BYTES, "no more memory than given");
+        assert!(map.slots.len() * SLOT_BYTES <= 100 * SLOT_BYTES, "the map stays within its memory limit");
     }
 
     #[test]

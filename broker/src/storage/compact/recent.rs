@@ -1,14 +1,13 @@
-//! The batches that idempotence needs: of each producer the last five below the end of a round, whose sequences a retry may
-//! repeat. They are looked for among the committed ones, not among all: what is above may still be cut off (replication
-//! rules, idempotent producers).
+//! Tracks the batches that idempotence needs: each producer's last five below the end of a round, which a retry may
+//! repeat. Only committed batches count, because later ones may still be truncated.
 
 use cairn_proto::record::BatchHeader;
 use std::collections::{BTreeMap, VecDeque};
 
-/// As many as a client has in flight.
+/// The maximum number of batches that a client has in flight.
 const BATCHES_MAX: usize = 5;
 
-/// Of the uncompacted part of one log.
+/// Each producer's most recent batches in the uncompacted part of one log.
 #[derive(Default)]
 pub(super) struct RecentBatches {
     /// Base offsets, the newest last.
@@ -16,7 +15,7 @@ pub(super) struct RecentBatches {
 }
 
 impl RecentBatches {
-    /// The next batch of the log.
+    /// Records the next batch of the log.
     pub(super) fn note(&mut self, header: &BatchHeader) {
         let batches = self.by_producer.entry(header.producer_id).or_default();
         if batches.len() == BATCHES_MAX {
@@ -25,7 +24,8 @@ impl RecentBatches {
         batches.push_back(header.base_offset);
     }
 
-    /// Whether this may be one of the last five. Where the uncompacted part has none of a producer, it may be any.
+    /// Returns whether the batch may be one of its producer's last five. If the producer has no batch in the
+    /// uncompacted part, any of its batches may be.
     pub(super) fn may_hold(&self, header: &BatchHeader) -> bool {
         let batches = self.by_producer.get(&header.producer_id);
         batches.is_none_or(|batches| {
@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_five_stay_and_more_where_fewer_are_known() {
+    fn last_five_batches_are_kept_and_older_ones_if_fewer_are_known() {
         let mut recent = RecentBatches::default();
         for base in 10..17 {
             recent.note(&header(1, base));
@@ -59,8 +59,11 @@ mod tests {
         recent.note(&header(2, 20));
         let held: Vec<_> = (0..20).filter(|base| recent.may_hold(&header(1, *base))).collect();
         assert_eq!(held, [12, 13, 14, 15, 16]);
-        assert!(recent.may_hold(&header(2, 20)) && recent.may_hold(&header(2, 3)), "one of the four before");
+        assert!(
+            recent.may_hold(&header(2, 20)) && recent.may_hold(&header(2, 3)),
+            "an older batch may be among the last five"
+        );
         assert!(!recent.may_hold(&header(2, 21)));
-        assert!(recent.may_hold(&header(3, 5)), "nothing newer is known of this one");
+        assert!(recent.may_hold(&header(3, 5)), "this producer has no known newer batch");
     }
 }

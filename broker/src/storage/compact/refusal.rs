@@ -1,12 +1,13 @@
-//! A round for which there was no space. The next one over that log reads all of it again, so it waits until it may come further.
+//! Back-off after a compaction round runs out of space. The next round over that log rereads all of it, so it waits
+//! until it has a chance to get further.
 
 use crate::clock::Monotonic;
 use std::time::Duration;
 
-/// It is tried again after this in any case: what is short may be a quota, which nobody can ask for.
+/// Retry after this time regardless of free space: the limit may be a quota, which cannot be queried.
 const TRIED_AGAIN_AFTER: Duration = Duration::from_secs(60 * 60);
 
-/// When, and how much space there was.
+/// When a round ran out of space, and how much was free then.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Refusal {
     pub(super) at: Monotonic,
@@ -14,7 +15,7 @@ pub(super) struct Refusal {
 }
 
 impl Refusal {
-    /// Whether another round is worth its reading. Each time that takes twice as much space, so that there are few of them.
+    /// Returns whether to retry. Each retry requires twice the free space of the last failure, which keeps retries few.
     pub(super) fn is_over(&self, now: Monotonic, free_bytes: u64) -> bool {
         free_bytes / 2 > self.free_bytes || now.since(self.at) >= TRIED_AGAIN_AFTER
     }
@@ -25,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_takes_more_space_or_a_long_time() {
+    fn retry_requires_twice_the_space_or_an_hour() {
         let at = |seconds| Monotonic(Duration::from_secs(seconds));
         let refusal = Refusal { at: at(100), free_bytes: 1_000 };
         assert!(!refusal.is_over(at(101), 1_000) && !refusal.is_over(at(3_000), 2_000));

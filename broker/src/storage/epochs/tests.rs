@@ -1,4 +1,4 @@
-//! The epoch cache against its rules, and against a plain list that says the epoch of every offset.
+//! Tests the epoch cache against its rules, and against a model that stores the epoch of every offset.
 
 #![expect(
     clippy::cast_possible_truncation,
@@ -22,7 +22,7 @@ fn pairs(cache: &EpochCache) -> Vec<(i32, i64)> {
 }
 
 #[test]
-fn the_latest_epoch_going_on_is_no_change() {
+fn continuing_the_latest_epoch_changes_nothing() {
     let mut cache = cache(&[(1, 0), (4, 10)]);
     assert!(!cache.assign(LeaderEpoch(4), Offset(15)));
     assert_eq!(pairs(&cache), [(1, 0), (4, 10)]);
@@ -31,7 +31,7 @@ fn the_latest_epoch_going_on_is_no_change() {
 }
 
 #[test]
-fn an_assignment_drops_what_a_lost_history_left() {
+fn assign_drops_entries_of_a_discarded_history() {
     let full = [(1, 0), (4, 10), (6, 20), (7, 30)];
     for (epoch, start, expected) in [
         (8, 40, vec![(1, 0), (4, 10), (6, 20), (7, 30), (8, 40)]),
@@ -64,7 +64,7 @@ fn an_epoch_ends_where_the_next_begins() {
 }
 
 #[test]
-fn truncation_at_either_end() {
+fn truncation_at_either_end_removes_epochs() {
     let full = cache(&[(2, 5), (4, 10), (7, 30)]);
     for (end, expected) in
         [(31, vec![(2, 5), (4, 10), (7, 30)]), (30, vec![(2, 5), (4, 10)]), (10, vec![(2, 5)]), (0, vec![])]
@@ -86,7 +86,7 @@ fn truncation_at_either_end() {
 }
 
 #[test]
-fn an_empty_one_holds_no_memory() {
+fn empty_cache_allocates_no_memory() {
     assert_eq!(EpochCache::default().entries.capacity(), 0);
     let mut bytes = Vec::new();
     EpochCache::default().encode(&mut bytes);
@@ -95,7 +95,7 @@ fn an_empty_one_holds_no_memory() {
 }
 
 #[test]
-fn bytes_that_cannot_be_are_refused() {
+fn invalid_encodings_are_rejected() {
     let refused = |entries: &[(i32, i64)]| {
         let mut bytes = count_of(entries.len()).to_vec();
         for (epoch, start) in entries {
@@ -112,7 +112,7 @@ fn bytes_that_cannot_be_are_refused() {
     assert!(EpochCache::decode(&mut Cursor::new(&lying)).unwrap_err().detail.contains("count"));
 }
 
-/// What happens to a log, as far as epochs go.
+/// An operation on a log that affects its epochs.
 #[derive(Clone, Debug)]
 enum Step {
     NextEpoch(i32),
@@ -181,7 +181,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_end_in_a_cache_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..80)) {
+    fn arbitrary_bytes_decode_to_a_cache_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..80)) {
         if let Ok(cache) = EpochCache::decode(&mut Cursor::new(&bytes)) {
             let mut again = Vec::new();
             cache.encode(&mut again);

@@ -1,4 +1,4 @@
-//! The index against the plain list of batches that it was told of.
+//! Tests the index against a plain list of the recorded batches.
 
 use super::*;
 use proptest::prelude::*;
@@ -39,7 +39,7 @@ fn shapes() -> impl Strategy<Value = Vec<(i64, u64, i64)>> {
 }
 
 #[test]
-fn an_empty_one_holds_no_memory_and_points_at_the_beginning() {
+fn empty_index_allocates_no_memory_and_points_at_the_start() {
     let index = Index::new(BASE, INTERVAL);
     assert_eq!(index.entries.capacity(), 0);
     assert_eq!(index.position_for_offset(Offset(1_005)), 0);
@@ -48,7 +48,7 @@ fn an_empty_one_holds_no_memory_and_points_at_the_beginning() {
 }
 
 #[test]
-fn what_does_not_fit_is_looked_through_instead() {
+fn batches_beyond_32_bits_are_not_indexed() {
     let mut index = Index::new(BASE, INTERVAL);
     index.note(Offset(1_000), 0, 1, 7);
     index.note(Offset(1_001), 500, 2, 7);
@@ -61,7 +61,7 @@ fn what_does_not_fit_is_looked_through_instead() {
 }
 
 #[test]
-fn every_damaged_byte_of_a_file_is_found() {
+fn every_corrupt_byte_of_a_file_is_detected() {
     let batches = lay_out(&[(3, 150, 5), (2, 150, 9), (8, 300, 2), (1, 80, 3)]);
     let file = indexed(&batches).encode_file(680);
     assert!(Index::decode_file(&file, BASE, INTERVAL).is_ok());
@@ -72,12 +72,12 @@ fn every_damaged_byte_of_a_file_is_found() {
             damaged[at] ^= 1 << bit;
             assert!(Index::decode_file(&damaged, BASE, INTERVAL).is_err(), "byte {at} bit {bit}");
         }
-        assert!(Index::decode_file(&file[..at], BASE, INTERVAL).is_err(), "cut at {at}");
+        assert!(Index::decode_file(&file[..at], BASE, INTERVAL).is_err(), "truncated at {at}");
     }
 }
 
 #[test]
-fn entries_that_fall_or_lie_outside_are_refused_although_the_checksum_is_right() {
+fn unordered_or_out_of_range_entries_are_rejected_despite_a_valid_checksum() {
     let entry = |relative_offset, position, max_timestamp_before_ms| IndexEntry {
         relative_offset,
         position,
@@ -98,7 +98,7 @@ fn entries_that_fall_or_lie_outside_are_refused_although_the_checksum_is_right()
 
 proptest! {
     #[test]
-    fn an_offset_is_found_by_walking_a_bounded_way(shapes in shapes()) {
+    fn offset_lookup_needs_only_a_bounded_scan(shapes in shapes()) {
         let batches = lay_out(&shapes);
         let index = indexed(&batches);
         for (batch, (records, ..)) in batches.iter().zip(&shapes) {
@@ -112,20 +112,20 @@ proptest! {
     }
 
     #[test]
-    fn the_first_timestamp_is_never_passed(shapes in shapes(), wanted in 0..50_i64) {
+    fn timestamp_lookup_never_skips_the_first_match(shapes in shapes(), wanted in 0..50_i64) {
         let batches = lay_out(&shapes);
         let index = indexed(&batches);
         let from = index.position_for_timestamp(wanted);
         if let Some(first) = batches.iter().find(|batch| batch.timestamp_ms >= wanted) {
             prop_assert!(from <= first.position);
-            prop_assert!(first.position - from < INTERVAL + 400, "not far in front of it");
+            prop_assert!(first.position - from < INTERVAL + 400, "the scan is bounded");
         }
         let greatest = batches.iter().map(|batch| batch.timestamp_ms).max().unwrap_or(-1);
         prop_assert_eq!(index.max_timestamp_ms(), greatest);
     }
 
     #[test]
-    fn truncation_leaves_what_was_there_at_that_end(shapes in shapes(), kept in 0..60_usize) {
+    fn truncation_restores_the_index_as_of_the_new_end(shapes in shapes(), kept in 0..60_usize) {
         let batches = lay_out(&shapes);
         let kept = kept.min(batches.len());
         let end = batches[..kept].last().map_or(0, |batch| batch.position + batch.bytes);
@@ -140,7 +140,7 @@ proptest! {
     }
 
     #[test]
-    fn files_and_tails_come_back_equal(shapes in shapes(), persisted in 0..60_usize) {
+    fn files_and_tails_survive_a_round_trip(shapes in shapes(), persisted in 0..60_usize) {
         let batches = lay_out(&shapes);
         let index = indexed(&batches);
         let end = batches.last().map_or(0, |batch| batch.position + batch.bytes);
@@ -157,7 +157,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_end_in_an_index_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..120)) {
+    fn arbitrary_bytes_decode_to_an_index_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..120)) {
         let mut index = Index::new(BASE, INTERVAL);
         let tail = index.decode_tail(&mut Cursor::new(&bytes));
         prop_assert!(tail.is_err() || index.len() * ENTRY_BYTES <= bytes.len());

@@ -1,5 +1,5 @@
-//! Appending: checks, space, the segment write, the frame. Until the segment write every failure leaves the log as it was;
-//! from there on a failure fences the directory.
+//! The append path: checks, space allocation, the segment write, then the journal frame. A failure before the segment
+//! write leaves the log unchanged. From the segment write on, a failure fences the directory.
 
 use super::Log;
 use crate::{
@@ -14,7 +14,7 @@ use cairn_proto::record::{Batch, StampedBatch};
 use parking_lot::MutexGuard;
 use std::sync::Arc;
 
-/// Positions in a segment fit the index's 32 bits, whatever the topic's segment size.
+/// Keeps segment positions within the index's 32 bits, regardless of the topic's segment size.
 const SEGMENT_BYTES_LIMIT: u64 = u32::MAX as u64;
 
 impl Log {
@@ -59,7 +59,7 @@ impl Log {
             return Ok(Appended { base_offset, end_offset, append_time_ms, duplicate: true });
         }
         if end.get().checked_add(i64::from(header.last_offset_delta) + 1).is_none() {
-            return Err(AppendError::Closed("its offsets are used up"));
+            return Err(AppendError::Closed("its offsets are exhausted"));
         }
         let append_time_ms = state.options.stamp_append_time.then_some(now_ms);
         let stamped = batch.stamp(end.get(), epoch.get(), append_time_ms);
@@ -86,7 +86,7 @@ impl Log {
         too_large.map_or(Ok(()), |bytes_max| Err(AppendError::BeyondJournal { bytes, bytes_max }))
     }
 
-    /// Writes a batch that may be appended, notes it, and queues its frames.
+    /// Writes an accepted batch, adds it to the log's state and queues its frames.
     fn write(
         &self,
         locked: &mut MutexGuard<'_, LogState>,
@@ -102,14 +102,15 @@ impl Log {
         let padded = locked.segments.last_mut().filter(|_| seat.is_none());
         let padding = padded.map(|last| last.padding(bytes, engine.options.window_bytes));
         let parts: [&[u8]; 3] = [batch.header_bytes(), batch.body(), padding.unwrap_or_default()];
-        // Without the lock: readers need not wait for the disk with it. Nobody else changes the log meanwhile, and nobody knows of
-        // what stands behind its end.
+        // Release the state lock so that readers do not wait for the disk. No other thread can change the log
+        // meanwhile, and bytes after the log end are not visible.
         let written = MutexGuard::unlocked(locked, || open.append(seat, position, &parts));
         written.map_err(|error| engine.fail(error))?;
         self.note(locked, batch, Home::Written(Arc::downgrade(&open)), now_ms)
     }
 
-    /// What so many bytes at the end of the active segment need to go past the page cache; `None`: they go into it.
+    /// Returns a buffer lease for appending `bytes` to the active segment with direct I/O, or `None` to use the page
+    /// cache.
     pub(super) fn seat_for(
         &self,
         state: &mut LogState,
@@ -124,12 +125,12 @@ impl Log {
             return None;
         }
         let seat = engine.files.tails.seat(&open.tailed, Arc::clone(open) as _, now)?;
-        // Whoever reads them gets them from the disk.
+        // These bytes bypass the page cache, so readers load them from disk.
         active.fresh_from = end;
         Some(seat)
     }
 
-    /// Makes a batch that stands at the end of the active segment part of the log, and queues its frames.
+    /// Adds a batch already written at the end of the active segment to the log's state, and queues its frames.
     pub(super) fn note(
         &self,
         state: &mut LogState,
@@ -146,8 +147,8 @@ impl Log {
             state.epoch_frame_due = true;
         }
         state.note_batch(batch.header(), batch.total_bytes(), now_ms);
-        // Published before the frame is queued, so that the durable end never passes the end. If the queue refuses, the
-        // directory is fenced and nobody counts this batch.
+        // Publish before queuing the frame, so that the durable end never exceeds the log end. If queuing fails, the
+        // directory is fenced and this batch is never acknowledged.
         self.engine.publish(&self.core, state);
         if state.epoch_frame_due {
             self.queue_epoch(state)?;
@@ -169,7 +170,7 @@ impl Log {
         Ok(())
     }
 
-    /// The file and the position for the next batch, with its space allocated. Rolls if need be.
+    /// Returns the file and position for the next batch, with space allocated. Rolls the segment if necessary.
     pub(super) fn place_for(
         &self,
         state: &mut LogState,
@@ -222,7 +223,7 @@ impl Log {
     }
 }
 
-/// Whether anything may be appended.
+/// Fails if the log cannot accept appends.
 pub(super) fn check_open(engine: &Engine, state: &LogState) -> Result<(), AppendError> {
     if let Some(failure) = engine.journal.failure() {
         return Err(failure.into());
@@ -236,7 +237,7 @@ pub(super) fn check_open(engine: &Engine, state: &LogState) -> Result<(), Append
     Ok(())
 }
 
-/// What the segment that takes a batch of so many bytes has room for, the batch included.
+/// Returns the free bytes in the segment that will receive a batch of `bytes`, before that batch is added.
 pub(super) fn segment_room_bytes(state: &LogState, bytes: u64, now_ms: i64) -> u64 {
     let active = state.segments.last().filter(|active| !must_roll(state, active, bytes, now_ms));
     state.options.segment_bytes.min(SEGMENT_BYTES_LIMIT) - active.map_or(0, |active| active.bytes)
@@ -249,13 +250,13 @@ fn must_roll(state: &LogState, active: &Segment, bytes: u64, now_ms: i64) -> boo
     full || old || state.roll_due
 }
 
-/// The active segment's file; `None`: it is lost, and a new segment begins. A start has every append behind a lost segment begin
-/// one, but a truncation may remove that again.
+/// Returns the active segment's file, or `None` if it is missing and a new segment must begin. After recovery, the
+/// first append following a missing segment starts a new one, but a truncation may remove that one again.
 fn active_file(engine: &Engine, log: LogId, state: &mut LogState) -> DiskResult<Option<Arc<OpenSegment>>> {
     let Some(active) = state.segments.last_mut() else { return Ok(None) };
     match active.file(&engine.files, log) {
         Err(error) if error.kind == DiskErrorKind::NotFound => {
-            // Its directory may be lost too.
+            // The log's directory may be missing too.
             engine.files.create_directory(log)?;
             state.has_directory = true;
             Ok(None)

@@ -1,5 +1,5 @@
-//! What a read that found no batch means: damage, named by offsets and remembered, so that everything else goes on being
-//! served; or a plan that was overtaken.
+//! Handles reads that find no valid batch. The cause is either corruption, which is recorded by offset range so that
+//! all other offsets are still served, or a read plan that a concurrent change made stale.
 
 use super::{Log, read::Plan};
 use crate::{
@@ -19,9 +19,9 @@ use crate::{
 };
 use std::sync::Arc;
 
-/// What became of a read.
+/// The diagnosis of a failed read.
 pub(super) enum Found {
-    /// The log changed meanwhile: read again.
+    /// The log changed concurrently. Retry the read.
     Overtaken,
     Error(ReadError),
 }
@@ -34,7 +34,7 @@ impl From<&DamagedRange> for ReadError {
 }
 
 impl Log {
-    /// Explains a failed walk along a plan. Damage is noted.
+    /// Diagnoses a failed scan of `plan`, and records any corruption.
     pub(super) fn explain(&self, plan: &Plan, error: WalkError) -> Found {
         let bad = match error {
             WalkError::WouldBlock => return Found::Error(ReadError::WouldBlock),
@@ -46,7 +46,7 @@ impl Log {
                 detail: format!("the segment is missing ({error})"),
             },
             WalkError::Disk(error) if self.is_overtaken(plan) => {
-                tracing::debug!(%error, "a read was overtaken");
+                tracing::debug!(%error, "the log changed during a read, retrying");
                 return Found::Overtaken;
             }
             WalkError::Disk(error) => return Found::Error(ReadError::Disk(Arc::new(error))),
@@ -57,7 +57,8 @@ impl Log {
         }
     }
 
-    /// Notes damage and tells of it, and where the next good batch stands. `None`: the plan was overtaken, nothing is known.
+    /// Records and reports corruption. Returns the corrupt range and the position of the next intact batch, or `None`
+    /// if the plan is stale and proves nothing.
     pub(in crate::storage) fn quarantine(&self, plan: &Plan, bad: BadBatch) -> Option<(DamagedRange, u64)> {
         if self.is_overtaken(plan) {
             return None;
@@ -73,7 +74,7 @@ impl Log {
         }
         let segment = plan.base;
         if state.note_damage(range.clone()) {
-            // Whoever opens the store next must know without looking: a copy with damage counts for less.
+            // Persist the range: after a restart, a replica with corruption must rank lower without being read first.
             state.holes.push(Hole { from, to, segment, position });
             self.engine.touch(self.core.id, &mut state);
             self.engine.publish(&self.core, &state);
@@ -85,7 +86,8 @@ impl Log {
         Some((range, behind))
     }
 
-    /// Damage that was known of a segment, and all of its bytes have just been read without any: they are served again.
+    /// Clears a segment's known corrupt ranges after the whole segment was read without error. Their offsets are served
+    /// again.
     pub(in crate::storage) fn release_damage(&self, source: &Source, known: &[DamagedRange]) {
         let mut state = self.core.state.lock();
         if !state.segment_of_base(source.id.base).is_some_and(|segment| source.is_in(segment)) {
@@ -102,7 +104,8 @@ impl Log {
         tracing::info!(log = %self.core.id, segment = %source.id.base, "damaged batches can be read again");
     }
 
-    /// Takes something out of a segment from `wanted` on. Damage in front of that is passed over: nobody asked for it.
+    /// Runs `take` on a segment from offset `wanted` on. Skips corruption before `wanted`, which the caller did not
+    /// request.
     pub(super) fn take_from<'a, T>(
         &self,
         (plan, wanted): (&Plan, Offset),
@@ -112,7 +115,7 @@ impl Log {
         let may_wait = plan.whole_stretch().paging == Paging::Read;
         loop {
             match take(&mut walk) {
-                // What is behind it is looked up on the disk, and in the log.
+                // Finding the next intact batch needs disk I/O and the log's lock.
                 Err(WalkError::Bad(_)) if !may_wait => return Err(WalkError::WouldBlock),
                 Err(WalkError::Bad(bad)) => {
                     let bad = walk.first_damage(bad);
@@ -133,7 +136,7 @@ impl Log {
         closed || state.segment_of_base(plan.base).is_none_or(|found| found.generation != plan.generation)
     }
 
-    /// The first offset behind a bad batch that can be read again, and where it stands. At the end of the segment, that.
+    /// Returns the offset and position of the first readable batch after `bad`, or the segment's end.
     pub(super) fn readable_behind(&self, plan: &Plan, bad: &BadBatch) -> (Offset, u64) {
         let whole = plan.whole_stretch();
         let at_end = (whole.end, whole.limit);
@@ -151,8 +154,8 @@ impl Log {
         self.whole_index(plan, open).ok()?.first_behind(position)
     }
 
-    /// All index entries of a segment whose older ones are in its file. A file that is missing or damaged is no loss: the
-    /// index is built again from the batches.
+    /// Returns the complete index of a segment whose older entries are in its index file. If that file is missing or
+    /// corrupt, rebuilds the index from the batches.
     pub(in crate::storage) fn whole_index(
         &self,
         plan: &Plan,
@@ -179,7 +182,7 @@ impl Log {
                 Ok((mut index, _)) => {
                     let mut state = self.core.state.lock();
                     let segment = state.segment_of_base(plan.base)?;
-                    // It may have more: see `Segment::load_index`.
+                    // The file may have extra entries: see `Segment::load_index`.
                     if segment.generation == plan.generation
                         && index.keep_first(segment.index_on_disk)
                         && index.extend_from(&segment.index).is_ok()
@@ -187,18 +190,18 @@ impl Log {
                         return Some(index);
                     }
                     drop(state);
-                    // A checkpoint may be about to write a longer one: nothing is wrong.
+                    // Not an error: a checkpoint may be about to write a longer index.
                     tracing::info!(file = %path.display(),
-                        "an index was written for another state of its segment: it is built again from the batches");
+                        "the index file does not match the current segment, rebuilding the index from the batches");
                     return None;
                 }
             },
         };
-        tracing::warn!(file = %path.display(), problem, "an index is built again from the batches");
+        tracing::warn!(file = %path.display(), problem, "cannot load the index file, rebuilding the index from the batches");
         None
     }
 
-    /// Walks over the whole segment, damage and all.
+    /// Builds the index by scanning the whole segment, skipping corrupt ranges.
     fn index_from_batches(&self, plan: &Plan, open: &OpenSegment) -> Result<Index, WalkError> {
         let stretch = Stretch { paging: Paging::Read, ..plan.whole_stretch() };
         let mut index = Index::new(plan.base, self.engine.options.index_interval_bytes);

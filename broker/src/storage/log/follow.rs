@@ -1,7 +1,8 @@
-//! A follower's append. Batches come from the leader in runs, and a run is one write. Much of a backlog is synced in its segment by
-//! whoever brings it, before the journal hears of it: so no group of the journal waits for it, and it is written once.
+//! The follower's append path. Batches arrive from the leader in runs, and each run is one write. For a large backlog
+//! run, the appending thread syncs the segment before it queues the frames. No commit group then waits for that data,
+//! and it is written only once.
 //!
-//! What always holds: the log and its segments are what they would be had the batches come one by one.
+//! Invariant: the log and its segments are the same as if the batches had been appended one at a time.
 
 use super::{
     Log,
@@ -15,17 +16,17 @@ use cairn_proto::record::Batch;
 use parking_lot::MutexGuard;
 use std::sync::{Arc, atomic::Ordering};
 
-/// Batches of one write: the log is locked while they are noted.
+/// Maximum number of batches per write. The log is locked while they are added to its state.
 const RUN_BATCHES_MAX: usize = 512;
-/// A backlog gets a sync of its own for this part of what a group of the journal needs to stay in place.
+/// A backlog run is synced separately if it has at least `in_place_bytes_min` divided by this many bytes.
 const SYNCED_PART: usize = 4;
 
-/// Whether anybody waits for a follower to have some batches.
+/// Whether producers may be waiting for a follower to append some batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Urgency {
-    /// Their producers may: the append waits for no sync.
+    /// Producers may be waiting, so the append does not wait for a sync.
     Awaited,
-    /// They were committed without this copy: the append may wait for a sync, so that others need not.
+    /// The batches were committed without this replica. The append may wait for a sync so that other appends need not.
     Backlog,
 }
 
@@ -38,7 +39,7 @@ impl Log {
             let _changing = self.core.changing.lock();
             let mut state = self.core.state.lock();
             self.check_follows(&state, first)?;
-            // The journal lets in one batch beyond its room: a run is no larger than that may be.
+            // The journal admits one batch beyond its capacity, so limit a run to the size of the largest such batch.
             let journal_bytes = self.engine.batch_bytes_now.load(Ordering::Relaxed) as u64;
             let bytes_max = segment_room_bytes(&state, first.total_bytes() as u64, now_ms).min(journal_bytes);
             let (run, behind) = rest.split_at(run_length(rest, bytes_max));
@@ -77,7 +78,7 @@ impl Log {
         let padded = state.segments.last_mut().filter(|_| !syncs && seat.is_none());
         let padding = padded.map(|last| last.padding(bytes as u64, engine.options.window_bytes));
         let parts: Vec<&[u8]> = run.iter().map(|batch| &**batch.bytes()).chain(padding).collect();
-        // Without the lock, as a leader's append.
+        // Write without the state lock, as the leader's append does.
         let written = MutexGuard::unlocked(state, || {
             open.append(seat, position, &parts)?;
             #[cfg(feature = "planted-bugs")]
@@ -95,7 +96,8 @@ impl Log {
     }
 }
 
-/// How many of the batches, of which there is at least one, are written together: the first, and what follows it in its epoch and fits.
+/// Returns how many of the batches (at least one) are written together: the first, plus the following ones that have
+/// the same epoch and fit in `bytes_max`.
 fn run_length(batches: &[Batch], bytes_max: u64) -> usize {
     let mut bytes = batches.first().map_or(0, Batch::total_bytes);
     let following = batches.array_windows().take(RUN_BATCHES_MAX - 1).take_while(|[before, next]| {

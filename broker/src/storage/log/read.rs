@@ -1,5 +1,5 @@
-//! Reading: a plan is made under the log's lock, the bytes are looked at without it. A plan that a truncation or a deletion
-//! overtook is made again, so that a swapped file is never taken for damage.
+//! The read path. A read is planned under the log's lock and accesses the data without it. If a truncation or a
+//! deletion makes the plan stale, the read is planned again, so a replaced file is never mistaken for corruption.
 
 use super::Log;
 use crate::{
@@ -19,12 +19,12 @@ use crate::{
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// Bytes at the end of a log that are taken to be in memory still, once written in this process life.
+/// Bytes at the end of a log that are assumed to be in the page cache, if this process wrote them.
 const RECENT_BYTES: u64 = 16 << 20;
-/// Times that a read is overtaken before it says so.
+/// Attempts before a read whose plans keep going stale returns `WouldBlock`.
 const ATTEMPTS_MAX: usize = 20;
 
-/// Where to read, as of one moment.
+/// The location to read from, captured under the log's lock.
 pub(in crate::storage) struct Plan {
     pub(in crate::storage) base: Offset,
     pub(in crate::storage) id: SegmentId,
@@ -32,19 +32,19 @@ pub(in crate::storage) struct Plan {
     open: Option<Arc<OpenSegment>>,
     index: PlanIndex,
     stretch: Stretch,
-    /// The epoch of the wanted offset, and where it ends.
+    /// The leader epoch of the requested offset. It ends at `epoch_end`.
     epoch: Option<LeaderEpoch>,
     epoch_end: Offset,
 }
 
-/// Whether the place in the segment is known.
+/// Whether the position in the segment is known.
 enum PlanIndex {
     Placed,
-    /// The index file has to be looked into.
+    /// The position must be looked up in the index file.
     OnDisk,
 }
 
-/// What to read, as asked for.
+/// A read request.
 #[derive(Clone, Copy)]
 pub(in crate::storage) struct Wanted {
     pub(in crate::storage) offset: Offset,
@@ -66,12 +66,12 @@ impl Log {
                 return Ok(ReadRun { bytes: Bytes::new(), next_offset: wanted.offset });
             };
             match self.run(&plan, wanted) {
-                // The offsets up to there belong to no batch.
+                // The offsets below `next_offset` belong to no batch.
                 Ok(run) if run.bytes.is_empty() && run.next_offset > wanted.offset => {
                     wanted.offset = run.next_offset;
                 }
                 Ok(run) => return Ok(run),
-                // What is wrong is found out by a read that may wait, for the disk and for the log.
+                // Leave the diagnosis to a read that may wait for the disk and the log's lock.
                 Err(_) if paging == Paging::Resident => return Err(ReadError::WouldBlock),
                 Err(error) => match self.explain(&plan, error) {
                     Found::Overtaken => {}
@@ -82,7 +82,7 @@ impl Log {
         Err(ReadError::WouldBlock)
     }
 
-    /// `None`: there is nothing below the bound.
+    /// Plans a read. Returns `None` if there is nothing below the bound.
     fn plan(&self, wanted: Wanted, paging: Paging) -> Result<Option<Plan>, ReadError> {
         let mut state = match paging {
             Paging::Resident => self.core.state_at_once().ok_or(ReadError::WouldBlock)?,
@@ -109,7 +109,7 @@ impl Log {
         Ok(Some(Plan::new(&state, segment, paging, |index| index.lookup(offset), offset)))
     }
 
-    /// The run of batches that a plan leads to.
+    /// Reads the run of batches that `plan` points to.
     fn run(&self, plan: &Plan, wanted: Wanted) -> Result<ReadRun, WalkError> {
         let open = self.open(plan)?;
         let stretch = self.placed(plan, &open, |index| index.lookup(wanted.offset))?;
@@ -130,7 +130,7 @@ impl Log {
                 first => break first,
             }
         };
-        // Behind missing offsets it goes on in another segment, or in another epoch than the plan was made for.
+        // After an offset gap, the log may continue in another segment or in a later epoch than the plan's.
         let elsewhere = match first {
             None => Some(plan.stretch.end),
             Some(header) => Some(Offset(header.base_offset))
@@ -146,7 +146,7 @@ impl Log {
             match step {
                 Ok(true) => next_offset = walk.offset,
                 Ok(false) => break,
-                // What stands in front of the damage is served; the damage is reported when it is asked for.
+                // Serve the batches before the corruption. A read that requests the corrupt offsets reports it.
                 Err(_) if walk.position > from => break,
                 Err(error) => return Err(error),
             }
@@ -156,7 +156,7 @@ impl Log {
         Ok(ReadRun { bytes, next_offset })
     }
 
-    /// Takes one more batch into the run that began at `from`; `false` if it is complete.
+    /// Adds one more batch to the run that began at `from`. Returns `false` if the run is complete.
     fn extend(&self, plan: &Plan, wanted: Wanted, walk: &mut Walk<'_>, from: u64) -> Result<bool, WalkError> {
         let Some(header) = walk.peek()? else { return Ok(false) };
         let bytes = walk.position - from + header.total_bytes() as u64;
@@ -172,7 +172,7 @@ impl Log {
         Ok(true)
     }
 
-    /// The segment's file. Opening one blocks.
+    /// Returns the segment's file. Blocks if it has to be opened.
     pub(in crate::storage) fn open(&self, plan: &Plan) -> Result<Arc<OpenSegment>, WalkError> {
         if let Some(open) = &plan.open {
             return Ok(Arc::clone(open));
@@ -183,7 +183,7 @@ impl Log {
         let open = self.engine.files.open_segment(self.core.id, plan.id).map_err(WalkError::Disk)?;
         let mut state = self.core.state.lock();
         let segment = state.segment_of_base(plan.base);
-        // An append may have opened it meanwhile, and its tail is found by that handle alone.
+        // Keep a handle that an append opened concurrently: only that handle leads to the direct I/O write buffer.
         if let Some(segment) = segment.filter(|segment| segment.generation == plan.generation)
             && segment.open.strong_count() == 0
         {
@@ -192,7 +192,7 @@ impl Log {
         Ok(open)
     }
 
-    /// The stretch to walk over, with its place looked up in the index file if that is where it stands.
+    /// Returns the byte range to scan, looking up its start in the index file if necessary.
     pub(in crate::storage) fn placed(
         &self,
         plan: &Plan,
@@ -212,7 +212,7 @@ impl Log {
 }
 
 impl Plan {
-    /// Of a segment whose state is locked.
+    /// Plans a read of `segment`. The caller holds the log's state lock.
     pub(in crate::storage) fn new(
         state: &LogState,
         segment: &Segment,
@@ -246,7 +246,7 @@ impl Plan {
         }
     }
 
-    /// The whole segment, from its first batch.
+    /// Returns the byte range of the whole segment.
     pub(in crate::storage) fn whole_stretch(&self) -> Stretch {
         Stretch { position: 0, offset: self.base, ..self.stretch }
     }

@@ -1,4 +1,5 @@
-//! The log's start: it only rises, only with a recorded cause, and files go only after the frame that says so is durable.
+//! Changes to the log start offset. It only advances, always with a recorded cause, and files are removed only after
+//! the frame that records the change is durable.
 
 use super::Log;
 use crate::{
@@ -15,8 +16,8 @@ use crate::{
 };
 use bytes::Bytes;
 
-/// Producers that a follower is told of, the newest ones: whoever has batches in flight is among them. About 200 bytes each,
-/// so that they fit any journal.
+/// Maximum number of producers sent to a follower. The most recent are chosen, which include those with batches in
+/// flight. At about 200 bytes each, they fit in any journal.
 pub(super) const PRODUCERS_TOLD_MAX: usize = 2048;
 
 impl Log {
@@ -26,7 +27,7 @@ impl Log {
         self.raise_locked(&mut state, start, cause)
     }
 
-    /// The start, and what is known of producers from below it.
+    /// Returns the log start offset and a snapshot of the producers that wrote below it.
     pub(super) fn start_with_producers(&self) -> (Offset, Bytes) {
         let state = self.core.state.lock();
         let mut known = state.producers.for_replica_starting_at(state.start, PRODUCERS_TOLD_MAX);
@@ -45,7 +46,7 @@ impl Log {
         }
         let (engine, log) = (&*self.engine, self.core.id);
         let mut known = Producers::decode_snapshot(&producers, start).unwrap_or_else(|problem| {
-            tracing::error!(%log, %start, %problem, "a log begins anew without knowing earlier producers");
+            tracing::error!(%log, %start, %problem, "cannot decode the leader's producer snapshot, resetting the log without earlier producer state");
             Producers::lost()
         });
         // The leader may have learned of a higher level first.
@@ -57,7 +58,7 @@ impl Log {
             _ => TruncateError::Closed,
         })?;
         let _changing = self.core.changing.lock();
-        // No checkpoint writes a snapshot of what was there behind this.
+        // Hold the checkpoint lock so that no checkpoint writes a snapshot of the old state after this point.
         let no_checkpoint = engine.checkpoint.lock();
         let mut state = self.core.state.lock();
         if let Some(failure) = engine.journal.failure() {
@@ -72,18 +73,19 @@ impl Log {
         let gone = state.begin_anew(start, known);
         engine.publish(&self.core, &state);
         drop(state);
-        tracing::info!(%log, %start, ?cause, "a log begins anew");
+        tracing::info!(%log, %start, ?cause, "log reset to a new start offset");
         engine.doom_segments(log, &gone, sequence);
         engine.wait_synced(sequence + 1)?;
         self.core.journaled.begin_at(start);
         Ok(())
     }
 
-    /// What is known of producers from another history must not come back at a start. Without it, it is built again.
+    /// Removes the producer snapshots, so that recovery cannot restore state from a discarded history. Without them,
+    /// recovery rebuilds the state.
     fn remove_snapshots(&self, state: &mut LogState) -> DiskResult<()> {
         let (files, log) = (&self.engine.files, self.core.id);
         let snapshots = std::mem::take(&mut state.snapshots);
-        // They may be those of a refused checkpoint, which has made nothing.
+        // The snapshots may have been planned by a failed checkpoint that created no files.
         if snapshots.is_empty() || !state.has_directory {
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! Looking records up by timestamp: the index says where to begin, the batches' headers where to look inside.
+//! Timestamp lookups. The index gives the position to start from, and batch headers determine which batches to decode.
 
 use super::{Log, damage::Found, read::Plan};
 use crate::{
@@ -11,13 +11,13 @@ use crate::{
 };
 use cairn_proto::record::{Batch, DecompressLimit, Record};
 
-/// A stored batch that decompresses to more is not looked into; what a producer may send is far smaller.
+/// A stored batch that decompresses to more than this is not searched. The limit for produced batches is far lower.
 const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 
-/// Which records count.
+/// The records that a lookup matches.
 #[derive(Clone, Copy)]
 struct Search {
-    /// The least timestamp.
+    /// The minimum timestamp.
     timestamp_ms: i64,
     start: Offset,
     bound: Offset,
@@ -45,7 +45,7 @@ impl Log {
         Ok(None)
     }
 
-    /// The first segment at or behind an offset that may hold such a record.
+    /// Plans a read of the first segment at or after `from` that may hold a matching record.
     fn plan_for_timestamp(&self, search: Search, from: Offset) -> Result<Option<Plan>, ReadError> {
         let state = self.core.state.lock();
         if state.closed {
@@ -115,7 +115,7 @@ fn greatest_of(walk: &mut Walk<'_>, start: Offset, bound: Offset) -> Result<i64,
     while let Some(header) = walk.peek()?.filter(|header| header.base_offset < bound.get()) {
         let inside = header.base_offset >= start.get() && header.next_offset() <= bound.get();
         if header.record_count == 0 {
-            // Compaction left nothing of it but its place.
+            // Compaction removed all records and left only the header.
         } else if inside {
             greatest = greatest.max(header.max_timestamp_ms);
         } else if header.next_offset() > start.get() && header.max_timestamp_ms > greatest {

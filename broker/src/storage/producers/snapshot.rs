@@ -1,5 +1,6 @@
-//! Producer state on disk: a whole snapshot file, and what changed since one for the checkpoint. What was written is read
-//! back equal, or refused; the state can always be built again from the batches.
+//! The on-disk encoding of producer state: a complete snapshot file, and the delta against a snapshot that the
+//! checkpoint stores. Decoding either returns exactly what was written or fails. The state can always be rebuilt from
+//! the batches.
 
 use super::{ANY_ID, BATCHES_MAX, CachedBatch, Producer, Producers};
 use crate::{
@@ -10,9 +11,9 @@ use std::collections::VecDeque;
 
 const FILE_MAGIC: [u8; 4] = *b"CPRD";
 const FILE_VERSION: u8 = 1;
-/// Id, epoch, end, transaction start, time, count of batches.
+/// Minimum encoded size of a producer: id, epoch, end, transaction start, time, batch count.
 const PRODUCER_BYTES_MIN: usize = 8 + 2 + 8 + 8 + 8 + 1;
-/// For an offset or a time that is not there.
+/// Encodes an absent offset or time.
 const NONE: i64 = -1;
 /// The values of the byte that describes forgotten producers. The last needs feature level 2, and the id follows it.
 const NONE_FORGOTTEN: u8 = 0;
@@ -20,7 +21,7 @@ const ANY_FORGOTTEN: u8 = 1;
 const FORGOTTEN_UP_TO: u8 = 2;
 
 impl Producers {
-    /// The snapshot file of the state at the log end `end`.
+    /// Encodes the snapshot file of the state at log end offset `end`.
     pub(in crate::storage) fn encode_snapshot(&self, end: Offset) -> Vec<u8> {
         let mut out = Vec::new();
         out.extend_from_slice(&FILE_MAGIC);
@@ -30,20 +31,20 @@ impl Producers {
         seal(out)
     }
 
-    /// Reads a snapshot file of the state at the log end `end`.
+    /// Decodes a snapshot file of the state at log end offset `end`.
     ///
     /// # Errors
-    /// It is damaged, of another version, or of another offset.
+    /// The file is corrupt, has another version or is for another offset.
     pub(in crate::storage) fn decode_snapshot(sealed: &[u8], end: Offset) -> Result<Self, DecodeError> {
         let mut bytes = Cursor::new(unseal(sealed)?);
         if bytes.array()? != FILE_MAGIC {
             return Err(bytes.error("this is not a producer snapshot"));
         }
         if bytes.u8()? != FILE_VERSION {
-            return Err(bytes.error("a producer snapshot of another version"));
+            return Err(bytes.error("unsupported producer snapshot version"));
         }
         if bytes.i64()? != end.get() {
-            return Err(bytes.error("a producer snapshot of another offset"));
+            return Err(bytes.error("the producer snapshot is for another offset"));
         }
         let mut producers = Self::default();
         producers.decode_onto(&mut bytes)?;
@@ -54,8 +55,8 @@ impl Producers {
         Ok(producers)
     }
 
-    /// Appends the producers with a batch behind `since`: with a snapshot at `since` they are the whole state, but for those
-    /// that expired in between (they expire again). No checksum of its own.
+    /// Appends the producers that have a batch after `since`. Together with a snapshot at `since` they form the
+    /// complete state, except that producers that expired in between reappear (and expire again). Adds no checksum.
     pub(in crate::storage) fn encode_since(&self, since: Offset, out: &mut Vec<u8>) {
         let changed = || self.by_id.iter().filter(|(_, producer)| producer.end_offset > since);
         match self.forgotten_max {
@@ -73,10 +74,10 @@ impl Producers {
         }
     }
 
-    /// Takes what [`Producers::encode_since`] wrote off the front of some bytes and lays it over this state.
+    /// Decodes what [`Producers::encode_since`] wrote and applies it to this state.
     ///
     /// # Errors
-    /// The bytes end early or describe an impossible state. A part may have been laid over then.
+    /// The data ends early or describes an impossible state. Part of it may have been applied.
     pub(in crate::storage) fn decode_onto(&mut self, bytes: &mut Cursor<'_>) -> Result<(), DecodeError> {
         let forgotten_max = match bytes.u8()? {
             NONE_FORGOTTEN => None,

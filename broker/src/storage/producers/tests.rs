@@ -1,4 +1,4 @@
-//! The rules of idempotence one by one, then against a plain model that remembers every batch there ever was.
+//! Tests each idempotence rule, then compares the state with a model that remembers every batch.
 
 #![expect(
     clippy::cast_possible_truncation,
@@ -51,7 +51,7 @@ fn is_new(result: Result<Verdict, AppendError>) -> bool {
 }
 
 #[test]
-fn facts_are_those_of_the_newest_batch() {
+fn facts_describe_the_newest_batch() {
     let mut producers = Producers::default();
     producers.record(&at(0, header(9, 0, 0, 3)), 100);
     producers.record(&at(3, header(9, 0, 3, 2)), 200);
@@ -76,7 +76,7 @@ fn batches_without_a_producer_leave_no_trace() {
 }
 
 #[test]
-fn sequences_go_on_and_an_exact_repetition_is_a_duplicate() {
+fn sequences_must_be_consecutive_and_an_exact_retry_is_a_duplicate() {
     let mut producers = Producers::default();
     assert!(is_new(producers.check(&header(7, 0, 0, 3), false)));
     producers.record(&at(100, header(7, 0, 0, 3)), 0);
@@ -84,7 +84,11 @@ fn sequences_go_on_and_an_exact_repetition_is_a_duplicate() {
     assert!(is_new(producers.check(&header(7, 0, 3, 1), false)));
     assert_eq!(expected_sequence(producers.check(&header(7, 0, 4, 1), false)), 3);
     assert_eq!(expected_sequence(producers.check(&header(7, 0, 0, 2), false)), 3, "not the same batch");
-    assert_eq!(expected_sequence(producers.check(&header(7, 0, 4, 1), true)), 3, "a known one must go on");
+    assert_eq!(
+        expected_sequence(producers.check(&header(7, 0, 4, 1), true)),
+        3,
+        "a known producer must continue its sequence"
+    );
 }
 
 #[test]
@@ -101,7 +105,7 @@ fn the_last_five_batches_are_remembered() {
 }
 
 #[test]
-fn sequences_wrap_behind_the_greatest() {
+fn sequences_wrap_after_the_maximum() {
     let mut producers = Producers::default();
     producers.record(&at(0, header(7, 0, i32::MAX - 1, 2)), 0);
     assert!(is_new(producers.check(&header(7, 0, 0, 1), false)));
@@ -112,7 +116,7 @@ fn sequences_wrap_behind_the_greatest() {
 }
 
 #[test]
-fn epochs_fence_and_begin_anew() {
+fn new_epoch_fences_older_ones_and_restarts_the_sequence() {
     let mut producers = Producers::default();
     producers.record(&at(0, header(7, 3, 0, 1)), 0);
     assert!(matches!(
@@ -159,7 +163,7 @@ fn new_replica_counts_producers_without_known_history_as_forgotten() {
 }
 
 #[test]
-fn an_append_time_is_part_of_the_answer() {
+fn duplicate_returns_the_original_append_time() {
     let mut producers = Producers::default();
     let stamped = BatchHeader { attributes: 1 << 3, max_timestamp_ms: 77, ..header(7, 0, 0, 1) };
     producers.record(&stamped, 0);
@@ -184,7 +188,7 @@ fn control_batches_have_no_sequence_and_end_transactions() {
 }
 
 #[test]
-fn a_truncation_that_reaches_into_the_state_is_known() {
+fn reaches_beyond_detects_state_past_a_truncation_point() {
     let mut producers = Producers::default();
     producers.record(&at(10, header(7, 0, 0, 5)), 0);
     assert!(producers.reaches_beyond(Offset(14)));
@@ -192,13 +196,13 @@ fn a_truncation_that_reaches_into_the_state_is_known() {
 }
 
 #[test]
-fn every_damaged_byte_of_a_snapshot_is_found() {
+fn every_corrupt_byte_of_a_snapshot_is_detected() {
     let mut producers = Producers::default();
     producers.record(&at(10, header(7, 0, 0, 5)), 0);
     producers.record(&at(15, header(9, 2, 4, 1)), 0);
     let file = producers.encode_snapshot(Offset(16));
     assert_eq!(Producers::decode_snapshot(&file, Offset(16)).unwrap(), producers);
-    assert!(Producers::decode_snapshot(&file, Offset(17)).is_err(), "of another offset");
+    assert!(Producers::decode_snapshot(&file, Offset(17)).is_err(), "the snapshot is for another offset");
     let beyond = producers.encode_snapshot(Offset(15));
     assert!(Producers::decode_snapshot(&beyond, Offset(15)).is_err(), "reaches beyond its offset");
     for at in 0..file.len() {
@@ -207,18 +211,20 @@ fn every_damaged_byte_of_a_snapshot_is_found() {
             damaged[at] ^= 1 << bit;
             assert!(Producers::decode_snapshot(&damaged, Offset(16)).is_err(), "byte {at} bit {bit}");
         }
-        assert!(Producers::decode_snapshot(&file[..at], Offset(16)).is_err(), "cut at {at}");
+        assert!(Producers::decode_snapshot(&file[..at], Offset(16)).is_err(), "truncated at {at}");
     }
 }
 
-/// A producer's attempt: which of three, how many records; `back` > 0 repeats an earlier batch of it.
+/// Generates produce attempts: which of three producers, the record count, `back` (if > 0, repeats an earlier batch),
+/// and whether the producer's epoch is bumped.
 fn attempts() -> impl Strategy<Value = Vec<(i64, i32, usize, bool)>> {
     prop::collection::vec((0..3_i64, 1..4_i32, 0..8_usize, prop::bool::weighted(0.05)), 1..120)
 }
 
 proptest! {
-    /// A producer that retries at most five back never gets a batch into the log twice nor out of order, whatever epochs do,
-    /// and a state from a snapshot plus the rest of the log, or plus a delta, equals the one that saw everything (I24, I40).
+    /// A producer that retries at most five batches back never gets a batch into the log twice or out of order, however
+    /// its epoch changes. State rebuilt from a snapshot plus the rest of the log, or plus a delta, equals the live
+    /// state (I24, I40).
     #[test]
     fn agrees_with_a_log_that_remembers_everything(attempts in attempts(), cut in 0..120_usize) {
         let mut live = Producers::default();
@@ -266,11 +272,11 @@ proptest! {
         second.iter().for_each(|batch| rebuilt.record(batch, 1));
         prop_assert_eq!(&rebuilt, &live);
         log.iter().for_each(|batch| rebuilt.record(batch, 1));
-        prop_assert_eq!(&rebuilt, &live, "what is recorded twice counts once");
+        prop_assert_eq!(&rebuilt, &live, "recording a batch twice changes nothing");
     }
 
     #[test]
-    fn any_bytes_end_in_a_state_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_decode_to_a_state_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let mut producers = Producers::default();
         let decoded = producers.decode_onto(&mut Cursor::new(&bytes));
         prop_assert!(decoded.is_err() || producers.len() * 35 <= bytes.len());
@@ -278,7 +284,7 @@ proptest! {
 }
 
 #[test]
-fn what_was_known_at_an_offset_makes_up_for_deleted_batches() {
+fn state_as_of_an_offset_substitutes_for_deleted_batches() {
     let mut producers = Producers::default();
     for (offset, batch) in [(0, header(1, 0, 0, 2)), (2, header(2, 0, 0, 1)), (3, header(2, 0, 1, 1))] {
         producers.record(&at(offset, batch), 100);
@@ -291,10 +297,10 @@ fn what_was_known_at_an_offset_makes_up_for_deleted_batches() {
     let newest = producers.known_at(Offset(4), 1);
     assert!(
         newest.may_have_forgotten(1) && newest.know(2) && !newest.know(1),
-        "the newest one, and that others were there"
+        "the newest producer is kept and the others count as forgotten"
     );
 
-    // A copy that begins at 3 and takes the rest from the log is as good as the original.
+    // A replica that starts at offset 3 and records the rest of the log has the same state as the original.
     let mut copy = Producers::decode_snapshot(&known.encode_snapshot(Offset(3)), Offset(3)).expect("whole");
     copy.record(&at(3, header(2, 0, 1, 1)), 100);
     copy.record(&at(4, header(3, 0, 0, 1)), 100);
@@ -302,10 +308,10 @@ fn what_was_known_at_an_offset_makes_up_for_deleted_batches() {
     assert_eq!(
         duplicate_of(copy.check(&header(1, 0, 0, 2), true)),
         (0, 2),
-        "a retry is known, its batch is deleted"
+        "a retry is detected although its batch is deleted"
     );
 
-    // So is one that is built again from the batches that are left, and what was known before.
+    // So does a state rebuilt from the remaining batches and completed with the earlier state.
     let mut built = Producers::default();
     built.record(&at(3, header(2, 0, 1, 1)), 100);
     built.complete(producers.known_at(Offset(4), usize::MAX));

@@ -1,4 +1,4 @@
-//! Each rule by itself, and that no mixture ever breaks the floor.
+//! Tests each retention rule, and that no combination of rules deletes more than is allowed.
 
 use super::*;
 use proptest::prelude::*;
@@ -20,7 +20,7 @@ fn rules(retention_bytes: Option<u64>, retention_ms: Option<i64>) -> LogOptions 
 const ALL_COMMITTED: Offset = Offset(i64::MAX);
 
 #[test]
-fn by_size_the_oldest_go_while_enough_remains() {
+fn size_limit_deletes_oldest_segments_while_enough_remains() {
     let segments = segments(&[100, 100, 100, 50]);
     for (limit, expected) in [
         (351, None),
@@ -38,26 +38,30 @@ fn by_size_the_oldest_go_while_enough_remains() {
 }
 
 #[test]
-fn by_age_until_the_first_that_is_young_enough() {
+fn age_limit_stops_at_the_first_unexpired_segment() {
     let mut segments = segments(&[1, 1, 1, 1]);
     let at = |segments: &[SegmentFacts], now| {
         start_after_retention(segments, &rules(None, Some(500)), ALL_COMMITTED, now).map(Offset::get)
     };
     assert_eq!(at(&segments, Some(1_500)), None, "exactly as old as allowed");
     assert_eq!(at(&segments, Some(1_501)), Some(10));
-    assert_eq!(at(&segments, Some(2_500)), Some(30), "the active one stays while it is appended to");
-    assert_eq!(at(&segments, Some(2_504)), Some(40), "and goes at last");
+    assert_eq!(at(&segments, Some(2_500)), Some(30), "the active segment is kept while it is appended to");
+    assert_eq!(at(&segments, Some(2_504)), Some(40), "an idle active segment is eventually deleted");
     assert_eq!(at(&segments, None), None, "no trusted clock, no deletion");
     assert_eq!(at(&segments, Some(i64::MIN)), None);
     segments[0].max_timestamp_ms = i64::MAX;
     assert_eq!(at(&segments, Some(2_500)), None, "a timestamp from the future counts as the append time");
-    assert_eq!(at(&segments, Some(2_501)), Some(30), "and the younger ones of older data go with it");
+    assert_eq!(
+        at(&segments, Some(2_501)),
+        Some(30),
+        "later segments with older timestamps are deleted with it"
+    );
     segments[0].max_timestamp_ms = -1;
-    assert_eq!(at(&segments, Some(2_500)), None, "records without a timestamp go by the append time");
+    assert_eq!(at(&segments, Some(2_500)), None, "records without a timestamp use the append time");
 }
 
 #[test]
-fn nothing_at_or_above_the_high_watermark_goes() {
+fn nothing_at_or_above_the_high_watermark_is_deleted() {
     let segments = segments(&[100, 100, 100, 50]);
     for (high_watermark, expected) in [(0, None), (9, None), (10, Some(10)), (19, Some(10)), (20, Some(20))] {
         let both = rules(Some(0), Some(0));
@@ -67,7 +71,7 @@ fn nothing_at_or_above_the_high_watermark_goes() {
 }
 
 #[test]
-fn without_limits_or_segments_nothing_goes() {
+fn nothing_is_deleted_without_limits_or_segments() {
     let segments = segments(&[100, 100]);
     assert_eq!(start_after_retention(&segments, &rules(None, None), ALL_COMMITTED, Some(i64::MAX)), None);
     assert_eq!(start_after_retention(&[], &rules(Some(0), Some(0)), ALL_COMMITTED, Some(0)), None);
@@ -75,7 +79,7 @@ fn without_limits_or_segments_nothing_goes() {
 
 proptest! {
     #[test]
-    fn the_floor_holds_whatever_the_rules(
+    fn only_whole_committed_segments_past_a_limit_are_deleted(
         sizes in prop::collection::vec((1..500_u64, -1..2_000_i64, 0..2_000_i64), 1..12),
         limits in (prop::option::of(0..3_000_u64), prop::option::of(0..2_000_i64)),
         high_watermark in 0..150_i64,

@@ -1,5 +1,5 @@
-//! Segments written anew, by compaction or because they are damaged. A file is never changed: the new one has a name of its
-//! own, takes its place in the log in one step, and the old ones stay until a checkpoint knows it (decision 007).
+//! Rewrites segments for compaction and repair. A file is never modified: the new file has its own name and replaces
+//! the old ones in the log atomically, and the old files stay until a checkpoint lists the new one (decision 007).
 
 mod output;
 mod source;

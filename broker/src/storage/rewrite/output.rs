@@ -1,5 +1,4 @@
-//! The file that takes the place of segments, while it is being written. Nobody knows it yet: whatever becomes of
-//! it, the log is as it was.
+//! A replacement segment file while it is being written. Nothing refers to it yet, so no failure here changes the log.
 
 use crate::{
     disk::{DiskError, DiskErrorKind, DiskResult},
@@ -14,7 +13,7 @@ use crate::{
 use cairn_proto::record::Batch;
 use std::sync::Arc;
 
-/// Bytes that are written at a time.
+/// Bytes buffered per write.
 const PIECE_BYTES: usize = 1 << 20;
 
 /// A segment being written.
@@ -22,16 +21,16 @@ pub(in crate::storage) struct Output {
     log: LogId,
     open: Arc<OpenSegment>,
     segment: Segment,
-    /// Not yet written; they stand behind `written`.
+    /// Buffered bytes, to be written at position `written`.
     piece: Vec<u8>,
     written: u64,
     allocated: u64,
-    /// The last batch of the group without its records, if it did not stay.
+    /// The group's last batch without its records, if that batch was dropped.
     emptied: Option<Batch>,
 }
 
 impl Output {
-    /// In place of a group of segments that begins with this one. `None`: the log was deleted.
+    /// Creates the replacement for a group of segments that begins with `first`. Returns `None` if the log was deleted.
     pub(in crate::storage) fn create(
         engine: &Engine,
         core: &LogCore,
@@ -41,7 +40,7 @@ impl Output {
         engine.check_reserve()?;
         let (log, interval_bytes) = (core.id, engine.options.index_interval_bytes);
         let mut segment = Segment::new(first.base, interval_bytes, first_append_ms);
-        // Under the log's lock: nothing comes into a directory that is being removed.
+        // Hold the log's lock, so that no file is created in a directory that is being removed.
         let mut state = core.state.lock();
         if state.closed {
             return Ok(None);
@@ -58,17 +57,17 @@ impl Output {
         self.segment.id()
     }
 
-    /// Where it begins, and how large it is.
+    /// Returns the base offset and the current size.
     pub(in crate::storage) fn so_far(&self) -> (Offset, u64) {
         (self.segment.base, self.segment.bytes)
     }
 
-    /// The end of its last batch.
+    /// Returns the end offset of the last batch.
     pub(in crate::storage) fn end(&self) -> Offset {
         self.segment.end
     }
 
-    /// Adds a batch that stays. `append_ms`: when the last batch of its segment was written.
+    /// Appends a retained batch. `append_ms` is when the last batch of its source segment was written.
     pub(in crate::storage) fn push(
         &mut self,
         engine: &Engine,
@@ -77,7 +76,7 @@ impl Output {
     ) -> DiskResult<()> {
         let too_large = self.segment.bytes.saturating_add(batch.total_bytes() as u64) > u64::from(u32::MAX);
         if too_large {
-            return Err(self.refusal("compact", "the compacted segments are too large for one"));
+            return Err(self.refusal("compact", "the compacted segments are too large to merge into one"));
         }
         self.emptied = None;
         self.segment.note(batch.header(), batch.total_bytes() as u64, append_ms);
@@ -85,7 +84,7 @@ impl Output {
         if self.piece.len() >= PIECE_BYTES { self.flush(engine) } else { Ok(()) }
     }
 
-    /// A batch does not stay. As the last one of the group it does, without its records.
+    /// Drops a batch. If it turns out to be the group's last, it is written without its records.
     pub(in crate::storage) fn skip(&mut self, emptied: Batch) {
         self.emptied = Some(emptied);
     }
@@ -97,7 +96,7 @@ impl Output {
             let missing = self.written + bytes - self.allocated;
             let step = missing.max(engine.files.allocate_bytes.1);
             let allocated = match self.open.file.allocate(self.allocated, step) {
-                // What is left may be little, and gives back more than it takes.
+                // Little may remain to be written, and finishing frees more space than it needs.
                 Err(error) if error.kind == DiskErrorKind::NoSpace => {
                     self.open.file.allocate(self.allocated, missing).map(|()| missing)
                 }
@@ -112,14 +111,14 @@ impl Output {
         Ok(())
     }
 
-    /// Writes the rest and syncs the file. Its name is synced by the checkpoint that knows it. The times are those of the
-    /// first and the last append of the group.
+    /// Writes the remaining data and syncs the file. The checkpoint that lists the file syncs its directory entry. The
+    /// times are those of the group's first and last append.
     pub(in crate::storage) fn finish(
         mut self,
         engine: &Engine,
         (first_append_ms, append_ms): (i64, i64),
     ) -> DiskResult<Segment> {
-        // The caller removes its name; its space returns once nobody has it open.
+        // On failure the caller unlinks the file. Its space is freed only once no handle is open.
         self.write_rest(engine, append_ms).inspect_err(|_| engine.files.forget(&self.open))?;
         let mut segment = self.segment;
         segment.first_append_ms = first_append_ms;
@@ -148,7 +147,7 @@ impl Output {
         DiskError { kind: DiskErrorKind::NoSpace, operation, path, detail: detail.into() }
     }
 
-    /// Removes the file: it is not needed.
+    /// Removes the unneeded file.
     pub(in crate::storage) fn discard(self, engine: &Engine) -> DiskResult<()> {
         engine.files.forget(&self.open);
         engine.files.remove(self.log, LogFile::Segment(self.id()))

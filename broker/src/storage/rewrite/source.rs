@@ -1,11 +1,11 @@
-//! A segment as it was when somebody began to write it anew: only one that still is may be replaced.
+//! The state of a segment when a rewrite began. The segment may be replaced only if it is still unchanged.
 
 use crate::{
     ids::Offset,
     storage::{layout::SegmentId, segment::Segment},
 };
 
-/// A segment at one moment.
+/// A snapshot of a segment's identity and extent.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::storage) struct Source {
     pub(in crate::storage) id: SegmentId,
@@ -30,12 +30,12 @@ impl Source {
         }
     }
 
-    /// Whether that segment is this one, unchanged.
+    /// Returns whether `segment` is this source, unchanged.
     pub(in crate::storage) fn is(&self, segment: &Segment) -> bool {
         self.is_in(segment) && segment.bytes == self.bytes
     }
 
-    /// Whether that segment is this one, or has only grown since.
+    /// Returns whether `segment` is this source, unchanged or only appended to.
     pub(in crate::storage) fn is_in(&self, segment: &Segment) -> bool {
         segment.id() == self.id && segment.generation == self.generation && segment.bytes >= self.bytes
     }

@@ -1,4 +1,4 @@
-//! A finished file takes its place in the log: one change under the log's lock. The old files stay until a checkpoint knows
+//! Swaps a finished file into the log, as one change under the log's lock. The old files stay until a checkpoint lists
 //! the new one.
 
 use super::Source;
@@ -10,7 +10,8 @@ use crate::storage::{
 use std::ops::Range;
 
 impl Engine {
-    /// Puts `segment` in the place of `group`. `false`: the log has changed meanwhile, and is as it was.
+    /// Replaces `group` with `segment`. Returns `false`, without modifying the log, if the log has changed
+    /// concurrently.
     pub(in crate::storage) fn put_in_place(
         &self,
         core: &LogCore,
@@ -20,7 +21,7 @@ impl Engine {
         let _changing = core.changing.lock();
         let mut state = core.state.lock();
         let Some(place) = place_of(&state, group).filter(|_| !self.is_closed()) else { return false };
-        // The same offsets belong to it, whatever its last batch is.
+        // The new segment covers the same offsets as the group, wherever its last batch ends.
         segment.end_at(group.last().map_or(segment.end, |last| last.end));
         let old: Vec<Segment> = state.segments.splice(place, [segment]).collect();
         for old in old {
@@ -32,7 +33,7 @@ impl Engine {
         #[cfg(feature = "planted-bugs")]
         if self.options.plant == Some(crate::storage::options::StorePlant::ReplacedRemovedAtOnce) {
             for id in std::mem::take(&mut state.replaced) {
-                // A planted bug does not look at errors.
+                // The planted bug ignores errors.
                 let _ = self.files.remove(core.id, crate::storage::layout::LogFile::Segment(id));
             }
         }
@@ -42,7 +43,7 @@ impl Engine {
     }
 }
 
-/// Whether all of these segments are still there as they were, closed, one behind the other.
+/// Returns the index range of `group` if its segments are all still present, unchanged, closed and consecutive.
 fn place_of(state: &LogState, group: &[Source]) -> Option<Range<usize>> {
     // The last segment counts as closed once the next append has to begin a new one.
     let (first, closed) = (group.first()?, state.segments.len().checked_sub(usize::from(!state.roll_due))?);
@@ -50,7 +51,8 @@ fn place_of(state: &LogState, group: &[Source]) -> Option<Range<usize>> {
     let place = from..from + group.len();
     let same =
         state.segments.get(place.clone())?.iter().zip(group).all(|(segment, source)| source.is(segment));
-    // A round looks at this before every batch, and others may change it while one is on its way.
+    // A round checks the log's state before every batch, but other threads may change it while a batch is being
+    // processed.
     let may_change = !state.closed && state.truncating.is_none() && state.options.compaction.is_some();
     (same && place.end <= closed && may_change).then_some(place)
 }

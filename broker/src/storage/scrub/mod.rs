@@ -1,12 +1,12 @@
-//! The scrubber reads every published batch again, at a set rate, so that damage is found while another copy can still heal
-//! it, and not when the other copy is gone.
+//! The scrubber rereads every published batch at a limited rate, to find corruption while another replica can still
+//! repair it.
 //!
-//! What always holds:
-//! * What it finds is quarantined exactly as a read does it, and looked at again every few minutes ([`second_look`]).
-//! * A piece of at most 1 MiB in each round of background work; after a pass nothing for a long interval; nothing at all
+//! Invariants:
+//! * Corruption is quarantined exactly as a read would do it, and rechecked every few minutes ([`second_look`]).
+//! * Each maintenance round reads at most 1 MiB. The scrubber pauses for a long interval after a pass, and does not run
 //!   while there is no data.
-//! * What was not in memory is not kept there: a pass does not push out what clients read.
-//! * It may end anywhere. The next start begins a pass of its own.
+//! * Pages that were not in memory are released again, so a pass does not evict what clients read.
+//! * A pass may stop at any point. After a restart, a new pass begins.
 
 mod passing;
 mod reading;
@@ -33,16 +33,16 @@ use std::{
     time::Duration,
 };
 
-/// The first pass leaves a start in peace.
+/// Delays the first pass so that it does not compete with startup.
 const FIRST_PASS_AFTER: Duration = Duration::from_secs(10 * 60);
-/// Bytes that one round reads at most, but for the end of a batch.
+/// Maximum bytes read per round, rounded up to the end of a batch.
 const PIECE_BYTES: u64 = 1 << 20;
 
-/// Of one store.
+/// The scrubber state of one store.
 pub(super) struct Scrubber {
     /// Whether any log has a segment.
     has_data: AtomicBool,
-    /// The opening found damage that is known: whether it is still there is looked at first.
+    /// Whether recovery found recorded corruption. If so, a pass starts immediately to check whether it is still there.
     is_urgent: AtomicBool,
     work: Mutex<Work>,
     passes: AtomicU64,
@@ -57,13 +57,13 @@ struct Work {
     second_look: SecondLook,
 }
 
-/// Where a pass is: every segment of the logs before, and of this one below the offset, is done.
+/// The position of a pass. All earlier logs are done, and so are the segments of `log` below offset `below`.
 #[derive(Default)]
 struct Pass {
     log: Option<LogId>,
     below: Offset,
-    /// Where this log ended when the pass came to it. Segments that begin later are the next pass's: they may begin faster than this
-    /// one reads.
+    /// The log's end when the pass reached it. Later segments are left to the next pass, because the log may grow
+    /// faster than the scrubber reads.
     end: Offset,
     reading: Option<Reading>,
 }
@@ -86,7 +86,7 @@ impl Scrubber {
         }
     }
 
-    /// A log has a segment; `is_damaged`: and known damage, as the opening found it.
+    /// Records that a log has a segment. `is_damaged` is set if recovery found recorded corruption in that log.
     pub(super) fn note_data(&self, is_damaged: bool) {
         self.has_data.store(true, Ordering::Relaxed);
         if is_damaged {
@@ -104,7 +104,8 @@ impl Scrubber {
 }
 
 impl Engine {
-    /// A piece of a pass, if one is due. When to call again at the latest; `None`: not before an append.
+    /// Runs one step of a pass, if one is due. Returns the maximum delay until the next call, or `None` if none is
+    /// needed before the next append.
     pub(super) fn scrub(self: &Arc<Self>) -> Option<Duration> {
         let scrubber = &self.scrubber;
         if self.options.scrub.bytes_per_second == 0
@@ -117,7 +118,7 @@ impl Engine {
         let now = self.clock.now();
         let Work { pace, pass, next_pass_at, second_look } = &mut *work;
         let budget_bytes = pace.budget_bytes(now).min(PIECE_BYTES);
-        // A pass may take days.
+        // Recheck known corruption first, because a pass may take days.
         if budget_bytes > 0
             && let Some(read_bytes) = second_look.step(self, now, budget_bytes)
         {
@@ -143,13 +144,13 @@ impl Engine {
         let interval = self.options.scrub.interval;
         *next_pass_at = Monotonic(now.0.saturating_add(interval));
         scrubber.passes.fetch_add(1, Ordering::Relaxed);
-        // What it has found is looked at again then.
+        // Return in time to recheck any corruption that the pass found.
         Some(interval.min(second_look::EVERY))
     }
 }
 
 impl Pass {
-    /// Reads on. How many bytes, and whether everything is done.
+    /// Continues the pass. Returns the bytes read and whether the pass is complete.
     fn step(&mut self, engine: &Arc<Engine>, budget_bytes: u64) -> (u64, bool) {
         let mut read_bytes = 0;
         while read_bytes < budget_bytes {
@@ -167,7 +168,7 @@ impl Pass {
         (read_bytes, false)
     }
 
-    /// The next segment that is to be read.
+    /// Returns the next segment to read.
     fn next(&mut self, engine: &Engine) -> Option<Reading> {
         loop {
             let log = self.log.and_then(|log| engine.logs.read().get(&log).map(Arc::clone));

@@ -1,5 +1,5 @@
-//! A file's bytes on their way past: read into a buffer and not through a map, so that pages which were not in memory can
-//! leave it again.
+//! Reads a file once without keeping it cached. Uses a buffer instead of a map, so that pages that were not in memory
+//! can be evicted again.
 
 use crate::{
     disk::{DiskFile, DiskResult},
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use std::sync::Arc;
 
-/// A file, and the piece of it that was read last.
+/// A file and the chunk of it that was read last.
 pub(super) struct Passing {
     file: Arc<dyn DiskFile>,
     piece: Mutex<(u64, Bytes)>,
@@ -24,7 +24,7 @@ impl Passing {
         let mut buffer = vec![0; length];
         let read = self.file.read_at(position, &mut buffer)?;
         if read < length {
-            // The map says in words what is wrong with a range beyond the file's end.
+            // The map returns a descriptive error for a range past the end of the file.
             return self.file.slice(position, length);
         }
         Ok(buffer.into())

@@ -1,5 +1,5 @@
-//! One segment being read again, or a damaged part of it, as it was when this began: published bytes never change, and one that was
-//! replaced or cut meanwhile is left alone.
+//! Rereads one segment, or one corrupt range of it, as it was when the read began. Published bytes never change, and a
+//! segment that is replaced or truncated concurrently is ignored.
 
 use super::passing::Passing;
 use crate::{
@@ -19,7 +19,7 @@ use crate::{
 use parking_lot::MutexGuard;
 use std::{ops::Range, sync::Arc};
 
-/// A segment, and how far it was read.
+/// A segment and the read position in it.
 pub(super) struct Reading {
     core: Arc<LogCore>,
     source: Source,
@@ -28,14 +28,14 @@ pub(super) struct Reading {
     offset: Offset,
     position: u64,
     epochs: EpochCache,
-    /// What was known to be damaged when this began: it may read well again.
+    /// The ranges known to be corrupt when the read began. They may have become readable again.
     known: Vec<DamagedRange>,
     is_damaged: bool,
-    /// Of a part that is known to be damaged: where it ends.
+    /// The end offset of the range, if only one known corrupt range is being read.
     part_end: Option<Offset>,
 }
 
-/// What one step did.
+/// The result of one step.
 pub(super) struct Piece {
     pub(super) bytes: u64,
     pub(super) damage_found: u64,
@@ -43,7 +43,8 @@ pub(super) struct Piece {
 }
 
 impl Reading {
-    /// The first segment that begins at one of these offsets, and its end. One that was read already may have grown since.
+    /// Starts reading the first segment whose base is in `offsets`, and also returns its end. A segment that was
+    /// already read may have grown since.
     pub(super) fn first_in(
         engine: &Engine,
         core: &Arc<LogCore>,
@@ -59,14 +60,15 @@ impl Reading {
         Some((Self::begin(engine, core, state, (at, known))?, end))
     }
 
-    /// What is known to be damaged, from its first batch on. `None`: no segment holds it, or one has just been replaced.
+    /// Starts reading a known corrupt range at its first batch. Returns `None` if no segment holds the range, or if a
+    /// segment was just replaced.
     pub(super) fn of_damage(engine: &Engine, core: &Arc<LogCore>, range: DamagedRange) -> Option<Self> {
         let no_checkpoint = engine.checkpoint.lock();
         let state = core.state.lock();
         drop(no_checkpoint);
         let at = state.segment_index(range.from)?;
         let holds = state.segments.get(at).is_some_and(|it| it.base <= range.from && range.to <= it.end);
-        // What was healed counts as damaged until a checkpoint knows it.
+        // A repaired range still counts as corrupt until a checkpoint records the repair.
         if state.closed || !state.replaced.is_empty() || !holds {
             return None;
         }
@@ -75,7 +77,8 @@ impl Reading {
         Some(Self { offset, position, part_end, ..whole })
     }
 
-    /// All of the segment at this place, and what is known to be damaged of it. The log is free again before the file is opened.
+    /// Starts reading the whole segment at index `at`, with its `known` corrupt ranges. Unlocks the log before opening
+    /// the file.
     fn begin(
         engine: &Engine,
         core: &Arc<LogCore>,
@@ -102,7 +105,7 @@ impl Reading {
         })
     }
 
-    /// Checks some batches.
+    /// Verifies about `budget_bytes` of batches.
     pub(super) fn step(&mut self, engine: &Arc<Engine>, budget_bytes: u64) -> Piece {
         let from = self.position;
         let piece = |reading: &Self, damage_found: u64, is_done: bool| Piece {
@@ -118,7 +121,7 @@ impl Reading {
                 }
                 piece(self, 0, is_done)
             }
-            // As it was.
+            // The range is still corrupt.
             Err(WalkError::Bad(_)) if self.part_end.is_some() => piece(self, 0, true),
             Err(WalkError::Bad(bad)) => {
                 self.is_damaged = true;
@@ -131,14 +134,14 @@ impl Reading {
                 piece(self, found as u64, range.to >= self.source.end)
             }
             Err(error) => {
-                // No statement about its bytes: the next pass tries again.
-                tracing::debug!(log = %self.core.id, ?error, "a segment was not scrubbed");
+                // The error does not imply corruption. The next pass retries.
+                tracing::debug!(log = %self.core.id, ?error, "cannot scrub a segment, skipping it in this pass");
                 piece(self, 0, true)
             }
         }
     }
 
-    /// Whether the segment is at its end, or the part.
+    /// Verifies batches. Returns whether the end of the segment or range was reached.
     fn check(&mut self, budget_bytes: u64) -> Result<bool, WalkError> {
         let Source { bytes, gapless, end, .. } = self.source;
         let file = match &self.file {

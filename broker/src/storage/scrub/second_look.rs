@@ -1,8 +1,10 @@
-//! Known damage is read again every few minutes. A disk may fail for a moment only, and what a read met then is withheld from there on:
-//! where no other broker has a copy, nobody else would notice that it can be read again.
+//! Rechecks known corruption every few minutes. A disk error may be transient, but the range that a read hit stays
+//! quarantined. If no other broker has a replica, nothing else would notice that the range is readable again.
 //!
-//! What always holds: only what is damaged is read, up to the first batch that still is; one range at most in a round of background
-//! work, because a failing disk may take long to say so; and nothing where nothing is damaged.
+//! Invariants:
+//! * Only corrupt ranges are read, each up to the first batch that is still corrupt. Without corruption, nothing is
+//!   read.
+//! * Each maintenance round reads at most one range, because a failing disk may be slow to return an error.
 
 use super::reading::Reading;
 use crate::{
@@ -12,17 +14,17 @@ use crate::{
 };
 use std::{sync::Arc, time::Duration};
 
-/// From the end of one look at all damage to the next.
+/// Time from the end of one recheck of all corruption to the start of the next.
 pub(super) const EVERY: Duration = Duration::from_secs(5 * 60);
 const BEGINNING: (LogId, Offset) = (LogId(0), Offset::ZERO);
 
-/// Where it is.
+/// The progress of the recheck.
 pub(super) struct SecondLook {
     next_at: Monotonic,
-    /// What is damaged of this log from this offset on, and of those behind it, is still to be looked at.
+    /// The corrupt ranges of this log from this offset on, and those of all later logs, remain to be checked.
     from: (LogId, Offset),
     reading: Option<Reading>,
-    /// The last one has met damage.
+    /// Whether the previous recheck encountered any corrupt range.
     has_met_any: bool,
 }
 
@@ -36,12 +38,12 @@ impl SecondLook {
         Self { next_at, from: BEGINNING, reading: None, has_met_any }
     }
 
-    /// When somebody has to come back for it; `None`: nothing was damaged when it looked last.
+    /// Returns when the next recheck is due, or `None` if the last one found nothing to check.
     pub(super) fn wanted_at(&self) -> Option<Monotonic> {
         self.has_met_any.then_some(self.next_at)
     }
 
-    /// Reads on, if it is time. How many bytes; `None`: there is nothing to read now.
+    /// Continues the recheck if it is due. Returns the bytes read, or `None` if there is nothing to read now.
     pub(super) fn step(&mut self, engine: &Arc<Engine>, now: Monotonic, budget_bytes: u64) -> Option<u64> {
         if now < self.next_at {
             return None;
@@ -60,7 +62,7 @@ impl SecondLook {
         Some(piece.bytes)
     }
 
-    /// The next damage that a segment holds.
+    /// Returns the next corrupt range that lies in a segment.
     fn next(&mut self, engine: &Engine) -> Option<Reading> {
         loop {
             let (log, from) = self.from;

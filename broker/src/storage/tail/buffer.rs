@@ -1,11 +1,11 @@
-//! The memory of tails. What is taken out of a tail begins on a block and is filled up to one with zeros, so the last block is
-//! written again with the next piece: with the same bytes in front, as the page cache would.
+//! The buffers of tails. Each piece taken from a tail starts on a block boundary and is padded with zeros to the next
+//! one. The next piece therefore rewrites a partial last block with the same leading bytes, as the page cache would.
 
 use crate::disk::{AlignedBuffer, DiskResult};
 use parking_lot::Mutex;
 use std::sync::Arc;
 
-/// Buffers that are used again: new memory costs what the page cache does.
+/// Reusable buffers. Allocating fresh memory would cost as much as filling the page cache.
 pub(super) struct Pool {
     buffer_bytes: usize,
     free: Mutex<Vec<AlignedBuffer>>,
@@ -26,7 +26,7 @@ impl Pool {
     }
 }
 
-/// Bytes of a file from the beginning of a block on.
+/// A run of file bytes that starts on a block boundary.
 pub(super) struct Piece {
     pub(super) position: u64,
     length: usize,
@@ -39,19 +39,19 @@ impl Piece {
         self.buffer.as_slice().split_at(self.length).0
     }
 
-    /// With zeros up to the end of the last block.
+    /// Returns the bytes, padded with zeros to the end of the last block.
     pub(super) fn blocks(&mut self, block_bytes: usize) -> &[u8] {
         let (blocks, _) = self.buffer.as_mut_slice().split_at_mut(self.length.next_multiple_of(block_bytes));
         blocks.split_at_mut(self.length).1.fill(0);
         blocks
     }
 
-    /// It is written: its memory serves another one.
+    /// Returns the buffer of a written piece to the pool.
     pub(super) fn recycle(self) {
         self.pool.free.lock().push(self.buffer);
     }
 
-    /// Takes as many as there is room for, and says how many.
+    /// Appends as many bytes as fit and returns their number.
     fn extend(&mut self, bytes: &[u8]) -> usize {
         let (_, room) = self.buffer.as_mut_slice().split_at_mut(self.length);
         let count = room.len().min(bytes.len());
@@ -61,22 +61,22 @@ impl Piece {
     }
 }
 
-/// What was appended to a file and is still to be written.
+/// Bytes appended to a file that are not written yet.
 pub(super) struct Tail {
     block_bytes: usize,
     end: u64,
-    /// What the last piece had of a block that it did not fill.
+    /// The previous piece's bytes in its partial last block.
     begun_block: Vec<u8>,
     filling: Option<Piece>,
 }
 
 impl Tail {
-    /// An empty one, at the beginning of a block.
+    /// Creates an empty tail at `position`, which must be a block boundary.
     pub(super) fn at(position: u64, block_bytes: usize) -> Self {
         Self { block_bytes, end: position, begun_block: Vec::new(), filling: None }
     }
 
-    /// Takes as many bytes as there is room for, and says how many.
+    /// Appends as many bytes as fit and returns their number.
     pub(super) fn append(&mut self, pool: &Arc<Pool>, position: u64, bytes: &[u8]) -> DiskResult<usize> {
         assert!(position == self.end, "an append at byte {position} to a tail that ends at {}", self.end);
         let piece = match &mut self.filling {
@@ -98,7 +98,7 @@ impl Tail {
         self.filling.as_ref().is_some_and(|piece| 2 * piece.length >= piece.buffer.as_slice().len())
     }
 
-    /// What is to be written; `None`: nothing was appended since the last time.
+    /// Takes the piece to write, or returns `None` if nothing was appended since the last call.
     pub(super) fn take(&mut self) -> Option<Piece> {
         let piece = self.filling.take()?;
         piece.bytes().chunks_exact(self.block_bytes).remainder().clone_into(&mut self.begun_block);

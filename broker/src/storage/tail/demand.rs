@@ -1,16 +1,17 @@
-//! Which logs are worth a tail, pure: those that take much, and that nobody has asked for lately.
+//! Decides which logs get a tail: those with a high append rate and no recent reads. Does no I/O.
 
 use crate::{clock::Monotonic, storage::options::TailOptions};
 use std::time::Duration;
 
-/// Over which appends are counted.
+/// The period over which the append rate is measured.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// How one log was used lately.
+/// The recent append and read activity of one log.
 #[derive(Debug, Default)]
 pub(in crate::storage) struct Demand {
     is_read: bool,
-    /// Of the first append behind the last read: readers need not look at the clock.
+    /// Time of the first append after the last read. It stands in for the read's time, so that readers need not read
+    /// the clock.
     read_at: Option<Monotonic>,
     counted_since: Monotonic,
     counted_bytes: u64,
@@ -18,12 +19,12 @@ pub(in crate::storage) struct Demand {
 }
 
 impl Demand {
-    /// Somebody asks for its records, whether there are any or not.
+    /// Records a read, whether or not it returns records.
     pub(in crate::storage) fn on_read(&mut self) {
         self.is_read = true;
     }
 
-    /// So many bytes are appended. Whether they should go past the page cache.
+    /// Records an append of `bytes`. Returns whether it should bypass the page cache.
     pub(in crate::storage) fn on_append(
         &mut self,
         bytes: u64,
@@ -49,7 +50,7 @@ impl Demand {
 mod tests {
     use super::*;
 
-    /// In which of these seconds every append went past the page cache, of ten each with so many KiB.
+    /// Appends `kibibytes` ten times per second, and returns the seconds in which every append bypassed the page cache.
     fn uncached(demand: &mut Demand, seconds: std::ops::Range<u64>, kibibytes: u64) -> Vec<u64> {
         let mut append = |tenth: u64| {
             let now = Monotonic(Duration::from_millis(100 * tenth));
@@ -59,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_goes_past_the_cache_without_a_break_while_it_takes_much() {
+    fn log_bypasses_the_cache_continuously_while_its_append_rate_is_high() {
         let mut demand = Demand::default();
         assert!(uncached(&mut demand, 0..100, 100).is_empty());
         assert_eq!(uncached(&mut demand, 100..104, 110), [101, 102, 103]);
@@ -67,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_keeps_it_in_the_cache_for_a_minute_of_appends() {
+    fn read_keeps_appends_in_the_cache_for_a_minute() {
         let mut demand = Demand::default();
         demand.on_read();
         assert_eq!(uncached(&mut demand, 1000..1062, 2000), [1060, 1061]);

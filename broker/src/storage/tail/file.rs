@@ -1,7 +1,9 @@
-//! A segment's file with its tail. Whoever reads the tail, or changes the file in another way, ends it first: it goes to the page
-//! cache. So cached and direct writes are never under way together, and no byte that a reader holds is written again.
+//! A segment's file together with its tail. Reading from the tail, or changing the file in any other way, first ends
+//! the tail by writing it to the page cache. Cached and direct writes are therefore never in flight together, and no
+//! byte that a reader holds is rewritten.
 //!
-//! A failed write of a tail is final: every later write and sync fails too. What it had is read from memory from then on.
+//! A failed write of a tail is permanent: every later write and sync fails too. The tail's data is then read from
+//! memory.
 
 use super::buffer::{Piece, Pool, Tail};
 use crate::disk::{DiskError, DiskErrorKind, DiskFile, DiskResult};
@@ -17,14 +19,14 @@ use std::{
 
 const NO_TAIL: u64 = u64::MAX;
 
-/// See the module. Without a tail it costs a look at an atomic.
+/// A file that may have a tail. Without a tail, the overhead is one atomic load.
 pub(in crate::storage) struct TailedFile {
     file: Arc<dyn DiskFile>,
-    /// Held while a tail begins, is written or ends; locked before `tail`.
+    /// Held while a tail is started, written or ended. Locked before `tail`.
     writing: Mutex<Option<Failure>>,
-    /// Nobody waits for the disk with it: appends go on while a piece is written.
+    /// Never held during disk I/O, so appends continue while a piece is written.
     tail: Mutex<Option<Tail>>,
-    /// Bytes below are in the file for good. Changed under `writing`.
+    /// Bytes below this position are in the file and will not be rewritten. Changed only under `writing`.
     tail_from: AtomicU64,
     #[cfg(feature = "planted-bugs")]
     sync_forgets_tail: bool,
@@ -32,7 +34,7 @@ pub(in crate::storage) struct TailedFile {
 
 struct Failure {
     error: DiskError,
-    /// All from `tail_from` on, ascending.
+    /// All data from `tail_from` on, in order.
     pieces: Vec<Piece>,
 }
 
@@ -61,7 +63,7 @@ impl TailedFile {
         self.tail.lock().as_ref().is_some_and(Tail::is_half_full)
     }
 
-    /// One caller at a time, at the end of what the file was given so far.
+    /// Appends to the tail. Calls must not overlap, and `position` must be the end of the data written so far.
     pub(super) fn append(&self, pool: &Arc<Pool>, mut position: u64, parts: &[&[u8]]) -> DiskResult<()> {
         for mut rest in parts.iter().copied() {
             while !rest.is_empty() {
@@ -77,7 +79,8 @@ impl TailedFile {
         Ok(())
     }
 
-    /// A tail begins on a block: bytes in front of that are written at once. Returns how many.
+    /// Starts a tail, which must begin on a block boundary. Writes any bytes before the boundary through the page cache
+    /// instead, and returns their number.
     fn begin_tail(&self, position: u64, bytes: &[u8]) -> DiskResult<usize> {
         let failure = self.writing.lock();
         check(&failure)?;
@@ -92,7 +95,7 @@ impl TailedFile {
         Ok(count)
     }
 
-    /// Writes what the tail has, past the page cache. It goes on.
+    /// Writes the buffered bytes with direct I/O. The tail stays active.
     pub(super) fn write_tail(&self) -> DiskResult<()> {
         let mut failure = self.writing.lock();
         check(&failure)?;
@@ -104,7 +107,7 @@ impl TailedFile {
         Ok(())
     }
 
-    /// Gives what the tail has to the page cache. The file has none behind this.
+    /// Writes the buffered bytes to the page cache and ends the tail.
     pub(super) fn end_tail(&self) -> DiskResult<()> {
         if !self.has_tail() {
             return Ok(());
@@ -130,7 +133,7 @@ impl TailedFile {
             Ok(()) => piece.recycle(),
             Err(error) => {
                 let later = self.tail.lock().take().and_then(|mut tail| tail.take());
-                // It may be told to somebody who would take a lack of space for a refusal.
+                // Report a permanent failure, because a caller would treat lack of space as retryable.
                 let error = DiskError { kind: DiskErrorKind::Failed, ..error };
                 *failure = Some(Failure { error, pieces: [piece].into_iter().chain(later).collect() });
             }
@@ -138,18 +141,19 @@ impl TailedFile {
         check(failure)
     }
 
-    /// How much of this range lies in front of the tail.
+    /// Returns how many bytes of the range lie before the tail.
     fn before_tail(&self, position: u64, length: usize) -> usize {
         count_below(self.tail_from.load(Ordering::Acquire), position, length)
     }
 
-    /// Brings a range into the file, and says how much of it is there: all, unless a write has failed.
+    /// Ends the tail if the range overlaps it. Returns how much of the range is in the file: all of it, unless a write
+    /// failed.
     fn make_readable(&self, position: u64, length: usize) -> usize {
         let is_there = self.before_tail(position, length) == length || self.end_tail().is_ok();
         if is_there { length } else { self.before_tail(position, length) }
     }
 
-    /// Fills a buffer with what could not be written from this position on, and says with how much.
+    /// Fills `buffer` from the data whose write failed, starting at `position`. Returns the number of bytes copied.
     fn read_failed(&self, position: u64, buffer: &mut [u8]) -> usize {
         let mut filled = 0;
         for piece in self.writing.lock().iter().flat_map(|failure| &failure.pieces) {
@@ -167,7 +171,7 @@ fn check(failure: &Option<Failure>) -> DiskResult<()> {
     failure.as_ref().map_or(Ok(()), |failure| Err(failure.error.clone()))
 }
 
-/// How many bytes of a range lie below a limit.
+/// Returns how many bytes of a range lie below `limit`.
 fn count_below(limit: u64, position: u64, length: usize) -> usize {
     usize::try_from(limit.saturating_sub(position)).map_or(length, |count| count.min(length))
 }

@@ -1,8 +1,11 @@
-//! Appends that go past the page cache. Filling it is the dearest part of an append, and of no use to a log that nobody reads, such
-//! as a follower's. The end of such a log, its *tail*, gathers in a buffer and is written from there in large direct writes.
+//! Appends that bypass the page cache. Filling the cache is the most expensive part of an append, and is useless for a
+//! log without readers, such as a follower's. The end of such a log, its *tail*, collects in a buffer and is written
+//! with large direct I/O writes.
 //!
-//! What always holds: a tail is to its file what dirty pages are. A sync writes it first and a read finds it; a crash loses it, and
-//! the journal has what was acknowledged of it. Few files have one, and none has for long without appends.
+//! Invariants:
+//! * A tail behaves like dirty pages of its file. A sync writes it first, and a read sees it. A crash loses it, but the
+//!   journal holds whatever part was acknowledged.
+//! * Few files have a tail, and none keeps it for long without appends.
 
 mod buffer;
 mod demand;
@@ -20,7 +23,7 @@ use buffer::Pool;
 use parking_lot::Mutex;
 use std::{path::Path, sync::Arc, time::Duration};
 
-/// A tail to which nothing was appended for so long ends.
+/// A tail ends after this long without an append.
 const QUIET: Duration = Duration::from_secs(1);
 
 /// The files of one store that may have a tail.
@@ -30,20 +33,20 @@ pub(super) struct Tails {
     seats: Mutex<Vec<Arc<Seat>>>,
 }
 
-/// The right of a file to have a tail. It is not taken away while somebody has it in hand.
+/// A buffer lease: permission for a file to have a tail. It is not revoked while a caller holds a reference to it.
 pub(super) struct Seat {
     file: Arc<TailedFile>,
-    /// What others find the file by. Opened a second time, it would be without its tail.
+    /// Keeps alive the handle through which other code finds the file. A newly opened handle would not see the tail.
     _handle: Arc<dyn Send + Sync>,
     pool: Arc<Pool>,
     used_at: Mutex<Monotonic>,
 }
 
 impl Seat {
-    /// Appends to the file's tail. The file has space up to the end of the last block.
+    /// Appends to the file's tail. The file must have space allocated up to the end of the last block.
     ///
     /// # Errors
-    /// The disk's, also of an earlier write of the tail.
+    /// An I/O operation failed, now or in an earlier write of the tail.
     pub(super) fn append(&self, position: u64, parts: &[&[u8]]) -> DiskResult<()> {
         self.file.append(&self.pool, position, parts)
     }
@@ -55,8 +58,8 @@ impl Tails {
         Self { files_max: options.files_max, pool, seats: Mutex::default() }
     }
 
-    /// For one append to this file; `None`: others have them all. Who has one keeps it: a change between cached and direct writes
-    /// costs more than either.
+    /// Returns the lease for one append to this file, or `None` if other files hold all leases. A file keeps its lease,
+    /// because switching between cached and direct writes costs more than either.
     pub(super) fn seat(
         &self,
         file: &Arc<TailedFile>,
@@ -80,7 +83,8 @@ impl Tails {
         self.seats.lock().iter().filter(|seat| is_wanted(seat)).map(|seat| Arc::clone(&seat.file)).collect()
     }
 
-    /// Before a segment is opened by its name: all that was appended to it is in its file.
+    /// Ends the tail of the segment at `path`, so that all appended data is in the file. Call before opening a segment
+    /// by name.
     ///
     /// # Errors
     /// A write of its tail has failed.
@@ -88,10 +92,11 @@ impl Tails {
         self.files_where(|seat| seat.file.path() == path).iter().try_for_each(|file| file.end_tail())
     }
 
-    /// Writes tails before appends have to wait for that, and ends the quiet ones. Whether any are left.
+    /// Writes half-full tails, so that appends need not wait for that, and ends idle ones. Returns whether any leases
+    /// remain.
     ///
     /// # Errors
-    /// A write of a tail has failed, now or for a reader.
+    /// A write of a tail has failed, now or earlier on behalf of a reader.
     pub(super) fn maintain(&self, now: Monotonic) -> DiskResult<bool> {
         let is_quiet = |seat: &Seat| now.since(*seat.used_at.lock()) >= QUIET;
         self.files_where(|seat| seat.file.is_half_full()).iter().try_for_each(|file| file.write_tail())?;
@@ -99,7 +104,7 @@ impl Tails {
         let mut seats = self.seats.lock();
         let is_over =
             |seat: &mut Arc<Seat>| is_quiet(seat) && Arc::get_mut(seat).is_some() && !seat.file.has_tail();
-        // To close a file that has no name any more takes long.
+        // Closing an unlinked file is slow, so do it after releasing the lock.
         let _closed_later: Vec<_> = seats.extract_if(.., is_over).collect();
         let left = seats.len();
         drop(seats);

@@ -1,4 +1,5 @@
-//! Batches of which the journal's tail has only the place: they must stand in their segments as their frames say.
+//! Verifies in-place batches, for which the journal's tail holds only the location and header. Each must be in its
+//! segment as its frame describes.
 
 use super::Verification;
 use crate::{
@@ -14,7 +15,7 @@ use bytes::Bytes;
 use cairn_proto::record::{Batch, BatchHeader};
 use std::{path::Path, sync::Arc};
 
-/// What a frame says of a batch in place.
+/// An in-place batch as described by its frame.
 pub(super) struct InPlaceBatch {
     pub(super) log: LogId,
     pub(super) sequence: u64,
@@ -24,13 +25,13 @@ pub(super) struct InPlaceBatch {
 }
 
 impl InPlaceBatch {
-    /// Of a frame that is one.
+    /// Returns the batch if `body` is an in-place frame.
     pub(super) fn of(log: LogId, sequence: u64, body: &FrameBody) -> Option<Self> {
         let FrameBody::InPlace { segment_base, position, header } = *body else { return None };
         Some(Self { log, sequence, segment_base, position, header })
     }
 
-    /// Whether the log still has it when it begins and ends there.
+    /// Returns whether a log with this start and end still contains the batch.
     pub(super) fn is_within(&self, start: Offset, end: Offset) -> bool {
         self.header.next_offset() > start.get() && self.header.base_offset < end.get()
     }
@@ -44,7 +45,7 @@ impl InPlaceBatch {
     }
 }
 
-/// Reads the batches, which come in the order of their frames.
+/// Reads and verifies the batches, which are in frame order.
 pub(super) fn verify<'a>(
     verification: &mut Verification<'_>,
     store: &Path,
@@ -69,7 +70,7 @@ pub(super) fn verify<'a>(
                 file: path.clone(),
                 position: batch.position,
                 offsets: Some((from, to)),
-                detail: "the batch is not as the journal says".to_string(),
+                detail: "the batch does not match its journal frame".to_string(),
             });
         }
         verification.read_bytes(&path, batch.header.total_bytes() as u64);

@@ -1,4 +1,4 @@
-//! One segment: every batch below the end that the checkpoint knows, and zeros behind it.
+//! Verifies one segment: every batch below the end that the checkpoint records, and only zeros after it.
 
 use super::Verification;
 use crate::{
@@ -15,19 +15,19 @@ use crate::{
 use cairn_proto::record::{BatchHeader, HEADER_BYTES};
 use std::path::Path;
 
-/// Bytes that are read at a time behind the end.
+/// Bytes read at a time after the end.
 const PIECE_BYTES: usize = 1 << 20;
 /// Bytes between two reports of progress.
 const PROGRESS_BYTES: u64 = 8 << 20;
 
-/// What a segment is held against.
+/// A segment file and the state to verify it against.
 pub(super) struct SegmentCheck<'a> {
     pub(super) path: &'a Path,
     pub(super) segment: &'a Segment,
     pub(super) epochs: &'a EpochCache,
-    /// The journal cut the log there.
+    /// The offset to which the journal truncates the log.
     pub(super) cut: Offset,
-    /// The journal holds batches that stand behind the end, or will.
+    /// Whether the journal holds batches that are stored after the end, or will be after replay.
     pub(super) may_have_more: bool,
 }
 
@@ -112,8 +112,9 @@ impl SegmentCheck<'_> {
         Ok(true)
     }
 
-    /// Whether the log's next batch stands behind the end: a broker was killed before its journal had it. A start does not look
-    /// there, so neither checkpoint nor journal need know of it. No changed bit makes a batch of zeros.
+    /// Returns whether the log's next batch is stored after the end, because a broker was killed before it journaled
+    /// the batch. Recovery does not read there, so neither the checkpoint nor the journal need record it. A flipped bit
+    /// cannot turn zeros into a batch.
     fn has_lost_append(&self, file: &dyn DiskFile) -> Result<bool, OpenError> {
         let mut bytes = [0; HEADER_BYTES];
         let read = file.read_at(self.segment.bytes, &mut bytes)?;
@@ -121,8 +122,8 @@ impl SegmentCheck<'_> {
         Ok(header.is_ok_and(|header| header.base_offset >= self.segment.end.get()))
     }
 
-    /// Behind the end there are zeros, unless a crash left something there that the next append cuts off, however often the
-    /// broker has been started and stopped since.
+    /// Verifies that only zeros follow the end. Data left by a crash is not corruption: it stays, across any number of
+    /// restarts, until the next append truncates it.
     fn zeros(&self, verification: &mut Verification<'_>, file: &dyn DiskFile) -> Result<(), OpenError> {
         let (mut position, length) = (self.segment.bytes, file.len()?);
         let mut piece = vec![0; PIECE_BYTES];
@@ -131,11 +132,13 @@ impl SegmentCheck<'_> {
             let bytes = piece.get(..read).unwrap_or_default();
             if let Some(at) = bytes.iter().position(|byte| *byte != 0) {
                 let at = position + at as u64;
-                let detail = "a byte behind the end of the log is not zero";
+                let detail = "a byte after the end of the log is not zero";
                 let is_left = !verification.clean || self.segment.cut_due || self.has_lost_append(file)?;
                 if is_left {
-                    verification
-                        .note(format!("{} at byte {at}: {detail}; it is cut off", self.path.display()));
+                    verification.note(format!(
+                        "{} at byte {at}: {detail}; the next append truncates it",
+                        self.path.display()
+                    ));
                 } else {
                     verification.damage(self.path, at, detail);
                 }

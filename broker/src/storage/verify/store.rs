@@ -1,4 +1,4 @@
-//! One store: checkpoint, journal, and then each log by what these two say of it.
+//! Verifies one store: the checkpoint, the journal, and then each log against those two.
 
 use super::{
     Verification,
@@ -25,13 +25,13 @@ use std::{
     path::Path,
 };
 
-/// No index or snapshot is larger.
+/// Upper bound on the size of an index or snapshot file.
 const SMALL_FILE_BYTES_MAX: usize = 1 << 30;
 
-/// What the journal's tail says of a log, as far as it concerns the bytes below the checkpoint.
+/// The changes that the journal's tail makes to a log, as far as they affect the checkpointed bytes.
 #[derive(Clone, Copy)]
 struct Tail {
-    /// The log was cut there.
+    /// The lowest offset to which the log is truncated.
     end: Offset,
     start: Offset,
     appended: bool,
@@ -68,7 +68,7 @@ pub(super) fn verify(verification: &mut Verification<'_>, store: &Path) -> Resul
         verification.report.files += 1;
     }
     let (tails, in_place) = verify_journal(verification, store, checkpoint.covers)?;
-    // What the entries know already is checked with their segments.
+    // Batches that a checkpoint entry already includes are verified with their segments.
     let mut covered: BTreeMap<LogId, u64> = BTreeMap::new();
     for (log, entry) in &checkpoint.logs {
         let tail = tails.get(log).copied().unwrap_or_default();
@@ -117,7 +117,8 @@ fn verify_journal(
         verification.damage(&file, position, detail);
     }
     if let Some(torn) = checked.torn_tail {
-        verification.note(format!("the journal ends in a torn write, which a start cuts off: {torn}"));
+        verification
+            .note(format!("the journal ends in a torn write, which the next startup discards: {torn}"));
     }
     verification.read_bytes(&directory, checked.bytes_read);
     let (mut tails, mut in_place) = (BTreeMap::<LogId, Tail>::new(), Vec::new());
@@ -195,7 +196,7 @@ fn verify_log(
                 })?
             }
             Some(_) => {}
-            None => verification.note(format!("{} is no file of a log", path.display())),
+            None => verification.note(format!("{} is not a recognized log file", path.display())),
         }
     }
     Ok(())
@@ -210,7 +211,7 @@ fn verify_small(
     match read_file(verification.disk, path, SMALL_FILE_BYTES_MAX) {
         Ok(sealed) => {
             if let Err((position, detail)) = decode(&sealed) {
-                let detail = format!("{detail} (it can be built again from the batches)");
+                let detail = format!("{detail} (it can be rebuilt from the batches)");
                 verification.damage(path, position as u64, detail);
             }
             verification.read_bytes(path, sealed.len() as u64);
@@ -223,7 +224,7 @@ fn verify_small(
     Ok(())
 }
 
-/// Directories that neither checkpoint nor journal know.
+/// Reports directories that neither the checkpoint nor the journal lists.
 fn note_unknown(
     verification: &mut Verification<'_>,
     store: &Path,
@@ -236,8 +237,10 @@ fn note_unknown(
     for entry in verification.disk.read_dir(&directory)? {
         if log_of_directory(&entry.name).is_none_or(|log| !known.contains(&log)) {
             let path = directory.join(&entry.name);
-            verification
-                .note(format!("{}: no log is known by that name; a start moves it away", path.display()));
+            verification.note(format!(
+                "{}: no log is known by that name; the next startup moves it to quarantine",
+                path.display()
+            ));
         }
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! When a log is due, and what of it.
+//! Tests when a log is due for compaction, and up to which offset.
 
 use super::*;
 
@@ -30,7 +30,7 @@ fn end_of(verdict: Verdict) -> Option<i64> {
 }
 
 #[test]
-fn more_than_the_share_must_be_uncompacted() {
+fn log_is_due_only_above_the_minimum_dirty_ratio() {
     let at = |compacted_to, ratio| {
         let options = CompactionOptions { dirty_ratio_min_millionths: ratio, ..options() };
         verdict_on(&closed(4), (Offset(compacted_to), Offset(100)), &options, Some(5_000))
@@ -39,13 +39,13 @@ fn more_than_the_share_must_be_uncompacted() {
     assert_eq!(end_of(at(10, 500_000)), Some(40));
     assert_eq!(at(20, 500_000), Verdict::Idle, "half is not more than half");
     assert_eq!(end_of(at(20, 499_999)), Some(40));
-    assert_eq!(end_of(at(35, 0)), Some(40), "a segment that a round left in the middle");
+    assert_eq!(end_of(at(35, 0)), Some(40), "the last round ended inside a segment");
     assert_eq!(at(40, 0), Verdict::Idle);
-    assert_eq!(at(0, 1_000_000), Verdict::Idle, "nothing is more than all");
+    assert_eq!(at(0, 1_000_000), Verdict::Idle, "the ratio cannot exceed 100%");
 }
 
 #[test]
-fn what_is_not_committed_waits() {
+fn uncommitted_segments_are_not_compacted() {
     let at = |bound| verdict_on(&closed(4), (Offset(0), Offset(bound)), &options(), Some(5_000));
     assert_eq!(end_of(at(39)), Some(30));
     assert_eq!(at(9), Verdict::Later);
@@ -53,7 +53,7 @@ fn what_is_not_committed_waits() {
 }
 
 #[test]
-fn young_records_wait_and_old_ones_do_not() {
+fn minimum_lag_delays_and_maximum_lag_forces_compaction() {
     let young = CompactionOptions { lag_min_ms: 2_000, ..options() };
     let at = |options: &CompactionOptions, compacted_to, now_ms| {
         verdict_on(&closed(4), (Offset(compacted_to), Offset(100)), options, now_ms)
@@ -68,13 +68,13 @@ fn young_records_wait_and_old_ones_do_not() {
 }
 
 #[test]
-fn who_is_late_goes_first_and_then_the_largest_share() {
+fn overdue_log_goes_first_then_highest_dirty_ratio() {
     let due = |is_late, dirty_millionths| Due { is_late, dirty_millionths, end: Offset(1), is_survey: false };
     assert!(due(true, 1) > due(false, 900_000) && due(false, 3) > due(false, 2));
 }
 
 #[test]
-fn what_fits_becomes_one() {
+fn segments_merge_only_within_size_and_offset_limits() {
     let at = |end, bytes| joins((Offset(100), 40), (Offset(end), bytes), 100);
     assert!(at(200, 60) && !at(200, 61));
     assert!(at(100 + i64::from(i32::MAX), 1) && !at(101 + i64::from(i32::MAX), 1));

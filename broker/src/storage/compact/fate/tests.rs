@@ -1,4 +1,4 @@
-//! What stays and what goes, batch by batch.
+//! Tests which records of a batch compaction keeps.
 
 use super::*;
 use cairn_proto::record::{BatchBuilder, BatchOptions};
@@ -50,12 +50,16 @@ fn left(round: &Round, batch: &Batch) -> Vec<i64> {
 const VALUE: Option<&str> = Some("value");
 
 #[test]
-fn only_what_a_later_record_supersedes_goes() {
+fn only_superseded_records_are_dropped() {
     let pairs = [(Some("a"), VALUE), (Some("b"), VALUE), (None, VALUE), (Some("c"), VALUE)];
     let batch = batch(10, &pairs, false);
     assert_eq!(left(&round(&[("a", 20), ("b", 11), ("c", 5)], 30), &batch), [11, 12, 13]);
     assert_eq!(left(&round(&[], 30), &batch), [10, 11, 12, 13]);
-    assert_eq!(left(&round(&[("a", 20)], 10), &batch), [10, 11, 12, 13], "behind what the map knows");
+    assert_eq!(
+        left(&round(&[("a", 20)], 10), &batch),
+        [10, 11, 12, 13],
+        "the batch is past the range that the map covers"
+    );
     assert_eq!(left(&round(&[("a", 11), ("b", 12), ("c", 20)], 30), &batch), [12]);
 }
 
@@ -71,7 +75,7 @@ fn a_tombstone_stays_until_its_horizon_has_passed() {
     let with_tombstone = batch(10, &[(Some("a"), None), (Some("b"), VALUE)], false);
     let mut first = round(&[("a", 10), ("b", 11)], 30);
     let Retained::Rewritten(stamped) = first.fate(&with_tombstone).expect("readable") else {
-        panic!("it gets a horizon")
+        panic!("the batch must get a delete horizon")
     };
     assert_eq!((stamped.header().has_delete_horizon(), stamped.header().base_timestamp_ms), (true, 60_000));
     let mut later = round(&[], 30);
@@ -84,8 +88,8 @@ fn a_tombstone_stays_until_its_horizon_has_passed() {
         assert_eq!(left(&later, &stamped), offsets, "with the floor at {floor}");
     }
     later.keeps_tombstones = true;
-    assert_eq!(left(&later, &stamped), [10, 11], "something in front was not looked into");
-    // No horizon begins while what is deleted may stay.
+    assert_eq!(left(&later, &stamped), [10, 11], "earlier data was not examined");
+    // No delete horizon is set while the records that the tombstone deletes may remain.
     first.keeps_tombstones = true;
     assert_eq!(first.fate(&with_tombstone), Ok(Retained::Whole));
     assert_eq!(round(&[], 11).fate(&with_tombstone), Ok(Retained::Whole), "the map ends inside the batch");
@@ -94,7 +98,7 @@ fn a_tombstone_stays_until_its_horizon_has_passed() {
 }
 
 #[test]
-fn an_empty_batch_is_nothing() {
+fn empty_batch_is_dropped() {
     let empty = batch(10, &[(Some("a"), VALUE)], false).emptied();
     assert_eq!(round(&[], 30).fate(&empty), Ok(Retained::Nothing));
 }

@@ -1,5 +1,5 @@
-//! What a round reads: segments as they were when it began, batch by batch. A segment that is not the one any more ends the
-//! round; only one that still is can be damaged.
+//! Reads a round's source segments batch by batch, as they were when the round began. If a segment has changed since,
+//! the round ends. Only a bad batch in an unchanged segment counts as corruption.
 
 use super::{Job, Source, Stop};
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
 use cairn_proto::record::Batch;
 use std::sync::Arc;
 
-/// Where a segment is being read.
+/// The read position in a source segment.
 pub(super) struct Reading {
     open: Arc<OpenSegment>,
     position: u64,
@@ -22,7 +22,7 @@ pub(super) struct Reading {
 }
 
 impl Job {
-    /// The next batch of a source, its checksum verified; those that end at or below `from` are passed over.
+    /// Returns the next batch of a source, with its checksum verified. Skips batches that end at or below `from`.
     pub(super) fn next_batch(
         &mut self,
         engine: &Engine,
@@ -65,7 +65,7 @@ impl Job {
         Ok(batch)
     }
 
-    /// Damage, unless the segment is not the one any more that the round began with.
+    /// Classifies a read error. It is not corruption if the segment has changed since the round began.
     fn explain(&self, source: &Source, error: WalkError) -> Stop {
         let mut state = self.core.state.lock();
         if state.closed || !state.segment_of_base(source.id.base).is_some_and(|segment| source.is(segment)) {
@@ -78,7 +78,7 @@ impl Job {
             WalkError::Disk(error) if error.kind == DiskErrorKind::NotFound => {
                 Stop::Damaged(format!("segment {} is missing: {error}", source.id.base))
             }
-            // A read that fails says nothing about what was written.
+            // A failed read does not imply that the stored data is corrupt.
             WalkError::Disk(error) => Stop::Refused(error),
             WalkError::WouldBlock => Stop::Overtaken,
         }

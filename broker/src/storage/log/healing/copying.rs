@@ -1,7 +1,7 @@
-//! Copying what is good in a damaged segment, up to the next damage and on from behind it.
+//! Copies the intact batches of a corrupt segment, pausing at each corrupt range and resuming after it.
 //!
-//! In the compacted part of a log the rest of that part is asked for instead: another copy may still have what a deletion
-//! here has removed, and not a trace of the deletion would be left behind it.
+//! In the compacted part of a log, the repair instead requests the entire rest of that part. The other replica may
+//! still have a record that a tombstone removed here, and no trace of that tombstone would be left after it.
 
 use super::{Lacking, outputs::Outputs};
 use crate::{
@@ -20,13 +20,13 @@ use crate::{
 };
 use std::sync::Arc;
 
-/// Segments being read, damage and all.
+/// Progress of copying segments that contain corruption.
 pub(super) struct Copying {
-    /// The first one is being read. The others are only replaced with it where the log is compacted.
+    /// The first source is the one being read. The others are replaced with it only where the log is compacted.
     sources: Vec<Source>,
-    /// How many of them are replaced.
+    /// Number of sources that are replaced.
     taken: usize,
-    /// What is behind the damage comes from a replica too.
+    /// Whether the batches after the corruption must also come from a replica.
     is_compacted: bool,
     plan: Plan,
     open: Option<Arc<OpenSegment>>,
@@ -35,12 +35,12 @@ pub(super) struct Copying {
 }
 
 impl Copying {
-    /// From the first batch of the segment at this index on.
+    /// Starts at the first batch of the segment at index `at`.
     pub(super) fn new(state: &LogState, at: usize) -> Option<Self> {
         let segment = state.segments.get(at)?;
         let offset = segment.base;
         let plan = Plan::new(state, segment, Paging::Read, |_| (offset, 0), offset);
-        // A round that has not come to its end has replaced segments beyond what counts as compacted.
+        // An unfinished compaction round has replaced segments beyond `compacted_to`.
         let has_rounds = state.options.compaction.is_some() || state.compacted_to > state.start;
         let is_compacted =
             |segment: &Segment| segment.base < state.compacted_to || (has_rounds && segment.version > 0);
@@ -51,20 +51,20 @@ impl Copying {
         Some(Self { sources, taken: 1, is_compacted, plan, open: None, offset, position: 0 })
     }
 
-    /// What is replaced.
+    /// Returns the segments that are replaced.
     pub(super) fn sources(&self) -> &[Source] {
         self.sources.get(..self.taken).unwrap_or_default()
     }
 
-    /// What may be replaced.
+    /// Returns all segments that may be replaced.
     pub(super) fn all_sources(&self) -> &[Source] {
         &self.sources
     }
 
-    /// Copies good batches. The offsets that are missing next; `None`: everything is copied.
+    /// Copies intact batches. Returns the next missing range, or `None` when everything is copied.
     ///
     /// # Errors
-    /// The disk's.
+    /// An I/O operation failed.
     pub(super) fn copy_on(
         &mut self,
         log: &Log,
@@ -88,7 +88,7 @@ impl Copying {
         Ok(Some(Lacking { from, to }))
     }
 
-    /// `None`: the file is missing.
+    /// Opens the source segment. Returns `None` if the file is missing.
     fn open(&mut self, log: &Log) -> Result<Option<Arc<OpenSegment>>, HealError> {
         if self.open.is_none() {
             match log.open(&self.plan) {
@@ -100,7 +100,8 @@ impl Copying {
         Ok(self.open.clone())
     }
 
-    /// Where the next damage begins, and where it goes on behind it.
+    /// Copies up to the next corrupt range. Returns its first offset, and the offset and position where copying
+    /// resumes.
     fn copy_from(
         &mut self,
         (open, source): (&OpenSegment, &Source),

@@ -1,4 +1,4 @@
-//! Whether what a replica gives is what is missing. Pure: bytes and facts in, batches or a reason out.
+//! Validates that the batches from another replica are exactly the missing ones. Does no I/O.
 
 use super::Lacking;
 use crate::{
@@ -8,21 +8,21 @@ use crate::{
 use bytes::Bytes;
 use cairn_proto::record::Batch;
 
-/// What the log knows of the missing batches.
+/// The constraints that the missing batches must satisfy.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rules<'a> {
     /// The log's epochs.
     pub(super) epochs: &'a EpochCache,
-    /// The frames that began epochs may be missing too: then only those around the missing offsets are certain.
+    /// Whether epoch frames may be missing too. If so, only the epochs around the missing offsets are certain.
     pub(super) epochs_may_be_missing: bool,
     /// Compaction may have removed offsets.
     pub(super) may_have_gaps: bool,
-    /// Where the first batch begins at the earliest: before the missing offsets if they begin with the log, in the middle of a
-    /// batch.
+    /// Lowest base offset allowed for the first batch. It is below the missing offsets if they begin at a log start
+    /// that lies inside a batch.
     pub(super) first_base_min: Offset,
-    /// The epoch of the last batch that was given before these.
+    /// The epoch of the last batch supplied before these.
     pub(super) epoch_before: Option<LeaderEpoch>,
-    /// A planted bug: what is given is believed.
+    /// A planted bug: the supplied batches are accepted without validation.
     #[cfg(feature = "planted-bugs")]
     pub(super) is_blind: bool,
 }
@@ -37,10 +37,10 @@ impl Rules<'_> {
     }
 }
 
-/// Takes `bytes` apart: everything that there is of the missing offsets below `to`.
+/// Splits `bytes` into validated batches. They must be all that exists of the missing offsets below `to`.
 ///
 /// # Errors
-/// `Refused` at the first batch that does not belong there.
+/// `Refused` at the first batch that does not match.
 pub(super) fn batches_of(
     mut bytes: Bytes,
     to: Offset,
@@ -50,7 +50,10 @@ pub(super) fn batches_of(
     let refused = |offset: Offset, detail: String| HealError::Refused { offset, detail };
     if to <= lacking.from || to > lacking.to {
         let Lacking { from, to: wanted_to } = lacking;
-        return Err(refused(from, format!("batches up to {to} where {from} to {wanted_to} are missing")));
+        return Err(refused(
+            from,
+            format!("received batches up to {to}, but offsets {from} to {wanted_to} are missing"),
+        ));
     }
     let (mut next, mut epoch_before, mut batches) = (lacking.from, rules.epoch_before, Vec::new());
     while !bytes.is_empty() {
@@ -68,7 +71,10 @@ pub(super) fn batches_of(
         let is_first = batches.is_empty() && base >= rules.first_base_min;
         let follows = base == next || (base > next && rules.may_have_gaps) || (base < next && is_first);
         if !follows || end <= next || end > to {
-            return Err(refused(next, format!("a batch of offsets {base} to {end}, up to {to} are missing")));
+            return Err(refused(
+                next,
+                format!("unexpected batch of offsets {base} to {end} in a range that ends at {to}"),
+            ));
         }
         let known = rules.epochs.epoch_of(header);
         if !rules.allows(epoch, known, lacking) || epoch_before.is_some_and(|before| epoch < before) {

@@ -1,16 +1,16 @@
-//! A damaged segment is written anew: what is good in it is copied, what is not is asked for and comes from a replica.
+//! Repairs a corrupt segment by rewriting it. Intact batches are copied, and the rest is fetched from another replica.
 //!
-//! ```text
-//!  Log::heal ─► the first part with damage, batch by batch ─► new files ─► synced ─► in the old ones' place
-//!                     └► Healing::lacks ─► whoever has a replica at hand ─► Healing::give ┘     └► a checkpoint ─► the mark goes
-//! ```
+//! 1. `Log::heal` starts copying the first corrupt part to new files, batch by batch.
+//! 2. `Healing::lacks` names the missing offsets. The caller fetches them from a replica and passes them to
+//!    `Healing::give`.
+//! 3. `Healing::finish` syncs the new files, swaps them in, writes a checkpoint and clears the corrupt range.
 //!
-//! What always holds:
-//! * Nothing is taken that is not exactly what is missing: whole batches with right checksums, of the epoch that this log
-//!   knows for these offsets, between the batches that stand around them (I36).
-//! * A file is never changed, and the log is as it was until the new ones are whole and synced. The checkpoint decides, as for
-//!   a compaction (decision 007): a start finds the damaged file or the healed one.
-//! * The range counts as damaged until a checkpoint knows the new files.
+//! Invariants:
+//! * Only exactly the missing data is accepted: whole batches with valid checksums, with the epoch that this log has
+//!   for those offsets, that fit between the surrounding batches (I36).
+//! * No file is modified, and the log is unchanged until the new files are complete and synced. The checkpoint is the
+//!   commit point, as for compaction (decision 007): recovery finds either the corrupt file or the repaired one.
+//! * The range counts as corrupt until a checkpoint lists the new files.
 
 mod copying;
 mod given;
@@ -34,24 +34,24 @@ use copying::Copying;
 use given::{Rules, batches_of};
 use outputs::{Outputs, Replaced};
 
-/// Offsets that this copy lacks.
+/// A range of offsets that is missing on this replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lacking {
-    /// The first one: ask a replica for the batches from here on.
+    /// The first missing offset. Fetch batches from another replica starting here.
     pub from: Offset,
-    /// Behind the last one.
+    /// The exclusive end of the range.
     pub to: Offset,
 }
 
-/// What is written anew.
+/// The part of the log that is rewritten.
 enum Part {
-    /// A segment, and in a compacted log those that were compacted behind it.
+    /// A segment and, in a compacted log, the compacted segments after it.
     Segments(Copying),
-    /// Offsets between two segments, of which no file is left.
+    /// Offsets between two segments for which no file is left.
     Gap(Lacking),
 }
 
-/// What the log knew when it began.
+/// The log's state when the repair began.
 struct Known {
     epochs: EpochCache,
     log_start: Offset,
@@ -59,16 +59,16 @@ struct Known {
     may_have_gaps: bool,
 }
 
-/// A part of a log being written anew. Dropping it leaves the log as it was.
+/// A repair in progress. Dropping it leaves the log unchanged.
 pub struct Healing {
     log: Log,
     part: Part,
     known: Known,
     outputs: Outputs,
     lacking: Option<Lacking>,
-    /// Whether anything was missing so far: else the old file is whole.
+    /// Whether anything was missing so far. If not, the old file is intact.
     has_lacked: bool,
-    /// Epochs whose beginning was missing too.
+    /// Epochs whose start was missing too.
     epochs_found: Vec<EpochStart>,
     epoch_before: Option<LeaderEpoch>,
 }
@@ -81,8 +81,8 @@ impl std::fmt::Debug for Healing {
 }
 
 impl Log {
-    /// Begins with the first damaged part; `None`: nothing is damaged. Reads and copies up to the first damage: it may
-    /// block for as long as a segment takes.
+    /// Starts repairing the first corrupt part, or returns `None` if there is no corruption. Copies batches up to the
+    /// first corrupt one, so it may block for as long as copying a segment takes.
     ///
     /// # Errors
     /// See [`HealError`]; nothing has changed.
@@ -105,7 +105,7 @@ impl Log {
         let segment_bytes_max = state.options.segment_bytes;
         let (part, replaced) = match copying {
             Some(copying) => {
-                // Nothing more is appended to what is being replaced.
+                // Append nothing more to a segment that is being replaced.
                 state.roll_due |= at.is_some_and(|at| at + 1 == state.segments.len());
                 let replaced = replaced_by(&copying, segment_bytes_max);
                 (Part::Segments(copying), replaced)
@@ -148,7 +148,7 @@ fn replaced_by(copying: &Copying, segment_bytes_max: u64) -> Replaced {
     let base = sources.first().map_or(Offset::ZERO, |first| first.id.base);
     let first_ms = sources.iter().map(|source| source.first_append_ms).min().unwrap_or(0);
     let last_ms = sources.iter().map(|source| source.last_append_ms).max().unwrap_or(0);
-    // What was one segment stays one.
+    // Do not split what was a single segment.
     let bytes_max = sources.iter().map(|source| source.bytes).max().unwrap_or(0).max(segment_bytes_max);
     Replaced {
         first: SegmentId { base, version },
@@ -158,16 +158,18 @@ fn replaced_by(copying: &Copying, segment_bytes_max: u64) -> Replaced {
 }
 
 impl Healing {
-    /// What a replica has to give next; `None`: everything is there, [`Healing::finish`] is next.
+    /// Returns the range to fetch from a replica next, or `None` if nothing is missing and [`Healing::finish`] can be
+    /// called.
     pub fn lacks(&self) -> Option<Lacking> {
         self.lacking
     }
 
-    /// Takes whole batches from `lacks().from` on, as a replica's log holds them: it has nothing else below `to`. Copies on
-    /// to the next damage: may block.
+    /// Accepts whole batches from `lacks().from` on, as stored in another replica's log. That replica must have no
+    /// other batches between there and `to`. Then copies up to the next corrupt range, so it may block.
     ///
     /// # Errors
-    /// `Refused` for batches that are not the missing ones: others may be given instead. After any other error, begin anew.
+    /// `Refused` if the batches are not the missing ones; the caller may supply others. After any other error, restart
+    /// the repair.
     pub fn give(&mut self, batches: Bytes, to: Offset) -> Result<(), HealError> {
         let Some(lacking) = self.lacking else {
             return Err(HealError::Refused { offset: to, detail: "nothing is missing".into() });
@@ -203,7 +205,7 @@ impl Healing {
         self.copy_on()
     }
 
-    /// Copies to the next damage that reaches beyond the log's start.
+    /// Copies up to the next corrupt range that extends past the log start.
     fn copy_on(&mut self) -> Result<(), HealError> {
         while self.lacking.is_none() {
             let Part::Segments(copying) = &mut self.part else { return Ok(()) };

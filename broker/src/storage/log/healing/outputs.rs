@@ -1,4 +1,4 @@
-//! The files that are to take a part's place. Until they do, nobody knows them: dropping them removes them.
+//! The output files of a repair. Nothing refers to them until they are swapped in, and dropping them removes them.
 
 use crate::{
     disk::{DiskError, DiskErrorKind, DiskResult},
@@ -14,18 +14,18 @@ use crate::{
 use cairn_proto::record::Batch;
 use std::sync::Arc;
 
-/// What the new files are told of the old ones.
+/// Properties that the new files inherit from the replaced segments.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Replaced {
-    /// The first segment that is replaced. No other one of them has a higher version.
+    /// Base offset of the first replaced segment, and the highest version among the replaced segments.
     pub(super) first: SegmentId,
-    /// When the first and the last of their batches were written.
+    /// Append times of the first and the last replaced batch.
     pub(super) appended_ms: (i64, i64),
-    /// A file ends before it is larger.
+    /// Maximum size of an output file.
     pub(super) segment_bytes_max: u64,
 }
 
-/// Files being written, one behind the other.
+/// A sequence of output files, written in order.
 pub(super) struct Outputs {
     engine: Arc<Engine>,
     core: Arc<LogCore>,
@@ -40,10 +40,10 @@ impl Outputs {
         Self { engine, core, replaced, whole: Vec::new(), writing: None }
     }
 
-    /// Adds a batch behind the others.
+    /// Appends a batch.
     ///
     /// # Errors
-    /// The disk's, or the log was deleted.
+    /// An I/O operation failed, or the log was deleted.
     pub(super) fn push(&mut self, batch: &Batch) -> Result<(), HealError> {
         let Replaced { first, appended_ms: (first_ms, last_ms), segment_bytes_max } = self.replaced;
         let is_full = |output: &Output| {
@@ -68,7 +68,7 @@ impl Outputs {
         pushed.map_err(|error| self.failed(error))
     }
 
-    /// The end of the last batch.
+    /// Returns the end offset of the last batch.
     pub(super) fn end(&self) -> Option<Offset> {
         self.writing.as_ref().map(Output::end).or(self.whole.last().map(|last| last.end))
     }
@@ -88,15 +88,15 @@ impl Outputs {
         }
     }
 
-    /// Writes and syncs what is left.
+    /// Writes and syncs the remaining data.
     ///
     /// # Errors
-    /// The disk's.
+    /// An I/O operation failed.
     pub(super) fn finish(&mut self) -> Result<(), HealError> {
         self.end_file().map_err(|error| self.failed(error))
     }
 
-    /// No space before anything is written is a refusal; everything else is final.
+    /// Classifies an I/O error: lack of space before a write is retryable, and any other error fences the directory.
     fn failed(&self, error: DiskError) -> HealError {
         match error.kind {
             DiskErrorKind::NoSpace if error.operation != "sync" && error.operation != "write" => {
@@ -106,20 +106,20 @@ impl Outputs {
         }
     }
 
-    /// Whether there is nothing in them.
+    /// Returns whether there are no completed files.
     pub(super) fn is_empty(&self) -> bool {
         self.whole.is_empty()
     }
 
-    /// The log takes the files: they are not removed any more.
+    /// Transfers the files to the log, so that dropping `self` no longer removes them.
     pub(super) fn hand_over(&mut self) -> Vec<Segment> {
         std::mem::take(&mut self.whole)
     }
 
     fn remove(&self, id: SegmentId) {
         if let Err(error) = self.engine.files.remove(self.core.id, LogFile::Segment(id)) {
-            // No start knows of it: the next one removes it.
-            tracing::debug!(%error, "a file that is not needed stays for now");
+            // No checkpoint lists the file, so the next startup removes it.
+            tracing::debug!(%error, "cannot remove an unused repair file, leaving it until the next startup");
         }
     }
 }

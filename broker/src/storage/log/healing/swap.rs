@@ -1,5 +1,5 @@
-//! The healed files take the damaged ones' place: one change under the log's lock, then a checkpoint that knows it, and only
-//! then the range counts as whole.
+//! Replaces the corrupt files with the repaired ones: one change under the log's lock, then a checkpoint that records
+//! it. Only after that does the range count as intact.
 
 use super::{Healing, Lacking, Part};
 use crate::{
@@ -8,23 +8,23 @@ use crate::{
 };
 use std::{ops::Range, sync::Arc};
 
-/// Checkpoints that are written for one healed part, before it is given up for now.
+/// Checkpoint attempts for one repaired part before the repair is abandoned for now.
 const CHECKPOINTS_MAX: usize = 3;
 
-/// What a checkpoint has to know before marks may go.
+/// The swap that a checkpoint must record before the corrupt ranges are cleared.
 struct Swapped {
     marks: Vec<DamagedRange>,
     replaced: Vec<SegmentId>,
 }
 
 impl Healing {
-    /// Puts the healed part in place, durably before it returns.
+    /// Swaps in the repaired part. The swap is durable on return.
     ///
     /// # Errors
-    /// See [`HealError`]. The offsets count as damaged still.
+    /// See [`HealError`]. The offsets still count as corrupt.
     pub fn finish(mut self) -> Result<(), HealError> {
         if let Some(Lacking { from, .. }) = self.lacking {
-            return Err(HealError::Refused { offset: from, detail: "it is still missing".into() });
+            return Err(HealError::Refused { offset: from, detail: "the range is still missing".into() });
         }
         let log = self.log.clone();
         self.outputs.finish()?;
@@ -39,7 +39,7 @@ impl Healing {
         Ok(())
     }
 
-    /// Everything that is written anew.
+    /// Returns the full offset range that is rewritten.
     fn offsets(&self) -> Lacking {
         match &self.part {
             Part::Gap(lacking) => *lacking,
@@ -58,7 +58,7 @@ impl Healing {
         log.check_healable(&state)?;
         let place = self.place(&state).ok_or(HealError::Overtaken)?;
         let Lacking { from, to } = self.offsets();
-        // Otherwise the old file reads well again, and stays.
+        // If nothing was missing, the old file is readable again and is kept.
         if self.has_lacked {
             if place.end == state.segments.len() && self.outputs.is_empty() {
                 return Err(HealError::Refused {
@@ -87,7 +87,7 @@ impl Healing {
         let Lacking { from, to } = self.offsets();
         let mut healed = self.outputs.hand_over();
         if let Some(last) = healed.last_mut() {
-            // The same offsets belong to them, whatever the last batch is.
+            // The new files cover the same offsets as the old ones, wherever their last batch ends.
             last.end_at(to);
         }
         state.roll_due |= place.end == state.segments.len();
@@ -97,15 +97,16 @@ impl Healing {
         }
         state.replaced.extend(old.iter().map(Segment::id));
         if old.is_empty() {
-            // There was no file: a truncation waits for the checkpoint all the same.
+            // There was no old file, but a truncation must still wait for the checkpoint.
             state.replaced.push(SegmentId::appended(from));
         }
         state.names_changed += 1;
-        // Another copy may have been compacted less. Not at the start itself, which would say that nothing ever was.
+        // The other replica may be less compacted. Stay above the log start, which would mean that the log was never
+        // compacted.
         state.rewind_compaction(from.max(Offset(state.start.get() + 1)));
     }
 
-    /// Where it belongs; `None`: the log has changed there.
+    /// Returns the index range of the segments to replace, or `None` if that part of the log has changed.
     fn place(&self, state: &LogState) -> Option<Range<usize>> {
         if state.truncating.is_some() {
             return None;
@@ -132,17 +133,17 @@ impl Healing {
 }
 
 impl Log {
-    /// Whether offsets are missing of which the journal's frames are missing too.
+    /// Returns whether the range overlaps a hole, whose journal frames may be missing too.
     pub(super) fn has_hole_in(&self, lacking: Lacking) -> bool {
         let state = self.core.state.lock();
         state.holes.iter().any(|hole| hole.from < lacking.to && lacking.from < hole.to)
     }
 
-    /// Waits until a checkpoint knows the new file.
+    /// Waits until a checkpoint lists the new files.
     fn settle_healed(&self, swapped: &Swapped) -> Result<(), HealError> {
         let engine = &*self.engine;
         for _ in 0..CHECKPOINTS_MAX {
-            // One that is being written has taken notice of it already, and may still be refused.
+            // Wait for a checkpoint in progress: it may already have taken the replaced segments, and may still fail.
             drop(engine.checkpoint.lock());
             let is_pending = {
                 let state = self.core.state.lock();
@@ -153,7 +154,7 @@ impl Log {
             }
             engine.write_checkpoint()?;
         }
-        let detail = "a checkpoint has to know the healed segment";
+        let detail = "cannot write the checkpoint that records the repaired segment";
         Err(HealError::NoSpace(Arc::new(engine.no_space(detail))))
     }
 }

@@ -1,17 +1,17 @@
-//! Copying what a truncation keeps of a segment. A page that the disk cannot read is damage, as it was before: in the copy it
-//! is zeros, which no batch's checksum takes for its bytes.
+//! Copies the part of a segment that a truncation keeps. An unreadable page stays detectable as corruption: the copy
+//! has zeros there, which fail the batch's checksum.
 
 use crate::disk::{DiskFile, DiskResult};
 
-/// Bytes that are copied at a time.
+/// Bytes copied per step.
 const COPY_BYTES: u64 = 4 << 20;
-/// What is given up at a time.
+/// The unit in which unreadable data is skipped.
 const PAGE_BYTES: usize = 4096;
 
-/// Copies the first bytes of a file into one that has room for them and was never written to.
+/// Copies the first `bytes` of `source` to `target`, which must be preallocated and never written to.
 ///
 /// # Errors
-/// The target's, or the source cannot be mapped.
+/// Writing the target fails, or the source cannot be mapped.
 pub(super) fn copy_prefix(source: &dyn DiskFile, target: &dyn DiskFile, bytes: u64) -> DiskResult<()> {
     let mut done = 0;
     while done < bytes {
@@ -25,7 +25,7 @@ pub(super) fn copy_prefix(source: &dyn DiskFile, target: &dyn DiskFile, bytes: u
     Ok(())
 }
 
-/// Page by page, each with a read of its own: a map may fail for other reasons than a page that is lost.
+/// Copies with one read call per page, because mapping can fail for reasons other than an unreadable page.
 fn copy_pages(source: &dyn DiskFile, target: &dyn DiskFile, (from, length): (u64, usize)) -> DiskResult<()> {
     let mut buffer = [0; PAGE_BYTES];
     for at in (0..length).step_by(PAGE_BYTES) {
@@ -33,11 +33,13 @@ fn copy_pages(source: &dyn DiskFile, target: &dyn DiskFile, (from, length): (u64
         let (page, _) = buffer.split_at_mut(PAGE_BYTES.min(length - at));
         match source.read_at(position, page) {
             Ok(count) => {
-                // The file may be shorter than its log.
+                // The file may be shorter than the log's state says.
                 page.get_mut(count..).unwrap_or_default().fill(0);
                 target.write_at(position, &[page])?;
             }
-            Err(error) => tracing::error!(position, %error, "a truncation keeps a page that cannot be read"),
+            Err(error) => {
+                tracing::error!(position, %error, "cannot read a page that a truncation keeps, leaving zeros in its place")
+            }
         }
     }
     Ok(())

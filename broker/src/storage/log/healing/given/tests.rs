@@ -1,4 +1,4 @@
-//! What is taken, and what is not.
+//! Tests which batches a repair accepts and which it rejects.
 
 use super::*;
 use cairn_proto::record::{BatchBuilder, BatchOptions};
@@ -39,18 +39,21 @@ fn taken(batches: &[Vec<u8>], to: i64, change: impl FnOnce(&mut Rules<'_>)) -> R
 }
 
 #[test]
-fn whole_batches_in_their_place_are_taken() {
+fn only_complete_batches_at_the_missing_offsets_are_accepted() {
     let all = [batch(10, 5, 1), batch(15, 5, 2)];
     assert_eq!(taken(&all, 20, |_| {}), Ok(2));
     assert_eq!(taken(&all[..1], 15, |_| {}), Ok(1), "the rest comes later");
-    assert!(taken(&all[..1], 20, |_| {}).is_err(), "something is left out");
-    assert!(taken(&all[1..], 20, |_| {}).is_err(), "the beginning is left out");
-    assert!(taken(&[batch(10, 11, 1)], 20, |_| {}).is_err(), "it reaches too far");
-    assert!(taken(&[batch(10, 5, 1), batch(15, 5, 1)], 20, |_| {}).is_err(), "of an epoch that had ended");
+    assert!(taken(&all[..1], 20, |_| {}).is_err(), "the end is missing");
+    assert!(taken(&all[1..], 20, |_| {}).is_err(), "the beginning is missing");
+    assert!(taken(&[batch(10, 11, 1)], 20, |_| {}).is_err(), "the batch extends past the range");
+    assert!(
+        taken(&[batch(10, 5, 1), batch(15, 5, 1)], 20, |_| {}).is_err(),
+        "the batch's epoch had already ended"
+    );
 }
 
 #[test]
-fn compaction_leaves_gaps_and_nothing_else() {
+fn compacted_log_allows_gaps_but_not_wrong_order_or_epochs() {
     let gaps = |rules: &mut Rules<'_>| rules.may_have_gaps = true;
     assert_eq!(taken(&[batch(12, 1, 1), batch(17, 2, 2)], 20, gaps), Ok(2));
     assert_eq!(taken(&[], 20, gaps), Ok(0));
@@ -59,21 +62,27 @@ fn compaction_leaves_gaps_and_nothing_else() {
 }
 
 #[test]
-fn a_log_that_begins_in_a_batch_takes_that_batch() {
+fn log_starting_inside_a_batch_accepts_that_batch() {
     let begins = |rules: &mut Rules<'_>| rules.first_base_min = Offset(8);
     assert_eq!(taken(&[batch(8, 7, 1), batch(15, 5, 2)], 20, begins), Ok(2));
     assert!(taken(&[batch(8, 7, 1), batch(15, 5, 2)], 20, |_| {}).is_err());
-    assert!(taken(&[batch(7, 8, 1), batch(15, 5, 2)], 20, begins).is_err(), "another batch stands there");
+    assert!(
+        taken(&[batch(7, 8, 1), batch(15, 5, 2)], 20, begins).is_err(),
+        "the batch overlaps the previous one"
+    );
     assert!(taken(&[batch(8, 2, 1), batch(10, 5, 1), batch(15, 5, 2)], 20, begins).is_err());
 }
 
 #[test]
-fn where_frames_are_missing_epochs_may_have_begun_unseen() {
+fn unknown_epochs_are_accepted_if_frames_are_missing() {
     let missing = |rules: &mut Rules<'_>| rules.epochs_may_be_missing = true;
-    // Epoch 3 is one that this log never heard of.
+    // This log has no entry for epoch 3.
     let unseen = [batch(10, 5, 1), batch(15, 2, 2), batch(17, 3, 3)];
     assert!(taken(&unseen, 20, |_| {}).is_err());
     assert_eq!(taken(&unseen, 20, missing), Ok(3));
-    assert!(taken(&[batch(10, 5, 3), batch(15, 5, 2)], 20, missing).is_err(), "epochs never fall");
-    assert!(taken(&[batch(10, 10, 6)], 20, missing).is_err(), "later than what stands behind");
+    assert!(taken(&[batch(10, 5, 3), batch(15, 5, 2)], 20, missing).is_err(), "epochs never decrease");
+    assert!(
+        taken(&[batch(10, 10, 6)], 20, missing).is_err(),
+        "the epoch is above that of the following batch"
+    );
 }

@@ -1,4 +1,4 @@
-//! A source with a page that cannot be read, or with less than its log says.
+//! Tests copying from a source that has an unreadable page or is shorter than expected.
 
 use super::*;
 use crate::disk::{DiskError, DiskErrorKind};
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use std::{ops::Range, path::Path};
 
-/// A file in memory, and the bytes of it that the disk has lost.
+/// An in-memory file and its unreadable byte range.
 struct Memory(Mutex<Vec<u8>>, Range<usize>);
 
 impl Memory {
@@ -69,7 +69,7 @@ impl DiskFile for Memory {
 }
 
 #[test]
-fn only_the_page_that_cannot_be_read_is_lost() {
+fn only_the_unreadable_page_is_lost() {
     let bytes = (4 << 20) + 3 * PAGE_BYTES + 100;
     let content: Vec<u8> = (0..bytes).map(|at| u8::try_from(at % 251 + 1).expect("a byte")).collect();
     for lost in [0..0, PAGE_BYTES..2 * PAGE_BYTES, bytes - 100..bytes] {
@@ -83,7 +83,7 @@ fn only_the_page_that_cannot_be_read_is_lost() {
 }
 
 #[test]
-fn behind_the_end_of_a_short_source_stands_nothing() {
+fn short_source_is_padded_with_zeros() {
     let (mut content, bytes) = (vec![7; 2 * PAGE_BYTES + 100], 4 * PAGE_BYTES);
     let source = Memory(Mutex::new(content.clone()), 0..0);
     let target = Memory(Mutex::new(vec![0; bytes]), 0..0);
