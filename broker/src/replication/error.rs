@@ -1,4 +1,5 @@
-//! One enum per operation. Each variant is one fact that a client must tell apart; its text says what to do.
+//! One error enum per operation. Each variant is a case that a client must distinguish, and its message says what to
+//! do.
 
 use crate::{
     ids::{LeaderEpoch, Offset, TopicPartition},
@@ -10,82 +11,82 @@ use std::sync::Arc;
 /// Why a batch was not acknowledged.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ProduceError {
-    /// No such partition here.
-    #[error("there is no such partition on this broker: refresh the metadata")]
+    /// This broker has no replica of the partition.
+    #[error("this broker has no such partition: refresh the metadata")]
     UnknownPartition,
-    /// The broker's own topic.
-    #[error("only the broker itself writes to its internal topics")]
+    /// The topic is internal.
+    #[error("clients cannot write to internal topics")]
     InternalTopic,
-    /// Another broker leads, or nobody.
+    /// Another broker is the leader, or there is no leader.
     #[error("this broker does not lead the partition: refresh the metadata")]
     NotLeader,
-    /// The client's epoch is old.
+    /// The client's leader epoch is stale.
     #[error("leader epoch {sent} is older than {current}: refresh the metadata")]
     FencedLeaderEpoch {
-        /// What the client knows.
+        /// The leader epoch in the request.
         sent: LeaderEpoch,
-        /// What is.
+        /// This broker's leader epoch.
         current: LeaderEpoch,
     },
-    /// The client knows more than this broker.
-    #[error("leader epoch {sent} is newer than {current}, which this broker knows: retry")]
+    /// The client's leader epoch is newer than this broker's.
+    #[error("leader epoch {sent} is newer than this broker's epoch {current}: retry")]
     UnknownLeaderEpoch {
-        /// What the client knows.
+        /// The leader epoch in the request.
         sent: LeaderEpoch,
-        /// What this broker knows.
+        /// This broker's leader epoch.
         current: LeaderEpoch,
     },
-    /// The bytes are not a batch, or were damaged on the way.
+    /// The bytes are not a batch, or were corrupted in transit.
     #[error(transparent)]
     Corrupt(BatchError),
-    /// A batch that nobody may send.
+    /// The batch is well formed but not allowed.
     #[error(transparent)]
     Invalid(BatchError),
-    /// Larger than the topic accepts.
-    #[error("a batch of {bytes} bytes, the topic accepts up to {bytes_max} (max.message.bytes)")]
+    /// The batch exceeds the topic's size limit.
+    #[error("batch of {bytes} bytes exceeds the topic's limit of {bytes_max} (max.message.bytes)")]
     TooLarge {
-        /// Its size.
+        /// Batch size in bytes.
         bytes: usize,
-        /// The limit.
+        /// The topic's limit in bytes.
         bytes_max: usize,
     },
-    /// Larger than this broker's journal can take.
+    /// The batch does not fit in this broker's journal.
     #[error(
-        "a batch of {bytes} bytes, this broker's journal takes up to {bytes_max}: send smaller ones, or raise its journal-file-bytes-max and journal-ring-bytes-max"
+        "batch of {bytes} bytes exceeds this broker's journal limit of {bytes_max}: send smaller batches, or raise journal-file-bytes-max and journal-ring-bytes-max"
     )]
     BeyondJournal {
-        /// Its size.
+        /// Batch size in bytes.
         bytes: usize,
-        /// The limit.
+        /// The journal's limit in bytes.
         bytes_max: usize,
     },
-    /// Ahead of the broker's clock.
+    /// A timestamp is too far ahead of the broker's clock.
     #[error(
         "timestamp {timestamp_ms} is more than {ahead_max_ms} ms ahead of the broker's clock ({now_ms}): check the clocks, or set message.timestamp.after.max.ms"
     )]
     InvalidTimestamp {
-        /// The greatest of the batch.
+        /// The largest timestamp in the batch.
         timestamp_ms: i64,
         /// The broker's time.
         now_ms: i64,
-        /// The limit.
+        /// How far ahead a timestamp may be.
         ahead_max_ms: i64,
-        /// Which records are.
+        /// Indexes of the offending records.
         records: Vec<i32>,
     },
-    /// Behind the broker's clock by more than the topic allows, and which records are.
+    /// A timestamp is older than the topic allows. The second field has the indexes of the offending records.
     #[error("{0}: check the clocks, or set message.timestamp.before.max.ms")]
     TimestampTooOld(BatchError, Vec<i32>),
-    /// A batch before this one is missing.
+    /// An earlier batch of this producer is missing.
     #[error("producer {producer_id} epoch {producer_epoch} sent sequence {sequence}, expected {expected}")]
     OutOfOrderSequence {
-        /// The producer.
+        /// The producer's id.
         producer_id: i64,
-        /// Its epoch.
+        /// The producer's epoch.
         producer_epoch: i16,
-        /// What it sent.
+        /// The first sequence of the batch.
         sequence: i32,
-        /// What would have followed.
+        /// The sequence that the log expected.
         expected: i32,
         /// Whether the log knows this producer, or this broker has rejected an earlier batch of it.
         is_known: bool,
@@ -103,50 +104,50 @@ pub enum ProduceError {
     /// The batch is part of a transaction.
     #[error("transactions are not supported: send the batch without the transactional attribute")]
     Transactional,
-    /// The producer was replaced.
+    /// A newer epoch of the producer has fenced this one.
     #[error("producer {producer_id} epoch {producer_epoch} is fenced by epoch {current_epoch}")]
     ProducerFenced {
-        /// The producer.
+        /// The producer's id.
         producer_id: i64,
-        /// Its epoch.
+        /// The producer epoch in the batch.
         producer_epoch: i16,
-        /// The newer one.
+        /// The newer epoch that the log has seen.
         current_epoch: i16,
     },
-    /// Too few replicas in sync; nothing was appended.
+    /// The ISR is below its minimum. Nothing was appended.
     #[error(
-        "{in_sync} replicas are in sync, acks=all needs {min_isr} (min.insync.replicas): retry when more are"
+        "{in_sync} replicas are in sync, acks=all needs {min_isr} (min.insync.replicas): retry when more are in sync"
     )]
     NotEnoughReplicas {
-        /// In sync.
+        /// Size of the ISR.
         in_sync: usize,
-        /// Needed.
+        /// The minimum ISR size.
         min_isr: u32,
     },
-    /// Too few replicas in sync, after the append.
+    /// The ISR fell below its minimum after the batch was appended.
     #[error(
         "outcome unknown: the batch was appended, and then too few replicas were in sync. Retry with the same sequence"
     )]
     NotEnoughReplicasAfterAppend,
-    /// Appended perhaps.
+    /// The batch may have been appended.
     #[error("outcome unknown ({0}): retry with the same sequence")]
     OutcomeUnknown(String),
-    /// No space; nothing was appended.
-    #[error("refused, no space left: {0}. Writes resume when there is space")]
+    /// The disk is full. Nothing was appended.
+    #[error("write rejected, no space left: {0}. Writes resume when space is available")]
     StorageFull(String),
-    /// The directory is fenced; nothing was appended.
+    /// The data directory has failed and is fenced. Nothing was appended.
     #[error("{0}")]
     StorageFailed(String),
-    /// This partition's copy cannot be used; nothing was appended.
+    /// The local replica is offline. Nothing was appended.
     #[error("the partition is offline: {0}")]
     Offline(String),
-    /// A named limit; nothing was appended.
-    #[error("{waiting} batches wait on this lane already: retry later")]
+    /// The append queue is full. Nothing was appended.
+    #[error("append queue is full ({waiting} requests); the batch was not written, retry later")]
     Overloaded {
-        /// How many.
+        /// Number of queued requests.
         waiting: usize,
     },
-    /// Going down; nothing was appended.
+    /// The broker is shutting down. Nothing was appended.
     #[error("the broker is shutting down: reconnect")]
     ShuttingDown,
 }
@@ -181,7 +182,8 @@ impl ProduceError {
         }
     }
 
-    /// The records that the batch was refused for, where it is single ones: from 0, ascending, maybe not all of them.
+    /// Returns the indexes of the records that caused the rejection, if individual records did. The indexes are
+    /// zero-based and ascending, and the list may be incomplete.
     pub fn records(&self) -> &[i32] {
         match self {
             Self::Invalid(BatchError::Keyless { indexes }) => indexes,
@@ -190,86 +192,90 @@ impl ProduceError {
         }
     }
 
-    /// Whether the batch is certainly not in the log and never will be by this request (I26).
+    /// Whether the batch is certainly not in the log, and this request will never add it (I26).
     pub fn nothing_appended(&self) -> bool {
         !matches!(self, Self::OutcomeUnknown(_) | Self::NotEnoughReplicasAfterAppend)
     }
 }
 
-/// Why a read gave nothing.
+/// Why a read failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum FetchError {
-    /// No such partition here.
-    #[error("there is no such partition on this broker: refresh the metadata")]
+    /// This broker has no replica of the partition.
+    #[error("this broker has no such partition: refresh the metadata")]
     UnknownPartition,
-    /// Another broker leads, or nobody.
+    /// Another broker is the leader, or there is no leader.
     #[error("this broker does not lead the partition: refresh the metadata")]
     NotLeader,
-    /// The client's epoch is old.
+    /// The client's leader epoch is stale.
     #[error("leader epoch {sent} is older than {current}: refresh the metadata")]
     FencedLeaderEpoch {
-        /// What the client knows.
+        /// The leader epoch in the request.
         sent: LeaderEpoch,
-        /// What is.
+        /// This broker's leader epoch.
         current: LeaderEpoch,
     },
-    /// The client knows more than this broker.
-    #[error("leader epoch {sent} is newer than {current}, which this broker knows: retry")]
+    /// The client's leader epoch is newer than this broker's.
+    #[error("leader epoch {sent} is newer than this broker's epoch {current}: retry")]
     UnknownLeaderEpoch {
-        /// What the client knows.
+        /// The leader epoch in the request.
         sent: LeaderEpoch,
-        /// What this broker knows.
+        /// This broker's leader epoch.
         current: LeaderEpoch,
     },
-    /// Outside the log.
+    /// The offset is outside the log.
     #[error("offset {offset} is out of range: the partition has {start} to {end}")]
     OutOfRange {
-        /// What was asked for.
+        /// The requested offset.
         offset: Offset,
         /// The log start.
         start: Offset,
-        /// The offset behind the last one.
+        /// The offset after the last record.
         end: Offset,
     },
-    /// The leader is new and does not know yet what is committed.
-    #[error("not available yet: the new leader's high watermark has not reached its log: retry")]
-    NotAvailable,
-    /// The record before the wanted offset is no longer in the log.
+    /// The leader is new and does not yet know what is committed.
     #[error(
-        "the log was truncated: epoch {epoch} ends at {end} now. Records from there on were never acknowledged by all replicas"
+        "not available yet: the new leader's high watermark has not reached the start of its epoch, retry"
+    )]
+    NotAvailable,
+    /// The record before the requested offset is no longer in the log.
+    #[error(
+        "the log was truncated: epoch {epoch} now ends at {end}. Records from that offset on were never acknowledged by all replicas"
     )]
     Truncated {
-        /// The largest epoch that both may share.
+        /// The largest epoch that the client and this log may share.
         epoch: LeaderEpoch,
-        /// Where it ends here.
+        /// The end offset of that epoch in this log.
         end: Offset,
     },
-    /// These offsets cannot be read from this copy.
-    #[error("offsets {from} to {to} (exclusive) are damaged: {detail}")]
+    /// These offsets are corrupt on this replica.
+    #[error("offsets {from} to {to} (exclusive) are corrupt: {detail}")]
     Damaged {
-        /// The first.
+        /// The first corrupt offset.
         from: Offset,
-        /// The first one behind them that can be read.
+        /// The first readable offset after the corrupt range.
         to: Offset,
-        /// File and place.
+        /// The file and position of the corruption.
         detail: String,
     },
-    /// These offsets cannot be read from this copy, and another one in sync has them.
-    #[error("offsets {from} to {to} (exclusive) are damaged here, and another replica has them: retry")]
+    /// These offsets are corrupt on this replica, and another in-sync replica has them.
+    #[error(
+        "offsets {from} to {to} (exclusive) are corrupt on this replica, and another replica has them: retry"
+    )]
     Healing {
-        /// The first.
+        /// The first corrupt offset.
         from: Offset,
-        /// The first one behind them that can be read.
+        /// The first readable offset after the corrupt range.
         to: Offset,
     },
-    /// Not in memory, or the log waits for the disk: repeat with [`Residency::MayBlock`](super::Residency) on a thread that may
-    /// block.
+    /// The records are not in memory, or the log is blocked on disk I/O. Repeat the read with
+    /// [`Residency::MayBlock`](super::Residency) on a thread that may block.
     #[error("the range is not in memory")]
     WouldBlock,
     /// A file could not be opened.
     #[error("{0}")]
     Storage(String),
-    /// This partition's copy cannot be used.
+    /// The local replica is offline.
     #[error("the partition is offline: {0}")]
     Offline(String),
 }
@@ -281,56 +287,58 @@ impl FetchError {
     }
 }
 
-/// Why the log start did not move.
+/// Why a request to delete records failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum DeleteRecordsError {
-    /// No such partition here.
-    #[error("there is no such partition on this broker: refresh the metadata")]
+    /// This broker has no replica of the partition.
+    #[error("this broker has no such partition: refresh the metadata")]
     UnknownPartition,
-    /// Another broker leads, or nobody.
+    /// Another broker is the leader, or there is no leader.
     #[error("this broker does not lead the partition: refresh the metadata")]
     NotLeader,
-    /// Beyond what is committed.
-    #[error("offset {offset} is out of range: records can be deleted before {start} to {high_watermark}")]
+    /// The offset is above the high watermark.
+    #[error("offset {offset} is out of range: the allowed range is {start} to {high_watermark}")]
     OutOfRange {
-        /// What was asked for.
+        /// The requested offset.
         offset: Offset,
         /// The log start.
         start: Offset,
         /// The high watermark: the greatest offset allowed.
         high_watermark: Offset,
     },
-    /// The leader has deleted them. Of the others too few are in sync, and one that has the records still may lead next.
+    /// The leader has deleted the records, but the ISR is below its minimum. A replica that still has them may become
+    /// the next leader.
     #[error(
-        "{in_sync} replicas are in sync, {min_isr} must have deleted the records (min.insync.replicas), or they may come back with another leader: retry when more are"
+        "{in_sync} replicas are in sync, but {min_isr} must delete the records (min.insync.replicas) or they may reappear after a leader change: retry when more are in sync"
     )]
     NotEnoughReplicas {
-        /// In sync.
+        /// Size of the ISR.
         in_sync: usize,
-        /// Needed.
+        /// The minimum ISR size.
         min_isr: u32,
     },
-    /// The newest value of each key stays, whatever its place.
+    /// The topic is only compacted, so it keeps the newest value of each key at any offset.
     #[error(
         "the topic keeps the newest record of each key (cleanup.policy=compact): send records without a value to delete keys, or set cleanup.policy=compact,delete"
     )]
     KeepsNewest,
-    /// The directory is fenced. Whether the start moves with the next start of the broker is not known.
+    /// The data directory has failed and is fenced. It is unknown whether the log start will have moved after a
+    /// restart.
     #[error("{0}")]
     StorageFailed(String),
-    /// No space to record it.
-    #[error("refused, no space left: {0}")]
+    /// There is no disk space to record the deletion.
+    #[error("deletion rejected, no space left: {0}")]
     StorageFull(String),
-    /// This partition's copy cannot be used.
+    /// The local replica is offline.
     #[error("the partition is offline: {0}")]
     Offline(String),
-    /// Too many requests wait.
-    #[error("{waiting} requests wait on this lane already: retry later")]
+    /// The append queue is full.
+    #[error("append queue is full ({waiting} requests); retry later")]
     Overloaded {
-        /// How many.
+        /// Number of queued requests.
         waiting: usize,
     },
-    /// Going down.
+    /// The broker is shutting down.
     #[error("the broker is shutting down: reconnect")]
     ShuttingDown,
 }
@@ -342,23 +350,23 @@ impl DeleteRecordsError {
     }
 }
 
-/// Why the replicas did not open, or did not close.
+/// Why opening or closing the replicas failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplicationError {
-    /// The directory's store did not open.
-    #[error("the partitions' store does not open: {0}")]
+    /// The store could not be opened.
+    #[error("cannot open the partition store: {0}")]
     Open(#[from] OpenError),
-    /// The directory failed.
+    /// The data directory failed.
     #[error(transparent)]
     Failed(#[from] StoreFailure),
-    /// The system refused a thread.
-    #[error("cannot start a lane's thread: {0}")]
+    /// The operating system could not create a thread.
+    #[error("cannot start an append worker thread: {0}")]
     Thread(Arc<std::io::Error>),
 }
 
-/// For messages that name a partition.
+/// Returns the operator message for a partition whose log is missing.
 pub(super) fn missing_log(partition: TopicPartition) -> String {
     format!(
-        "the log of {partition} was created here and is gone. Restore the data directory from a copy. Without one its records are lost: delete the topic and create it again, or move the broker's other partitions away (cairn topic reassign) and start it with an empty directory, where this one begins anew"
+        "the log of {partition} was created on this broker and is missing. Restore the data directory from a backup. Without one its records are lost: delete the topic and create it again, or move the broker's other partitions away (cairn topic reassign) and start it with an empty directory, which restarts this partition with no records"
     )
 }

@@ -1,5 +1,6 @@
-//! The leader's end of a link: which partitions have something for this follower. Whose turn it is, and how much may be under
-//! way, is decided in `turns`. A partition stands in one queue at a time; what it sends is decided when its turn comes.
+//! The replica sender: the leader's end of a link. Tracks which partitions have data for one follower. `turns` decides
+//! their order and how much may be in flight. A partition is in one queue at a time, and what it sends is decided when
+//! it gets a send slot.
 
 use super::{
     Replicas,
@@ -19,27 +20,28 @@ use std::{
     time::Duration,
 };
 
-/// Bytes of one partition in a row; then it is another one's turn.
+/// Bytes that one partition may send before the next partition gets a slot.
 const TURN_BYTES: usize = 1 << 20;
-/// The same of one that is far behind: half of what may be under way, so that the follower has the next turn while it syncs one.
+/// The same limit for a partition that is catching up. It is half the in-flight limit, so that the follower receives
+/// the next push while it syncs the previous one.
 const BEHIND_TURN_BYTES: usize = 512 << 10;
-/// Catching up may make up for so much time in which it did less than it may.
+/// Burst allowance of the catch-up rate limiter: unused rate accumulates for at most this long.
 const SAVED_MAX: Duration = Duration::from_millis(100);
 
-/// Where a partition waits for its turn, in one stretch. If the follower has begun anew since, that has a place of its own, and
-/// nothing is sent for this one.
+/// A partition's queue entry for one stream. If the follower has since restarted the stream, the new stream has its own
+/// entry and nothing is sent for this one.
 pub(super) struct Place {
     pub(super) partition: Arc<Partition>,
-    /// The stretch's.
+    /// The stream's number.
     pub(super) number: u64,
 }
 
-/// What a link's end and the partitions share.
+/// State shared between the replica sender and the partitions.
 pub(super) struct FeedQueue {
     pub(super) follower: BrokerId,
-    /// The registration under which the follower speaks.
+    /// The broker epoch of the follower process on this link.
     pub(super) epoch: BrokerEpoch,
-    /// A later link's is higher.
+    /// Link number. A later link has a higher one.
     pub(super) number: u64,
     waker: Arc<dyn LinkWaker>,
     queues: Mutex<Queues>,
@@ -48,26 +50,28 @@ pub(super) struct FeedQueue {
 #[derive(Default)]
 struct Queues {
     ended: bool,
-    /// Answers that are no records.
+    /// Responses that carry no records.
     replies: VecDeque<Push>,
-    /// Partitions with records or marks to send.
+    /// Partitions with records, or a new high watermark, log start or cleaning floor, to send.
     turns: Turns<Place>,
-    /// Partitions whose records have to be read from the disk.
+    /// Partitions whose records must be read from disk.
     cold: VecDeque<Place>,
-    /// The same, found by the last turns from memory: these may have sent what comes before.
+    /// Partitions that the last in-memory pass found to need a disk read. They are held back because that pass may have
+    /// returned their preceding records.
     cold_next: Vec<Place>,
-    /// What the last cold turn returned is of this one: it goes on when that is on its way.
+    /// The partition that the last disk read was for. It is queued again once that push has been sent.
     cold_sent: Option<(Place, Standing)>,
-    /// Partitions whose logs waited for the disk when it was their turn.
+    /// Partitions whose logs were blocked on disk I/O during their send slot.
     held_up: Vec<(Place, Standing)>,
-    /// Positions in leader epochs that this broker does not lead in yet.
+    /// Positions for leader epochs in which this broker is not yet the leader.
     early: BTreeMap<TopicPartition, Position>,
-    /// Partitions that it leads by now, of whose positions some may be early ones; and those whose logs waited for the disk.
+    /// Partitions whose entry in `early` must be retried: this broker now leads them, or their logs were blocked on
+    /// disk I/O.
     recalled: Vec<Arc<Partition>>,
-    /// Whoever sends found nothing: to be woken.
+    /// The sender found nothing to send and needs a wake-up.
     asleep: bool,
     cold_asleep: bool,
-    /// Records from the disk wait until then, where catching up has a limit.
+    /// The earliest time for the next disk read, if catch-up is rate limited.
     cold_due: Monotonic,
 }
 
@@ -78,7 +82,7 @@ impl Queues {
 }
 
 impl FeedQueue {
-    /// A partition has something to send. Whether somebody is to be woken.
+    /// Queues a partition that has something to send. Returns whether the sender must be woken.
     pub(super) fn push(&self, place: Place, standing: Standing) -> bool {
         let mut queues = self.queues.lock();
         if queues.ended {
@@ -104,7 +108,8 @@ impl FeedQueue {
         }
     }
 
-    /// What the last turns from memory have sent is on its way: what comes behind it may be read from the disk.
+    /// Allows disk reads for the partitions in `cold_next`. Call it only after the pushes of the last in-memory pass
+    /// have been sent.
     fn release_cold(&self) {
         let places = std::mem::take(&mut self.queues.lock().cold_next);
         places.into_iter().for_each(|place| self.push_cold(place));
@@ -114,13 +119,14 @@ impl FeedQueue {
         self.waker.wake();
     }
 
-    /// Keeps a position until this broker leads in its epoch.
+    /// Keeps a position until this broker is the leader in its epoch.
     pub(super) fn keep_early(&self, position: &Position) {
         self.queues.lock().early.insert(position.stretch.partition, *position);
     }
 
-    /// This broker leads the partition, or knows new replicas of it. Whether a position waits for that: the link is to be woken
-    /// then. It takes all positions itself, so that none overtakes a newer one.
+    /// Called when this broker becomes the partition's leader or learns of new replicas. Returns whether an early
+    /// position is waiting, in which case the caller must wake the link. Only the link applies positions, so that an
+    /// old one never overwrites a newer one.
     pub(super) fn recall_early(&self, partition: &Arc<Partition>) -> bool {
         let mut queues = self.queues.lock();
         let waits = queues.early.contains_key(&partition.id);
@@ -130,7 +136,8 @@ impl FeedQueue {
         waits
     }
 
-    /// The partition's log waits for the disk: [`Feed::next`] looks at the position again. Whether somebody is to be woken.
+    /// Defers a position because the partition's log is blocked on disk I/O. [`Feed::next`] retries it. Returns whether
+    /// the sender must be woken.
     pub(super) fn keep_held_up(&self, partition: &Arc<Partition>, position: &Position) -> bool {
         let mut queues = self.queues.lock();
         if queues.ended {
@@ -141,7 +148,7 @@ impl FeedQueue {
         queues.wake_if(true)
     }
 
-    /// Whoever sends is awake. Those that were held up have their turns again.
+    /// Marks the sender as awake and queues the blocked partitions again.
     fn resume(&self) {
         let mut queues = self.queues.lock();
         queues.asleep = false;
@@ -160,17 +167,17 @@ impl FeedQueue {
         recalled.into_iter().filter_map(early).collect()
     }
 
-    /// A newer position has come.
+    /// Drops the early position because a newer one has arrived.
     fn forget_early(&self, partition: TopicPartition) {
         self.queues.lock().early.remove(&partition);
     }
 
-    /// Nothing is sent any more.
+    /// Ends the link. Nothing more is sent.
     pub(super) fn end(&self) {
         *self.queues.lock() = Queues { ended: true, ..Queues::default() };
     }
 
-    /// The next partition whose turn it is; `None` puts the sender to sleep if it has nothing in hand either.
+    /// Returns the next partition to send. If there is none and `pushes` is empty, marks the sender as asleep.
     fn next_turn(&self, pushes: &mut Vec<Push>) -> Option<(Place, Standing)> {
         let mut queues = self.queues.lock();
         pushes.extend(queues.replies.drain(..));
@@ -183,7 +190,7 @@ impl FeedQueue {
         self.queues.lock().turns.sent(bytes as u64, standing);
     }
 
-    /// The next records from the disk wait as long as these take at this rate; what was saved lately counts.
+    /// Delays the next disk read by the time that `bytes` take at this rate, minus the accumulated burst allowance.
     fn pace(&self, bytes: usize, bytes_per_second: u64, now: Monotonic) {
         let takes = Duration::from_secs_f64(bytes as f64 / bytes_per_second.max(1) as f64);
         let mut queues = self.queues.lock();
@@ -191,7 +198,7 @@ impl FeedQueue {
         queues.cold_due = Monotonic(from + takes);
     }
 
-    /// Wakes who waits for the time of the next records from the disk.
+    /// Wakes the disk reader if its next read is due.
     pub(super) fn on_tick(&self, now: Monotonic) {
         let mut queues = self.queues.lock();
         let due = !queues.cold.is_empty() && queues.cold_due <= now && queues.turns.may_catch_up();
@@ -211,23 +218,24 @@ impl FeedQueue {
 }
 
 impl Feed {
-    /// Whether this link is over, and nothing is sent on it any more: the follower has begun a newer one, or another process has
-    /// registered as that broker. [`LinkWaker::wake`] tells of it.
+    /// Whether this link has ended and sends nothing more: the follower opened a newer link, or another process
+    /// registered with its broker id. [`LinkWaker::wake`] is called when that happens.
     pub fn has_ended(&self) -> bool {
         self.queue.queues.lock().ended
     }
 
-    /// Whether something waits for a log that waits for the disk. Nobody tells when that is over: [`Feed::next`] is to be called
-    /// again soon.
+    /// Whether work is waiting for a log that is blocked on disk I/O. No wake-up follows when the log unblocks, so the
+    /// caller must call [`Feed::next`] again soon.
     pub fn is_held_up(&self) -> bool {
         let queues = self.queue.queues.lock();
         !queues.held_up.is_empty() || !queues.recalled.is_empty()
     }
 
-    /// Takes the follower's report: high watermarks may rise, producers may be answered.
+    /// Applies the follower's report, which may advance high watermarks and acknowledge producers.
     pub fn receive(&self, report: Report) {
         let (links, table) = (&self.replicas.inner.links, &self.replicas.inner.table);
-        // Behind a later registration it speaks of a process that is gone, or has yet to learn that it was replaced.
+        // After a newer registration, the report comes from a process that is dead or has yet to learn that it was
+        // replaced.
         if links.registered(self.queue.follower).is_some_and(|current| current > self.queue.epoch) {
             self.queue.end();
             return self.queue.wake();
@@ -240,7 +248,7 @@ impl Feed {
             if table.get(id).is_none() {
                 self.queue.keep_early(position);
             }
-            // Looked up again: it may have come to be led between the two.
+            // Look it up again: this broker may have become its leader between the two lookups.
             if let Some(partition) = table.get(id) {
                 partition.on_position(&self.queue, position, now, &mut effects);
             }
@@ -261,7 +269,7 @@ impl Feed {
         }
     }
 
-    /// Takes the positions that came before this broker led.
+    /// Applies the positions that arrived before this broker became the leader.
     fn receive_early(&self) {
         let (now, mut effects) = (self.replicas.inner.links.clock.now(), Effects::default());
         for (partition, position) in self.queue.take_recalled() {
@@ -270,9 +278,10 @@ impl Feed {
         effects.run();
     }
 
-    /// What is to be sent next, about `bytes_max` of records at most; fair between partitions. Nothing: not before the
-    /// next [`LinkWaker::wake`], unless [`Feed::is_held_up`]. What the last call returned must be on its way when this is called
-    /// again. Does not block, and is never called beside [`Feed::receive`].
+    /// Returns the next pushes, with up to about `bytes_max` of records, shared fairly between partitions. After an
+    /// empty result there is nothing to send until the next [`LinkWaker::wake`], unless [`Feed::is_held_up`]. The
+    /// caller must have sent the previous result before it calls again. Does not block. Must not run concurrently with
+    /// [`Feed::receive`].
     pub fn next(&self, bytes_max: usize) -> Vec<Push> {
         self.queue.resume();
         self.receive_early();
@@ -297,14 +306,14 @@ impl Feed {
             }
         }
         if pushes.is_empty() {
-            // Nothing goes before them, and this may not be called again for long.
+            // No earlier push is pending, and the next call may be a long time away.
             self.queue.release_cold();
         }
         pushes
     }
 
-    /// The same for records that have to be read from the disk first: for a thread that may block. What the last call
-    /// returned must be on its way when this is called again, and what [`Feed::next`] returns comes behind it.
+    /// Like [`Feed::next`], for records that must be read from disk. Call it on a thread that may block. The caller
+    /// must have sent the previous result before it calls again, and later results of [`Feed::next`] are sent after it.
     pub fn next_cold(&self, bytes_max: usize) -> Vec<Push> {
         let sent = self.queue.queues.lock().cold_sent.take();
         if let Some((place, standing)) = sent
@@ -340,12 +349,12 @@ impl Drop for Feed {
 }
 
 impl Replicas {
-    /// Begins the leader's end of a link to a follower, as that broker registered. An earlier one of the same follower ends.
-    /// `None`: another process has registered as that broker since.
+    /// Opens the leader's end of a link to the follower with this broker epoch, and ends any earlier link to it.
+    /// Returns `None` if another process has since registered with that broker id.
     pub fn feed(&self, follower: BrokerId, epoch: BrokerEpoch, waker: Arc<dyn LinkWaker>) -> Option<Feed> {
         let links = &self.inner.links;
         let number = links.next_number();
-        // Whoever reads from the disk begins by waiting.
+        // The disk reader starts asleep.
         let turns = Turns::new(links.window_bytes);
         let queues = Mutex::new(Queues { cold_asleep: true, turns, ..Queues::default() });
         let queue = Arc::new(FeedQueue { follower, epoch, number, waker, queues });

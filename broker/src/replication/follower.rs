@@ -1,5 +1,6 @@
-//! The follower's part of a partition, pure: which push belongs to it, where its log parts from the leader's, what it may
-//! call committed. A log is cut where the epochs part and never below what was committed (I15).
+//! Follower state of a partition. Decides which pushes belong to the current stream, where the log diverges from the
+//! leader's, and what is committed. A log is truncated where the epochs diverge, and never below the high watermark
+//! without a recorded loss (I15). Does no I/O.
 
 use super::link::{PushedRecords, Stretch};
 use crate::{
@@ -17,28 +18,28 @@ pub(super) struct FollowerState {
     pub(super) durability: Durability,
     /// Leader epochs that began with a recorded loss.
     losses: Vec<LeaderEpoch>,
-    /// Of the position that the leader's pushes answer.
+    /// Stream number of the current position. The leader's pushes must carry it.
     pub(super) number: u64,
     pub(super) high_watermark: Offset,
-    /// Where its log ended when it was looked at last, and in which epoch.
+    /// The log's end offset and last epoch, as last observed.
     pub(super) next_offset: Offset,
     pub(super) last_epoch: Option<LeaderEpoch>,
 }
 
-/// What to cut a log to.
+/// Where to truncate a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cut {
-    /// Everything at and above this goes; then the leader is asked again.
+    /// Remove everything at and above this offset, then send the leader a new position.
     To(Offset),
-    /// Behind a recorded loss nothing of it stays, and what was deleted below may have been other records than the leader has
-    /// there: the log is made anew.
+    /// After a recorded loss no record survives, and the records deleted below the log start may have differed from the
+    /// leader's. The log must be recreated.
     Everything,
-    /// That would remove what was committed: the partition stops, for people to look at.
+    /// Truncating here would remove committed records. The replica goes offline for an operator to inspect.
     Forbidden(Offset),
 }
 
 impl FollowerState {
-    /// Follows in the terms of a record; `None` without a leader.
+    /// Creates the follower state from a partition record. Returns `None` if the partition has no leader.
     pub(super) fn of(record: &PartitionRecord, high_watermark: Offset) -> Option<Self> {
         Some(Self {
             leader: record.leader?,
@@ -53,19 +54,19 @@ impl FollowerState {
         })
     }
 
-    /// The record changed within the leader epoch.
+    /// Applies a change of the partition record within the same leader epoch.
     pub(super) fn renew(&mut self, record: &PartitionRecord) {
         self.isr = record.isr.clone();
         self.durability = record.durability;
     }
 
-    /// Whether a push answers the present position.
+    /// Whether a push belongs to the current stream.
     pub(super) fn expects(&self, stretch: &Stretch) -> bool {
         stretch.leader_epoch == self.leader_epoch && stretch.number == self.number
     }
 
-    /// Where its log must be cut, which begins at `log_start`, and whose last record has the leader epoch `last_epoch`. The
-    /// leader's log has `epoch` up to `end`; `own` tells the same of this one.
+    /// Returns where to truncate the local log, which starts at `log_start` and whose last record has the leader epoch
+    /// `last_epoch`. In the leader's log, `epoch` ends at `end`. `own` looks up the end of an epoch in the local log.
     pub(super) fn cut(
         &self,
         (epoch, end): (LeaderEpoch, Offset),
@@ -74,14 +75,14 @@ impl FollowerState {
     ) -> Cut {
         let common = match own(epoch) {
             Some((own_epoch, own_end)) if own_epoch == epoch => own_end.min(end),
-            // This log has nothing of that epoch: everything behind the one before it goes, and the leader is asked again.
+            // The local log lacks that epoch. Truncate to the end of the preceding epoch and ask the leader again.
             Some((_, own_end)) => own_end,
             None => end,
         };
         self.allowed(common.min(self.next_offset), log_start)
     }
 
-    /// I15, looked at before anything is cut.
+    /// Checks that truncating to `target` removes no committed record, unless a loss was recorded (I15).
     pub(super) fn allowed(&self, target: Offset, log_start: Offset) -> Cut {
         let since = self.last_epoch.unwrap_or(LeaderEpoch(-1));
         let is_recorded = self.losses.iter().any(|lost| *lost > since && *lost <= self.leader_epoch);
@@ -92,22 +93,22 @@ impl FollowerState {
         }
     }
 
-    /// The log ends at `end` now, and everything below `counted` counts. Whether the position is to be told for that: the journal
-    /// was so quick that it spoke of the new records before this did, they were told as not there yet, and nothing else will
-    /// speak of them again.
+    /// Records that the log now ends at `end` and the replicated offset is `counted`. Returns whether the position must
+    /// be reported again. That happens when the journal announced the sync before this call: the report made then left
+    /// out the new records, and no later event would report them.
     pub(super) fn on_appended(&mut self, end: Offset, counted: Offset) -> bool {
         let was_told_short = counted > self.next_offset;
         self.next_offset = end;
         was_told_short
     }
 
-    /// The log ends at `end` now, cut or begun anew there.
+    /// Records that the log was truncated to `end`, or reset to start there.
     pub(super) fn on_cut(&mut self, end: Offset) {
         self.high_watermark = self.high_watermark.min(end);
     }
 
-    /// What is committed, as the leader says, as far as it is here. It does not fall while the log stays: what was committed
-    /// once stays so, whatever a new leader knows yet.
+    /// Adopts the leader's high watermark, limited to the local log, and returns whether it rose. It never falls unless
+    /// the log is truncated: committed records stay committed, even if a new leader does not yet know that they are.
     pub(super) fn on_high_watermark(&mut self, leaders: Offset, log_start: Offset, log_end: Offset) -> bool {
         let told = leaders.min(log_end).max(log_start);
         let rises = told > self.high_watermark;
@@ -115,7 +116,7 @@ impl FollowerState {
         rises
     }
 
-    /// The log start to take over, if the leader's has moved and says why.
+    /// Returns the log start to adopt, if the leader's has advanced and the push gives a cause.
     pub(super) fn start_to_take(&self, pushed: &PushedRecords, own_start: Offset) -> Option<Offset> {
         pushed.start_cause?;
         let start = pushed.log_start.min(self.high_watermark);

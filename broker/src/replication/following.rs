@@ -1,6 +1,6 @@
-//! The follower's end of a link: which partitions have a new position for this leader, and what is done with what it pushes.
-//! A position is told after each sync of the journal, those of all partitions together; and with them how much was taken, so that
-//! a leader sends no faster than the disk takes it.
+//! The replica receiver: the follower's end of a link. Tracks which partitions have a new position for one leader, and
+//! applies that leader's pushes. After each journal sync, one report carries all changed positions and the number of
+//! bytes consumed, so that the leader sends no faster than the follower's disk can write.
 
 use super::{
     Replicas,
@@ -11,10 +11,10 @@ use crate::{clock::Monotonic, ids::BrokerId};
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
 
-/// A partition that was refused is tried again after this long.
+/// Delay before a rejected partition is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// What a link's end and the partitions share.
+/// State shared between the replica receiver and the partitions.
 pub(super) struct FollowingQueue {
     pub(super) leader: BrokerId,
     waker: Arc<dyn LinkWaker>,
@@ -26,20 +26,20 @@ struct Changes {
     ended: bool,
     /// Partitions whose position changed.
     moved: Vec<Arc<Partition>>,
-    /// Partitions that begin anew at the time.
+    /// Partitions that restart their stream at the given time.
     retries: Vec<(Monotonic, Arc<Partition>)>,
     bytes_taken: u64,
     bytes_told: u64,
     /// `bytes_taken` at the last tick.
     bytes_at_tick: u64,
-    /// What was taken is told even if no position changed.
+    /// Report `bytes_taken` even if no position changed.
     is_late: bool,
-    /// Whoever reports found nothing: to be woken.
+    /// The reporter needs a wake-up for the next change.
     asleep: bool,
 }
 
 impl FollowingQueue {
-    /// A partition's position changed. Whether somebody is to be woken.
+    /// Records that a partition's position changed. Returns whether the reporter must be woken.
     pub(super) fn push_moved(&self, partition: &Arc<Partition>) -> bool {
         let mut changes = self.changes.lock();
         if changes.ended {
@@ -53,19 +53,19 @@ impl FollowingQueue {
         self.waker.wake();
     }
 
-    /// The partition begins anew after a while.
+    /// Schedules a restart of the partition's stream after `RETRY_AFTER`.
     pub(super) fn retry_later(&self, partition: &Arc<Partition>, now: Monotonic) {
         self.changes.lock().retries.push((Monotonic(now.0 + RETRY_AFTER), Arc::clone(partition)));
     }
 
-    /// Those whose time has come.
+    /// Removes and returns the partitions whose retry is due.
     pub(super) fn take_retries(&self, now: Monotonic) -> Vec<Arc<Partition>> {
         let mut changes = self.changes.lock();
         changes.retries.extract_if(.., |(at, _)| *at <= now).map(|(_, partition)| partition).collect()
     }
 
-    /// What was taken and led to no sync is told with the second tick: nothing else would tell it. Whether somebody is to be
-    /// woken.
+    /// Forces a report on the second tick for consumed bytes that led to no sync, which nothing else would report.
+    /// Returns whether the reporter must be woken.
     pub(super) fn on_tick(&self) -> bool {
         let mut changes = self.changes.lock();
         changes.is_late = changes.bytes_told < changes.bytes_at_tick;
@@ -73,17 +73,18 @@ impl FollowingQueue {
         changes.is_late && std::mem::take(&mut changes.asleep)
     }
 
-    /// Nothing is told any more.
+    /// Ends the link. Nothing more is reported.
     pub(super) fn end(&self) {
         *self.changes.lock() = Changes { ended: true, ..Changes::default() };
     }
 }
 
 impl Following {
-    /// What changed since the last report; `None`: nothing, until the next [`LinkWaker::wake`]. Does not block.
+    /// Returns the changes since the last report. After `None` there is nothing to report until the next
+    /// [`LinkWaker::wake`]. Does not block.
     pub fn report(&self) -> Option<Report> {
         let mut changes = self.queue.changes.lock();
-        // Everything is told now: whatever comes behind this wakes again.
+        // This call drains all changes, so any later change must wake the reporter again.
         changes.asleep = true;
         if changes.moved.is_empty() && !std::mem::take(&mut changes.is_late) {
             return None;
@@ -96,14 +97,15 @@ impl Following {
         Some(Report { bytes_taken, positions })
     }
 
-    /// Takes what the leader pushed, in its order: appends, truncates. Blocking. Calls may run side by side where they are
-    /// about different partitions.
+    /// Applies the leader's pushes in order, by appending or truncating. Blocking. Calls for different partitions may
+    /// run concurrently.
     pub fn receive(&self, pushes: Vec<Push>) {
         let table = &self.replicas.inner.table;
         let mut deletes = Vec::new();
         for push in pushes {
             if let Push::Records(pushed) = &push {
-                // First: the report of their sync may leave before the append has returned, and the next one only with a tick.
+                // Count the bytes first: the report of their sync may be sent before the append returns, and the next
+                // report would have to wait for a tick.
                 self.queue.changes.lock().bytes_taken += pushed.batches.len() as u64;
             }
             let mut effects = Effects::default();
@@ -118,7 +120,7 @@ impl Following {
         if let Some(wake) = table.on_pushes.get() {
             wake();
         }
-        // Somebody waits for the deletion of records: it counts once it is durable.
+        // A client is waiting for this deletion, and the follower may report it only once it is durable.
         if !deletes.is_empty() && self.replicas.inner.store.sync().is_ok() {
             let mut effects = Effects::default();
             deletes.iter().for_each(|partition| partition.on_start_durable(&mut effects));
@@ -141,8 +143,8 @@ impl Replicas {
         self.inner.table.on_pushes.get_or_init(|| Box::new(wake));
     }
 
-    /// Begins the follower's end of a link to a leader: each partition that this broker follows there begins anew with a
-    /// position. An earlier one to the same leader is ended.
+    /// Opens the follower's end of a link to a leader, and ends any earlier link to it. Each partition followed from
+    /// that leader restarts its stream with a new position.
     pub fn follow(&self, leader: BrokerId, waker: Arc<dyn LinkWaker>) -> Following {
         let queue = Arc::new(FollowingQueue { leader, waker, changes: Mutex::new(Changes::default()) });
         if let Some(earlier) = self.inner.links.set_following(&queue) {

@@ -1,7 +1,7 @@
-//! Damaged copies are healed from other replicas.
+//! Repairs corrupt replicas from other replicas.
 //!
-//! What always holds: offsets that are committed come from any replica in sync, the rest from the leader only, always in the
-//! leader epoch of the image; the log itself takes nothing but exactly what it lacks.
+//! Invariants: committed offsets may come from any in-sync replica, and uncommitted ones only from the leader. Every
+//! request carries the image's leader epoch. The log accepts only the exact offsets that it lacks.
 
 use super::{FetchError, Replicas, floor::RepairSources};
 use crate::{
@@ -12,48 +12,49 @@ use crate::{
 use bytes::Bytes;
 use tokio::sync::watch;
 
-/// Bytes that are asked for at a time.
+/// Bytes per range request.
 const RANGE_BYTES: usize = 4 << 20;
-/// Segments of one partition that are healed in a row; damage may come faster than it is healed.
+/// Limit on the segments of one partition repaired in one pass, because corruption may appear faster than it is
+/// repaired.
 const PARTS_MAX: usize = 10_000;
 
-/// Batches that one replica asks another one for.
+/// A request from one replica to another for a range of batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RangeRequest {
-    /// Of what.
+    /// The partition to read.
     pub partition: TopicPartition,
     /// Both replicas must be in this epoch.
     pub leader_epoch: LeaderEpoch,
     /// The first offset.
     pub from: Offset,
-    /// Behind the last one.
+    /// The exclusive end offset.
     pub to: Offset,
-    /// About so much; at least one batch.
+    /// Approximate size limit. The response has at least one batch.
     pub bytes_max: usize,
 }
 
-/// All that a replica has from the first offset asked for up to `next_offset`.
+/// Everything that a replica has from the first requested offset up to `next_offset`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Range {
     /// Whole batches.
     pub batches: Bytes,
-    /// Where to ask on.
+    /// The first offset of the next request.
     pub next_offset: Offset,
     /// How far the replica's log was compacted when it was read.
     pub compacted_to: Offset,
 }
 
-/// How other brokers are asked. Blocking.
+/// Sends range requests to other brokers. Blocking.
 pub trait RangeSource {
-    /// Asks one of them.
+    /// Requests a range from `broker`.
     ///
     /// # Errors
-    /// It has not answered, or refused, in words.
+    /// A description of the failure, if the broker did not respond or rejected the request.
     fn range(&self, broker: BrokerId, request: RangeRequest) -> Result<Range, String>;
 }
 
 impl Replicas {
-    /// Rises when damage was found in a copy of this broker.
+    /// A counter that increases when corruption is found in a local replica.
     pub fn damage_news(&self) -> watch::Receiver<u64> {
         self.inner.table.damage_news.subscribe()
     }
@@ -61,14 +62,16 @@ impl Replicas {
     /// Serves another replica's [`RangeRequest`]. Blocking.
     ///
     /// # Errors
-    /// This copy is not in that epoch, is damaged there itself, or does not know the offsets to be committed.
+    /// This replica is in another leader epoch, is itself corrupt in the range, or does not know that the offsets are
+    /// committed.
     pub fn range(&self, request: &RangeRequest) -> Result<Range, FetchError> {
         let RangeRequest { partition, leader_epoch, from, to, bytes_max } = *request;
         let partition = self.inner.table.get(partition).ok_or(FetchError::UnknownPartition)?;
         partition.range(leader_epoch, (from, to), bytes_max)
     }
 
-    /// Heals every damaged copy for which another replica has what is missing. Whether any damage is left. Blocking.
+    /// Repairs every corrupt replica whose missing records another replica has. Returns whether any corruption remains.
+    /// Blocking.
     pub fn heal(&self, image: &ClusterState, source: &dyn RangeSource) -> bool {
         let mut is_left = false;
         for partition in self.inner.table.all() {
@@ -76,15 +79,15 @@ impl Replicas {
             let (Some(log), Some(record)) = (log, image.partition(partition.id)) else { continue };
             let asked = Asked { partition: partition.id, record, broker: self.inner.links.broker, source };
             if let Err(error) = asked.heal(log) {
-                tracing::warn!("{}: a damaged copy cannot be healed now: {error}", partition.id);
+                tracing::warn!("{}: cannot repair the corrupt replica yet: {error}", partition.id);
                 is_left = true;
             }
         }
         is_left
     }
 
-    /// Whether somebody may have what nobody had for a damaged copy as of an earlier image: another replica has come into sync, or
-    /// another leadership has begun.
+    /// Whether a repair that found no source under the `earlier` image may succeed now, because a replica has joined
+    /// the ISR or the leader epoch has changed.
     pub fn may_heal(&self, earlier: &ClusterState, image: &ClusterState) -> bool {
         let may = |id: TopicPartition| {
             let Some((before, now)) = earlier.partition(id).zip(image.partition(id)) else { return false };
@@ -94,16 +97,16 @@ impl Replicas {
     }
 }
 
-/// Why a copy stays damaged for now.
+/// Why a replica could not be repaired yet.
 #[derive(Debug, thiserror::Error)]
 enum Unhealed {
     #[error(transparent)]
     Log(#[from] HealError),
-    #[error("nobody has offsets {from} to {to}: {answers}", from = .lacking.from, to = .lacking.to)]
+    #[error("no replica has offsets {from} to {to}: {answers}", from = .lacking.from, to = .lacking.to)]
     Nowhere { lacking: Lacking, answers: String },
 }
 
-/// One damaged copy, and who may have what it lacks.
+/// One corrupt replica and the possible sources for its repair.
 struct Asked<'a> {
     partition: TopicPartition,
     record: &'a PartitionRecord,
@@ -126,7 +129,7 @@ impl Asked<'_> {
                 })?;
             }
             match healing.finish() {
-                // It begins anew.
+                // If the repair was overtaken, the loop starts it again.
                 Ok(()) | Err(HealError::Overtaken) => {}
                 Err(error) => return Err(error.into()),
             }
@@ -134,7 +137,7 @@ impl Asked<'_> {
         Ok(())
     }
 
-    /// Asks one after the other, the leader first, until one has it.
+    /// Asks each source in turn, the leader first, until one supplies the range.
     fn ask(
         &self,
         lacking: Lacking,

@@ -1,6 +1,7 @@
-//! Who should be in the ISR, and what a reply to a proposed change means, pure. One change at a time; it is forgotten only on
-//! proof: a reply that says it is committed, or a newer record. A guess would let the high watermark pass a member that the
-//! controller counts as complete.
+//! Decides who belongs in the ISR, and interprets responses to proposed changes. Does no I/O. One change is pending at
+//! a time. Once it may have reached the controller, the leader drops it only on proof: a response that it is committed,
+//! or a newer partition record. Guessing could let the high watermark pass a member that the controller considers
+//! complete.
 
 use super::leader::{LeaderState, Moment, Progress};
 use crate::{
@@ -10,44 +11,44 @@ use crate::{
 };
 use std::time::Duration;
 
-/// A proposal of which nothing was heard is repeated word for word after this long.
+/// A proposal without a response is resent unchanged after this long.
 const REPEAT_AFTER: Duration = Duration::from_secs(3);
-/// One that could not be sent, or whose outcome is unknown, after this long.
+/// A proposal that could not be sent, or whose outcome is unknown, is resent after this long.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// The high watermark waits for a replica that is about to join if it had caught up within this part of the lag time. With the
-/// whole of it, producers would wait for seconds whenever a broker returns under load.
+/// The high watermark waits for a joining replica that was caught up within the lag time divided by this number. With
+/// the full lag time, producers would wait for seconds whenever a broker returns under load.
 const JOINING_PART: u32 = 20;
 
-/// A wanted ISR on its way.
+/// A proposed ISR whose outcome is not yet known.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PendingChange {
-    /// Each member with the registration under which it caught up.
+    /// Each member, with the broker epoch under which it caught up.
     pub(super) isr: Vec<(BrokerId, BrokerEpoch)>,
     standing: Standing,
-    /// A copy of it may have reached the controller.
+    /// An earlier attempt may have reached the controller.
     may_have_arrived: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Standing {
-    /// To be sent, for the first time or again, not before this moment.
+    /// To be sent or resent, no earlier than this time.
     Due(Monotonic),
-    /// Sent at this moment.
+    /// Sent at this time.
     UnderWay(Monotonic),
-    /// The controller's record has moved on: the next image says where to.
+    /// The controller's partition record has changed. The next image has the new one.
     AwaitsImage,
 }
 
-/// What a reply says.
+/// The meaning of a response to a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reply {
     /// The ISR is as proposed.
     Committed { leader_epoch: LeaderEpoch, partition_epoch: PartitionEpoch },
-    /// The record stands elsewhere than this leader believes, or was changed by the reply itself.
+    /// The partition record differs from this leader's view, or the proposal itself changed it in another way.
     RecordMoved,
     /// The proposal never left this broker.
     NotAttempted,
-    /// Whether it was committed is not known, or the one that answered does not know.
+    /// The outcome is unknown, to this broker or to the one that responded.
     Unknown,
 }
 
@@ -80,7 +81,8 @@ impl PendingChange {
 }
 
 impl LeaderState {
-    /// Looks at all followers and at the time. The caller advances the high watermark behind it.
+    /// Updates lag and stall tracking for the current time, and considers an ISR change. The caller then advances the
+    /// high watermark.
     pub(super) fn observe(&mut self, log_end: Offset, moment: Moment<'_>) {
         for progress in &mut self.followers {
             progress.observe(log_end, moment.now);
@@ -89,10 +91,11 @@ impl LeaderState {
         self.consider_change(log_end, moment, None);
     }
 
-    /// Whether time alone may change something here: a member lags, somebody joins, a proposal is on its way.
+    /// Whether the passage of time alone may change this state: a member lags, a replica is joining, a proposal is
+    /// pending, or the leader is stalled.
     pub(super) fn needs_watching(&self, log_end: Offset) -> bool {
         if self.followers.is_empty() {
-            // There is nobody to wait for or to give up to.
+            // There is no follower to wait for or to hand leadership to.
             return false;
         }
         let behind = |one: &Progress| !one.had_all() || one.counted() < log_end;
@@ -105,8 +108,9 @@ impl LeaderState {
                 .any(|one| one.is_joining || (self.terms.isr.contains(one.broker) && behind(one)))
     }
 
-    /// Wants another ISR if a follower has caught up or has lagged for too long, and no change is on its way. `heard` has just
-    /// said how far it is; of the others that may be long ago, and only who has everything joins.
+    /// Prepares an ISR change if a follower has caught up or has lagged for too long, and no change is pending. `heard`
+    /// is the follower that has just reported. The other followers' reports may be stale, so they join only if they
+    /// have the whole log.
     pub(super) fn consider_change(&mut self, log_end: Offset, moment: Moment<'_>, heard: Option<BrokerId>) {
         let Self { terms, followers, high_watermark, epoch_start, deleted_to, .. } = self;
         let mut joined = Vec::new();
@@ -120,7 +124,7 @@ impl LeaderState {
                 let heard = heard == Some(one.broker) || counted >= log_end;
                 heard && counted >= *high_watermark && counted >= *epoch_start
             };
-            // Records that are deleted for good would come back with whoever has them still.
+            // A replica that still has permanently deleted records could bring them back.
             joined.extend(
                 registered.filter(|facts| is_complete(facts.counted) && facts.log_start >= *deleted_to),
             );
@@ -139,7 +143,7 @@ impl LeaderState {
         if joined.is_empty() && left.is_empty() {
             return;
         }
-        // A member that is not live any more leaves with the image that says so.
+        // A member that is no longer live is removed by the image that records this.
         let stays = self.terms.isr.iter().filter(|broker| !left.contains(*broker));
         let mut isr: Vec<(BrokerId, BrokerEpoch)> =
             stays.filter_map(|broker| Some((broker, (moment.live)(broker)?))).collect();
@@ -156,12 +160,12 @@ impl LeaderState {
         self.pending.as_ref().is_some_and(|pending| pending.standing != Standing::AwaitsImage)
     }
 
-    /// Whether a change is to be sent that is not under way.
+    /// Whether a change is waiting to be sent and is not in flight.
     pub(super) fn is_change_due(&self) -> bool {
         self.pending.as_ref().is_some_and(|pending| matches!(pending.standing, Standing::Due(_)))
     }
 
-    /// The change that is to be sent now. It counts as sent.
+    /// Returns the change that is due now, and marks it as in flight.
     pub(super) fn take_change(&mut self, now: Monotonic) -> Option<&PendingChange> {
         let pending = self.pending.as_mut()?;
         let is_due = match pending.standing {
@@ -172,14 +176,14 @@ impl LeaderState {
         if !is_due {
             return None;
         }
-        // Nothing was heard of an earlier copy.
+        // The previous attempt got no response.
         pending.may_have_arrived |= matches!(pending.standing, Standing::UnderWay(_));
         pending.standing = Standing::UnderWay(now);
         Some(pending)
     }
 
-    /// A reply to the change that is pending; any other is late and means nothing. Whether the committed ISR is another one
-    /// now.
+    /// Handles a response to the pending change, and ignores a response to any other as stale. Returns whether the
+    /// committed ISR changed.
     pub(super) fn on_reply(
         &mut self,
         isr: &[(BrokerId, BrokerEpoch)],

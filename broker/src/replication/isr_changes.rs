@@ -1,24 +1,24 @@
-//! How leaders get their ISR changed, and what only time changes.
+//! The interface for proposing leaders' ISR changes, and the periodic replication tick.
 
 use super::{Replicas, link::IsrChange, partition::Effects};
 use crate::metadata::{Committed, ProposeError};
 use tokio::sync::watch;
 
 impl Replicas {
-    /// Changes of ISRs to be proposed now, each once until it is answered or given up. Some are repeated word for word:
-    /// whether the first one arrived is not known then.
+    /// Returns the ISR changes to propose now. Each is returned once, until it gets a response or times out. A change
+    /// is repeated unchanged if it is unknown whether the earlier attempt arrived.
     pub fn isr_changes(&self) -> Vec<IsrChange> {
         let links = &self.inner.links;
         let now = links.clock.now();
         links.changing().iter().filter_map(|partition| partition.isr_change(now)).collect()
     }
 
-    /// Rises when [`Replicas::isr_changes`] may have something.
+    /// A counter that increases when [`Replicas::isr_changes`] may have a change to return.
     pub fn isr_news(&self) -> watch::Receiver<u64> {
         self.inner.links.changes.subscribe()
     }
 
-    /// What became of a proposal.
+    /// Delivers the outcome of a proposal.
     pub fn isr_answered(&self, change: &IsrChange, answer: Result<Committed, ProposeError>) {
         if let Some(partition) = self.inner.table.get(change.partition) {
             let mut effects = Effects::default();
@@ -27,8 +27,8 @@ impl Replicas {
         }
     }
 
-    /// Looks at what only time changes: followers that lag, marks that no records carried along, what was refused a while ago.
-    /// To be called every 50 ms or so; costs nothing while nothing lags.
+    /// Runs time-driven work: detects lagging followers, pushes offset updates that no records carried, and retries
+    /// rejected partitions. Call it about every 50 ms. It costs nothing while no follower lags.
     pub fn tick(&self) {
         let links = &self.inner.links;
         let now = links.clock.now();

@@ -1,5 +1,5 @@
-//! Plain threads that validate and append. A partition always has the same lane, so its requests keep their order; a lane
-//! that is idle takes a request at once.
+//! Append workers (lanes): plain threads that validate and append. A partition always uses the same worker, so its
+//! requests stay in order. An idle worker starts a request immediately.
 
 use parking_lot::{Condvar, Mutex};
 use std::{
@@ -19,14 +19,14 @@ struct Queue<J> {
     closed: bool,
 }
 
-/// Several lanes with one kind of work.
+/// A pool of workers that run one kind of job.
 pub(super) struct LaneSet<J> {
     lanes: Vec<Arc<Lane<J>>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
     jobs_max: usize,
 }
 
-/// Why a job was not taken; it comes back.
+/// Why a job was rejected. The job is returned to the caller.
 pub(super) enum Refused<J> {
     Full(J),
     Closed(J),
@@ -57,7 +57,7 @@ impl<J: Send + 'static> LaneSet<J> {
         Ok(set)
     }
 
-    /// Puts a job on the lane of `key`.
+    /// Queues a job on the worker for `key`.
     pub(super) fn submit(&self, key: u64, job: J) -> Result<(), Refused<J>> {
         let count = self.lanes.len() as u64;
         let number = key.checked_rem(count).and_then(|number| usize::try_from(number).ok());
@@ -77,17 +77,17 @@ impl<J: Send + 'static> LaneSet<J> {
         Ok(())
     }
 
-    /// Jobs that one lane holds at most.
+    /// Queue capacity of one worker.
     pub(super) fn jobs_max(&self) -> usize {
         self.jobs_max
     }
 
-    /// Jobs that wait.
+    /// Number of queued jobs, over all workers.
     pub(super) fn waiting(&self) -> usize {
         self.lanes.iter().map(|lane| lane.queue.lock().jobs.len()).sum()
     }
 
-    /// Takes no more, finishes what waits, ends the threads. Idempotent.
+    /// Stops accepting jobs, finishes the queued ones and joins the threads. Idempotent.
     pub(super) fn close(&self) {
         for lane in &self.lanes {
             lane.queue.lock().closed = true;
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lane_keeps_its_order_and_finishes_before_it_closes() {
+    fn lane_keeps_job_order_and_drains_before_closing() {
         let seen = Arc::new(Mutex::new(Vec::new()));
         let into = Arc::clone(&seen);
         let lanes = LaneSet::start(3, 1000, move |job: (u64, u32)| into.lock().push(job)).expect("threads");
@@ -148,12 +148,12 @@ mod tests {
     }
 
     #[test]
-    fn a_full_lane_refuses() {
+    fn full_lane_rejects_jobs() {
         let gate = Arc::new(Mutex::new(()));
         let (inner, held) = (Arc::clone(&gate), gate.lock());
         let lanes = LaneSet::start(1, 2, move |(): ()| drop(inner.lock())).expect("a thread");
         let accepted = (0..4).filter(|_| lanes.submit(0, ()).is_ok()).count();
-        // Two wait, and one may have been taken in hand already.
+        // Two jobs are queued, and the worker may already have taken one.
         assert!((2..=3).contains(&accepted), "{accepted}");
         assert!(matches!(lanes.submit(0, ()), Err(Refused::Full(()))) || accepted == 2);
         drop(held);

@@ -1,5 +1,5 @@
-//! The leader's part of a partition, pure: values in, values out. The high watermark moves here and nowhere else, through
-//! its gate, and never falls within an epoch (I13). What the ISR should be is decided in `isr`.
+//! Leader state of a partition. Does no I/O. Only this module advances the high watermark, through the gate in
+//! `advance`, and it never falls within an epoch (I13). `isr` decides ISR membership.
 
 mod progress;
 
@@ -13,18 +13,18 @@ use crate::{
 };
 use std::time::Duration;
 
-/// What the cluster has agreed on for this leader.
+/// The parts of the committed partition record that the leader acts on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Terms {
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) partition_epoch: PartitionEpoch,
     pub(super) replicas: BrokerSet,
-    /// The committed ISR, this leader among them.
+    /// The committed ISR, including this leader.
     pub(super) isr: BrokerSet,
-    /// Replicas that reported damage: never to join.
+    /// Replicas that have reported corruption. They may not join the ISR.
     pub(super) unfit: BrokerSet,
     pub(super) min_isr: u32,
-    /// Whether what is synced counts, or what is written.
+    /// Whether a record counts as replicated once it is synced, or once it is written.
     pub(super) durability: Durability,
 }
 
@@ -40,24 +40,24 @@ impl Terms {
     }
 }
 
-/// The leader's own log at one moment.
+/// A snapshot of the leader's own log offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Ends {
-    /// The exclusive end.
+    /// The exclusive log end.
     pub(super) log: Offset,
-    /// What of it counts.
+    /// The leader's replicated offset: synced, or written with `durability=async`.
     pub(super) own: Offset,
 }
 
-/// What a decision about followers needs to know of the world.
+/// The time and broker state that decisions about followers depend on.
 #[derive(Clone, Copy)]
 pub(super) struct Moment<'a> {
     pub(super) now: Monotonic,
-    /// A follower that has not been caught up for so long is out of sync.
+    /// A follower that has not been caught up for this long is out of sync.
     pub(super) lag_time: Duration,
-    /// The registration of a broker that is unfenced and not leaving.
+    /// Returns the broker epoch of a broker that is unfenced and not shutting down.
     pub(super) live: &'a dyn Fn(BrokerId) -> Option<BrokerEpoch>,
-    /// The same where it may join an ISR: not with a disk that has failed.
+    /// Like `live`, but only if the broker may join an ISR, which excludes one with a failed disk.
     pub(super) joinable: &'a dyn Fn(BrokerId) -> Option<BrokerEpoch>,
 }
 
@@ -66,42 +66,42 @@ pub(super) struct Moment<'a> {
 pub(super) struct LeaderState {
     pub(super) broker: BrokerId,
     pub(super) terms: Terms,
-    /// The log end at the moment it became leader in this epoch.
+    /// The log end when this broker became the leader in this epoch.
     pub(super) epoch_start: Offset,
     pub(super) high_watermark: Offset,
-    /// Everything below is deleted for good: whoever joins the ISR must have deleted it, too.
+    /// Everything below this offset is permanently deleted. A replica must have deleted it too before it joins the ISR.
     pub(super) deleted_to: Offset,
-    /// The offset of its own that counts.
+    /// The leader's own replicated offset.
     own: Offset,
     /// All other replicas.
     pub(super) followers: Vec<Progress>,
-    /// A change of the ISR that is wanted and not yet known to be committed or refused.
+    /// A proposed ISR change that is not yet known to be committed or rejected.
     pub(super) pending: Option<PendingChange>,
     pub(super) stall: Stall,
     #[cfg(feature = "planted-bugs")]
     pub(super) plant: Option<super::ReplicationPlant>,
 }
 
-/// What new terms meant.
+/// The effect of new terms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Renewal {
-    /// Not newer than the present ones.
+    /// The terms are not newer than the current ones.
     Ignored,
-    /// The same epoch: the ISR, its minimum or the record changed.
+    /// The leader epoch is unchanged. The ISR, its minimum or another part of the record changed.
     SameEpoch,
-    /// A new epoch: what was parked belongs to the old one.
+    /// A new leader epoch. Parked requests belong to the old one.
     NewEpoch,
 }
 
 impl LeaderState {
-    /// With a bug on purpose.
+    /// Enables a planted bug.
     #[cfg(feature = "planted-bugs")]
     pub(super) fn planted(mut self, plant: Option<super::ReplicationPlant>) -> Self {
         self.plant = plant;
         self
     }
 
-    /// A log is led from here on, by `broker`. `known` is the high watermark as it was told or stored.
+    /// Makes `broker` the leader of a log. `known` is the last high watermark that it received or stored.
     pub(super) fn become_leader(
         broker: BrokerId,
         terms: Terms,
@@ -135,7 +135,8 @@ impl LeaderState {
             others.map(|broker| Progress::new(broker, isr.contains(broker), log_end, now)).collect();
     }
 
-    /// What terms would mean. A reply may have told the partition epoch before its record was seen: then the record counts.
+    /// Returns the effect that `terms` would have. A response may have delivered the partition epoch before its record
+    /// arrives. In that case the record still applies.
     pub(super) fn renewal(&self, terms: &Terms) -> Renewal {
         let epochs = |terms: &Terms| (terms.leader_epoch, terms.partition_epoch);
         let (known, new) = (epochs(&self.terms), epochs(terms));
@@ -147,15 +148,15 @@ impl LeaderState {
         }
         assert!(
             new.0 >= known.0 && new.1 > known.1,
-            "I10: epochs fell or rose alone: {:?} to {terms:?}",
+            "I10: an epoch fell, or the leader epoch rose without the partition epoch: {:?} to {terms:?}",
             self.terms
         );
         if new.0 > known.0 { Renewal::NewEpoch } else { Renewal::SameEpoch }
     }
 
-    /// Terms as an image has them: ignored unless one of the epochs is newer. `ends.own` is what counts under them; it may
-    /// lie below what counted before only where the durability changed, and takes back nothing that is committed. A newer
-    /// record settles whatever change was pending: a copy of it that is still on its way cannot be accepted any more.
+    /// Applies the terms from an image, unless `renewal` finds them stale. `ends.own` is the replicated offset under
+    /// the new terms. It may fall only if the durability changed, and that uncommits nothing. A newer record ends any
+    /// pending change, because the controller can no longer accept an attempt that is still in flight.
     pub(super) fn renew(&mut self, terms: Terms, ends: Ends, now: Monotonic) -> Renewal {
         let renewal = self.renewal(&terms);
         if renewal == Renewal::Ignored {
@@ -177,7 +178,7 @@ impl LeaderState {
         renewal
     }
 
-    /// The replicas may have changed within the epoch: who stays is known already.
+    /// Rebuilds the follower list after a change within the epoch, keeping the progress of the replicas that remain.
     fn keep_followers(&mut self, log_end: Offset, now: Monotonic) {
         let known = std::mem::take(&mut self.followers);
         self.reset_followers(log_end, now);
@@ -188,14 +189,15 @@ impl LeaderState {
         }
     }
 
-    /// The leader's own counted offset moved. The new high watermark, if that moved with it.
+    /// Updates the leader's own replicated offset. Returns the new high watermark if it advanced.
     pub(super) fn on_own_offset(&mut self, ends: Ends) -> Option<Offset> {
         check(ends);
         self.own = self.own.max(ends.own);
         self.advance(ends.log)
     }
 
-    /// A follower fetched, at an offset and epoch that were found to be part of this log. The new high watermark, if it moved.
+    /// Records a follower's position, whose offset and epoch the caller has checked against this log. Returns the new
+    /// high watermark if it advanced.
     pub(super) fn on_follower(
         &mut self,
         facts: FollowerFacts,
@@ -211,7 +213,8 @@ impl LeaderState {
         self.advance(log_end)
     }
 
-    /// The gate: enough members in sync, and every one of the maximal ISR has it; who is about to join is waited for.
+    /// The high watermark gate. While the ISR has its minimum, advances to the lowest replicated offset among the
+    /// maximal ISR and the replicas about to join. Returns the new high watermark if it advanced.
     pub(super) fn advance(&mut self, log_end: Offset) -> Option<Offset> {
         if !self.terms.has_minimum(self.terms.isr.len()) {
             return None;
@@ -239,35 +242,35 @@ impl LeaderState {
         self.followers.iter().any(|one| one.broker == broker && self.is_awaited(one))
     }
 
-    /// Whether a reader can go on at this offset of a follower's log, as far as that has said.
+    /// Whether a consumer can continue at this offset on a follower, according to that follower's last report.
     pub(super) fn follower_has(&self, broker: BrokerId, offset: Offset) -> bool {
         let facts = self.followers.iter().find(|one| one.broker == broker).and_then(|one| one.facts);
         facts.is_some_and(|facts| (facts.log_start..=facts.counted).contains(&offset))
     }
 
-    /// Whether another one in sync has reported no damage.
+    /// Whether another ISR member exists that has not reported corruption.
     pub(super) fn has_whole_follower(&self) -> bool {
         let mut in_sync = self.terms.isr.iter();
         in_sync.any(|member| member != self.broker && !self.terms.unfit.contains(member))
     }
 
-    /// Whether nothing can be committed.
+    /// Whether the ISR is below its minimum, so that nothing can be committed.
     pub(super) fn lacks_minimum(&self) -> bool {
         !self.terms.has_minimum(self.terms.isr.len())
     }
 
-    /// In the committed ISR, or in the one that is proposed.
+    /// Whether the broker is in the committed ISR or the proposed one.
     pub(super) fn is_in_maximal_isr(&self, broker: BrokerId) -> bool {
         self.terms.isr.contains(broker)
             || self.pending.as_ref().is_some_and(|pending| pending.contains(broker))
     }
 
-    /// The committed ISR, and whoever is proposed for it.
+    /// The union of the committed ISR and the proposed one.
     pub(super) fn maximal_isr(&self) -> BrokerSet {
         self.terms.replicas.filter(|broker| self.is_in_maximal_isr(broker))
     }
 
-    /// Whether a batch may be appended now; the epoch it is appended in.
+    /// Checks that a batch may be appended now, and returns the leader epoch to append it in.
     pub(super) fn admit(&self, sent: Option<LeaderEpoch>, acks: Acks) -> Result<LeaderEpoch, ProduceError> {
         let current = self.terms.leader_epoch;
         match sent {
@@ -282,7 +285,7 @@ impl LeaderState {
         Ok(current)
     }
 
-    /// Whether an acknowledgement that waits for `acks` up to `end` may go out.
+    /// Whether a batch that ends at `end` may be acknowledged at this `acks` level.
     pub(super) fn covers(&self, end: Offset, acks: Acks) -> bool {
         match acks {
             Acks::All => self.acknowledged() >= end,
@@ -291,13 +294,14 @@ impl LeaderState {
         }
     }
 
-    /// What acks=all may be answered up to: what is committed. Behind a switch to `fsync` that may not be synced yet; it is
-    /// waited for then.
+    /// The offset up to which `acks=all` batches may be acknowledged. This is the high watermark, except after a switch
+    /// to `fsync`, when committed records may still have to wait for their sync.
     pub(super) fn acknowledged(&self) -> Offset {
         self.high_watermark.min(self.own)
     }
 
-    /// What the answer to a covered acks=all batch is (the second look at the minimum).
+    /// Rechecks `min.insync.replicas` once the high watermark covers an `acks=all` batch. Fails with
+    /// `NotEnoughReplicasAfterAppend` if the maximal ISR is too small.
     pub(super) fn verdict(&self) -> Result<(), ProduceError> {
         match self.terms.has_minimum(self.maximal_isr().len()) {
             true => Ok(()),
@@ -305,7 +309,7 @@ impl LeaderState {
         }
     }
 
-    /// Somebody is told, or may have been, that everything below `start` is deleted.
+    /// Records that a client is told, or may have been told, that everything below `start` is deleted.
     pub(super) fn on_deleted(&mut self, start: Offset) {
         self.deleted_to = self.deleted_to.max(start);
     }
@@ -316,7 +320,7 @@ impl LeaderState {
         awaited.all(|one| one.facts.is_some_and(|facts| facts.log_start >= start))
     }
 
-    /// Whether what is written counts already.
+    /// Whether written records count as replicated before they are synced.
     pub(super) fn counts_written(&self) -> bool {
         self.terms.durability == Durability::Async
     }
@@ -333,7 +337,8 @@ impl LeaderState {
         self.high_watermark
     }
 
-    /// The high watermark as it may be told: not before it has reached what the leader began with (I14).
+    /// The high watermark that clients may see. `None` on a new leader until it reaches the leader epoch's start offset
+    /// (I14).
     pub(super) fn told_high_watermark(&self) -> Option<Offset> {
         (self.high_watermark >= self.epoch_start).then_some(self.high_watermark)
     }
@@ -345,7 +350,7 @@ impl LeaderState {
 
 fn check(ends: Ends) {
     let Ends { log, own } = ends;
-    assert!(own <= log, "the counted offset {own:?} lies beyond the log end {log:?}");
+    assert!(own <= log, "the replicated offset {own:?} is beyond the log end {log:?}");
 }
 
 #[cfg(test)]

@@ -1,16 +1,17 @@
-//! What two brokers tell each other about the partitions that one leads and the other follows, and the two ends of a link
-//! that carries it. One link per pair and direction has all partitions. Plain values and machines without a runtime: whoever
-//! holds an end moves the messages, over a socket or by hand.
+//! The replication messages between a leader and a follower, and the two ends of the link that carries them. One link
+//! per broker pair and direction carries all partitions, each as its own stream. The ends are state machines without a
+//! runtime: their owner moves the messages, over a socket or by direct calls.
 //!
 //! ```text
 //!  leader:   Feed::next, next_cold ─► pushes ─────────────► Following::receive   (may block: it appends)
 //!            Feed::receive ◄──────────────────── report ◄── Following::report    (after each sync of the journal)
 //! ```
 //!
-//! What always holds:
-//! * A position has a number that rises with every reset of its partition; a push that answers another number is dropped.
-//! * The messages of one direction arrive in order or not at all: a link that lost one is ended, and a new one begins.
-//! * An end costs nothing while no partition has anything to say.
+//! Invariants:
+//! * A position carries a stream number that increases whenever its partition restarts the stream. A push with another
+//!   number is dropped.
+//! * Messages in one direction arrive in order or not at all. A link that loses one is ended and replaced.
+//! * An end costs nothing while no partition has anything to send.
 
 use super::{Replicas, feed::FeedQueue, following::FollowingQueue};
 use crate::{
@@ -21,31 +22,31 @@ use crate::{
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// Which stretch of replication a message belongs to.
+/// Identifies the replication stream that a message belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stretch {
-    /// Of what.
+    /// The replicated partition.
     pub partition: TopicPartition,
-    /// In which the leader leads and the follower follows.
+    /// The leader epoch that both brokers must be in.
     pub leader_epoch: LeaderEpoch,
-    /// Given by the follower: another one whenever it begins anew, always higher.
+    /// The stream number. The follower chooses a higher one each time it restarts the stream.
     pub number: u64,
 }
 
-/// Follower to leader: how far it is.
+/// Follower to leader: the follower's progress in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// Which stretch; a new number asks the leader to send from `next_offset` on.
+    /// The stream id. A new number asks the leader to send from `next_offset`.
     pub stretch: Stretch,
-    /// The end of its log.
+    /// The follower's log end.
     pub next_offset: Offset,
-    /// The latest leader epoch of its log; `None` where it has none.
+    /// The latest leader epoch in the follower's log, if it has one.
     pub last_epoch: Option<LeaderEpoch>,
     /// The exclusive end of what counts towards the high watermark: synced, or written with `durability=async`.
     pub counted: Offset,
-    /// The first offset of its log, as far as that is durable.
+    /// The follower's durable log start.
     pub log_start: Offset,
-    /// It could not take what came. It drops everything before it begins anew, so nothing is sent until then.
+    /// The follower could not apply a push. It drops all pushes until it restarts the stream, so the leader sends none.
     pub pauses: bool,
     /// Its input to the cleaning floor: [`Log::checkpointed_compacted_to`](crate::storage::Log::checkpointed_compacted_to).
     pub compacted_to: Offset,
@@ -54,9 +55,9 @@ pub struct Position {
 /// Follower to leader: everything that changed since the last report.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// Bytes of records taken from this link since it began: what the leader may have under way is counted from here.
+    /// Record bytes consumed from this link since it opened. The leader measures its in-flight window from here.
     pub bytes_taken: u64,
-    /// Each partition once.
+    /// At most one position per partition.
     pub positions: Vec<Position>,
 }
 
@@ -65,26 +66,26 @@ pub struct Report {
 pub enum Push {
     /// Records, or only a new high watermark, log start or cleaning floor.
     Records(PushedRecords),
-    /// The follower's log has records that the leader's has not: where they part, at the latest.
+    /// The follower's log has records that the leader's lacks. Gives an upper bound for the point of divergence.
     Diverging {
-        /// The answered position's.
+        /// The stream of the position that this responds to.
         stretch: Stretch,
         /// The largest epoch of the leader's log that is not above the follower's last one.
         epoch: LeaderEpoch,
-        /// Where it ends in the leader's log.
+        /// The end offset of that epoch in the leader's log.
         end: Offset,
     },
-    /// The leader does not send from there.
+    /// The leader rejects the position.
     Refused {
-        /// The answered position's.
+        /// The stream of the position that this responds to.
         stretch: Stretch,
-        /// Why.
+        /// The reason for the rejection.
         reason: Refusal,
     },
 }
 
 impl Push {
-    /// The answered position's.
+    /// Returns the stream that this push belongs to.
     pub fn stretch(&self) -> &Stretch {
         match self {
             Self::Records(PushedRecords { stretch, .. })
@@ -97,61 +98,62 @@ impl Push {
 /// Records for a follower.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PushedRecords {
-    /// The answered position's.
+    /// The stream that these records belong to.
     pub stretch: Stretch,
-    /// The follower's next offset when this arrives; another one: something was lost.
+    /// The log end that the follower must have when this arrives. A mismatch means that a push was lost.
     pub from: Offset,
-    /// The next offset behind these batches.
+    /// The offset after these batches.
     pub next_offset: Offset,
-    /// Whole batches, offsets and epochs as they stand in the leader's log; may be empty.
+    /// Whole batches, with the offsets and epochs of the leader's log. May be empty.
     pub batches: Bytes,
     /// The leader's high watermark.
     pub high_watermark: Offset,
-    /// The leader's first offset.
+    /// The leader's log start.
     pub log_start: Offset,
-    /// Why it is not 0.
+    /// Why the log start is above 0.
     pub start_cause: Option<DeletionCause>,
     /// The partition's cleaning floor, and the offsets that go with it.
     pub cleaning: Cleaning,
 }
 
 impl PushedRecords {
-    /// Whether there are records, and all were committed without this follower: no producer waits for it to have them.
+    /// Whether there are records and all were committed without this follower, so that no producer is waiting for it.
     pub fn is_backlog(&self) -> bool {
         !self.batches.is_empty() && self.next_offset <= self.high_watermark
     }
 }
 
-/// Why a position was refused.
+/// Why a position was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The leader knows a newer leader epoch: the follower waits for its own image.
+    /// The leader has a newer leader epoch. The follower waits for its own image to catch up.
     FencedLeaderEpoch {
-        /// It.
+        /// The leader's current epoch.
         current: LeaderEpoch,
     },
-    /// The follower has no replica of it: it waits for its own image.
+    /// The follower is not a replica of the partition. It waits for its own image to catch up.
     NotReplica,
-    /// The leader has deleted what would come next, or what would tell where the logs part: the follower begins anew at the
-    /// leader's log start.
+    /// The leader has deleted the next records, or those needed to find the point of divergence. The follower resets
+    /// its log to the leader's log start.
     OutOfRange {
-        /// The leader's first offset.
+        /// The leader's log start.
         log_start: Offset,
-        /// Why it is not 0.
+        /// Why the log start is above 0.
         start_cause: Option<DeletionCause>,
-        /// What the leader knows of producers whose batches lay below it ([`Log::beginning`](crate::storage::Log::beginning)).
+        /// The leader's state for producers whose batches were below the log start
+        /// ([`Log::beginning`](crate::storage::Log::beginning)).
         producers: Bytes,
     },
-    /// The leader cannot read its own log there.
+    /// The leader cannot read its own log at that offset.
     Unreadable,
 }
 
-/// Hears that an end of a link has something to send. Called with no lock held, by whoever caused it: it must not block and
-/// must not call back into [`Replicas`]. One call may stand for many.
+/// Notified when an end of a link has something to send. The thread that caused the event calls it with no lock held.
+/// It must not block or call back into [`Replicas`]. Wake-ups may be coalesced.
 pub trait LinkWaker: Send + Sync {
-    /// [`Feed::next`] or [`Following::report`] has something.
+    /// [`Feed::next`] or [`Following::report`] has something to return.
     fn wake(&self);
-    /// [`Feed::next_cold`] has something.
+    /// [`Feed::next_cold`] has something to return.
     fn wake_cold(&self) {}
 }
 
@@ -167,27 +169,27 @@ pub struct Following {
     pub(super) replicas: Replicas,
 }
 
-/// What a leader wants from the controller: another ISR, or another leader. One at a time for a partition.
+/// A leader's request to the controller to change the ISR or to resign. A partition has one at a time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsrChange {
-    /// Of what.
+    /// The partition to change.
     pub partition: TopicPartition,
-    /// The leader that asks, this broker.
+    /// The requesting leader, which is this broker.
     pub broker: BrokerId,
-    /// Its registration.
+    /// The leader's broker epoch.
     pub broker_epoch: BrokerEpoch,
-    /// As it knows it.
+    /// The leader epoch that the leader knows.
     pub leader_epoch: LeaderEpoch,
-    /// As it knows it.
+    /// The partition epoch that the leader knows.
     pub partition_epoch: PartitionEpoch,
-    /// The wanted ISR, each member with the registration under which it caught up.
+    /// The proposed ISR. Each member has the broker epoch under which it caught up.
     pub isr: Vec<(BrokerId, BrokerEpoch)>,
-    /// It gives up the lead instead.
+    /// The leader resigns instead of changing the ISR.
     pub resigns: bool,
 }
 
 impl IsrChange {
-    /// As it is proposed to the metadata.
+    /// Returns the metadata command to propose.
     pub fn command(&self) -> Command {
         let IsrChange { partition, broker, broker_epoch, leader_epoch, partition_epoch, .. } = *self;
         if self.resigns {

@@ -1,5 +1,6 @@
-//! What partitions and links share: the ends of links by broker, what the newest applied image says of the brokers, and which
-//! partitions time has to look at. Every lock here is held for moments, and taken behind a partition's.
+//! State shared by partitions and links: the link ends by broker, the brokers of the last applied image, and the
+//! partitions that the tick must check. Every lock here is held briefly, and comes after a partition's lock in the lock
+//! order.
 
 use super::{
     ReplicasOptions, feed::FeedQueue, following::FollowingQueue, leader::Moment, partition::Partition,
@@ -30,11 +31,11 @@ pub(super) struct Links {
     pub(super) clock: SharedClock,
     /// The directory's failure, set once.
     pub(super) failure: OnceLock<StoreFailure>,
-    /// A follower that has not been caught up for so long is out of sync.
+    /// A follower that has not been caught up for this long is out of sync.
     pub(super) lag_time: Duration,
-    /// Records that may be under way to each follower.
+    /// Record bytes that may be in flight to each follower.
     pub(super) window_bytes: u64,
-    /// Records that have to come from the disk, to each follower.
+    /// Rate limit, per follower, for records that must be read from disk.
     pub(super) catch_up_bytes_per_second: Option<u64>,
     #[cfg(feature = "planted-bugs")]
     pub(super) plant: Option<super::ReplicationPlant>,
@@ -44,27 +45,27 @@ pub(super) struct Links {
     brokers: RwLock<OrdMap<BrokerId, BrokerRecord>>,
     feeds: RwLock<BTreeMap<BrokerId, Arc<FeedQueue>>>,
     followings: RwLock<BTreeMap<BrokerId, Arc<FollowingQueue>>>,
-    /// When the link to a leader broke that has not come back since.
+    /// For each leader whose link is down, the time when it broke.
     lost_leaders: Mutex<BTreeMap<BrokerId, Monotonic>>,
-    /// Of positions and of links: whatever is newer is higher.
+    /// Source of increasing stream and link numbers.
     numbers: AtomicU64,
-    /// Partitions that time may change something in.
+    /// Partitions that the next tick must check.
     watched: Mutex<BTreeMap<LogId, Arc<Partition>>>,
-    /// Logs in which damage was found, or healed.
+    /// Logs in which corruption was found or repaired.
     doubtful: Mutex<Vec<LogId>>,
-    /// Logs of which nothing is their leaders' any more.
+    /// Logs that have diverged completely from their leaders' logs.
     parted: Mutex<Vec<LogId>>,
-    /// Partitions whose logs have not been told their high watermark yet.
+    /// Partitions whose new high watermark has not yet been passed to the log.
     advanced: Mutex<Vec<Arc<Partition>>>,
     /// Partitions whose ISR should change.
     changing: Mutex<BTreeMap<LogId, Arc<Partition>>>,
     pub(super) changes: watch::Sender<u64>,
-    /// Rises when the metadata is to be told something that no image asks for.
+    /// A counter that increases when there is something to report to the metadata that no image triggered.
     pub(super) news: watch::Sender<u64>,
 }
 
 impl Links {
-    /// With a bug on purpose.
+    /// Enables a planted bug.
     #[cfg(feature = "planted-bugs")]
     pub(super) fn planted(mut self, plant: Option<super::ReplicationPlant>) -> Self {
         self.plant = plant;
@@ -98,12 +99,12 @@ impl Links {
         }
     }
 
-    /// Higher than every one before.
+    /// Returns a number higher than all earlier ones.
     pub(super) fn next_number(&self) -> u64 {
         self.numbers.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Takes the brokers of an image.
+    /// Stores the brokers of an image.
     pub(super) fn set_brokers(&self, brokers: &OrdMap<BrokerId, BrokerRecord>) {
         *self.brokers.write() = brokers.clone();
     }
@@ -118,23 +119,23 @@ impl Links {
         self.rejections.lock().record(partition, batch, self.clock.now());
     }
 
-    /// As a broker registered last.
+    /// Returns the broker epoch of the broker's latest registration.
     pub(super) fn registered(&self, broker: BrokerId) -> Option<BrokerEpoch> {
         self.brokers.read().get(&broker).map(|record| record.epoch)
     }
 
-    /// The registration of a broker that may stand in an ISR.
+    /// Returns the broker epoch of a broker that may be in an ISR.
     pub(super) fn live(&self, broker: BrokerId) -> Option<BrokerEpoch> {
         self.brokers.read().get(&broker).filter(|record| record.is_live()).map(|record| record.epoch)
     }
 
-    /// The same of one that may join an ISR: the controller lets nobody in whose disk has failed.
+    /// Like `live`, for a broker that may join an ISR. The controller admits no broker whose disk has failed.
     fn joinable(&self, broker: BrokerId) -> Option<BrokerEpoch> {
         let may_join = |record: &&BrokerRecord| record.is_live() && record.disk != DiskCondition::Failed;
         self.brokers.read().get(&broker).filter(may_join).map(|record| record.epoch)
     }
 
-    /// Runs a decision with what it needs to know of the world.
+    /// Runs a decision with the given time and the current broker state.
     pub(super) fn at<T>(&self, now: Monotonic, decide: impl FnOnce(Moment<'_>) -> T) -> T {
         let (live, joinable) = (&|broker| self.live(broker), &|broker| self.joinable(broker));
         decide(Moment { now, lag_time: self.lag_time, live, joinable })
@@ -148,8 +149,8 @@ impl Links {
         self.feeds.read().values().cloned().collect()
     }
 
-    /// The new link of a follower takes the place of its last one, which ends. `false`: a later process of that follower has
-    /// registered, or has a link already.
+    /// Replaces and ends the follower's previous link. Returns `false`, and changes nothing, if a newer process of that
+    /// follower has registered or already has a link.
     pub(super) fn set_feed(&self, feed: &Arc<FeedQueue>) -> bool {
         let registered = self.registered(feed.follower);
         let mut feeds = self.feeds.write();
@@ -181,7 +182,7 @@ impl Links {
         self.followings.read().values().cloned().collect()
     }
 
-    /// The one before it is returned.
+    /// Installs the link to a leader and returns the previous one.
     pub(super) fn set_following(&self, following: &Arc<FollowingQueue>) -> Option<Arc<FollowingQueue>> {
         self.lost_leaders.lock().remove(&following.leader);
         self.followings.write().insert(following.leader, Arc::clone(following))
@@ -195,14 +196,14 @@ impl Links {
         }
     }
 
-    /// Leaders whose links have broken since then, and are broken.
+    /// Returns the leaders whose links broke within this duration and are still down.
     pub(super) fn lost_leaders(&self, within: Duration) -> Vec<BrokerId> {
         let now = self.clock.now();
         let lost = self.lost_leaders.lock();
         lost.iter().filter(|(_, at)| now.since(**at) < within).map(|(leader, _)| *leader).collect()
     }
 
-    /// The next tick looks at it.
+    /// Schedules the partition for the next tick.
     pub(super) fn watch(&self, partition: &Arc<Partition>) {
         self.watched.lock().insert(partition.log_id, Arc::clone(partition));
     }
@@ -211,7 +212,7 @@ impl Links {
         std::mem::take(&mut *self.watched.lock())
     }
 
-    /// Damage was found in a log, or healed: the metadata is to know.
+    /// Records that corruption was found or repaired in a log, which must be reported to the metadata.
     pub(super) fn note_doubtful(&self, log: LogId) {
         self.doubtful.lock().push(log);
         self.news.send_modify(|count| *count += 1);
@@ -221,7 +222,7 @@ impl Links {
         std::mem::take(&mut *self.doubtful.lock())
     }
 
-    /// A log is to be made anew: that is done by whoever applies the image.
+    /// Marks a log to be recreated. The metadata reconciler does that.
     pub(super) fn note_parted(&self, log: LogId) {
         self.parted.lock().push(log);
         self.news.send_modify(|count| *count += 1);
@@ -231,7 +232,7 @@ impl Links {
         std::mem::take(&mut *self.parted.lock())
     }
 
-    /// Its high watermark moved since its log was told.
+    /// Records that the partition has a new high watermark to pass to its log.
     pub(super) fn note_advanced(&self, partition: &Arc<Partition>) {
         self.advanced.lock().push(Arc::clone(partition));
     }
@@ -240,14 +241,14 @@ impl Links {
         std::mem::take(&mut *self.advanced.lock())
     }
 
-    /// Its ISR should change.
+    /// Records that the partition has an ISR change or a resignation to propose.
     pub(super) fn note_change(&self, partition: &Arc<Partition>) {
         if self.changing.lock().insert(partition.log_id, Arc::clone(partition)).is_none() {
             self.changes.send_modify(|count| *count += 1);
         }
     }
 
-    /// Has those that wait looked at again: some are due now.
+    /// Signals the pending changes again, because some may now be due.
     pub(super) fn remind_of_changes(&self) {
         if !self.changing.lock().is_empty() {
             self.changes.send_modify(|count| *count += 1);
@@ -262,7 +263,7 @@ impl Links {
         self.changing.lock().remove(&log);
     }
 
-    /// Lets go of all partitions and links.
+    /// Ends all links and drops all references to partitions.
     pub(super) fn clear(&self) {
         let feeds = std::mem::take(&mut *self.feeds.write());
         feeds.values().for_each(|feed| feed.end());

@@ -1,5 +1,5 @@
-//! Partitions: who may append, what counts as committed, who waits for it. Everything above asks here and never touches
-//! a log.
+//! Partition replication: who may append, what is committed, and which requests wait for it. Higher layers go through
+//! this module and never access a log directly.
 //!
 //! ```text
 //!  Replicas::produce ─► lane (a plain thread; a partition always has the same) ─► checksum, framing
@@ -8,12 +8,13 @@
 //!  image changed ─► Replicas::apply_image ─► logs created, deleted by recorded cause, leadership taken
 //! ```
 //!
-//! What always holds:
-//! * The high watermark only moves through `leader::LeaderState`, which is pure and asserts its gate (I13).
-//! * An acknowledgement is answered exactly once, in offset order per partition, outside every lock (I25).
-//! * Nothing at or above the high watermark is shown to a consumer (I28), and none is told before it has reached what the
-//!   leader had when it was elected (I14).
-//! * The journal's thread takes a partition's state lock only; whoever holds that lock never waits for the journal.
+//! Invariants:
+//! * A leader's high watermark advances only through `leader::LeaderState`, which does no I/O and asserts its gate
+//!   (I13).
+//! * Each batch is acknowledged exactly once, in offset order per partition, with no lock held (I25).
+//! * Consumers see no record at or above the high watermark (I28). They see no high watermark until it reaches the log
+//!   end that the leader had at its election (I14).
+//! * The journal thread takes only a partition's state lock, and a holder of that lock never waits for the journal.
 
 mod error;
 mod feed;
@@ -51,5 +52,5 @@ pub use setup::ReplicationPlant;
 pub use setup::{Lanes, ReplicasOptions, ReplicasSetup};
 pub use status::{PartitionStatus, ReplicasStatus};
 
-// What the layers above need of storage's words, so that they need not look further down.
+// Storage types that higher layers need, re-exported so that they do not import `storage`.
 pub use crate::storage::{CommitDriver, ProducerFacts, RecoveryReport, Residency, StoreOptions, TailOptions};

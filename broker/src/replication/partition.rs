@@ -1,6 +1,6 @@
-//! One partition of this broker: its log, who leads it, who waits for it. Two locks: `appending` orders appends and changes
-//! of leadership and may be held while the journal makes room; `state` is held for moments only, so that the journal's
-//! thread can always take it.
+//! One partition on this broker: its log, its role and the requests that wait on it. There are two locks. `appending`
+//! orders appends and leadership changes, and may be held while waiting for journal space. `state` is held only
+//! briefly, so that the journal thread can always take it.
 
 mod append;
 mod followed;
@@ -33,15 +33,15 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-/// What this broker is to the partition.
+/// This broker's role for the partition.
 enum Role {
-    /// It leads.
+    /// This broker is the leader.
     Leader(Leading),
-    /// Another broker leads.
+    /// Another broker is the leader.
     Follower(Followed),
-    /// Nobody leads, or the log is not confirmed yet.
+    /// There is no leader, or the log is not confirmed yet.
     Idle,
-    /// Its copy cannot be used.
+    /// The local replica cannot be used, for the given reason.
     Offline(String),
     /// Deleted.
     Gone,
@@ -49,16 +49,17 @@ enum Role {
 
 struct State {
     role: Role,
-    /// As it was when this broker last stopped leading or following, or as it was stored: it must not fall for those who saw it.
+    /// The high watermark when this broker last stopped leading or following, or the stored one. Clients that saw it
+    /// must not see it fall.
     last_high_watermark: Offset,
     settings: Arc<Settings>,
     acks: AckWaiters,
-    /// Filled under this state's lock, so in the order of decisions; emptied without it.
+    /// Filled under the state lock, so that responses are in decision order. Drained without that lock.
     outbox: Arc<Outbox>,
     fetches: FetchWaiters,
 }
 
-/// What is to be called once no lock is held.
+/// Wake-ups and callbacks to run once no lock is held.
 #[derive(Default)]
 pub(super) struct Effects {
     outboxes: Vec<Arc<Outbox>>,
@@ -69,9 +70,9 @@ pub(super) struct Effects {
 }
 
 impl Effects {
-    /// Calls everybody.
+    /// Runs all wake-ups and callbacks.
     pub(super) fn run(self) {
-        // First, so that the disks of others begin while answers are written.
+        // Wake the links first, so that other brokers start their disk writes while responses are sent.
         self.feeds.iter().for_each(|feed| feed.wake());
         self.followings.iter().for_each(|following| following.wake());
         self.outboxes.iter().for_each(|outbox| outbox.flush());
@@ -80,14 +81,15 @@ impl Effects {
     }
 }
 
-/// What a reader needs to know of a partition.
+/// The partition state that a read needs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct View {
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) high_watermark: Offset,
-    /// As it may be told (I14).
+    /// The high watermark that clients may see. `None` on a new leader until it reaches the leader epoch's start offset
+    /// (I14).
     pub(super) told: Option<Offset>,
-    /// Whether this broker leads: a follower may only be behind.
+    /// Whether this broker is the leader. On a follower, an offset beyond the log end may only mean that it lags.
     pub(super) leads: bool,
 }
 
@@ -98,9 +100,9 @@ pub(super) struct Partition {
     /// `None` only for a partition that is offline because its log is gone.
     pub(super) log: Option<Log>,
     links: Arc<Links>,
-    /// Whether retention has been told of it.
+    /// Whether the log has been registered for retention.
     noted: AtomicBool,
-    /// Whether the high watermark moved since the log was told.
+    /// Whether the high watermark has advanced since it was last passed to the log.
     advanced: AtomicBool,
     appending: Mutex<()>,
     state: Mutex<State>,
@@ -112,7 +114,7 @@ impl Partition {
         Self::with_role(id, (log.id(), Some(log)), settings, (links, Role::Idle))
     }
 
-    /// Without a log: everything is answered with the reason.
+    /// Creates a partition without a log. Every request fails with `reason`.
     pub(super) fn offline(id: TopicPartition, log_id: LogId, reason: String, links: Arc<Links>) -> Self {
         let settings = Settings {
             log: LogOptions::default(),
@@ -139,12 +141,12 @@ impl Partition {
         Self { id, log_id, log, links, noted, advanced, appending, state }
     }
 
-    /// The topic's settings, as they are now.
+    /// Returns the topic's current settings.
     pub(super) fn settings(&self) -> Arc<Settings> {
         Arc::clone(&self.state.lock().settings)
     }
 
-    /// Takes new settings.
+    /// Applies new settings.
     pub(super) fn configure(&self, settings: &Arc<Settings>) {
         let mut state = self.state.lock();
         if state.settings == *settings {
@@ -158,7 +160,7 @@ impl Partition {
         }
     }
 
-    /// Neither leads nor follows any more, or is gone.
+    /// Stops leading or following. With `gone`, also marks the partition as deleted.
     pub(super) fn stop(&self, gone: bool) {
         let _appending = self.appending.lock();
         let mut effects = Effects::default();
@@ -177,12 +179,13 @@ impl Partition {
         effects.run();
     }
 
-    /// The journal has synced up to `durable`: acknowledgements, the high watermark and fetches follow, or a leader is told.
+    /// Called when the journal has synced up to `durable`. A leader advances the high watermark and completes waiters.
+    /// A follower reports its position.
     pub(super) fn on_durable(self: &Arc<Self>, durable: Offset, effects: &mut Effects) {
         self.on_own_offset(durable, false, effects);
     }
 
-    /// The journal has written up to `written`: the same, where that counts.
+    /// Like `on_durable`, for records that are written but not synced. They count only with `durability=async`.
     pub(super) fn on_written(self: &Arc<Self>, written: Offset, effects: &mut Effects) {
         self.on_own_offset(written, true, effects);
     }
@@ -205,14 +208,14 @@ impl Partition {
         }
     }
 
-    /// The high watermark moved: the log is told before the next checkpoint.
+    /// Records that the high watermark advanced, so that the log receives it before the next checkpoint.
     fn note_advanced(self: &Arc<Self>) {
         if !self.advanced.load(Ordering::Relaxed) && !self.advanced.swap(true, Ordering::AcqRel) {
             self.links.note_advanced(self);
         }
     }
 
-    /// Tells the log its high watermark, for the next checkpoint.
+    /// Passes the high watermark to the log, for the next checkpoint.
     pub(super) fn note_high_watermark(&self) {
         self.advanced.store(false, Ordering::Release);
         let high_watermark = self.state.lock().high_watermark();
@@ -221,19 +224,20 @@ impl Partition {
         }
     }
 
-    /// The directory failed; the cell was set before.
+    /// Fails all waiters because the directory failed. The caller has already set `links.failure`.
     pub(super) fn on_failure(&self, effects: &mut Effects) {
         let mut state = self.state.lock();
         let error = unsynced(&self.links);
         complete_all(&mut state, effects, &error);
     }
 
-    /// Nothing will be answered any more: what still waits, waits for what will not come in this process.
+    /// Fails all waiters at shutdown, because this process will commit nothing more.
     pub(super) fn abandon(&self, effects: &mut Effects) {
         fail_all(&mut self.state.lock(), effects, "the broker stopped before the batch was committed");
     }
 
-    /// What a reader needs to know, if the epoch it knows is the present one. `from_follower`: a follower in sync may answer.
+    /// Returns the log and the state for a read, if the client's leader epoch is current. With `from_follower`, an
+    /// in-sync follower may serve the read.
     pub(super) fn reading(
         &self,
         sent: Option<LeaderEpoch>,
@@ -258,7 +262,7 @@ impl Partition {
     pub(super) fn park_fetch(&self, offset: Offset, waker: &Arc<dyn FetchWaker>, token: u64) -> bool {
         let mut state = self.state.lock();
         let waits = match &state.role {
-            // Until it may tell what is committed there is nothing to read, wherever.
+            // Nothing is readable at any offset until the leader has a visible high watermark.
             Role::Leader(leading) => leading.state.told_high_watermark().is_none_or(|told| told <= offset),
             Role::Follower(followed) => followed.state.high_watermark <= offset,
             _ => false,
@@ -273,17 +277,17 @@ impl Partition {
         self.state.lock().fetches.remove(waker, token);
     }
 
-    /// Keeps appends away while the caller changes the log's start.
+    /// Blocks appends while the caller changes the log start.
     pub(super) fn hold_appends(&self) -> MutexGuard<'_, ()> {
         self.appending.lock()
     }
 
-    /// Whether records that it had cannot be read here.
+    /// Whether this replica is missing its log or has corrupt records.
     pub(super) fn is_damaged(&self) -> bool {
         self.log.as_ref().is_none_or(|log| log.first_damaged().is_some())
     }
 
-    /// Whether another replica in sync is there that has reported no damage.
+    /// Whether another in-sync replica exists that has not reported corruption.
     pub(super) fn is_whole_elsewhere(&self) -> bool {
         match &self.state.lock().role {
             Role::Leader(leading) => leading.state.has_whole_follower(),
@@ -292,7 +296,7 @@ impl Partition {
         }
     }
 
-    /// Whether a reader can go on at this offset of a follower's log; only a leader knows.
+    /// Whether a consumer can continue at this offset on a follower. Only the leader knows.
     pub(super) fn follower_has(&self, follower: BrokerId, offset: Offset) -> bool {
         match &self.state.lock().role {
             Role::Leader(leading) => leading.state.follower_has(follower, offset),
@@ -304,14 +308,14 @@ impl Partition {
         matches!(self.state.lock().role, Role::Leader(_))
     }
 
-    /// Batches that are parked.
+    /// Number of batches that wait for their acknowledgement.
     pub(super) fn waiting(&self) -> usize {
         self.state.lock().acks.len()
     }
 }
 
 impl State {
-    /// While it leads or follows.
+    /// Returns the high watermark while this broker is the leader or a follower.
     fn high_watermark(&self) -> Option<Offset> {
         match &self.role {
             Role::Leader(leading) => Some(leading.state.high_watermark()),
@@ -321,7 +325,7 @@ impl State {
     }
 }
 
-/// Takes another role. Who waited for the old one is told; what is committed stays known.
+/// Switches to another role. Fails the old role's waiters and keeps the high watermark.
 fn leave_role(state: &mut State, role: Role, effects: &mut Effects, reason: &str) {
     if let Some(high_watermark) = state.high_watermark() {
         state.last_high_watermark = high_watermark;
@@ -333,7 +337,7 @@ fn leave_role(state: &mut State, role: Role, effects: &mut Effects, reason: &str
     fail_all(state, effects, reason);
 }
 
-/// Answers whatever the leader's offsets cover now.
+/// Completes the waiters that the leader's offsets now cover.
 fn settle(state: &mut State, effects: &mut Effects) {
     let State { role: Role::Leader(leading), acks, outbox, fetches, .. } = state else { return };
     let leader = &leading.state;
@@ -368,7 +372,7 @@ fn complete_all(state: &mut State, effects: &mut Effects, error: &ProduceError) 
     state.fetches.take_all(&mut effects.wakes);
 }
 
-/// For batches that were appended and not yet synced when the directory failed.
+/// The error for batches that were appended but not yet synced when the directory failed.
 fn unsynced(links: &Links) -> ProduceError {
     let failure = links.failure.get().map_or_else(|| "the directory failed".to_string(), ToString::to_string);
     ProduceError::OutcomeUnknown(failure)

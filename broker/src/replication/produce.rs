@@ -1,5 +1,5 @@
-//! A batch on its lane: everything that can be refused is refused before the partition's lock is taken and before anything
-//! is appended.
+//! Processes requests on an append worker. A batch is validated before the partition's lock is taken and before
+//! anything is appended.
 
 use super::{
     DeleteRecordsError, OnDeleted, OnProduced, ProduceError, ProduceRequest,
@@ -17,17 +17,17 @@ use cairn_proto::record::{
 };
 use std::sync::Arc;
 
-/// Records that a refusal names at most.
+/// Maximum number of records listed in a rejection.
 const RECORDS_NAMED_MAX: usize = 1000;
 
-/// Work for a lane. It answers its requester itself.
+/// Work for an append worker. A job sends its own response.
 pub(super) enum Job {
     Produce { partition: Arc<Partition>, request: ProduceRequest, done: OnProduced },
     DeleteRecords { partition: Arc<Partition>, before: Option<Offset>, done: OnDeleted },
 }
 
 impl Job {
-    /// Answers without doing it: the lane is full with so many, or closed.
+    /// Rejects the job without running it. `full` is the queue length if the queue is full, and `None` if it is closed.
     pub(super) fn refuse(self, full: Option<usize>) {
         if let Self::Produce { partition, request, .. } = &self
             && let Ok(header) = BatchHeader::parse(&request.batch)
@@ -45,7 +45,7 @@ impl Job {
     }
 }
 
-/// What a lane works with.
+/// The state that append workers share.
 pub(super) struct LaneWork {
     pub(super) table: Arc<ReplicaTable>,
     pub(super) store: Store,
@@ -92,13 +92,13 @@ impl LaneWork {
             batch.check_crc().map_err(ProduceError::Corrupt)?;
             return Err(ProduceError::Transactional);
         }
-        // Before anything is decompressed.
+        // Check this before decompressing anything.
         self.check_not_ahead(settings, &batch)?;
         let now_ms = settings.timestamp_before_max_ms.map(|_| self.clock.wall_ms());
         match batch.validate_produced_under(self.limit, settings.rules(now_ms)) {
             Ok(()) => Ok(batch),
-            // Clients round: rskafka's header is now and then a millisecond ahead. It is last in the order of what is
-            // wrong with a batch, and Apache Kafka puts it right as well.
+            // Clients round timestamps: rskafka's header is sometimes a millisecond ahead. This is the last check of a
+            // batch, so it is otherwise valid. Apache Kafka also corrects the header.
             Err(BatchError::Produced(ProducedProblem::MaxTimestamp { actual_ms, .. })) => {
                 let batch = batch.with_max_timestamp(actual_ms);
                 self.check_not_ahead(settings, &batch)?;
@@ -112,14 +112,14 @@ impl LaneWork {
         }
     }
 
-    /// The records with a timestamp that is not taken: their producer can send the others again.
+    /// Returns the indexes of the records whose timestamps are rejected, so that the producer can resend the others.
     fn untimely(&self, batch: &Batch, is_taken: impl Fn(i64) -> bool) -> Vec<i32> {
         let records = batch.records(self.limit).into_iter().flatten().map_while(Result::ok);
         let untimely = (0..).zip(records).filter(|(_, record)| !is_taken(record.timestamp_ms));
         untimely.map(|(index, _)| index).take(RECORDS_NAMED_MAX).collect()
     }
 
-    /// As the topic wants it, if it wants more than to keep what was sent.
+    /// Recompresses the batch if the topic specifies a codec.
     fn recompress(&self, settings: &Settings, batch: Batch) -> Result<Batch, ProduceError> {
         let Some(compression) = settings.compression else { return Ok(batch) };
         let batch = batch.with_compression(compression, self.limit).map_err(refusal)?;
@@ -127,7 +127,7 @@ impl LaneWork {
         if bytes > bytes_max { Err(ProduceError::TooLarge { bytes, bytes_max }) } else { Ok(batch) }
     }
 
-    /// By what the header says.
+    /// Rejects a batch whose header has a maximum timestamp too far in the future.
     fn check_not_ahead(&self, settings: &Settings, batch: &Batch) -> Result<(), ProduceError> {
         let Some(ahead_max_ms) = settings.timestamp_after_max_ms else { return Ok(()) };
         let (timestamp_ms, now_ms) = (batch.header().max_timestamp_ms, self.clock.wall_ms());
@@ -135,13 +135,13 @@ impl LaneWork {
         if timestamp_ms <= latest_ms {
             return Ok(());
         }
-        // A damaged header must not be told as a wrong clock.
+        // A corrupt header must not be reported as a wrong clock.
         batch.check_crc().map_err(ProduceError::Corrupt)?;
         let records = self.untimely(batch, |time_ms| time_ms <= latest_ms);
         Err(ProduceError::InvalidTimestamp { timestamp_ms, now_ms, ahead_max_ms, records })
     }
 
-    /// Blocks until the new start is durable: the lane's other partitions wait for one sync.
+    /// Blocks until the new log start is durable, so the worker's other partitions wait for one sync.
     fn delete_records(
         &self,
         partition: &Partition,
@@ -156,7 +156,7 @@ impl LaneWork {
     }
 }
 
-/// Bytes that are no batch are corrupt; a batch that nobody may send is invalid.
+/// Classifies a batch error: malformed bytes are corrupt, and a well-formed batch that is not allowed is invalid.
 fn refusal(error: BatchError) -> ProduceError {
     match error {
         BatchError::Produced(_)
@@ -167,7 +167,7 @@ fn refusal(error: BatchError) -> ProduceError {
     }
 }
 
-/// Why the log's start did not move.
+/// Converts a failure to advance the log start.
 pub(super) fn delete_error(error: TruncateError, high_watermark: Offset) -> DeleteRecordsError {
     match error {
         TruncateError::Failed(failure) => DeleteRecordsError::StorageFailed(failure.to_string()),

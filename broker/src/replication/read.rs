@@ -1,5 +1,6 @@
-//! What a reader asks and gets. A reader is bounded by the high watermark (I28), is told none before the leader knows its own
-//! (I14), and hears of a truncation rather than reading other records (I31).
+//! Read requests and their results. Reads stop at the high watermark (I28). A new leader shows no high watermark until
+//! it reaches the epoch start offset (I14). A consumer whose records were truncated gets an error instead of different
+//! records (I31).
 
 mod records;
 
@@ -14,42 +15,44 @@ use records::read_records;
 /// A read of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadRequest {
-    /// Of what.
+    /// The partition to read.
     pub partition: TopicPartition,
-    /// From where.
+    /// The first offset to read.
     pub offset: Offset,
     /// The current leader epoch, as the client knows it.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// The leader epoch of the record before `offset`, as the client read it: guards against truncation.
+    /// The leader epoch of the record before `offset`, as the client read it. Used to detect truncation.
     pub last_epoch: Option<LeaderEpoch>,
-    /// Bytes to return at most; one whole batch is always returned. 0: none, only where the partition stands.
+    /// Maximum bytes to return, except that one whole batch is always returned. With 0, only the partition's offsets
+    /// are returned.
     pub bytes_max: usize,
-    /// Whether a follower in sync may answer too, up to the high watermark that it knows.
+    /// Whether an in-sync follower may serve the read, up to its own high watermark.
     pub from_follower: bool,
 }
 
-/// What was read.
+/// The result of a read.
 #[derive(Clone, Debug)]
 pub struct Read {
-    /// Whole batches below the high watermark, from the one on that contains the wanted offset or lies behind it; empty at the
-    /// high watermark. All have records; only where there are none up to the high watermark it is one batch without.
+    /// Whole batches below the high watermark, starting with the first that contains or follows the requested offset.
+    /// Empty at the high watermark. Every batch has records, unless none remain below the high watermark: then this is
+    /// one empty batch.
     pub batches: Bytes,
-    /// Where to read on.
+    /// The offset for the next read.
     pub next_offset: Offset,
     /// The exclusive end of what is committed.
     pub high_watermark: Offset,
-    /// The exclusive end of what readers of committed transactions see.
+    /// The exclusive end of what `read_committed` consumers see.
     pub last_stable_offset: Offset,
-    /// The first offset.
+    /// The first offset of the log.
     pub log_start: Offset,
-    /// The current epoch.
+    /// The current leader epoch.
     pub leader_epoch: LeaderEpoch,
 }
 
-/// Which offset is wanted.
+/// The offset to look up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetQuery {
-    /// The first one.
+    /// The log start.
     Earliest,
     /// The high watermark.
     Latest,
@@ -57,18 +60,18 @@ pub enum OffsetQuery {
     Timestamp(i64),
     /// The record with the greatest timestamp.
     MaxTimestamp,
-    /// Behind the last record of this leader epoch, or of the largest one before it.
+    /// The offset after the last record of this leader epoch, or of the largest epoch before it.
     EpochEnd(LeaderEpoch),
 }
 
-/// The wanted offset.
+/// The result of an offset lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffsetAnswer {
-    /// `None` where no record matches.
+    /// The offset, or `None` if no record matches.
     pub offset: Option<Offset>,
-    /// Of that record, for the two timestamp queries.
+    /// The record's timestamp, for the two timestamp queries.
     pub timestamp_ms: Option<i64>,
-    /// Of that record, or the current one.
+    /// The record's leader epoch, or the current one.
     pub leader_epoch: Option<LeaderEpoch>,
 }
 
@@ -85,10 +88,10 @@ impl Partition {
         if residency == Residency::Required && request.last_epoch.is_some() && log.is_held_up() {
             return Err(FetchError::WouldBlock);
         }
-        // Before the end is looked at: a log that was cut off says so, also to who is beyond its end.
+        // Check this before the log end, so that a client beyond the end also learns of a truncation.
         self.refuse_truncated(log, offset, request.last_epoch)?;
         if offset > end {
-            // A follower may only be behind.
+            // A follower may just be lagging.
             return Err(if view.leads { out_of_range } else { FetchError::NotAvailable });
         }
         let (batches, next_offset) = if offset >= high_watermark || request.bytes_max == 0 {
@@ -96,7 +99,8 @@ impl Partition {
         } else {
             let run = read_records(log, (offset, high_watermark), request.bytes_max, residency);
             let run = run.map_err(|error| match self.unless_whole_elsewhere(error) {
-                // The start has moved since. What is behind the high watermark is nobody's to read.
+                // The log start has advanced in the meantime. Report the high watermark as the end, because nothing
+                // above it is readable.
                 FetchError::OutOfRange { offset, start, .. } => {
                     FetchError::OutOfRange { offset, start, end: high_watermark }
                 }
@@ -145,7 +149,7 @@ impl Partition {
         })
     }
 
-    /// The client read up to `offset` in `last_epoch`: that must still be what stands before it.
+    /// Checks that the log still has `last_epoch` directly before `offset`, where the client stopped reading.
     fn refuse_truncated(
         &self,
         log: &Log,
@@ -155,12 +159,12 @@ impl Partition {
         let Some(last_epoch) = last_epoch else { return Ok(()) };
         match log.end_offset_for(last_epoch) {
             Some((epoch, end)) if epoch == last_epoch && end >= offset => Ok(()),
-            // A copy of a compacted log knows nothing of epochs whose records are all compacted away.
+            // A replica of a compacted log does not know epochs whose records have all been compacted away.
             Some((_, end)) if end >= offset && self.settings().log.compaction.is_some() => Ok(()),
             Some((epoch, end)) => Err(FetchError::Truncated { epoch, end }),
-            // All that it read is deleted, and nothing is known of it any more.
+            // Everything that the client read is deleted, and the log knows no epoch to compare.
             None if log.latest_epoch().is_none() && offset <= log.end() => Ok(()),
-            // An epoch beyond the latest: nobody here ever led in it.
+            // The epoch is newer than any in this log.
             None => {
                 let (epoch, end) = latest_end(log);
                 Err(FetchError::Truncated { epoch, end })
@@ -168,7 +172,8 @@ impl Partition {
         }
     }
 
-    /// Damage is the reader's business only where no other replica can serve the records: one that can takes over, or heals this.
+    /// Reports corruption to the consumer only if no other replica can serve the records. Otherwise the error is
+    /// retriable, because that replica takes over or repairs this one.
     fn unless_whole_elsewhere(&self, error: ReadError) -> FetchError {
         match fetch_error(error) {
             FetchError::Damaged { from, to, .. } if self.is_whole_elsewhere() => {
@@ -178,8 +183,8 @@ impl Partition {
         }
     }
 
-    /// Where the records of `epoch` end, or of the largest epoch below it; the current epoch ends with the log. `None`:
-    /// nobody here ever led in it.
+    /// Returns the end offset of `epoch`, or of the largest epoch below it. The current epoch ends at the log end.
+    /// Returns `None` for an epoch newer than any in this log.
     pub(super) fn epoch_end(
         &self,
         epoch: LeaderEpoch,
@@ -193,7 +198,7 @@ impl Partition {
         }
     }
 
-    /// Raises the log start; not yet durable. The caller holds appends back.
+    /// Advances the log start, without waiting for durability. The caller blocks appends.
     pub(super) fn delete_before(&self, before: Option<Offset>) -> Result<Offset, DeleteRecordsError> {
         let (log, leader) = self.reading(None, false).map_err(|error| match error {
             FetchError::Offline(reason) => DeleteRecordsError::Offline(reason),

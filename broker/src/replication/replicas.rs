@@ -1,4 +1,4 @@
-//! All partitions of this broker behind one cheap handle.
+//! [`Replicas`], the handle to all partitions of this broker.
 
 use super::{
     DeleteRecordsError, FetchError, FetchWaker, Lanes, OffsetAnswer, OffsetQuery, OnDeleted, OnProduced,
@@ -41,11 +41,11 @@ pub(super) struct Inner {
     pub(super) table: Arc<ReplicaTable>,
     pub(super) links: Arc<Links>,
     work: Arc<LaneWork>,
-    /// `None`: callers do the work themselves.
+    /// `None` if callers run the jobs inline.
     lanes: Option<LaneSet<Job>>,
     follower: Mutex<Follower>,
     applied: watch::Sender<MetadataIndex>,
-    /// Only the background thread takes it, for as long as a round of retention takes.
+    /// Only the background thread takes this lock, and holds it for a whole retention pass.
     retention_due: Mutex<Monotonic>,
     clock: SharedClock,
     retention_interval: Duration,
@@ -59,11 +59,12 @@ impl std::fmt::Debug for Replicas {
 }
 
 impl Replicas {
-    /// Opens the store and recovers it. Nothing is led, and every request is answered `UnknownPartition`, until
-    /// [`Replicas::apply_image`]. The report's suspect logs belong into the broker's registration. Blocking.
+    /// Opens and recovers the store. Until [`Replicas::apply_image`] runs, no partition is led and every request fails
+    /// with `UnknownPartition`. The caller must include the report's suspect logs in the broker's registration.
+    /// Blocking.
     ///
     /// # Errors
-    /// The store does not open.
+    /// The store cannot be opened.
     pub fn open(setup: ReplicasSetup) -> Result<(Self, RecoveryReport), ReplicationError> {
         let ReplicasSetup { disk, path, broker, options, clock, driver, lanes } = setup;
         let links = Links::new(broker, Arc::clone(&clock), &options);
@@ -118,8 +119,8 @@ impl Replicas {
         Ok((Self { inner: Arc::new(inner) }, report))
     }
 
-    /// Says under which registration this process acts. An image with a later one is another process's: whatever this one led, it
-    /// leads no more.
+    /// Sets the broker epoch of this process. An image with a later epoch belongs to another process, and this one then
+    /// leads nothing any more.
     pub fn set_epoch(&self, epoch: BrokerEpoch) {
         self.inner.follower.lock().epoch = Some(epoch);
     }
@@ -134,12 +135,13 @@ impl Replicas {
         self.inner.store.raise_level(level);
     }
 
-    /// Follows an image: creates logs that were never created here, deletes those of topics recorded as deleted, leads
-    /// what the image says this broker leads, takes new settings. Blocking (it may sync), idempotent, one caller at a
-    /// time; older images than the last are ignored, and all that have not the registration of [`Replicas::set_epoch`].
+    /// Applies an image: creates logs that were never created here, deletes those of topics recorded as deleted, takes
+    /// the leaderships that the image assigns, and applies new settings. Blocking (it may sync) and idempotent, for one
+    /// caller at a time. Ignores images that are older than the last one or lack the broker epoch of
+    /// [`Replicas::set_epoch`].
     ///
-    /// Returns what the metadata must be told, to be proposed in this order; the next image then has the answers. As long
-    /// as it returns something, apply the newest image again: some commands are repeated until an image has them.
+    /// Returns commands to propose to the metadata, in order. The next image has their results. While it returns
+    /// commands, apply the newest image again: some commands are repeated until an image reflects them.
     pub fn apply_image(&self, image: &ClusterState) -> Vec<Command> {
         let applied = self.inner.follower.lock().apply(image);
         if let Some(index) = applied.settled {
@@ -152,18 +154,20 @@ impl Replicas {
         applied.commands
     }
 
-    /// Rises to the index of an applied image once everything in it can be used; who created a topic waits here. With new
-    /// topics that takes a second image, the one that has what [`Replicas::apply_image`] returned.
+    /// The index of the latest image that is applied and fully usable. Topic creation waits on it. New topics need a
+    /// second image, which reflects the commands that [`Replicas::apply_image`] returned.
     pub fn applied(&self) -> watch::Receiver<MetadataIndex> {
         self.inner.applied.subscribe()
     }
 
-    /// Rises when [`Replicas::apply_image`] has something to tell that no new image brings about: apply the same one again.
+    /// A counter that increases when [`Replicas::apply_image`] has commands that no new image triggered. The caller
+    /// then applies the same image again.
     pub fn news(&self) -> watch::Receiver<u64> {
         self.inner.links.news.subscribe()
     }
 
-    /// Hands a batch to its partition's lane. Never blocks (but with [`Lanes::Inline`]); fails only through `done`.
+    /// Queues a batch on its partition's append worker. Never blocks, except with [`Lanes::Inline`]. Reports errors
+    /// only through `done`.
     pub fn produce(&self, request: ProduceRequest, done: OnProduced) {
         if self.inner.stopping.load(Ordering::Acquire) {
             return done(Err(ProduceError::ShuttingDown));
@@ -205,19 +209,19 @@ impl Replicas {
         self.partition(request.partition)?.read(request, residency)
     }
 
-    /// Whether the partition's log waits for the disk: a read that may block would wait with it.
+    /// Whether the partition's log is blocked on disk I/O, so that a blocking read would wait too.
     pub fn is_held_up(&self, partition: TopicPartition) -> bool {
         let partition = self.inner.table.get(partition);
         partition.is_some_and(|partition| partition.log.as_ref().is_some_and(Log::is_held_up))
     }
 
-    /// Whether a reader can go on at this offset of a follower's log. Only for a partition that this broker leads.
+    /// Whether a consumer can continue at this offset on a follower. Works only for a partition that this broker leads.
     pub fn follower_has(&self, partition: TopicPartition, follower: BrokerId, offset: Offset) -> bool {
         self.inner.table.get(partition).is_some_and(|partition| partition.follower_has(follower, offset))
     }
 
-    /// Has `waker` called once with `token` when there is something to read at `offset`, or when the partition's
-    /// leadership or existence changes. `false`: there is already, nothing was parked.
+    /// Registers `waker` to be called once with `token` when `offset` becomes readable, or when the partition changes
+    /// leadership or is deleted. Returns `false`, and registers nothing, if a read would already return something.
     pub fn wait_readable(
         &self,
         partition: TopicPartition,
@@ -228,7 +232,7 @@ impl Replicas {
         self.inner.table.get(partition).is_some_and(|partition| partition.park_fetch(offset, waker, token))
     }
 
-    /// Forgets what [`Replicas::wait_readable`] parked; a wake that is under way may still come.
+    /// Cancels a [`Replicas::wait_readable`]. A wake-up that is in flight may still arrive.
     pub fn cancel_wait(&self, partition: TopicPartition, waker: &Arc<dyn FetchWaker>, token: u64) {
         if let Some(partition) = self.inner.table.get(partition) {
             partition.cancel_fetch(waker, token);
@@ -248,8 +252,9 @@ impl Replicas {
         self.partition(partition)?.list_offset(query, leader_epoch)
     }
 
-    /// Where a leader epoch ends here (KIP-101): that epoch, or the largest one below it, and the offset behind its last
-    /// record. `None` for an epoch above the current one. With [`Residency::MayBlock`] it may block.
+    /// Looks up the end of a leader epoch (KIP-101). Returns that epoch, or the largest one below it, and the offset
+    /// after its last record. Returns `None` for an epoch above the current one. May block with
+    /// [`Residency::MayBlock`].
     ///
     /// # Errors
     /// See [`FetchError`].
@@ -263,8 +268,8 @@ impl Replicas {
         self.partition(partition)?.epoch_end(epoch, leader_epoch, residency)
     }
 
-    /// Moves the log start to `before`, or to the high watermark. Never blocks; `done` is called once it is durable. A
-    /// start that is beyond `before` already is a success.
+    /// Advances the log start to `before`, or to the high watermark. Never blocks. Calls `done` once the deletion is
+    /// durable. A log start that is already beyond `before` is a success.
     pub fn delete_records(&self, partition: TopicPartition, before: Option<Offset>, done: OnDeleted) {
         if self.inner.stopping.load(Ordering::Acquire) {
             return done(Err(DeleteRecordsError::ShuttingDown));
@@ -277,12 +282,12 @@ impl Replicas {
         }
     }
 
-    /// One partition; `None` if it has no replica here. May block.
+    /// Returns a partition's status, or `None` if it has no replica here. May block.
     pub fn describe(&self, partition: TopicPartition) -> Option<PartitionStatus> {
         Some(self.inner.table.get(partition)?.status())
     }
 
-    /// A partition's log itself, for checkers: they see what no reader is shown.
+    /// Returns a partition's log, for test checkers that must see what consumers cannot.
     #[doc(hidden)]
     pub fn log(&self, partition: TopicPartition) -> Option<Log> {
         self.inner.table.get(partition)?.log.clone()
@@ -291,14 +296,14 @@ impl Replicas {
     /// The producers that a partition remembers. May block.
     ///
     /// # Errors
-    /// This broker does not lead it: what it knows may be old. See [`FetchError`].
+    /// This broker is not the leader, so its state may be stale. See [`FetchError`].
     pub fn producers(&self, partition: TopicPartition) -> Result<Vec<ProducerFacts>, FetchError> {
         let partition = self.partition(partition)?;
         let (log, _) = partition.reading(None, false)?;
         Ok(log.producers())
     }
 
-    /// Runs something that a start or a shutdown must write, also on a full disk: in the space of the store's reserve.
+    /// Runs a write that startup or shutdown needs even on a full disk, using the store's reserved space.
     ///
     /// # Errors
     /// Those of `run`.
@@ -306,13 +311,13 @@ impl Replicas {
         self.inner.store.with_reserve(run)
     }
 
-    /// The largest batch that the journal takes, if one of so many bytes is larger.
+    /// Returns the journal's batch size limit if a batch of `bytes` exceeds it.
     pub fn beyond_journal(&self, bytes: usize) -> Option<usize> {
         self.inner.store.beyond_journal(bytes)
     }
 
-    /// One round of background work, blocking: retention and the store's own. Returns when to call again at the latest;
-    /// `None`: not before something is appended.
+    /// Runs one round of background work: retention and store maintenance. Blocking. Returns the longest delay before
+    /// the next call, or `None` if none is needed until something is appended.
     pub fn maintain(&self) -> Option<Duration> {
         let retention = self.retain();
         self.inner.table.note_high_watermarks();
@@ -323,7 +328,7 @@ impl Replicas {
         }
     }
 
-    /// Looks at every log that has records, once an interval.
+    /// Applies retention to every log with records, once per interval.
     fn retain(&self) -> Option<Duration> {
         let inner = &*self.inner;
         let logs = inner.table.logs_with_records();
@@ -335,7 +340,7 @@ impl Replicas {
         if now < *retention_due {
             return Some(retention_due.since(now));
         }
-        // Also where nothing goes by age: the clocks are compared often, so that it is known when one has jumped.
+        // Compare the clocks even if no topic has time-based retention, so that the time of a jump is known.
         self.trusts_age();
         for partition in logs.into_iter().filter_map(|log| inner.table.by_log(log)) {
             partition.apply_retention();
@@ -344,38 +349,38 @@ impl Replicas {
         Some(inner.retention_interval)
     }
 
-    /// Whether anything may be deleted for its age now: not for a while after the wall clock has jumped.
+    /// Whether time-based deletion is allowed now. It is suspended for a while after the wall clock jumps.
     pub fn trusts_age(&self) -> bool {
         self.inner.store.trusts_age()
     }
 
-    /// How wrong the wall clock was before its jumps, for whoever counts an age from a stamp.
+    /// Returns the wall clock's errors before its jumps, for callers that compute an age from a timestamp.
     pub fn clock_errors(&self) -> ClockErrors {
         self.inner.store.clock_errors()
     }
 
-    /// Brokers whose links this one has lost within this time, and has not got back: they are dead, or about to return.
+    /// Returns the leaders whose links broke within this duration and are still down. They are dead or about to return.
     pub fn lost_leaders(&self, within: Duration) -> Vec<BrokerId> {
         self.inner.links.lost_leaders(within)
     }
 
-    /// Whether the directory has failed: it takes nothing any more.
+    /// Whether the directory has failed and accepts no more writes.
     pub fn has_failed(&self) -> bool {
         self.inner.links.failure.get().is_some()
     }
 
-    /// Whether an append found no space on the disk within this time.
+    /// Whether an append was rejected for lack of disk space within this duration.
     pub fn refused_appends(&self, within: Duration) -> bool {
         let refused_at = self.inner.store.refused_at();
         refused_at.is_some_and(|at| self.inner.clock.now().since(at) < within)
     }
 
-    /// Whether there is space for more than the next append. Asks the file system.
+    /// Whether there is space for more than the next append. Queries the file system.
     pub fn has_space(&self) -> bool {
         self.inner.store.has_space()
     }
 
-    /// The whole.
+    /// Returns a summary of all partitions and the store.
     pub fn status(&self) -> ReplicasStatus {
         let inner = &*self.inner;
         let partitions = inner.table.all();
@@ -397,13 +402,13 @@ impl Replicas {
         self.inner.store.step()
     }
 
-    /// Refuses new batches from here on; what is on a lane or parked still finishes.
+    /// Rejects new batches from now on. Queued and parked batches still complete.
     pub fn begin_shutdown(&self) {
         self.inner.stopping.store(true, Ordering::Release);
     }
 
-    /// Takes no more, appends what the lanes hold and waits until it is durable. [`Self::maintain`] must still be called
-    /// meanwhile: where the journal's ring is full, only a checkpoint makes room.
+    /// Stops accepting batches, appends the queued ones and waits until they are durable. The caller must keep calling
+    /// [`Self::maintain`] meanwhile, because only a checkpoint frees space in a full journal ring.
     ///
     /// # Errors
     /// The directory failed.
@@ -415,14 +420,14 @@ impl Replicas {
         Ok(self.inner.store.sync()?)
     }
 
-    /// After [`Replicas::begin_shutdown`]: lanes run empty, everything is synced and answered, checkpoint and snapshots
-    /// are written, threads end. Reads go on until then, and are answered `UnknownPartition` afterwards. Blocking,
-    /// idempotent.
+    /// Completes a shutdown after [`Replicas::begin_shutdown`]: drains the append workers, syncs and responds to
+    /// everything, writes the checkpoint and snapshots, and stops the threads. Reads work until then and fail with
+    /// `UnknownPartition` afterwards. Blocking and idempotent.
     ///
     /// # Errors
-    /// The directory failed: it was not a clean shutdown.
+    /// The directory failed, so the shutdown was not clean.
     pub fn close(&self) -> Result<(), ReplicationError> {
-        // What is parked is answered by this sync, so that the watermarks are the last ones.
+        // This sync completes the parked requests, so the high watermarks stored next are final.
         let synced = self.finish_appends();
         self.inner.table.note_high_watermarks();
         let closed = self.inner.store.close();
@@ -433,7 +438,8 @@ impl Replicas {
 }
 
 impl Drop for Inner {
-    /// The store speaks to the table, whose partitions hold its logs: without this they would keep each other.
+    /// Breaks a reference cycle: the store holds the table as its listener, and the table's partitions hold the store's
+    /// logs.
     fn drop(&mut self) {
         if let Some(lanes) = &self.lanes {
             lanes.close();

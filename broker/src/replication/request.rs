@@ -1,42 +1,42 @@
-//! What is asked of a partition, and how it answers. Answers are callbacks that do not block: no task and no channel per
-//! request.
+//! Requests to a partition and their responses. Responses are non-blocking callbacks, so a request needs no task or
+//! channel.
 
 use super::{DeleteRecordsError, ProduceError};
 use crate::ids::{LeaderEpoch, Offset, TopicPartition};
 use bytes::Bytes;
 
-/// When a producer is answered.
+/// When a batch is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
     /// Once the high watermark covers the batch.
     All,
     /// Once the leader's own durable end covers it.
     Leader,
-    /// At once, after the append; errors are answered too.
+    /// Immediately after the append. Errors are still reported.
     None,
 }
 
 /// One batch for one partition.
 #[derive(Debug)]
 pub struct ProduceRequest {
-    /// Where to.
+    /// The partition to append to.
     pub partition: TopicPartition,
-    /// As the client knows it.
+    /// The leader epoch that the client knows.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// When to answer.
+    /// When to acknowledge the batch.
     pub acks: Acks,
     /// Exactly one record batch, as received.
     pub batch: Bytes,
 }
 
-/// A batch is in the log.
+/// The result of a successful append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Produced {
     /// Offset of its first record; the original one for a duplicate.
     pub base_offset: Offset,
-    /// The offset behind its last record.
+    /// The offset after its last record.
     pub end_offset: Offset,
-    /// The broker's stamp, if the topic wants one.
+    /// The append time, if the topic uses `LogAppendTime`.
     pub append_time_ms: Option<i64>,
     /// The partition's first offset.
     pub log_start: Offset,
@@ -44,16 +44,16 @@ pub struct Produced {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// Called exactly once, on a lane or on the journal's thread: it must not block and must not call back into
-/// [`Replicas`](super::Replicas). One partition's successes come in offset order; errors may overtake them.
+/// Called exactly once, on an append worker or the journal thread. It must not block or call back into
+/// [`Replicas`](super::Replicas). A partition's successes arrive in offset order, but errors may overtake them.
 pub type OnProduced = Box<dyn FnOnce(Result<Produced, ProduceError>) + Send>;
 
-/// Called exactly once with the new log start, once that is durable. As [`OnProduced`] otherwise.
+/// Called exactly once, with the new log start once that is durable. The rules of [`OnProduced`] apply.
 pub type OnDeleted = Box<dyn FnOnce(Result<Offset, DeleteRecordsError>) + Send>;
 
-/// Somebody with many partitions to wait for: one object, a token for each.
+/// Wakes a fetcher that waits on many partitions, with one token per partition.
 pub trait FetchWaker: Send + Sync {
-    /// The partition of that token may have something to read, or to say. Must not block and must not call back into
+    /// The partition with this token may have records or an error to return. Must not block or call back into
     /// [`Replicas`](super::Replicas).
     fn wake(&self, token: u64);
 }

@@ -1,26 +1,27 @@
-//! When a leader gives up, pure: its own disk stands still, or too few are in sync and replicas that live do not fetch from it.
-//! Another one may do better. The controller decides whether there is another one; it keeps a leader that nobody can replace.
+//! Decides when a leader resigns: its own disk is stalled, or the ISR is below its minimum and live replicas do not
+//! fetch from it. Another leader may do better. The controller decides whether there is one, and keeps a leader that
+//! cannot be replaced. Does no I/O.
 
 use super::leader::{LeaderState, Moment, Progress};
 use crate::{clock::Monotonic, ids::Offset};
 
-/// A leader gives up after so many lag times in which its disk stood still, or nobody fetched.
+/// A leader resigns after this many lag times with a stalled disk or without a fetch.
 const LAG_TIMES: u32 = 2;
 
-/// Since when a leader cannot do its work.
+/// Tracks how long a leader has been unable to make progress.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Stall {
-    /// Its own counted offset at the last look, and since when it is that although the log goes on.
+    /// The leader's replicated offset at the last check, and since when it has been stuck below the log end.
     own: Offset,
     stands_since: Option<Monotonic>,
-    /// Since when too few are in sync, and nobody else fetches who could.
+    /// Since when the ISR has been below its minimum while no eligible replica fetches.
     alone_since: Option<Monotonic>,
-    /// It is to give up, and the controller has not been told.
+    /// The leader should resign and has not yet told the controller.
     is_due: bool,
 }
 
 impl LeaderState {
-    /// Looks whether it should give up.
+    /// Checks whether the leader should resign.
     pub(super) fn observe_stall(&mut self, log_end: Offset, moment: Moment<'_>) {
         let own = self.own();
         let stands = own < log_end && own == self.stall.own;
@@ -29,7 +30,7 @@ impl LeaderState {
         let stall = &mut self.stall;
         stall.own = own;
         let mut is_over = false;
-        // Who counts as not fetching has been silent for one of them already (decision 022).
+        // A replica that counts as not fetching has already been silent for one lag time (decision 022).
         let alone_limit = limit - moment.lag_time;
         for (since, holds, limit) in
             [(&mut stall.stands_since, stands, limit), (&mut stall.alone_since, is_alone, alone_limit)]
@@ -38,12 +39,12 @@ impl LeaderState {
             is_over |= since.is_some_and(|since| moment.now.since(since) >= limit);
         }
         if is_over {
-            // And again after as long, if it still leads.
+            // Restart the timers, so that it resigns again if it remains the leader.
             (stall.stands_since, stall.alone_since, stall.is_due) = (None, None, true);
         }
     }
 
-    /// Whether replicas live that are not in sync, and none of them has fetched lately.
+    /// Whether there are live replicas outside the ISR, and none of them has fetched recently.
     fn is_ignored(&self, moment: Moment<'_>) -> bool {
         let could = |one: &&Progress| {
             !self.terms.isr.contains(one.broker)
@@ -54,12 +55,12 @@ impl LeaderState {
         others.peek().is_some() && others.all(|one| !one.was_heard(moment.now, moment.lag_time))
     }
 
-    /// Whether the controller is to be told that it gives up.
+    /// Whether a resignation is waiting to be sent to the controller.
     pub(super) fn is_resignation_due(&self) -> bool {
         self.stall.is_due
     }
 
-    /// The same; it counts as told.
+    /// Returns whether a resignation is due, and marks it as sent.
     pub(super) fn take_resignation(&mut self) -> bool {
         std::mem::take(&mut self.stall.is_due)
     }
@@ -95,7 +96,7 @@ mod tests {
         LeaderState::become_leader(BrokerId(1), terms, ends, Offset(5), at(0).now)
     }
 
-    /// The second at which it gives up, within a minute of looks.
+    /// Checks once per second for a minute, and returns the second at which the leader resigns.
     fn gives_up(state: &mut LeaderState, mut each: impl FnMut(&mut LeaderState, u64) -> i64) -> Option<u64> {
         (0..60).find(|second| {
             let log_end = each(state, *second);
@@ -105,8 +106,8 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_whose_disk_stands_still_gives_up() {
-        // From the second look on it is known to stand.
+    fn leader_with_stalled_disk_resigns() {
+        // The stall is first detected at the second check.
         assert_eq!(gives_up(&mut leader(3), |_, _| 6), Some(21));
         assert_eq!(gives_up(&mut leader(3), |_, _| 5), None, "there is nothing to sync");
         let slow = |state: &mut LeaderState, second: u64| {
@@ -114,11 +115,11 @@ mod tests {
             state.on_own_offset(Ends { log: Offset(100), own: Offset(own) });
             100
         };
-        assert_eq!(gives_up(&mut leader(3), slow), None, "slow is not still");
+        assert_eq!(gives_up(&mut leader(3), slow), None, "a slow disk is not stalled");
     }
 
     #[test]
-    fn a_leader_from_which_nobody_fetches_gives_up_below_the_minimum() {
+    fn leader_below_min_isr_resigns_when_no_replica_fetches() {
         assert_eq!(gives_up(&mut leader(1), |_, _| 5), Some(21), "two lag times after the last fetch");
         assert_eq!(gives_up(&mut leader(2), |_, _| 5), None, "the minimum is in sync");
         let fetches = |state: &mut LeaderState, second: u64| {
@@ -133,6 +134,6 @@ mod tests {
             state.on_follower(facts, Offset(5), at(second));
             5
         };
-        assert_eq!(gives_up(&mut leader(1), fetches), None, "one is on its way");
+        assert_eq!(gives_up(&mut leader(1), fetches), None, "a follower is catching up");
     }
 }

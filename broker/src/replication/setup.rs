@@ -1,4 +1,4 @@
-//! What the partitions are opened with.
+//! Options and dependencies for opening the partitions.
 
 use crate::{
     clock::SharedClock,
@@ -8,52 +8,52 @@ use crate::{
 };
 use std::{path::PathBuf, time::Duration};
 
-/// Who validates and appends.
+/// Which threads validate and append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lanes {
-    /// So many threads of their own.
+    /// This many dedicated worker threads.
     Threads(usize),
-    /// The caller of `produce`: tests and simulations.
+    /// The thread that calls `produce`. For tests and simulations.
     Inline,
 }
 
-/// Sizes and times of the partitions, with their defaults.
+/// Limits and timeouts of the partitions, with defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicasOptions {
-    /// The store's.
+    /// Options of the store.
     pub store: StoreOptions,
-    /// Requests that may wait on one lane; one more is refused as overloaded.
+    /// Queue capacity of one append worker. Further requests are rejected as overloaded.
     pub lane_requests_max: usize,
-    /// A compressed batch is decompressed to at most this, only to check it.
+    /// Maximum decompressed size of a batch. Batches are decompressed only to validate them.
     pub decompressed_bytes_max: usize,
-    /// How often retention looks at the logs that have records.
+    /// How often retention checks the logs that have records.
     pub retention_interval: Duration,
-    /// A follower that has not been caught up for so long leaves the ISR.
+    /// A follower that has not been caught up for this long leaves the ISR.
     pub lag_time: Duration,
-    /// Bytes of records that may be under way to one follower: it tells what it took after each of its syncs.
+    /// Record bytes that may be in flight to one follower. The follower reports what it consumed after each sync.
     pub window_bytes: u64,
-    /// What a leader reads from the disk for one follower that has to catch up; `None`: as fast as it goes.
+    /// Rate limit for a leader's disk reads for one follower that is catching up. `None` is unlimited.
     pub catch_up_bytes_per_second: Option<u64>,
-    /// What is wrong on purpose.
+    /// The planted bug to enable.
     #[cfg(feature = "planted-bugs")]
     pub plant: Option<ReplicationPlant>,
 }
 
-/// Bugs for showing that the checkers find them. Never in a release.
+/// Deliberate bugs that show that the checkers detect them. Never in a release build.
 #[cfg(feature = "planted-bugs")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicationPlant {
-    /// The high watermark waits for the committed ISR only, not for who is proposed.
+    /// The high watermark waits only for the committed ISR, not for proposed members.
     CommittedIsrCounts,
     /// A follower reports what it has not synced yet.
     AckBeforeDurable,
-    /// A new follower cuts its log to its high watermark, whatever the epochs say.
+    /// A new follower truncates its log to its high watermark, regardless of the epochs.
     TruncateToHighWatermark,
-    /// A leader counts what a follower says before it knows that their logs agree.
+    /// A leader uses a follower's position before it has checked that their logs match.
     StateBeforeDivergence,
-    /// A follower tells its leader's log start as its own before its own deletion is durable.
+    /// A follower reports the leader's log start as its own before its deletion is durable.
     LogStartCopied,
-    /// A leader forgets a change of the ISR when it does not hear whether it was made.
+    /// A leader drops a pending ISR change whose outcome is unknown.
     ChangeForgotten,
     /// The cleaning floor waits for the ISR only, not for all assigned replicas.
     FloorOverIsr,
@@ -79,20 +79,20 @@ impl Default for ReplicasOptions {
     }
 }
 
-/// What the partitions need.
+/// Everything needed to open the partitions.
 pub struct ReplicasSetup {
     /// The file system.
     pub disk: SharedDisk,
-    /// The store's own directory, made if missing; its parent must exist (`<data-dir>/data`).
+    /// The store's directory (`<data-dir>/data`). It is created if missing, but its parent must exist.
     pub path: PathBuf,
-    /// Who this broker is.
+    /// This broker's id.
     pub broker: BrokerId,
-    /// Sizes and times.
+    /// Limits and timeouts.
     pub options: ReplicasOptions,
-    /// The time.
+    /// The clock.
     pub clock: SharedClock,
-    /// Who syncs the journal.
+    /// Which thread commits the journal.
     pub driver: CommitDriver,
-    /// Who appends.
+    /// Which threads append.
     pub lanes: Lanes,
 }

@@ -1,4 +1,4 @@
-//! How the partitions are, for people and metrics.
+//! Partition status for operators and metrics.
 
 use crate::{
     ids::{LeaderEpoch, Offset},
@@ -6,14 +6,15 @@ use crate::{
     storage::StoreStatus,
 };
 
-/// One partition, for people and metrics.
+/// The status of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionStatus {
     /// Whether this broker leads it.
     pub leading: bool,
-    /// The current epoch.
+    /// The current leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Whose copies a leader waits for before anything is committed: the ISR, and whom it has proposed for it. Empty elsewhere.
+    /// The replicas that a leader waits for before it commits: the ISR and the proposed members. Empty on other
+    /// brokers.
     pub awaited: BrokerSet,
     /// The first offset.
     pub log_start: Offset,
@@ -21,29 +22,29 @@ pub struct PartitionStatus {
     pub high_watermark: Offset,
     /// The exclusive end of what is synced.
     pub durable_end: Offset,
-    /// The exclusive end.
+    /// The exclusive end of the log.
     pub log_end: Offset,
-    /// Bytes of its segments.
+    /// Total size of the segments.
     pub size_bytes: u64,
-    /// What is wrong and what to do; empty when healthy.
+    /// Problems, each with advice. Empty when healthy.
     pub problems: Vec<String>,
 }
 
-/// The broker's partitions as a whole.
+/// A summary of all partitions on this broker.
 #[derive(Clone, Debug)]
 pub struct ReplicasStatus {
     /// Partitions with a replica here.
     pub partitions: usize,
-    /// Of these, led by this broker.
+    /// How many of them this broker leads.
     pub leading: usize,
-    /// Requests that wait on lanes.
+    /// Requests queued on the append workers.
     pub lane_requests: usize,
     /// Batches that are appended and not yet acknowledged.
     pub parked_acks: usize,
-    /// Why the directory is fenced: names the file. Reads go on, writes are refused until a restart.
+    /// Why the directory is fenced, naming the file. Reads continue, and writes are rejected until a restart.
     pub failure: Option<String>,
-    /// What is wrong with single logs, and what to do.
+    /// Problems of individual logs, each with advice.
     pub problems: Vec<String>,
-    /// The store's own numbers.
+    /// The store's statistics.
     pub store: StoreStatus,
 }

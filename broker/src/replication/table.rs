@@ -1,5 +1,5 @@
-//! Which partitions this broker has, by name and by log; and the ear that the store speaks into. The journal's thread takes
-//! the table's lock for reading and one partition's state lock at a time.
+//! The table of this broker's partitions, by name and by log id. It is also the store's listener. The journal thread
+//! takes the table's read lock and one partition's state lock at a time.
 
 use super::{
     links::Links,
@@ -20,9 +20,9 @@ use tokio::sync::watch;
 pub(super) struct ReplicaTable {
     maps: RwLock<Maps>,
     links: Arc<Links>,
-    /// Logs that have records: the only ones retention looks at.
+    /// Logs that have records. Retention checks only these.
     with_records: Mutex<BTreeSet<LogId>>,
-    /// Rises when damage is found.
+    /// A counter that increases when corruption is found.
     pub(super) damage_news: watch::Sender<u64>,
     /// See [`Replicas::wake_on_pushes`](super::Replicas::wake_on_pushes).
     pub(super) on_pushes: OnceLock<Box<dyn Fn() + Send + Sync>>,
@@ -70,7 +70,7 @@ impl ReplicaTable {
         Some(partition)
     }
 
-    /// All of them, in order.
+    /// Returns all partitions, ordered by log id.
     pub(super) fn all(&self) -> Vec<Arc<Partition>> {
         self.maps.read().by_log.values().cloned().collect()
     }
@@ -79,7 +79,7 @@ impl ReplicaTable {
         self.maps.read().by_log.len()
     }
 
-    /// The partition may have its first record now.
+    /// Registers the partition for retention if it now has its first record.
     pub(super) fn note_records_of(&self, partition: &Partition) {
         if partition.has_news_for_retention() {
             self.with_records.lock().insert(partition.log_id);
@@ -90,17 +90,17 @@ impl ReplicaTable {
         self.with_records.lock().iter().copied().collect()
     }
 
-    /// Tells the logs their high watermarks: before a checkpoint stores them.
+    /// Passes the new high watermarks to the logs, so that the next checkpoint stores them.
     pub(super) fn note_high_watermarks(&self) {
         self.links.take_advanced().iter().for_each(|partition| partition.note_high_watermark());
     }
 
-    /// Offsets rose in the journal.
+    /// Notifies the partitions whose offsets advanced in the journal.
     fn advance(&self, advances: &[(LogId, Offset)], tell: impl Fn(&Arc<Partition>, Offset, &mut Effects)) {
         let mut effects = Effects::default();
         let maps = self.maps.read();
         for (log, end) in advances {
-            // A log without a partition: its topic was deleted a moment ago, or it is only being recovered.
+            // A log has no partition if its topic was just deleted, or during recovery.
             if let Some(partition) = maps.by_log.get(log) {
                 tell(partition, *end, &mut effects);
             }
@@ -109,7 +109,7 @@ impl ReplicaTable {
         effects.run();
     }
 
-    /// Forgets everything: the partitions hold logs, and the store holds this table.
+    /// Drops all partitions. This breaks a reference cycle: partitions hold logs, and the store holds this table.
     pub(super) fn clear(&self) {
         let maps = std::mem::take(&mut *self.maps.write());
         self.links.clear();
@@ -144,7 +144,7 @@ impl StoreListener for ReplicaTable {
     }
 
     fn store_failed(&self, failure: &StoreFailure) {
-        // Before anybody is told: who parks behind this sees it.
+        // Set the failure before failing any waiter, so that a request that parks later sees it.
         let _ = self.links.failure.set(failure.clone());
         let mut effects = Effects::default();
         self.all().iter().for_each(|partition| partition.on_failure(&mut effects));

@@ -1,37 +1,38 @@
-//! Whose turn it is on a link to a follower, pure. Partitions whose producers wait for this follower go first; of those that it
-//! lacks much of, only a little is under way at a time, so that what comes next does not stand in a long queue at its socket and
-//! at its disk. They get a share all the same, however much the others send.
+//! Schedules partitions on the link to one follower. Partitions whose producers wait for this follower go first.
+//! Catch-up traffic has little in flight at a time, so that new records do not queue behind it at the follower's socket
+//! and disk. It still gets a share, however much the others send. Does no I/O.
 
 use std::collections::VecDeque;
 
-/// Partitions that are far behind get no further turn while so much of them is under way: whatever else the follower syncs stands
-/// behind it. Where three brokers shared a disk, 4 MiB made other records wait three times as long, and saved a tenth of the time.
+/// Catch-up traffic pauses while this many of its bytes are in flight, because everything else that the follower syncs
+/// waits for them. With three brokers on one disk, 4 MiB tripled the latency of other records and shortened the
+/// catch-up by a tenth.
 const BEHIND_BYTES_MAX: u64 = 1 << 20;
-/// So much of the others goes first while one of them waits.
+/// A waiting catch-up partition gets a slot after this many bytes of other traffic.
 const AHEAD_BYTES_MAX: u64 = 4 << 20;
 
-/// Whether anybody waits for a follower of a partition.
+/// The replication priority of a partition on one link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
-    /// It is in the ISR or about to join: what it has not got is not committed.
+    /// The follower is in the ISR or about to join, so records are not committed until it has them.
     Awaited,
-    /// It is out of sync, and lacks more than goes in one turn.
+    /// The follower is out of sync, and lacks more than one send slot carries.
     Behind,
 }
 
-/// Partitions in the order of their turns; each stands here once.
+/// The send scheduler. Each partition is queued at most once.
 #[derive(Debug)]
 pub(super) struct Turns<P> {
     awaited: VecDeque<P>,
     behind: VecDeque<P>,
-    /// What may be under way: sent, and not known to be taken.
+    /// Limit on bytes in flight: sent, but not yet reported as consumed.
     window_bytes: u64,
     bytes_sent: u64,
     bytes_taken: u64,
-    /// Of those that are behind: `bytes_sent` after a turn that is under way, and what it sent; and all of that together.
+    /// For each catch-up push in flight, `bytes_sent` after it and its size. `behind_bytes` is the sum of the sizes.
     behind_under_way: VecDeque<(u64, u64)>,
     behind_bytes: u64,
-    /// Sent while others waited in `behind`.
+    /// Bytes of awaited traffic sent while a partition waited in `behind`.
     ahead_bytes: u64,
 }
 
@@ -66,17 +67,17 @@ impl<P> Turns<P> {
         self.bytes_sent.saturating_sub(self.bytes_taken) < self.window_bytes
     }
 
-    /// Whether a partition that is far behind may send.
+    /// Whether a catch-up partition may send.
     pub(super) fn may_catch_up(&self) -> bool {
         self.has_room() && self.behind_bytes < BEHIND_BYTES_MAX
     }
 
-    /// Whether it is anybody's turn.
+    /// Whether any queued partition may send.
     pub(super) fn has_next(&self) -> bool {
         self.has_room() && !self.awaited.is_empty() || self.may_catch_up() && !self.behind.is_empty()
     }
 
-    /// Whose turn it is, and out of which queue.
+    /// Returns the next partition to send, and the queue that it came from.
     pub(super) fn next(&mut self) -> Option<(P, Standing)> {
         let is_due = self.awaited.is_empty() || self.ahead_bytes >= AHEAD_BYTES_MAX;
         if is_due
@@ -90,7 +91,7 @@ impl<P> Turns<P> {
         next.map(|partition| (partition, Standing::Awaited))
     }
 
-    /// A turn has sent so much.
+    /// Records the bytes sent in one slot.
     pub(super) fn sent(&mut self, bytes: u64, standing: Standing) {
         self.bytes_sent += bytes;
         match standing {
@@ -103,7 +104,7 @@ impl<P> Turns<P> {
         }
     }
 
-    /// The follower has taken so much since the link began.
+    /// Records the total bytes that the follower has consumed since the link opened.
     pub(super) fn taken(&mut self, bytes_taken: u64) {
         self.bytes_taken = self.bytes_taken.max(bytes_taken);
         while let Some((_, bytes)) = self.behind_under_way.pop_front_if(|(end, _)| *end <= self.bytes_taken) {
@@ -119,13 +120,13 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     #[test]
-    fn who_is_waited_for_goes_first_and_the_others_get_a_share() {
+    fn awaited_partitions_go_first_and_catch_up_gets_a_share() {
         let mut turns = Turns::new(1 << 30);
         turns.push("bulk", Behind);
         let mut order = Vec::new();
         for _ in 0..12 {
             turns.push("tail", Awaited);
-            let (partition, standing) = turns.next().expect("somebody's turn");
+            let (partition, standing) = turns.next().expect("a partition may send");
             turns.sent(MIB, standing);
             turns.taken(turns.bytes_sent);
             if standing == Behind {
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn little_is_under_way_of_those_that_are_behind() {
+    fn catch_up_bytes_in_flight_are_limited() {
         let mut turns = Turns::new(32 * MIB);
         (0..9).for_each(|number| turns.push(number, Behind));
         let half = BEHIND_BYTES_MAX / 2;
@@ -152,18 +153,18 @@ mod tests {
         };
         assert_eq!(send(&mut turns), 2);
         assert!(!turns.has_next());
-        // Another one's records do not wait for them.
+        // An awaited partition does not wait for catch-up traffic.
         turns.push(100, Awaited);
         assert_eq!((turns.has_next(), turns.next()), (true, Some((100, Awaited))));
         turns.sent(10, Awaited);
         turns.taken(half - 1);
-        assert!(!turns.has_next(), "none of them has arrived as a whole");
+        assert!(!turns.has_next(), "no catch-up push has been fully consumed");
         turns.taken(half);
         assert_eq!(send(&mut turns), 1);
     }
 
     #[test]
-    fn nobody_sends_beyond_the_window() {
+    fn full_window_stops_all_partitions() {
         let mut turns = Turns::new(2 * MIB);
         (0..3).for_each(|number| turns.push(number, Awaited));
         turns.push(3, Behind);

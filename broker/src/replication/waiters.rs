@@ -1,12 +1,12 @@
-//! Who waits for a partition: acknowledgements by the end of their batch, fetches by their offset. Everything that is
-//! parked leaves exactly once; it is called by whoever took it out, outside the partition's lock.
+//! Requests that wait on a partition: acknowledgements by their batch's end offset, and fetches by their offset. Each
+//! parked request is removed exactly once. The thread that removes it completes it outside the partition's lock.
 
 use super::{Acks, FetchWaker, OnProduced, ProduceError, Produced};
 use crate::ids::Offset;
 use parking_lot::Mutex;
 use std::{collections::VecDeque, sync::Arc};
 
-/// An answer on its way out.
+/// A response that is ready to deliver.
 pub(super) struct Completion {
     pub(super) done: OnProduced,
     pub(super) result: Result<Produced, ProduceError>,
@@ -18,8 +18,8 @@ impl Completion {
     }
 }
 
-/// A partition's answers on their way out. Whoever decided them, they are told in the order of the decisions: one thread at
-/// a time empties it, and takes along what the others put in meanwhile.
+/// Delivers a partition's responses in decision order, whichever threads decided them. One thread at a time drains it,
+/// including the responses that others add in the meantime.
 #[derive(Default)]
 pub(super) struct Outbox {
     queue: Mutex<VecDeque<Completion>>,
@@ -27,20 +27,21 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    /// Puts an answer in, under the lock under which it was decided.
+    /// Adds a response. The caller still holds the lock under which it was decided.
     pub(super) fn push(&self, completion: Completion) {
         self.queue.lock().push_back(completion);
     }
 
-    /// Tells everything that is in it, without any lock of the partition. Returns at once where another call of this is at
-    /// work, on another thread or further up on this one.
+    /// Delivers all queued responses. The caller holds no partition lock. Returns immediately if another flush is
+    /// running, on another thread or further up this thread's stack.
     pub(super) fn flush(&self) {
         while let Some(telling) = self.telling.try_lock() {
             while let Some(completion) = self.take() {
                 completion.complete();
             }
             drop(telling);
-            // Put in after the last look, by somebody who found us still at work.
+            // Another thread may have added a response after the last check, and left it because this flush was still
+            // running.
             if self.queue.lock().is_empty() {
                 return;
             }
@@ -52,19 +53,19 @@ impl Outbox {
     }
 }
 
-/// A batch that is in the log and not yet answered.
+/// A batch that is appended but not yet acknowledged.
 pub(super) struct Parked {
     pub(super) produced: Produced,
     pub(super) done: OnProduced,
 }
 
-/// Acknowledgements of one kind, by ascending end.
+/// Acknowledgements of one `acks` level, in ascending order of end offset.
 #[derive(Default)]
 struct Queue(VecDeque<Parked>);
 
 impl Queue {
     fn push(&mut self, parked: Parked) {
-        // A duplicate ends where its original did, everything else at the log's end: almost always the back.
+        // Almost always the back: only a duplicate ends before the log end, where its original did.
         let end = parked.produced.end_offset;
         let at = match self.0.back() {
             Some(last) if last.produced.end_offset > end => {
@@ -106,12 +107,12 @@ impl AckWaiters {
         self.leader.pop_covered(own)
     }
 
-    /// Everything, in order.
+    /// Removes all waiters, in order.
     pub(super) fn drain(&mut self) -> impl Iterator<Item = Parked> + '_ {
         self.all.0.drain(..).chain(self.leader.0.drain(..))
     }
 
-    /// How many wait.
+    /// Number of waiters.
     pub(super) fn len(&self) -> usize {
         self.all.0.len() + self.leader.0.len()
     }
@@ -140,7 +141,7 @@ impl Wake {
 }
 
 impl FetchWaiters {
-    /// Parks; the same waker and token once.
+    /// Parks a fetch, replacing any with the same waker and token.
     pub(super) fn push(&mut self, offset: Offset, waker: &Arc<dyn FetchWaker>, token: u64) {
         self.remove(waker, token);
         self.0.push(ParkedFetch { offset, waker: Arc::clone(waker), token });
@@ -150,13 +151,13 @@ impl FetchWaiters {
         self.0.retain(|parked| parked.token != token || !Arc::ptr_eq(&parked.waker, waker));
     }
 
-    /// Those that have something to read below `readable`, in the order they were parked.
+    /// Removes the fetches that have records to read below `readable`, in the order in which they were parked.
     pub(super) fn take_readable(&mut self, readable: Offset, into: &mut Vec<Wake>) {
         let ready = self.0.extract_if(.., |parked| parked.offset < readable);
         into.extend(ready.map(|ParkedFetch { waker, token, .. }| Wake { waker, token }));
     }
 
-    /// All of them: leadership or existence changed.
+    /// Removes all fetches, because leadership changed or the partition was deleted.
     pub(super) fn take_all(&mut self, into: &mut Vec<Wake>) {
         into.extend(self.0.drain(..).map(|ParkedFetch { waker, token, .. }| Wake { waker, token }));
     }

@@ -1,4 +1,4 @@
-//! Where a follower's log is cut, and what it calls committed.
+//! Tests where a follower truncates its log, and what it considers committed.
 
 use super::*;
 
@@ -17,7 +17,7 @@ fn follower(losses: &[i32]) -> FollowerState {
     }
 }
 
-/// Epoch 1 has 0 to 4, epoch 3 the rest.
+/// Epoch 1 has offsets 0 to 4, and epoch 3 has the rest.
 fn own(epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
     match epoch.get() {
         ..=0 => Some((epoch, Offset(0))),
@@ -32,29 +32,29 @@ fn cut(epoch: i32, end: i64) -> Cut {
 }
 
 #[test]
-fn a_log_is_cut_where_the_common_epoch_ends_first() {
+fn log_is_truncated_at_the_earlier_end_of_the_common_epoch() {
     assert_eq!(cut(3, 7), Cut::To(Offset(7)));
     assert_eq!(cut(3, 12), Cut::To(Offset(10)), "no further than its own end");
     assert_eq!(cut(1, 8), Cut::To(Offset(5)), "the leader has more of epoch 1 than this log");
 }
 
 #[test]
-fn behind_an_epoch_that_only_the_leader_has_it_asks_again() {
+fn unknown_leader_epoch_truncates_to_the_end_of_the_preceding_epoch() {
     assert_eq!(cut(2, 8), Cut::To(Offset(5)));
 }
 
 #[test]
-fn what_is_committed_is_cut_only_behind_a_recorded_loss() {
+fn committed_records_are_truncated_only_after_a_recorded_loss() {
     assert_eq!(cut(3, 4), Cut::Forbidden(Offset(4)));
     let after = |losses: &[i32]| follower(losses).cut((LeaderEpoch(3), Offset(4)), Offset::ZERO, own);
     assert_eq!(after(&[5]), Cut::To(Offset(4)));
     assert_eq!(after(&[6]), Cut::To(Offset(4)), "this leader's own epoch");
-    assert_eq!(after(&[2, 3]), Cut::Forbidden(Offset(4)), "its log knows of those");
-    assert_eq!(after(&[7]), Cut::Forbidden(Offset(4)), "not yet");
+    assert_eq!(after(&[2, 3]), Cut::Forbidden(Offset(4)), "the log already reflects those losses");
+    assert_eq!(after(&[7]), Cut::Forbidden(Offset(4)), "that loss is in a future epoch");
 }
 
 #[test]
-fn where_nothing_stays_behind_a_recorded_loss_what_was_deleted_is_in_doubt_as_well() {
+fn log_is_recreated_when_no_record_survives_a_recorded_loss() {
     let cut =
         |losses: &[i32], log_start| follower(losses).cut((LeaderEpoch(3), Offset(4)), Offset(log_start), own);
     assert_eq!(cut(&[5], 3), Cut::To(Offset(4)));
@@ -64,16 +64,19 @@ fn where_nothing_stays_behind_a_recorded_loss_what_was_deleted_is_in_doubt_as_we
 }
 
 #[test]
-fn the_high_watermark_is_the_leaders_as_far_as_the_log_goes() {
+fn high_watermark_follows_the_leader_up_to_the_log_end() {
     let mut state = follower(&[]);
-    assert!(!state.on_high_watermark(Offset(3), Offset(0), Offset(10)), "a new leader that knows less");
+    assert!(
+        !state.on_high_watermark(Offset(3), Offset(0), Offset(10)),
+        "a new leader with a lower high watermark"
+    );
     assert!(state.on_high_watermark(Offset(8), Offset(0), Offset(10)));
     assert!(state.on_high_watermark(Offset(50), Offset(0), Offset(10)));
     assert_eq!(state.high_watermark, Offset(10));
 }
 
 #[test]
-fn a_log_start_is_taken_over_with_a_cause_and_up_to_what_is_committed() {
+fn log_start_is_adopted_only_with_a_cause_and_up_to_the_high_watermark() {
     let pushed = |log_start, start_cause| PushedRecords {
         stretch: Stretch {
             partition: crate::ids::TopicPartition {
@@ -96,17 +99,14 @@ fn a_log_start_is_taken_over_with_a_cause_and_up_to_what_is_committed() {
     assert_eq!(state.start_to_take(&pushed(3, retention), Offset(0)), Some(Offset(3)));
     assert_eq!(state.start_to_take(&pushed(8, retention), Offset(0)), Some(Offset(5)));
     assert_eq!(state.start_to_take(&pushed(3, retention), Offset(3)), None);
-    assert_eq!(state.start_to_take(&pushed(3, None), Offset(0)), None, "unexplained");
+    assert_eq!(state.start_to_take(&pushed(3, None), Offset(0)), None, "no cause");
 }
 
 #[test]
-fn what_was_synced_before_its_end_was_noted_is_told_again() {
+fn position_is_reported_again_if_the_sync_preceded_the_end_update() {
     let mut state = follower(&[]);
-    assert!(
-        !state.on_appended(Offset(12), Offset(10)),
-        "the sync of 10 and 11 is still to come, and is told"
-    );
-    assert!(state.on_appended(Offset(15), Offset(15)), "who was told of that sync took the log to end at 12");
+    assert!(!state.on_appended(Offset(12), Offset(10)), "the coming sync of 10 and 11 triggers the report");
+    assert!(state.on_appended(Offset(15), Offset(15)), "the report after that sync had a log end of 12");
     assert!(!state.on_appended(Offset(16), Offset(15)));
     assert_eq!(state.next_offset, Offset(16));
 }

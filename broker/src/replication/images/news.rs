@@ -1,5 +1,5 @@
-//! What a broker tells the metadata of its copies: logs that exist now, what is synced, damage, and how far logs go that nobody
-//! leads. Everything is repeated until an image has it.
+//! Builds the commands that report this broker's replicas to the metadata: created logs, completed durability switches,
+//! corruption, and the log ends of leaderless partitions. Each command is repeated until an image reflects it.
 
 use super::Follower;
 use crate::{
@@ -7,12 +7,13 @@ use crate::{
     metadata::{BrokerRecord, ClusterState, Command, Durability, Fitness, LogEnd, PartitionRecord},
 };
 
-/// Switches of durability that are confirmed before it is looked for newer images.
+/// Durability switches to confirm before checking for a newer image.
 const CONFIRMED_AT_ONCE: usize = 64;
-/// Log ends in one command: some 140 bytes each, of the 2 MiB that one may have.
+/// Log ends per command. Each takes about 140 bytes, and a command is limited to 2 MiB.
 const LOG_ENDS_MAX: usize = 5_000;
 
-/// Whether this replica counts what is synced by now, and has yet to say that it has synced what it counted before.
+/// Whether this replica now counts only synced records, but has not yet confirmed that the records it counted earlier
+/// are synced.
 pub(super) fn is_switched(partition: &PartitionRecord, replica: BrokerId) -> bool {
     partition.durability_of(replica) != partition.durability
 }
@@ -25,10 +26,10 @@ impl Follower {
         commands
     }
 
-    /// What must be told, once it is durable.
+    /// Syncs the store, then returns the commands that confirm created logs and durability switches.
     fn confirmations(&mut self, image: &ClusterState, record: &BrokerRecord) -> Vec<Command> {
         let mut commands = Vec::new();
-        // Before this broker is let in: once it leads, a log that is missing counts as damage again.
+        // Sync before this broker is admitted: once it leads, a missing log counts as corruption again.
         if self.unconfirmed.is_empty() && self.switched.is_empty() && !self.begun_anew {
             return commands;
         }
@@ -40,7 +41,7 @@ impl Follower {
             let (broker, epoch, below) = (self.broker, record.epoch, image.next_log);
             commands.push(Command::ConfirmLogs { broker, epoch, below });
         }
-        // The rest with what comes next: until all is told, no newer image is acted on.
+        // The rest go in the next round, because no newer image is applied until these commands have been proposed.
         for id in self.switched.iter().take(CONFIRMED_AT_ONCE) {
             if let Some(partition) = image.partition(*id).filter(|one| is_switched(one, self.broker)) {
                 commands.push(Command::ConfirmDurability {
@@ -55,7 +56,7 @@ impl Follower {
         commands
     }
 
-    /// Copies that are damaged and not known to be, and the other way round.
+    /// Reports each replica whose corruption state differs from the one in the metadata.
     fn fitness(&mut self, image: &ClusterState, record: &BrokerRecord) -> Vec<Command> {
         for partition in self.links.take_doubtful().into_iter().filter_map(|log| self.table.by_log(log)) {
             partition.on_log_changed();
@@ -83,7 +84,7 @@ impl Follower {
         commands
     }
 
-    /// How far this broker's logs go, of those that the metadata asks for.
+    /// Reports the log ends that the metadata has requested from this broker.
     fn log_ends(&self, image: &ClusterState, record: &BrokerRecord) -> Vec<Command> {
         if self.leaderless.is_empty() {
             return Vec::new();
@@ -103,7 +104,7 @@ impl Follower {
         let log = known.log.as_ref()?;
         let end = match partition.election_durability() {
             Durability::Fsync => log.durable(),
-            // Nobody appends: what is there was written, or found again by the recovery.
+            // Without a leader nothing is appended, so everything in the log was written or recovered.
             Durability::Async => log.end(),
         };
         Some(LogEnd {

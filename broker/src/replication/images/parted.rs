@@ -1,5 +1,6 @@
-//! Copies that a loss has parted from their leaders' logs altogether. Where records are deleted nobody can tell any more whether
-//! both had the same ones: such a copy is removed and made anew, from the leader's first offset. Only one that nobody counts on.
+//! Handles replicas that may have diverged completely from their leader after a recorded loss. Logs cannot be compared
+//! at deleted offsets, so such a replica is removed and replicated again from the leader's log start. This applies only
+//! to replicas that the cluster does not rely on.
 
 use super::Follower;
 use crate::{
@@ -9,11 +10,11 @@ use crate::{
 };
 
 impl Follower {
-    /// Makes those anew of which their links have found out.
+    /// Recreates the logs that their links have found to be completely diverged.
     pub(super) fn replace_parted(&mut self, image: &ClusterState, record: &BrokerRecord) {
         for log in self.links.take_parted() {
             let Some(known) = self.table.by_log(log) else { continue };
-            // Otherwise its link finds out again.
+            // If the log cannot be recreated now, its link detects the divergence again.
             if let Some(partition) = image.partition(known.id).filter(|one| self.may_begin_anew(one)) {
                 self.remove_parted(known.id, log);
                 self.follow(known.id, partition, &known.settings(), record);
@@ -21,8 +22,8 @@ impl Follower {
         }
     }
 
-    /// Whether a copy that is to follow another leader has no record left that would tell whether their logs have parted, and
-    /// there was a loss behind which they may have.
+    /// Whether a replica that is about to follow a new leader may have diverged undetectably: the partition has a
+    /// recorded loss, and the replica has no record left to compare.
     pub(super) fn may_have_parted(&self, partition: &PartitionRecord) -> bool {
         let is_emptied = |log: Log| log.start() == log.end() && log.start() > Offset::ZERO;
         let known = self.table.by_log(partition.log);
@@ -34,10 +35,10 @@ impl Follower {
 
     pub(super) fn remove_parted(&self, id: TopicPartition, log: LogId) {
         tracing::info!(
-            "{id}: log {log} is filled again from its leader, whose records may be others since a loss"
+            "{id}: log {log} may have diverged from the leader's after a recorded loss, replicating it again"
         );
         if let Err(error) = self.delete(log, DeletionCause::Moved) {
-            tracing::warn!("log {log} of {id} stays for now: {error}");
+            tracing::warn!("cannot delete log {log} of {id} yet: {error}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The rules of a change: when it is wanted, what counts meanwhile, and what each reply does to it.
+//! Tests ISR changes: when one is proposed, which replicas count while it is pending, and the effect of each response.
 
 use super::*;
 use crate::{
@@ -52,7 +52,7 @@ fn fetched(state: &mut LeaderState, follower: u32, counted: i64, log_end: i64, s
     state.on_follower(facts, Offset(log_end), moment(seconds));
 }
 
-/// What is proposed now, without registrations.
+/// Returns the broker ids of the ISR that is proposed now.
 fn proposed(state: &mut LeaderState, seconds: u64) -> Option<Vec<u32>> {
     let change = state.take_change(at(seconds))?;
     Some(change.isr.iter().map(|(member, _)| member.get()).collect())
@@ -64,18 +64,18 @@ fn reply(state: &mut LeaderState, reply: Reply, seconds: u64) -> bool {
 }
 
 #[test]
-fn a_follower_joins_once_it_has_what_is_committed_and_what_the_epoch_began_with() {
+fn follower_joins_at_the_high_watermark_and_epoch_start() {
     let mut state = leader(&[1, 2]);
     fetched(&mut state, 3, 9, 10, 0);
     assert_eq!(proposed(&mut state, 0), None);
     fetched(&mut state, 3, 10, 10, 0);
     assert_eq!(proposed(&mut state, 0), Some(vec![1, 2, 3]));
-    assert!(state.is_in_maximal_isr(BrokerId(3)), "counted before the controller has answered");
+    assert!(state.is_in_maximal_isr(BrokerId(3)), "it counts before the controller responds");
     assert_eq!(proposed(&mut state, 0), None, "one request in flight");
 }
 
 #[test]
-fn who_is_unfit_fenced_or_registered_anew_does_not_join() {
+fn corrupt_fenced_or_reregistered_follower_does_not_join() {
     let mut unfit = leader(&[1, 2]);
     unfit.terms.unfit = set(&[3]);
     fetched(&mut unfit, 3, 10, 10, 0);
@@ -100,11 +100,11 @@ fn who_is_unfit_fenced_or_registered_anew_does_not_join() {
 }
 
 #[test]
-fn a_follower_that_was_not_caught_up_for_the_lag_time_leaves_and_counts_until_that_is_confirmed() {
+fn lagging_follower_is_removed_and_counts_until_the_change_commits() {
     let mut state = leader(&[1, 2, 3]);
     fetched(&mut state, 2, 10, 10, 0);
     fetched(&mut state, 3, 10, 10, 0);
-    // An hour without records; then broker 3 hears nothing more.
+    // An hour passes without records. Then broker 3 stops receiving.
     state.observe(Offset(11), moment(3600));
     fetched(&mut state, 2, 11, 11, 3601);
     state.on_own_offset(Ends { log: Offset(11), own: Offset(11) });
@@ -119,7 +119,7 @@ fn a_follower_that_was_not_caught_up_for_the_lag_time_leaves_and_counts_until_th
 }
 
 #[test]
-fn one_that_always_lags_a_little_stays() {
+fn follower_with_a_small_constant_lag_stays_in_the_isr() {
     let mut state = leader(&[1, 2]);
     for second in 0..100i64 {
         let seconds = u64::try_from(second).expect("positive");
@@ -130,7 +130,7 @@ fn one_that_always_lags_a_little_stays() {
 }
 
 #[test]
-fn what_each_reply_does() {
+fn each_reply_keeps_resends_or_drops_the_pending_change() {
     let joining = || {
         let mut state = leader(&[1, 2]);
         fetched(&mut state, 3, 10, 10, 0);
@@ -138,29 +138,29 @@ fn what_each_reply_does() {
         state
     };
     let counts = |state: &LeaderState| state.is_in_maximal_isr(BrokerId(3));
-    // Never left this broker: forgotten, because no copy can arrive.
+    // Never sent: the change is dropped, because no attempt can arrive.
     let mut state = joining();
     reply(&mut state, Reply::NotAttempted, 0);
     assert!(!counts(&state));
-    // Unknown: the same again, and then it may have arrived whatever happens to the copy.
+    // Unknown outcome: the change is resent, and stays pending even if the retry is never sent.
     let mut state = joining();
     reply(&mut state, Reply::Unknown, 0);
     assert_eq!((proposed(&mut state, 0), counts(&state)), (None, true));
     assert_eq!(proposed(&mut state, 1), Some(vec![1, 2, 3]));
     reply(&mut state, Reply::NotAttempted, 1);
     assert!(counts(&state));
-    // No reply at all: the same again.
+    // No response: the change is resent.
     assert_eq!(proposed(&mut state, 2), Some(vec![1, 2, 3]));
     assert_eq!(proposed(&mut state, 3), None);
     assert_eq!(proposed(&mut state, 6), Some(vec![1, 2, 3]));
-    // The record has moved on: only an image tells where to.
+    // The partition record changed: the leader waits for the image.
     let mut state = joining();
     reply(&mut state, Reply::RecordMoved, 0);
     assert_eq!((proposed(&mut state, 100), counts(&state)), (None, true));
     let ends = Ends { log: Offset(10), own: Offset(10) };
     state.renew(terms(6, &[1, 2]), ends, at(0));
     assert!(!counts(&state));
-    // A reply whose request is gone.
+    // A response to a change that is no longer pending is ignored.
     let mut state = joining();
     let isr = state.pending.as_ref().expect("pending").isr.clone();
     state.renew(terms(6, &[1, 2]), ends, at(0));
@@ -170,7 +170,7 @@ fn what_each_reply_does() {
 }
 
 #[test]
-fn replies_are_told_apart() {
+fn proposal_results_are_classified() {
     let partition =
         TopicPartition { topic: TopicId(uuid::Uuid::nil()), partition: crate::ids::PartitionIndex(0) };
     let (leader_epoch, partition_epoch) = EPOCHS;

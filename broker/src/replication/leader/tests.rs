@@ -1,4 +1,4 @@
-//! The gate of the high watermark, and what a leader accepts.
+//! Tests the high watermark gate and the leader's admission checks.
 
 use super::*;
 use proptest::prelude::*;
@@ -48,14 +48,14 @@ fn fetched(state: &mut LeaderState, follower: u32, counted: i64, log_end: i64) -
 }
 
 #[test]
-fn alone_a_restarted_leader_counts_what_is_durable() {
+fn restarted_sole_leader_commits_its_durable_records() {
     let state = leader(terms(1, 1, 1, 1), 10, 10, 4);
     assert_eq!(state.high_watermark(), Offset(10));
     assert_eq!(state.told_high_watermark(), Some(Offset(10)));
 }
 
 #[test]
-fn no_high_watermark_is_told_below_the_epochs_start() {
+fn high_watermark_is_hidden_below_the_epoch_start() {
     let mut state = leader(terms(1, 1, 1, 1), 10, 7, 4);
     assert_eq!(state.high_watermark(), Offset(7));
     assert_eq!(state.told_high_watermark(), None);
@@ -64,9 +64,9 @@ fn no_high_watermark_is_told_below_the_epochs_start() {
 }
 
 #[test]
-fn all_in_sync_must_have_it_and_have_fetched_in_this_epoch() {
+fn high_watermark_needs_a_report_from_every_isr_member_in_this_epoch() {
     let mut state = leader(terms(1, 1, 3, 2), 10, 10, 4);
-    assert_eq!(state.high_watermark(), Offset(4), "nobody has fetched");
+    assert_eq!(state.high_watermark(), Offset(4), "no follower has fetched");
     assert_eq!(fetched(&mut state, 2, 9, 10), None);
     assert_eq!(fetched(&mut state, 3, 8, 10), Some(Offset(8)), "the slowest");
     assert_eq!(fetched(&mut state, 3, 10, 10), Some(Offset(9)));
@@ -75,7 +75,7 @@ fn all_in_sync_must_have_it_and_have_fetched_in_this_epoch() {
 }
 
 #[test]
-fn below_the_minimum_nothing_is_committed_and_acks_all_is_refused() {
+fn below_min_isr_nothing_commits_and_acks_all_is_rejected() {
     let mut state = leader(terms(1, 1, 1, 2), 5, 5, 3);
     assert_eq!(state.on_own_offset(ends(6, 6)), None);
     let refused = state.admit(None, Acks::All).expect_err("one of two");
@@ -84,17 +84,17 @@ fn below_the_minimum_nothing_is_committed_and_acks_all_is_refused() {
     assert_eq!(state.admit(None, Acks::Leader).ok(), Some(LeaderEpoch(1)));
     assert!(state.covers(Offset(6), Acks::Leader), "its own offset covers it");
     assert!(!state.covers(Offset(6), Acks::All));
-    // The minimum is met again: what was counted meanwhile commits.
+    // The ISR has its minimum again, so the records replicated in the meantime commit.
     fetched(&mut state, 2, 6, 6);
     assert_eq!(state.renew(terms(1, 2, 2, 2), ends(6, 6), Monotonic::default()), Renewal::SameEpoch);
     assert_eq!(state.high_watermark(), Offset(6));
-    // And lost again, after an append.
+    // The ISR falls below its minimum again, after an append.
     assert_eq!(state.renew(terms(1, 3, 1, 2), ends(8, 6), Monotonic::default()), Renewal::SameEpoch);
     assert!(matches!(state.verdict(), Err(ProduceError::NotEnoughReplicasAfterAppend)));
 }
 
 #[test]
-fn epochs_are_fenced_both_ways() {
+fn older_and_newer_leader_epochs_are_rejected() {
     let mut state = leader(terms(1, 1, 1, 1), 0, 0, 0);
     let fenced = |answer| matches!(answer, Err(ProduceError::FencedLeaderEpoch { .. }));
     assert!(fenced(state.admit(Some(LeaderEpoch(0)), Acks::All)));
@@ -112,7 +112,7 @@ fn epochs_are_fenced_both_ways() {
 }
 
 #[test]
-fn a_switch_to_fsync_counts_what_is_synced_at_once() {
+fn switch_to_fsync_immediately_counts_only_synced_records() {
     let terms = |partition_epoch, durability| Terms { durability, ..terms(1, partition_epoch, 1, 1) };
     let (mut state, now) = (leader(terms(1, Durability::Async), 0, 0, 0), Monotonic::default());
     assert!(state.counts_written());
@@ -120,28 +120,28 @@ fn a_switch_to_fsync_counts_what_is_synced_at_once() {
     assert!(state.covers(Offset(8), Acks::All) && state.covers(Offset(8), Acks::Leader));
     // 5 are synced.
     assert_eq!(state.renew(terms(2, Durability::Fsync), ends(10, 5), now), Renewal::SameEpoch);
-    assert_eq!(state.high_watermark(), Offset(8), "what was committed stays so");
+    assert_eq!(state.high_watermark(), Offset(8), "committed records stay committed");
     for acks in [Acks::All, Acks::Leader] {
         assert!(state.covers(Offset(5), acks) && !state.covers(Offset(6), acks), "{acks:?}");
     }
     assert_eq!(state.on_own_offset(ends(10, 10)), Some(Offset(10)));
     assert!(state.covers(Offset(10), Acks::All));
-    // And back.
+    // Switch back to async.
     assert_eq!(state.renew(terms(3, Durability::Async), ends(12, 12), now), Renewal::SameEpoch);
     assert_eq!(state.high_watermark(), Offset(12));
 }
 
 #[test]
 #[should_panic(expected = "beyond the log end")]
-fn a_counted_offset_beyond_the_log_is_a_bug() {
+fn replicated_offset_beyond_the_log_end_panics() {
     leader(terms(1, 1, 1, 1), 5, 5, 5).on_own_offset(ends(5, 6));
 }
 
 proptest! {
-    /// Whatever comes in whatever order: the high watermark never falls, and moves only with the minimum in sync and no
-    /// further than any of them has it.
+    /// For any sequence of events, the high watermark never falls. It advances only while the ISR has its minimum, and
+    /// never beyond any member's replicated offset.
     #[test]
-    fn the_gate_holds(steps in prop::collection::vec((0i64..20, 1u32..4, 0i64..20, 1u32..4, any::<bool>()), 1..80)) {
+    fn high_watermark_gate_holds_for_any_event_order(steps in prop::collection::vec((0i64..20, 1u32..4, 0i64..20, 1u32..4, any::<bool>()), 1..80)) {
         let (mut end, mut counted, mut in_sync) = (0i64, [0i64; 3], 3u32);
         let mut epochs = (1, 1);
         let mut state = leader(terms(1, 1, 3, 2), 0, 0, 0);

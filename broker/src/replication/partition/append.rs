@@ -1,4 +1,4 @@
-//! Appending: a batch is admitted, appended, and answered or parked, in the order of calls.
+//! The leader's append path. Each batch is admitted, appended, and then acknowledged or parked, in call order.
 
 use super::{Effects, Partition, Role, unsynced};
 use crate::{
@@ -13,7 +13,7 @@ use cairn_proto::record::{Batch, BatchHeader};
 use std::sync::Arc;
 
 impl Partition {
-    /// Appends a batch that was validated, in the order of calls, and answers or parks it.
+    /// Appends a validated batch, in call order, and acknowledges or parks it.
     pub(in crate::replication) fn append(
         self: &Arc<Self>,
         batch: &Batch,
@@ -66,8 +66,9 @@ impl Partition {
         }
     }
 
-    /// A duplicate waits like its original did: it is told the original offset, and not before that is committed (I25).
-    /// Followers get it at once, so that all disks sync it at the same time.
+    /// Acknowledges or parks an appended batch. A duplicate waits like its original: it gets the original offset, and
+    /// not before that is committed (I25). Followers receive the batch immediately, so that all disks sync it in
+    /// parallel.
     fn answer(
         self: &Arc<Self>,
         appended: &Appended,
@@ -91,7 +92,7 @@ impl Partition {
                 match leader.covers(produced.end_offset, acks) {
                     true if acks == Acks::All => Some(leader.verdict().map(|()| produced)),
                     true => Some(Ok(produced)),
-                    // Looked at under the state's lock: a failure behind this look finds the parked batch.
+                    // Checked under the state lock, so that a failure after this check finds the parked batch.
                     false if self.links.failure.get().is_some() => Some(Err(unsynced(&self.links))),
                     false => None,
                 }
@@ -100,7 +101,7 @@ impl Partition {
         };
         match result {
             None => state.acks.push(acks, Parked { produced, done }),
-            // Behind what another thread has decided and not yet told.
+            // Queue it after the responses that other threads have decided but not yet delivered.
             Some(result) => {
                 state.outbox.push(Completion { done, result });
                 effects.outboxes.push(Arc::clone(&state.outbox));
@@ -113,7 +114,7 @@ impl Partition {
 
 pub(super) fn produce_error(error: AppendError) -> ProduceError {
     match error {
-        // The append was under way: its frame may have reached the disk.
+        // The append was in flight, so its frame may have reached the disk.
         AppendError::Failed(failure) => ProduceError::OutcomeUnknown(failure.to_string()),
         AppendError::NoSpace(error) => ProduceError::StorageFull(error.to_string()),
         AppendError::TooLarge { bytes, bytes_max } => ProduceError::TooLarge { bytes, bytes_max },
@@ -124,8 +125,8 @@ pub(super) fn produce_error(error: AppendError) -> ProduceError {
         AppendError::ProducerFenced { producer_id, producer_epoch, current_epoch } => {
             ProduceError::ProducerFenced { producer_id, producer_epoch, current_epoch }
         }
-        // The log stopped being usable between the look at the role and the append: the topic is being deleted.
+        // The log was closed between the role check and the append: the topic is being deleted.
         AppendError::Closed(_) => ProduceError::UnknownPartition,
-        AppendError::NotContiguous { .. } => panic!("a leader's append gives the offset itself: {error}"),
+        AppendError::NotContiguous { .. } => panic!("a leader's append assigns its own offsets: {error}"),
     }
 }

@@ -1,5 +1,5 @@
-//! Following a partition's leader: a position is told, records come, the log is cut where the epochs part. Only the link's
-//! threads wait for the disk here, with appends held back as for a leader.
+//! The follower role: reports its position, appends pushed records, and truncates the log where the epochs diverge.
+//! Only the link's threads wait for the disk here. They hold the `appending` lock, as a leader does.
 
 use super::{Effects, Partition, Role, State, View, leave_role};
 use crate::{
@@ -19,13 +19,14 @@ use std::sync::Arc;
 /// A followed partition.
 pub(super) struct Followed {
     pub(super) state: FollowerState,
-    /// The link to its leader, if there is one.
+    /// The link to the leader, if there is one.
     queue: Option<Arc<FollowingQueue>>,
-    /// Its position is to be told.
+    /// The position is queued for the next report.
     is_queued: bool,
-    /// What is known to be durable of its log start. Told with the first records: until then it may be less than it is.
+    /// The log start as far as it is known to be durable. It is brought up to date with the first push, and may be too
+    /// low until then.
     log_start: Offset,
-    /// Nothing is taken before it begins anew.
+    /// All pushes are dropped until the stream restarts.
     pauses: bool,
 }
 
@@ -36,18 +37,18 @@ impl Followed {
     }
 }
 
-/// Why records were not taken.
+/// Why pushed records were not appended.
 enum Trouble {
-    /// They do not fit, or were damaged on the way: the leader is asked again.
+    /// They are not contiguous with the log, or were corrupted in transit. The follower requests them again.
     Again(String),
-    /// The disk is full, as the log has been told once for all partitions: the leader is asked again.
+    /// The disk is full, which has already been logged once for all partitions. The follower requests them again.
     Full,
-    /// The disk failed, or the partition is gone: nothing more is taken.
+    /// The disk failed or the partition was deleted. Nothing more is appended.
     Over,
 }
 
 impl Partition {
-    /// Follows in the terms of the record, or learns of new ones.
+    /// Becomes a follower under the given record, or applies an update of it.
     pub(in crate::replication) fn follow(self: &Arc<Self>, record: &PartitionRecord) {
         let Some(log) = &self.log else { return };
         let _appending = self.appending.lock();
@@ -64,7 +65,7 @@ impl Partition {
             }
             _ => {}
         }
-        leave_role(&mut state, Role::Idle, &mut effects, "another broker leads the partition now");
+        leave_role(&mut state, Role::Idle, &mut effects, "another broker is now the partition's leader");
         // After an unclean election, offsets below the old floor may get new records.
         log.set_cleaning(Cleaning::default());
         let known = state.last_high_watermark.max(log.start());
@@ -78,18 +79,18 @@ impl Partition {
         #[cfg(feature = "planted-bugs")]
         if self.links.plant == Some(crate::replication::ReplicationPlant::TruncateToHighWatermark) {
             let cut = log.truncate(known.min(log.end()));
-            tracing::debug!(?cut, "cut to the high watermark, as planted");
+            tracing::debug!(?cut, "planted bug: truncated to the high watermark");
         }
         self.begin_anew(log, &mut effects);
         effects.run();
     }
 
-    /// Whether it follows already in this leader epoch.
+    /// Whether this broker already follows in this leader epoch or a later one.
     pub(in crate::replication) fn follows_in(&self, epoch: LeaderEpoch) -> bool {
         matches!(&self.state.lock().role, Role::Follower(followed) if followed.state.leader_epoch >= epoch)
     }
 
-    /// A link to its leader begins: it begins anew there.
+    /// Restarts the stream on a newly opened link to the leader.
     pub(in crate::replication) fn begin_stretch(
         self: &Arc<Self>,
         queue: &Arc<FollowingQueue>,
@@ -103,23 +104,23 @@ impl Partition {
         }
         let _appending = self.appending.lock();
         if let Role::Follower(followed) = &mut self.state.lock().role {
-            // It may stand in the queue of a link that has ended.
+            // The partition may still be queued on a link that has ended.
             (followed.queue, followed.is_queued) = (self.links.following(followed.state.leader), false);
         }
         self.begin_anew(log, effects);
     }
 
-    /// Begins anew after a refusal.
+    /// Restarts the stream after a rejection.
     pub(in crate::replication) fn retry(self: &Arc<Self>, effects: &mut Effects) {
         let Some(log) = &self.log else { return };
         let _appending = self.appending.lock();
         self.begin_anew(log, effects);
     }
 
-    /// Another position, with another number: what the leader answered to the last one is dropped from here on. Appends are
-    /// held back.
+    /// Restarts the stream with a new number and position. Pushes for the previous stream are dropped from now on. The
+    /// caller holds `appending`.
     fn begin_anew(self: &Arc<Self>, log: &Log, effects: &mut Effects) {
-        // Not under the state's lock: the log may wait for its disk.
+        // Outside the state lock, because the log may be blocked on disk I/O.
         let (next_offset, last_epoch) = (log.end(), log.trim_epochs());
         let mut state = self.state.lock();
         if let Role::Follower(followed) = &mut state.role {
@@ -129,7 +130,7 @@ impl Partition {
         }
     }
 
-    /// Its position is told with the next report.
+    /// Queues the position for the next report.
     pub(super) fn report_moved(self: &Arc<Self>, followed: &mut Followed, effects: &mut Effects) {
         let Some(queue) = &followed.queue else { return };
         if !std::mem::replace(&mut followed.is_queued, true) && queue.push_moved(self) {
@@ -137,7 +138,7 @@ impl Partition {
         }
     }
 
-    /// For the report to its leader.
+    /// Returns the position to report to the leader.
     pub(in crate::replication) fn position(&self, queue: &Arc<FollowingQueue>) -> Option<Position> {
         let log = self.log.as_ref()?;
         let mut state = self.state.lock();
@@ -148,7 +149,7 @@ impl Partition {
         followed.is_queued = false;
         let FollowerState { leader_epoch, number, next_offset, last_epoch, durability, .. } = followed.state;
         let counted = counted(log, durability);
-        // Nobody may count on what cannot be read.
+        // Unreadable records must not count as replicated.
         let counted = log.first_damaged().map_or(counted, |first| counted.min(first));
         #[cfg(feature = "planted-bugs")]
         let counted = match self.links.plant {
@@ -166,8 +167,8 @@ impl Partition {
         })
     }
 
-    /// Takes what the leader pushed, if it answers the present position. `true`: the log start moved, and is to be told once
-    /// that is durable.
+    /// Applies a push if it belongs to the current stream. Returns `true` if the log start advanced and must be
+    /// reported once it is durable.
     pub(in crate::replication) fn take_push(self: &Arc<Self>, push: Push, effects: &mut Effects) -> bool {
         let Some(log) = &self.log else { return false };
         let _appending = self.appending.lock();
@@ -211,7 +212,10 @@ impl Partition {
         let taken = if pushed.from == follower.next_offset {
             append_all(log, &pushed, &mut last_epoch)
         } else {
-            Err(Trouble::Again(format!("records from {} came at {}", pushed.from, follower.next_offset)))
+            Err(Trouble::Again(format!(
+                "received records from offset {}, expected {}",
+                pushed.from, follower.next_offset
+            )))
         };
         let mut state = self.state.lock();
         let Role::Follower(followed) = &mut state.role else { return false };
@@ -222,11 +226,12 @@ impl Partition {
             Ok(()) if was_told_short => self.report_moved(followed, effects),
             Ok(()) => {}
             Err(Trouble::Over) => return false,
-            // What it has is its leader's all the same. So it deletes what that has deleted: nothing else makes room here.
+            // The log still matches the leader's, so go on to adopt the leader's log start. Nothing else frees space
+            // here.
             Err(Trouble::Full) => self.pause(followed, effects),
             Err(Trouble::Again(reason)) => {
                 tracing::warn!(
-                    "{}: records of broker {} are asked for again: {reason}",
+                    "{}: requesting records from broker {} again: {reason}",
                     self.id,
                     follower.leader
                 );
@@ -238,7 +243,7 @@ impl Partition {
             self.note_advanced();
         }
         let start = followed.state.start_to_take(&pushed, log.start());
-        // It led before, perhaps, and had deleted more than was durable.
+        // As an earlier leader, this broker may have deleted records without the deletion being durable yet.
         let is_untold = followed.log_start < log.start();
         let high_watermark = followed.state.high_watermark;
         state.fetches.take_readable(high_watermark, &mut effects.wakes);
@@ -252,29 +257,29 @@ impl Partition {
             }
             Ok(()) => true,
             Err(error) => {
-                tracing::warn!("{}: the log start stays for now: {error}", self.id);
+                tracing::warn!("{}: cannot advance the log start yet: {error}", self.id);
                 is_untold
             }
         }
     }
 
-    /// Tries again later, and says so: its leader would go on sending all that it has.
+    /// Schedules a retry and reports the pause. Otherwise the leader would keep sending its whole log.
     fn pause(self: &Arc<Self>, followed: &mut Followed, effects: &mut Effects) {
         self.retry_later(followed);
         self.report_moved(followed, effects);
     }
 
     fn retry_later(self: &Arc<Self>, followed: &mut Followed) {
-        // Nothing of the old stretch is taken any more.
+        // Drop all further pushes of the old stream.
         (followed.state.number, followed.pauses) = (self.links.next_number(), true);
         if let Some(queue) = &followed.queue {
             queue.retry_later(self, self.links.clock.now());
         }
     }
 
-    /// Where the log is to be cut, because the leader's goes on differently there. High watermark and log start stay as they are
-    /// (I16), but where the log begins anew. `None`: nothing is cut. Committed records would be gone (I15), and the partition
-    /// stops; or all of it goes, and another log takes its place.
+    /// Returns the offset to truncate a diverged log to. The high watermark and log start stay unchanged (I16), unless
+    /// the log is reset. Returns `None` if nothing is to be truncated: either committed records would be lost and the
+    /// replica goes offline (I15), or the whole log is to be replaced.
     fn end_of(
         self: &Arc<Self>,
         log: &Log,
@@ -286,7 +291,7 @@ impl Partition {
             Cut::To(end) => {
                 let end = end.max(log.start());
                 tracing::info!(
-                    "{}: cut from {} to {end}, where its leader's log goes on",
+                    "{}: log does not match the leader's, truncating from offset {} to {end}",
                     self.id,
                     log.end()
                 );
@@ -294,7 +299,7 @@ impl Partition {
             }
             Cut::Everything => {
                 tracing::warn!(
-                    "{}: nothing of its log stays behind the recorded loss: it is made anew",
+                    "{}: no record of the log survives the recorded loss, recreating the log",
                     self.id
                 );
                 self.links.note_parted(self.log_id);
@@ -305,11 +310,16 @@ impl Partition {
             }
             Cut::Forbidden(end) => {
                 let reason = format!(
-                    "its log would have to end at {end}, below the high watermark {}, to follow broker {}: committed records would be lost. It is left as it is; compare the replicas, then elect the best one",
+                    "the log would have to be truncated to {end}, below the high watermark {}, to follow broker {}: committed records would be lost. The log is unchanged; compare the replicas, then elect the best one",
                     follower.high_watermark, follower.leader
                 );
                 tracing::error!("I15: {}: {reason}", self.id);
-                leave_role(&mut self.state.lock(), Role::Offline(reason), effects, "the partition stopped");
+                leave_role(
+                    &mut self.state.lock(),
+                    Role::Offline(reason),
+                    effects,
+                    "the replica went offline",
+                );
                 None
             }
         }
@@ -324,10 +334,10 @@ impl Partition {
     ) {
         let mut state = self.state.lock();
         let Role::Follower(followed) = &mut state.role else { return };
-        // Also where the disk failed meanwhile: the log begins there all the same (I13).
+        // Even if the disk failed in the meantime: the log starts there regardless (I13).
         followed.state.high_watermark = followed.state.high_watermark.max(log.start());
         if let Err(error) = cut {
-            tracing::warn!("{}: cannot be cut now: {error}", self.id);
+            tracing::warn!("{}: cannot truncate the log yet: {error}", self.id);
             return self.retry_later(followed);
         }
         followed.state.on_cut(end);
@@ -343,10 +353,10 @@ impl Partition {
         effects: &mut Effects,
     ) {
         match reason {
-            // The next image says more.
+            // The next image has the newer epoch.
             Refusal::FencedLeaderEpoch { .. } => {}
-            // A leader that has not seen the newest replicas says so too, and no other image may follow: they came without a new
-            // epoch.
+            // A leader that has not yet seen the newest replica set also responds this way. That change had no new
+            // epoch, so no further image may arrive to trigger a retry.
             Refusal::NotReplica | Refusal::Unreadable => {
                 if let Role::Follower(followed) = &mut self.state.lock().role {
                     self.retry_later(followed);
@@ -361,12 +371,12 @@ impl Partition {
                 }
                 self.after_cut(log, start, begun, effects);
             }
-            // It begins at 0 by now.
+            // The leader's log now starts at 0.
             Refusal::OutOfRange { .. } => self.begin_anew(log, effects),
         }
     }
 
-    /// The log start that was taken over is durable.
+    /// Called when the adopted log start is durable.
     pub(in crate::replication) fn on_start_durable(self: &Arc<Self>, effects: &mut Effects) {
         let Some(log) = &self.log else { return };
         if let Role::Follower(followed) = &mut self.state.lock().role {
@@ -375,13 +385,13 @@ impl Partition {
         }
     }
 
-    /// A follower that stands in the ISR of an unfenced broker may answer readers.
+    /// Whether this follower may serve reads: it is in the ISR and its broker is live.
     pub(super) fn is_in_sync(&self, followed: &Followed) -> bool {
         followed.state.isr.contains(self.links.broker) && self.links.live(self.links.broker).is_some()
     }
 }
 
-/// The exclusive end of what counts towards the high watermark.
+/// Returns the replicated offset: the exclusive end of what counts towards the high watermark.
 fn counted(log: &Log, durability: Durability) -> Offset {
     match durability {
         Durability::Fsync => log.durable(),
@@ -389,7 +399,7 @@ fn counted(log: &Log, durability: Durability) -> Offset {
     }
 }
 
-/// `last_epoch` becomes that of the last batch that was taken, also where others were not.
+/// Appends the pushed batches. Sets `last_epoch` to the epoch of the last appended batch, even if later ones failed.
 fn append_all(
     log: &Log,
     pushed: &PushedRecords,

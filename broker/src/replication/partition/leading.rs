@@ -1,5 +1,5 @@
-//! Leading a partition: taking the lead, what followers report, what only time changes. Decisions are the pure leader's; what
-//! needs the log's own lock is asked before the state is locked.
+//! The leader role: becoming the leader, follower reports, and time-driven work. `LeaderState` makes the decisions.
+//! Calls that need the log's own lock are made before the state is locked.
 
 use super::{Effects, Partition, Role, State, View, fail_all, leave_role, settle, streams::Stream};
 use crate::{
@@ -17,14 +17,14 @@ use crate::{
 };
 use std::sync::Arc;
 
-/// A led partition.
+/// A partition that this broker leads.
 pub(super) struct Leading {
     pub(super) state: LeaderState,
-    /// To each follower that has fetched in this epoch.
+    /// One stream per follower that has reported in this epoch.
     pub(super) streams: Vec<Stream>,
-    /// Deletions that wait until every replica in sync has them.
+    /// Deletions that wait for every in-sync replica to apply them.
     deletes: Vec<(Offset, OnDeleted)>,
-    /// Whether the next tick looks at it.
+    /// Whether the partition is scheduled for the next tick.
     watched: bool,
 }
 
@@ -38,12 +38,13 @@ impl Leading {
         }
     }
 
-    /// Whether the high watermark moved.
+    /// Updates the leader's own replicated offset. Returns whether the high watermark advanced.
     pub(super) fn on_own_offset(&mut self, own: Offset, log_end: Offset) -> bool {
         self.state.on_own_offset(Ends { log: log_end, own }).is_some()
     }
 
-    /// Tells those whose deletion is durable wherever it must be. While too few are in sync it never is, and nobody waits.
+    /// Completes the deletions that are durable on all required replicas. While the ISR is below its minimum none can
+    /// complete, so all fail immediately.
     pub(super) fn settle_deletes(&mut self, effects: &mut Effects) {
         let state = &self.state;
         if state.lacks_minimum() {
@@ -57,12 +58,12 @@ impl Leading {
         }
     }
 
-    /// Whether somebody waits for a deletion.
+    /// Whether a client is waiting for a deletion.
     pub(super) fn has_deletes(&self) -> bool {
         !self.deletes.is_empty()
     }
 
-    /// Whoever waits for a deletion must ask again.
+    /// Fails all waiting deletions. Their clients must retry.
     pub(super) fn fail_deletes(&mut self, error: &DeleteRecordsError, effects: &mut Effects) {
         let deletes = self.deletes.drain(..);
         effects.deleted.extend(deletes.map(|(_, done)| (done, Err(error.clone()))));
@@ -70,7 +71,7 @@ impl Leading {
 }
 
 impl Partition {
-    /// Leads in the terms of the record, or learns of new ones. Older ones are ignored.
+    /// Becomes the leader under the given record, or applies an update of it. Ignores older records.
     pub(in crate::replication) fn lead(self: &Arc<Self>, record: &PartitionRecord) {
         let Some(log) = &self.log else { return };
         let _appending = self.appending.lock();
@@ -84,16 +85,17 @@ impl Partition {
             return;
         }
         if renewal == Renewal::NewEpoch {
-            // Nothing is appended meanwhile. Not under the state's lock: a log may wait for its disk.
+            // Appends are blocked. Outside the state lock, because the log may be blocked on disk I/O.
             log.begin_epoch(record.leader_epoch);
         }
         let (now, mut effects) = (self.links.clock.now(), Effects::default());
         let mut state = self.state.lock();
-        // Asked for before it is looked at, and looked at under the lock: what the journal tells behind this, counts.
+        // Subscribe to write notifications before reading the offset, and read it under the lock, so that no later
+        // journal notification is missed.
         let written_counts = terms.durability == Durability::Async;
         log.count_written(written_counts);
         let own = if written_counts { log.written() } else { log.durable() };
-        // Looked at last: it is at least what counts.
+        // Read the log end last, so that it is at least `own`.
         let ends = Ends { log: log.end(), own };
         if let Role::Leader(leading) = &mut state.role {
             leading.state.renew(terms, ends, now);
@@ -132,7 +134,7 @@ impl Partition {
         state.role = Role::Leader(leading);
     }
 
-    /// Positions that came before this broker knew that it leads are taken by their links.
+    /// Has the links apply the positions that arrived before this broker knew that it was the leader.
     fn recall_early(self: &Arc<Self>, effects: &mut Effects) {
         let followers: Vec<_> = match &self.state.lock().role {
             Role::Leader(leading) => leading.state.followers.iter().map(|one| one.broker).collect(),
@@ -142,7 +144,8 @@ impl Partition {
         effects.feeds.extend(feeds.filter(|feed| feed.recall_early(self)));
     }
 
-    /// The leader's state changed: who waits is answered, the ISR's change is announced, time is asked to look.
+    /// Runs after any change of the leader state: completes waiters, announces a pending ISR change and schedules a
+    /// tick if needed.
     fn after_change(self: &Arc<Self>, state: &mut State, effects: &mut Effects) {
         settle(state, effects);
         let Role::Leader(leading) = &mut state.role else { return };
@@ -156,14 +159,14 @@ impl Partition {
         }
     }
 
-    /// The next tick looks at it.
+    /// Schedules the partition for the next tick.
     pub(super) fn watch(self: &Arc<Self>, leading: &mut Leading) {
         if !std::mem::replace(&mut leading.watched, true) {
             self.links.watch(self);
         }
     }
 
-    /// A follower says how far it is.
+    /// Handles a follower's position.
     pub(in crate::replication) fn on_position(
         self: &Arc<Self>,
         feed: &Arc<FeedQueue>,
@@ -174,7 +177,7 @@ impl Partition {
         let Some(log) = &self.log else { return };
         let mut state = self.state.lock();
         let Role::Leader(leading) = &mut state.role else {
-            // Under the lock: whoever makes it a leader looks for it behind this.
+            // Under the lock, so that the thread that makes this broker the leader finds the position afterwards.
             return feed.keep_early(position);
         };
         let (sent, current) = (position.stretch.leader_epoch, leading.state.epoch());
@@ -184,7 +187,7 @@ impl Partition {
                 Push::Refused { stretch: position.stretch, reason: Refusal::FencedLeaderEpoch { current } };
             return reply(feed, effects, refusal);
         }
-        // Of a new replica the follower may know first.
+        // A new replica may learn of its assignment before the leader does.
         if sent > current || !leading.state.terms.replicas.contains(feed.follower) {
             return feed.keep_early(position);
         }
@@ -200,8 +203,8 @@ impl Partition {
         }
     }
 
-    /// A follower begins anew: only if its log is the beginning of this one. Nothing else of what it says is used before that is
-    /// known (I16).
+    /// Starts a follower's new stream, provided that its log is a prefix of this one. Nothing else in the position is
+    /// used until that is known (I16).
     fn begin_stream(
         self: &Arc<Self>,
         log: &Log,
@@ -210,7 +213,7 @@ impl Partition {
         effects: &mut Effects,
     ) {
         if log.is_held_up() {
-            // This thread must not wait with it.
+            // This thread must not block on the log.
             if feed.keep_held_up(self, position) {
                 effects.feeds.push(Arc::clone(feed));
             }
@@ -234,7 +237,7 @@ impl Partition {
         }
         let Role::Leader(leading) = &mut state.role else { return };
         leading.begin(feed, position);
-        // While the follower pauses its stream stands in no queue, and nothing puts it there.
+        // While the follower is paused, its stream is in no queue and nothing queues it.
         let is_sent = !position.pauses;
         if is_sent && feed.push(self.place(&position.stretch), leading.standing(feed.follower)) {
             effects.feeds.push(Arc::clone(feed));
@@ -242,7 +245,7 @@ impl Partition {
         self.take_facts(&mut state, (feed, position), now, effects);
     }
 
-    /// Whether records can follow a position: it lies in this log, and so does the epoch before it.
+    /// Checks that the leader can send from a position: both its offset and its last epoch must match this log.
     fn check_start(&self, log: &Log, position: &Position) -> Result<(), Push> {
         let Position { stretch, next_offset, last_epoch, .. } = *position;
         let refused = || Err(Push::Refused { stretch, reason: self.out_of_range(log) });
@@ -250,12 +253,13 @@ impl Partition {
             return refused();
         }
         let Some(last_epoch) = last_epoch else {
-            // It has no record at all.
+            // The follower has no records.
             let (epoch, end) = (LeaderEpoch(-1), log.end());
             return if next_offset <= end { Ok(()) } else { Err(Push::Diverging { stretch, epoch, end }) };
         };
         match log.end_offset_for(last_epoch) {
-            // An epoch that ends where the log begins is known by its name only: below, the follower may have other records.
+            // For an epoch that ends at the log start, only its number is known. The follower may have different
+            // records below that offset.
             Some((_, end)) if end <= log.start() && end > Offset::ZERO => refused(),
             Some((epoch, end)) if epoch == last_epoch && end >= next_offset => Ok(()),
             Some((epoch, end)) => Err(Push::Diverging { stretch, epoch, end }),
@@ -289,7 +293,8 @@ impl Partition {
         self.after_change(state, effects);
     }
 
-    /// What only time changes: who lags, who is told a new mark. Whether the next tick is to look again.
+    /// Runs time-driven work: checks for lagging followers and pushes changed offsets. Schedules another tick if
+    /// needed.
     pub(in crate::replication) fn on_tick(self: &Arc<Self>, now: Monotonic, effects: &mut Effects) {
         let Some(log) = &self.log else { return };
         let mut state = self.state.lock();
@@ -307,21 +312,22 @@ impl Partition {
         self.after_change(&mut state, effects);
     }
 
-    /// Brokers came or went: somebody may join now.
+    /// Called when brokers have come or gone, which may allow a follower to join the ISR.
     pub(in crate::replication) fn on_brokers(self: &Arc<Self>) {
         if let Role::Leader(leading) = &mut self.state.lock().role {
             self.watch_for_joiners(leading);
         }
     }
 
-    /// The next tick looks whether a follower may join now: one that has everything has said so, and may say nothing more.
+    /// Schedules a check for followers that may now join. A follower with the whole log has already reported that and
+    /// may send nothing more.
     fn watch_for_joiners(self: &Arc<Self>, leading: &mut Leading) {
         if leading.state.terms.isr.len() < leading.state.terms.replicas.len() {
             self.watch(leading);
         }
     }
 
-    /// What the leader wants of the controller now.
+    /// Returns the ISR change or resignation to send to the controller now.
     pub(in crate::replication) fn isr_change(&self, now: Monotonic) -> Option<IsrChange> {
         let broker = self.links.broker;
         let broker_epoch = self.links.registered(broker)?;
@@ -347,7 +353,7 @@ impl Partition {
         Some(IsrChange { partition, broker, broker_epoch, leader_epoch, partition_epoch, isr, resigns })
     }
 
-    /// What became of it.
+    /// Handles the outcome of a proposal.
     pub(in crate::replication) fn on_isr_answer(
         self: &Arc<Self>,
         change: &IsrChange,
@@ -360,7 +366,7 @@ impl Partition {
         let Role::Leader(leading) = &mut state.role else { return };
         let asked_in = (change.leader_epoch, change.partition_epoch);
         if !change.resigns && leading.state.on_reply(&change.isr, asked_in, Reply::of(answer), now) {
-            // The next one, if there is one already, is announced anew.
+            // If another change follows, it is announced again.
             self.links.forget_change(self.log_id);
             let log_end = log.end();
             self.links.at(now, |moment| leading.state.observe(log_end, moment));
@@ -371,7 +377,8 @@ impl Partition {
         self.after_change(&mut state, effects);
     }
 
-    /// Everything below `start` is durably deleted here: answered once that is so on every replica in sync.
+    /// Called once everything below `start` is durably deleted on the leader. Calls `done` when the same holds on every
+    /// in-sync replica.
     pub(in crate::replication) fn answer_deleted(self: &Arc<Self>, start: Offset, done: OnDeleted) {
         let mut effects = Effects::default();
         let mut state = self.state.lock();

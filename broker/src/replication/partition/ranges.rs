@@ -1,4 +1,4 @@
-//! What other replicas ask this one for, to heal their copies.
+//! Serves the ranges that other replicas request for their repairs.
 
 use super::Partition;
 use crate::{
@@ -8,7 +8,8 @@ use crate::{
 };
 
 impl Partition {
-    /// Batches of these offsets: a leader gives all that it has, a follower what it knows to be committed. Blocking.
+    /// Reads the batches at these offsets. A leader serves its whole log, and a follower only what it knows to be
+    /// committed. Blocking.
     pub(in crate::replication) fn range(
         &self,
         leader_epoch: LeaderEpoch,

@@ -1,4 +1,4 @@
-//! What a topic's settings mean to its partitions.
+//! Translates a topic's configuration into the settings of its partitions.
 
 use crate::{
     ids::ProducerId,
@@ -7,17 +7,18 @@ use crate::{
 };
 use cairn_proto::record::{Compression, RecordRules};
 
-/// What a topic's settings mean here; one value for all its partitions.
+/// A topic's effective settings, shared by all its partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::replication) struct Settings {
     pub(in crate::replication) log: LogOptions,
-    /// What batches are stored with; `None` for as they were sent.
+    /// The codec for stored batches. `None` keeps the producer's.
     pub(in crate::replication) compression: Option<Compression>,
-    /// Whether records may go before others supersede them.
+    /// Whether records may be deleted before newer ones supersede them (`cleanup.policy` includes `delete`).
     pub(in crate::replication) deletes: bool,
-    /// Client timestamps further ahead are refused; `None` where the broker stamps.
+    /// Client timestamps further in the future are rejected. `None` if the broker sets the timestamps.
     pub(in crate::replication) timestamp_after_max_ms: Option<i64>,
-    /// Those further behind are refused; `None` for any, and where the broker stamps.
+    /// Client timestamps further in the past are rejected. `None` if there is no limit or the broker sets the
+    /// timestamps.
     pub(in crate::replication) timestamp_before_max_ms: Option<i64>,
     /// Producers with a lower id may have written to an earlier log under this topic's name.
     pub(in crate::replication) earlier_producers_below: ProducerId,
@@ -33,7 +34,7 @@ impl Settings {
             lag_max_ms: config.compaction_lag_max_ms,
             delete_retention_ms: config.delete_retention_ms,
         });
-        // Only closed segments are compacted: one must not stay open for longer than its records may wait.
+        // Only closed segments are compacted, so a segment must not stay open longer than the maximum compaction lag.
         let lag_max_ms = config.compaction_lag_max_ms.filter(|_| cleanup.compact);
         Self {
             log: LogOptions {
@@ -56,7 +57,7 @@ impl Settings {
         }
     }
 
-    /// What the topic asks of each record of a batch that arrives at `now_ms`.
+    /// Returns the topic's rules for each record of a batch that arrives at `now_ms`.
     pub(in crate::replication) fn rules(&self, now_ms: Option<i64>) -> RecordRules {
         let limit = self.timestamp_before_max_ms.zip(now_ms);
         RecordRules {

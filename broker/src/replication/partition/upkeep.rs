@@ -1,4 +1,4 @@
-//! What the background thread and people ask of a partition: retention, and how it is.
+//! Partition maintenance and status: retention, the cleaning floor and the report for operators.
 
 use super::{Effects, Partition, Role, leading::Leading};
 use crate::{
@@ -10,23 +10,24 @@ use crate::{
 use std::sync::{Arc, atomic::Ordering};
 
 impl Partition {
-    /// Whether the log has records that retention was not told of yet; once `true`.
+    /// Returns `true` once, when the log has records and is not yet registered for retention.
     pub(in crate::replication) fn has_news_for_retention(&self) -> bool {
         let records = self.log.as_ref().is_some_and(|log| log.end() > log.start());
         records && !self.noted.load(Ordering::Relaxed) && !self.noted.swap(true, Ordering::Relaxed)
     }
 
-    /// Deletes old segments below the high watermark. While the wall clock is not to be trusted, the log does not go by age.
+    /// Deletes old segments below the high watermark. Time-based retention is suspended while the wall clock is not
+    /// trusted.
     pub(in crate::replication) fn apply_retention(self: &Arc<Self>) {
         let Ok((log, leader)) = self.reading(None, false) else { return };
         match log.apply_retention(leader.high_watermark) {
             Ok(None) => {}
             Ok(Some(_)) => self.tell_followers(),
-            Err(error) => tracing::warn!("retention of {} waits: {error}", self.id),
+            Err(error) => tracing::warn!("retention of {} is postponed: {error}", self.id),
         }
     }
 
-    /// Of the new start, also if nothing is appended that would take it along.
+    /// Sends the new log start to the followers, even if no append follows to carry it.
     fn tell_followers(self: &Arc<Self>) {
         if let Role::Leader(leading) = &mut self.state.lock().role {
             self.watch(leading);
@@ -55,7 +56,7 @@ impl Partition {
         }
     }
 
-    /// For people.
+    /// Returns the partition's status for operators.
     pub(in crate::replication) fn status(&self) -> PartitionStatus {
         let state = self.state.lock();
         let (leading, leader_epoch, high_watermark) = match &state.role {

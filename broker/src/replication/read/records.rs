@@ -1,9 +1,9 @@
-//! What a client gets of a log that compaction has been through. There are batches without records, and batches whose last
-//! records are gone. A client that counts on from the last record it saw (kafkajs, rskafka) would ask for such a batch for
-//! ever, and kafka-go panics at one without records that stands behind another batch.
+//! Selects the batches that a client receives from a compacted log. Compaction leaves empty batches, and batches that
+//! lack their last records. A client that continues from the last record it saw (kafkajs, rskafka) would request such a
+//! batch indefinitely, and kafka-go panics on an empty batch that follows another batch.
 //!
-//! What always holds: if there are records below the bound that the client has not seen, it gets some, in batches that all
-//! have records. Otherwise it gets the last batch, whose end says where to go on.
+//! Invariant: if there are records below the bound that the client has not seen, it gets some, and every returned batch
+//! has records. Otherwise it gets the last batch, whose end offset tells it where to continue.
 
 use crate::{
     ids::Offset,
@@ -12,15 +12,15 @@ use crate::{
 use bytes::Bytes;
 use cairn_proto::record::{Batch, BatchHeader, Compression, DecompressLimit};
 
-/// Runs without new records that are passed over at once. More are for a thread that may take its time.
+/// Runs without new records that a non-blocking read may skip. Skipping more needs a thread that may block.
 const PASSED_AT_ONCE_MAX: usize = 16;
-/// What a producer may send is far smaller.
+/// Decompression limit, far above what a producer may send.
 const DECOMPRESSED: DecompressLimit = DecompressLimit { bytes_max: 256 << 20 };
 
-/// As [`Log::read`], but for what the module says.
+/// Like [`Log::read`], with the guarantee in the module documentation.
 ///
 /// # Errors
-/// See [`ReadError`]; it may be about what lies behind `offset`, if nothing new stands in front of it.
+/// See [`ReadError`]. The error may concern offsets after `offset`, if no new record precedes them.
 pub(super) fn read_records(
     log: &Log,
     (offset, bound): (Offset, Offset),
@@ -43,7 +43,7 @@ pub(super) fn read_records(
     Ok(part)
 }
 
-/// The first batches of a run that have records, up to one that has none; its last batch, if none of them has.
+/// Returns the run's first non-empty batches, up to the next empty one. If all are empty, returns the last.
 fn part_of(run: &ReadRun) -> ReadRun {
     let (mut from, mut to, mut has_records) = (0, 0, false);
     let mut next_offset = run.next_offset;
@@ -62,7 +62,7 @@ fn part_of(run: &ReadRun) -> ReadRun {
     ReadRun { bytes: run.bytes.slice(from..to.min(run.bytes.len())), next_offset }
 }
 
-/// Whether a part has a record at `offset` or behind it. Only a batch that begins before it and was compacted is looked into.
+/// Whether `part` has a record at or after `offset`. Decodes only a compacted batch that starts before `offset`.
 fn has_records_from(offset: Offset, part: &Bytes, residency: Residency) -> Result<bool, ReadError> {
     let Ok(first) = BatchHeader::parse(part) else { return Ok(false) };
     let is_alone = first.total_bytes() >= part.len();
@@ -76,6 +76,6 @@ fn has_records_from(offset: Offset, part: &Bytes, residency: Residency) -> Resul
     let mut last = None;
     let seen = Batch::parse(part.clone())
         .and_then(|batch| batch.visit_records(DECOMPRESSED, |record| last = Some(record.offset)));
-    // What cannot be read is the client's to find out.
+    // Pass on an undecodable batch and let the client report it.
     Ok(seen.is_err() || last >= Some(offset.get()))
 }

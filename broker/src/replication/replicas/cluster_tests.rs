@@ -1,5 +1,5 @@
-//! Several brokers' partitions joined by links that the test moves by hand, under one metadata state and one clock: who hears
-//! what, and when, is the test's to say.
+//! The partitions of several brokers, with one metadata state and one clock. The test moves the link messages itself,
+//! so it controls what each broker receives and when.
 
 mod copying;
 mod deleting;
@@ -32,7 +32,7 @@ use std::{
 };
 use uuid::Uuid;
 
-/// Stands still but for [`Cluster::pass_time`].
+/// Advances only through [`Cluster::pass_time`].
 #[derive(Default)]
 struct TestClock(AtomicU64);
 
@@ -49,7 +49,7 @@ impl Clock for TestClock {
     }
 }
 
-/// Links are looked at anyway.
+/// A no-op waker: the test polls every link.
 struct Ignored;
 
 impl LinkWaker for Ignored {
@@ -67,17 +67,17 @@ struct Member {
 struct Cluster {
     state: ClusterState,
     members: BTreeMap<u32, Member>,
-    /// Pairs between which nothing arrives.
+    /// Pairs between which no message is delivered.
     cut: BTreeSet<(u32, u32)>,
     /// Brokers whose journal does not sync.
     hung: BTreeSet<u32>,
-    /// Of brokers that start from here on.
+    /// The disk for brokers that start from now on.
     disk: SharedDisk,
     clock: Arc<TestClock>,
     directory: tempfile::TempDir,
     options: ReplicasOptions,
     lives: u128,
-    /// Logs that a starting broker's recovery is not sure of.
+    /// Logs that a starting broker reports as suspect.
     suspect: Vec<crate::ids::LogId>,
 }
 
@@ -112,7 +112,7 @@ impl Cluster {
         Ok(Committed { index, outcome })
     }
 
-    /// Starts a broker on what its directory holds, registers it and lets it in.
+    /// Starts a broker on its existing directory, registers it and unfences it.
     fn boot(&mut self, broker: u32) {
         let epoch = self.arrive(broker);
         self.propose(Command::UnfenceBroker { broker: BrokerId(broker), epoch }).expect("unfenced");
@@ -144,7 +144,7 @@ impl Cluster {
         epoch
     }
 
-    /// Another process life of a broker, as the metadata sees it.
+    /// Registers a new incarnation of a broker in the metadata.
     fn register(&mut self, broker: u32, is_lost: bool) -> BrokerEpoch {
         self.lives += 1;
         if let Some(epoch) =
@@ -171,17 +171,17 @@ impl Cluster {
         BrokerEpoch(self.state.index.get())
     }
 
-    /// A new link.
+    /// Opens a new link.
     fn join(&mut self, leader: u32, follower: u32) {
         let epoch = self.state.broker(BrokerId(follower)).expect("registered").epoch;
         let feed = self.member(leader).replicas.feed(BrokerId(follower), epoch, Arc::new(Ignored));
-        let feed = feed.expect("nobody registered since");
+        let feed = feed.expect("no later registration");
         let following = self.member(follower).replicas.follow(BrokerId(leader), Arc::new(Ignored));
         self.members.get_mut(&leader).expect("there").feeds.insert(follower, feed);
         self.members.get_mut(&follower).expect("there").followings.insert(leader, following);
     }
 
-    /// Its process is gone: what its journal has not synced may be there or not.
+    /// Kills a broker. Whatever its journal has not synced may or may not survive.
     fn kill(&mut self, broker: u32) {
         self.members.remove(&broker).expect("it runs");
         for member in self.members.values_mut() {
@@ -206,7 +206,7 @@ impl Cluster {
         self.members.get(&broker).expect("it runs")
     }
 
-    /// All apply the newest image, until nothing is left to be told.
+    /// Applies the newest image on all brokers until none returns a command.
     fn follow_images(&mut self) {
         for _ in 0..20 {
             let told: Vec<Command> =
@@ -221,7 +221,7 @@ impl Cluster {
         panic!("the image never settles");
     }
 
-    /// Moves what every link has to say once. Whether anything moved.
+    /// Delivers every link's pending messages once. Returns whether there were any.
     fn exchange(&self) -> bool {
         let mut moved = false;
         for (leader, member) in &self.members {
@@ -243,13 +243,13 @@ impl Cluster {
         moved
     }
 
-    /// Syncs every journal that is not hung. Whether anything was.
+    /// Steps every journal that is not hung. Returns whether any had work.
     fn sync(&self) -> bool {
         let running = self.members.iter().filter(|(broker, _)| !self.hung.contains(broker));
         running.fold(false, |any, (_, member)| member.replicas.step() || any)
     }
 
-    /// Proposes what leaders want of their ISR. Whether anything.
+    /// Proposes the leaders' ISR changes. Returns whether there were any.
     fn change_isr(&mut self) -> bool {
         let changes: Vec<_> = self
             .members
@@ -268,7 +268,7 @@ impl Cluster {
         !changes.is_empty()
     }
 
-    /// Until nothing moves any more.
+    /// Runs the cluster until it is idle.
     fn settle(&mut self) {
         for _ in 0..1000 {
             let moved = self.exchange();
@@ -316,7 +316,7 @@ impl Cluster {
         self.record(partition).leader.expect("a leader").get()
     }
 
-    /// Its other replicas that run.
+    /// Returns the running brokers other than the leader.
     fn followers(&self, partition: TopicPartition) -> Vec<u32> {
         let leader = self.leader(partition);
         self.members.keys().copied().filter(|broker| *broker != leader).collect()
@@ -356,7 +356,7 @@ impl Cluster {
         self.member(broker).replicas.read(&request, Residency::MayBlock)
     }
 
-    /// The log's own bytes, as far as the broker has them.
+    /// Returns the raw bytes of the broker's log.
     fn bytes(&self, broker: u32, partition: TopicPartition) -> Vec<u8> {
         let partition = self.member(broker).replicas.inner.table.get(partition).expect("there");
         let log = partition.log.as_ref().expect("a log");

@@ -1,4 +1,5 @@
-//! Partitions on a real store in a real directory, stepped by hand: what is synced when is the test's to say.
+//! Tests partitions on a real store in a real directory. The test steps the journal, so it controls what is synced and
+//! when.
 
 mod accepting;
 mod compacted;
@@ -51,7 +52,7 @@ fn nothing_is_acknowledged_or_read_before_it_is_synced() {
     assert!(status.problems.is_empty());
 }
 
-/// A topic's name in this test, and what was synced of the partition when its batch was acknowledged.
+/// A label, and the partition's durable end at the time its batch was acknowledged.
 type Seen = Arc<Mutex<Vec<(&'static str, Offset)>>>;
 
 impl Node {
@@ -67,7 +68,7 @@ impl Node {
 }
 
 #[test]
-fn async_is_acknowledged_before_the_sync_and_fsync_behind_it() {
+fn async_is_acknowledged_before_the_sync_and_fsync_after_it() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = Node::start(directory.path(), ClusterState::new());
     let (synced, written) = (node.create(5, &[]), node.create(6, &[("durability", "async")]));
@@ -78,12 +79,12 @@ fn async_is_acknowledged_before_the_sync_and_fsync_behind_it() {
     assert_eq!(*seen.lock(), [], "not even written");
     assert!(node.replicas.step(), "one group has all three");
     let expected = [("async", Offset(0)), ("async, leader", Offset(0)), ("fsync", Offset(1))];
-    assert_eq!(*seen.lock(), expected, "of async nothing was synced yet");
+    assert_eq!(*seen.lock(), expected, "no async record was synced yet");
     assert_eq!(node.replicas.describe(written).expect("there").durable_end, Offset(2));
 }
 
 #[test]
-fn a_switch_of_the_durability_holds_for_what_is_in_flight() {
+fn durability_switch_applies_to_batches_in_flight() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = Node::start(directory.path(), ClusterState::new());
     let partition = node.create(6, &[("durability", "async")]);
@@ -100,7 +101,7 @@ fn a_switch_of_the_durability_holds_for_what_is_in_flight() {
 }
 
 #[test]
-fn acknowledgements_come_in_order_and_once() {
+fn acknowledgements_arrive_once_and_in_order() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = Node::start(directory.path(), ClusterState::new());
     let partition = node.create(5, &[]);
@@ -121,7 +122,7 @@ fn acknowledgements_come_in_order_and_once() {
 }
 
 #[test]
-fn a_duplicate_is_told_the_original_offset_and_not_before_that_is_committed() {
+fn duplicate_gets_the_original_offset_once_that_is_committed() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = Node::start(directory.path(), ClusterState::new());
     let partition = node.create(5, &[]);
@@ -139,7 +140,7 @@ fn a_duplicate_is_told_the_original_offset_and_not_before_that_is_committed() {
 }
 
 #[test]
-fn another_epoch_leaves_what_was_parked_unknown_and_fences_who_knows_the_old_one() {
+fn new_epoch_fails_parked_batches_as_unknown_and_fences_stale_clients() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = Node::start(directory.path(), ClusterState::new());
     let partition = node.create(5, &[]);
@@ -166,7 +167,7 @@ fn another_epoch_leaves_what_was_parked_unknown_and_fences_who_knows_the_old_one
 }
 
 #[test]
-fn a_restart_finds_everything_and_an_older_image_changes_nothing() {
+fn restart_recovers_all_records_and_an_older_image_is_ignored() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = Node::start(directory.path(), ClusterState::new());
     let partition = node.create(5, &[]);
@@ -184,7 +185,7 @@ fn a_restart_finds_everything_and_an_older_image_changes_nothing() {
     assert_eq!(read.high_watermark, Offset(3));
     assert!(node.replicas.apply_image(&old_image).is_empty());
     assert_eq!(node.read(partition, 0).expect("readable").leader_epoch, node.epoch(partition));
-    // The client read up to 3 in the old epoch; in an epoch that nobody led there is nothing.
+    // The client read up to 3 in the old epoch. An epoch that never existed has no records.
     let request = |last_epoch: i32| ReadRequest {
         partition,
         offset: Offset(3),
@@ -200,7 +201,7 @@ fn a_restart_finds_everything_and_an_older_image_changes_nothing() {
 }
 
 #[test]
-fn a_log_that_is_gone_is_damage_and_never_begins_anew() {
+fn missing_log_goes_offline_and_is_never_recreated() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = Node::start(directory.path(), ClusterState::new());
     let partition = node.create(5, &[]);
@@ -214,11 +215,11 @@ fn a_log_that_is_gone_is_damage_and_never_begins_anew() {
     assert!(matches!(offline, ProduceError::Offline(_)), "{offline}");
     assert!(matches!(node.read(partition, 0), Err(FetchError::Offline(_))));
     let problems = node.replicas.describe(partition).expect("there").problems;
-    assert!(problems[0].contains("is gone"), "{problems:?}");
+    assert!(problems[0].contains("is missing"), "{problems:?}");
 }
 
 #[test]
-fn a_topic_is_deleted_by_its_record_and_absence_deletes_nothing() {
+fn topic_is_deleted_by_a_deletion_record_but_not_by_absence() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = Node::start(directory.path(), ClusterState::new());
     let (one, two) = (node.create(5, &[]), node.create(6, &[]));
@@ -231,7 +232,7 @@ fn a_topic_is_deleted_by_its_record_and_absence_deletes_nothing() {
     assert!(matches!(error(&node.produce(one, Acks::All, batch(&["x"]))), ProduceError::UnknownPartition));
     assert!(node.replicas.describe(one).is_none());
     assert_eq!(node.replicas.inner.store.log_ids().len(), 1);
-    // An image that simply lacks the topic is no reason.
+    // An image that merely lacks the topic deletes nothing.
     let mut without = node.state.clone();
     without.topics.remove(&two.topic);
     without.index = without.index.next();
@@ -270,7 +271,7 @@ fn records_are_deleted_up_to_the_high_watermark_only() {
 }
 
 #[test]
-fn records_of_a_compacted_topic_are_not_deleted_by_their_place() {
+fn delete_records_is_rejected_for_a_compact_only_topic() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = Node::start(directory.path(), ClusterState::new());
     for (number, policy) in [(5, "compact"), (6, "compact,delete")] {
@@ -294,7 +295,7 @@ impl FetchWaker for Woken {
 }
 
 #[test]
-fn a_fetch_at_the_end_is_woken_by_the_next_commit_and_by_a_deletion() {
+fn fetch_at_the_end_is_woken_by_a_commit_or_topic_deletion() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = Node::start(directory.path(), ClusterState::new());
     let partition = node.create(5, &[]);
@@ -304,7 +305,7 @@ fn a_fetch_at_the_end_is_woken_by_the_next_commit_and_by_a_deletion() {
     assert!(node.replicas.wait_readable(partition, Offset(0), &waker, 2));
     node.replicas.cancel_wait(partition, &waker, 2);
     node.produce(partition, Acks::All, batch(&["x"]));
-    assert!(woken.0.lock().is_empty(), "appended is not readable");
+    assert!(woken.0.lock().is_empty(), "an uncommitted record is not readable");
     node.sync();
     assert_eq!(*woken.0.lock(), [1]);
     assert!(!node.replicas.wait_readable(partition, Offset(0), &waker, 3), "readable already");
@@ -316,7 +317,7 @@ fn a_fetch_at_the_end_is_woken_by_the_next_commit_and_by_a_deletion() {
 }
 
 #[test]
-fn a_partition_takes_nothing_before_the_metadata_knows_its_log() {
+fn partition_rejects_batches_until_its_log_is_confirmed() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = Node::start(directory.path(), ClusterState::new());
     let topic = TopicId(Uuid::from_u128(5));
@@ -343,7 +344,7 @@ fn a_partition_takes_nothing_before_the_metadata_knows_its_log() {
 }
 
 #[test]
-fn a_switch_to_fsync_is_confirmed_once_everything_before_is_synced() {
+fn switch_to_fsync_is_confirmed_once_earlier_records_are_synced() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = Node::start(directory.path(), ClusterState::new());
     let partition = node.create(5, &[("durability", "async")]);

@@ -1,4 +1,4 @@
-//! Everything parked leaves once, in order.
+//! Every parked request is completed once, in order.
 
 use super::*;
 use crate::ids::LeaderEpoch;
@@ -23,7 +23,7 @@ fn ends(waiters: &mut AckWaiters, high_watermark: i64) -> Vec<i64> {
 }
 
 #[test]
-fn acknowledgements_leave_in_order_of_their_ends() {
+fn acknowledgements_complete_in_end_offset_order() {
     let mut waiters = AckWaiters::default();
     for end in [3, 5, 9, 4, 9, 1] {
         waiters.push(Acks::All, parked(end));
@@ -49,7 +49,7 @@ impl FetchWaker for Woken {
 }
 
 #[test]
-fn a_fetch_is_woken_once_and_only_when_there_is_something_behind_its_offset() {
+fn fetch_is_woken_once_and_only_when_its_offset_is_readable() {
     let woken = Arc::new(Woken::default());
     let waker: Arc<dyn FetchWaker> = Arc::clone(&woken) as _;
     let mut waiters = FetchWaiters::default();
@@ -70,7 +70,7 @@ fn a_fetch_is_woken_once_and_only_when_there_is_something_behind_its_offset() {
 }
 
 #[test]
-fn answers_are_told_in_the_order_of_their_decisions() {
+fn responses_are_delivered_in_decision_order() {
     let outbox = Arc::new(Outbox::default());
     let told = Arc::new(Mutex::new(Vec::new()));
     let (go_on, wait) = mpsc::channel::<()>();
@@ -83,14 +83,14 @@ fn answers_are_told_in_the_order_of_their_decisions() {
         });
         outbox.push(Completion { done, result: Err(ProduceError::NotLeader) });
     };
-    // The first answer takes its time, and hands one in itself.
+    // The first callback blocks, and then adds another response itself.
     let again = Arc::clone(&outbox);
     let told_too = Arc::clone(&told);
     answer(
         1,
         Box::new(move || {
-            begun.send(()).expect("somebody listens");
-            wait.recv().expect("somebody speaks");
+            begun.send(()).expect("the test is receiving");
+            wait.recv().expect("the test releases the callback");
             let told = Arc::clone(&told_too);
             let done: OnProduced = Box::new(move |_| told.lock().push(4));
             again.push(Completion { done, result: Err(ProduceError::NotLeader) });
@@ -100,11 +100,11 @@ fn answers_are_told_in_the_order_of_their_decisions() {
     answer(2, Box::new(|| {}));
     let other = Arc::clone(&outbox);
     let teller = std::thread::spawn(move || other.flush());
-    begins.recv().expect("the first answer is being told");
+    begins.recv().expect("the first response is being delivered");
     answer(3, Box::new(|| {}));
     outbox.flush();
-    assert!(told.lock().is_empty(), "nothing overtakes the first answer");
-    go_on.send(()).expect("the first answer waits");
-    teller.join().expect("told");
+    assert!(told.lock().is_empty(), "nothing overtakes the first response");
+    go_on.send(()).expect("the first callback is waiting");
+    teller.join().expect("the flush finishes");
     assert_eq!(*told.lock(), [1, 2, 3, 4]);
 }

@@ -1,12 +1,12 @@
-//! Records that somebody was told are deleted stay deleted, whoever leads next.
+//! Records whose deletion was acknowledged stay deleted under any later leader.
 
 mod tombstones;
 
 use super::{in_sync::delete, *};
 
-/// Whoever was in sync last may lead next, and has the records still.
+/// The last in-sync followers still have the records, and one of them may become the leader.
 #[test]
-fn below_the_minimum_nobody_is_told_that_records_are_deleted() {
+fn deletion_is_not_acknowledged_below_min_isr() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     cluster.produce(partition, Acks::All, batch(&["a", "b"]));
@@ -19,13 +19,13 @@ fn below_the_minimum_nobody_is_told_that_records_are_deleted() {
     }
     let late = delete(&cluster, partition);
     for answer in [waits, late] {
-        let answer = answer.lock().take().expect("nobody waits for a minimum that may never come");
+        let answer = answer.lock().take().expect("the request fails without waiting for the ISR to grow");
         assert!(
             matches!(answer, Err(DeleteRecordsError::NotEnoughReplicas { in_sync: 1, min_isr: 2 })),
             "{answer:?}"
         );
     }
-    // There may be no other way to get space for those that are to join.
+    // The leader still deletes, because that may be the only way to free space for the replicas that must join.
     assert_eq!(cluster.status(cluster.leader(partition), partition).log_start, Offset(2));
     cluster.boot(others[1]);
     cluster.settle();
@@ -35,9 +35,9 @@ fn below_the_minimum_nobody_is_told_that_records_are_deleted() {
     assert_eq!(again.lock().take().expect("answered").expect("deleted"), Offset(2));
 }
 
-/// It lacks nothing, and has records that are deleted: they would be back as soon as it leads.
+/// The follower is caught up but still has deleted records, which would reappear if it became the leader.
 #[test]
-fn a_follower_joins_once_it_has_deleted_what_is_deleted() {
+fn follower_joins_the_isr_only_after_applying_deletions() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     let (leader, away) = (cluster.leader(partition), cluster.followers(partition)[0]);
@@ -53,7 +53,7 @@ fn a_follower_joins_once_it_has_deleted_what_is_deleted() {
     let first = cluster.member(away).followings[&leader].report().expect("it begins");
     assert_eq!((first.positions[0].counted, first.positions[0].log_start), (Offset(2), Offset(0)));
     cluster.member(leader).feeds[&away].receive(first);
-    assert!(cluster.member(leader).replicas.isr_changes().is_empty(), "it has the first record still");
+    assert!(cluster.member(leader).replicas.isr_changes().is_empty(), "it still has the first record");
     cluster.settle();
     cluster.pass_time(Duration::from_millis(100));
     assert_eq!(cluster.record(partition).isr.len(), 3);

@@ -1,8 +1,9 @@
-//! Another broker leads: what was committed stays, what was not goes, and nobody is told otherwise.
+//! After a failover, committed records stay, uncommitted ones are truncated, and no client is told otherwise.
 
 use super::*;
 
-/// Three replicas with one record committed. The leader is cut off with two more records of its own, and fenced.
+/// Three replicas with one committed record. The leader is isolated with two more records that only it has, and is then
+/// fenced.
 fn deposed() -> (Cluster, TopicPartition, u32) {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
@@ -25,7 +26,7 @@ fn deposed() -> (Cluster, TopicPartition, u32) {
 }
 
 #[test]
-fn a_deposed_leader_is_cut_where_the_epochs_part_and_comes_back() {
+fn deposed_leader_truncates_at_the_divergence_and_rejoins() {
     let (mut cluster, partition, old) = deposed();
     let new = cluster.leader(partition);
     let answer = cluster.produce(partition, Acks::All, batch(&["behind"]));
@@ -41,13 +42,13 @@ fn a_deposed_leader_is_cut_where_the_epochs_part_and_comes_back() {
 }
 
 #[test]
-fn a_deposed_leader_without_new_records_drops_its_tail_as_well() {
+fn deposed_leader_truncates_even_if_the_new_leader_has_no_new_records() {
     let (mut cluster, partition, old) = deposed();
     cluster.cut.clear();
     cluster.unfence(old);
     cluster.settle();
     assert_eq!(cluster.ends(old, partition)[..2], [1, 1]);
-    // And again, from the other side: epochs without any record part nothing.
+    // Depose the new leader too. Epochs without records cause no divergence.
     let new = cluster.leader(partition);
     cluster.fence(new);
     cluster.settle();
@@ -63,12 +64,12 @@ fn a_deposed_leader_without_new_records_drops_its_tail_as_well() {
 }
 
 #[test]
-fn a_new_leader_tells_no_latest_offset_before_it_knows_what_is_committed() {
+fn new_leader_hides_the_latest_offset_until_it_knows_what_is_committed() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     let old = cluster.leader(partition);
     let answer = cluster.produce(partition, Acks::All, batch(&["a", "b"]));
-    // All have it, and the leader knows; nobody else does.
+    // All replicas have the batch, but only the leader knows that it is committed.
     while cluster.exchange() || cluster.sync() {}
     assert_eq!(base(&answer), 0);
     let others = cluster.followers(partition);
@@ -91,7 +92,7 @@ fn a_new_leader_tells_no_latest_offset_before_it_knows_what_is_committed() {
     assert_eq!(latest(&cluster).expect("known"), Some(Offset(2)));
 }
 
-/// Counts.
+/// Counts wake-ups.
 #[derive(Default)]
 struct Woken(AtomicU64);
 
@@ -102,7 +103,7 @@ impl FetchWaker for Woken {
 }
 
 #[test]
-fn readers_of_a_new_leader_wait_until_it_knows_what_is_committed() {
+fn fetches_on_a_new_leader_wait_until_it_knows_what_is_committed() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     let old = cluster.leader(partition);
@@ -111,7 +112,7 @@ fn readers_of_a_new_leader_wait_until_it_knows_what_is_committed() {
     cluster.pass_time(Duration::from_millis(100));
     cluster.produce(partition, Acks::All, batch(&["b"]));
     while cluster.exchange() || cluster.sync() {}
-    // Both are committed, and only of the first one everybody knows.
+    // Both records are committed, but the followers know that only of the first.
     let others = cluster.followers(partition);
     others.iter().for_each(|other| assert_eq!(cluster.ends(*other, partition), [2, 2, 1]));
     cluster.kill(old);
@@ -119,13 +120,13 @@ fn readers_of_a_new_leader_wait_until_it_knows_what_is_committed() {
     let woken = Arc::new(Woken::default());
     let waker: Arc<dyn FetchWaker> = Arc::clone(&woken) as _;
     let new = cluster.member(cluster.leader(partition)).replicas.clone();
-    assert!(new.wait_readable(partition, Offset(0), &waker, 1), "it may not tell of the first one yet");
+    assert!(new.wait_readable(partition, Offset(0), &waker, 1), "even the first record is not visible yet");
     cluster.settle();
     assert_eq!(woken.0.load(Ordering::Relaxed), 1);
 }
 
 #[test]
-fn a_new_leader_knows_the_producers() {
+fn new_leader_has_the_producer_state() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     let old = cluster.leader(partition);
@@ -148,7 +149,7 @@ fn a_new_leader_knows_the_producers() {
 }
 
 #[test]
-fn a_restarted_broker_takes_what_it_missed() {
+fn restarted_broker_catches_up() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     let old = cluster.leader(partition);
@@ -168,7 +169,7 @@ fn a_restarted_broker_takes_what_it_missed() {
 }
 
 #[test]
-fn all_restart_and_everything_acknowledged_is_there() {
+fn acknowledged_records_survive_a_restart_of_all_brokers() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     for _ in 0..10 {
@@ -187,7 +188,7 @@ fn all_restart_and_everything_acknowledged_is_there() {
 }
 
 #[test]
-fn what_was_committed_is_never_cut_off() {
+fn follower_goes_offline_instead_of_truncating_committed_records() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     cluster.produce(partition, Acks::All, batch(&["a", "b"]));
@@ -195,13 +196,13 @@ fn what_was_committed_is_never_cut_off() {
     cluster.pass_time(Duration::from_millis(100));
     let (leader, follower) = (cluster.leader(partition), cluster.followers(partition)[0]);
     let known = cluster.record(partition);
-    // A leader whose log ends before what this follower knows to be committed.
+    // Simulate a leader whose log ends below this follower's high watermark.
     let mut record = known.clone();
     (record.leader_epoch, record.partition_epoch) = (known.leader_epoch.next(), known.partition_epoch.next());
     let replica = cluster.member(follower).replicas.inner.table.get(partition).expect("there");
     replica.follow(&record);
     let following = cluster.member(follower).followings.get(&leader).expect("joined");
-    let position = following.report().expect("it begins anew").positions[0];
+    let position = following.report().expect("the stream restarts").positions[0];
     following.receive(vec![Push::Diverging {
         stretch: position.stretch,
         epoch: position.last_epoch.expect("records"),

@@ -1,4 +1,4 @@
-//! A follower without space takes nothing, and gets space back all the same: by deleting what its leader has deleted.
+//! A follower with a full disk appends nothing, but still frees space by deleting what its leader has deleted.
 
 use super::*;
 use crate::disk::{
@@ -6,7 +6,7 @@ use crate::disk::{
     asking::{AskingDisk, Step},
 };
 
-/// Has no space for another segment while that is so.
+/// A disk on which creating a segment fails while `is_full` is set.
 fn small_disk(is_full: &Arc<AtomicBool>) -> SharedDisk {
     let is_full = Arc::clone(is_full);
     AskingDisk::shared(OsDisk::shared(), move |step, path| {
@@ -19,10 +19,10 @@ fn small_disk(is_full: &Arc<AtomicBool>) -> SharedDisk {
     })
 }
 
-/// Three replicas have two records. One of them has no space for a third, as long as that is so.
+/// Three replicas with two records. One has no space for a third while the returned flag is set.
 fn one_without_space() -> (Cluster, TopicPartition, u32, Arc<AtomicBool>) {
     let mut cluster = Cluster::start(3);
-    // Each append that comes later than the last one begins a segment.
+    // Each append at a later time than the previous one starts a new segment.
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2"), ("segment.ms", "1")]);
     let full = cluster.followers(partition)[0];
     cluster.produce(partition, Acks::All, batch(&["a"]));
@@ -38,7 +38,7 @@ fn one_without_space() -> (Cluster, TopicPartition, u32, Arc<AtomicBool>) {
 }
 
 #[test]
-fn a_follower_without_space_deletes_what_its_leader_has_deleted() {
+fn follower_with_a_full_disk_adopts_the_leaders_log_start() {
     let (mut cluster, partition, full, _) = one_without_space();
     cluster.produce(partition, Acks::All, batch(&["c"]));
     cluster.pass_time(Duration::from_secs(1));
@@ -54,7 +54,7 @@ fn a_follower_without_space_deletes_what_its_leader_has_deleted() {
 }
 
 #[test]
-fn a_follower_without_space_is_sent_nothing_before_it_asks_again() {
+fn follower_with_a_full_disk_is_sent_nothing_until_it_retries() {
     let (mut cluster, partition, full, is_full) = one_without_space();
     cluster.produce(partition, Acks::All, batch(&["c"]));
     cluster.settle();

@@ -1,21 +1,21 @@
-//! A damaged copy counts for nothing until another replica has healed it, and nobody loses anything by it.
+//! A corrupt replica does not count until it is repaired from another one, and no records are lost.
 
 use super::*;
 use crate::replication::{Range, RangeRequest, RangeSource};
 
-/// The other brokers, asked directly.
+/// Calls the other brokers directly.
 struct Others<'a>(&'a Cluster);
 
 impl RangeSource for Others<'_> {
     fn range(&self, broker: BrokerId, request: RangeRequest) -> Result<Range, String> {
-        let member = self.0.members.get(&broker.get()).ok_or("it does not run")?;
+        let member = self.0.members.get(&broker.get()).ok_or("the broker is not running")?;
         member.replicas.range(&request).map_err(|error| error.to_string())
     }
 }
 
 impl Cluster {
     #[expect(clippy::disallowed_methods, reason = "a test damages files behind the broker's back")]
-    /// Stops a broker in order, flips a byte of everything that it has of the partition, and starts it again.
+    /// Shuts a broker down cleanly, flips a bit in each of its segments of the partition, and restarts it.
     fn damage(&mut self, broker: u32, partition: TopicPartition) {
         self.member(broker).replicas.close().expect("closed");
         self.kill(broker);
@@ -36,7 +36,7 @@ impl Cluster {
 }
 
 #[test]
-fn a_damaged_follower_leaves_the_set_is_healed_and_comes_back() {
+fn corrupt_follower_leaves_the_isr_is_repaired_and_rejoins() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(9, 3, &[("min.insync.replicas", "2")]);
     for number in 0..20 {
@@ -53,9 +53,9 @@ fn a_damaged_follower_leaves_the_set_is_healed_and_comes_back() {
     let record = cluster.record(partition);
     assert!(record.unfit.contains(BrokerId(follower)) && !record.isr.contains(BrokerId(follower)));
     cluster.pass_time(Duration::from_millis(200));
-    assert!(!cluster.record(partition).isr.contains(BrokerId(follower)), "a damaged copy does not come back");
+    assert!(!cluster.record(partition).isr.contains(BrokerId(follower)), "a corrupt replica does not rejoin");
 
-    // The others go on, and so does it.
+    // Replication continues, also to the corrupt follower.
     let answer = cluster.produce(partition, Acks::All, batch(&["one more"]));
     cluster.settle();
     assert_eq!(base(&answer), 20);
@@ -70,7 +70,7 @@ fn a_damaged_follower_leaves_the_set_is_healed_and_comes_back() {
 }
 
 #[test]
-fn a_damaged_leader_gives_way_and_is_healed_by_the_next_one() {
+fn corrupt_leader_hands_over_and_is_repaired_from_its_successor() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(9, 3, &[("min.insync.replicas", "2")]);
     for number in 0..5 {
@@ -78,7 +78,7 @@ fn a_damaged_leader_gives_way_and_is_healed_by_the_next_one() {
         cluster.settle();
     }
     let old = cluster.leader(partition);
-    // It leads again only if nobody knows of the damage yet.
+    // It can become the leader again only while the corruption is undetected.
     cluster.damage(old, partition);
     cluster.pass_time(Duration::from_millis(200));
     let wanted = BrokerId(old);
@@ -91,7 +91,7 @@ fn a_damaged_leader_gives_way_and_is_healed_by_the_next_one() {
     }
     assert_eq!(cluster.leader(partition), old);
     let damaged = cluster.read(old, partition, 0);
-    assert!(matches!(damaged, Err(FetchError::Healing { .. })), "the others are whole: {damaged:?}");
+    assert!(matches!(damaged, Err(FetchError::Healing { .. })), "the others are intact: {damaged:?}");
     cluster.follow_images();
     cluster.settle();
     assert_ne!(cluster.leader(partition), old, "another one can lead");
@@ -106,7 +106,7 @@ fn a_damaged_leader_gives_way_and_is_healed_by_the_next_one() {
 }
 
 #[test]
-fn a_follower_that_is_healed_before_the_metadata_knows_of_its_damage_counts_again() {
+fn follower_repaired_before_the_metadata_knows_counts_again() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(9, 3, &[("min.insync.replicas", "2")]);
     cluster.produce(partition, Acks::All, batch(&["to be damaged"]));

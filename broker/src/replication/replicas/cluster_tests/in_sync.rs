@@ -1,4 +1,4 @@
-//! Who is in sync, what that means to producers, and what else waits for the followers.
+//! ISR membership, its effect on producers, and other operations that wait for followers.
 
 use super::*;
 use crate::{
@@ -7,7 +7,7 @@ use crate::{
 };
 
 #[test]
-fn a_follower_that_lags_leaves_and_returns() {
+fn lagging_follower_leaves_the_isr_and_rejoins() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     let (leader, slow) = (cluster.leader(partition), cluster.followers(partition)[0]);
@@ -15,8 +15,8 @@ fn a_follower_that_lags_leaves_and_returns() {
     cluster.cut.insert((leader, slow));
     let answer = cluster.produce(partition, Acks::All, batch(&["a"]));
     cluster.pass_time(Duration::from_secs(9));
-    assert!(answer.lock().is_empty(), "it is in sync still");
-    assert_eq!(cluster.record(partition).isr.len(), 3, "idle time is no lag");
+    assert!(answer.lock().is_empty(), "the follower is still in the ISR");
+    assert_eq!(cluster.record(partition).isr.len(), 3, "idle time does not count as lag");
     cluster.pass_time(Duration::from_secs(2));
     assert_eq!(base(&answer), 0);
     assert_eq!(cluster.record(partition).isr.len(), 2);
@@ -26,9 +26,9 @@ fn a_follower_that_lags_leaves_and_returns() {
     assert_eq!(cluster.ends(slow, partition), [1, 1, 1]);
 }
 
-/// A sync that hangs is no failure that anybody reports: only the leader itself can see that its disk stands still.
+/// A hung sync reports no error, so only the leader itself can detect that its disk is stalled.
 #[test]
-fn a_leader_whose_disk_hangs_gives_up_and_has_acknowledged_nothing() {
+fn leader_with_a_hung_disk_resigns_without_acknowledging() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     let (former, sent) = (cluster.leader(partition), sequenced(&["a"], Some((7, 0, 0))));
@@ -39,7 +39,7 @@ fn a_leader_whose_disk_hangs_gives_up_and_has_acknowledged_nothing() {
     assert!(matches!(answer.lock()[..], [Err(_)]), "{:?}", answer.lock());
     let again = cluster.produce(partition, Acks::All, sent);
     cluster.settle();
-    assert_eq!((base(&again), cluster.record(partition).isr.len()), (0, 2), "the others go on without it");
+    assert_eq!((base(&again), cluster.record(partition).isr.len()), (0, 2), "the others continue without it");
     cluster.hung.clear();
     cluster.pass_time(Duration::from_millis(200));
     assert_eq!(cluster.record(partition).isr.len(), 3);
@@ -48,9 +48,9 @@ fn a_leader_whose_disk_hangs_gives_up_and_has_acknowledged_nothing() {
     }
 }
 
-/// It reaches the controller, which has no reason to fence it, and none of its followers.
+/// The leader cannot reach any follower. It can reach the controller, which therefore has no reason to fence it.
 #[test]
-fn a_leader_whom_no_follower_hears_gives_up() {
+fn leader_cut_off_from_all_followers_resigns() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     let (former, followers) = (cluster.leader(partition), cluster.followers(partition));
@@ -62,13 +62,18 @@ fn a_leader_whom_no_follower_hears_gives_up() {
     assert!(matches!(answer.lock()[..], [Err(_)]), "{:?}", answer.lock());
     let other = cluster.produce(partition, Acks::All, batch(&["b"]));
     cluster.pass_time(Duration::from_millis(200));
-    assert_eq!((base(&other), cluster.record(partition).isr.len()), (0, 3), "it follows where it is heard");
+    assert_eq!(
+        (base(&other), cluster.record(partition).isr.len()),
+        (0, 3),
+        "it can follow in the working direction"
+    );
     assert_eq!(cluster.bytes(former, partition), cluster.bytes(leader, partition));
 }
 
-/// It says where it is as soon as it knows that it is fit again; its leader may hear of that later, and then nobody says more.
+/// The follower reports its position as soon as it knows that it is fit again. The leader may learn that later, and no
+/// further report follows.
 #[test]
-fn a_follower_that_has_everything_joins_once_its_leader_knows_that_it_is_fit() {
+fn caught_up_follower_joins_once_the_leader_learns_it_is_fit() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[]);
     let (leader, follower) = (cluster.leader(partition), cluster.followers(partition)[0]);
@@ -90,7 +95,7 @@ fn a_follower_that_has_everything_joins_once_its_leader_knows_that_it_is_fit() {
 }
 
 #[test]
-fn a_change_that_was_made_is_not_looked_at_again() {
+fn committed_isr_change_is_no_longer_polled() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[]);
     let (leader, follower) = (cluster.leader(partition), cluster.followers(partition)[0]);
@@ -103,7 +108,7 @@ fn a_change_that_was_made_is_not_looked_at_again() {
         cluster.sync();
         replicas.isr_changes().pop()
     });
-    let change = wanted.expect("the leader lets it in again");
+    let change = wanted.expect("the leader proposes the follower again");
     let answer = cluster.propose(change.command());
     assert_eq!(cluster.record(partition).isr.len(), 3);
     let replicas = &cluster.member(leader).replicas;
@@ -119,7 +124,7 @@ fn fail_disk(cluster: &mut Cluster, broker: u32) {
 }
 
 #[test]
-fn a_follower_whose_disk_failed_is_not_proposed_again_and_again() {
+fn follower_with_a_failed_disk_is_not_proposed_repeatedly() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[]);
     let follower = cluster.followers(partition)[0];
@@ -133,7 +138,7 @@ fn a_follower_whose_disk_failed_is_not_proposed_again_and_again() {
 }
 
 #[test]
-fn a_lone_leader_whose_disk_failed_lets_its_successor_in() {
+fn sole_leader_with_a_failed_disk_admits_its_successor() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[]);
     let (leader, others) = (cluster.leader(partition), cluster.followers(partition));
@@ -147,9 +152,9 @@ fn a_lone_leader_whose_disk_failed_lets_its_successor_in() {
     assert_eq!(cluster.leader(partition), others[0]);
 }
 
-/// It came before the leader knew that it leads, and was left lying while the leader heard more.
+/// The position arrived before the broker knew that it was the leader, and stayed queued while newer ones arrived.
 #[test]
-fn an_early_position_does_not_count_behind_a_newer_one() {
+fn early_position_does_not_override_a_newer_one() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     let (leader, followers) = (cluster.leader(partition), cluster.followers(partition));
@@ -175,7 +180,7 @@ fn an_early_position_does_not_count_behind_a_newer_one() {
 }
 
 #[test]
-fn below_the_minimum_nothing_is_committed() {
+fn nothing_commits_below_min_isr() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     let leader = cluster.leader(partition);
@@ -190,7 +195,7 @@ fn below_the_minimum_nothing_is_committed() {
     assert!(matches!(refused.lock()[..], [Err(ProduceError::NotEnoughReplicas { in_sync: 1, min_isr: 2 })]));
     let own = cluster.produce(partition, Acks::Leader, batch(&["c"]));
     cluster.settle();
-    assert_eq!(base(&own), 1, "of the leader alone");
+    assert_eq!(base(&own), 1, "acknowledged by the leader alone");
     assert_eq!(cluster.ends(leader, partition), [2, 2, 1], "not visible");
     cluster.cut.clear();
     cluster.unfence(others[0]);
@@ -200,7 +205,7 @@ fn below_the_minimum_nothing_is_committed() {
 }
 
 #[test]
-fn async_counts_what_is_written() {
+fn async_durability_counts_written_records() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2"), ("durability", "async")]);
     let answer = cluster.produce(partition, Acks::All, batch(&["a"]));
@@ -209,7 +214,7 @@ fn async_counts_what_is_written() {
 }
 
 #[test]
-fn followers_in_sync_answer_readers_that_allow_it() {
+fn in_sync_follower_serves_reads_that_allow_it() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     let (leader, follower) = (cluster.leader(partition), cluster.followers(partition)[0]);
@@ -221,7 +226,7 @@ fn followers_in_sync_answer_readers_that_allow_it() {
     assert_eq!(read.batches, cluster.read(leader, partition, 0).expect("it leads").batches);
     assert!(
         matches!(cluster.read(follower, partition, 2), Err(FetchError::NotAvailable)),
-        "it may be behind"
+        "a follower may be lagging"
     );
     assert!(matches!(cluster.read(leader, partition, 2), Err(FetchError::OutOfRange { .. })));
     let latest = cluster.member(follower).replicas.list_offset(partition, OffsetQuery::Latest, None);
@@ -243,13 +248,13 @@ pub(super) fn delete(
 }
 
 #[test]
-fn records_are_deleted_once_all_in_sync_have_deleted_them() {
+fn deletion_completes_once_every_isr_member_has_applied_it() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     cluster.produce(partition, Acks::All, batch(&["a", "b"]));
     cluster.settle();
     let answer = delete(&cluster, partition);
-    assert!(answer.lock().is_none(), "the followers have not");
+    assert!(answer.lock().is_none(), "the followers have not deleted yet");
     cluster.settle();
     assert_eq!(answer.lock().take().expect("answered").expect("deleted"), Offset(2));
     for broker in 1..=3 {
@@ -258,7 +263,7 @@ fn records_are_deleted_once_all_in_sync_have_deleted_them() {
 }
 
 #[test]
-fn a_follower_begins_anew_where_its_leader_has_nothing_older() {
+fn follower_below_the_leaders_log_start_resets_its_log() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     let away = cluster.followers(partition)[0];
@@ -280,7 +285,7 @@ fn a_follower_begins_anew_where_its_leader_has_nothing_older() {
     let status = cluster.status(away, partition);
     assert_eq!((status.log_start, status.log_end, status.durable_end), (Offset(2), Offset(3), Offset(3)));
     assert_eq!(cluster.record(partition).isr.len(), 3);
-    // And it stays so.
+    // The new log start survives a restart.
     cluster.kill(away);
     cluster.fence(away);
     cluster.boot(away);
@@ -290,7 +295,7 @@ fn a_follower_begins_anew_where_its_leader_has_nothing_older() {
 }
 
 #[test]
-fn a_copy_filled_behind_deleted_records_knows_the_retry_of_one() {
+fn reset_replica_detects_a_retry_of_a_deleted_batch() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     let away = cluster.followers(partition)[0];
@@ -305,7 +310,7 @@ fn a_copy_filled_behind_deleted_records_knows_the_retry_of_one() {
     cluster.boot(away);
     cluster.settle();
     cluster.pass_time(Duration::from_millis(100));
-    // It is in the journal, not only in memory.
+    // The producer state is in the journal, not only in memory.
     cluster.kill(away);
     cluster.fence(away);
     cluster.boot(away);
@@ -323,7 +328,7 @@ fn a_copy_filled_behind_deleted_records_knows_the_retry_of_one() {
 }
 
 #[test]
-fn a_follower_begins_inside_a_batch_where_records_were_deleted_up_to_there() {
+fn follower_can_reset_to_a_log_start_inside_a_batch() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     let away = cluster.followers(partition)[0];
@@ -345,7 +350,7 @@ fn a_follower_begins_inside_a_batch_where_records_were_deleted_up_to_there() {
 }
 
 #[test]
-fn a_former_leader_tells_its_log_start_once_that_is_durable() {
+fn former_leader_reports_its_log_start_only_once_durable() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     let (former, next) = (cluster.leader(partition), cluster.followers(partition)[0]);
@@ -359,15 +364,15 @@ fn a_former_leader_tells_its_log_start_once_that_is_durable() {
     let feed = cluster.member(next).feeds.get(&former).expect("joined");
     let following = cluster.member(former).followings.get(&next).expect("joined");
     let first = following.report().expect("it begins");
-    assert_eq!(first.positions[0].log_start, Offset::ZERO, "a power cut may still take it back");
+    assert_eq!(first.positions[0].log_start, Offset::ZERO, "a power failure could still undo it");
     feed.receive(first);
     following.receive(feed.next(1 << 20));
-    let second = following.report().expect("it has something to tell");
+    let second = following.report().expect("there is a new position");
     assert_eq!(second.positions[0].log_start, Offset(1));
 }
 
 #[test]
-fn what_age_takes_from_a_quiet_partition_goes_on_its_followers_too() {
+fn retention_on_an_idle_partition_reaches_the_followers() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("retention.ms", "1000")]);
     cluster.produce(partition, Acks::All, batch(&["a", "b"]));
@@ -376,11 +381,15 @@ fn what_age_takes_from_a_quiet_partition_goes_on_its_followers_too() {
     cluster.member(leader).replicas.maintain();
     assert_eq!(cluster.status(leader, partition).log_start, Offset(2));
     cluster.pass_time(Duration::from_millis(200));
-    assert_eq!(cluster.status(follower, partition).log_start, Offset(2), "nothing is appended that says so");
+    assert_eq!(
+        cluster.status(follower, partition).log_start,
+        Offset(2),
+        "no append carries the new log start"
+    );
 }
 
 #[test]
-fn a_producer_is_unknown_only_where_its_first_batch_cannot_be_on_its_way_again() {
+fn producer_is_unknown_only_if_no_earlier_batch_was_rejected() {
     let mut cluster = Cluster::start(3);
     let [short, other] = [5, 6].map(|number| cluster.create(number, 3, &[("min.insync.replicas", "2")]));
     let followers = cluster.followers(short);

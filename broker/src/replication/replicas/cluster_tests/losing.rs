@@ -1,9 +1,10 @@
-//! An operator has accepted a loss: what the others had behind it is another history, also where they have deleted its records.
+//! After an operator accepts a loss, the other replicas' later records are a diverged history, even if they have
+//! deleted them.
 
 use super::*;
 
-/// One of three replicas is away early, and leads alone once the others are gone. Of these one is returned, which has records up
-/// to offset 6 and has deleted those below `deleted_to`.
+/// One of three replicas stops early, and becomes the sole leader once the others are gone. Returns one of those
+/// others, which has records up to offset 6 and has deleted those below `deleted_to`.
 fn after_a_loss(deleted_to: i64) -> (Cluster, TopicPartition, u32) {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "1")]);
@@ -36,7 +37,7 @@ fn after_a_loss(deleted_to: i64) -> (Cluster, TopicPartition, u32) {
 }
 
 #[test]
-fn a_log_that_begins_behind_its_leaders_end_begins_anew() {
+fn log_that_starts_after_the_leaders_end_is_recreated() {
     for (deleted_to, is_late) in [(5, false), (6, false), (5, true), (6, true)] {
         let (mut cluster, partition, returning) = after_a_loss(deleted_to);
         let write = |cluster: &mut Cluster| {

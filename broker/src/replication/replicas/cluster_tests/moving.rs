@@ -1,4 +1,4 @@
-//! Copies come and go: by the partition's record, after a lost disk, by damage.
+//! Replicas are added and removed by reassignment, disk loss and corruption.
 
 use super::*;
 use crate::{ids::LogId, metadata::BrokerSet};
@@ -8,7 +8,7 @@ fn reassign(cluster: &mut Cluster, partition: TopicPartition, replicas: &[u32]) 
     let replicas: BrokerSet = replicas.iter().copied().map(BrokerId).collect();
     cluster
         .propose(Command::ReassignPartition { partition, partition_epoch, replicas })
-        .expect("it may move");
+        .expect("the reassignment is accepted");
     cluster.follow_images();
     cluster.settle();
 }
@@ -18,7 +18,7 @@ fn logs(cluster: &Cluster, broker: u32) -> Vec<LogId> {
 }
 
 #[test]
-fn a_partition_moves_away_and_comes_back() {
+fn partition_is_reassigned_away_and_back() {
     let mut cluster = Cluster::start(4);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     let log = cluster.record(partition).log;
@@ -33,12 +33,12 @@ fn a_partition_moves_away_and_comes_back() {
     reassign(&mut cluster, partition, &moved);
     assert_eq!(cluster.record(partition).isr.len(), 3);
     assert!(cluster.record(partition).replicas.contains(BrokerId(new)));
-    assert!(!logs(&cluster, before[0]).contains(&log), "deleted where it was");
+    assert!(!logs(&cluster, before[0]).contains(&log), "the old replica is deleted");
     cluster.produce(partition, Acks::All, batch(&["c"]));
     cluster.settle();
     let whole = cluster.bytes(cluster.leader(partition), partition);
     assert_eq!(cluster.bytes(new, partition), whole);
-    // Back again, also for who starts on a journal that knows both lives of the log.
+    // Move it back. That must also survive a restart with both incarnations of the log in the journal.
     reassign(&mut cluster, partition, &before);
     assert_eq!(cluster.bytes(before[0], partition), whole);
     cluster.kill(before[0]);
@@ -49,14 +49,14 @@ fn a_partition_moves_away_and_comes_back() {
 }
 
 #[test]
-fn a_copy_that_is_added_while_nobody_leads_is_no_lost_one() {
+fn replica_added_while_leaderless_is_not_reported_lost() {
     let mut cluster = Cluster::start(2);
     let partition = cluster.create(5, 1, &[]);
     cluster.produce(partition, Acks::All, batch(&["a", "b"]));
     cluster.settle();
     let only = cluster.leader(partition);
     let new = 3 - only;
-    // The new one has had logs since, so that this one's number says nothing.
+    // Give the new broker a later log, so that this log's id does not show that it is new there.
     cluster.create(6, 2, &[]);
     cluster.kill(only);
     cluster.fence(only);
@@ -71,7 +71,7 @@ fn a_copy_that_is_added_while_nobody_leads_is_no_lost_one() {
 }
 
 #[test]
-fn a_lost_disk_is_filled_again() {
+fn replica_on_a_lost_disk_is_replicated_again() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     for _ in 0..5 {
@@ -88,9 +88,9 @@ fn a_lost_disk_is_filled_again() {
     assert_eq!(cluster.bytes(lost, partition), cluster.bytes(cluster.leader(partition), partition));
 }
 
-/// As in a cluster, where a broker acts on its registration before the controller lets it in.
+/// As in a real cluster, the broker acts on its registration before the controller unfences it.
 #[test]
-fn the_only_copy_begins_anew_if_it_went_with_its_disk() {
+fn only_replica_restarts_empty_after_its_disk_is_lost() {
     let mut cluster = Cluster::start(2);
     let partition = cluster.create(5, 1, &[]);
     cluster.produce(partition, Acks::All, batch(&["a"]));
@@ -98,13 +98,13 @@ fn the_only_copy_begins_anew_if_it_went_with_its_disk() {
     let lost = cluster.leader(partition);
     cluster.kill(lost);
     std::fs::remove_dir_all(cluster.directory.path().join(lost.to_string())).expect("removed");
-    // It dies before it has made anything.
+    // The broker dies before it has created anything.
     cluster.arrive(lost);
     cluster.kill(lost);
     cluster.arrive(lost);
     cluster.follow_images();
     assert_eq!(cluster.status(lost, partition).problems, Vec::<String>::new());
-    // What was made is there after the next start.
+    // The created log survives the next restart.
     cluster.kill(lost);
     cluster.boot(lost);
     cluster.settle();
@@ -115,12 +115,12 @@ fn the_only_copy_begins_anew_if_it_went_with_its_disk() {
 }
 
 #[test]
-fn after_a_loss_everywhere_the_longest_log_leads() {
+fn longest_log_leads_when_all_replicas_are_suspect() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     cluster.produce(partition, Acks::All, batch(&["a"]));
     cluster.settle();
-    // Nobody is sure of its tail any more.
+    // The tail of every replica is suspect.
     (1..=3).for_each(|broker| cluster.kill(broker));
     cluster.suspect = vec![cluster.record(partition).log];
     (1..=2).for_each(|broker| cluster.boot(broker));

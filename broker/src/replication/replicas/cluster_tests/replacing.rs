@@ -1,10 +1,10 @@
-//! A broker's process stood still, or was cut off, while another one took its place: it leads nothing beside that one, and does
-//! not silence it.
+//! A broker process was paused or isolated while another process replaced it. The old process leads nothing and does
+//! not disrupt the new one.
 
 use super::*;
 
 #[test]
-fn a_process_that_was_replaced_does_not_lead_what_its_successor_leads() {
+fn replaced_process_does_not_lead_its_successors_partitions() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 1, &[]);
     let broker = cluster.leader(partition);
@@ -17,7 +17,7 @@ fn a_process_that_was_replaced_does_not_lead_what_its_successor_leads() {
 }
 
 #[test]
-fn a_broker_that_was_removed_while_it_was_cut_off_leads_nothing_when_it_is_back() {
+fn broker_removed_while_isolated_leads_nothing_on_return() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[]);
     let broker = cluster.leader(partition);
@@ -34,7 +34,7 @@ fn a_broker_that_was_removed_while_it_was_cut_off_leads_nothing_when_it_is_back(
 }
 
 #[test]
-fn a_follower_that_was_replaced_does_not_end_its_successors_link() {
+fn replaced_follower_does_not_end_its_successors_link() {
     let cluster = Cluster::start(2);
     let Member { replicas, feeds, .. } = cluster.member(1);
     let BrokerEpoch(known) = cluster.state.broker(BrokerId(2)).expect("registered").epoch;

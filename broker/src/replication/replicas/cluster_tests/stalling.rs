@@ -1,10 +1,10 @@
-//! A leader whose disk stalls: nobody who moves the messages of its links waits with it.
+//! When a leader's disk stalls, the threads that move its link messages do not block.
 
 use super::*;
 use crate::disk::asking::{Stall, Step};
 use std::thread::{self, JoinHandle};
 
-/// Has the leader append more than its segment has space for, on a thread that hangs there.
+/// Makes the leader append more than its segment has space for, on a thread that blocks in the allocation.
 fn hang(cluster: &Cluster, stall: &Stall, partition: TopicPartition) -> JoinHandle<()> {
     let leader = cluster.leader(partition);
     stall.begin(Step::Allocate, &cluster.directory.path().join(format!("{leader}/logs")));
@@ -17,14 +17,14 @@ fn hang(cluster: &Cluster, stall: &Stall, partition: TopicPartition) -> JoinHand
 }
 
 #[test]
-fn a_log_that_waits_for_the_disk_holds_up_no_link() {
+fn log_blocked_on_disk_does_not_block_its_link() {
     let (mut cluster, stall) = (Cluster::start(0), Arc::new(Stall::default()));
     cluster.disk = stall.disk(OsDisk::shared());
     (1..=2).for_each(|broker| cluster.boot(broker));
     let partition = cluster.create(5, 2, &[]);
     let (leader, follower) = (cluster.leader(partition), cluster.followers(partition)[0]);
 
-    // Its first record waits for its turn.
+    // The first record is queued for a send slot.
     cluster.produce(partition, Acks::All, batch(&["a"]));
     let writer = hang(&cluster, &stall, partition);
     let feed = &cluster.member(leader).feeds[&follower];
@@ -34,12 +34,12 @@ fn a_log_that_waits_for_the_disk_holds_up_no_link() {
     cluster.settle();
     assert_eq!(cluster.ends(follower, partition)[..2], [2, 2]);
 
-    // Where the logs part cannot be looked up.
+    // The point of divergence cannot be looked up while the log is blocked.
     let writer = hang(&cluster, &stall, partition);
     cluster.join(leader, follower);
     let (feed, following) =
         (&cluster.member(leader).feeds[&follower], &cluster.member(follower).followings[&leader]);
-    feed.receive(following.report().expect("it begins anew"));
+    feed.receive(following.report().expect("the stream restarts"));
     assert!(feed.next(1 << 20).is_empty() && feed.is_held_up());
     assert!(stall.end(), "the link waited for the disk");
     writer.join().expect("it ends");

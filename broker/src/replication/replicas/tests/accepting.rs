@@ -1,9 +1,9 @@
-//! What a batch has to be, and what the topic's settings make of it.
+//! Batch validation, and the effect of topic settings on a batch.
 
 use super::*;
 
 #[test]
-fn what_cannot_be_accepted_is_refused_and_nothing_is_appended() {
+fn invalid_batches_are_rejected_and_not_appended() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = Node::start(directory.path(), ClusterState::new());
     let partition = node.create(5, &[("max.message.bytes", "1024")]);
@@ -37,7 +37,7 @@ fn what_cannot_be_accepted_is_refused_and_nothing_is_appended() {
 }
 
 #[test]
-fn a_refusal_names_the_records_with_a_time_that_is_not_taken() {
+fn rejection_lists_the_records_with_invalid_timestamps() {
     const HOUR_MS: i64 = 3_600_000;
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = Node::start(directory.path(), ClusterState::new());
@@ -51,8 +51,8 @@ fn a_refusal_names_the_records_with_a_time_that_is_not_taken() {
         let batch = builder.finish().expect("a batch");
         error(&node.produce(partition, Acks::All, batch)).records().to_vec()
     };
-    assert_eq!(refused(&[0, 2, -2, 3]), [1, 3], "those ahead, of which the header tells");
-    assert_eq!(refused(&[0, -2, 0, 0, -3]), [1, 4], "then those of long ago");
+    assert_eq!(refused(&[0, 2, -2, 3]), [1, 3], "future timestamps are reported first, from the header");
+    assert_eq!(refused(&[0, -2, 0, 0, -3]), [1, 4], "then timestamps that are too old");
 }
 
 #[test]

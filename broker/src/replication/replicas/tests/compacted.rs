@@ -1,9 +1,9 @@
-//! What clients get of a log that compaction has been through: records, and no batch that they cannot pass.
+//! Reads of a compacted log return records, and no batch that a client cannot get past.
 
 use super::*;
 use cairn_proto::record::Retained;
 
-/// Appends a batch of three records of which compaction has left the first so many.
+/// Appends a batch of three records, of which compaction has left the first `left`.
 fn append_rest(node: &Node, partition: TopicPartition, left: i64) {
     let log = node.replicas.log(partition).expect("there");
     let sent = Batch::parse(batch(&["a", "b", "c"])).expect("a batch");
@@ -22,7 +22,7 @@ fn request(partition: TopicPartition, offset: i64, bytes_max: usize) -> ReadRequ
     ReadRequest { partition, offset, leader_epoch: None, last_epoch: None, bytes_max, from_follower: false }
 }
 
-/// Where the batches begin and how many records they have, and where to go on.
+/// Returns each batch's base offset and record count, and the next offset.
 fn shown(node: &Node, request: &ReadRequest) -> (Vec<(i64, i32)>, i64) {
     let read = node.replicas.read(request, Residency::MayBlock).expect("readable");
     let (mut rest, mut batches) = (read.batches, Vec::new());
@@ -33,7 +33,7 @@ fn shown(node: &Node, request: &ReadRequest) -> (Vec<(i64, i32)>, i64) {
 }
 
 #[test]
-fn a_read_goes_on_to_records_that_are_new_to_the_client_and_ends_before_a_batch_without_any() {
+fn read_skips_to_new_records_and_stops_before_an_empty_batch() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = Node::start(directory.path(), ClusterState::new());
     let partition = node.create(5, &[("cleanup.policy", "compact")]);
@@ -41,10 +41,10 @@ fn a_read_goes_on_to_records_that_are_new_to_the_client_and_ends_before_a_batch_
     node.sync();
     for bytes_max in [1, 1 << 20] {
         let read = |offset| shown(&node, &request(partition, offset, bytes_max));
-        assert_eq!(read(0), (vec![(6, 1)], 9), "two batches without records stand in front");
+        assert_eq!(read(0), (vec![(6, 1)], 9), "two empty batches come first");
         assert_eq!(read(6), (vec![(6, 1)], 9));
         let further = if bytes_max == 1 { (vec![(12, 3)], 15) } else { (vec![(12, 3), (15, 3)], 18) };
-        assert_eq!(read(7), further, "the batch of 7 has only 6 left");
+        assert_eq!(read(7), further, "the batch that covers 7 has only record 6 left");
         assert_eq!(read(9), further);
         assert_eq!(read(18), (vec![(21, 0)], 24), "no records are left: the last batch leads to the end");
         assert_eq!(read(24), (vec![], 24));
@@ -52,7 +52,7 @@ fn a_read_goes_on_to_records_that_are_new_to_the_client_and_ends_before_a_batch_
 }
 
 #[test]
-fn a_long_way_to_the_next_record_is_for_who_may_take_time() {
+fn skipping_many_empty_batches_needs_a_blocking_read() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = Node::start(directory.path(), ClusterState::new());
     let partition = node.create(5, &[("cleanup.policy", "compact")]);

@@ -1,4 +1,4 @@
-//! Retention, while the wall clock is not to be trusted.
+//! Retention while the wall clock is not trusted.
 
 use super::*;
 use crate::{
@@ -6,7 +6,7 @@ use crate::{
     storage::{CompactorOptions, StoreOptions},
 };
 
-/// Wall clock and monotonic time, moved by hand.
+/// Wall clock and monotonic time, both set by the test.
 struct Hands(Mutex<(i64, Duration)>);
 
 impl Clock for Hands {
@@ -20,12 +20,13 @@ impl Clock for Hands {
 }
 
 #[test]
-fn behind_a_jump_of_the_clock_records_stay_and_nobody_touches_their_logs_settings() {
+fn clock_jump_keeps_records_and_leaves_log_options_unchanged() {
     const WALL_MS: i64 = 1_700_000_000_000;
     const MONTH_MS: i64 = 30 * 24 * 3_600_000;
     let directory = tempfile::tempdir().expect("a directory");
     let hands = Arc::new(Hands(Mutex::new((WALL_MS, Duration::ZERO))));
-    // A log that is given settings waits until somebody looks whether it is to be compacted: here only the first round does.
+    // Setting a log's options queues it for a compaction check. With this interval, only the first round runs that
+    // check.
     let compaction = CompactorOptions { interval: Duration::from_secs(3600), ..CompactorOptions::default() };
     let store = StoreOptions { compaction, ..StoreOptions::default() };
     let setup = ReplicasSetup {
@@ -50,5 +51,5 @@ fn behind_a_jump_of_the_clock_records_stay_and_nobody_touches_their_logs_setting
     *hands.0.lock() = (WALL_MS + MONTH_MS, Duration::from_secs(31));
     node.replicas.maintain();
     assert_eq!(node.replicas.describe(partition).expect("there").log_start, Offset(0));
-    assert_eq!(waiting(), 0, "its settings were set again, perhaps over newer ones");
+    assert_eq!(waiting(), 0, "the log's options were set again, which could overwrite newer ones");
 }

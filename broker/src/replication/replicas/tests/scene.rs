@@ -1,4 +1,4 @@
-//! A broker whose metadata a test changes by hand, and what the test sends it.
+//! Fixture: one broker whose metadata the test changes directly, and helpers to send it requests.
 
 use super::*;
 
@@ -17,7 +17,7 @@ pub(super) fn replicas(path: &Path) -> (Replicas, RecoveryReport) {
     .expect("it opens")
 }
 
-/// A metadata state that a test changes by hand, and the partitions that follow it.
+/// A metadata state that the test changes directly, and the partitions that apply it.
 pub(super) struct Node {
     pub(super) state: ClusterState,
     pub(super) replicas: Replicas,
@@ -69,7 +69,7 @@ impl Node {
         self.follow();
     }
 
-    /// As the node does: until nothing is left to be told.
+    /// Applies the image, as a node does, until no commands remain.
     pub(super) fn follow(&mut self) {
         for _ in 0..10 {
             let commands = self.replicas.apply_image(&self.state);
