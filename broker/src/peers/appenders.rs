@@ -1,8 +1,8 @@
-//! The two threads on which a link appends what it receives, since that may wait for the disk: one for records that producers wait
-//! for, one for the backlog of partitions that catch up.
+//! The two threads on which a link appends received records, because appending may block on disk I/O. One handles
+//! records that producers wait for, and the other the backlog of partitions that are catching up.
 //!
-//! What always holds: the pushes of one partition are taken one after the other, in their order; and each by the thread of its kind,
-//! so that a partition which has caught up leaves the backlog's thread, however busy both are.
+//! Invariants: a partition's pushes are applied one at a time, in order. Each push runs on the thread of its kind, so a
+//! partition that has caught up leaves the backlog thread however busy both are.
 
 use crate::{
     ids::{BrokerId, TopicPartition},
@@ -17,17 +17,17 @@ use std::{
 };
 use tokio::sync::Semaphore;
 
-/// Pushes between the socket and their logs; the leader bounds their bytes.
+/// Maximum number of pushes received but not yet applied. The leader limits their bytes.
 const PUSHES_MAX: u32 = 4096;
 
-/// See the module. Dropping it ends the threads, behind what they have in their hands.
+/// The append threads of one link. Dropping this stops them once they finish their current work.
 pub(super) struct Appenders(Arc<Shared>);
 
 struct Shared {
     queues: Mutex<Queues>,
     tail_work: Condvar,
     backlog_work: Condvar,
-    /// One permit for each push that may still come.
+    /// One permit for each further push that may be queued.
     room: Semaphore,
 }
 
@@ -39,16 +39,17 @@ enum Kind {
 
 #[derive(Default)]
 struct Queues {
-    /// What no thread has taken yet. A partition that stands here is in one of the two queues, or in a thread's hands.
+    /// Pushes that no thread has taken yet. A partition with an entry here is in one of the two queues, or a thread is
+    /// working on it.
     pushes: BTreeMap<TopicPartition, VecDeque<Push>>,
-    /// By the kind of their first push.
+    /// Waiting partitions, by the kind of their first push.
     tail: Vec<TopicPartition>,
     backlog: Vec<TopicPartition>,
     ended: bool,
 }
 
 impl Appenders {
-    /// Starts the threads; each calls `take` with what has gathered for it.
+    /// Starts the threads. Each calls `take` with the pushes that have accumulated for it.
     pub(super) fn start(
         leader: BrokerId,
         take: impl Fn(Vec<Push>) + Clone + Send + 'static,
@@ -73,9 +74,9 @@ impl Appenders {
         Ok(appenders)
     }
 
-    /// Takes a push, once there is room.
+    /// Queues a push, waiting for room if necessary.
     pub(super) async fn give(&self, push: Push) {
-        // Nobody closes it.
+        // The semaphore is never closed.
         let Ok(room) = self.0.room.acquire().await else { return };
         room.forget();
         let (partition, kind) = (push.stretch().partition, Kind::of(&push));
@@ -90,7 +91,7 @@ impl Appenders {
         }
     }
 
-    /// Returns when everything that they were given is done.
+    /// Waits until all queued pushes have been applied.
     pub(super) async fn finish(self) {
         drop(self.0.room.acquire_many(PUSHES_MAX).await);
     }
@@ -112,7 +113,7 @@ impl Shared {
         }
     }
 
-    /// Waits for partitions whose next pushes are of this kind, and takes those. `None` at the end.
+    /// Waits for partitions whose next pushes are of this kind, and takes those pushes. Returns `None` after shutdown.
     fn next(&self, kind: Kind) -> Option<(Vec<TopicPartition>, Vec<Push>)> {
         let mut queues = self.queues.lock();
         self.work(kind).wait_while(&mut queues, |queues| !queues.ended && queues.of(kind).is_empty());
@@ -124,7 +125,7 @@ impl Shared {
         (!queues.ended).then_some((partitions, pushes))
     }
 
-    /// What was taken of these partitions is done: what waits behind it goes to its thread.
+    /// Releases these partitions after their pushes are applied, and queues each for the thread of its next push.
     fn give_back(&self, partitions: Vec<TopicPartition>) {
         let mut queues = self.queues.lock();
         for partition in partitions {

@@ -1,9 +1,9 @@
-//! Wakes a link's tasks. Rung from within the broker's inner layers, so it does no more than remember that it was.
+//! Wakes a link's tasks. The broker's inner layers call it, so it only records the wake-up.
 
 use crate::replication::link::LinkWaker;
 use tokio::sync::Notify;
 
-/// Two bells of one link: for what is in memory, and for what must be read from disk first.
+/// The two wakers of a link: one for records in memory, and one for records that must be read from disk.
 #[derive(Debug, Default)]
 pub(crate) struct LinkBell {
     hot: Notify,
@@ -11,12 +11,12 @@ pub(crate) struct LinkBell {
 }
 
 impl LinkBell {
-    /// Returns once it was rung since the last time. Cancel-safe.
+    /// Waits for a wake-up, or returns immediately if one came since the last call. Cancel-safe.
     pub(crate) async fn rung(&self) {
         self.hot.notified().await;
     }
 
-    /// The same for reads from disk.
+    /// Like `rung`, for disk reads.
     pub(crate) async fn rung_cold(&self) {
         self.cold.notified().await;
     }

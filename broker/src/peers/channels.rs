@@ -1,32 +1,32 @@
-//! One channel to each other broker, with the settings that matter: large frames, no delay, and signs of life, so that a peer
-//! that vanished without a word is noticed. A channel connects when it is first used, and again when it was lost.
+//! gRPC channels to the other brokers. They use large frames, `TCP_NODELAY`, and keep-alive pings that detect a peer
+//! that vanished silently. A channel connects on first use and reconnects after a failure.
 
 use parking_lot::Mutex;
 use std::{collections::HashMap, sync::Arc, time::Duration};
 use tonic::transport::{Channel, Endpoint};
 
-/// A default frame holds 16 KiB.
+/// HTTP/2 frame size. The default is only 16 KiB.
 const FRAME_BYTES_MAX: u32 = 1 << 20;
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a channel is for: records must not hold up a vote or a heartbeat.
+/// What a channel carries. Each purpose has its own connection, so that records never delay a vote or a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Purpose {
     /// The quorum's messages and heartbeats.
     Metadata,
     /// Large metadata messages: snapshots, batches of entries, and the stream that brokers outside the quorum follow.
     BulkMetadata,
-    /// Records on their way to this broker.
+    /// Records replicated to this broker.
     Records,
 }
 
 impl Purpose {
-    /// How long the other end may take for a sign of life. It stands behind the records that are on their way, for which a slow line
-    /// needs seconds. Whether their sender lives is told by heartbeats; but where only the way between two brokers is lost, producers
-    /// wait for this.
+    /// How long the peer may take to respond to a keep-alive ping. The ping queues behind records in flight, which take
+    /// seconds on a slow link. Heartbeats detect a dead sender, but if only the path between two brokers is lost,
+    /// producers wait for this timeout.
     fn keep_alive_timeout(self) -> Duration {
         match self {
             Self::Metadata => Duration::from_secs(2),
@@ -42,10 +42,10 @@ pub(super) struct Channels {
 }
 
 impl Channels {
-    /// The channel to this internal address.
+    /// Returns the channel to this internal address.
     ///
     /// # Errors
-    /// It is no address, in words.
+    /// A description of the problem, if the address is invalid.
     pub(super) fn to(&self, address: &str, purpose: Purpose) -> Result<Channel, String> {
         let mut open = self.open.lock();
         let key = (address.to_owned(), purpose);
@@ -66,7 +66,7 @@ impl Channels {
         Ok(channel)
     }
 
-    /// Closes the one that failed: the next use connects anew, to wherever the address leads then.
+    /// Drops a failed channel. The next use resolves the address again and reconnects.
     pub(super) fn forget(&self, address: &str, purpose: Purpose) {
         self.open.lock().remove(&(address.to_owned(), purpose));
     }

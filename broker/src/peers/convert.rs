@@ -1,5 +1,5 @@
-//! What leaders and followers say to each other, as messages and back. What comes in is checked against its range before it is
-//! believed: a peer's mistake is an error of that link, never a wrong offset.
+//! Converts replication messages to and from protobuf. Incoming values are range checked before use, so a peer's
+//! mistake fails that link and never produces a wrong offset.
 
 use crate::{
     ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition},
@@ -37,7 +37,7 @@ fn stretch_message(stretch: &Stretch) -> wire::Stretch {
     }
 }
 
-/// A follower's report, to be sent.
+/// Encodes a follower's report.
 pub(crate) fn report_message(report: Report) -> wire::Report {
     let position = |position: Position| wire::Position {
         stretch: Some(stretch_message(&position.stretch)),
@@ -52,7 +52,7 @@ pub(crate) fn report_message(report: Report) -> wire::Report {
     wire::Report { opening: None, bytes_taken: report.bytes_taken, positions }
 }
 
-/// A follower's report, as received.
+/// Decodes and validates a follower's report.
 ///
 /// # Errors
 /// See [`Invalid`].
@@ -76,7 +76,7 @@ pub(crate) fn report(message: wire::Report) -> Result<Report, Invalid> {
     Ok(Report { bytes_taken: message.bytes_taken, positions })
 }
 
-/// A leader's push, to be sent.
+/// Encodes a leader's push.
 pub(crate) fn push_message(push: Push) -> wire::Push {
     use wire::push::What;
     let (stretch, what, batches) = match push {
@@ -119,7 +119,7 @@ fn refused_message(reason: Refusal) -> wire::Refused {
     wire::Refused { reason: Some(reason) }
 }
 
-/// A leader's push, as received.
+/// Decodes and validates a leader's push.
 ///
 /// # Errors
 /// See [`Invalid`].
@@ -143,7 +143,7 @@ pub(crate) fn push(message: wire::Push) -> Result<Push, Invalid> {
         }),
         What::Diverging(diverging) => Push::Diverging {
             stretch,
-            // Less than any: the follower has no record, or the leader knows no epoch.
+            // -1 is below every epoch: the follower has no records, or the leader knows no epoch.
             epoch: if diverging.epoch == -1 { LeaderEpoch(-1) } else { epoch("epoch", diverging.epoch)? },
             end: offset("end", diverging.end)?,
         },
@@ -198,7 +198,7 @@ mod tests {
     };
 
     #[test]
-    fn a_report_arrives_as_it_was_sent() {
+    fn report_round_trips() {
         let position = Position {
             stretch: STRETCH,
             next_offset: Offset(9),
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_without_records_can_be_told_that_its_leaders_log_ends_before() {
+    fn diverging_push_allows_epoch_minus_one_but_no_lower() {
         let told = |epoch| Push::Diverging { stretch: STRETCH, epoch: LeaderEpoch(epoch), end: Offset(1) };
         for epoch in [-1, 0, 4] {
             assert_eq!(push(push_message(told(epoch))), Ok(told(epoch)));

@@ -1,5 +1,5 @@
-//! Keeps a link to every other live broker, on which this one follows what the other leads. A lost link is opened again after a
-//! moment; what was under way then is asked for anew, from where the logs end.
+//! Keeps a link to every other live broker, over which this broker follows the partitions that the other leads. A lost
+//! link is reopened after a short delay, and records that were in flight are requested again from the log ends.
 //!
 //! ```text
 //!  leader ─► gRPC stream ─► appenders, two threads a link: Following::receive (appends, may wait for the disk)
@@ -43,28 +43,28 @@ use tonic_prost::ProstEncoder;
 /// The method that carries records to followers.
 pub(crate) const REPLICATE_PATH: &str = "/cairn.internal.v1.Replica/Replicate";
 
-/// A lost link is opened again after this, and after twice as long each time that it fails at once.
+/// Delay before a lost link is reopened. It doubles after each attempt that fails immediately.
 const RETRY_AFTER_MIN: Duration = Duration::from_millis(20);
 const RETRY_AFTER_MAX: Duration = Duration::from_millis(500);
-/// The longest push: some batches, of which the first may be as long as a batch can be.
+/// Size limit of a push: several batches, the first of which may have the maximum batch size.
 const PUSH_BYTES_MAX: usize = 64 << 20;
 
-/// What links are made from.
+/// Opens and maintains this broker's links to leaders.
 #[derive(Clone, Debug)]
 pub struct Links {
-    /// This broker.
+    /// This broker's id.
     pub broker: BrokerId,
-    /// Its registration.
+    /// This process's broker epoch.
     pub epoch: BrokerEpoch,
-    /// Its cluster.
+    /// The cluster's id.
     pub cluster: ClusterId,
-    /// Its partitions.
+    /// This broker's partitions.
     pub replicas: Replicas,
     /// Open connections.
     channels: Channels,
 }
 
-/// Another broker, as it registered.
+/// One registration of another broker.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Peer {
     broker: BrokerId,
@@ -73,12 +73,12 @@ struct Peer {
 }
 
 impl Links {
-    /// For this process life of this broker.
+    /// Creates the links for this incarnation of the broker.
     pub fn new(broker: BrokerId, epoch: BrokerEpoch, cluster: ClusterId, replicas: Replicas) -> Self {
         Self { broker, epoch, cluster, replicas, channels: Channels::default() }
     }
 
-    /// Keeps the links that the images ask for, until it is stopped.
+    /// Maintains the links that the current image requires, until `stop` is cancelled.
     pub async fn run(self, mut images: watch::Receiver<Arc<ClusterState>>, stop: CancellationToken) {
         let mut tasks = JoinSet::new();
         let mut links: BTreeMap<Peer, AbortHandle> = BTreeMap::new();
@@ -92,14 +92,14 @@ impl Links {
             let image = Arc::clone(&images.borrow_and_update());
             let wanted = self.wanted(&image);
             let is_fenced = image.broker(self.broker).is_some_and(|record| record.fenced);
-            // This broker was not heard for a while: so it may be with all of its connections.
+            // This broker's heartbeats were lost for a while, so any of its connections may be dead too.
             let was_cut_off = is_fenced && !was_fenced;
             was_fenced = is_fenced;
             links.retain(|peer, task| {
                 let keep = wanted.contains(peer) && !was_cut_off;
                 if !keep {
                     task.abort();
-                    // It may be dead without a word, and the next link is not to wait until that is noticed.
+                    // The connection may have died silently, and the next link must not wait for that to be detected.
                     self.channels.forget(&peer.address, Purpose::Records);
                 }
                 keep
@@ -111,7 +111,7 @@ impl Links {
         }
     }
 
-    /// Every other broker that may lead.
+    /// Returns every other broker that may be a leader.
     fn wanted(&self, image: &ClusterState) -> BTreeSet<Peer> {
         let others = image.brokers.iter().filter(|(id, record)| **id != self.broker && !record.fenced);
         let peer = |(id, record): (&BrokerId, &crate::metadata::BrokerRecord)| {
@@ -121,7 +121,7 @@ impl Links {
         others.filter_map(peer).collect()
     }
 
-    /// One link, again and again.
+    /// Runs one link, and reopens it whenever it ends.
     async fn keep(self, peer: Peer) {
         let mut wait = RETRY_AFTER_MIN;
         loop {
@@ -155,13 +155,13 @@ impl Links {
         let following = Arc::new(following.map_err(failed)?);
         let taker = Arc::clone(&following);
         let appenders = Appenders::start(peer.broker, move |pushes| taker.receive(pushes))
-            .map_err(|error| Status::resource_exhausted(format!("no thread to append on: {error}")))?;
+            .map_err(|error| Status::resource_exhausted(format!("cannot start an append thread: {error}")))?;
         *lived = true;
         let ended = tokio::select! {
             ended = receive(&mut pushes, &appenders) => ended,
             ended = report(&following, &bell, &reports) => ended,
         };
-        // What they have in their hands is finished before a new link asks where the logs end.
+        // Finish the queued appends before a new link reads the log ends.
         appenders.finish().await;
         ended
     }
@@ -207,7 +207,7 @@ async fn report(
     reports: &mpsc::Sender<wire::Report>,
 ) -> Result<(), Status> {
     loop {
-        // Room first: what changes until there is some goes into the same report.
+        // Reserve the slot first, so that changes made while waiting for it go into the same report.
         let room = reports.reserve().await.map_err(|_gone| Status::unavailable("the leader is gone"))?;
         let report = loop {
             match following.report() {

@@ -1,4 +1,5 @@
-//! The messages of one gRPC stream, as they come in, whoever sends them. Their large fields are slices of what HTTP/2 received.
+//! Decodes the incoming messages of one gRPC stream, on a client or a server. Large fields are slices of the HTTP/2
+//! receive buffers.
 
 use bytes::Bytes;
 use cairn_proto::framing::{Chunks, FramingError};
@@ -15,15 +16,16 @@ pub(crate) struct Messages<M> {
 }
 
 impl<M: Message + Default> Messages<M> {
-    /// Of messages of at most so many bytes.
+    /// Reads messages of at most `bytes_max` each from `body`.
     pub(crate) fn new(body: Body, bytes_max: usize) -> Self {
         Self { body, chunks: Chunks::default(), bytes_max, message: PhantomData }
     }
 
-    /// The next one; `None` when the sender has ended the stream or is gone. Cancel-safe.
+    /// Returns the next message, or `None` if the sender ended the stream or disconnected. Cancel-safe.
     ///
     /// # Errors
-    /// What came is no message, or a server ended the stream with an error. Nothing can be read behind it.
+    /// The bytes are not a valid message, or a server ended the stream with an error. Nothing more can be read
+    /// afterwards.
     pub(crate) async fn message(&mut self) -> Result<Option<M>, Status> {
         loop {
             if let Some(message) = self.chunks.next_message(self.bytes_max).map_err(refused)? {
@@ -43,7 +45,7 @@ impl<M: Message + Default> Messages<M> {
     }
 }
 
-/// Trailers of a response have its status; those of a request say nothing.
+/// Fails if a response's trailers have an error status. A request's trailers have no status.
 fn refuse_failure(frame: http_body::Frame<Bytes>) -> Result<(), Status> {
     match frame.into_trailers().ok().and_then(|trailers| Status::from_header_map(&trailers)) {
         Some(status) if status.code() != Code::Ok => Err(status),

@@ -1,9 +1,9 @@
-//! The other brokers, as this one reaches them: channels, and on them the quorum's messages, heartbeats, and records on their way
-//! here. What the messages mean is decided where they are made; the listener's side of the same services stands in
+//! The client side of broker-to-broker traffic: channels that carry quorum messages, heartbeats and records replicated
+//! to this broker. The modules that create the messages interpret them. The server side of the same services is in
 //! `listener/grpc/internal`.
 //!
-//! What always holds: records never hold up a vote or a heartbeat, they have a connection of their own; a peer that does not
-//! answer costs its callers their patience and nobody else anything.
+//! Invariants: records have their own connection, so they never delay a vote or a heartbeat. An unresponsive peer costs
+//! its callers a timeout and affects nothing else.
 
 mod appenders;
 mod bell;

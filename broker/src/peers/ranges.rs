@@ -1,5 +1,5 @@
-//! Asks other brokers for records that a damaged copy here lacks. Called from a thread that may block; the call itself runs on
-//! the runtime.
+//! Requests from other brokers the records that a corrupt local replica lacks. Called from a thread that may block. The
+//! RPC itself runs on the async runtime.
 
 use super::channels::{Channels, Purpose};
 use crate::{
@@ -12,12 +12,12 @@ use cairn_proto::internal_v1::{self as wire, peer_client::PeerClient};
 use std::{sync::Arc, time::Duration};
 use tokio::{runtime::Handle, sync::watch};
 
-/// A range from a cold disk may take a while.
+/// Request timeout. Reading a range from a cold disk can be slow.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// What is asked for at a time, and a batch as long as a batch can be.
+/// Room for the requested bytes plus one batch of maximum size.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
-/// See the module.
+/// A [`RangeSource`] over gRPC.
 #[derive(Clone, Debug)]
 pub struct Ranges {
     images: watch::Receiver<Arc<ClusterState>>,
@@ -26,7 +26,7 @@ pub struct Ranges {
 }
 
 impl Ranges {
-    /// The images say where the others are. To be called within the runtime.
+    /// Looks up broker addresses in `images`. Must be called within the async runtime.
     pub fn new(images: watch::Receiver<Arc<ClusterState>>) -> Self {
         Self { images, channels: Channels::default(), runtime: Handle::current() }
     }
@@ -37,16 +37,18 @@ impl RangeSource for Ranges {
         let address = {
             let image = self.images.borrow();
             let record = image.broker(broker).filter(|record| !record.fenced);
-            record.and_then(|record| record.endpoints.internal.clone()).ok_or("it is not there")?
+            record
+                .and_then(|record| record.endpoints.internal.clone())
+                .ok_or("the broker is fenced or has no known address")?
         };
         let channel = self.channels.to(&address, Purpose::Records)?;
         let mut client = PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let call = client.read_range(message(&request));
         let answer = self.runtime.block_on(async { tokio::time::timeout(PATIENCE, call).await });
-        let answer = answer.map_err(|_late| format!("nothing within {PATIENCE:?}"))?;
+        let answer = answer.map_err(|_late| format!("no response within {PATIENCE:?}"))?;
         let range = answer.map_err(|status| status.message().to_owned())?.into_inner();
         if range.next_offset < request.from.get() {
-            return Err("it answered with an offset before the first one".into());
+            return Err("the response ends before the requested offset".into());
         }
         let (next_offset, compacted_to) = (Offset(range.next_offset), Offset(range.compacted_to));
         Ok(Range { batches: range.batches, next_offset, compacted_to })
@@ -64,7 +66,7 @@ fn message(request: &RangeRequest) -> wire::RangeRequest {
     }
 }
 
-/// What another broker asks for; `None`: no such range can be.
+/// Decodes another broker's range request. Returns `None` if it is invalid.
 pub(crate) fn range_request(message: &wire::RangeRequest) -> Option<RangeRequest> {
     let wire::RangeRequest { topic_id, partition, leader_epoch, from, to, bytes_max } = message;
     let topic = TopicId::from_slice(topic_id)?;

@@ -1,5 +1,5 @@
-//! The metadata's messages over gRPC. Whether a message was certainly not delivered, or perhaps, is told apart here: what a
-//! proposal may be told to its client hangs on it.
+//! Carries metadata messages over gRPC. Distinguishes a message that was certainly not delivered from one that may have
+//! been, because the outcome that a proposal reports to its client depends on that.
 
 use super::channels::{CONNECT_TIMEOUT, Channels, Purpose};
 use crate::metadata::{BoxFuture, BoxStream, PeerTransport, TransportError};
@@ -11,12 +11,12 @@ use tokio::{net::TcpStream, sync::mpsc};
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 use tonic::{Code, Status, transport::Channel};
 
-/// The longest message: one part of a snapshot, or a command.
+/// Size limit of a message: one snapshot chunk, or a command.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
 /// Larger messages use a connection of their own, so that heartbeats and votes do not queue behind them.
 const SMALL_MESSAGE_BYTES_MAX: usize = 32 << 10;
 
-/// See the module.
+/// A [`PeerTransport`] over gRPC.
 #[derive(Clone, Debug, Default)]
 pub struct GrpcTransport {
     channels: Channels,
@@ -68,7 +68,7 @@ impl PeerTransport for GrpcTransport {
                 Ok(Ok(answer)) => Ok(answer.into_inner().payload),
                 Ok(Err(status)) => Err(failure(&address, &status)),
                 Err(_) => {
-                    let detail = format!("nothing within {patience:?}");
+                    let detail = format!("no response within {patience:?}");
                     Err(TransportError::Unanswered { address, detail })
                 }
             }

@@ -1,4 +1,4 @@
-//! Which pushes overtake each other while one thread waits for the disk, and which never do.
+//! Tests which pushes may overtake each other while one thread is blocked on disk I/O.
 
 use super::*;
 use crate::{
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use std::time::Duration;
 use tokio::{sync::mpsc, time::timeout};
 
-/// Known by its `number`.
+/// Builds a push that is identified by `number`.
 fn push(number: u64, partition: u32, is_backlog: bool) -> Push {
     let partition =
         TopicPartition { topic: TopicId(uuid::Uuid::nil()), partition: PartitionIndex(partition) };
@@ -26,7 +26,7 @@ fn push(number: u64, partition: u32, is_backlog: bool) -> Push {
 }
 
 #[tokio::test]
-async fn a_push_overtakes_those_of_the_other_kind_but_never_one_of_its_partition() {
+async fn push_overtakes_the_other_kind_but_never_its_own_partition() {
     for is_backlog in [true, false] {
         let (stall, stalled) = std::sync::mpsc::channel::<()>();
         let (stalled, (tell, mut taken)) = (Arc::new(Mutex::new(stalled)), mpsc::unbounded_channel());
