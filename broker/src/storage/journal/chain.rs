@@ -1,5 +1,5 @@
-//! Which files of the ring matter at a start, and in which order: from the highest lap back along the predecessors that the
-//! heads name, until the checkpoint covers what came before.
+//! Determines which ring files recovery must read, and in which order. Starts at the highest lap and follows the
+//! predecessors in the file headers, until the checkpoint covers everything earlier.
 
 use super::{
     file::RingFile,
@@ -11,7 +11,7 @@ use crate::{
 };
 use std::path::{Path, PathBuf};
 
-/// A file of the ring and its head.
+/// A ring file and its header.
 pub(super) struct HeadedFile {
     pub(super) file: RingFile,
     pub(super) header: FileHeader,
@@ -20,15 +20,15 @@ pub(super) struct HeadedFile {
 /// All files of a ring.
 #[derive(Default)]
 pub(super) struct RingFiles {
-    /// Files that hold a lap, by lap.
+    /// Files that hold a lap, in lap order.
     pub(super) headed: Vec<HeadedFile>,
-    /// Files that hold none.
+    /// Files that have never held a lap.
     pub(super) blank: Vec<RingFile>,
     pub(super) blemishes: Vec<(PathBuf, u64, String)>,
 }
 
 impl RingFiles {
-    /// Reads the heads of all files.
+    /// Reads the headers of all files.
     pub(super) fn read(disk: &dyn Disk, directory: &Path, mode: OpenMode) -> Result<Self, OpenError> {
         let mut files = Self::default();
         if !disk.exists(directory)? {
@@ -43,7 +43,7 @@ impl RingFiles {
         for (lower, higher) in files.headed.iter().zip(files.headed.iter().skip(1)) {
             if lower.header.lap == higher.header.lap {
                 let detail = format!(
-                    "it holds the same lap as {}: one of the two was copied here, move the copy away",
+                    "the file has the same generation as {}: one of the two is a copy, move it away",
                     lower.file.file.path().display()
                 );
                 return Err(damaged(&higher.file, 0, detail));
@@ -54,14 +54,14 @@ impl RingFiles {
 
     fn read_one(&mut self, file: RingFile) -> Result<(), OpenError> {
         if file.bytes < file.data_start() {
-            // It had all its blocks when it got its name.
-            let detail = "the journal file has been cut off within its head: move it away to start without the frames that it \
+            // The file had its full size when it was given its name.
+            let detail = "the journal file is truncated within its header: move it away to start without the frames that it \
                           may have held";
             return Err(damaged(&file, 0, detail.to_string()));
         }
         let (page, damaged_at) = choose(read_pages(&file)?);
         if let Some(position) = damaged_at {
-            let detail = "one copy of the file's head is damaged, the other was used".to_string();
+            let detail = "one copy of the file's header is corrupt, the other was used".to_string();
             self.blemishes.push((file.file.path().to_path_buf(), position, detail));
         }
         match page {
@@ -72,7 +72,7 @@ impl RingFiles {
                 return Err(OpenError::NewerFormat { file, found, known: super::header::JOURNAL_FORMAT });
             }
             HeaderPage::Damaged => {
-                let detail = "both copies of the journal file's head are damaged: move the file away to start \
+                let detail = "both copies of the journal file's header are corrupt: move the file away to start \
                               without the frames that it may hold";
                 return Err(damaged(&file, 0, detail.to_string()));
             }
@@ -80,8 +80,8 @@ impl RingFiles {
         Ok(())
     }
 
-    /// Indexes into `headed`, oldest first, of the files that may hold a frame with at least the sequence `from`. Ends early
-    /// where a predecessor is not there.
+    /// Returns indexes into `headed`, oldest first, of the files that may hold a frame with a sequence of at least
+    /// `from`. The chain ends early if a predecessor is missing.
     pub(super) fn chain(&self, from: u64) -> Vec<usize> {
         let mut chain = Vec::new();
         let mut next = self.headed.len().checked_sub(1);
@@ -99,14 +99,14 @@ impl RingFiles {
     }
 }
 
-/// The two pages; one that cannot be read is as good as one that does not check.
+/// Reads the two header pages. An unreadable page is treated like one with a bad checksum.
 fn read_pages(file: &RingFile) -> Result<[HeaderPage; 2], OpenError> {
     let block = file.file.block_bytes();
     let length = HEADER_PAGES_BYTES.next_multiple_of(block);
     let mut pages = AlignedBuffer::new(length)?;
     let mut is_read = [false; 2];
     for (index, read) in is_read.iter_mut().enumerate() {
-        // A block may be larger than a page: it is read for each of the pages in it.
+        // A block may be larger than a page. It is then read once for each page in it.
         let start = index * PAGE_BYTES - (index * PAGE_BYTES) % block;
         let into = pages.as_mut_slice().get_mut(start..start + block).unwrap_or_default();
         *read = file.file.read_at(start as u64, into).is_ok_and(|count| count == block);

@@ -1,4 +1,4 @@
-//! The journal's part of an offline verification: everything that a start would read, and nothing written.
+//! Offline verification of the journal. Reads everything that recovery would read, and writes nothing.
 
 use super::Scan;
 use crate::{
@@ -7,24 +7,24 @@ use crate::{
 };
 use std::path::{Path, PathBuf};
 
-/// What a verification of a journal found.
+/// The result of verifying a journal.
 #[derive(Debug)]
 pub(in crate::storage) struct JournalCheck {
-    /// Whole frames that no checkpoint covers.
+    /// Number of intact frames that no checkpoint covers.
     pub(in crate::storage) frames: u64,
     /// Bytes read.
     pub(in crate::storage) bytes_read: u64,
-    /// File, position in it, what is wrong there.
+    /// The file, position and description of each corruption.
     pub(in crate::storage) damage: Vec<(PathBuf, u64, String)>,
-    /// A torn write at the end: no damage, a start cuts it off.
+    /// A torn write at the end. This is not corruption: recovery discards it.
     pub(in crate::storage) torn_tail: Option<String>,
 }
 
-/// Checks every file of a journal that may hold a frame with at least the sequence `from`, which is what the checkpoint
-/// covers up to. `Frame`s are given to nobody: their checksums, order, padding and content are what is checked.
+/// Checks every journal file that may hold a frame with a sequence of at least `from`, the first one that the
+/// checkpoint does not cover. Frames are not applied. Only their checksums, order, padding and content are checked.
 ///
 /// # Errors
-/// A disk call failed, or a file is of a newer build.
+/// A disk operation failed, or a newer version wrote a file.
 pub(in crate::storage) fn check(
     disk: &dyn Disk,
     directory: &Path,

@@ -1,6 +1,6 @@
-//! The one who writes: gathers what is queued into a group, writes it at its place with one write, syncs it, and only then
-//! says so. Those who count what is written hear of it before the sync; a group of theirs alone is synced later, with others. A
-//! state machine that a thread or a test steps.
+//! The journal's writer. It collects queued frames into a commit group, writes the group with one write, syncs it, and
+//! only then reports it durable. Listeners that count written records are notified before the sync, and a group with
+//! only such records shares a later sync. It is a state machine that a thread or a test steps.
 
 use super::{
     JournalEnd,
@@ -18,33 +18,33 @@ use crate::{
 };
 use std::{collections::VecDeque, sync::Arc};
 
-/// The size of a group, as the queue counts it.
+/// The size of a commit group, in the queue's accounting.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct GroupBytes {
-    /// Of the frames, without padding.
+    /// Bytes of the frames, without padding.
     pub(super) bytes: usize,
-    /// As if each frame were a group.
+    /// Ring bytes if each frame were padded as its own group.
     pub(super) ring_bytes: u64,
-    /// Of the frames as they are written: without the batches that stay in their segments.
+    /// Bytes of the frames as written, which excludes batches that stay in their segments.
     written: usize,
 }
 
-/// What there was to gather.
+/// The result of collecting a group.
 enum Gathered {
     Group(GroupBytes),
-    /// Or the first frame has no place: it waits for a checkpoint or a prepared file.
+    /// The queue is empty, or the first frame does not fit and waits for a checkpoint or a prepared file.
     Nothing,
-    /// The next lap is to begin, and its head says that all before it is durable.
+    /// The next lap must begin. A sync comes first, because the new header declares everything before it durable.
     LapOver,
 }
 
-/// The committer's own memory, used again for each group.
+/// The committer's buffers, reused for each group.
 pub(super) struct Committer {
     staging: AlignedBuffer,
     group: Vec<Frame>,
-    /// What the group made of its logs.
+    /// The log ends after the current group.
     ends: Vec<(LogId, JournalEnd)>,
-    /// The same of all groups that are written and not synced.
+    /// The log ends after all groups that are written but not synced.
     unsynced: Vec<(LogId, JournalEnd)>,
     in_place: InPlace,
 }
@@ -60,7 +60,7 @@ impl Committer {
         })
     }
 
-    /// One group, or a sync that is due. `false` when there was nothing to do, no place, or a failure.
+    /// Commits one group, or performs a sync that is due. Returns `false` if there was no work, no space, or a failure.
     pub(super) fn step(&mut self, shared: &Shared) -> bool {
         if shared.failure().is_some() {
             return false;
@@ -85,8 +85,8 @@ impl Committer {
         Ok(true)
     }
 
-    /// Takes frames off the queue: as many as one group and the current file may hold. Begins another file first where
-    /// not even the first frame fits.
+    /// Dequeues as many frames as fit in one group and in the current file. Switches to another file first if not even
+    /// one frame fits.
     fn gather(&mut self, shared: &Shared) -> DiskResult<Gathered> {
         self.group.clear();
         let mut ring = shared.ring.lock();
@@ -96,7 +96,7 @@ impl Committer {
                 if !queue.is_witness_due(shared.clock.now(), shared.options.witness_after) {
                     return Ok(Gathered::Nothing);
                 }
-                // The witness is a frame like any other; nobody waits for it.
+                // The sync marker is an ordinary frame, but no caller waits for it.
                 queue.frames.push_back(Frame { log: LogId(0), body: FrameBody::Synced }.into());
                 queue.bytes += super::frame_codec::FRAME_HEADER_BYTES;
                 queue.queued_bytes += super::frame_codec::FRAME_HEADER_BYTES;
@@ -133,7 +133,7 @@ impl Committer {
         }
     }
 
-    /// Writes the group, and tells those who count that. What fails here is final.
+    /// Writes the group and notifies a listener that counts written records. A failure here is permanent.
     fn write(&mut self, shared: &Shared, group: GroupBytes) -> DiskResult<()> {
         self.in_place.sync(&*shared.disk)?;
         let group_bytes = group.written;
@@ -166,21 +166,22 @@ impl Committer {
         Ok(())
     }
 
-    /// Makes durable what is written, and tells. What fails here is final.
+    /// Syncs everything written and notifies the listener. A failure here is permanent.
     fn sync(&mut self, shared: &Shared) -> DiskResult<()> {
         let (file, sequence) = {
             let ring = shared.ring.lock();
             (Arc::clone(&ring.current().file), ring.end().sequence)
         };
         file.sync_data()?;
-        // Whoever waits for a sync finds the ends advanced when the wait is over.
+        // Notify the listener first, so that a caller waiting for this sync finds the log ends already advanced.
         shared.tell(|listener| listener.synced(sequence, &self.unsynced));
         self.unsynced.clear();
         shared.group_synced(sequence);
         Ok(())
     }
 
-    /// Copies the frames one after the other into the staging memory and pads them with zeros. Returns the last checksum.
+    /// Encodes the frames consecutively into the staging buffer and pads it with zeros. Returns the last frame's
+    /// checksum.
     fn encode_group(&mut self, (end, synced): (LapEnd, u64), group_bytes: usize, padded: usize) -> u32 {
         let (mut at, mut chain, count) = (0, end.chain, self.group.len());
         for (index, (frame, sequence)) in self.group.iter().zip(end.sequence..).enumerate() {
@@ -197,7 +198,7 @@ impl Committer {
         chain
     }
 
-    /// One entry for each log, in the state that the last of its frames left.
+    /// Collects one entry per log, with its state after its last frame.
     fn collect_ends(&mut self, first_sequence: u64) {
         self.ends.clear();
         let frames = self.group.iter().zip(first_sequence..);
@@ -207,7 +208,7 @@ impl Committer {
     }
 }
 
-/// Leaves one entry for each log, ascending.
+/// Merges the entries into one per log, in ascending order of log id.
 fn merge(ends: &mut Vec<(LogId, JournalEnd)>) {
     ends.sort_unstable_by_key(|(log, end)| (*log, end.sequence()));
     ends.dedup_by(|later, kept| {
@@ -223,7 +224,7 @@ fn is_append(frame: &Frame) -> bool {
     matches!(frame.body, FrameBody::Append { .. } | FrameBody::InPlace { .. })
 }
 
-/// Moves frames from the queue to the group; the first one fits. Returns their bytes.
+/// Moves frames from the queue to the group, and returns their size. The caller has checked that the first one fits.
 fn take_group(
     group: &mut Vec<Frame>,
     (frames, in_place): (&mut VecDeque<Queued>, &InPlace),
@@ -246,7 +247,7 @@ fn take_group(
     taken
 }
 
-/// What a frame makes of its log's end; `None` for a witness.
+/// Returns a frame's effect on its log's end, or `None` for a sync marker.
 fn end_after(frame: &Frame, sequence: u64) -> Option<JournalEnd> {
     Some(match &frame.body {
         FrameBody::Append { batch, .. } => {

@@ -1,4 +1,4 @@
-//! A file of the ring: made of zeros that were written and synced before it got its name, used lap after lap.
+//! A file of the ring. It is filled with zeros and synced before it gets its name, and is then reused lap after lap.
 
 use super::header::{FileHeader, HEADER_PAGES_BYTES, data_start};
 use crate::{
@@ -7,7 +7,7 @@ use crate::{
 };
 use std::{path::Path, sync::Arc};
 
-/// One write while zeros are written.
+/// Bytes per write while zero-filling.
 const ZERO_BYTES: usize = 1 << 20;
 
 /// An open file of the ring.
@@ -20,7 +20,7 @@ pub(super) struct RingFile {
 }
 
 impl RingFile {
-    /// Opens one that exists.
+    /// Opens an existing file.
     pub(super) fn open(disk: &dyn Disk, directory: &Path, number: u32, mode: OpenMode) -> DiskResult<Self> {
         let path = directory.join(journal_file_name(number));
         let file = disk.open(&path, mode, Caching::Direct)?;
@@ -28,22 +28,22 @@ impl RingFile {
         Ok(Self { number, bytes: bytes - bytes % block_bytes(&*file), file })
     }
 
-    /// What groups are aligned to.
+    /// The alignment of commit groups.
     pub(super) fn block_bytes(&self) -> u64 {
         block_bytes(&*self.file)
     }
 
-    /// Where the first group stands.
+    /// The position of the first group.
     pub(super) fn data_start(&self) -> u64 {
         data_start(self.block_bytes())
     }
 
-    /// Bytes for groups.
+    /// Bytes available for groups.
     pub(super) fn capacity(&self) -> u64 {
         self.bytes.saturating_sub(self.data_start())
     }
 
-    /// Writes the head of a new lap and syncs it.
+    /// Writes and syncs the header of a new lap.
     pub(super) fn begin(&self, header: &FileHeader) -> DiskResult<()> {
         write_header(&*self.file, header)?;
         self.file.sync_data()
@@ -61,7 +61,7 @@ fn block_bytes(file: &dyn DiskFile) -> u64 {
     file.block_bytes() as u64
 }
 
-/// A file of the ring in the making, under a temporary name.
+/// A ring file that is being prepared under a temporary name.
 pub(super) struct Unfinished {
     number: u32,
     file: Arc<dyn DiskFile>,
@@ -70,7 +70,7 @@ pub(super) struct Unfinished {
 }
 
 impl Unfinished {
-    /// Takes the space. No space here is a refusal.
+    /// Creates the file and allocates its space. Running out of space here is recoverable.
     pub(super) fn create(disk: &dyn Disk, directory: &Path, number: u32, bytes: u64) -> DiskResult<Self> {
         let path = directory.join(temporary_name(number));
         let file = disk.open(&path, OpenMode::CreateOrTruncate, Caching::Direct)?;
@@ -79,7 +79,7 @@ impl Unfinished {
         Ok(Self { number, file, bytes, written: 0 })
     }
 
-    /// Writes zeros and syncs them, at most so many bytes; `true` if more are to be written.
+    /// Writes and syncs up to `bytes_max` of zeros. Returns `true` if more remain.
     pub(super) fn write_zeros(&mut self, bytes_max: u64) -> DiskResult<bool> {
         let zeros = AlignedBuffer::new(ZERO_BYTES)?;
         let end = self.bytes.min(self.written.saturating_add(bytes_max));
@@ -92,9 +92,9 @@ impl Unfinished {
         Ok(self.written < self.bytes)
     }
 
-    /// Writes the head of the lap that begins in it, over the first zeros.
+    /// Writes the header of the file's first lap over the leading zeros.
     pub(super) fn write_header(&self, header: &FileHeader) -> DiskResult<()> {
-        assert!(self.written == self.bytes, "zeros would be written over the head of a journal file");
+        assert!(self.written == self.bytes, "zero-filling would overwrite the journal file's header");
         write_header(&*self.file, header)
     }
 
@@ -109,11 +109,11 @@ impl Unfinished {
         RingFile::open(disk, directory, self.number, OpenMode::ReadWrite)
     }
 
-    /// Gives the space back. A failure to do so changes nothing: the next start removes the file.
+    /// Removes the file to free its space. A failure is harmless, because the next startup removes it.
     pub(super) fn give_up(disk: &dyn Disk, directory: &Path, number: u32) {
         let path = directory.join(temporary_name(number));
         if let Err(error) = disk.remove_file(&path) {
-            tracing::debug!(%error, "an unfinished journal file is left behind");
+            tracing::debug!(%error, "cannot remove an unfinished journal file");
         }
     }
 

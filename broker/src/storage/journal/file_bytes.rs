@@ -1,26 +1,26 @@
-//! The bytes of one journal file at a start: read directly, from the front, as far as somebody looks, each byte once. What
-//! cannot be read shows as zeros and is remembered.
+//! Buffers one journal file during recovery. Reads it with direct I/O from the start, only as far as needed, and each
+//! byte once. Unreadable ranges appear as zeros and are recorded.
 
 use crate::disk::{AlignedBuffer, DiskFile, DiskResult};
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// Bytes of one read.
+/// Bytes per read.
 const READ_BYTES: usize = 1 << 20;
 
-/// What was read of a file so far.
+/// The part of a file that has been read so far.
 pub(super) struct FileBytes {
     file: Option<Arc<dyn DiskFile>>,
     buffer: AlignedBuffer,
     length: usize,
     filled: usize,
     block_bytes: usize,
-    /// Where a read failed last, and how.
+    /// The position and error of the last failed read.
     unreadable: Option<(usize, String)>,
 }
 
 impl FileBytes {
-    /// Nothing is read yet but address space for the whole file is taken.
+    /// Reserves address space for the whole file, but reads nothing yet.
     pub(super) fn new(file: Arc<dyn DiskFile>) -> DiskResult<Self> {
         let block_bytes = file.block_bytes();
         let length = usize::try_from(file.len()?).unwrap_or(usize::MAX);
@@ -29,7 +29,7 @@ impl FileBytes {
         Ok(Self { file: Some(file), buffer, length, filled: 0, block_bytes, unreadable: None })
     }
 
-    /// A file that is in memory already.
+    /// Wraps content that is already in memory.
     pub(super) fn from_slice(content: &[u8]) -> DiskResult<Self> {
         let length = content.len();
         let mut buffer = AlignedBuffer::new(length)?;
@@ -39,7 +39,7 @@ impl FileBytes {
         Ok(Self { file: None, buffer, length, filled: length, block_bytes: 4096, unreadable: None })
     }
 
-    /// Bytes of the file.
+    /// The file's length in bytes.
     pub(super) fn len(&self) -> usize {
         self.length
     }
@@ -49,7 +49,7 @@ impl FileBytes {
         self.filled as u64
     }
 
-    /// The range, or `None` where the file is shorter.
+    /// Returns the range, or `None` if it extends beyond the end of the file.
     pub(super) fn get(&mut self, start: usize, length: usize) -> Option<&[u8]> {
         let end = start.checked_add(length).filter(|end| *end <= self.length)?;
         while self.filled < end {
@@ -61,7 +61,7 @@ impl FileBytes {
     fn read_more(&mut self) {
         let end = self.length.min(self.filled + READ_BYTES);
         if let Some(detail) = self.read(self.filled, end) {
-            // Once more in the smallest pieces, to lose no more than has to be.
+            // Retry block by block, to lose as little as possible.
             let mut block = self.filled;
             while block < end {
                 let failed = self.read(block, end.min(block + self.block_bytes)).is_some();
@@ -74,7 +74,7 @@ impl FileBytes {
         self.filled = end;
     }
 
-    /// Reads one range; says what went wrong, and leaves zeros then.
+    /// Reads one range. Returns a description of any failure. After an I/O error the range is zeroed.
     fn read(&mut self, start: usize, end: usize) -> Option<String> {
         let file = self.file.as_ref()?;
         let into = self.buffer.as_mut_slice().get_mut(start..end)?;
@@ -89,13 +89,13 @@ impl FileBytes {
         }
     }
 
-    /// Where a read failed, at or behind a position.
+    /// Returns the error of a failed read at or after `position`.
     pub(super) fn unreadable_from(&self, position: usize) -> Option<&str> {
         let (at, detail) = self.unreadable.as_ref()?;
         (*at + self.block_bytes > position).then_some(detail)
     }
 
-    /// The bytes, shared; slices keep all of them alive.
+    /// Converts the buffer into shared bytes. Any slice keeps the whole buffer alive.
     pub(super) fn into_bytes(self) -> Bytes {
         Bytes::from_owner(Owner(self.buffer))
     }

@@ -1,4 +1,5 @@
-//! One frame as bytes. Whatever the bytes, reading them ends in a frame or an error; what was written reads back the same.
+//! Encodes and decodes journal frames. Decoding any bytes gives a frame or an error, and an encoded frame decodes to
+//! the same frame.
 //!
 //! ```text
 //! bytes  0..4   CRC-32 of 4..covered             24..32  sequence number
@@ -11,11 +12,12 @@
 //!       16..24  lap of the file
 //! ```
 //!
-//! All numbers are little-endian. Payloads: append: segment's base offset, position in it, the batch; in place: the same with
-//! no more of the batch than its header; log start and delete:
-//! one byte, the cause; begin anew: the cause and a producer snapshot; truncate: a position and perhaps a producer snapshot; the others have none. The CRC covers the whole frame, of
-//! an append up to the end of the batch's own header: that has the CRC-32C of everything behind it, which the producer computed
-//! and every append has checked.
+//! All numbers are little-endian. The payload depends on the kind. An append has the segment's base offset, the
+//! position in the segment and the batch. An in-place append has the same, with only the batch's header. Log start and
+//! delete have one byte, the cause. Begin anew has the cause and a producer snapshot. Truncate has a position and an
+//! optional producer snapshot. The other kinds have none. The CRC covers the whole frame, except that for an append it
+//! stops at the end of the batch header. That header has the CRC-32C of the rest, which the producer computed and every
+//! append has verified.
 
 use crate::{
     ids::{LeaderEpoch, LogId, Offset},
@@ -28,11 +30,11 @@ use crate::{
 use bytes::Bytes;
 use cairn_proto::record::{Batch, BatchHeader, CRC_FROM, HEADER_BYTES, StampedBatch, crc32c};
 
-/// Bytes in front of the payload.
+/// Bytes before the payload.
 pub(super) const FRAME_HEADER_BYTES: usize = 64;
-/// Bytes of an append in front of its batch.
+/// Bytes of an append frame before its batch.
 pub(super) const APPEND_BYTES: usize = FRAME_HEADER_BYTES + 16;
-/// Bytes of a frame whose batch stands in its segment.
+/// Size of a frame whose batch is stored only in its segment.
 pub(super) const IN_PLACE_BYTES: usize = APPEND_BYTES + HEADER_BYTES;
 /// Bytes of an append that the frame's own checksum covers.
 const APPEND_BYTES_COVERED: usize = APPEND_BYTES + HEADER_BYTES;
@@ -41,16 +43,16 @@ pub(super) const FRAME_VERSION: u8 = 1;
 const FLAG_FIRST: u8 = 1;
 const FLAG_LAST: u8 = 2;
 
-/// What a frame says besides its content.
+/// A frame's position in the journal and in its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FramePlace {
     pub(super) lap: u64,
     pub(super) sequence: u64,
-    /// Every frame below was synced when this one was written.
+    /// Every frame below this sequence was synced when this one was written.
     pub(super) synced: u64,
-    /// CRC of the frame before.
+    /// CRC of the previous frame.
     pub(super) chain: u32,
-    /// Begins a group, on a block of its own.
+    /// The frame begins a group, at a block boundary.
     pub(super) first: bool,
     /// Ends a group; zeros follow up to the next block.
     pub(super) last: bool,
@@ -112,7 +114,7 @@ pub(super) fn encode(frame: &Frame, place: FramePlace, out: &mut [u8]) -> u32 {
     writer.seal(covered_bytes(kind as u8, length))
 }
 
-/// Kind, offset and epoch of a frame's head.
+/// Returns the kind, offset and epoch for a frame's header.
 fn head_of(body: &FrameBody) -> (FrameKind, Offset, LeaderEpoch) {
     let none = LeaderEpoch(0);
     match body {
@@ -133,7 +135,7 @@ fn head_of(body: &FrameBody) -> (FrameKind, Offset, LeaderEpoch) {
     }
 }
 
-/// Puts bytes one after the other; a place beyond the end is a broken invariant.
+/// Writes bytes sequentially. Writing past the end is a bug and panics.
 struct Writer<'a> {
     out: &'a mut [u8],
     at: usize,
@@ -144,12 +146,12 @@ impl Writer<'_> {
         let end = self.at + bytes.len();
         match self.out.get_mut(self.at..end) {
             Some(place) => place.copy_from_slice(bytes),
-            None => panic!("a frame does not fit the {} bytes made for it", self.out.len()),
+            None => panic!("a frame does not fit its buffer of {} bytes", self.out.len()),
         }
         self.at = end;
     }
 
-    /// The checksum goes in front of what it covers.
+    /// Computes the checksum and stores it before the bytes that it covers.
     fn seal(self, covered_bytes: usize) -> u32 {
         let checksum = crc32fast::hash(self.out.get(4..covered_bytes).unwrap_or_default());
         if let Some(place) = self.out.first_chunk_mut::<4>() {
@@ -159,11 +161,11 @@ impl Writer<'_> {
     }
 }
 
-/// A frame's head, its checksum verified.
+/// A parsed frame header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FrameHead {
     pub(super) place: FramePlace,
-    /// Of the whole frame.
+    /// Length of the whole frame.
     pub(super) length: usize,
     pub(super) checksum: u32,
     pub(super) version: u8,
@@ -174,7 +176,7 @@ pub(super) struct FrameHead {
 }
 
 impl FrameHead {
-    /// Reads the head at the beginning of `bytes`; nothing in it is to be believed before [`FrameHead::checks`].
+    /// Parses the header at the start of `bytes`. Trust none of its fields until [`FrameHead::checks`] succeeds.
     pub(super) fn parse(bytes: &[u8]) -> Option<FrameHead> {
         let mut from = Cursor::new(bytes);
         let checksum = from.u32().ok()?;
@@ -202,14 +204,14 @@ impl FrameHead {
         })
     }
 
-    /// Whether the checksums are those of the whole frame at the beginning of `bytes`.
+    /// Whether the checksums match the whole frame at the start of `bytes`.
     pub(super) fn checks(&self, bytes: &[u8]) -> bool {
         let covered = bytes.get(4..covered_bytes(self.kind, self.length));
         covered.is_some_and(|covered| crc32fast::hash(covered) == self.checksum)
             && (self.kind != FrameKind::Append as u8 || self.batch_checks(bytes))
     }
 
-    /// The frame's checksum is right, so the batch's header and the checksum in it are.
+    /// Verifies the batch's own CRC. The frame checksum has already verified the batch header that holds it.
     fn batch_checks(&self, bytes: &[u8]) -> bool {
         let batch = bytes.get(APPEND_BYTES..self.length).unwrap_or_default();
         let header = BatchHeader::parse(batch);
@@ -220,24 +222,24 @@ impl FrameHead {
     }
 }
 
-/// Bytes from the beginning of a frame up to which its own checksum goes.
+/// Returns the offset in the frame at which its own checksum's coverage ends.
 fn covered_bytes(kind: u8, length: usize) -> usize {
     if kind == FrameKind::Append as u8 { length.min(APPEND_BYTES_COVERED) } else { length }
 }
 
-/// Why a whole frame is not one that this build can take.
+/// Why this build cannot use an intact frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FrameProblem {
-    /// Its version or its kind is of a newer build.
+    /// A newer build wrote this version or kind.
     Newer {
-        /// The number.
+        /// The unknown version or kind.
         found: u8,
     },
-    /// The checksum is right and the content is not.
+    /// The checksum matches, but the content is invalid.
     Malformed(&'static str),
 }
 
-/// Whether this build knows the frame's version and kind.
+/// Checks that this build knows the frame's version and kind.
 pub(super) fn check_known(head: &FrameHead) -> Result<FrameKind, FrameProblem> {
     if head.version != FRAME_VERSION {
         return Err(FrameProblem::Newer { found: head.version });
@@ -256,7 +258,7 @@ pub(super) fn check_known(head: &FrameHead) -> Result<FrameKind, FrameProblem> {
     })
 }
 
-/// The content of a frame whose checksum is right; `frame` is the whole frame.
+/// Decodes a frame whose checksum has been verified. `frame` is the whole frame.
 pub(super) fn decode(head: &FrameHead, frame: &Bytes) -> Result<Frame, FrameProblem> {
     let kind = check_known(head)?;
     let payload = frame.get(FRAME_HEADER_BYTES..head.length);
@@ -266,14 +268,18 @@ pub(super) fn decode(head: &FrameHead, frame: &Bytes) -> Result<Frame, FrameProb
         return Err(FrameProblem::Malformed("its offset is negative"));
     }
     let without_payload = |body| {
-        if payload.is_empty() { Ok(body) } else { Err(FrameProblem::Malformed("it has a payload too many")) }
+        if payload.is_empty() {
+            Ok(body)
+        } else {
+            Err(FrameProblem::Malformed("it has an unexpected payload"))
+        }
     };
     let body = match kind {
         FrameKind::Append => append_of(head, frame.slice(FRAME_HEADER_BYTES..head.length))?,
         FrameKind::InPlace => in_place_of(head, payload)?,
         FrameKind::Truncate => {
             let Ok(position) = Cursor::new(payload).u64() else {
-                return Err(FrameProblem::Malformed("a truncation without its place"));
+                return Err(FrameProblem::Malformed("a truncation has no position"));
             };
             let producers = frame.slice(FRAME_HEADER_BYTES + 8..head.length);
             FrameBody::Truncate { end: offset, position, producers }
@@ -299,7 +305,7 @@ fn append_of(head: &FrameHead, payload: Bytes) -> Result<FrameBody, FrameProblem
     let (segment_base, position) = place_of(&mut from)?;
     let batch = payload.slice(payload.len() - from.remaining()..);
     let Ok(batch) = Batch::parse(batch) else {
-        return Err(FrameProblem::Malformed("an append without exactly one batch"));
+        return Err(FrameProblem::Malformed("an append does not have exactly one batch"));
     };
     check_place(head, segment_base, batch.header())?;
     let (base, epoch) = (batch.header().base_offset, batch.header().leader_epoch);
@@ -312,24 +318,24 @@ fn in_place_of(head: &FrameHead, payload: &[u8]) -> Result<FrameBody, FrameProbl
     let (segment_base, position) = place_of(&mut from)?;
     let header = payload.get(payload.len() - from.remaining()..).unwrap_or_default();
     let Some(header) = BatchHeader::parse(header).ok().filter(|_| header.len() == HEADER_BYTES) else {
-        return Err(FrameProblem::Malformed("a batch in place without exactly its header"));
+        return Err(FrameProblem::Malformed("an in-place append does not have exactly one batch header"));
     };
     check_place(head, segment_base, &header)?;
     Ok(FrameBody::InPlace { segment_base, position, header })
 }
 
-/// Segment and position in front of a batch or its header.
+/// Reads the segment base and position that precede a batch or its header.
 fn place_of(from: &mut Cursor<'_>) -> Result<(Offset, u64), FrameProblem> {
     match (from.i64(), from.u64()) {
         (Ok(segment_base), Ok(position)) => Ok((Offset(segment_base), position)),
-        _ => Err(FrameProblem::Malformed("an append without its place")),
+        _ => Err(FrameProblem::Malformed("an append has no segment position")),
     }
 }
 
 fn check_place(head: &FrameHead, segment_base: Offset, header: &BatchHeader) -> Result<(), FrameProblem> {
     let (base, epoch) = (header.base_offset, header.leader_epoch);
     if segment_base.get() < 0 || segment_base.get() > base || base != head.offset || epoch != head.epoch {
-        return Err(FrameProblem::Malformed("an append whose head and batch differ"));
+        return Err(FrameProblem::Malformed("an append's frame header and batch disagree"));
     }
     Ok(())
 }
@@ -351,6 +357,6 @@ fn cause_of(payload: &[u8]) -> Result<DeletionCause, FrameProblem> {
         [3] => Ok(DeletionCause::TopicDelete),
         [4] => Ok(DeletionCause::Snapshot),
         [5] => Ok(DeletionCause::Moved),
-        _ => Err(FrameProblem::Malformed("its cause is none of the known ones")),
+        _ => Err(FrameProblem::Malformed("its deletion cause is unknown")),
     }
 }

@@ -1,4 +1,4 @@
-//! Any bytes as a frame, as a file's head and as a whole journal file.
+//! Fuzz target: parses arbitrary bytes as a frame, a file header and a whole journal file.
 
 use super::{
     file_bytes::FileBytes,
@@ -8,12 +8,12 @@ use super::{
 };
 use bytes::Bytes;
 
-/// Reads the bytes as whatever a journal file may hold. What reads as a whole frame decodes or is an error.
+/// Parses the bytes as each structure that a journal file may hold. An intact frame must decode or return an error.
 pub fn fuzz_journal_frame(data: &[u8]) {
     let bytes = Bytes::copy_from_slice(data);
     if let Some(head) = FrameHead::parse(&bytes) {
         let whole = bytes.slice(..head.length.min(bytes.len()));
-        // Also with a wrong checksum: the content must be refused by itself.
+        // Decode even if the checksum is wrong: the decoder must reject bad content by itself.
         if let Ok(frame) = decode(&head, &whole) {
             assert!(frame.log == head.log, "a frame of another log was read");
         }
@@ -28,7 +28,7 @@ pub fn fuzz_journal_frame(data: &[u8]) {
             predecessor: LapEnd::default(),
         },
     };
-    // In front of the frames stands the file's head.
+    // The file header precedes the frames.
     let start = usize::try_from(header.data_start()).unwrap_or(0).min(1 << 20);
     let mut content = vec![0; start];
     content.extend_from_slice(data);
@@ -37,6 +37,6 @@ pub fn fuzz_journal_frame(data: &[u8]) {
     let walked = walk(&mut file, &header, Limits { bound: None, from: 0 });
     assert!(
         walked.position <= content.len().max(start) + header.block_bytes as usize,
-        "the walk left the file"
+        "the walk went past the end of the file"
     );
 }

@@ -1,4 +1,4 @@
-//! What ends with the last clone of a journal: its thread.
+//! Owns the journal thread, which stops when the last clone of the journal is dropped.
 
 use super::{queue::Stage, shared::Shared};
 use crate::disk::{DiskError, DiskResult};
@@ -21,12 +21,12 @@ impl Handle {
         }
     }
 
-    /// Whether callers commit.
+    /// Whether callers commit by stepping, instead of a thread.
     pub(super) fn is_stepped(&self) -> bool {
         self.is_stepped.load(std::sync::atomic::Ordering::Acquire)
     }
 
-    /// From here on a thread commits.
+    /// Starts the thread that commits from now on.
     pub(super) fn start_thread(&self) -> DiskResult<()> {
         let shared = Arc::clone(&self.shared);
         let thread = std::thread::Builder::new().name("journal".to_string()).spawn(move || shared.run());
@@ -36,7 +36,7 @@ impl Handle {
         Ok(())
     }
 
-    /// Ends the thread as the stage says; returns when it has ended.
+    /// Drains or stops the journal, according to `stage`, and waits for the thread to exit.
     pub(super) fn end(&self, stage: Stage) {
         self.shared.queue.set_stage(stage);
         if self.is_stepped() {

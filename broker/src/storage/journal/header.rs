@@ -1,6 +1,6 @@
-//! The head of a journal file: which lap it holds, and what came before it. It stands twice, on two pages that persist
-//! independently, so that neither a torn write nor one damaged page makes a file unreadable. Written and synced before
-//! the first group of a lap.
+//! The header of a journal file: which lap (file generation) it holds, and where the previous lap ended. It is stored
+//! twice, on two pages that persist independently, so that neither a torn write nor one corrupt page makes the file
+//! unreadable. It is written and synced before the lap's first group.
 //!
 //! ```text
 //! bytes  0..4   CRC-32 of 4..96      32..36  block size of the lap's groups   56..64  lap of the predecessor, 0: none
@@ -10,13 +10,14 @@
 //!       24..32  bytes of the file
 //! ```
 //!
-//! A first sequence beyond the predecessor's says that the frames between were lost to damage, and reported, at a start.
+//! A first sequence beyond the predecessor's means that a recovery found the frames in between corrupt, and reported
+//! their loss.
 
 use super::super::decode::Cursor;
 
-/// One page for each copy. A page is what persists whole or not at all.
+/// Each copy has its own page. A page is the unit that persists atomically.
 pub(super) const PAGE_BYTES: usize = 4096;
-/// Bytes in front of the first group, before rounding up to a block.
+/// Bytes before the first group, not yet rounded up to a block.
 pub(super) const HEADER_PAGES_BYTES: usize = 2 * PAGE_BYTES;
 /// The format that is written, and the newest that is read.
 pub(super) const JOURNAL_FORMAT: u32 = 1;
@@ -26,17 +27,17 @@ const COVERED_BYTES: usize = 96;
 /// Where a lap ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct LapEnd {
-    /// The lap; 0 is none.
+    /// The lap, or 0 for none.
     pub(super) lap: u64,
-    /// Behind its last group, in bytes of its file.
+    /// The file position after its last group.
     pub(super) position: u64,
-    /// One beyond its last frame.
+    /// The sequence after its last frame.
     pub(super) sequence: u64,
     /// CRC of its last frame.
     pub(super) chain: u32,
 }
 
-/// What a file's head says.
+/// The contents of a file header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FileHeader {
     pub(super) lap: u64,
@@ -46,21 +47,21 @@ pub(super) struct FileHeader {
     pub(super) predecessor: LapEnd,
 }
 
-/// What one page of a head holds.
+/// The contents of one header page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HeaderPage {
-    /// Nothing yet: all zeros.
+    /// All zeros: no header has been written.
     Blank,
-    /// A head.
+    /// A valid header.
     Valid(FileHeader),
     /// Written by a newer version.
     Newer(u32),
-    /// Neither.
+    /// Neither blank nor valid.
     Damaged,
 }
 
 impl FileHeader {
-    /// Both pages of the head; the rest is zero.
+    /// Writes both header pages to `out` and zeroes the rest.
     pub(super) fn encode(&self, out: &mut [u8]) {
         let mut page = Vec::with_capacity(COVERED_BYTES);
         page.extend_from_slice(&[0; 4]);
@@ -129,19 +130,19 @@ impl FileHeader {
         }))
     }
 
-    /// Where the first group stands.
+    /// The position of the first group.
     pub(super) fn data_start(&self) -> u64 {
         data_start(u64::from(self.block_bytes))
     }
 }
 
-/// Where the first group of a file stands whose groups begin on multiples of this.
+/// Returns the position of the first group in a file with this block size.
 pub(super) fn data_start(block_bytes: u64) -> u64 {
     (HEADER_PAGES_BYTES as u64).next_multiple_of(block_bytes)
 }
 
-/// What the two pages together say: the valid one of the higher lap, and which page (its byte position) is damaged. A blank
-/// page beside a damaged one is a file that was never in use: a head in use stands on both pages.
+/// Combines the two pages. Returns the valid one with the higher lap, and the byte position of a corrupt page. A blank
+/// page next to a corrupt one means that the file was never used, because a header in use is on both pages.
 pub(super) fn choose(pages: [HeaderPage; 2]) -> (HeaderPage, Option<u64>) {
     let damaged = pages.iter().position(|page| *page == HeaderPage::Damaged);
     let damaged_at = damaged.map(|page| (page * PAGE_BYTES) as u64);

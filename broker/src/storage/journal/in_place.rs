@@ -1,8 +1,9 @@
-//! Which batches of a group are not written a second time. Every batch stands in its segment before its frame is queued. Where
-//! a group brings much to a segment, that is made durable itself, and the frame says only where the batch stands. Of little
-//! the frame holds a copy: one sync for everybody costs less than one of each segment.
+//! Decides which batches of a commit group are not copied into the journal. Every batch is written to its segment
+//! before its frame is queued. If a group adds many bytes to a segment, the segment itself is synced and the frame
+//! records only the batch's position. Small amounts are copied into the frame, because one shared sync costs less than
+//! one per segment.
 //!
-//! Always: a frame without its batch is written after the sync that made the batch durable, and its file's name.
+//! Invariant: a frame without its batch is written only after both the batch and its file's name are durable.
 
 use super::{
     frame_codec::{IN_PLACE_BYTES, encoded_bytes},
@@ -22,14 +23,14 @@ use std::{
     sync::{Arc, Weak},
 };
 
-/// A segment gets a sync of its own for this part of what a group must bring to all of them.
+/// A segment gets its own sync if it receives at least `in_place_bytes_min` divided by this number.
 const SHARE: usize = 8;
 
-/// What the next group brings to one segment.
+/// The bytes that the next group adds to one segment.
 struct Share {
     file: Arc<OpenSegment>,
     bytes: usize,
-    /// The first of these bytes in the segment.
+    /// The segment position of the first of these bytes.
     position: u64,
 }
 
@@ -38,7 +39,8 @@ struct Share {
 pub(super) struct InPlace(BTreeMap<(LogId, Offset), Share>);
 
 impl InPlace {
-    /// Looks at what one group can take of the queue, which holds so many bytes.
+    /// Chooses the segments to sync, from the frames that fit in one group. `queued_bytes` is the size of the whole
+    /// queue.
     pub(super) fn choose(&mut self, queue: &VecDeque<Queued>, queued_bytes: usize, options: &JournalOptions) {
         self.0.clear();
         if queued_bytes < options.in_place_bytes_min {
@@ -55,7 +57,7 @@ impl InPlace {
             match self.0.entry(key) {
                 Entry::Occupied(mut share) => share.get_mut().bytes += bytes,
                 Entry::Vacant(place) => {
-                    // Whoever brings much keeps its file open.
+                    // A segment that receives many bytes still has its file open.
                     let Some(file) = segment.upgrade() else { continue };
                     place.insert(Share { file, bytes, position });
                 }
@@ -88,8 +90,8 @@ impl InPlace {
         }
     }
 
-    /// Makes the segments durable, names included, and lets go of them. All are on their way to the disk before the first is
-    /// waited for.
+    /// Makes the segments and their names durable, then releases them. Starts writeback on all of them before it waits
+    /// for any.
     pub(super) fn sync(&mut self, disk: &dyn Disk) -> DiskResult<()> {
         let shares: Vec<Share> = std::mem::take(&mut self.0).into_values().collect();
         for share in &shares {
@@ -101,7 +103,7 @@ impl InPlace {
     }
 }
 
-/// Where a batch stands that may stay there once it is synced.
+/// Returns the location of a batch that can stay in place once its segment is synced.
 fn place_of(queued: &Queued) -> Option<((LogId, Offset), &Weak<OpenSegment>, u64)> {
     match (&queued.frame.body, &queued.home) {
         (FrameBody::Append { segment_base, position, .. }, Some(Home::Written(segment))) => {

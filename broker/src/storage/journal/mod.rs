@@ -1,11 +1,13 @@
-//! The journal of one directory: every change of every log as a frame, in one order, in a ring of prewritten files. One
-//! group of frames is one aligned write and one sync; what a sync has covered is durable.
+//! The journal of one directory. It records every change of every log as a frame, in one order, in a ring of prewritten
+//! files. A commit group of frames takes one aligned write and one sync, and is durable after that sync. A *lap* is one
+//! generation of a ring file: it increases each time the journal starts writing a file from its beginning. A *witness*
+//! is a sync marker: a later frame that proves that earlier ones were synced.
 //!
-//! What always holds:
-//! * A frame's sequence number is its place in the order of all frames of the store's life; numbers are never used twice.
-//! * Every group begins on a block of its own; a block that was synced is not written again within its lap.
-//! * Nothing is reported durable before the sync that covers it has succeeded. The first failed write or sync of a group
-//!   is final: nothing is written, synced or reported after it.
+//! Invariants:
+//! * A frame's sequence number is its position among all frames in the store's lifetime. Numbers are never reused.
+//! * Every group begins on a new block. A synced block is not rewritten within its lap.
+//! * Nothing is reported durable before the sync that covers it has succeeded. The first failed write or sync of a
+//!   group is permanent: nothing is written, synced or reported after it.
 
 mod chain;
 mod check;
@@ -45,7 +47,7 @@ use handle::Handle;
 use queue::Stage;
 use std::{path::PathBuf, sync::Arc};
 
-/// What a journal is opened with.
+/// Everything needed to open a journal.
 pub(super) struct JournalSetup {
     pub(super) disk: SharedDisk,
     /// The journal's own directory; created if it is missing (its parent must exist).
@@ -54,19 +56,19 @@ pub(super) struct JournalSetup {
     pub(super) clock: SharedClock,
 }
 
-/// What became of a log by the frames of one group.
+/// The effect of one group's frames on a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum JournalEnd {
-    /// The log ends here, as of the frame with the sequence (append, truncate, create).
+    /// The log ends at `end` as of the frame with this sequence (append, truncate, create).
     At { sequence: u64, end: Offset },
-    /// It was deleted.
+    /// The log was deleted.
     Deleted { sequence: u64 },
-    /// Its end did not move (log start, epoch).
+    /// The log's end did not move (log start, epoch).
     Unmoved { sequence: u64 },
 }
 
 impl JournalEnd {
-    /// Of the frame that made it so.
+    /// The sequence of the frame that had this effect.
     pub(super) fn sequence(self) -> u64 {
         match self {
             JournalEnd::At { sequence, .. }
@@ -75,24 +77,25 @@ impl JournalEnd {
         }
     }
 
-    /// Both in one, `self` being the later.
+    /// Combines two effects, of which `self` is the later.
     fn after(self, earlier: JournalEnd) -> JournalEnd {
         if matches!(self, JournalEnd::Unmoved { .. }) { earlier } else { self }
     }
 }
 
-/// Whom the committing thread tells. Short and non-blocking; called without any lock of the journal but the committer's,
-/// so it must not call [`Journal::step`].
+/// Receives notifications from the committing thread. Methods must be short and must not block. The committer's lock is
+/// held, and no other journal lock, so they must not call [`Journal::step`].
 pub(super) trait CommitListener: Send + Sync {
-    /// All frames below this sequence are durable; `ends` has one entry for each log that they changed since the last call,
-    /// ascending.
+    /// All frames below this sequence are durable. `ends` has one entry for each log that they changed since the last
+    /// call, in ascending order.
     fn synced(&self, below: u64, ends: &[(LogId, JournalEnd)]);
-    /// Whether [`CommitListener::written`] is of interest; asked once a group.
+    /// Whether to call [`CommitListener::written`]. Queried once per group.
     fn wants_written(&self) -> bool {
         false
     }
-    /// A group's write has returned: a crash of the process loses none of it from here on, a power cut may. `ends` has one entry
-    /// for each log of the group, ascending. Whether nobody waits for its sync, so that it may come later.
+    /// A group's write has returned, so it survives a process crash but not necessarily a power failure. `ends` has one
+    /// entry for each log in the group, in ascending order. Returns `true` if nothing waits for the group's sync, which
+    /// may then be delayed.
     fn written(&self, _ends: &[(LogId, JournalEnd)]) -> bool {
         false
     }
@@ -100,14 +103,14 @@ pub(super) trait CommitListener: Send + Sync {
     fn failed(&self, failure: &StoreFailure);
 }
 
-/// How a wait for room ended.
+/// The result of waiting for room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub(super) enum Room {
     /// An append may be enqueued.
     Free,
-    /// Stepped: everything queued is synced and the ring still has no place. Otherwise: it has none, and nothing has changed
-    /// for a moment. A checkpoint makes some.
+    /// The ring is full and needs a checkpoint. In stepped mode, everything queued is synced and there is still no
+    /// space. Otherwise, there has been no space and no progress for a short time.
     RingFull,
 }
 
@@ -116,26 +119,26 @@ pub(super) enum Room {
 pub(super) struct Journal(Arc<Handle>);
 
 impl Journal {
-    /// Commits from now on, on a thread of the journal's own.
+    /// Starts a dedicated thread that commits from now on.
     ///
     /// # Errors
-    /// The system gives no thread.
+    /// The operating system could not create the thread.
     pub(super) fn start_thread(&self, listener: Arc<dyn CommitListener>) -> Result<(), OpenError> {
-        assert!(self.has_begun(), "a journal is committed to before its lap has begun");
+        assert!(self.has_begun(), "commits started before the journal's first generation began");
         *self.0.shared.listener.lock() = Some(listener);
         Ok(self.0.start_thread()?)
     }
 
     /// Commits when [`Journal::step`] is called.
     pub(super) fn start_stepped(&self, listener: Arc<dyn CommitListener>) {
-        assert!(self.has_begun(), "a journal is committed to before its lap has begun");
+        assert!(self.has_begun(), "commits started before the journal's first generation began");
         *self.0.shared.listener.lock() = Some(listener);
     }
 
-    /// Takes a frame and gives it the next sequence. Called under the log's lock; never blocks on I/O.
+    /// Queues a frame and returns its sequence. Called under the log's lock. Never blocks on I/O.
     ///
     /// # Errors
-    /// The directory failed, or the journal is closed: nothing was taken.
+    /// The directory failed or the journal is closed. Nothing was queued.
     pub(super) fn enqueue(&self, frame: impl Into<Queued>) -> Result<u64, StoreFailure> {
         let queued = frame.into();
         let bytes = encoded_bytes(&queued.frame);
@@ -143,7 +146,8 @@ impl Journal {
         self.0.shared.queue.push(queued, bytes, ring_bytes).ok_or_else(|| self.0.shared.refusal())
     }
 
-    /// Before an append, outside the log's lock: blocks (or steps) while the queue is full, and for a moment while the ring is.
+    /// Blocks (or steps) while the queue is full, and briefly while the ring is full. Call it before an append, outside
+    /// the log's lock.
     ///
     /// # Errors
     /// The directory failed, or the journal is closed.
@@ -165,11 +169,11 @@ impl Journal {
         Err(shared.refusal())
     }
 
-    /// Blocks (or steps) until all frames below the sequence are durable and the listener knows. `false` only when stepped
-    /// and the ring is full.
+    /// Blocks (or steps) until all frames below this sequence are durable and the listener has been notified. Returns
+    /// `false` only in stepped mode, if the ring is full.
     ///
     /// # Errors
-    /// The directory failed, or the journal was closed before.
+    /// The directory failed, or the journal was closed first.
     pub(super) fn wait_synced(&self, below: u64) -> Result<bool, StoreFailure> {
         let shared = &self.0.shared;
         if !self.0.is_stepped() {
@@ -184,22 +188,23 @@ impl Journal {
         Ok(true)
     }
 
-    /// One group, or a sync or witness that is due: gather, write, sync, tell. `false` when there is nothing to do or no place.
+    /// Commits one group, or a sync or sync marker that is due: collects, writes, syncs and notifies. Returns `false`
+    /// if there is no work or no space.
     pub(super) fn step(&self) -> bool {
         self.0.shared.step()
     }
 
-    /// Somebody looks at [`Journal::synced`] until it has risen.
+    /// Requests a prompt sync, for a caller that polls [`Journal::synced`].
     pub(super) fn want_sync(&self) {
         self.0.shared.queue.want_sync();
     }
 
-    /// All frames below are durable, and the listener knows.
+    /// All frames below this sequence are durable, and the listener has been notified.
     pub(super) fn synced(&self) -> u64 {
         self.0.shared.queue.lock().synced
     }
 
-    /// What the next frame will get.
+    /// The sequence of the next frame.
     pub(super) fn next_sequence(&self) -> u64 {
         self.0.shared.queue.lock().next_sequence
     }
@@ -209,19 +214,21 @@ impl Journal {
         self.0.shared.bytes_uncovered.load(std::sync::atomic::Ordering::Acquire)
     }
 
-    /// Whether appends wait for the ring: a checkpoint is urgent. It must take [`Journal::synced`] as it is, not wait.
+    /// Whether appends are waiting for ring space, which makes a checkpoint urgent. That checkpoint must use the
+    /// current [`Journal::synced`] and not wait for a sync.
     pub(super) fn is_ring_full(&self) -> bool {
         self.0.shared.queue.lock().is_ring_full()
     }
 
-    /// The largest batch that a file of the ring can take now. If the one at hand is larger, the next file that is prepared
-    /// can take it.
+    /// Returns the largest batch that a ring file can hold now. If `batch_bytes` is larger, the next prepared file is
+    /// made large enough for it.
     pub(super) fn make_fit(&self, batch_bytes: usize) -> usize {
         let shared = &self.0.shared;
         let mut ring = shared.ring.lock();
         let bytes_now = batch_bytes_in(ring.sizes().1);
         if batch_bytes > bytes_now {
-            // What a file keeps for itself counts: one that only seems large enough would hide that a larger one is wanted.
+            // Include the file's overhead. Otherwise a file that only seems large enough would hide the need for a
+            // larger one.
             let frame_bytes = (batch_bytes + APPEND_BYTES) as u64;
             ring.need(frame_bytes + prepare::extra_bytes(frame_bytes));
             shared.publish(&ring);
@@ -229,7 +236,7 @@ impl Journal {
         bytes_now
     }
 
-    /// The largest batch that the ring can take.
+    /// The largest batch that the ring can hold, once it has grown.
     pub(super) fn batch_bytes_max(&self) -> usize {
         let shared = &self.0.shared;
         let (bytes, largest) = shared.ring.lock().sizes();
@@ -238,31 +245,32 @@ impl Journal {
         batch_bytes_in(file_bytes)
     }
 
-    /// A durable checkpoint covers all frames below: whole files below it become free. Not to be called by the listener.
+    /// Frees the files that lie entirely below `sequence`, which a durable checkpoint now covers. The listener must not
+    /// call this.
     pub(super) fn recycle(&self, sequence: u64) {
         let mut ring = self.0.shared.ring.lock();
         ring.cover(sequence);
         self.0.shared.unblock(&ring);
     }
 
-    /// Whether [`Journal::prepare`] has something to do. Rises when the committer begins another file; stays up when space
-    /// was refused.
+    /// Whether [`Journal::prepare`] has work. Becomes true when the committer starts another file, and stays true if
+    /// there was no space.
     pub(super) fn wants_prepare(&self) -> bool {
         self.0.shared.wants_prepare.load(std::sync::atomic::Ordering::Acquire)
     }
 
-    /// How often a round of background work calls [`Journal::prepare`] at most; to be asked once in each.
+    /// The maximum number of [`Journal::prepare`] calls in one round of background work. Call it once per round.
     pub(super) fn pieces_due(&self) -> u64 {
         self.0.shared.pieces_due()
     }
 
-    /// Whether [`Journal::prepare`] would take space that it does not have yet.
+    /// Whether [`Journal::prepare`] would allocate more disk space.
     pub(super) fn wants_space(&self) -> bool {
         self.wants_prepare() && self.0.shared.preparation.lock().unfinished.is_none()
     }
 
-    /// Writes the next file's zeros, a bounded piece a call; `true` if more is to do. A refusal (no space) gives the space
-    /// back and returns `false`; call again later.
+    /// Zero-fills the next file, one bounded piece per call. Returns `true` if more work remains. If the disk is full,
+    /// frees the file's space and returns `false`; call again later.
     ///
     /// # Errors
     /// The directory failed, now or before.
@@ -280,8 +288,8 @@ impl Journal {
         self.0.shared.failure()
     }
 
-    /// Commits what is queued and its witness, ends the thread and lets go of the listener. What the ring has no place for
-    /// stays uncommitted: [`Journal::synced`] is below [`Journal::next_sequence`] then. Idempotent.
+    /// Commits the queued frames and their sync marker, stops the thread and releases the listener. Frames that do not
+    /// fit in the ring stay uncommitted, and [`Journal::synced`] is then below [`Journal::next_sequence`]. Idempotent.
     ///
     /// # Errors
     /// The directory failed, now or before.
@@ -296,13 +304,13 @@ impl Journal {
     }
 }
 
-/// The largest batch that a file of so many bytes takes in any case.
+/// The largest batch that is guaranteed to fit in a file of this size.
 fn batch_bytes_in(file_bytes: u64) -> usize {
     let free_bytes = file_bytes.saturating_sub(kept_bytes(file_bytes));
     usize::try_from(free_bytes).unwrap_or(usize::MAX).saturating_sub(APPEND_BYTES)
 }
 
-/// What a file's head and the end that is kept for control frames take of a file of that size, at most.
+/// An upper bound on the bytes that the header and the control frame reserve take in a file of this size.
 fn kept_bytes(file_bytes: u64) -> u64 {
     (file_bytes / 4).clamp(16 << 10, 2 << 20)
 }

@@ -1,5 +1,6 @@
-//! Beginning to write: what recovery accepted is synced, and a lap higher than any is begun in a fresh file, its head synced
-//! before anything else. So what lies behind the cut stays dead at the next recovery too.
+//! Opens the journal for writing. Syncs what recovery accepted, then begins a lap higher than any before in a fresh
+//! file, and syncs its header before anything else. This ensures that frames discarded by this recovery are not
+//! accepted by the next one.
 
 use super::{
     Journal, JournalSetup, Scan,
@@ -27,19 +28,21 @@ use std::{
     },
 };
 
-/// The part of a file system's free space that the ring may take.
+/// The ring may take the file system's free space divided by this number.
 const FREE_SPACE_PART: u64 = 8;
 
 impl Journal {
-    /// Begins a new lap after what a scan found. Where there is no free file and no space for one, the lap is still to be
-    /// begun ([`Journal::has_begun`], [`Journal::begin`]). Nothing is committed before one of the starts is called.
+    /// Begins a new lap after what the scan found. If there is no free file and no space for one, the caller must begin
+    /// the lap later ([`Journal::has_begun`], [`Journal::begin`]). Nothing is committed until `start_thread` or
+    /// `start_stepped` is called.
     ///
     /// # Errors
-    /// A disk call failed; `NoSpace` only where there was no file at all: give space back and call again.
+    /// A disk operation failed. `NoSpace` occurs only if the journal had no file at all: free some space and call
+    /// again.
     pub(in crate::storage) fn open(setup: JournalSetup, found: &Scan) -> DiskResult<Journal> {
         let JournalSetup { disk, directory, options, clock } = setup;
         let mut next_number = clear_directory(&*disk, &directory)?;
-        // An earlier start may have ended before the names of the files it made were durable.
+        // An earlier startup may have crashed before the names of its new files were durable.
         disk.sync_dir(&directory)?;
         found.make_durable()?;
         let present: u64 =
@@ -74,7 +77,7 @@ impl Journal {
         let largest = files.map(|file| file.bytes).max().unwrap_or(0);
         // The next file is twice as large as this.
         let last_bytes = if largest > start_bytes { largest } else { largest.max(first_bytes / 2) };
-        // The directory's name may have been made by a start that got no further, or by this one.
+        // This startup, or an earlier one that crashed, may have created the directory without syncing its name.
         if let Some(parent) = directory.parent() {
             disk.sync_dir(parent)?;
         }
@@ -101,19 +104,19 @@ impl Journal {
         Ok(Journal(Arc::new(Handle::new(shared))))
     }
 
-    /// Whether the lap of this start has begun. If not, a checkpoint that covers everything and [`Journal::recycle`] give
-    /// [`Journal::begin`] a file.
+    /// Whether this startup's lap has begun. If not, a checkpoint that covers everything, followed by
+    /// [`Journal::recycle`], frees a file for [`Journal::begin`].
     pub(in crate::storage) fn has_begun(&self) -> bool {
         self.0.shared.has_begun.load(Ordering::Acquire)
     }
 
-    /// Begins the lap of this start in a file that a checkpoint covers, or in a new one.
+    /// Begins this startup's lap in a file that a checkpoint covers, or in a new one.
     ///
     /// # Errors
     /// As [`Journal::open`]: there is still no free file, and no space for one.
     pub(in crate::storage) fn begin(&self, found: &Scan) -> DiskResult<()> {
         let shared = &self.0.shared;
-        assert!(!self.has_begun(), "a start begins one lap");
+        assert!(!self.has_begun(), "this startup has already begun its generation");
         let mut preparation = shared.preparation.lock();
         let mut ring = shared.ring.lock();
         let (file, header) = match ring.take_covered() {
@@ -153,7 +156,7 @@ fn first_header(found: &Scan, (file_bytes, block_bytes): (u64, u64)) -> FileHead
     }
 }
 
-/// Makes a file and begins in it: zeros and its head are synced together, before it gets its name.
+/// Creates a file and begins a lap in it. The zeros and the header are synced before the file gets its name.
 fn make_first(
     disk: &dyn Disk,
     directory: &Path,
@@ -180,7 +183,7 @@ fn make(
     Ok((unfinished.finish(disk, directory)?, header))
 }
 
-/// Makes the directory, or removes unfinished files from it. Returns a number beyond those of all files.
+/// Creates the directory, or removes unfinished files from it. Returns a file number above all existing ones.
 fn clear_directory(disk: &dyn Disk, directory: &Path) -> DiskResult<u32> {
     if !disk.exists(directory)? {
         disk.create_dir(directory)?;

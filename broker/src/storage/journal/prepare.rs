@@ -1,6 +1,6 @@
-//! Growing the ring: the next file's zeros are written in the background, in bounded pieces, each synced: who writes to the
-//! journal meanwhile waits at the disk for one of them at most. No space is a refusal, which gives the space back and changes
-//! nothing else; any other error fences the directory.
+//! Grows the ring. The next file is zero-filled in the background, in bounded pieces that are each synced, so a
+//! concurrent journal write waits for at most one piece. Running out of space frees the unfinished file and changes
+//! nothing else. Any other error fences the directory.
 
 use super::{file::Unfinished, ring::Ring, shared::Shared};
 use crate::{
@@ -8,26 +8,26 @@ use crate::{
     storage::StoreFailure,
 };
 
-/// Zeros of one call.
+/// Bytes of zeros per call.
 const PIECE_BYTES: u64 = 1 << 20;
-/// Pieces of one round: the largest file.
+/// Maximum pieces per round, enough for the largest file.
 const PIECES_MAX: u64 = 64;
-/// Free files that are kept ready: one for the next lap, one for control frames and the next start.
+/// Free files to keep ready: one for the next lap, and one for control frames and the next startup.
 const FREE_FILES: usize = 2;
 
-/// The file in the making.
+/// The state of preparing the next file.
 pub(super) struct Preparation {
     pub(super) unfinished: Option<Unfinished>,
-    /// Of the next file.
+    /// The number of the next file.
     pub(super) next_number: u32,
     /// The size of the last file made; the next one is twice as large.
     pub(super) last_bytes: u64,
-    /// What the ring had taken at the last round.
+    /// The ring's written bytes at the last round.
     pub(super) bytes_seen: u64,
 }
 
 impl Shared {
-    /// Whether the ring should grow and may.
+    /// Whether the ring needs to grow and is allowed to.
     pub(super) fn is_prepare_wanted(&self, ring: &Ring) -> bool {
         let may_grow =
             ring.sizes().0.saturating_add(self.options.file_bytes_first.min(self.ring_bytes_max / 4))
@@ -35,7 +35,7 @@ impl Shared {
         ring.needed_bytes().is_some() || (ring.free_count() < FREE_FILES && may_grow)
     }
 
-    /// One piece of work; `true` if more is to do.
+    /// Does one piece of work. Returns `true` if more remains.
     pub(super) fn prepare(&self) -> Result<bool, StoreFailure> {
         if let Some(failure) = self.failure() {
             return Err(failure);
@@ -54,15 +54,15 @@ impl Shared {
         }
     }
 
-    /// Gives the space of an unfinished file back.
+    /// Removes an unfinished file to free its space.
     pub(super) fn abandon_preparation(&self) {
         if let Some(unfinished) = self.preparation.lock().unfinished.take() {
             Unfinished::give_up(&*self.disk, &self.directory, unfinished.number());
         }
     }
 
-    /// How many pieces a round writes: the largest file is there before appends have taken half of the room that they have, as
-    /// fast as they went since the last round.
+    /// Returns the number of pieces to write in this round. At the append rate since the last round, the largest file
+    /// is ready before appends have used half of their remaining room.
     pub(super) fn pieces_due(&self) -> u64 {
         let mut preparation = self.preparation.lock();
         let ring = self.ring.lock();
@@ -78,7 +78,7 @@ impl Shared {
         let Some(unfinished) = preparation.unfinished.as_mut() else {
             let Some(bytes) = self.next_file_bytes(preparation.last_bytes) else { return Ok(false) };
             let created = Unfinished::create(&*self.disk, &self.directory, preparation.next_number, bytes);
-            // Nothing was written yet: whatever hinders the creation of a file is a refusal.
+            // Nothing has been written yet, so any failure to create the file is recoverable, like a full disk.
             preparation.unfinished =
                 Some(created.map_err(|error| DiskError { kind: DiskErrorKind::NoSpace, ..error })?);
             return Ok(true);
@@ -97,7 +97,7 @@ impl Shared {
         Ok(self.is_prepare_wanted(&ring))
     }
 
-    /// The size of the next file; `None` when none is wanted.
+    /// Returns the size of the next file, or `None` if none is needed.
     fn next_file_bytes(&self, last_bytes: u64) -> Option<u64> {
         let ring = self.ring.lock();
         if !self.is_prepare_wanted(&ring) {
@@ -105,13 +105,15 @@ impl Shared {
         }
         let left = self.ring_bytes_max.saturating_sub(ring.sizes().0);
         let doubled = last_bytes.saturating_mul(2).min(self.options.file_bytes_max).min(left);
-        // What waits and fits no file may exceed the ring's bound: it was let in and must get a place.
+        // A waiting frame that fits in no file may take the ring beyond its limit: it was admitted, so it must be
+        // written.
         let needed = ring.needed_bytes().map_or(0, |needed| needed + extra_bytes(needed));
         Some(doubled.max(needed))
     }
 }
 
-/// A file's head and the control frames' end, generously: what [`super::kept_bytes`] says of a file so large, and some blocks.
+/// A generous allowance for the header and the control frame reserve: [`super::kept_bytes`] for a file of this size,
+/// plus some blocks.
 pub(super) fn extra_bytes(needed: u64) -> u64 {
     (needed / 3).clamp(16 << 10, 2 << 20) + (64 << 10)
 }

@@ -1,4 +1,5 @@
-//! Frames that wait for the committer, and everybody who waits for it. One lock; nothing slow happens under it.
+//! The queue of frames for the committer, and the threads that wait on it. It has one lock, and nothing slow runs under
+//! it.
 
 use super::Room;
 use crate::{
@@ -8,41 +9,42 @@ use crate::{
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::{collections::VecDeque, sync::Weak, time::Duration};
 
-/// A ring that is full and stays as it is for so long needs help.
+/// A ring that stays full without progress for this long needs a checkpoint.
 const RING_WAIT: Duration = Duration::from_millis(20);
-/// A group of so many frames was filled by several writers, or by one that does not wait for each: more will come, and the
-/// next group waits for as many. A writer that is alone and waits is never made to wait longer.
+/// A group with this many frames came from several writers, or from one that pipelines. More are likely, so the next
+/// group waits for as many. A single writer that waits for each frame is never delayed.
 const COMPANY_FRAMES: usize = 4;
-/// A group of so many bytes is large enough to go at once.
+/// A group of this many bytes is committed without waiting for more.
 const COMPANY_BYTES: usize = 256 << 10;
-/// Nobody waits longer for company: less than a write and its sync take on most disks.
+/// The longest wait for more frames. It is shorter than a write and sync on most disks.
 const COMPANY_WAIT: Duration = Duration::from_millis(1);
-/// What is written and has nobody who waits for its sync is synced after so long. Each sync holds up the next group.
+/// Written frames that no caller waits for are synced after this long. Each sync delays the next group.
 const SYNC_AFTER: Duration = Duration::from_millis(200);
 
-/// How far the journal is from its end.
+/// The journal's shutdown stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// Frames are taken.
+    /// Frames are accepted.
     Open,
-    /// What is queued is committed; nothing new is taken.
+    /// Queued frames are committed, and new ones are rejected.
     Draining,
-    /// Nothing more is done.
+    /// Nothing more is committed.
     Stopped,
 }
 
-/// A frame that waits.
+/// A queued frame.
 pub(in crate::storage) struct Queued {
     pub(in crate::storage) frame: Frame,
-    /// Of an append: where the batch is already, if the frame need not hold it too.
+    /// For an append, where the batch is already stored, if the frame need not hold a copy.
     pub(in crate::storage) home: Option<Home>,
 }
 
-/// How far a batch has come in its segment.
+/// The state of a batch in its segment.
 pub(in crate::storage) enum Home {
-    /// It is written to this one. The queue keeps no file open: a hundred thousand logs may wait in it.
+    /// The batch is written to this segment. The reference is weak so that the queue keeps no file open: a hundred
+    /// thousand logs may be waiting in it.
     Written(Weak<OpenSegment>),
-    /// It is durable there, and so is the file's name.
+    /// The batch and the file's name are durable.
     Synced,
 }
 
@@ -52,32 +54,33 @@ impl From<Frame> for Queued {
     }
 }
 
-/// What the committer and its callers agree on.
+/// State shared between the committer and its callers.
 pub(super) struct State {
     pub(super) frames: VecDeque<Queued>,
     /// Bytes of the frames that are not written yet, those of the group in flight included.
     pub(super) bytes: usize,
-    /// The same, as if each frame were a group: what they take of the ring at most, but for the ends of files.
+    /// The same with each frame padded as its own group: an upper bound on their ring space, apart from unused file
+    /// ends.
     pub(super) ring_bytes: u64,
-    /// Of the next frame.
+    /// The sequence of the next frame.
     pub(super) next_sequence: u64,
-    /// All frames below are durable.
+    /// All frames below this sequence are durable.
     pub(super) synced: u64,
-    /// Bytes of appends that the ring lets in.
+    /// Bytes of appends that the ring admits.
     pub(super) append_room: u64,
-    /// The first frame found no place; a checkpoint or a prepared file ends that.
+    /// The first frame does not fit in the ring. A checkpoint or a prepared file clears this.
     pub(super) blocked: bool,
-    /// A group was written or synced then, and nothing has followed it.
+    /// When the last group was written or synced, if no sync marker has followed it.
     pub(super) last_group_at: Option<Monotonic>,
-    /// The first group that is written and not synced was written then.
+    /// When the oldest unsynced group was written.
     pub(super) unsynced_since: Option<Monotonic>,
-    /// Bytes of all such groups.
+    /// Bytes of all written but unsynced groups.
     pub(super) unsynced_bytes: usize,
-    /// Somebody waits for the next sync.
+    /// A caller is waiting for the next sync.
     pub(super) is_sync_wanted: bool,
-    /// Frames of the last group.
+    /// Number of frames in the last group.
     pub(super) last_group_frames: usize,
-    /// The committer waits for company: a frame that does not complete it need not wake anybody.
+    /// The committer is waiting for a fuller group, so only the frame that completes it needs to wake the committer.
     is_gathering: bool,
     /// Bytes of the frames in the queue.
     pub(super) queued_bytes: usize,
@@ -93,7 +96,7 @@ impl State {
         self.blocked || self.append_room <= self.ring_bytes
     }
 
-    /// Whether the next group waits: others are likely to come, and they are not here yet.
+    /// Whether the next group should wait, because more frames are likely and have not arrived yet.
     fn expects_company(&self, now: Monotonic) -> bool {
         let is_busy = self.last_group_at.is_some_and(|at| now.since(at) < COMPANY_WAIT);
         is_busy && self.last_group_frames >= COMPANY_FRAMES && !self.is_company_here()
@@ -104,7 +107,7 @@ impl State {
         self.frames.len() >= self.last_group_frames || self.queued_bytes >= COMPANY_BYTES
     }
 
-    /// How long until what is written has to be synced; `None` when it is.
+    /// Returns the time until written frames must be synced, or `None` if all are synced.
     fn sync_in(&self, now: Monotonic) -> Option<Duration> {
         let is_urgent = self.is_sync_wanted || self.stage != Stage::Open;
         let wait =
@@ -112,30 +115,30 @@ impl State {
         self.unsynced_since.map(wait)
     }
 
-    /// Whether what is written gets its sync now.
+    /// Whether written frames must be synced now.
     pub(super) fn is_sync_due(&self, now: Monotonic) -> bool {
         self.sync_in(now).is_some_and(|wait| wait.is_zero())
     }
 
-    /// How long until the last group needs a witness; `None` when it has one, or cannot have one yet.
+    /// Returns the time until the last group needs a sync marker, or `None` if it has one or is not synced yet.
     fn witness_in(&self, now: Monotonic, witness_after: Duration) -> Option<Duration> {
         let last_group_at = self.last_group_at.filter(|_| self.unsynced_since.is_none());
         last_group_at.map(|at| witness_after.saturating_sub(now.since(at)))
     }
 
-    /// Whether the last group gets its witness now.
+    /// Whether the last group's sync marker is due.
     pub(super) fn is_witness_due(&self, now: Monotonic, witness_after: Duration) -> bool {
         let waits = self.witness_in(now, witness_after);
         waits.is_some_and(|waits| waits.is_zero() || self.stage == Stage::Draining)
     }
 }
 
-/// The queue.
+/// The frame queue and its condition variables.
 pub(super) struct Queue {
     state: Mutex<State>,
     /// The committer waits here.
     work: Condvar,
-    /// Everybody else waits here.
+    /// All other threads wait here.
     progress: Condvar,
 }
 
@@ -165,7 +168,7 @@ impl Queue {
         self.state.lock()
     }
 
-    /// Takes a frame; `None` when nothing is taken any more.
+    /// Queues a frame and returns its sequence, or `None` if the journal no longer accepts frames.
     pub(super) fn push(&self, frame: Queued, bytes: usize, ring_bytes: u64) -> Option<u64> {
         let mut state = self.state.lock();
         if state.stage != Stage::Open {
@@ -185,24 +188,24 @@ impl Queue {
         Some(sequence)
     }
 
-    /// Something changed that the committer or others may wait for.
+    /// Wakes the committer and all other waiters.
     pub(super) fn notify(&self) {
         self.work.notify_one();
         self.progress.notify_all();
     }
 
-    /// What is queued or written is synced as soon as it can be.
+    /// Requests that queued and written frames be synced as soon as possible.
     pub(super) fn want_sync(&self) {
         self.state.lock().is_sync_wanted = true;
         self.work.notify_one();
     }
 
-    /// The committer tells of progress.
+    /// Wakes the threads that wait for the committer's progress.
     pub(super) fn notify_progress(&self) {
         self.progress.notify_all();
     }
 
-    /// Ends the taking of frames, or everything.
+    /// Moves to the given stage, unless the journal has already stopped.
     pub(super) fn set_stage(&self, stage: Stage) {
         let mut state = self.state.lock();
         if state.stage != Stage::Stopped {
@@ -212,8 +215,8 @@ impl Queue {
         self.notify();
     }
 
-    /// Blocks until the ring and the queue have room, or the ring has none and nothing happens; `None` when the journal
-    /// stopped.
+    /// Blocks until the ring and the queue have room, or the ring stays full without progress. Returns `None` if the
+    /// journal has stopped.
     pub(super) fn wait_for_room(&self, queue_bytes_max: usize) -> Option<Room> {
         let mut state = self.state.lock();
         while !state.has_room(queue_bytes_max) {
@@ -224,7 +227,7 @@ impl Queue {
                 self.progress.wait(&mut state);
                 continue;
             }
-            // Only a checkpoint makes place in a ring, and only of what is synced.
+            // Only a checkpoint frees ring space, and it covers only synced frames.
             state.is_sync_wanted = true;
             self.work.notify_one();
             if self.progress.wait_for(&mut state, RING_WAIT).timed_out()
@@ -237,7 +240,7 @@ impl Queue {
         (state.stage == Stage::Open).then_some(Room::Free)
     }
 
-    /// Blocks until all frames below are durable; `false` when the journal stopped before that.
+    /// Blocks until all frames below this sequence are durable. Returns `false` if the journal stopped first.
     pub(super) fn wait_synced(&self, below: u64) -> bool {
         let mut state = self.state.lock();
         while state.synced < below && state.stage != Stage::Stopped {
@@ -248,7 +251,8 @@ impl Queue {
         state.synced >= below
     }
 
-    /// Parks the committer until there is something to do; `false` when it is to end. Nothing wakes it while idle.
+    /// Parks the committer until there is work. Returns `false` if it should exit. An idle committer has no periodic
+    /// wake-ups.
     pub(super) fn wait_for_work(&self, clock: &dyn Clock, witness_after: Duration) -> bool {
         let mut state = self.state.lock();
         loop {
@@ -274,14 +278,14 @@ impl Queue {
         }
     }
 
-    /// Lets the queue fill up for a moment behind a group of several frames: fewer and larger groups cost everybody less.
-    /// Ends early when there is enough, and when the journal is to end.
+    /// After a group of several frames, waits briefly for the queue to fill, because fewer and larger groups are
+    /// cheaper for all writers. Returns early when enough is queued or the journal shuts down.
     fn gather_company(&self, state: &mut MutexGuard<'_, State>, clock: &dyn Clock) {
         if !state.expects_company(clock.now()) {
             return;
         }
         state.is_gathering = true;
-        // Other calls than a frame's may wake it too early: that is no harm, and rare.
+        // Other notifications may end the wait early. That is rare and harmless.
         self.work.wait_for(state, COMPANY_WAIT);
         state.is_gathering = false;
     }
@@ -296,7 +300,7 @@ mod tests {
         queue.push(Frame { log: LogId(1), body: FrameBody::Synced }.into(), bytes, 4096).expect("open");
     }
 
-    /// A queue behind a group of so many frames that was synced at 0.
+    /// Returns a queue whose last group had this many frames and was synced at time 0.
     fn behind(last_group_frames: usize) -> Queue {
         let queue = Queue::new(0, u64::MAX);
         let mut state = queue.lock();
@@ -311,26 +315,26 @@ mod tests {
     }
 
     #[test]
-    fn only_a_group_of_several_frames_makes_the_next_one_wait() {
+    fn next_group_waits_only_after_a_group_of_several_frames() {
         for (frames, waits) in [(0, false), (1, false), (COMPANY_FRAMES - 1, false), (COMPANY_FRAMES, true)] {
             let queue = behind(frames);
             push(&queue, 100);
-            assert_eq!(expects_company(&queue, Duration::ZERO), waits, "behind {frames} frames");
+            assert_eq!(expects_company(&queue, Duration::ZERO), waits, "after {frames} frames");
         }
     }
 
     #[test]
-    fn it_waits_for_as_many_frames_or_enough_bytes_and_not_when_nobody_came_for_long() {
+    fn group_wait_ends_with_enough_frames_or_bytes_and_is_skipped_when_idle() {
         let queue = behind(6);
         for _ in 0..5 {
             push(&queue, 100);
             assert!(expects_company(&queue, Duration::ZERO));
-            assert!(!expects_company(&queue, COMPANY_WAIT), "who writes now and then is alone");
+            assert!(!expects_company(&queue, COMPANY_WAIT), "an occasional writer does not wait");
         }
         push(&queue, 100);
-        assert!(!expects_company(&queue, Duration::ZERO), "all six are here");
+        assert!(!expects_company(&queue, Duration::ZERO), "all six frames have arrived");
         let queue = behind(6);
         push(&queue, COMPANY_BYTES);
-        assert!(!expects_company(&queue, Duration::ZERO), "it is large enough");
+        assert!(!expects_company(&queue, Duration::ZERO), "the group is large enough");
     }
 }

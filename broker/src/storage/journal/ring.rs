@@ -1,10 +1,11 @@
-//! Which file of the ring the next group goes to: values only, no I/O.
+//! Decides which ring file the next group goes to. Does no I/O.
 //!
-//! What always holds:
+//! Invariants:
 //! * A file is free only when a durable checkpoint covers every frame in it.
-//! * Appends are let in only while a free file is left over for control frames and the next start; in a ring that has not
-//!   grown yet the end of the file is kept instead. An append that was let in may use up the last free file, never that end.
-//! * Where no free file is large enough and the current one is covered completely, the next lap begins in that file again.
+//! * Appends are admitted only while one free file remains for control frames and the next startup. A ring that has not
+//!   grown yet reserves the end of its file instead. An admitted append may use the last free file, but never that
+//!   reserved end.
+//! * If no free file is large enough and a checkpoint covers the whole current file, the next lap reuses that file.
 
 use super::{
     file::RingFile,
@@ -12,45 +13,45 @@ use super::{
 };
 use std::collections::VecDeque;
 
-/// The end of the last file that only control frames may use, at most.
+/// Maximum size of the reserve for control frames at the end of the last file.
 const CONTROL_BYTES_MAX: u64 = 1 << 20;
-/// Distance of the marks by which uncovered bytes are counted.
+/// Spacing of the marks that are used to count uncovered bytes.
 const MARK_BYTES: u64 = 256 << 10;
-/// So many bytes in place count like one of the ring: a start need not read them, but it goes through their frames, and their
+/// This many in-place bytes count as one ring byte. Recovery need not read them, but it replays their frames, and their
 /// indexes stay in memory until a checkpoint.
 const IN_PLACE_WEIGHT: u64 = 8;
 
 /// A file whose lap is over and whose frames are not all covered yet.
 pub(super) struct Used {
     pub(super) file: RingFile,
-    /// A checkpoint that covers all frames below frees it.
+    /// A checkpoint that covers all frames below this sequence frees the file.
     pub(super) free_at: u64,
     /// Bytes of its groups.
     pub(super) bytes: u64,
 }
 
-/// The files, and the place in the current one.
+/// The ring's files and the write position in the current one.
 pub(super) struct Ring {
     used: VecDeque<Used>,
     current: RingFile,
-    /// Lap, position and sequence of the next group, chain.
+    /// The lap, position and sequence of the next group, and the previous frame's checksum.
     end: LapEnd,
     free: VecDeque<RingFile>,
-    /// All frames below are covered by a checkpoint.
+    /// A checkpoint covers all frames below this sequence.
     covered: u64,
     bytes_written: u64,
     bytes_covered: u64,
     /// (sequence, bytes written below it), ascending.
     marks: VecDeque<(u64, u64)>,
-    /// A frame waits that no free file can take.
+    /// The size of a waiting frame that fits in no free file.
     needed_bytes: Option<u64>,
-    /// The last free file was begun while the lap before it was not covered: it is for control frames, and for what had
-    /// been let in.
+    /// The last free file was started before the previous lap was covered. It is reserved for control frames and
+    /// appends that were already admitted.
     in_reserve: bool,
 }
 
 impl Ring {
-    /// Goes on in `current` at `end`.
+    /// Creates a ring that continues in `current` at `end`.
     pub(super) fn new(
         used: VecDeque<Used>,
         current: RingFile,
@@ -72,12 +73,12 @@ impl Ring {
         }
     }
 
-    /// A file without a frame that no checkpoint covers, for the lap of a start.
+    /// Returns a file whose frames are all covered by a checkpoint, for the first lap after startup.
     pub(super) fn take_covered(&mut self) -> Option<RingFile> {
         self.free.pop_front().or_else(|| self.all_covered().then(|| self.current.clone()))
     }
 
-    /// The head of a start's lap is durable.
+    /// Starts the first lap after startup, once its header is durable.
     pub(super) fn begin_first(&mut self, file: RingFile, header: &FileHeader) {
         self.begin(file, header);
         self.in_reserve = false;
@@ -93,17 +94,17 @@ impl Ring {
         self.end
     }
 
-    /// Bytes that a group may have here.
+    /// The largest group that fits in the current file.
     pub(super) fn space(&self, has_appends: bool) -> u64 {
         let left = self.current.bytes.saturating_sub(self.end.position);
         let kept = if has_appends && self.free.is_empty() { control_bytes(&self.current) } else { 0 };
         left.saturating_sub(kept)
     }
 
-    /// Bytes of appends that may still be let in.
+    /// Bytes of appends that may still be admitted.
     pub(super) fn append_room(&self) -> u64 {
         let again = self.all_covered();
-        // A current file that is covered completely is as good as free.
+        // A fully covered current file counts as free.
         let kept = if again { 0 } else { 1 };
         let ahead: u64 = self.free.iter().skip(kept).map(RingFile::capacity).sum();
         if !self.free.is_empty() {
@@ -119,18 +120,19 @@ impl Ring {
         self.covered >= self.end.sequence
     }
 
-    /// A lap that is covered completely and mostly over makes place for the next: with few files there is no other way.
+    /// Whether to end a lap early because it is fully covered and more than half used. With few files, that is the only
+    /// way to reclaim space.
     pub(super) fn wants_next_lap(&self) -> bool {
         let used = self.end.position.saturating_sub(self.current.data_start());
         self.all_covered() && used > self.current.capacity() / 2
     }
 
-    /// The file that the next lap begins in, with its head; `None` when there is no place for a group of that size.
+    /// Returns the file and header for the next lap, or `None` if no file has space for a group of this size.
     pub(super) fn next_lap(&mut self, group_bytes: u64) -> Option<(RingFile, FileHeader)> {
         let free = self.free.iter().position(|file| file.capacity() >= group_bytes);
         let file = match free {
             Some(index) => self.free.remove(index)?,
-            // However many smaller ones are free: [`Ring::needed_bytes`] counts on this one.
+            // Reuse it even if smaller files are free: [`Ring::needed_bytes`] relies on this.
             None if self.all_covered() && self.current.capacity() >= group_bytes => self.current.clone(),
             None => {
                 self.needed_bytes = Some(group_bytes);
@@ -147,7 +149,7 @@ impl Ring {
         Some((file, header))
     }
 
-    /// The head of the next lap is durable.
+    /// Starts the next lap, once its header is durable.
     pub(super) fn begin(&mut self, file: RingFile, header: &FileHeader) {
         let again = file.number == self.current.number;
         let before = std::mem::replace(&mut self.current, file);
@@ -160,7 +162,7 @@ impl Ring {
         }
     }
 
-    /// A group was synced, and besides it so many bytes in the segments.
+    /// Records a written group, and the bytes that it left in place in the segments.
     pub(super) fn advance(&mut self, (group_bytes, in_place_bytes): (u64, u64), sequence: u64, chain: u32) {
         self.bytes_written += group_bytes + in_place_bytes / IN_PLACE_WEIGHT;
         self.end = LapEnd { position: self.end.position + group_bytes, sequence, chain, ..self.end };
@@ -170,7 +172,7 @@ impl Ring {
         }
     }
 
-    /// A durable checkpoint covers all frames below.
+    /// Records that a durable checkpoint covers all frames below `sequence`.
     pub(super) fn cover(&mut self, sequence: u64) {
         self.covered = self.covered.max(sequence);
         while self.marks.front().is_some_and(|(below, _)| *below <= sequence) {
@@ -188,7 +190,7 @@ impl Ring {
         }
     }
 
-    /// Bytes written to it in this process life, and before that to what no checkpoint covered.
+    /// Bytes written by this process, plus those that no checkpoint covered at startup.
     pub(super) fn bytes_written(&self) -> u64 {
         self.bytes_written
     }
@@ -198,7 +200,7 @@ impl Ring {
         self.bytes_written - self.bytes_covered
     }
 
-    /// A prepared file.
+    /// Adds a prepared file.
     pub(super) fn add(&mut self, file: RingFile) {
         if self.needed_bytes.is_some_and(|needed| needed <= file.capacity()) {
             self.needed_bytes = None;
@@ -206,25 +208,25 @@ impl Ring {
         self.free.push_back(file);
     }
 
-    /// A frame of so many bytes is to come, and no file can take it.
+    /// Records that a frame of this size is expected and fits in no file.
     pub(super) fn need(&mut self, bytes: u64) {
         let bytes = bytes.next_multiple_of(self.current.block_bytes());
         self.needed_bytes = self.needed_bytes.max(Some(bytes));
     }
 
-    /// Bytes for a group that waits and that no file can take.
+    /// Returns the size of a waiting group that fits in no file.
     pub(super) fn needed_bytes(&self) -> Option<u64> {
         let all = self.free.iter().chain(self.used.iter().map(|used| &used.file)).chain([&self.current]);
         let largest = all.map(RingFile::capacity).max().unwrap_or(0);
         self.needed_bytes.filter(|needed| *needed > largest)
     }
 
-    /// Free files.
+    /// Number of free files.
     pub(super) fn free_count(&self) -> usize {
         self.free.len()
     }
 
-    /// All files: their bytes together, and the largest one's capacity.
+    /// Returns the total size of all files, and the capacity of the largest.
     pub(super) fn sizes(&self) -> (u64, u64) {
         let all = self.free.iter().chain(self.used.iter().map(|used| &used.file)).chain([&self.current]);
         all.fold((0, 0), |(sum, largest), file| (sum + file.bytes, file.capacity().max(largest)))
@@ -241,7 +243,7 @@ pub(super) fn lap_begun(file: &RingFile, header: &FileHeader) -> LapEnd {
     }
 }
 
-/// What control frames keep at the end of the last file.
+/// Bytes reserved for control frames at the end of the last file.
 pub(super) fn control_bytes(file: &RingFile) -> u64 {
     let block = file.block_bytes();
     let eighth = file.capacity() / 8;

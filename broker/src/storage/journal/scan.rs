@@ -1,11 +1,11 @@
-//! What a journal holds when a store opens: which frames are whole and in order, where they end, and whether they end in a
-//! torn write (a clean cut) or in damage.
+//! Scans the journal when a store opens. Finds which frames are intact and in order, where they end, and whether they
+//! end in a torn write, which is safe to discard, or in corruption.
 //!
-//! What always holds:
-//! * Frames are replayed in the order of their sequence, none that fails its checksum or lap. Behind a torn write there are
-//!   none. Behind damage there are: the sequence then jumps over what is missing.
-//! * Damage is reported at every start until a checkpoint covers it: the lap that is begun after it leaves a gap in the
-//!   sequence, which its head records.
+//! Invariants:
+//! * Frames are replayed in sequence order, and never with a wrong checksum or lap. No frame after a torn write is
+//!   replayed. Frames after corruption are, and the sequence skips the missing ones.
+//! * Corruption is reported at every startup until a checkpoint covers it. The lap that begins after it leaves a gap in
+//!   the sequence, which its header records.
 
 use super::{
     chain::{HeadedFile, RingFiles},
@@ -27,42 +27,42 @@ use std::path::{Path, PathBuf};
 pub(in crate::storage) struct JournalDamage {
     /// The file, or the directory when a file is missing.
     pub(in crate::storage) file: PathBuf,
-    /// Where in it.
+    /// The byte position in the file.
     pub(in crate::storage) position: u64,
     /// The first sequence that is missing.
     pub(in crate::storage) sequence: u64,
     /// What was found.
     pub(in crate::storage) detail: String,
-    /// An earlier start found it, and ended before a checkpoint covered it.
+    /// An earlier startup found this, and stopped before a checkpoint covered it.
     pub(in crate::storage) is_known: bool,
 }
 
 /// A file that is not free yet.
 pub(super) struct LiveFile {
     pub(super) file: RingFile,
-    /// A checkpoint that covers all frames below frees it.
+    /// A checkpoint that covers all frames below this sequence frees the file.
     pub(super) free_at: u64,
     bytes: Bytes,
     spans: Vec<Span>,
     block_bytes: usize,
 }
 
-/// What a journal holds. Keeps the bytes of its tail.
+/// The result of scanning a journal. Keeps the bytes of its tail in memory.
 pub(in crate::storage) struct Scan {
-    /// What synced frames are missing.
+    /// Synced frames that are missing.
     pub(in crate::storage) damage: Vec<JournalDamage>,
-    /// Where and how the last frame was cut off, if it was.
+    /// The position and description of a torn final write, if there was one.
     pub(in crate::storage) torn_tail: Option<String>,
-    /// Damage without loss (a head healed from its copy, padding that is not zero): file, position, what.
+    /// Corruption that lost nothing, such as one bad header copy or non-zero padding: file, position and description.
     pub(in crate::storage) blemishes: Vec<(PathBuf, u64, String)>,
     /// Bytes read from the disk.
     pub(in crate::storage) bytes_read: u64,
     /// Sequence of the first frame after this recovery.
     pub(in crate::storage) next_sequence: u64,
-    /// Sequence of the first frame of the oldest file that matters.
+    /// Sequence of the first frame in the oldest file that recovery needs.
     pub(in crate::storage) first_sequence: Option<u64>,
     from: u64,
-    /// By lap.
+    /// In lap order.
     pub(super) live: Vec<LiveFile>,
     pub(super) free: Vec<RingFile>,
     /// Where the accepted frames end.
@@ -85,16 +85,17 @@ impl std::fmt::Debug for Scan {
 }
 
 impl Scan {
-    /// Reads every journal file that may hold a frame with at least the sequence `from` (what the checkpoint covers up
-    /// to). A directory that is missing or empty is an empty journal, and damage if a checkpoint says otherwise.
+    /// Reads every journal file that may hold a frame with a sequence of at least `from`, the first one that the
+    /// checkpoint does not cover. A missing or empty directory is an empty journal, or corruption if a checkpoint shows
+    /// that there were frames.
     ///
     /// # Errors
-    /// A disk call failed, a file or frame is of a newer build, or the heads of the files leave no order among them.
+    /// A disk operation failed, a newer build wrote a file or frame, or the file headers do not define an order.
     pub(in crate::storage) fn read(disk: &dyn Disk, directory: &Path, from: u64) -> Result<Scan, OpenError> {
         Self::read_with(disk, directory, from, OpenMode::ReadWrite)
     }
 
-    /// As [`Scan::read`]; with [`OpenMode::Read`] no journal can be opened after it.
+    /// Like [`Scan::read`]. A scan made with [`OpenMode::Read`] cannot be used to open a journal.
     pub(in crate::storage) fn read_with(
         disk: &dyn Disk,
         directory: &Path,
@@ -130,7 +131,7 @@ impl Scan {
         }
         scan.free.sort_by_key(|file| file.number);
         scan.read_chain(in_chain, directory)?;
-        // Laps that damage cut off: they stay until a checkpoint covers the lap that followed.
+        // Laps that corruption cut out of the chain are kept until a checkpoint covers the lap that followed.
         for headed in beside {
             scan.keep(headed, None, Vec::new());
         }
@@ -141,7 +142,7 @@ impl Scan {
 
     fn read_chain(&mut self, chain: Vec<HeadedFile>, directory: &Path) -> Result<(), OpenError> {
         let mut replays = self.check_beginning(chain.first(), directory);
-        // One beyond the highest sequence behind new damage.
+        // One more than the highest sequence found after new corruption.
         let mut behind_end = 0;
         let successors: Vec<_> = chain.iter().skip(1).map(|next| Some(next.header)).chain([None]).collect();
         for (headed, successor) in chain.into_iter().zip(successors) {
@@ -173,7 +174,8 @@ impl Scan {
         Ok(())
     }
 
-    /// Whether the oldest file begins where the checkpoint ends or before.
+    /// Checks that the oldest file begins at or before the end of the checkpoint. Returns whether its frames can be
+    /// replayed.
     fn check_beginning(&mut self, oldest: Option<&HeadedFile>, directory: &Path) -> bool {
         let from = self.from;
         let lost = |detail: String, is_known: bool| JournalDamage {
@@ -187,28 +189,30 @@ impl Scan {
             None if from == 0 => true,
             None => {
                 self.damage
-                    .push(lost(format!("the journal is gone; frames from {from} on stood in it"), false));
+                    .push(lost(format!("the journal is gone; it held the frames from {from} on"), false));
                 false
             }
             Some(header) if header.first_sequence <= from => true,
             Some(header) if header.predecessor.lap == 0 && header.predecessor.sequence <= from => {
                 if header.first_sequence > header.predecessor.sequence {
                     self.damage
-                        .push(lost("an earlier start found that the journal was gone".to_string(), true));
+                        .push(lost("an earlier startup found that the journal was gone".to_string(), true));
                 }
                 true
             }
             Some(header) => {
                 let lap = header.predecessor.lap;
-                let detail =
-                    format!("the journal file with lap {lap}, before lap {}, is missing", header.lap);
+                let detail = format!(
+                    "the journal file of generation {lap}, which precedes generation {}, is missing",
+                    header.lap
+                );
                 self.damage.push(lost(detail, false));
                 false
             }
         }
     }
 
-    /// Takes note of how a file's walk ended; whether the next file's frames count.
+    /// Records how a file's walk ended. Returns whether the chain continues intact into the next file.
     fn take(&mut self, headed: &HeadedFile, walked: &mut Walked) -> Result<bool, OpenError> {
         let path = headed.file.file.path();
         let position = walked.position as u64;
@@ -220,7 +224,8 @@ impl Scan {
             Stop::Bound => return Ok(true),
             Stop::Clean => {}
             Stop::Torn(detail) => {
-                self.torn_tail = Some(format!("{} was cut at byte {position}: {detail}", path.display()));
+                self.torn_tail =
+                    Some(format!("{} has a torn write at byte {position}: {detail}", path.display()));
             }
             Stop::Damaged(detail) => {
                 walked.spans.append(&mut walked.behind.spans);
@@ -234,7 +239,7 @@ impl Scan {
         Ok(false)
     }
 
-    /// The next lap began with a gap: an earlier start found damage here.
+    /// Records a sequence gap before the next lap, which means that an earlier startup found corruption here.
     fn note_known_gap(&mut self, bytes: &mut FileBytes, headed: &HeadedFile, walked: &mut Walked, next: u64) {
         if next <= self.from {
             return;
@@ -243,7 +248,7 @@ impl Scan {
         let mut behind = search(bytes, headed.header.lap, block, (walked.position, end), walked.sequence);
         walked.spans.append(&mut behind.spans);
         let detail =
-            format!("an earlier start found damage among frames {} to {}", walked.sequence, next - 1);
+            format!("an earlier startup found corruption among frames {} to {}", walked.sequence, next - 1);
         self.damage.push(damage_at(headed.file.file.path(), walked, detail, true));
     }
 
@@ -257,7 +262,7 @@ impl Scan {
         let is_new = self.damage.last().is_some_and(|damage| !damage.is_known);
         self.next_sequence = self.end.sequence.max(self.from);
         if is_new {
-            // The gap says so again at the next start, even where nothing behind the damage could be read.
+            // Leave a gap so that the next startup reports the corruption again, even if nothing after it was readable.
             self.next_sequence = behind_end.max(self.next_sequence + 1);
         } else if self.end.sequence < self.from {
             let (ended, from) = (self.end.sequence, self.from);
@@ -267,13 +272,13 @@ impl Scan {
         }
     }
 
-    /// Files that only a checkpoint frees.
+    /// Number of files that only a checkpoint can free.
     pub(in crate::storage) fn files_in_use(&self) -> usize {
         self.live.len()
     }
 
-    /// What was read may not be on the disk for good yet: an earlier process may have ended between a write and its sync.
-    /// Nothing may be done upon it before.
+    /// Syncs the files that were read. An earlier process may have crashed between a write and its sync, so the caller
+    /// must not act on their content before this.
     ///
     /// # Errors
     /// A sync failed.
@@ -281,10 +286,10 @@ impl Scan {
         self.live.iter().try_for_each(|live| live.file.file.sync_data())
     }
 
-    /// Every whole frame with at least the sequence `from`, in order. May be called any number of times.
+    /// Calls `on_frame` for every intact frame with a sequence of at least `from`, in order. May be called repeatedly.
     ///
     /// # Errors
-    /// What `on_frame` returns, or a frame whose checksum is right and whose content is not a frame's.
+    /// An error from `on_frame`, or a frame with a valid checksum and malformed content.
     pub(in crate::storage) fn replay(
         &self,
         on_frame: &mut dyn FnMut(u64, Frame) -> Result<(), OpenError>,
@@ -294,7 +299,7 @@ impl Scan {
 }
 
 impl LiveFile {
-    /// Bytes of accepted frames; of a file that was not read, all it has room for.
+    /// Bytes of accepted frames, or the whole capacity if the file was not read.
     pub(super) fn bytes_used(&self) -> u64 {
         let used = self.spans.last().map(|span| (span.end as u64).saturating_sub(self.file.data_start()));
         used.unwrap_or_else(|| self.file.capacity())
@@ -330,7 +335,7 @@ impl LiveFile {
                 OpenError::NewerFormat { file, found: u32::from(found), known: u32::from(FRAME_VERSION) }
             }
             FrameProblem::Malformed(what) => {
-                let detail = format!("a frame with the right checksum is not one: {what}");
+                let detail = format!("a frame with a valid checksum is malformed: {what}");
                 OpenError::Damaged { file, position: position as u64, detail }
             }
         }
@@ -347,7 +352,7 @@ fn damage_at(path: &Path, walked: &Walked, detail: String, is_known: bool) -> Jo
     }
 }
 
-/// All whole groups of a file.
+/// Finds all intact groups in a file.
 fn all_groups(bytes: &mut FileBytes, headed: &HeadedFile) -> Behind {
     let (block, end) = (headed.header.block_bytes as usize, bytes.len());
     let start = usize::try_from(headed.header.data_start()).unwrap_or(usize::MAX);

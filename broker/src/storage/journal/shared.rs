@@ -1,5 +1,5 @@
-//! What the journal's handles and its committer share, and in which order its locks are taken: committer, ring, queue. The
-//! listener is called with the committer's lock held and no other.
+//! State shared by the journal's handles and its committer. The lock order is committer, ring, queue. The listener is
+//! called with the committer's lock held and no other.
 
 use super::{
     CommitListener,
@@ -23,15 +23,15 @@ use std::{
     },
 };
 
-/// Everything of a journal.
+/// All state of a journal.
 pub(super) struct Shared {
     pub(super) disk: SharedDisk,
     pub(super) directory: PathBuf,
     pub(super) options: JournalOptions,
     pub(super) clock: SharedClock,
-    /// All files together; at most what the options say.
+    /// Limit on the total size of the files. At most the configured limit.
     pub(super) ring_bytes_max: u64,
-    /// What groups are aligned to.
+    /// The alignment of commit groups.
     pub(super) block_bytes: u64,
     pub(super) committer: Mutex<Committer>,
     pub(super) ring: Mutex<Ring>,
@@ -41,17 +41,17 @@ pub(super) struct Shared {
     pub(super) failure: OnceLock<StoreFailure>,
     pub(super) bytes_uncovered: AtomicU64,
     pub(super) wants_prepare: AtomicBool,
-    /// The lap of this start has begun; nothing is committed before.
+    /// This startup's lap has begun. Nothing is committed before that.
     pub(super) has_begun: AtomicBool,
 }
 
 impl Shared {
-    /// One group.
+    /// Commits one group.
     pub(super) fn step(&self) -> bool {
         self.committer.lock().step(self)
     }
 
-    /// What the committer's thread does until it is told to end.
+    /// The committer thread's main loop.
     pub(super) fn run(&self) {
         while self.queue.wait_for_work(&*self.clock, self.options.witness_after) {
             self.step();
@@ -59,21 +59,21 @@ impl Shared {
         self.queue.set_stage(Stage::Stopped);
     }
 
-    /// Makes the ring's numbers known to those who do not take its lock.
+    /// Publishes the ring's counters for threads that do not take its lock.
     pub(super) fn publish(&self, ring: &Ring) {
         self.bytes_uncovered.store(ring.bytes_uncovered(), Ordering::Release);
         self.wants_prepare.store(self.is_prepare_wanted(ring), Ordering::Release);
         self.queue.lock().append_room = ring.append_room();
     }
 
-    /// The ring got place: whoever waits for it looks again.
+    /// Wakes the waiters after the ring has gained space.
     pub(super) fn unblock(&self, ring: &Ring) {
         self.publish(ring);
         self.queue.lock().blocked = false;
         self.queue.notify();
     }
 
-    /// A group is written; where it is awaited, its sync is due.
+    /// Records a written group. If a caller waits for it, its sync becomes due.
     pub(super) fn group_written(&self, group: GroupBytes, only_witness: bool, is_awaited: bool) {
         let now = self.clock.now();
         let mut queue = self.queue.lock();
@@ -87,7 +87,7 @@ impl Shared {
         self.queue.notify_progress();
     }
 
-    /// All groups that were written are durable.
+    /// Records that all written groups are durable.
     pub(super) fn group_synced(&self, below: u64) {
         let now = self.clock.now();
         let mut queue = self.queue.lock();
@@ -123,7 +123,7 @@ impl Shared {
         self.failure.get().cloned()
     }
 
-    /// What a call on a journal that takes nothing any more returns.
+    /// The error for a call on a journal that has failed or is closed.
     pub(super) fn refusal(&self) -> StoreFailure {
         self.failure().unwrap_or_else(|| {
             let detail = "the journal is closed".to_string();

@@ -1,4 +1,5 @@
-//! A journal in a temporary directory, stepped by the test, with a clock that the test moves; and ways to spoil its files.
+//! Fixtures: a journal in a temporary directory that the test steps, a manual clock, and helpers that corrupt the
+//! journal's files.
 
 mod damage;
 mod failure;
@@ -23,7 +24,7 @@ use std::{
     time::Duration,
 };
 
-/// Moves only when told.
+/// Advances only when the test says so.
 #[derive(Default)]
 struct ManualClock(Mutex<Duration>);
 
@@ -45,13 +46,13 @@ impl Clock for ManualClock {
     }
 }
 
-/// A sequence and the ends that came with it.
+/// A synced sequence and the log ends reported with it.
 type Told = (u64, Vec<(LogId, JournalEnd)>);
 
-/// Remembers what it was told.
+/// Records the listener's notifications.
 #[derive(Default)]
 struct Recorder {
-    /// Whether it counts what is written, and waits for no sync.
+    /// Whether it counts written frames and does not wait for their sync.
     is_patient: AtomicBool,
     written: Mutex<Vec<(LogId, JournalEnd)>>,
     synced: Mutex<Vec<Told>>,
@@ -87,7 +88,7 @@ fn small_options() -> JournalOptions {
     }
 }
 
-/// A journal's directory over several starts.
+/// A journal directory that is kept across restarts.
 struct Rig {
     root: tempfile::TempDir,
     disk: SharedDisk,
@@ -128,14 +129,14 @@ impl Rig {
         }
     }
 
-    /// A start as a broker makes it, stepped.
+    /// Opens the journal as a broker does at startup, in stepped mode.
     fn start(&self, from: u64) -> Journal {
         let journal = Journal::open(self.setup(), &self.scan(from)).unwrap();
         journal.start_stepped(Arc::clone(&self.recorder) as Arc<dyn CommitListener>);
         journal
     }
 
-    /// Sequences and frames that a start would replay.
+    /// Returns the sequences and frames that recovery would replay.
     fn replayed(&self, from: u64) -> Vec<(u64, Frame)> {
         frames_of(&self.scan(from))
     }

@@ -1,8 +1,9 @@
-//! Through one file, frame by frame, as far as lap, sequence and chain go on; and the search behind that place for whole
-//! groups, which alone can tell a torn write from damage, and which hold what was written behind the damage.
+//! Walks one file frame by frame, while the lap, sequence and checksum chain continue. Then searches beyond that point
+//! for intact groups. Only they can distinguish a torn write from corruption, and they hold what was written after the
+//! corruption.
 //!
-//! A group behind the place is a witness only if it says that the frame missing there was synced before it was written:
-//! groups are written one after the other, but the blocks of all that are not synced may persist in any order.
+//! A later group proves corruption only if it records that the missing frame was synced before the group was written.
+//! Groups are written in order, but the blocks of unsynced groups may persist in any order.
 
 use super::{
     file_bytes::FileBytes,
@@ -10,7 +11,7 @@ use super::{
     header::FileHeader,
 };
 
-/// A run of accepted frames, back to back or behind padding.
+/// A run of accepted frames, adjacent or separated by padding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Span {
     pub(super) start: usize,
@@ -20,23 +21,23 @@ pub(super) struct Span {
 /// Why the walk ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Stop {
-    /// At the place that the next lap's head names.
+    /// It reached the end that the next lap's header records.
     Bound,
-    /// Nothing of this lap stands there.
+    /// No frame of this lap follows.
     Clean,
-    /// A write was cut off there.
+    /// A write was torn at this position.
     Torn(String),
-    /// What stood there was synced.
+    /// The frame at this position was synced and is now unreadable.
     Damaged(String),
-    /// A frame of a newer build: version or kind.
+    /// A newer build wrote a frame with this version or kind.
     Newer(u8),
 }
 
-/// How far a walk came.
+/// The result of a walk.
 #[derive(Debug)]
 pub(super) struct Walked {
     pub(super) spans: Vec<Span>,
-    /// Behind the last group that counts (the last frame, if its group was cut off).
+    /// The position after the last accepted group, or after the last frame if its group was torn.
     pub(super) position: usize,
     pub(super) sequence: u64,
     pub(super) chain: u32,
@@ -45,12 +46,12 @@ pub(super) struct Walked {
     pub(super) behind: Behind,
 }
 
-/// Whole groups behind a place.
+/// The intact groups found after a position.
 #[derive(Debug, Default)]
 pub(super) struct Behind {
     /// Their frames.
     pub(super) spans: Vec<Span>,
-    /// One beyond the highest sequence found.
+    /// One more than the highest sequence found.
     pub(super) sequence_end: u64,
     /// One of them was written after the missing frame had been synced.
     has_witness: bool,
@@ -58,26 +59,26 @@ pub(super) struct Behind {
     first: Option<FirstBehind>,
 }
 
-/// The first whole frame behind a place.
+/// The first intact frame after a position.
 #[derive(Clone, Copy, Debug)]
 struct FirstBehind {
     position: usize,
     sequence: u64,
-    /// Of the frame that it follows.
+    /// The checksum of the frame that it follows.
     chain: u32,
     begins_group: bool,
 }
 
-/// Where a walk ends and what is covered.
+/// The expected end of a walk, and the checkpoint's coverage.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
-    /// Position and sequence at which the next lap's head says this one ended, and the chain there.
+    /// The position, sequence and last checksum at which this lap ended, according to the next lap's header.
     pub(super) bound: Option<(usize, u64, u32)>,
-    /// Frames below are covered by the checkpoint: damage there loses nothing.
+    /// The checkpoint covers the frames below this sequence, so corruption there loses nothing.
     pub(super) from: u64,
 }
 
-/// What stands at a place.
+/// What was found at a position.
 enum Found {
     Whole(FrameHead),
     Absent,
@@ -102,7 +103,7 @@ fn find(bytes: &mut FileBytes, position: usize, lap: u64) -> Found {
 struct Walker<'a> {
     bytes: &'a mut FileBytes,
     lap: u64,
-    /// Bytes that the file had when the lap began.
+    /// The file's size when the lap began.
     file_bytes: u64,
     block: usize,
     limits: Limits,
@@ -130,7 +131,7 @@ pub(super) fn walk(bytes: &mut FileBytes, header: &FileHeader, limits: Limits) -
 }
 
 impl Walker<'_> {
-    /// One frame; `false` at the end.
+    /// Processes one frame. Returns `false` at the end.
     fn step(&mut self) -> bool {
         if let Some((position, sequence, chain)) = self.limits.bound
             && self.walked.position >= position
@@ -140,11 +141,11 @@ impl Walker<'_> {
                 self.walked.stop = Stop::Bound;
                 return false;
             }
-            return self.missing("the next lap's head says that other frames stood here");
+            return self.missing("the next file's header records different frames here");
         }
         match find(self.bytes, self.walked.position, self.lap) {
             Found::Whole(head) => self.take(&head),
-            Found::Absent => self.missing("no frame stands here"),
+            Found::Absent => self.missing("no frame at this position"),
             Found::Broken(what) => self.missing(what),
         }
     }
@@ -152,10 +153,10 @@ impl Walker<'_> {
     fn take(&mut self, head: &FrameHead) -> bool {
         let place = head.place;
         if (place.sequence, place.chain) != (self.walked.sequence, self.walked.chain) {
-            return self.missing("a frame stands here that does not follow the one before");
+            return self.missing("the frame at this position does not follow the previous one");
         }
         if place.first == self.in_group || place.synced > place.sequence {
-            return self.missing("a frame stands here that contradicts its place");
+            return self.missing("the frame at this position has inconsistent group flags or sync marker");
         }
         if let Err(FrameProblem::Newer { found }) = check_known(head) {
             self.walked.stop = Stop::Newer(found);
@@ -165,7 +166,7 @@ impl Walker<'_> {
         let next = if place.last { end.next_multiple_of(self.block) } else { end };
         if place.last && self.bytes.get(end, next - end).is_none_or(|padding| padding.iter().any(|b| *b != 0))
         {
-            self.walked.blemishes.push((end, "the padding behind a group is not zero".to_string()));
+            self.walked.blemishes.push((end, "the padding after a group is not zero".to_string()));
         }
         self.in_group = !place.last;
         self.walked.position = next;
@@ -177,7 +178,7 @@ impl Walker<'_> {
         true
     }
 
-    /// Where the file ends now, if it has been shortened and the wanted frame may have stood behind that.
+    /// Returns the file's length if it has been truncated and the expected frame may have extended beyond that.
     fn cut_off_at(&mut self) -> Option<usize> {
         let (position, length) = (self.walked.position, self.bytes.len());
         if length as u64 >= self.file_bytes {
@@ -190,7 +191,7 @@ impl Walker<'_> {
         frame_bytes.is_none_or(|bytes| position.saturating_add(bytes) > length).then_some(length)
     }
 
-    /// The wanted frame is not here. Goes on behind the place if only covered frames are missing.
+    /// Handles a missing frame. Continues after the gap if the checkpoint covers all missing frames.
     fn missing(&mut self, what: &'static str) -> bool {
         let (position, sequence) = (self.walked.position, self.walked.sequence);
         let end = self.limits.bound.map_or(self.bytes.len(), |(end, _, _)| end);
@@ -199,7 +200,7 @@ impl Walker<'_> {
         let detail = match (self.bytes.unreadable_from(position), cut_off_at) {
             (Some(error), _) => format!("frame {sequence}: {what} ({error})"),
             (None, Some(end)) => {
-                format!("frame {sequence}: the file ends at byte {end}, it had {}", self.file_bytes)
+                format!("frame {sequence}: the file ends at byte {end}, its size was {}", self.file_bytes)
             }
             (None, None) => format!("frame {sequence}: {what}"),
         };
@@ -216,12 +217,13 @@ impl Walker<'_> {
             self.in_group = !next.begins_group;
             return true;
         }
-        // Groups are written one behind the other: one that follows something else says that it is not there.
+        // Groups are written consecutively. A frame here that chains to a different predecessor contradicts the frames
+        // before it.
         let contradicts = behind.first.is_some_and(|first| {
             (first.position, first.sequence) == (position, sequence) && first.chain != self.walked.chain
         });
         if contradicts {
-            // Then it is not this journal's frame, and nothing behind it is.
+            // That frame does not belong to this journal, and neither does anything after it.
             behind.spans.clear();
         }
         let was_synced = self.limits.bound.is_some()
@@ -231,7 +233,7 @@ impl Walker<'_> {
             || self.bytes.unreadable_from(position).is_some();
         self.walked.stop = if was_synced {
             Stop::Damaged(detail)
-        } else if self.in_group || what != "no frame stands here" {
+        } else if self.in_group || what != "no frame at this position" {
             Stop::Torn(detail)
         } else {
             Stop::Clean
@@ -241,8 +243,8 @@ impl Walker<'_> {
     }
 }
 
-/// Looks for whole groups of the lap in `[range.0, range.1)` whose frames have at least the sequence `missing`. Where a frame of
-/// a group is broken and says where the next one stands, the rest of its group is looked at too.
+/// Searches `[range.0, range.1)` for intact groups of this lap whose frames have a sequence of at least `missing`. If a
+/// corrupt frame's length leads to the next frame, the rest of its group is searched too.
 pub(super) fn search(
     bytes: &mut FileBytes,
     lap: u64,
@@ -263,7 +265,8 @@ pub(super) fn search(
     behind
 }
 
-/// Where the frame behind a broken one would stand. Nothing that the broken one says is to be believed.
+/// Returns the position of the frame after a corrupt one. The corrupt frame's length is trusted only if the expected
+/// frame is found there.
 fn behind_broken(bytes: &mut FileBytes, lap: u64, position: usize, missing: u64) -> Option<usize> {
     let head = bytes.get(position, FRAME_HEADER_BYTES).and_then(FrameHead::parse)?;
     let next = position.checked_add(head.length)?;
@@ -273,14 +276,14 @@ fn behind_broken(bytes: &mut FileBytes, lap: u64, position: usize, missing: u64)
     }
 }
 
-/// What the next frame has to be.
+/// What the next frame must be.
 #[derive(Clone, Copy)]
 enum Expected {
-    /// The first of a group, with at least this sequence.
+    /// The first frame of a group, with at least this sequence.
     Group { from: u64 },
-    /// One within a group, behind the frame of this sequence.
+    /// A frame within a group, directly after the frame with this sequence.
     After(u64),
-    /// This sequence, behind this checksum.
+    /// The frame with this sequence, chained to this checksum.
     Exactly(u64, u32),
 }
 
@@ -298,7 +301,7 @@ impl Expected {
     }
 }
 
-/// Takes note of a group's frames, as far as they are whole. Returns where they end.
+/// Records a group's frames for as long as they are intact. Returns their end position.
 fn rest_at(
     bytes: &mut FileBytes,
     lap: u64,

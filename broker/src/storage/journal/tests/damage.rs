@@ -1,8 +1,8 @@
-//! Planted damage: found, named, told from a torn write, and never replayed.
+//! Injected corruption is detected, located, distinguished from a torn write, and never replayed.
 
 use super::{recovery::group_at, *};
 
-/// Three synced groups and a witness.
+/// Writes three synced groups and a sync marker.
 fn witnessed(rig: &Rig) -> Vec<u8> {
     let journal = rig.start(0);
     for offset in 0..3 {
@@ -14,7 +14,7 @@ fn witnessed(rig: &Rig) -> Vec<u8> {
 }
 
 #[test]
-fn a_flipped_bit_in_a_synced_frame_is_damage_and_what_stands_behind_it_counts() {
+fn flipped_bit_in_a_synced_frame_is_corruption_and_later_frames_are_kept() {
     let rig = Rig::new();
     let content = witnessed(&rig);
     let group = group_at(&content, 1);
@@ -24,19 +24,19 @@ fn a_flipped_bit_in_a_synced_frame_is_damage_and_what_stands_behind_it_counts() 
     assert_eq!((damage.position, damage.sequence), (group as u64, 1));
     assert_eq!(damage.file, rig.path_of(0));
     assert!(scan.torn_tail.is_none());
-    assert_eq!(sequences(&frames_of(&scan)), [0, 2, 3], "what stands behind the damage is whole");
+    assert_eq!(sequences(&frames_of(&scan)), [0, 2, 3], "the frames after the corruption are intact");
     assert!(scan.next_sequence > 3, "no sequence is used twice");
 }
 
 #[test]
-fn damage_in_the_last_group_is_seen_through_its_witness() {
+fn sync_marker_reveals_corruption_in_the_last_group() {
     let rig = Rig::new();
     let content = witnessed(&rig);
     let group = group_at(&content, 2);
     rig.spoil(0, |content| content[group + 2000] ^= 1);
     let scan = rig.scan(0);
     assert_eq!(scan.damage.len(), 1, "{scan:?}");
-    // Without the witness nobody can tell.
+    // Without the sync marker it looks like a torn write.
     let witness = group_at(&content, 3);
     rig.spoil(0, |content| content[witness..witness + 4096].fill(0));
     let scan = rig.scan(0);
@@ -44,7 +44,7 @@ fn damage_in_the_last_group_is_seen_through_its_witness() {
 }
 
 #[test]
-fn every_flipped_bit_of_synced_groups_is_noticed() {
+fn every_flipped_bit_in_synced_groups_is_detected() {
     let rig = Rig::new();
     let whole = witnessed(&rig);
     let (start, end) = (group_at(&whole, 0), group_at(&whole, 3));
@@ -63,7 +63,7 @@ fn every_flipped_bit_of_synced_groups_is_noticed() {
 }
 
 #[test]
-fn frames_behind_the_end_of_a_shortened_file_are_missed() {
+fn frames_lost_from_a_truncated_file_are_reported() {
     let rig = Rig::new();
     let whole = witnessed(&rig);
     let groups: Vec<_> = (0..4).map(|group| group_at(&whole, group)).collect();
@@ -74,13 +74,13 @@ fn frames_behind_the_end_of_a_shortened_file_are_missed() {
         assert!(scan.damage[0].detail.contains("the file ends at"), "{scan:?}");
     }
     rig.spoil(0, |content| *content = whole[..groups[3] + 8192].to_vec());
-    assert!(rig.scan(0).damage.is_empty(), "zeros behind the last frame say that there was no other");
+    assert!(rig.scan(0).damage.is_empty(), "zeros after the last frame show that none followed");
     rig.spoil(0, |content| content.truncate(100));
     assert!(matches!(Scan::read(&*rig.disk, &rig.directory(), 0), Err(OpenError::Damaged { .. })));
 }
 
 #[test]
-fn padding_that_is_not_zero_is_found_and_loses_nothing() {
+fn nonzero_padding_is_reported_and_loses_nothing() {
     let rig = Rig::new();
     let content = witnessed(&rig);
     let next = group_at(&content, 1);
@@ -92,7 +92,7 @@ fn padding_that_is_not_zero_is_found_and_loses_nothing() {
 }
 
 #[test]
-fn one_damaged_copy_of_a_head_is_healed_by_the_other() {
+fn one_corrupt_header_copy_falls_back_to_the_other() {
     for position in [20, 4096 + 20] {
         let rig = Rig::new();
         witnessed(&rig);
@@ -104,7 +104,7 @@ fn one_damaged_copy_of_a_head_is_healed_by_the_other() {
 }
 
 #[test]
-fn a_head_damaged_twice_refuses_to_start_and_is_named() {
+fn two_corrupt_header_copies_fail_startup_and_name_the_file() {
     let rig = Rig::new();
     witnessed(&rig);
     rig.spoil(0, |content| {
@@ -117,14 +117,14 @@ fn a_head_damaged_twice_refuses_to_start_and_is_named() {
 }
 
 #[test]
-fn a_stale_frame_of_an_older_lap_is_neither_data_nor_witness() {
+fn stale_frame_of_an_older_lap_is_neither_data_nor_sync_marker() {
     let rig = Rig::new();
     let journal = rig.start(0);
     for offset in 0..3 {
         commit(&journal, [append(1, offset, 3000)]);
     }
     drop(journal);
-    // The first file is free again and gets a shorter lap over its old frames.
+    // The first file is free again, and a shorter lap is written over its old frames.
     let journal = rig.start(3);
     journal.recycle(3);
     commit(&journal, [append(1, 3, 10)]);
@@ -137,11 +137,11 @@ fn a_stale_frame_of_an_older_lap_is_neither_data_nor_witness() {
     assert_eq!(sequences(&frames_of(&scan)), [4]);
     assert!(scan.damage.is_empty() && scan.torn_tail.is_none(), "{scan:?}");
     let content = content_of(&rig.path_of(0));
-    assert_eq!(group_at(&content, 1), 12288, "the old lap's frames still stand behind");
+    assert_eq!(group_at(&content, 1), 12288, "the old lap's frames are still in the file");
 }
 
 #[test]
-fn a_frame_with_the_right_checksum_and_the_wrong_chain_is_refused() {
+fn frame_with_valid_checksum_and_wrong_chain_is_rejected() {
     let rig = Rig::new();
     let journal = rig.start(0);
     commit(&journal, [append(1, 0, 10)]);
@@ -149,7 +149,7 @@ fn a_frame_with_the_right_checksum_and_the_wrong_chain_is_refused() {
     let content = content_of(&rig.path_of(0));
     let (first, second) = (group_at(&content, 0), group_at(&content, 1));
     rig.spoil(0, |content| {
-        // Another whole frame in the place of the first.
+        // Replace the first frame with a different intact one.
         let mut frame = content[second..second + 4096].to_vec();
         frame[24..32].copy_from_slice(&0_u64.to_le_bytes());
         frame[12..16].copy_from_slice(&[0; 4]);
@@ -160,8 +160,8 @@ fn a_frame_with_the_right_checksum_and_the_wrong_chain_is_refused() {
         content[first..first + 4096].copy_from_slice(&frame);
     });
     let scan = rig.scan(0);
-    assert_eq!(sequences(&frames_of(&scan)), [0], "the second does not follow it");
-    assert_eq!(scan.damage.len(), 1, "and says that the first was synced: {scan:?}");
+    assert_eq!(sequences(&frames_of(&scan)), [0], "the second frame does not chain to it");
+    assert_eq!(scan.damage.len(), 1, "the second frame shows that the first was synced: {scan:?}");
 }
 
 /// Fills three files and starts a fourth lap.
@@ -175,7 +175,7 @@ fn three_files(rig: &Rig) -> u64 {
 }
 
 #[test]
-fn a_missing_file_of_the_chain_is_damage() {
+fn missing_file_in_the_chain_is_corruption() {
     let rig = Rig::new();
     let end = three_files(&rig);
     let middle = rig.scan(0).live[1].file.file.path().to_path_buf();
@@ -189,11 +189,11 @@ fn a_missing_file_of_the_chain_is_damage() {
         "{behind:?}"
     );
     assert!(scan.next_sequence >= end);
-    assert!(rig.scan(end).damage.is_empty(), "a checkpoint that covers all misses nothing");
+    assert!(rig.scan(end).damage.is_empty(), "nothing is lost if a checkpoint covers everything");
 }
 
 #[test]
-fn a_journal_that_is_gone_is_damage_once_a_checkpoint_knew_of_it() {
+fn missing_journal_is_corruption_if_a_checkpoint_refers_to_it() {
     let rig = Rig::new();
     let scan = rig.scan(5);
     assert_eq!(scan.damage.len(), 1);
@@ -206,7 +206,7 @@ fn a_journal_that_is_gone_is_damage_once_a_checkpoint_knew_of_it() {
 }
 
 #[test]
-fn damage_is_reported_again_until_a_checkpoint_covers_it() {
+fn corruption_is_reported_until_a_checkpoint_covers_it() {
     let rig = Rig::new();
     let content = witnessed(&rig);
     let group = group_at(&content, 1);
@@ -217,16 +217,12 @@ fn damage_is_reported_again_until_a_checkpoint_covers_it() {
     let scan = rig.scan(0);
     assert_eq!(scan.damage.len(), 1);
     assert!(scan.damage[0].is_known, "{scan:?}");
-    assert_eq!(
-        sequences(&frames_of(&scan)),
-        [0, 2, 3, sequence],
-        "nothing but the damaged frame is left out"
-    );
+    assert_eq!(sequences(&frames_of(&scan)), [0, 2, 3, sequence], "only the corrupt frame is skipped");
     assert!(rig.scan(sequence).damage.is_empty());
 }
 
 #[test]
-fn damage_among_covered_frames_hides_nothing_behind_it() {
+fn corruption_in_covered_frames_does_not_hide_later_ones() {
     let rig = Rig::new();
     let content = witnessed(&rig);
     let group = group_at(&content, 0);
@@ -238,7 +234,7 @@ fn damage_among_covered_frames_hides_nothing_behind_it() {
 }
 
 #[test]
-fn a_frame_of_an_unknown_kind_refuses_to_start() {
+fn unknown_frame_kind_fails_startup() {
     let rig = Rig::new();
     let journal = rig.start(0);
     commit(&journal, [Frame { log: LogId(1), body: FrameBody::Create { start: Offset(0) } }]);

@@ -1,4 +1,4 @@
-//! A disk that refuses or fails: a refusal changes nothing, a failure is final.
+//! Disk errors. Running out of space while allocating changes nothing, but a failed write or sync is permanent.
 
 use super::*;
 use crate::disk::{
@@ -7,7 +7,7 @@ use crate::disk::{
 };
 use std::sync::atomic::AtomicUsize;
 
-/// What goes wrong next.
+/// The faults to inject next.
 #[derive(Default)]
 struct Faults {
     on_write: Mutex<Option<DiskErrorKind>>,
@@ -55,7 +55,7 @@ fn counts(faults: &Faults) -> (usize, usize) {
 }
 
 #[test]
-fn one_write_and_one_sync_for_a_group() {
+fn group_takes_one_write_and_one_sync() {
     let (rig, faults) = faulty();
     let journal = rig.start(0);
     let before = counts(&faults);
@@ -65,7 +65,7 @@ fn one_write_and_one_sync_for_a_group() {
 }
 
 #[test]
-fn a_failed_write_or_sync_is_final_and_the_first_cause_wins() {
+fn failed_write_or_sync_is_permanent_and_the_first_cause_wins() {
     for kind in [DiskErrorKind::Failed, DiskErrorKind::NoSpace] {
         for on_sync in [false, true] {
             let (rig, faults) = faulty();
@@ -94,7 +94,7 @@ fn a_failed_write_or_sync_is_final_and_the_first_cause_wins() {
 }
 
 #[test]
-fn a_waiting_thread_learns_of_the_failure() {
+fn waiting_thread_receives_the_failure() {
     let (rig, faults) = faulty();
     let clock = crate::clock::SystemClock::shared();
     let journal = Journal::open(JournalSetup { clock, ..rig.setup() }, &rig.scan(0)).unwrap();
@@ -107,16 +107,16 @@ fn a_waiting_thread_learns_of_the_failure() {
 }
 
 #[test]
-fn no_space_for_the_next_file_is_a_refusal_that_ends_when_there_is_space() {
+fn no_space_for_the_next_file_is_recoverable() {
     let (rig, faults) = faulty();
     let journal = rig.start(0);
     *faults.on_allocate.lock() = Some(DiskErrorKind::NoSpace);
     assert!(!journal.prepare().unwrap());
     assert!(journal.failure().is_none() && journal.wants_prepare());
-    assert_eq!(rig.disk.read_dir(&rig.directory()).unwrap().len(), 1, "the space was given back");
+    assert_eq!(rig.disk.read_dir(&rig.directory()).unwrap().len(), 1, "the space was freed");
     assert!(journal.prepare().unwrap());
     *faults.on_write.lock() = Some(DiskErrorKind::NoSpace);
-    assert!(!journal.prepare().unwrap(), "a file system that does not allocate refuses at the write");
+    assert!(!journal.prepare().unwrap(), "a file system that does not preallocate fails at the write");
     assert!(journal.failure().is_none());
     while journal.prepare().unwrap() {}
     assert!(!journal.wants_prepare());
@@ -124,7 +124,7 @@ fn no_space_for_the_next_file_is_a_refusal_that_ends_when_there_is_space() {
 }
 
 #[test]
-fn a_failed_write_of_the_next_file_fences() {
+fn failed_write_of_the_next_file_fences_the_directory() {
     let (rig, faults) = faulty();
     let journal = rig.start(0);
     assert!(journal.prepare().unwrap());
@@ -134,7 +134,7 @@ fn a_failed_write_of_the_next_file_fences() {
 }
 
 #[test]
-fn no_space_at_a_start_is_said_and_a_later_start_succeeds() {
+fn no_space_at_startup_is_reported_and_a_later_startup_succeeds() {
     let (rig, faults) = faulty();
     *faults.on_allocate.lock() = Some(DiskErrorKind::NoSpace);
     let found = rig.scan(0);

@@ -1,4 +1,4 @@
-//! Bytes on disk: golden ones, round trips, and any bytes at all.
+//! On-disk formats: golden bytes, round trips and arbitrary input.
 
 use super::super::{
     frame_codec::{FrameHead, FramePlace, FrameProblem, decode, encode, encoded_bytes},
@@ -61,12 +61,12 @@ fn golden_bytes_of_a_frame() {
     let whole = bytes;
     let bytes = encoded(&Frame { log: LogId(7), body: in_place(&append(7, 258, 3).body).unwrap() }, place());
     assert_eq!(hex(&bytes[8..12]), "010a0100");
-    assert_eq!(bytes[64..], whole[64..64 + 16 + 61], "place and header as of an append");
+    assert_eq!(bytes[64..], whole[64..64 + 16 + 61], "position and header are those of an append");
     assert_eq!(hex(&bytes[80..88]), "0000000000000102", "the batch follows, its offset first");
 }
 
 #[test]
-fn golden_bytes_of_a_files_head() {
+fn golden_bytes_of_a_file_header() {
     let predecessor = LapEnd { lap: 4, position: 0x2000, sequence: 17, chain: 0xdead_beef };
     let header =
         FileHeader { lap: 5, file_bytes: 0x10000, block_bytes: 4096, first_sequence: 17, predecessor };
@@ -98,12 +98,12 @@ fn golden_bytes_of_a_files_head() {
     assert_eq!(FileHeader::decode(&newer), HeaderPage::Newer(2));
     let older = HeaderPage::Valid(FileHeader { lap: 4, predecessor: LapEnd::default(), ..header });
     let valid = HeaderPage::Valid(header);
-    assert_eq!(choose([older, valid]), (valid, None), "a torn head is of the lap that was being begun");
+    assert_eq!(choose([older, valid]), (valid, None), "a torn header belongs to the lap that was starting");
     assert_eq!(choose([HeaderPage::Damaged, valid]), (valid, Some(0)));
     assert_eq!(choose([HeaderPage::Blank, HeaderPage::Damaged]), (HeaderPage::Blank, Some(4096)));
 }
 
-/// The same batch as it is noted once its segment is durable.
+/// Returns the in-place frame for the same batch, as written once its segment is durable.
 fn in_place(body: &FrameBody) -> Option<FrameBody> {
     let FrameBody::Append { segment_base, position, batch } = body else { return None };
     Some(FrameBody::InPlace { segment_base: *segment_base, position: *position, header: *batch.header() })
@@ -153,7 +153,7 @@ fn any_place() -> impl Strategy<Value = FramePlace> {
 
 proptest! {
     #[test]
-    fn a_frame_reads_back_as_it_was_written(frame in any_frame(), place in any_place()) {
+    fn frame_round_trips(frame in any_frame(), place in any_place()) {
         let bytes = Bytes::from(encoded(&frame, place));
         let head = FrameHead::parse(&bytes).unwrap();
         prop_assert!(head.checks(&bytes));
@@ -165,7 +165,7 @@ proptest! {
     }
 
     #[test]
-    fn a_flipped_bit_of_a_frame_is_noticed(frame in any_frame(), place in any_place(), bit in any::<prop::sample::Index>()) {
+    fn flipped_bit_in_a_frame_is_detected(frame in any_frame(), place in any_place(), bit in any::<prop::sample::Index>()) {
         let mut bytes = encoded(&frame, place);
         let bit = bit.index(bytes.len() * 8);
         bytes[bit / 8] ^= 1 << (bit % 8);
@@ -174,12 +174,12 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_a_frame_or_an_error(data in prop::collection::vec(any::<u8>(), 0..20_000)) {
+    fn arbitrary_bytes_decode_or_fail_cleanly(data in prop::collection::vec(any::<u8>(), 0..20_000)) {
         crate::storage::fuzz::fuzz_journal_frame(&data);
     }
 
     #[test]
-    fn spoilt_frames_are_a_frame_or_an_error(
+    fn corrupted_frames_decode_or_fail_cleanly(
         frames in prop::collection::vec(any_frame(), 1..8),
         spoilt in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
     ) {
@@ -200,7 +200,7 @@ proptest! {
 }
 
 #[test]
-fn a_whole_frame_whose_content_is_not_one_is_an_error() {
+fn intact_frame_with_malformed_content_is_an_error() {
     let good = encoded(&append(7, 5, 30), place());
     let spoil = |at: usize, byte: u8| {
         let mut bytes = good.clone();
@@ -212,7 +212,7 @@ fn a_whole_frame_whose_content_is_not_one_is_an_error() {
     assert_eq!(spoil(9, 7), Err(FrameProblem::Newer { found: 7 }), "reserved for compaction");
     assert!(matches!(spoil(9, 4), Err(FrameProblem::Malformed(_))), "a creation with a payload");
     assert!(matches!(spoil(47, 0x80), Err(FrameProblem::Malformed(_))), "a negative offset");
-    assert!(matches!(spoil(87, 6), Err(FrameProblem::Malformed(_))), "head and batch differ");
+    assert!(matches!(spoil(87, 6), Err(FrameProblem::Malformed(_))), "frame header and batch disagree");
     assert!(matches!(spoil(91, 0xff), Err(FrameProblem::Malformed(_))), "the batch's length");
     assert_eq!(bytes_of("x").len(), 1);
 }

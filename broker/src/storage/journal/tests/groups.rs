@@ -1,9 +1,9 @@
-//! Groups, witnesses and what the listener is told.
+//! Commit groups, sync markers and listener notifications.
 
 use super::*;
 
 #[test]
-fn what_was_queued_is_one_group_and_the_listener_hears_of_each_log_once() {
+fn queued_frames_form_one_group_with_one_notification_per_log() {
     let rig = Rig::new();
     let journal = rig.start(0);
     let frames = [append(7, 0, 100), append(3, 0, 100), append(7, 1, 100), truncate(7, 1)];
@@ -16,7 +16,7 @@ fn what_was_queued_is_one_group_and_the_listener_hears_of_each_log_once() {
 }
 
 #[test]
-fn a_log_start_behind_an_append_does_not_hide_its_end() {
+fn log_start_after_an_append_does_not_hide_the_new_end() {
     let rig = Rig::new();
     let journal = rig.start(0);
     let cause = crate::storage::DeletionCause::Retention;
@@ -27,7 +27,7 @@ fn a_log_start_behind_an_append_does_not_hide_its_end() {
 }
 
 #[test]
-fn a_group_is_bounded_and_begins_on_a_block() {
+fn group_is_bounded_and_block_aligned() {
     let rig = Rig::new();
     let journal = rig.start(0);
     for offset in 0..30 {
@@ -35,7 +35,7 @@ fn a_group_is_bounded_and_begins_on_a_block() {
     }
     assert!(journal.step());
     let first = journal.synced();
-    assert!((10..=15).contains(&first), "16 KiB a group hold {first} frames");
+    assert!((10..=15).contains(&first), "a group of 16 KiB holds {first} frames");
     while journal.step() {}
     assert_eq!(journal.synced(), 30);
     let content = content_of(&rig.path_of(0));
@@ -48,7 +48,7 @@ fn a_group_is_bounded_and_begins_on_a_block() {
 }
 
 #[test]
-fn a_frame_larger_than_a_group_goes_alone() {
+fn oversized_frame_forms_its_own_group() {
     let rig = Rig::new();
     let journal = rig.start(0);
     commit(&journal, [append(1, 0, 40_000)]);
@@ -59,25 +59,25 @@ fn a_frame_larger_than_a_group_goes_alone() {
 }
 
 #[test]
-fn the_last_group_gets_a_witness_once_and_then_nothing_is_written() {
+fn last_group_gets_one_sync_marker_and_then_writes_stop() {
     let rig = Rig::new();
     let journal = rig.start(0);
     commit(&journal, [append(1, 0, 10)]);
-    assert!(!journal.step(), "too early for a witness");
+    assert!(!journal.step(), "too early for a sync marker");
     rig.clock.advance(Duration::from_millis(5));
     assert!(journal.step());
     let before = content_of(&rig.path_of(0));
     rig.clock.advance(Duration::from_secs(3600));
-    assert!(!journal.step(), "a witness needs no witness");
+    assert!(!journal.step(), "a sync marker needs no sync marker");
     assert_eq!(before, content_of(&rig.path_of(0)));
     let frames = rig.replayed(0);
     assert!(matches!(frames[1].1.body, FrameBody::Synced), "{frames:?}");
 }
 
 #[test]
-fn a_thread_commits_writes_the_witness_and_then_sleeps() {
+fn journal_thread_commits_writes_the_sync_marker_and_sleeps() {
     let mut rig = Rig::new();
-    // Nobody prepares files here.
+    // Nothing prepares files in this test.
     rig.options.file_bytes_at_start = 2 << 20;
     rig.options.file_bytes_first = 2 << 20;
     rig.options.ring_bytes_max = 2 << 20;
@@ -86,7 +86,7 @@ fn a_thread_commits_writes_the_witness_and_then_sleeps() {
     journal.start_thread(Arc::clone(&rig.recorder) as Arc<dyn CommitListener>).unwrap();
     let sequence = journal.enqueue(append(1, 0, 10)).unwrap();
     assert!(journal.wait_synced(sequence + 1).unwrap());
-    assert!(journal.wait_synced(sequence + 2).unwrap(), "the witness");
+    assert!(journal.wait_synced(sequence + 2).unwrap(), "the sync marker");
     let told = rig.recorder.synced.lock().len();
     std::thread::sleep(Duration::from_millis(50));
     assert_eq!(rig.recorder.synced.lock().len(), told, "an idle journal writes nothing");
@@ -97,7 +97,7 @@ fn a_thread_commits_writes_the_witness_and_then_sleeps() {
     journal.close().unwrap();
     journal.close().unwrap();
     assert_eq!(journal.synced(), journal.next_sequence());
-    assert!(journal.enqueue(append(1, 200, 1)).is_err(), "a closed journal takes nothing");
+    assert!(journal.enqueue(append(1, 200, 1)).is_err(), "a closed journal accepts nothing");
     let appends = rig.replayed(0).into_iter().filter(|(_, frame)| !matches!(frame.body, FrameBody::Synced));
     assert_eq!(appends.count(), 200);
 }

@@ -1,4 +1,4 @@
-//! Groups that nobody waits for: written at once, synced later.
+//! Groups that no caller waits for are written immediately and synced later.
 
 use super::*;
 
@@ -9,7 +9,7 @@ fn patient() -> (Rig, Journal) {
     (rig, journal)
 }
 
-/// One group, written.
+/// Writes one group.
 fn write(journal: &Journal, frame: Frame) {
     journal.enqueue(frame).unwrap();
     assert!(journal.step());
@@ -20,7 +20,7 @@ fn at(sequence: u64, end: i64) -> JournalEnd {
 }
 
 #[test]
-fn they_share_a_sync_after_a_moment_and_each_log_is_told_once() {
+fn unawaited_groups_share_a_delayed_sync_with_one_notification_per_log() {
     let (rig, journal) = patient();
     write(&journal, append(7, 0, 100));
     rig.clock.advance(Duration::from_millis(100));
@@ -31,26 +31,26 @@ fn they_share_a_sync_after_a_moment_and_each_log_is_told_once() {
         [(LogId(7), at(0, 1)), (LogId(3), at(1, 1)), (LogId(7), at(2, 2))]
     );
     rig.clock.advance(Duration::from_millis(99));
-    assert!(!journal.step(), "neither a sync nor a witness is due");
+    assert!(!journal.step(), "neither a sync nor a sync marker is due");
     assert_eq!((journal.synced(), rig.recorder.synced.lock().len()), (0, 0));
     rig.clock.advance(Duration::from_millis(1));
     assert!(journal.step());
     assert_eq!(*rig.recorder.synced.lock(), [(3, vec![(LogId(3), at(1, 1)), (LogId(7), at(2, 2))])]);
     rig.clock.advance(Duration::from_millis(5));
-    assert!(journal.step(), "the witness");
+    assert!(journal.step(), "the sync marker");
     rig.clock.advance(Duration::from_secs(1));
     assert!(!journal.step());
 }
 
 #[test]
-fn whoever_waits_or_much_that_is_written_or_the_end_brings_the_sync_forward() {
+fn waiter_control_frame_size_or_close_brings_the_sync_forward() {
     let (_rig, journal) = patient();
     write(&journal, append(1, 0, 100));
     assert!(journal.wait_synced(1).unwrap());
     write(&journal, append(1, 1, 100));
     assert_eq!(journal.synced(), 1);
     write(&journal, truncate(1, 1));
-    assert_eq!(journal.synced(), 3, "only appends can be waited for as written");
+    assert_eq!(journal.synced(), 3, "only appends may delay their sync");
     write(&journal, append(1, 1, 9_000));
     assert_eq!(journal.synced(), 3);
     write(&journal, append(1, 2, 9_000));
@@ -61,7 +61,7 @@ fn whoever_waits_or_much_that_is_written_or_the_end_brings_the_sync_forward() {
 }
 
 #[test]
-fn those_that_somebody_waits_for_take_the_others_along() {
+fn awaited_group_also_syncs_earlier_groups() {
     let (rig, journal) = patient();
     write(&journal, append(1, 0, 100));
     rig.recorder.is_patient.store(false, Ordering::Relaxed);
@@ -70,14 +70,14 @@ fn those_that_somebody_waits_for_take_the_others_along() {
 }
 
 #[test]
-fn a_lap_begins_behind_what_is_synced() {
+fn new_lap_begins_only_after_the_previous_one_is_synced() {
     let (rig, journal) = patient();
     while journal.prepare().unwrap() {}
     for offset in 0..20 {
         let before = journal.0.shared.ring.lock().end();
         write(&journal, append(1, offset, 7_000));
         if journal.0.shared.ring.lock().end().lap != before.lap {
-            assert!(journal.synced() >= before.sequence, "a later sync is of another file");
+            assert!(journal.synced() >= before.sequence, "a later sync would cover a different file");
         }
     }
     drop(journal);
@@ -87,7 +87,7 @@ fn a_lap_begins_behind_what_is_synced() {
 }
 
 #[test]
-fn of_several_that_were_not_synced_any_may_be_missing_and_that_is_no_damage() {
+fn missing_unsynced_group_is_not_corruption() {
     for missing in 1..4 {
         let (rig, journal) = patient();
         commit_synced(&journal, append(1, 0, 100));
@@ -105,7 +105,7 @@ fn of_several_that_were_not_synced_any_may_be_missing_and_that_is_no_damage() {
     write(&journal, append(1, 1, 100));
     drop(journal);
     rig.spoil(0, |content| content[8192..][..4096].fill(0));
-    assert_eq!(rig.scan(0).damage.len(), 1, "the first was synced, and the second says so");
+    assert_eq!(rig.scan(0).damage.len(), 1, "the second group records that the first was synced");
 }
 
 fn commit_synced(journal: &Journal, frame: Frame) {

@@ -1,4 +1,4 @@
-//! Starts after a clean end, after a torn one, and one after the other.
+//! Recovery after a clean shutdown, after a torn write, and across repeated restarts.
 
 use super::*;
 
@@ -11,7 +11,7 @@ pub(super) fn group_at(content: &[u8], sequence: u64) -> usize {
 }
 
 #[test]
-fn frames_come_back_as_they_were_with_their_sequences() {
+fn frames_are_replayed_unchanged_with_their_sequences() {
     let rig = Rig::new();
     let journal = rig.start(0);
     let written = [append(1, 0, 100), append(2, 0, 5000), truncate(1, 0), append(1, 0, 20)];
@@ -26,7 +26,7 @@ fn frames_come_back_as_they_were_with_their_sequences() {
 }
 
 #[test]
-fn sequences_go_on_over_starts_and_each_start_has_a_lap_of_its_own() {
+fn sequences_continue_across_restarts_and_each_startup_begins_a_lap() {
     let rig = Rig::new();
     for start in 0..4 {
         let journal = rig.start(0);
@@ -38,7 +38,7 @@ fn sequences_go_on_over_starts_and_each_start_has_a_lap_of_its_own() {
 }
 
 #[test]
-fn a_torn_group_is_cut_reported_and_stays_dead() {
+fn torn_group_is_discarded_reported_and_never_resurrected() {
     let rig = Rig::new();
     let journal = rig.start(0);
     commit(&journal, [append(1, 0, 10)]);
@@ -57,17 +57,17 @@ fn a_torn_group_is_cut_reported_and_stays_dead() {
     let sequence = commit(&journal, [append(1, 3, 11)]);
     assert_eq!(sequence, 3);
     drop(journal);
-    // The lost page comes back: what lies behind the cut stays dead.
+    // The lost page reappears, but the discarded frame must not be replayed.
     rig.spoil(0, |spoilt| spoilt.copy_from_slice(&content));
     let scan = rig.scan(0);
     assert!(scan.damage.is_empty() && scan.torn_tail.is_none(), "{scan:?}");
     let frames = frames_of(&scan);
     assert_eq!(sequences(&frames), [0, 1, 2, 3]);
-    assert!(same(&frames[3].1, &append(1, 3, 11)), "the frame behind the cut came back");
+    assert!(same(&frames[3].1, &append(1, 3, 11)), "the discarded frame was replayed");
 }
 
 #[test]
-fn any_torn_page_of_the_last_group_is_a_clean_cut() {
+fn any_torn_page_of_the_last_group_is_not_corruption() {
     let rig = Rig::new();
     let journal = rig.start(0);
     commit(&journal, [append(1, 0, 10)]);
@@ -91,7 +91,7 @@ fn any_torn_page_of_the_last_group_is_a_clean_cut() {
 }
 
 #[test]
-fn many_files_are_one_journal() {
+fn frames_are_replayed_across_many_files() {
     let rig = Rig::new();
     let journal = rig.start(0);
     let mut offset = 0;
@@ -112,7 +112,7 @@ fn many_files_are_one_journal() {
 }
 
 #[test]
-fn a_start_without_a_free_file_makes_one() {
+fn startup_without_a_free_file_creates_one() {
     let rig = Rig::new();
     for _ in 0..12 {
         let journal = rig.start(0);
@@ -125,6 +125,6 @@ fn a_start_without_a_free_file_makes_one() {
     assert_eq!(
         rig.scan(12).free.len(),
         11,
-        "the checkpoint frees what it covers, but the last lap before it"
+        "the checkpoint frees every covered file except the last lap before it"
     );
 }

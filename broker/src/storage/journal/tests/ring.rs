@@ -1,8 +1,8 @@
-//! The ring: growth, recycling, what happens when it is full.
+//! The ring's growth, recycling, and behaviour when full.
 
 use super::*;
 
-/// Prepares until nothing is wanted, as a maintenance round does.
+/// Prepares files until none is needed, as a maintenance round does.
 fn prepare_all(journal: &Journal) {
     while journal.prepare().unwrap() {}
 }
@@ -14,7 +14,7 @@ fn files_and_bytes(rig: &Rig) -> (usize, u64) {
 }
 
 #[test]
-fn files_double_up_to_their_bound_and_together_stay_below_the_rings() {
+fn file_sizes_double_within_the_file_and_ring_limits() {
     let rig = Rig::new();
     let journal = rig.start(0);
     for offset in 0.. {
@@ -32,7 +32,7 @@ fn files_double_up_to_their_bound_and_together_stay_below_the_rings() {
 }
 
 #[test]
-fn a_full_ring_takes_control_frames_and_goes_on_after_a_checkpoint() {
+fn full_ring_accepts_control_frames_and_resumes_after_a_checkpoint() {
     let rig = Rig::new();
     let journal = rig.start(0);
     prepare_all(&journal);
@@ -45,7 +45,7 @@ fn a_full_ring_takes_control_frames_and_goes_on_after_a_checkpoint() {
     let mut control = 0;
     while control < 8 {
         journal.enqueue(truncate(1, 0)).unwrap();
-        assert!(journal.step(), "control frame {control} found no place");
+        assert!(journal.step(), "control frame {control} did not fit");
         control += 1;
     }
     assert_eq!(journal.wait_for_room().unwrap(), Room::RingFull);
@@ -71,7 +71,7 @@ fn a_full_ring_takes_control_frames_and_goes_on_after_a_checkpoint() {
 }
 
 #[test]
-fn a_single_file_is_used_again_once_all_of_it_is_covered() {
+fn single_file_is_reused_once_fully_covered() {
     let mut rig = Rig::new();
     rig.options.ring_bytes_max = rig.options.file_bytes_first;
     let journal = rig.start(0);
@@ -94,7 +94,7 @@ fn a_single_file_is_used_again_once_all_of_it_is_covered() {
 }
 
 #[test]
-fn two_files_take_turns() {
+fn two_files_alternate() {
     let mut rig = Rig::new();
     rig.options.ring_bytes_max = 2 * rig.options.file_bytes_first;
     let journal = rig.start(0);
@@ -113,7 +113,7 @@ fn two_files_take_turns() {
 }
 
 #[test]
-fn a_file_is_not_free_before_its_last_frame_is_covered() {
+fn file_is_not_free_until_its_last_frame_is_covered() {
     let rig = Rig::new();
     let journal = rig.start(0);
     prepare_all(&journal);
@@ -130,7 +130,7 @@ fn a_file_is_not_free_before_its_last_frame_is_covered() {
 }
 
 #[test]
-fn a_batch_larger_than_every_file_gets_one_that_fits() {
+fn batch_larger_than_every_file_gets_a_file_that_fits() {
     let rig = Rig::new();
     let journal = rig.start(0);
     prepare_all(&journal);
@@ -143,7 +143,7 @@ fn a_batch_larger_than_every_file_gets_one_that_fits() {
 }
 
 #[test]
-fn large_batches_one_after_the_other_use_the_only_large_file_again() {
+fn consecutive_large_batches_reuse_the_only_large_file() {
     let rig = Rig::new();
     let journal = rig.start(0);
     prepare_all(&journal);
@@ -155,7 +155,7 @@ fn large_batches_one_after_the_other_use_the_only_large_file_again() {
             journal.recycle(journal.synced());
             prepare_all(&journal);
             rounds += 1;
-            assert!(rounds < 3, "batch {offset} waits for ever");
+            assert!(rounds < 3, "batch {offset} waits indefinitely");
         }
     }
 }
@@ -171,11 +171,11 @@ fn uncovered_bytes_fall_with_a_checkpoint() {
     assert_eq!(journal.uncheckpointed_bytes(), 0);
     drop(journal);
     let journal = rig.start(0);
-    assert_eq!(journal.uncheckpointed_bytes(), 4096, "what was found counts");
+    assert_eq!(journal.uncheckpointed_bytes(), 4096, "recovered frames count");
 }
 
 #[test]
-fn an_unfinished_file_is_removed_at_the_next_start() {
+fn unfinished_file_is_removed_at_the_next_startup() {
     let rig = Rig::new();
     let journal = rig.start(0);
     assert!(journal.prepare().unwrap());
