@@ -1,8 +1,8 @@
-//! A copy that begins where its leader's log does: it knows producers before it has a record.
+//! A replica that is reset to its leader's log start has producer state before it has any record.
 
 use super::*;
 
-/// A log whose start is its end, and which knows so many producers; what it tells a follower.
+/// Builds a log whose start is its end and which knows this many producers. Returns what it sends to a follower.
 fn leader(path: &Path, producers: i64) -> (Offset, Bytes) {
     let (store, _) = open(path);
     let log = store.create_log(LOG, Offset::ZERO, small_log()).expect("created");
@@ -14,8 +14,8 @@ fn leader(path: &Path, producers: i64) -> (Offset, Bytes) {
 }
 
 #[test]
-fn a_log_that_knows_producers_and_has_no_record_survives_every_checkpoint() {
-    // A few producers stand in the checkpoint, many in a file.
+fn producer_state_of_an_empty_log_survives_every_checkpoint() {
+    // A few producers are stored in the checkpoint, and many in a snapshot file.
     for producers in [1, 100] {
         let directory = tempfile::tempdir().expect("a directory");
         let (start, known) = leader(&directory.path().join("leader"), producers);
@@ -28,7 +28,7 @@ fn a_log_that_knows_producers_and_has_no_record_survives_every_checkpoint() {
         drop((log, store));
         for life in 0..3 {
             let (store, report) = open(&path);
-            assert_eq!(report.problems, Vec::<String>::new(), "life {life}");
+            assert_eq!(report.problems, Vec::<String>::new(), "restart {life}");
             let log = store.log(LOG).expect("there");
             assert_eq!((log.start(), log.end()), (start, start));
             assert_eq!(log.producers().len(), usize::try_from(producers).expect("small"));

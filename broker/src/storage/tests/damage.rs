@@ -1,4 +1,4 @@
-//! Flipped bytes, missing files: found, named, never served, and everything else is.
+//! Flipped bytes and missing files are detected, located and never served. All other records are served.
 
 use super::*;
 use std::path::PathBuf;
@@ -24,7 +24,7 @@ pub(super) fn flip(file: &Path, position: usize) {
     std::fs::write(file, bytes).expect("written");
 }
 
-/// Offsets that can be read, each asked for.
+/// Reads every offset separately, and returns the readable ones.
 pub(super) fn readable(log: &Log) -> Vec<i64> {
     let bytes_max = 1;
     (0..log.end().get())
@@ -44,7 +44,7 @@ pub(super) fn readable(log: &Log) -> Vec<i64> {
 }
 
 #[test]
-fn any_flipped_byte_of_a_segment_is_found_and_the_rest_is_served() {
+fn any_flipped_segment_byte_is_detected_and_the_rest_is_served() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     closed_store(&path);
@@ -65,7 +65,7 @@ fn any_flipped_byte_of_a_segment_is_found_and_the_rest_is_served() {
 }
 
 #[test]
-fn damaged_batches_side_by_side_cost_themselves_and_no_other() {
+fn adjacent_corrupt_batches_affect_no_others() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     closed_store(&path);
@@ -75,7 +75,7 @@ fn damaged_batches_side_by_side_cost_themselves_and_no_other() {
     for at in 0..5 {
         let header = BatchHeader::parse(&whole[position..]).expect("a batch");
         if at >= 2 {
-            // In its records: the header makes sense still.
+            // Corrupt the records, so that the header still parses.
             flip(&file, position + HEADER_BYTES + 2);
             lost.push(header.base_offset);
         }
@@ -88,7 +88,7 @@ fn damaged_batches_side_by_side_cost_themselves_and_no_other() {
 }
 
 #[test]
-fn a_missing_segment_is_damage_and_is_not_truncated() {
+fn missing_segment_is_corruption_and_does_not_truncate_the_log() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     closed_store(&path);
@@ -103,7 +103,7 @@ fn a_missing_segment_is_damage_and_is_not_truncated() {
 }
 
 #[test]
-fn appends_go_on_behind_a_lost_segment_and_in_a_lost_directory() {
+fn appends_continue_after_a_lost_segment_or_directory() {
     for everything in [false, true] {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("data");
@@ -125,7 +125,7 @@ fn appends_go_on_behind_a_lost_segment_and_in_a_lost_directory() {
             );
             let log = store.log(LOG).expect("there");
             let end = 200 + life * 5;
-            assert_eq!(log.end(), Offset(end), "life {life}");
+            assert_eq!(log.end(), Offset(end), "restart {life}");
             fill(&log, 5);
             // The lost segment is the last one again.
             log.truncate(Offset(200)).expect("truncated");
@@ -142,7 +142,7 @@ fn appends_go_on_behind_a_lost_segment_and_in_a_lost_directory() {
 }
 
 #[test]
-fn a_log_is_cut_in_front_of_a_lost_segment() {
+fn truncation_into_a_lost_segment_ends_the_log_before_it() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     closed_store(&path);
@@ -163,7 +163,7 @@ fn a_log_is_cut_in_front_of_a_lost_segment() {
 }
 
 #[test]
-fn a_short_segment_is_damage_from_there_on() {
+fn short_segment_is_corrupt_from_its_end_on() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     closed_store(&path);
@@ -181,7 +181,7 @@ fn a_short_segment_is_damage_from_there_on() {
 }
 
 #[test]
-fn a_damaged_index_costs_nothing_but_time() {
+fn corrupt_index_loses_no_records() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     closed_store(&path);
@@ -199,7 +199,7 @@ fn a_damaged_index_costs_nothing_but_time() {
 }
 
 #[test]
-fn one_copy_of_the_checkpoint_is_enough_and_none_refuses() {
+fn one_intact_checkpoint_copy_suffices_and_none_fails_startup() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     closed_store(&path);
@@ -209,7 +209,7 @@ fn one_copy_of_the_checkpoint_is_enough_and_none_refuses() {
     assert!(report.problems.iter().any(|problem| problem.contains("checkpoint")), "{:?}", report.problems);
     assert_eq!(check_all(&store.log(LOG).expect("there")), 200);
     drop(store);
-    // The opening has written a sound one again.
+    // Opening the store has written an intact checkpoint again.
     let length = std::fs::read(&file).expect("read").len();
     flip(&file, 40);
     flip(&file, length / 2 + 40);
@@ -219,7 +219,7 @@ fn one_copy_of_the_checkpoint_is_enough_and_none_refuses() {
 }
 
 #[test]
-fn damage_in_front_of_the_start_costs_nothing() {
+fn corruption_below_the_log_start_loses_nothing() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let (store, _) = open(&path);

@@ -1,4 +1,4 @@
-//! Log starts, retention, deletion: files go with a durable cause, and not before.
+//! Log starts, retention and deletion. Files are removed only once the cause is durable.
 
 use super::*;
 use crate::storage::clock_watch::tests::Hands;
@@ -15,7 +15,7 @@ fn files(path: &Path) -> usize {
 }
 
 #[test]
-fn files_go_once_the_new_start_is_durable() {
+fn files_are_removed_once_the_new_log_start_is_durable() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let (store, _) = open(&path);
@@ -44,7 +44,7 @@ fn files_go_once_the_new_start_is_durable() {
 }
 
 #[test]
-fn retention_by_size_keeps_what_is_not_committed() {
+fn retention_by_size_keeps_uncommitted_records() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let (store, _) = open(&path);
@@ -58,7 +58,7 @@ fn retention_by_size_keeps_what_is_not_committed() {
 }
 
 #[test]
-fn a_quiet_log_loses_its_last_segment_by_age_too_and_goes_on_behind_it() {
+fn idle_log_expires_its_last_segment_and_keeps_its_offsets() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let (store, _) = open(&path);
@@ -81,11 +81,11 @@ fn a_quiet_log_loses_its_last_segment_by_age_too_and_goes_on_behind_it() {
 }
 
 #[test]
-fn what_came_while_the_clock_was_far_behind_is_no_older_than_it_is() {
+fn records_written_under_a_slow_clock_do_not_expire_early() {
     const HOUR: Duration = Duration::from_secs(3600);
     const HOUR_MS: i64 = 3_600_000;
     let directory = tempfile::tempdir().expect("a directory");
-    // As a machine without a battery has it, until somebody tells it the time.
+    // The clock of a machine without a battery, before its time is set.
     let hands = Arc::new(Hands(Mutex::new((1_000, Duration::ZERO))));
     let setup = StoreSetup {
         disk: OsDisk::shared(),
@@ -109,7 +109,7 @@ fn what_came_while_the_clock_was_far_behind_is_no_older_than_it_is() {
 }
 
 #[test]
-fn a_deleted_log_is_gone_with_its_files_and_another_id_begins_anew() {
+fn deleted_log_loses_its_files_and_a_new_id_starts_empty() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     for checkpoint in [false, true] {
@@ -135,18 +135,18 @@ fn a_deleted_log_is_gone_with_its_files_and_another_id_begins_anew() {
 }
 
 #[test]
-fn a_log_can_come_back_while_another_thread_removes_its_files() {
+fn log_can_be_recreated_while_another_thread_removes_its_files() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, _) = open(&directory.path().join("data"));
     fill(&store.create_log(LOG, Offset::ZERO, small_log()).expect("created"), 5);
-    // The next round has nothing else to do, and is quick.
+    // Finish other work first, so that the next round is quick.
     for _ in 0..20 {
         store.maintain();
     }
     store.delete_log(LOG, DeletionCause::Moved).expect("deleted");
     store.sync().expect("synced");
     let engine = store.engine();
-    // As the other thread has it in the middle of its work.
+    // Simulate another thread in the middle of a removal.
     let removing = engine.upkeep.removing.lock();
     let taken = std::mem::take(&mut *engine.doomed.lock());
     let (done, is_done) = std::sync::mpsc::channel();
@@ -164,7 +164,7 @@ fn a_log_can_come_back_while_another_thread_removes_its_files() {
 }
 
 #[test]
-fn what_nobody_knows_is_moved_and_kept() {
+fn unknown_files_are_quarantined_and_kept() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     drop(open(&path));
@@ -176,7 +176,7 @@ fn what_nobody_knows_is_moved_and_kept() {
     assert_eq!(kept, b"precious");
 }
 
-/// `closes`: the life in which the records are deleted ends in order.
+/// With `closes`, the store shuts down cleanly after the records are deleted.
 fn truncation_remembers_producers(closes: bool) {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
@@ -188,7 +188,7 @@ fn truncation_remembers_producers(closes: bool) {
     };
     (0..10).for_each(|sequence| assert!(!send(&log, sequence).expect("appended").duplicate));
     log.advance_start(Offset(10), DeletionCause::DeleteRecords).expect("all of them");
-    // More than a producer's state remembers, and all of it is cut off.
+    // More batches than the producer state remembers. All of them are truncated.
     (10..20).for_each(|sequence| assert!(!send(&log, sequence).expect("appended").duplicate));
     store.sync().expect("synced");
     if closes {
@@ -203,6 +203,6 @@ fn truncation_remembers_producers(closes: bool) {
 }
 
 #[test]
-fn a_truncation_remembers_producers_whose_records_are_deleted() {
+fn truncation_keeps_producers_whose_records_are_deleted() {
     [false, true].into_iter().for_each(truncation_remembers_producers);
 }

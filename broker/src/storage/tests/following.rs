@@ -1,17 +1,17 @@
-//! A follower's runs of batches make the same log as single ones, and a backlog holds up nobody.
+//! A follower builds the same log from runs of batches as from single ones, and a backlog blocks no other log.
 
 use super::{damage::segments, *};
 use crate::disk::asking::{Stall, Step};
 use std::{ops::Range, thread};
 
-/// As a leader has them, numbered like their offsets.
+/// Batches as a leader stores them, each numbered with its offset.
 fn copies(offsets: Range<u32>, epoch: i32, value_bytes: usize) -> Vec<Batch> {
     let copy = |offset: u32| batch(offset.into(), value_bytes).stamp(offset.into(), epoch, None).to_bytes();
     offsets.map(|offset| Batch::parse(copy(offset)).expect("a batch")).collect()
 }
 
 #[test]
-fn runs_make_the_segments_and_epochs_that_single_batches_make() {
+fn runs_produce_the_same_segments_and_epochs_as_single_batches() {
     let batches =
         [copies(0..50, 1, 100), copies(50..52, 1, 5_000), copies(60..70, 1, 100), copies(70..99, 4, 100)]
             .concat();
@@ -35,7 +35,7 @@ fn runs_make_the_segments_and_epochs_that_single_batches_make() {
 }
 
 #[test]
-fn a_run_ends_before_a_batch_that_cannot_follow() {
+fn run_stops_before_a_noncontiguous_batch() {
     for misfits in [copies(2..5, 2, 100), copies(3..5, 1, 100)] {
         let directory = tempfile::tempdir().expect("a directory");
         let (store, _) = open(&directory.path().join("data"));
@@ -47,7 +47,7 @@ fn a_run_ends_before_a_batch_that_cannot_follow() {
 }
 
 #[test]
-fn a_backlog_is_written_once_and_its_sync_holds_up_no_other_log() {
+fn backlog_is_written_once_and_its_sync_blocks_no_other_log() {
     let directory = tempfile::tempdir().expect("a directory");
     let (path, stall) = (directory.path().join("data"), Arc::new(Stall::default()));
     let (store, _) =

@@ -1,11 +1,12 @@
-//! A damaged copy takes what it lacks from another one: exactly that, and for good.
+//! A corrupt replica is repaired from another one. It takes exactly the offsets that it lacks, and the repair is
+//! durable.
 
 use super::{
     damage::{closed_store, flip, readable, segments},
     *,
 };
 
-/// Gives a log everything that it lacks out of another copy, some batches at a time. How often it was asked.
+/// Repairs a log from another replica, a few batches at a time. Returns the number of requests.
 pub(super) fn heal_from(log: &Log, replica: &Log) -> usize {
     let mut asked = 0;
     while let Some(mut healing) = log.heal().expect("begun") {
@@ -20,7 +21,7 @@ pub(super) fn heal_from(log: &Log, replica: &Log) -> usize {
     asked
 }
 
-/// A damaged store and a good copy of it.
+/// A corrupt store and an intact replica of it.
 struct Copies {
     _directory: tempfile::TempDir,
     damaged: std::path::PathBuf,
@@ -40,7 +41,7 @@ impl Copies {
         self.good.log(LOG).expect("there")
     }
 
-    /// Opens the damaged one, reads all of it, heals it, and opens it twice more.
+    /// Opens the corrupt store, reads all of it, repairs it, and reopens it twice.
     fn heal(&self) {
         let (store, _) = open(&self.damaged);
         let log = store.log(LOG).expect("there");
@@ -63,7 +64,7 @@ impl Copies {
 }
 
 #[test]
-fn flipped_bytes_are_healed() {
+fn flipped_bytes_are_repaired() {
     for (segment, position) in [(0, 5), (1, 700), (1, 1), (3, 2_222)] {
         let copies = Copies::new();
         flip(&segments(&copies.damaged)[segment], position);
@@ -73,7 +74,7 @@ fn flipped_bytes_are_healed() {
 }
 
 #[test]
-fn the_active_segment_is_healed_and_appends_go_on_behind_it() {
+fn active_segment_is_repaired_and_appends_continue() {
     let copies = Copies::new();
     let last = segments(&copies.damaged).pop().expect("a segment");
     flip(&last, 70);
@@ -81,7 +82,7 @@ fn the_active_segment_is_healed_and_appends_go_on_behind_it() {
 }
 
 #[test]
-fn a_missing_and_a_short_segment_are_healed() {
+fn missing_and_short_segments_are_repaired() {
     let copies = Copies::new();
     let files = segments(&copies.damaged);
     std::fs::remove_file(&files[1]).expect("removed");
@@ -91,14 +92,14 @@ fn a_missing_and_a_short_segment_are_healed() {
 }
 
 #[test]
-fn a_lost_directory_is_healed() {
+fn lost_directory_is_repaired() {
     let copies = Copies::new();
     std::fs::remove_dir_all(copies.damaged.join("logs/7")).expect("removed");
     copies.heal();
 }
 
 #[test]
-fn what_reads_well_again_needs_no_replica() {
+fn range_that_is_readable_again_needs_no_replica() {
     let copies = Copies::new();
     let file = segments(&copies.damaged)[1].clone();
     flip(&file, 300);
@@ -111,7 +112,7 @@ fn what_reads_well_again_needs_no_replica() {
 }
 
 #[test]
-fn other_batches_than_the_missing_ones_are_refused_and_the_right_ones_taken() {
+fn repair_rejects_wrong_batches_and_accepts_the_missing_ones() {
     let copies = Copies::new();
     flip(&segments(&copies.damaged)[1], 700);
     let (store, _) = open(&copies.damaged);
@@ -133,12 +134,12 @@ fn other_batches_than_the_missing_ones_are_refused_and_the_right_ones_taken() {
     torn[last] ^= 1;
     let wrong: Vec<(&str, Bytes, Offset)> = vec![
         ("the one before", read(from.get() - 1, from.get()).0, to),
-        ("the one behind", read(to.get(), to.get() + 1).0, to),
+        ("the one after", read(to.get(), to.get() + 1).0, to),
         ("too much", read(from.get(), to.get() + 1).0, to),
         ("nothing", Bytes::new(), to),
         ("of another epoch", renumbered(from.get(), 2), to),
         ("of a later epoch", renumbered(from.get(), 4), to),
-        ("damaged as well", torn.into(), to),
+        ("also corrupt", torn.into(), to),
         ("half a batch", right.0.slice(..right.0.len() / 2), to),
         ("no progress", Bytes::new(), from),
         ("beyond the end", right.0.clone(), Offset(to.get() + 1)),
@@ -154,7 +155,7 @@ fn other_batches_than_the_missing_ones_are_refused_and_the_right_ones_taken() {
 }
 
 #[test]
-fn a_truncation_meanwhile_is_told_and_nothing_comes_back() {
+fn truncation_during_a_repair_aborts_it_and_resurrects_nothing() {
     let copies = Copies::new();
     flip(&segments(&copies.damaged)[2], 700);
     let (store, _) = open(&copies.damaged);
@@ -171,9 +172,9 @@ fn a_truncation_meanwhile_is_told_and_nothing_comes_back() {
 }
 
 #[test]
-fn a_deletion_meanwhile_is_told_and_costs_nothing_else() {
+fn deletion_during_a_repair_aborts_it_without_side_effects() {
     let copies = Copies::new();
-    // In the first batch: no file has been made yet.
+    // Corrupt the first batch, so that the repair has not created a file yet.
     flip(&segments(&copies.damaged)[1], 20);
     let (store, _) = open(&copies.damaged);
     let (log, replica) = (store.log(LOG).expect("there"), copies.replica());

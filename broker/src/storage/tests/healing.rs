@@ -1,5 +1,5 @@
-//! A journal that is damaged above its checkpoint: what the segments still hold is made good, what they do not hold either is an
-//! error that names its offsets, at this start and at every later one, and everything else is served.
+//! Journal corruption after the checkpoint. Recovery restores what the segments still hold. Offsets that are in neither
+//! return an error that names them, at this and every later startup. All other records are served.
 
 use super::*;
 use std::path::PathBuf;
@@ -7,8 +7,8 @@ use std::path::PathBuf;
 const OTHER: LogId = LogId(8);
 const PRODUCER: i64 = 77;
 
-/// A store that was killed: three logs whose frames no checkpoint covers, rolled segments, an epoch change, a deleted log, a
-/// log start, an idempotent producer.
+/// Builds a killed store: three logs with frames that no checkpoint covers, rolled segments, an epoch change, a deleted
+/// log, a log start and an idempotent producer.
 fn killed(path: &Path) {
     let (store, _) = open(path);
     let log = store.create_log(LOG, Offset::ZERO, small_log()).expect("created");
@@ -31,9 +31,9 @@ fn killed(path: &Path) {
     }
     fill(&store.create_log(LogId(10), Offset::ZERO, small_log()).expect("created"), 2);
     store.sync().expect("synced");
-    // The witness of the last group.
+    // Wait for the last group's sync marker.
     std::thread::sleep(std::time::Duration::from_millis(10));
-    assert!(store.step(), "the witness is written");
+    assert!(store.step(), "the sync marker is written");
 }
 
 fn journal_file(path: &Path) -> PathBuf {
@@ -43,7 +43,7 @@ fn journal_file(path: &Path) -> PathBuf {
     files.remove(0)
 }
 
-/// Where frames stand in a journal file: found by their lap, and by their checksum.
+/// Returns the byte ranges of the frames in a journal file, found by their length and checksum.
 fn frames(content: &[u8]) -> Vec<std::ops::Range<usize>> {
     let mut frames = Vec::new();
     let mut at = 8192;
@@ -51,7 +51,7 @@ fn frames(content: &[u8]) -> Vec<std::ops::Range<usize>> {
         let length = u32::from_le_bytes(content[at + 4..at + 8].try_into().expect("four")) as usize;
         let stored = u32::from_le_bytes(content[at..at + 4].try_into().expect("four"));
         let whole = (64..1 << 20).contains(&length) && at + length <= content.len();
-        // Of an append, the checksum ends behind the batch's header.
+        // An append's checksum covers it only up to the end of the batch header.
         let covered = if content.get(at + 9) == Some(&1) { length.min(141) } else { length };
         if whole && crc32fast::hash(&content[at + 4..at + covered]) == stored {
             frames.push(at..at + length);
@@ -91,7 +91,7 @@ fn is_whole(store: &Store) {
 }
 
 #[test]
-fn a_flipped_bit_in_any_frame_is_made_good_from_the_segments() {
+fn flipped_bit_in_any_frame_is_recovered_from_the_segments() {
     let directory = tempfile::tempdir().expect("a directory");
     let good = directory.path().join("good");
     killed(&good);
@@ -99,7 +99,7 @@ fn a_flipped_bit_in_any_frame_is_made_good_from_the_segments() {
     let frames = frames(&content);
     assert!(frames.len() > 140, "{} frames", frames.len());
     for (index, frame) in frames.iter().enumerate() {
-        // A bit of the header, of the payload, and of the length, by turns.
+        // Flip a bit in the header, the payload and the length, in rotation.
         let place = [frame.start + 20, frame.end - 1, frame.start + 5][index % 3];
         let path = directory.path().join("damaged");
         copy(&good, &path);
@@ -112,7 +112,7 @@ fn a_flipped_bit_in_any_frame_is_made_good_from_the_segments() {
             if start == 0 && index + 1 < frames.len() {
                 assert!(
                     report.problems.iter().any(|problem| problem.contains(".journal")),
-                    "frame {index}: nothing was said: {:?}",
+                    "frame {index}: no problem was reported: {:?}",
                     report.problems
                 );
             }
@@ -128,7 +128,7 @@ fn a_flipped_bit_in_any_frame_is_made_good_from_the_segments() {
 }
 
 #[test]
-fn what_a_journal_file_lost_at_its_end_is_made_good_from_the_segments() {
+fn truncated_journal_file_is_recovered_from_the_segments() {
     let directory = tempfile::tempdir().expect("a directory");
     let good = directory.path().join("good");
     killed(&good);
@@ -150,7 +150,7 @@ fn what_a_journal_file_lost_at_its_end_is_made_good_from_the_segments() {
 }
 
 #[test]
-fn several_damaged_frames_are_made_good_and_the_log_goes_on() {
+fn several_corrupt_frames_are_recovered_and_appends_continue() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     killed(&path);
@@ -169,12 +169,12 @@ fn several_damaged_frames_are_made_good_and_the_log_goes_on() {
     store.sync().expect("synced");
     drop((log, store));
     let (store, next) = open(&path);
-    assert_eq!(next.problems, Vec::<String>::new(), "a checkpoint covers the damage");
-    assert_eq!(next.suspect_logs, report.suspect_logs, "nobody was told of them");
+    assert_eq!(next.problems, Vec::<String>::new(), "a checkpoint covers the corruption");
+    assert_eq!(next.suspect_logs, report.suspect_logs, "the suspect logs have not been reported yet");
     assert_eq!(check_all(&store.log(LOG).expect("there")), 86);
 }
 
-/// Offsets that answer with an error, all others being right.
+/// Returns the offsets whose reads fail, and checks that all others are correct.
 fn withheld(log: &Log) -> Vec<i64> {
     let mut withheld = Vec::new();
     for offset in 0..log.end().get() {
@@ -194,7 +194,7 @@ fn withheld(log: &Log) -> Vec<i64> {
 }
 
 #[test]
-fn what_neither_journal_nor_segment_holds_is_an_error_that_names_it_for_ever() {
+fn offsets_in_neither_journal_nor_segment_fail_at_every_startup() {
     let directory = tempfile::tempdir().expect("a directory");
     let good = directory.path().join("good");
     killed(&good);
@@ -239,7 +239,7 @@ fn what_neither_journal_nor_segment_holds_is_an_error_that_names_it_for_ever() {
                 assert_eq!(withheld(&log_read), expected, "start {start}, offset {offset} of log {log}");
             }
             if is_last {
-                // Nobody has made that good since.
+                // Nothing has cleared the suspicion since.
                 assert!(report.suspect_logs.contains(&log), "start {start}: {report:?}");
             }
             if start == 2 {
@@ -255,7 +255,7 @@ fn what_neither_journal_nor_segment_holds_is_an_error_that_names_it_for_ever() {
         let (store, report) = open(&path);
         assert_eq!((report.problems, report.suspect_logs), (Vec::new(), Vec::new()));
         for id in [LOG, OTHER, LogId(10)] {
-            assert_eq!(withheld(&store.log(id).expect("there")), Vec::<i64>::new(), "log {id} is healed");
+            assert_eq!(withheld(&store.log(id).expect("there")), Vec::<i64>::new(), "log {id} is repaired");
         }
         std::fs::remove_dir_all(&path).expect("removed");
     }

@@ -1,11 +1,11 @@
-//! What a group brings in bulk stands in its segments alone, and is as good as what the journal holds too.
+//! Large appends are stored only in their segments, and are as durable as those that the journal also holds.
 
 use super::{
     damage::{flip, readable, segments},
     *,
 };
 
-/// Bytes of so many batches of `fill`.
+/// The size of this many batches from `fill`.
 fn bytes_of(batches: u64) -> u64 {
     batches * batch(0, 100).total_bytes() as u64
 }
@@ -35,7 +35,7 @@ fn journal_bytes(store: &Store, log: &Log, appends: i64) -> u64 {
 }
 
 #[test]
-fn what_comes_in_bulk_is_not_written_twice_and_survives_a_kill() {
+fn bulk_appends_are_written_once_and_survive_a_kill() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let (store, log) = bulk_log(&path);
@@ -53,7 +53,7 @@ fn what_comes_in_bulk_is_not_written_twice_and_survives_a_kill() {
 }
 
 #[test]
-fn it_counts_towards_the_next_checkpoint() {
+fn in_place_bytes_count_towards_the_next_checkpoint() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let options = StoreOptions { checkpoint_after_bytes: 64 << 10, ..bulk_options() };
@@ -72,7 +72,7 @@ fn it_counts_towards_the_next_checkpoint() {
 }
 
 #[test]
-fn a_flipped_byte_of_it_is_found_after_a_kill_and_by_a_verification() {
+fn flipped_in_place_byte_is_detected_after_a_kill_and_by_verify() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let (store, log) = bulk_log(&path);
@@ -91,18 +91,18 @@ fn a_flipped_byte_of_it_is_found_after_a_kill_and_by_a_verification() {
 }
 
 #[test]
-fn behind_a_truncation_the_journal_holds_whole_batches_until_a_checkpoint_knows_it() {
+fn journal_holds_whole_batches_after_a_truncation_until_a_checkpoint() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let (store, log) = bulk_log(&path);
     journal_bytes(&store, &log, 500);
     log.truncate(Offset(300)).expect("cut");
-    assert!(journal_bytes(&store, &log, 500) >= bytes_of(500), "a start may write the old batches again");
+    assert!(journal_bytes(&store, &log, 500) >= bytes_of(500), "recovery may write the old batches again");
     drop((log, store));
     let store = bulk_store(&path);
     let log = store.log(LOG).expect("there");
     assert_eq!(check_all(&log), 800);
-    assert!(journal_bytes(&store, &log, 500) >= bytes_of(500), "as may the next one");
+    assert!(journal_bytes(&store, &log, 500) >= bytes_of(500), "so may the next recovery");
     store.checkpoint().expect("written");
     assert!(journal_bytes(&store, &log, 500) < bytes_of(500));
     drop((log, store));

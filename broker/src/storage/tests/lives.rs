@@ -18,7 +18,7 @@ fn appended_batches_are_read_back_over_several_segments() {
 }
 
 #[test]
-fn a_bound_and_a_size_limit_a_read() {
+fn read_respects_its_offset_bound_and_size_limit() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, _) = open(&directory.path().join("data"));
     let log = store.create_log(LOG, Offset::ZERO, small_log()).expect("created");
@@ -36,19 +36,19 @@ fn a_bound_and_a_size_limit_a_read() {
 }
 
 #[test]
-fn a_killed_store_comes_back_with_everything_that_was_synced() {
+fn killed_store_recovers_everything_that_was_synced() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let mut ends = 0;
     for life in 0..6 {
         let (store, report) = open(&path);
-        assert!(report.problems.is_empty(), "life {life}: {:?}", report.problems);
+        assert!(report.problems.is_empty(), "restart {life}: {:?}", report.problems);
         let log = match store.log(LOG) {
             Some(log) => log,
             None => store.create_log(LOG, Offset::ZERO, small_log()).expect("created"),
         };
         log.set_options(small_log());
-        assert_eq!(log.end(), Offset(ends), "life {life}");
+        assert_eq!(log.end(), Offset(ends), "restart {life}");
         assert_eq!(log.durable(), log.end());
         assert_eq!(check_all(&log), ends);
         fill(&log, 37);
@@ -64,9 +64,9 @@ fn a_killed_store_comes_back_with_everything_that_was_synced() {
     }
 }
 
-/// Something may end a broker again and again before it does any background work.
+/// A broker may crash repeatedly before it does any background work.
 #[test]
-fn starts_that_end_early_use_the_same_few_journal_files() {
+fn repeated_early_crashes_reuse_a_few_journal_files() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let journal = JournalOptions { file_bytes_at_start: 256 << 10, ..small_options().journal };
@@ -85,7 +85,7 @@ fn starts_that_end_early_use_the_same_few_journal_files() {
 }
 
 #[test]
-fn a_segment_that_has_nothing_yet_is_no_part_of_a_checkpoint() {
+fn empty_segment_is_left_out_of_a_checkpoint() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     for round in 0..3 {
@@ -102,7 +102,7 @@ fn a_segment_that_has_nothing_yet_is_no_part_of_a_checkpoint() {
 }
 
 #[test]
-fn a_closed_store_replays_nothing() {
+fn closed_store_replays_nothing() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let (store, _) = open_with(&path, CommitDriver::Thread, small_options());
@@ -114,7 +114,7 @@ fn a_closed_store_replays_nothing() {
         log.append(&batch(100, 10), EPOCH),
         Err(AppendError::Closed(_) | AppendError::Failed(_))
     ));
-    assert_eq!(check_all(&log), 100, "reads go on");
+    assert_eq!(check_all(&log), 100, "reads still work");
     let (store, report) = open(&path);
     assert_eq!(report.frames_replayed, 0);
     let log = store.log(LOG).expect("there");
@@ -124,13 +124,13 @@ fn a_closed_store_replays_nothing() {
 }
 
 #[test]
-fn an_epoch_that_never_got_a_record_stays_forgotten() {
+fn trimmed_epoch_without_records_stays_trimmed_after_a_restart() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let (store, _) = open(&path);
     let log = store.create_log(LOG, Offset::ZERO, small_log()).expect("created");
     fill(&log, 10);
-    // It leads for a moment, then it follows a leader that has more records of the epoch before.
+    // The replica leads briefly, then follows a leader that has more records of the previous epoch.
     log.begin_epoch(EPOCH.next());
     store.checkpoint().expect("a checkpoint");
     assert_eq!(log.trim_epochs(), Some(EPOCH));
@@ -140,11 +140,15 @@ fn an_epoch_that_never_got_a_record_stays_forgotten() {
     drop((log, store));
     let (store, _) = open(&path);
     let log = store.log(LOG).expect("there");
-    assert_eq!(log.end_offset_for(EPOCH), Some((EPOCH, Offset(11))), "else it would cut its last record off");
+    assert_eq!(
+        log.end_offset_for(EPOCH),
+        Some((EPOCH, Offset(11))),
+        "otherwise it would truncate its last record"
+    );
 }
 
 #[test]
-fn duplicates_are_told_after_a_reopening_too() {
+fn duplicates_are_detected_after_a_restart() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let (store, _) = open(&path);
@@ -170,7 +174,7 @@ fn duplicates_are_told_after_a_reopening_too() {
 }
 
 #[test]
-fn checkpoints_keep_the_journal_small_and_an_idle_one_writes_nothing() {
+fn checkpoints_keep_the_journal_small_and_write_nothing_when_idle() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let options = StoreOptions { checkpoint_after_bytes: 1 << 20, ..small_options() };
@@ -200,7 +204,7 @@ fn checkpoints_keep_the_journal_small_and_an_idle_one_writes_nothing() {
 }
 
 #[test]
-fn a_hundred_thousand_empty_logs_open_quickly() {
+fn hundred_thousand_empty_logs_open_quickly() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let (store, _) = open_with(&path, CommitDriver::Thread, StoreOptions::default());
@@ -218,7 +222,7 @@ fn a_hundred_thousand_empty_logs_open_quickly() {
 }
 
 #[test]
-fn a_record_is_found_by_its_time() {
+fn record_is_found_by_timestamp() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, _) = open(&directory.path().join("data"));
     let log = store.create_log(LOG, Offset::ZERO, small_log()).expect("created");
@@ -233,7 +237,7 @@ fn a_record_is_found_by_its_time() {
 }
 
 #[test]
-fn a_batch_beyond_the_journal_is_refused_by_that_name() {
+fn batch_too_large_for_the_journal_is_rejected_with_that_limit() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, _) = open(directory.path());
     let options = LogOptions { batch_bytes_max: 64 << 20, ..LogOptions::default() };
@@ -243,8 +247,8 @@ fn a_batch_beyond_the_journal_is_refused_by_that_name() {
     assert!(refused.to_string().contains("journal-file-bytes-max"), "{refused}");
     assert_eq!(store.beyond_journal(bytes_max), None);
     assert_eq!(store.beyond_journal(bytes_max + 1), Some(bytes_max));
-    log.append(&large(bytes_max - 100), EPOCH).expect("as large as it says");
-    let refused = log.append(&large(65 << 20), EPOCH).expect_err("larger than the log takes");
+    log.append(&large(bytes_max - 100), EPOCH).expect("a batch within the reported limit");
+    let refused = log.append(&large(65 << 20), EPOCH).expect_err("larger than the log's limit");
     assert!(refused.to_string().contains("max.message.bytes"), "{refused}");
 }
 
@@ -255,7 +259,7 @@ fn large(value_bytes: usize) -> Batch {
 }
 
 #[test]
-fn a_batch_of_any_size_finds_a_journal_file_or_gets_one() {
+fn batch_of_any_size_gets_a_journal_file_that_fits() {
     let directory = tempfile::tempdir().expect("a directory");
     let journal = JournalOptions {
         file_bytes_at_start: 1 << 20,
@@ -270,7 +274,7 @@ fn a_batch_of_any_size_finds_a_journal_file_or_gets_one() {
             open_with(&directory.path().join(kibibytes.to_string()), CommitDriver::Stepped, options);
         let options = LogOptions { batch_bytes_max: 8 << 20, ..LogOptions::default() };
         let log = store.create_log(LOG, Offset(0), options).expect("created");
-        // Files that are free already must not hide that a larger one is wanted.
+        // Existing free files must not hide the need for a larger one.
         store.maintain();
         log.append(&large(kibibytes << 10), EPOCH).unwrap_or_else(|error| panic!("{kibibytes} KiB: {error}"));
     }

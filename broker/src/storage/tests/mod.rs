@@ -1,5 +1,5 @@
-//! The store on a real file system: what is appended is read back, by this process life and by the next, whatever was in
-//! between. A store that is dropped without `close` and never stepped is a killed one.
+//! Tests the store on a real file system. Appended records must read back, in the same process and after any restart.
+//! Dropping a store without `close` and without stepping it simulates a kill.
 
 #![expect(clippy::disallowed_methods, reason = "these tests look at the files behind the store's back")]
 
@@ -33,7 +33,7 @@ use std::{path::Path, sync::Arc};
 pub(super) const LOG: LogId = LogId(7);
 pub(super) const EPOCH: LeaderEpoch = LeaderEpoch(3);
 
-/// Remembers the durable ends that it was told.
+/// Records the durable ends that the store reports.
 #[derive(Default)]
 pub(super) struct Told(pub(super) Mutex<Vec<(LogId, Offset)>>);
 
@@ -74,7 +74,7 @@ pub(super) fn open_with(path: &Path, driver: CommitDriver, options: StoreOptions
     Store::open(setup).expect("the store opens")
 }
 
-/// What a store on this disk is made of, one whose commits are stepped.
+/// Returns the setup for a store on this disk, with stepped commits.
 pub(super) fn setup_on(disk: SharedDisk, path: &Path, options: StoreOptions) -> StoreSetup {
     StoreSetup {
         disk,
@@ -86,7 +86,7 @@ pub(super) fn setup_on(disk: SharedDisk, path: &Path, options: StoreOptions) -> 
     }
 }
 
-/// A batch of one record whose value is a number and some filling.
+/// A batch of one record whose value is a zero-padded number.
 pub(super) fn batch(number: u64, value_bytes: usize) -> Batch {
     idempotent(number, value_bytes, None)
 }
@@ -106,7 +106,7 @@ pub(super) fn idempotent(number: u64, value_bytes: usize, producer: Option<(i64,
     batch
 }
 
-/// Appends batches numbered like their offsets.
+/// Appends batches whose numbers equal their offsets.
 pub(super) fn fill(log: &Log, count: i64) {
     for _ in 0..count {
         let number = log.end().get();

@@ -1,5 +1,5 @@
-//! A file is removed while its log is locked: otherwise a segment might just then be made under the same name, and lose its own.
-//! Many deleted logs hold up no checkpoint.
+//! A file is removed while its log is locked. Otherwise a new segment could be created under the same name at that
+//! moment and lose its file. Deleting many logs blocks no checkpoint.
 
 use super::*;
 use crate::{
@@ -8,8 +8,8 @@ use crate::{
 };
 use std::sync::{OnceLock, Weak};
 
-/// Notes of every file of a log that is removed whether the log was locked, and of every sync of all logs' directory whether a
-/// checkpoint could be written meanwhile.
+/// Records, for each removed log file, whether the log was locked. Also records, for each sync of the logs directory,
+/// whether a checkpoint could have been written at that time.
 #[derive(Default)]
 struct Removals {
     log: OnceLock<Arc<LogCore>>,
@@ -46,7 +46,7 @@ fn watched(directory: &Path) -> (Store, Arc<Removals>) {
 }
 
 #[test]
-fn many_deleted_logs_need_one_sync_and_no_checkpoint_waits_for_it() {
+fn many_deleted_logs_share_one_sync_that_blocks_no_checkpoint() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, removals) = watched(directory.path());
     let logs: Vec<LogId> = (1..=5).map(LogId).collect();
@@ -66,7 +66,7 @@ fn many_deleted_logs_need_one_sync_and_no_checkpoint_waits_for_it() {
 }
 
 #[test]
-fn a_log_is_locked_while_a_file_of_it_is_removed() {
+fn log_is_locked_while_its_files_are_removed() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, removals) = watched(directory.path());
     let log = store.create_log(LOG, Offset::ZERO, small_log()).expect("created");

@@ -1,10 +1,10 @@
-//! Rounds of background work come often: they look only at logs that have work for them.
+//! Maintenance rounds are frequent, so they visit only logs that have work to do.
 
 use super::*;
 use std::{sync::mpsc, thread, time::Duration};
 
 #[test]
-fn a_round_passes_over_a_log_that_was_only_created() {
+fn maintenance_skips_a_log_that_was_only_created() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, _) = open(&directory.path().join("data"));
     let quiet = LogId(1);
@@ -15,7 +15,7 @@ fn a_round_passes_over_a_log_that_was_only_created() {
     }
     let core = |id: LogId| Arc::clone(&store.engine().logs.read()[&id]);
     let (quiet, written) = (core(quiet), core(LOG));
-    // Whoever looks at it waits.
+    // Any thread that visits this log blocks.
     let locked = quiet.state.lock();
     let (done, is_done) = mpsc::channel();
     let other = store.clone();
@@ -25,9 +25,9 @@ fn a_round_passes_over_a_log_that_was_only_created() {
     });
     let passed = is_done.recv_timeout(Duration::from_secs(10));
     drop(locked);
-    assert!(passed.is_ok(), "the round looked at it");
+    assert!(passed.is_ok(), "the round visited the idle log");
     round.join().expect("it ends");
     let state = written.state.lock();
     let active = state.segments.last().expect("a segment");
-    assert_eq!(active.written_back, active.bytes, "the other one's write-back was asked for");
+    assert_eq!(active.written_back, active.bytes, "writeback was started for the other log");
 }

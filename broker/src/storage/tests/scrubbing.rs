@@ -1,4 +1,4 @@
-//! The scrubber finds what nobody reads, at its rate, and then rests.
+//! The scrubber finds corruption in unread data, keeps to its rate limit, and pauses between passes.
 
 use super::{
     damage::{closed_store, flip, segments},
@@ -10,7 +10,7 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_secs(60 * 60);
 const RATE: u64 = 100_000;
 
-/// Time that passes when the test says so.
+/// A clock that only the test advances.
 #[derive(Default)]
 struct ByHand(Mutex<Duration>);
 
@@ -54,7 +54,7 @@ fn scrubbing(path: &Path) -> (Store, Arc<ByHand>, Arc<ToldOfDamage>) {
     (Store::open(setup).expect("opened").0, clock, told)
 }
 
-/// Calls the background work when it asks for it, until a pass has ended. How long that took.
+/// Runs maintenance whenever it is due, until a scrub pass ends. Returns the elapsed time.
 fn pass(store: &Store, clock: &ByHand) -> Duration {
     let (passes, begun) = (store.status().scrub.passes, clock.now());
     loop {
@@ -67,7 +67,7 @@ fn pass(store: &Store, clock: &ByHand) -> Duration {
 }
 
 #[test]
-fn damage_that_nobody_reads_is_found_told_and_remembered() {
+fn corruption_in_unread_data_is_found_reported_and_remembered() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     closed_store(&path);
@@ -81,22 +81,22 @@ fn damage_that_nobody_reads_is_found_told_and_remembered() {
     let damaged = log.damaged_ranges();
     assert_eq!(damaged.len(), 3, "{damaged:?}");
     assert_eq!(log.first_damaged(), Some(damaged[0].from));
-    // The missing file was found by the start.
+    // Recovery has already found the missing file.
     assert_eq!(*told.0.lock(), [(LOG, damaged[0].from), (LOG, damaged[2].from)]);
     assert_eq!(store.status().scrub.damage_found, 2);
     pass(&store, &clock);
-    assert_eq!((told.0.lock().len(), log.damaged_ranges()), (2, damaged.clone()), "told once");
+    assert_eq!((told.0.lock().len(), log.damaged_ranges()), (2, damaged.clone()), "reported once");
     store.close().expect("closed");
     drop((log, store));
 
     let (store, clock, told) = scrubbing(&path);
     let log = store.log(LOG).expect("there");
-    assert_eq!(log.first_damaged(), Some(damaged[0].from), "known without looking");
-    // What reads well again is served again; it is looked at first of all.
+    assert_eq!(log.first_damaged(), Some(damaged[0].from), "known without a scrub");
+    // A range that is readable again is served again. The scrubber checks such ranges first.
     flip(&files[1], 900);
     assert!(pass(&store, &clock) < Duration::from_secs(60));
     assert_eq!(log.first_damaged(), Some(damaged[1].from));
-    assert_eq!(*told.1.lock(), [LOG], "told that there is less");
+    assert_eq!(*told.1.lock(), [LOG], "the listener learns that corruption is gone");
     log.advance_start(damaged[1].to, DeletionCause::Retention).expect("deleted");
     assert_eq!((log.first_damaged(), told.1.lock().len()), (Some(damaged[2].from), 2));
     log.truncate(damaged[2].from).expect("cut off");
@@ -104,13 +104,13 @@ fn damage_that_nobody_reads_is_found_told_and_remembered() {
 }
 
 #[test]
-fn it_keeps_its_rate_and_rests_after_a_pass() {
+fn scrubber_keeps_its_rate_and_pauses_after_a_pass() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let (store, clock, _) = scrubbing(&path);
     let log = store.create_log(LOG, Offset::ZERO, small_log()).expect("created");
     store.sync().expect("synced");
-    // The journal's next files are made in several rounds.
+    // Preparing the journal's next files takes several rounds.
     let is_idle = (0..100).any(|_| store.maintain().is_none());
     assert!(is_idle, "without data there is nothing to wait for");
     for number in 0..1_000 {
@@ -120,7 +120,7 @@ fn it_keeps_its_rate_and_rests_after_a_pass() {
     while store.maintain().is_some_and(|wait| wait < Duration::from_secs(60)) {
         clock.sleep(Duration::from_millis(50));
     }
-    assert_eq!(store.status().scrub, ScrubStatus::default(), "it leaves a start in peace");
+    assert_eq!(store.status().scrub, ScrubStatus::default(), "the scrubber does not run right after startup");
     clock.sleep(Duration::from_secs(600));
     let took = pass(&store, &clock).as_secs();
     let scrubbed = store.status().scrub;
@@ -131,7 +131,7 @@ fn it_keeps_its_rate_and_rests_after_a_pass() {
 }
 
 #[test]
-fn a_pass_comes_to_its_end_though_records_are_written_all_the_time() {
+fn pass_ends_despite_continuous_appends() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, clock, _) = scrubbing(&directory.path().join("data"));
     let log = store.create_log(LOG, Offset::ZERO, LogOptions::default()).expect("created");
@@ -149,18 +149,18 @@ fn a_pass_comes_to_its_end_though_records_are_written_all_the_time() {
 }
 
 #[test]
-fn a_pass_comes_to_its_end_though_segments_begin_faster_than_it_reads() {
+fn pass_ends_although_segments_roll_faster_than_it_reads() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, clock, _) = scrubbing(&directory.path().join("data"));
     let log = store.create_log(LOG, Offset::ZERO, small_log()).expect("created");
     let write = |count: u64| {
         for number in 0..count {
-            // Each is a segment.
+            // Each batch fills a segment.
             log.append(&batch(number, 100_000), EPOCH).expect("appended");
             store.sync().expect("synced");
         }
     };
-    // More than it may read at once after a rest.
+    // More than the scrubber's burst allowance after a pause.
     write(60);
     clock.sleep(Duration::from_secs(600));
     let rounds = (1..60).find(|_| {
@@ -172,9 +172,9 @@ fn a_pass_comes_to_its_end_though_segments_begin_faster_than_it_reads() {
     assert!(rounds.is_some_and(|rounds| rounds > 10), "{rounds:?}");
 }
 
-/// A disk may fail for a moment only, and nobody heals a broker that is alone.
+/// A disk error may be transient, and a single broker has no replica to repair from.
 #[test]
-fn damage_that_reads_well_again_is_served_within_minutes() {
+fn transient_corruption_is_served_again_within_minutes() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     closed_store(&path);
@@ -187,7 +187,7 @@ fn damage_that_reads_well_again_is_served_within_minutes() {
     flip(&file, 100);
     let (from, read_before) = (clock.now(), store.status().scrub.bytes_read);
     while log.first_damaged().is_some() {
-        assert!(clock.now().since(from) < Duration::from_secs(600), "it is withheld still");
+        assert!(clock.now().since(from) < Duration::from_secs(600), "the range is still withheld");
         fill(&log, 1);
         store.maintain();
         clock.sleep(Duration::from_secs(10));
@@ -198,7 +198,7 @@ fn damage_that_reads_well_again_is_served_within_minutes() {
 }
 
 #[test]
-fn damage_that_reads_well_again_is_served_though_its_segment_grows() {
+fn transient_corruption_is_served_again_while_its_segment_grows() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let (store, _) = open(&path);

@@ -1,11 +1,11 @@
-//! A disk that stalls holds up who writes, and nobody who must not wait.
+//! A stalled disk blocks the writer, but no caller that must not block.
 
 use super::*;
 use crate::disk::asking::{Stall, Step};
 use std::thread;
 
 #[test]
-fn an_append_that_waits_for_the_disk_holds_up_nobody_who_must_not_wait() {
+fn append_blocked_on_disk_does_not_block_nonblocking_reads() {
     let directory = tempfile::tempdir().expect("a directory");
     let (path, stall) = (directory.path().join("data"), Arc::new(Stall::default()));
     let setup = setup_on(stall.disk(OsDisk::shared()), &path, small_options());
@@ -28,7 +28,7 @@ fn an_append_that_waits_for_the_disk_holds_up_nobody_who_must_not_wait() {
             assert!(matches!(read, Err(ReadError::WouldBlock)), "{read:?}");
         }
         assert_eq!(is_held_up, step != Step::Write);
-        assert!(!log.is_held_up(), "it goes on");
+        assert!(!log.is_held_up(), "the log is no longer blocked");
     }
     let read = log.read(Offset(0), log.end(), 1 << 20, Residency::Required);
     assert_eq!(read.expect("it is in memory").next_offset, Offset(5));

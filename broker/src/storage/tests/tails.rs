@@ -1,4 +1,5 @@
-//! What goes past the page cache is read, cut and recovered like everything else, on a real file system.
+//! Appends through the direct I/O write buffer (the tail) are read, truncated and recovered like any others, on a real
+//! file system.
 
 use super::{damage::segments, *};
 use crate::disk::{
@@ -12,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-/// Every append goes to a tail, of which there is one.
+/// Options with one write buffer, which every append uses.
 fn tails() -> TailOptions {
     let unread_for = Duration::ZERO;
     TailOptions {
@@ -31,15 +32,15 @@ fn begin(disk: SharedDisk, path: &Path, tail: TailOptions) -> (Store, Log) {
     (store, log)
 }
 
-/// Whether the log's one segment has its last record.
+/// Whether the last record has reached the file of the log's only segment.
 fn is_in_file(path: &Path, log: &Log) -> bool {
     let content = std::fs::read(&segments(path)[0]).expect("a segment");
-    // The last byte of a value stands in front of the count of headers.
+    // The value's last byte comes just before the header count.
     content[usize::try_from(log.size_bytes()).expect("small") - 2] != 0
 }
 
 #[test]
-fn a_tail_outlives_a_kill_with_and_without_a_checkpoint() {
+fn tail_survives_a_kill_with_and_without_a_checkpoint() {
     for checkpoints in [false, true] {
         let directory = tempfile::tempdir().expect("a directory");
         let (store, log) = begin(OsDisk::shared(), directory.path(), tails());
@@ -57,7 +58,7 @@ fn a_tail_outlives_a_kill_with_and_without_a_checkpoint() {
 }
 
 #[test]
-fn a_reader_waits_for_a_tail_once_and_is_served_from_the_cache_from_then_on() {
+fn reader_waits_for_a_tail_once_and_then_reads_from_the_page_cache() {
     let directory = tempfile::tempdir().expect("a directory");
     let tail = TailOptions { unread_for: Duration::from_secs(3600), ..tails() };
     let (_store, log) = begin(OsDisk::shared(), directory.path(), tail);
@@ -70,7 +71,7 @@ fn a_reader_waits_for_a_tail_once_and_is_served_from_the_cache_from_then_on() {
 }
 
 #[test]
-fn a_leader_has_no_tail_unless_that_is_asked_for() {
+fn leader_has_no_tail_unless_configured() {
     let directory = tempfile::tempdir().expect("a directory");
     let (_store, log) =
         begin(OsDisk::shared(), directory.path(), TailOptions { for_leaders: false, ..tails() });
@@ -82,7 +83,7 @@ fn a_leader_has_no_tail_unless_that_is_asked_for() {
 }
 
 #[test]
-fn a_quiet_tail_ends_and_leaves_its_seat_to_another_log() {
+fn idle_tail_releases_its_buffer_to_another_log() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, log) = begin(OsDisk::shared(), directory.path(), tails());
     let other = store.create_log(LogId(8), Offset::ZERO, LogOptions::default()).expect("created");
@@ -100,7 +101,7 @@ fn a_quiet_tail_ends_and_leaves_its_seat_to_another_log() {
 }
 
 #[test]
-fn readers_checkpoints_and_appends_meet_at_a_tail() {
+fn concurrent_reads_checkpoints_and_appends_share_a_tail() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, log) = begin(OsDisk::shared(), directory.path(), tails());
     thread::scope(|scope| {
@@ -126,7 +127,7 @@ fn readers_checkpoints_and_appends_meet_at_a_tail() {
 }
 
 #[test]
-fn a_tail_that_cannot_be_written_fences_the_directory_and_is_still_read() {
+fn failed_tail_write_fences_the_directory_and_stays_readable() {
     let directory = tempfile::tempdir().expect("a directory");
     let (is_full, stall) = (Arc::new(AtomicBool::new(false)), Arc::new(Stall::default()));
     let refuses = Arc::clone(&is_full);
@@ -138,7 +139,7 @@ fn a_tail_that_cannot_be_written_fences_the_directory_and_is_still_read() {
     fill(&log, 300);
     stall.begin(Step::Write, &directory.path().join("logs"));
     thread::scope(|scope| {
-        scope.spawn(|| store.checkpoint().expect_err("no refusal, after which it would be tried again"));
+        scope.spawn(|| store.checkpoint().expect_err("a permanent failure, not a retriable rejection"));
         stall.wait_until_met();
         fill(&log, 50);
         store.sync().expect("synced");
@@ -152,7 +153,7 @@ fn a_tail_that_cannot_be_written_fences_the_directory_and_is_still_read() {
 }
 
 #[test]
-fn a_reader_that_opened_the_segment_beside_an_append_hides_no_tail() {
+fn segment_opened_by_a_reader_during_an_append_keeps_its_tail() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, log) = begin(OsDisk::shared(), directory.path(), tails());
     fill(&log, 10);

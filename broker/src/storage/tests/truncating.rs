@@ -1,9 +1,9 @@
-//! Truncation by copy, and that what it removed stays away.
+//! Truncation copies the kept part of a segment, and truncated records never reappear.
 
 use super::*;
 
 #[test]
-fn a_truncated_log_goes_on_and_readers_keep_their_bytes() {
+fn truncated_log_accepts_appends_and_readers_keep_their_bytes() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let (store, _) = open(&path);
@@ -26,8 +26,8 @@ fn a_truncated_log_goes_on_and_readers_keep_their_bytes() {
 }
 
 #[test]
-fn what_a_truncation_keeps_is_checked_when_it_is_read() {
-    // In the middle of a segment; and at its end, which makes it the active one again.
+fn records_kept_by_a_truncation_are_verified_on_read() {
+    // Truncate in the middle of a segment, and at its end, which makes it the active segment again.
     for is_whole in [false, true] {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("data");
@@ -46,7 +46,7 @@ fn what_a_truncation_keeps_is_checked_when_it_is_read() {
 }
 
 #[test]
-fn what_was_truncated_does_not_come_back() {
+fn truncated_records_do_not_reappear_after_a_crash() {
     for (checkpoint_before, checkpoint_after) in [(false, false), (true, false), (false, true), (true, true)]
     {
         let directory = tempfile::tempdir().expect("a directory");
@@ -120,17 +120,17 @@ fn epochs_end_where_the_next_begins() {
 }
 
 #[test]
-fn what_is_appended_behind_a_truncation_is_not_damaged() {
+fn offsets_reused_after_a_truncation_are_not_marked_corrupt() {
     let mut state = state::LogState::new(Offset(0), small_log());
     let (file, detail) = (std::path::PathBuf::new(), String::new());
     state.note_damage(DamagedRange { from: Offset(4), to: Offset(17), file, position: 0, detail });
     state.lower_end(Offset(13), 0);
-    assert!(state.damage_at(Offset(12)).is_some(), "the kept part is still damaged");
-    assert!(state.damage_at(Offset(13)).is_none(), "offset 13 is given anew");
+    assert!(state.damage_at(Offset(12)).is_some(), "the kept part is still corrupt");
+    assert!(state.damage_at(Offset(13)).is_none(), "offset 13 will be reused");
 }
 
 #[test]
-fn a_log_that_is_cut_to_its_start_knows_its_producers() {
+fn log_truncated_to_its_start_keeps_its_producer_state() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let (store, _) = open(&path);
@@ -143,7 +143,7 @@ fn a_log_that_is_cut_to_its_start_knows_its_producers() {
         send(&log, sequence);
     }
     store.checkpoint().expect("a checkpoint");
-    // More than are remembered of a producer.
+    // More batches than the producer state remembers.
     for sequence in 6..15 {
         send(&log, sequence);
     }
@@ -155,14 +155,15 @@ fn a_log_that_is_cut_to_its_start_knows_its_producers() {
         let (store, report) = open(&path);
         assert!(report.problems.is_empty(), "{:?}", report.problems);
         let log = store.log(LOG).expect("there");
-        assert!(send(&log, 5).duplicate, "life {life}");
+        assert!(send(&log, 5).duplicate, "restart {life}");
         assert_eq!(send(&log, 6).duplicate, life > 0);
         store.sync().expect("synced");
         assert_eq!(check_all(&log), 7);
     }
 }
 
-/// A log that knows a producer from before its start, and is cut at 75. Whether a start knows it too.
+/// Truncates a log at 75 that knows a producer from before its log start, and checks that recovery knows the producer
+/// too.
 fn knows_a_producer_from_before_the_start(others: i64, sent_behind_the_cut: i32) {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
@@ -193,9 +194,9 @@ fn knows_a_producer_from_before_the_start(others: i64, sent_behind_the_cut: i32)
 }
 
 #[test]
-fn a_start_behind_a_truncation_knows_producers_whose_batches_are_deleted() {
-    // Everything that the checkpoint knows of it is superseded behind the cut.
+fn recovery_after_a_truncation_keeps_producers_whose_batches_are_deleted() {
+    // The truncated batches supersede all that the checkpoint knows of the producer.
     knows_a_producer_from_before_the_start(0, 6);
-    // The checkpoint adds to a snapshot that the cut has removed.
+    // The checkpoint builds on a snapshot that the truncation removed.
     knows_a_producer_from_before_the_start(80, 0);
 }

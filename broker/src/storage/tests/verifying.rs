@@ -1,4 +1,4 @@
-//! An offline verification finds every flipped byte that a start or a read would rely on, names the file, and changes
+//! Offline verification finds every flipped byte that recovery or a read would rely on, names the file, and changes
 //! nothing.
 
 use super::*;
@@ -39,7 +39,7 @@ fn files(directory: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn a_sound_directory_has_no_damage_and_is_not_changed() {
+fn intact_directory_verifies_and_is_unchanged() {
     let root = tempfile::tempdir().expect("a directory");
     data_directory(root.path());
     let before: Vec<_> = files(&root.path().join("data/logs/7"))
@@ -57,7 +57,7 @@ fn a_sound_directory_has_no_damage_and_is_not_changed() {
 }
 
 #[test]
-fn every_flipped_byte_of_logs_and_checkpoint_is_found_and_named() {
+fn every_flipped_byte_in_logs_and_checkpoint_is_found_and_located() {
     let root = tempfile::tempdir().expect("a directory");
     data_directory(root.path());
     let mut all = files(&root.path().join("data/logs/7"));
@@ -84,7 +84,7 @@ fn every_flipped_byte_of_logs_and_checkpoint_is_found_and_named() {
 }
 
 #[test]
-fn what_a_crash_left_behind_the_end_is_no_damage_after_a_clean_shutdown_either() {
+fn crash_leftovers_after_the_log_end_are_not_corruption_after_a_clean_shutdown() {
     let root = tempfile::tempdir().expect("a directory");
     data_directory(root.path());
     let (store, _) = open(&root.path().join("data"));
@@ -95,7 +95,7 @@ fn what_a_crash_left_behind_the_end_is_no_damage_after_a_clean_shutdown_either()
     let segments = super::damage::segments(&root.path().join("data"));
     let active = segments.last().expect("a segment");
     let mut content = std::fs::read(active).expect("read");
-    *content.last_mut().expect("space behind the end") = 1;
+    *content.last_mut().expect("space after the end") = 1;
     std::fs::write(active, content).expect("written");
     let (store, _) = open(&root.path().join("data"));
     store.close().expect("closed");
@@ -105,12 +105,12 @@ fn what_a_crash_left_behind_the_end_is_no_damage_after_a_clean_shutdown_either()
 }
 
 #[test]
-fn an_append_that_a_killed_journal_never_had_is_no_damage_however_often_the_broker_starts() {
+fn unjournaled_append_is_not_corruption_after_any_number_of_restarts() {
     let root = tempfile::tempdir().expect("a directory");
     data_directory(root.path());
     let (store, _) = open(&root.path().join("data"));
     fill(&store.log(LOG).expect("there"), 1);
-    // Killed: the segment has the batch, and nobody was told that it counts.
+    // Kill the store: the segment has the batch, but it was never reported durable.
     drop(store);
     for _ in 0..2 {
         let (store, _) = open(&root.path().join("data"));
@@ -123,7 +123,7 @@ fn an_append_that_a_killed_journal_never_had_is_no_damage_however_often_the_brok
 }
 
 #[test]
-fn a_directory_without_a_checkpoint_yet_is_sound() {
+fn directory_without_a_checkpoint_verifies() {
     let root = tempfile::tempdir().expect("a directory");
     let (store, _) = open(&root.path().join("data"));
     let log = store.create_log(LOG, Offset::ZERO, small_log()).expect("created");
@@ -136,7 +136,7 @@ fn a_directory_without_a_checkpoint_yet_is_sound() {
 }
 
 #[test]
-fn it_is_known_what_no_broker_starts_on() {
+fn verify_reports_which_corruption_prevents_startup() {
     let root = tempfile::tempdir().expect("a directory");
     data_directory(root.path());
     for (file, refuses_start) in

@@ -1,16 +1,16 @@
-//! Compaction gives space back, so it has to come about where there is little; and where there is too little, it must not read for
-//! nothing again and again.
+//! Compaction frees space, so it must work on a nearly full disk. If there is too little space, it must not keep
+//! rereading the log in vain.
 
 use super::*;
 use crate::disk::{DiskError, DiskErrorKind, DiskResult};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 fn no_space<T>(path: &Path) -> DiskResult<T> {
-    let (path, detail) = (path.to_path_buf(), "a test says so".to_string());
+    let (path, detail) = (path.to_path_buf(), "injected by the test".to_string());
     Err(DiskError { kind: DiskErrorKind::NoSpace, operation: "allocate space in", path, detail })
 }
 
-/// A store with a log that is due, on a disk that refuses space to some files.
+/// A store with a log that is due for compaction, on a disk that has no space for the files that `refuses` selects.
 fn due_on(refuses: impl Fn(&Path) -> bool + Send + Sync + 'static) -> (tempfile::TempDir, Store, Log) {
     let directory = tempfile::tempdir().expect("a directory");
     let ask = move |step: Step, path: &Path| {
@@ -26,7 +26,7 @@ fn due_on(refuses: impl Fn(&Path) -> bool + Send + Sync + 'static) -> (tempfile:
     (directory, store, log)
 }
 
-/// Whether a round writes this file: it has a version.
+/// Whether this is a compaction output, whose file name has a version.
 fn is_of_a_round(path: &Path) -> bool {
     let has_version = path.file_stem().is_some_and(|stem| stem.to_string_lossy().contains('.'));
     has_version && path.extension().is_some_and(|extension| extension == "log")
@@ -41,19 +41,19 @@ fn bytes_read(store: &Store) -> u64 {
 }
 
 #[test]
-fn what_is_left_of_a_log_needs_no_more_space_than_it_takes() {
+fn compaction_needs_no_more_space_than_its_output() {
     let (_directory, store, _log) = due_on(|_| false);
     let once = bytes_read(&store);
     let was_refused = AtomicBool::new(false);
-    // The large step.
+    // Fail the first, large allocation.
     let refuses = move |path: &Path| is_of_a_round(path) && !was_refused.swap(true, Ordering::Relaxed);
     let (_directory, store, log) = due_on(refuses);
-    assert_eq!(bytes_read(&store), once, "no round was in vain");
+    assert_eq!(bytes_read(&store), once, "no round was wasted");
     assert!(store.status().compaction.rounds > 0 && read_all(&log).len() < 100);
 }
 
 #[test]
-fn what_found_no_space_is_not_read_again_until_there_is_more() {
+fn log_is_not_reread_after_no_space_until_space_is_freed() {
     let (_directory, store, log) = due_on(is_of_a_round);
     let read = bytes_read(&store);
     assert!(read > 0 && store.status().compaction.rounds == 0);
@@ -61,7 +61,7 @@ fn what_found_no_space_is_not_read_again_until_there_is_more() {
 }
 
 #[test]
-fn nothing_is_read_while_the_reserve_is_not_whole() {
+fn compaction_reads_nothing_while_the_reserve_is_missing() {
     let is_full = Arc::new(AtomicBool::new(false));
     let full = Arc::clone(&is_full);
     let (_directory, store, _log) =

@@ -1,18 +1,19 @@
-//! Offsets between two segments that a damaged journal has lost: compaction makes them neither readable nor deleted.
+//! Offsets between two segments that were lost to journal corruption. Compaction neither makes them readable nor treats
+//! them as deleted.
 
 use super::*;
 use crate::storage::hole::Hole;
 
 #[test]
-fn offsets_that_are_lost_between_segments_stay_lost_and_what_deletes_them_stays() {
+fn offsets_lost_between_segments_stay_lost_and_later_tombstones_are_kept() {
     let directory = tempfile::tempdir().expect("a directory");
-    // It reads everything again all the time.
+    // The scrubber rereads everything continuously.
     let scrub = ScrubOptions { bytes_per_second: 1 << 30, interval: Duration::ZERO };
     let options = StoreOptions { scrub, ..options() };
     let (store, _) = open_with(&directory.path().join("data"), CommitDriver::Stepped, options);
     let log = store.create_log(LOG, Offset::ZERO, compacted()).expect("created");
     let place = |records: &[(i64, &str, Option<&str>)]| {
-        // Each in a segment of its own; compaction may join them.
+        // Each record gets its own segment, which compaction may merge.
         log.set_options(LogOptions { segment_bytes: 1, ..compacted() });
         for (base, key, value) in records {
             let stamped = keyed(key, *value).stamp(*base, EPOCH.get(), None);
@@ -43,10 +44,18 @@ fn offsets_that_are_lost_between_segments_stay_lost_and_what_deletes_them_stays(
     compact(&store, &log);
     let status = store.status();
     assert!(status.compaction.rounds > 1 && status.scrub.passes > 1, "{status:?}");
-    assert_eq!(core.state.lock().segments[0].end, lost.0, "only what lies in front of them is joined");
+    assert_eq!(
+        core.state.lock().segments[0].end,
+        lost.0,
+        "only the segments before the lost offsets are merged"
+    );
     assert_eq!((log.first_damaged(), log.checkpointed_compacted_to()), (Some(lost.0), lost.0));
     let read = log.read(Offset(5), log.end(), 1, Residency::MayBlock);
     assert!(matches!(read, Err(ReadError::Damaged { from, to, .. }) if (from, to) == lost), "{read:?}");
     let tombstone = log.read(lost.1, log.end(), 1, Residency::MayBlock).expect("readable");
-    assert_eq!(tombstone.next_offset, lost.1.advance(1), "it may have to delete what comes back");
+    assert_eq!(
+        tombstone.next_offset,
+        lost.1.advance(1),
+        "the tombstone may have to delete a repaired record"
+    );
 }
