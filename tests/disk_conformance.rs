@@ -1,5 +1,5 @@
-//! What every `Disk` does, whatever is behind it: the same checks run on the real file system, on one in memory if there is
-//! one, and on the faulty disk. What only a power cut can show is checked on the faulty disk alone.
+//! Conformance tests for `Disk` implementations. The same checks run on the real file system, on tmpfs if available,
+//! and on the faulty disk. Power-loss behaviour is checked on the faulty disk only.
 
 #![expect(
     clippy::unwrap_used,

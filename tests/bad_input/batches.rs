@@ -1,4 +1,4 @@
-//! Batches with one thing wrong each: the right error, and nothing appended.
+//! Batches with one defect each. The broker must return the right error and append nothing.
 
 use super::Attack;
 use anyhow::{Context as _, Result, ensure};
@@ -8,7 +8,7 @@ use cairn_proto::{
 };
 use cairn_tests::wire::{batch, end_offset, produce, produce_request, producer_id, repair_checksum};
 
-/// Positions of the header's fields.
+/// Byte offsets of the batch header fields.
 const BASE_OFFSET: usize = 0;
 const BATCH_LENGTH: usize = 8;
 const MAGIC: usize = 16;
@@ -23,7 +23,7 @@ const BASE_SEQUENCE: usize = 53;
 const RECORD_COUNT: usize = 57;
 const RECORDS: usize = 61;
 
-/// What is changed in a valid batch of three records: bytes at a position.
+/// One defect: bytes that overwrite part of a valid batch of three records.
 struct Wrong {
     what: &'static str,
     position: usize,
@@ -57,10 +57,10 @@ fn wrongs() -> Vec<Wrong> {
             &[0, 5],
             &[ErrorCode::UnsupportedCompression, InvalidRecord, CorruptBatch],
         ),
-        wrong("gzip that is none", ATTRIBUTES, &[0, 1], MALFORMED),
-        wrong("snappy that is none", ATTRIBUTES, &[0, 2], MALFORMED),
-        wrong("lz4 that is none", ATTRIBUTES, &[0, 3], MALFORMED),
-        wrong("zstd that is none", ATTRIBUTES, &[0, 4], MALFORMED),
+        wrong("invalid gzip", ATTRIBUTES, &[0, 1], MALFORMED),
+        wrong("invalid snappy", ATTRIBUTES, &[0, 2], MALFORMED),
+        wrong("invalid lz4", ATTRIBUTES, &[0, 3], MALFORMED),
+        wrong("invalid zstd", ATTRIBUTES, &[0, 4], MALFORMED),
         wrong("append time bit", ATTRIBUTES, &[0, 1 << 3], MALFORMED),
         wrong("transactional without a producer", ATTRIBUTES, &[0, 1 << 4], MALFORMED),
         wrong("control bit", ATTRIBUTES, &[0, 1 << 5], MALFORMED),
@@ -70,7 +70,7 @@ fn wrongs() -> Vec<Wrong> {
         wrong("last offset delta max", LAST_OFFSET_DELTA, &i32::MAX.to_be_bytes(), MALFORMED),
         wrong("base timestamp -∞", BASE_TIMESTAMP, &i64::MIN.to_be_bytes(), TIMESTAMP),
         wrong("base timestamp +∞", BASE_TIMESTAMP, &i64::MAX.to_be_bytes(), TIMESTAMP),
-        // A smaller one than the records' is put right: see the tests of the Kafka listener.
+        // The broker corrects a max timestamp that is lower than the records' (see the Kafka listener tests).
         wrong("max timestamp +∞", MAX_TIMESTAMP, &i64::MAX.to_be_bytes(), TIMESTAMP),
         wrong("producer id without a sequence", PRODUCER_ID, &7_i64.to_be_bytes(), MALFORMED),
         wrong("producer id -2", PRODUCER_ID, &(-2_i64).to_be_bytes(), MALFORMED),
@@ -87,7 +87,7 @@ fn wrongs() -> Vec<Wrong> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_batch_with_one_thing_wrong_is_refused() -> Result<()> {
+async fn batch_with_one_defect_is_rejected() -> Result<()> {
     let attack = Attack::begin().await?;
     let valid = batch(BatchOptions::default(), &[b"one", b"two", b"three"])?;
     for wrong in wrongs() {
@@ -109,7 +109,10 @@ async fn a_batch_with_one_thing_wrong_is_refused() -> Result<()> {
     refused(&attack, "two batches", [valid.as_slice(), &valid].concat(), MALFORMED).await?;
     let large = batch(BatchOptions::default(), &[&vec![7; 2 << 20]])?;
     refused(&attack, "above max.message.bytes", large, &[BatchTooLarge]).await?;
-    ensure!(end_offset(&attack.channel, attack.topic_id.clone()).await? == 0, "something was appended");
+    ensure!(
+        end_offset(&attack.channel, attack.topic_id.clone()).await? == 0,
+        "a rejected batch was appended"
+    );
     let accepted =
         produce(&attack.channel, produce_request(1, attack.topic_id.clone(), valid.into())).await?;
     ensure!(accepted.error() == ErrorCode::None && accepted.base_offset == 0, "{accepted:?}");
@@ -126,20 +129,23 @@ async fn refused(attack: &Attack, what: &str, bad: Vec<u8>, expected: &[ErrorCod
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_batch_that_swells_a_thousandfold_costs_little() -> Result<()> {
+async fn decompression_bomb_is_rejected_with_bounded_memory() -> Result<()> {
     let attack = Attack::begin().await?;
     let zeros = vec![0; 256 << 20];
     for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
         let bomb = batch(BatchOptions { compression: codec, ..BatchOptions::default() }, &[&zeros])?;
         if codec == Compression::Snappy {
-            // Its best is one to twenty: more than a batch may have, and refused for that.
+            // Snappy compresses at most 20:1, so this batch already exceeds the size limit.
             refused(&attack, "snappy", bomb, &[BatchTooLarge]).await?;
         } else {
             let expected = &[BatchTooLarge, CorruptBatch, InvalidRecord];
             refused(&attack, &format!("{codec:?} {} bytes", bomb.len()), bomb, expected).await?;
         }
     }
-    ensure!(end_offset(&attack.channel, attack.topic_id.clone()).await? == 0, "something was appended");
+    ensure!(
+        end_offset(&attack.channel, attack.topic_id.clone()).await? == 0,
+        "a rejected batch was appended"
+    );
     attack.end().await
 }
 
@@ -156,12 +162,15 @@ async fn transactional_and_control_batches_of_a_real_producer_are_rejected() -> 
         repair_checksum(&mut bytes);
         refused(&attack, &format!("attributes {attributes:#x}"), bytes, &[InvalidRecord]).await?;
     }
-    ensure!(end_offset(&attack.channel, attack.topic_id.clone()).await? == 0, "something was appended");
+    ensure!(
+        end_offset(&attack.channel, attack.topic_id.clone()).await? == 0,
+        "a rejected batch was appended"
+    );
     attack.end().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sequences_are_held_to_their_order() -> Result<()> {
+async fn producer_sequence_order_is_enforced() -> Result<()> {
     let attack = Attack::begin().await?;
     let (producer_id, producer_epoch) = producer_id(&attack.channel).await?;
     let at = |base_sequence, producer_epoch| {
@@ -182,7 +191,16 @@ async fn sequences_are_held_to_their_order() -> Result<()> {
     let newer = send(at(0, producer_epoch + 1)?).await?;
     ensure!(newer.error() == ErrorCode::None && newer.base_offset == 2, "{newer:?}");
     refused(&attack, "an old epoch", at(2, producer_epoch)?, &[ErrorCode::ProducerFenced]).await?;
-    refused(&attack, "not from 0", at(7, producer_epoch + 2)?, &[OutOfOrderSequence]).await?;
-    ensure!(end_offset(&attack.channel, attack.topic_id.clone()).await? == 4, "something was appended");
+    refused(
+        &attack,
+        "a new epoch with a nonzero sequence",
+        at(7, producer_epoch + 2)?,
+        &[OutOfOrderSequence],
+    )
+    .await?;
+    ensure!(
+        end_offset(&attack.channel, attack.topic_id.clone()).await? == 4,
+        "a rejected batch was appended"
+    );
     attack.end().await
 }

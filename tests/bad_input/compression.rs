@@ -47,6 +47,9 @@ async fn unreadable_compression_is_rejected_by_both_listeners() -> Result<()> {
         let result = kafka.produce(11, "compressed", bad.into()).await?;
         expect_code(result.error_code, KafkaError::INVALID_RECORD, reason)?;
     }
-    ensure!(end_offset(&attack.channel, attack.topic_id.clone()).await? == 0, "something was appended");
+    ensure!(
+        end_offset(&attack.channel, attack.topic_id.clone()).await? == 0,
+        "a rejected batch was appended"
+    );
     attack.end().await
 }

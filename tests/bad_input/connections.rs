@@ -1,4 +1,4 @@
-//! Connections that do not speak the protocol, or stop in the middle of it: closed within their time.
+//! Connections that violate the protocol or stall. The broker must close them within its timeout.
 
 use super::Attack;
 use anyhow::{Context as _, Result, ensure};
@@ -11,28 +11,28 @@ use tokio::{
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const SETTINGS: &[u8] = b"\0\0\0\x04\0\0\0\0\0";
-/// What a client of the protocol says first.
+/// The HTTP/2 client preface and an empty SETTINGS frame.
 pub(super) fn hello() -> Vec<u8> {
     [PREFACE, SETTINGS].concat()
 }
 
-/// The handshake's own limit is 1 s here.
+/// These tests set the handshake timeout to 1 s.
 const CLOSED_WITHIN: Duration = Duration::from_secs(15);
 
-/// Sends bytes, reads whatever comes, and wants the other side to close.
+/// Sends `bytes`, reads any response, and expects the broker to close the connection.
 async fn is_closed(address: &str, what: &str, bytes: &[u8]) -> Result<()> {
     let mut connection = TcpStream::connect(address).await?;
-    // The broker may close while it is being written to.
+    // The broker may close the connection during the write.
     let _ = connection.write_all(bytes).await;
     let mut answer = Vec::new();
     let closed = tokio::time::timeout(CLOSED_WITHIN, connection.read_to_end(&mut answer)).await;
     closed.with_context(|| format!("{what}: still open after {CLOSED_WITHIN:?}"))?.ok();
-    ensure!(answer.len() < 100_000, "{what}: {} bytes of answer", answer.len());
+    ensure!(answer.len() < 100_000, "{what}: {} response bytes", answer.len());
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bytes_that_are_not_the_protocol_close_the_connection() -> Result<()> {
+async fn invalid_protocol_bytes_close_the_connection() -> Result<()> {
     let attack = Attack::begin().await?;
     let mut random = cairn_tests::seed::random("bad_input");
     let mut noise = vec![0; 100_000];
@@ -62,7 +62,7 @@ async fn bytes_that_are_not_the_protocol_close_the_connection() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn connections_that_say_nothing_are_closed() -> Result<()> {
+async fn silent_connections_are_closed() -> Result<()> {
     let attack = Attack::begin().await?;
     let mut tasks = tokio::task::JoinSet::new();
     for number in 0..300 {
@@ -77,7 +77,7 @@ async fn connections_that_say_nothing_are_closed() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_byte_at_a_time_is_not_enough() -> Result<()> {
+async fn slow_handshake_times_out() -> Result<()> {
     let attack = Attack::begin().await?;
     let mut connection = TcpStream::connect(attack.address()).await?;
     let slowly = async {
@@ -92,7 +92,7 @@ async fn one_byte_at_a_time_is_not_enough() -> Result<()> {
     attack.end().await
 }
 
-/// HEADERS of a call to `path`, without Huffman coding and without the table.
+/// Builds the HEADERS frame of a call to `path`, without Huffman coding or the HPACK table.
 fn call_headers(path: &str) -> Result<Vec<u8>> {
     let mut block = Vec::new();
     for (name, value) in [
@@ -114,7 +114,7 @@ fn call_headers(path: &str) -> Result<Vec<u8>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_message_that_claims_four_gigabytes_is_refused() -> Result<()> {
+async fn message_with_4_gib_length_prefix_is_rejected() -> Result<()> {
     let attack = Attack::begin().await?;
     for path in ["/cairn.v1.Log/Produce", "/cairn.v1.Admin/CreateTopic", "/cairn.v1.Log/ListOffsets"] {
         for claim in [[0xff_u8; 4], [0x7f, 0xff, 0xff, 0xff], [0x40, 0, 0, 0]] {
@@ -125,7 +125,7 @@ async fn a_message_that_claims_four_gigabytes_is_refused() -> Result<()> {
             bytes.extend(b"short");
             let mut connection = TcpStream::connect(attack.address()).await?;
             connection.write_all(&bytes).await?;
-            // A status comes as trailers on the stream; the connection itself may live on.
+            // The status arrives in the stream's trailers; the connection may stay open.
             let mut answer = vec![0; 10_000];
             let mut length = 0;
             let answered = tokio::time::timeout(CLOSED_WITHIN, async {
@@ -138,7 +138,7 @@ async fn a_message_that_claims_four_gigabytes_is_refused() -> Result<()> {
                 }
                 Ok::<_, std::io::Error>(())
             });
-            answered.await.with_context(|| format!("{path} {claim:?}: no answer"))?.ok();
+            answered.await.with_context(|| format!("{path} {claim:?}: no response"))?.ok();
         }
     }
     attack.end().await

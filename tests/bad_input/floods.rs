@@ -1,4 +1,4 @@
-//! Clients that send much and read nothing: the broker stops reading from them, and holds no more than its limits.
+//! Clients that send a lot and read nothing. The broker must apply backpressure and stay within its memory limits.
 
 use super::{Attack, TOPIC};
 use anyhow::{Context as _, Result, ensure};
@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 
 const REQUESTS: u64 = 10_000;
-/// Of eight requests of half a megabyte: four times what the broker takes in at once.
+/// Each round sends eight requests of 500 kB. The total is four times what the broker admits at once.
 const ROUNDS: u64 = 64;
 const REPLY_WITHIN: Duration = Duration::from_secs(60);
 
@@ -34,14 +34,14 @@ async fn ten_thousand_pipelined_requests_are_answered_in_order() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replies_that_nobody_reads_stop_the_reading_of_requests() -> Result<()> {
+async fn unread_responses_apply_backpressure_to_requests() -> Result<()> {
     let attack = Attack::begin().await?;
     let large: Bytes = batch(BatchOptions::default(), &[&vec![7; 500_000]])?.into();
     let mut streams = Vec::new();
     for _ in 0..8 {
         let (sender, requests) = tokio::sync::mpsc::channel(1);
         let own = channel(attack.address()).await?;
-        // No reply is ever read: the stream of replies is kept, and that is all.
+        // Keep the response stream open, but never read from it.
         let replies = LogClient::new(own).produce(ReceiverStream::new(requests)).await?.into_inner();
         streams.push((sender, replies));
     }
@@ -53,14 +53,14 @@ async fn replies_that_nobody_reads_stop_the_reading_of_requests() -> Result<()> 
             sent += u64::from(!stuck);
         }
     }
-    println!("{sent} of {} large requests were taken", ROUNDS * 8);
+    println!("{sent} of {} large requests were accepted", ROUNDS * 8);
     ensure!(end_offset(&attack.channel, attack.topic_id.clone()).await? > 0, "nothing was appended");
     drop(streams);
     attack.end().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pushed_batches_that_nobody_reads_are_held_back() -> Result<()> {
+async fn unread_fetch_streams_apply_backpressure() -> Result<()> {
     let attack = Attack::begin().await?;
     let large: Bytes = batch(BatchOptions::default(), &[&vec![7; 700_000]])?.into();
     let topic_id = attack.topic_id.clone();
@@ -90,7 +90,7 @@ async fn pushed_batches_that_nobody_reads_are_held_back() -> Result<()> {
         streams.push((sender, pushed));
     }
     tokio::time::sleep(Duration::from_secs(2)).await;
-    ensure!(attack.scene.data().exists(), "{TOPIC} lies there");
+    ensure!(attack.scene.data().exists(), "the data directory of {TOPIC} is missing");
     drop(streams);
     attack.end().await
 }

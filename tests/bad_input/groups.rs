@@ -1,4 +1,4 @@
-//! Requests for groups whose fields lie: an error that says so, and nothing is left of them.
+//! Group requests with invalid fields. The broker must return a descriptive error and keep no state for them.
 
 use super::{Attack, TOPIC};
 use anyhow::{Result, ensure};
@@ -78,7 +78,7 @@ async fn wrong_commits(groups: &mut GroupsClient<Channel>) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn group_requests_with_wrong_fields() -> Result<()> {
+async fn invalid_group_requests_are_rejected() -> Result<()> {
     let attack = Attack::begin().await?;
     let mut groups = GroupsClient::new(attack.channel.clone());
     for wrong in wrong_heartbeats() {
@@ -103,7 +103,7 @@ async fn group_requests_with_wrong_fields() -> Result<()> {
         ];
         ensure!(!codes.contains(&ErrorCode::None), "{} bytes: {codes:?}", group.len());
     }
-    // With a copy of the name for each partition the second would take a hundred gigabytes.
+    // If the broker copied the name for each partition, the second case would need over 100 GB.
     for (topic, partitions) in [(TOPIC.into(), 200_000), ("x".repeat(500_000), 500_000), ("x".repeat(500), 1)]
     {
         let topics = vec![TopicPartitions { topic, partitions: vec![0; partitions] }];
@@ -119,8 +119,11 @@ async fn group_requests_with_wrong_fields() -> Result<()> {
         );
     }
     let large = GroupHeartbeatRequest { topics: vec!["x".repeat(2 << 20)], ..heartbeat() };
-    ensure!(groups.heartbeat(large).await.is_err(), "beyond any request");
+    ensure!(groups.heartbeat(large).await.is_err(), "an oversized request was accepted");
     let listed = groups.list_groups(ListGroupsRequest {}).await?.into_inner();
-    ensure!(listed.error() == ErrorCode::None && listed.groups.is_empty(), "something is left: {listed:?}");
+    ensure!(
+        listed.error() == ErrorCode::None && listed.groups.is_empty(),
+        "a rejected request created a group: {listed:?}"
+    );
     attack.end().await
 }

@@ -1,4 +1,4 @@
-//! Values at and beyond a limit: accepted at it, and beyond it refused by the name of the limit that it is.
+//! Values at a limit are accepted. Values above it are rejected with an error that names the limit.
 
 use super::{Attack, TOPIC};
 use anyhow::{Result, ensure};
@@ -9,12 +9,12 @@ use cairn_proto::{
 use cairn_tests::wire::{batch, produce, produce_request};
 
 const MIB: usize = 1 << 20;
-/// Around the values of a batch: its head, and the record's.
+/// Allowance for the batch header and the record header.
 const FRAMING_BYTES: usize = 100;
 
-/// The smallest journal files that can be asked for, as all brokers of these tests have them.
+/// Uses the smallest configurable journal files, like every broker in these tests.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn batches_up_to_what_the_topic_accepts_fit_the_smallest_journal() -> Result<()> {
+async fn largest_allowed_batch_fits_the_smallest_journal() -> Result<()> {
     let attack = Attack::begin().await?;
     let produced = async |value_bytes: usize| {
         let batch = batch(BatchOptions::default(), &[&vec![7; value_bytes]])?;
@@ -40,7 +40,7 @@ async fn batches_up_to_what_the_topic_accepts_fit_the_smallest_journal() -> Resu
         |bytes| AlterTopicRequest { name: TOPIC.into(), set: max_message_bytes(bytes), ..Default::default() };
     let altered = admin.alter_topic(alter(8 * MIB)).await?.into_inner();
     ensure!(altered.error() == ErrorCode::InvalidConfig, "{altered:?}");
-    // What it says is allowed is so.
+    // The maximum that the error message reports must be accepted.
     let max = altered.message.split_whitespace().find_map(|word| word.parse::<usize>().ok());
     let Some(max) = max else { anyhow::bail!("no number: {altered:?}") };
     ensure!((MIB..2 * MIB).contains(&max), "{altered:?}");

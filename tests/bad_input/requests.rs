@@ -1,4 +1,4 @@
-//! Requests whose fields lie: an error that says so, for every service.
+//! Requests with invalid fields. Every service must return a descriptive error.
 
 use super::{Attack, TOPIC};
 use anyhow::{Result, ensure};
@@ -25,7 +25,7 @@ fn ids_that_are_none() -> Vec<Bytes> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn produce_requests_with_wrong_fields() -> Result<()> {
+async fn invalid_produce_requests_are_rejected() -> Result<()> {
     let attack = Attack::begin().await?;
     let valid: Bytes = batch(BatchOptions::default(), &[b"one"])?.into();
     let good = produce_request(u64::MAX, attack.topic_id.clone(), valid.clone());
@@ -46,7 +46,10 @@ async fn produce_requests_with_wrong_fields() -> Result<()> {
             Err(status) => ensure!(status.to_string().len() > 10, "{what}: {status}"),
         }
     }
-    ensure!(end_offset(&attack.channel, attack.topic_id.clone()).await? == 0, "something was appended");
+    ensure!(
+        end_offset(&attack.channel, attack.topic_id.clone()).await? == 0,
+        "a rejected batch was appended"
+    );
     attack.end().await
 }
 
@@ -58,7 +61,7 @@ fn topic_names() -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn admin_requests_with_wrong_fields() -> Result<()> {
+async fn invalid_admin_requests_are_rejected() -> Result<()> {
     let attack = Attack::begin().await?;
     let mut admin = AdminClient::new(attack.channel.clone());
     for name in topic_names() {
@@ -120,9 +123,9 @@ async fn admin_requests_with_wrong_fields() -> Result<()> {
     attack.end().await
 }
 
-/// Kafka's rules: names that differ by case are two topics, names that differ by '.' and '_' alone cannot both be.
+/// Follows Kafka: names that differ by case are distinct topics, and names that differ only by '.' and '_' collide.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn names_that_look_alike() -> Result<()> {
+async fn topic_names_are_case_sensitive_and_collide_on_dot_and_underscore() -> Result<()> {
     let attack = Attack::begin().await?;
     let mut admin = AdminClient::new(attack.channel.clone());
     let mut create = async |name: &str| -> Result<CreateTopicResponse> {
@@ -142,16 +145,16 @@ async fn names_that_look_alike() -> Result<()> {
     ensure!(collided.message.contains("\"a.b\"") && collided.message.contains("'_'"), "{collided:?}");
     let lower = topic_id(&attack.channel, "twin").await?;
     let upper = topic_id(&attack.channel, "Twin").await?;
-    ensure!(lower != upper, "case twins are two topics");
+    ensure!(lower != upper, "names that differ by case must be distinct topics");
     let batch = batch(BatchOptions::default(), &[b"for one of them"])?;
     let reply = produce(&attack.channel, produce_request(1, upper.clone(), batch.into())).await?;
     ensure!(reply.error() == ErrorCode::None, "{reply:?}");
-    ensure!(end_offset(&attack.channel, lower).await? == 0, "it went to the other one");
-    ensure!(end_offset(&attack.channel, upper).await? == 1, "it went nowhere");
+    ensure!(end_offset(&attack.channel, lower).await? == 0, "the batch went to the wrong topic");
+    ensure!(end_offset(&attack.channel, upper).await? == 1, "the batch was not appended");
     attack.end().await
 }
 
-/// `CreateTopicRequest` as a client could send it that does not care for UTF-8.
+/// A `CreateTopicRequest` whose name need not be valid UTF-8.
 #[derive(Clone, PartialEq, prost::Message)]
 struct NameOfBytes {
     #[prost(bytes, tag = "1")]
@@ -159,7 +162,7 @@ struct NameOfBytes {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_name_that_is_not_utf_8() -> Result<()> {
+async fn non_utf8_topic_name_is_rejected() -> Result<()> {
     let attack = Attack::begin().await?;
     let mut grpc = tonic::client::Grpc::new(attack.channel.clone());
     grpc.ready().await?;
@@ -172,7 +175,7 @@ async fn a_name_that_is_not_utf_8() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn fetch_requests_with_wrong_fields() -> Result<()> {
+async fn invalid_fetch_requests_are_rejected() -> Result<()> {
     let attack = Attack::begin().await?;
     let good = Subscribe {
         subscription_id: 1,
@@ -206,7 +209,7 @@ async fn fetch_requests_with_wrong_fields() -> Result<()> {
             Ok(Some(reply)) => {
                 ensure!(reply.error() != ErrorCode::None && !reply.message.is_empty(), "{what}: {reply:?}");
             }
-            Ok(None) => anyhow::bail!("{what}: the stream ended without a word"),
+            Ok(None) => anyhow::bail!("{what}: the stream ended without a response"),
             Err(status) => ensure!(!status.message().is_empty(), "{what}: {status}"),
         }
         drop(sender);
@@ -215,7 +218,7 @@ async fn fetch_requests_with_wrong_fields() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn offset_and_watch_requests_with_wrong_fields() -> Result<()> {
+async fn invalid_offset_and_watch_requests_are_rejected() -> Result<()> {
     let attack = Attack::begin().await?;
     let mut log = LogClient::new(attack.channel.clone());
     let good = OffsetQuery {

@@ -1,4 +1,4 @@
-//! The broker again, as a binary of this package: the tests of one package cannot ask for another's binary.
+//! The broker, built as a binary of this package because Cargo does not give tests another package's binaries.
 
 fn main() -> std::process::ExitCode {
     cairn_broker::command_line::run(std::env::args_os())

@@ -1,4 +1,4 @@
-//! The command line again, as a binary of this package: the tests of one package cannot ask for another's binary.
+//! The CLI, built as a binary of this package because Cargo does not give tests another package's binaries.
 
 fn main() -> std::process::ExitCode {
     cairn_cli::run()

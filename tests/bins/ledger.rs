@@ -1,4 +1,4 @@
-//! Runs many seeds or cycles and puts the result on record in `tests/ledger.csv`.
+//! Runs many seeds or fault cycles and records the result in `tests/ledger.csv`.
 //!
 //! `cargo run -p cairn-tests --bin ledger -- simulate --seeds N [--from SEED]`
 //! `cargo run -p cairn-tests --bin ledger -- nemesis --scene kill-all --cycles N [--brokers 3] [--from SEED]`
@@ -17,7 +17,7 @@ use std::{path::Path, process::ExitCode, time::Instant};
 const USAGE: &str = "usage: ledger simulate --seeds N [--from SEED]
        ledger nemesis --scene NAME --cycles N [--brokers N] [--from SEED]";
 
-/// Under this name the program is a broker: the nemesis needs one of the same build.
+/// When invoked under this name, the program runs as a broker. The nemesis needs a broker from the same build.
 const BROKER: &str = "cairn-broker";
 
 fn main() -> ExitCode {
@@ -40,10 +40,10 @@ fn say(text: &str) {
     eprintln!("{text}");
 }
 
-/// The number behind a name.
+/// Parses the number that follows the flag `name`.
 fn number(arguments: &[String], name: &str) -> Result<Option<u64>> {
     let Some(at) = arguments.iter().position(|argument| argument == name) else { return Ok(None) };
-    let value = arguments.get(at + 1).with_context(|| format!("{name} wants a number"))?;
+    let value = arguments.get(at + 1).with_context(|| format!("{name} requires a number"))?;
     Ok(Some(value.parse().with_context(|| format!("{name} {value}"))?))
 }
 
@@ -58,7 +58,7 @@ fn run(arguments: &[String]) -> Result<()> {
             let at = arguments.iter().position(|argument| argument == "--scene").context(USAGE)?;
             let fault = arguments.get(at + 1).and_then(|name| Fault::named(name)).with_context(|| {
                 let names: Vec<_> = FAULTS.iter().map(|(_, name)| *name).collect();
-                format!("--scene wants one of {}", names.join(", "))
+                format!("--scene must be one of {}", names.join(", "))
             })?;
             let cycles = u32::try_from(number(arguments, "--cycles")?.context(USAGE)?)?;
             let brokers = u8::try_from(number(arguments, "--brokers")?.unwrap_or(3))?;
@@ -76,7 +76,7 @@ fn strike(fault: Fault, cycles: u32, brokers: u8, seed: u64) -> Result<()> {
     let place = tempfile::tempdir()?;
     let program = place.path().join(BROKER);
     std::os::unix::fs::symlink(std::env::current_exe()?, &program)?;
-    let program = program.to_str().context("a path of ours")?;
+    let program = program.to_str().context("the path is not UTF-8")?;
     let scene = Scene::new(program, program)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let mut random = rand_chacha::ChaCha8Rng::seed_from_u64(seed);

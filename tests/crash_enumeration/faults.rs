@@ -1,4 +1,4 @@
-//! EIO and ENOSPC at every call of a run, and a disk that is full for a while.
+//! Injects EIO and ENOSPC at every disk call of a run, and fills the disk temporarily.
 
 use super::number;
 use cairn_tests::{
@@ -19,18 +19,18 @@ fn check(kind: FaultKind) {
 }
 
 #[test]
-fn an_input_output_error_at_any_call_is_final_and_loses_nothing() {
+fn eio_at_any_call_fences_the_store_without_data_loss() {
     check(FaultKind::Eio);
 }
 
 #[test]
-fn no_space_at_any_call_is_refused_or_final_and_loses_nothing() {
+fn enospc_at_any_call_rejects_or_fences_without_data_loss() {
     check(FaultKind::Enospc);
 }
 
-/// `TEST_SEED` repeats one seed; `FULL_DISKS` asks for more of them.
+/// `TEST_SEED` replays one seed; `FULL_DISKS` sets the number of seeds.
 #[test]
-fn a_full_disk_is_refused_survived_and_forgotten() {
+fn full_disk_rejects_writes_until_space_is_freed() {
     let seeds = number("FULL_DISKS").unwrap_or(100);
     let given = number("TEST_SEED");
     let mut compactions = 0;

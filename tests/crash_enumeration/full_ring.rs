@@ -1,5 +1,5 @@
-//! A journal's ring that is full on a full disk, with the journal's own thread: whoever appends is refused in bounded time,
-//! nothing is fenced, and appends go on by themselves when space returns.
+//! A full journal ring on a full disk, with the real journal thread. Appends are rejected in bounded time, the store is
+//! not fenced, and appends resume once space is available.
 
 use anyhow::{Context, Result};
 use cairn_broker::{
@@ -30,8 +30,8 @@ impl StoreListener for Nobody {
     fn store_failed(&self, _failure: &StoreFailure) {}
 }
 
-/// Two files of 256 KiB at most, segments allocated for all that is appended here, and no reserve: on the full disk not even
-/// a checkpoint finds space.
+/// At most two journal files of 256 KiB, segments preallocated for all appends of the test, and no reserve. On the full
+/// disk, even a checkpoint has no space.
 fn options() -> StoreOptions {
     StoreOptions {
         journal: JournalOptions {
@@ -67,7 +67,7 @@ fn opened(disk: &FaultyDisk, options: StoreOptions) -> Result<(Store, Log)> {
     Ok((store, log))
 }
 
-/// Appends so many batches on a thread of its own; the number comes when all are appended.
+/// Appends `count` batches on a new thread, which sends the count when it is done.
 fn append_all(log: &Log, value_bytes: usize, count: usize) -> Receiver<Result<usize>> {
     let (done, answer) = channel();
     let log = log.clone();
@@ -79,7 +79,7 @@ fn append_all(log: &Log, value_bytes: usize, count: usize) -> Receiver<Result<us
     answer
 }
 
-/// Appends on a thread of its own until one is refused.
+/// Appends on a new thread until an append is rejected.
 fn append_until_refused(log: &Log, value_bytes: usize) -> Receiver<(usize, AppendError)> {
     let (done, answer) = channel();
     let log = log.clone();
@@ -96,17 +96,17 @@ fn append_until_refused(log: &Log, value_bytes: usize) -> Receiver<(usize, Appen
 }
 
 #[test]
-fn a_full_ring_on_a_full_disk_refuses_in_time_and_goes_on_with_space() -> Result<()> {
+fn full_ring_on_full_disk_rejects_promptly_and_resumes_with_space() -> Result<()> {
     let disk = FaultyDisk::new(1);
     let (store, log) = opened(&disk, options())?;
     log.append(&batch(100)?, LeaderEpoch(1))?;
     store.sync()?;
     disk.set_capacity(Some(disk.used_bytes()));
-    // Nobody does background work, several append.
+    // Several threads append, and no thread runs maintenance.
     let answers: Vec<_> = (0..3).map(|_| append_until_refused(&log, 10_000)).collect();
     let mut appended = 1;
     for answer in answers {
-        let (count, error) = answer.recv_timeout(PATIENCE).context("no answer in bounded time")?;
+        let (count, error) = answer.recv_timeout(PATIENCE).context("the append timed out")?;
         assert!(matches!(error, AppendError::NoSpace(_)), "{error}");
         assert!(error.to_string().contains("full"), "{error}");
         appended += count;
@@ -117,32 +117,35 @@ fn a_full_ring_on_a_full_disk_refuses_in_time_and_goes_on_with_space() -> Result
     assert!(matches!(again, AppendError::NoSpace(_)), "{again}");
 
     disk.set_capacity(None);
-    // So long after a refusal nobody tries again.
+    // Wait for the backoff that follows a rejection.
     std::thread::sleep(Duration::from_millis(1_100));
-    append_all(&log, 10_000, 200).recv_timeout(PATIENCE).context("appends do not go on")??;
+    append_all(&log, 10_000, 200).recv_timeout(PATIENCE).context("appends did not resume")??;
     store.sync()?;
     assert_eq!(log.durable(), Offset(i64::try_from(appended + 200)?));
     Ok(store.close()?)
 }
 
 #[test]
-fn a_batch_that_no_journal_file_can_take_is_refused_and_holds_nobody_up() -> Result<()> {
+fn batch_too_large_for_journal_files_is_rejected_without_blocking_others() -> Result<()> {
     let disk = FaultyDisk::new(2);
     let roomy = StoreOptions { journal: JournalOptions::default(), ..options() };
     let (store, log) = opened(&disk, roomy)?;
     log.append(&batch(100)?, LeaderEpoch(1))?;
     disk.set_capacity(Some(disk.used_bytes()));
-    // The journal's first file has 256 KiB.
-    let large = append_until_refused(&log, 700_000).recv_timeout(PATIENCE).context("it waits for ever")?;
+    // The first journal file is 256 KiB.
+    let large =
+        append_until_refused(&log, 700_000).recv_timeout(PATIENCE).context("the large append timed out")?;
     assert!(matches!(large, (0, AppendError::NoSpace(_))), "{large:?}");
-    append_all(&log, 100, 1).recv_timeout(PATIENCE).context("a small one waits behind it")??;
+    append_all(&log, 100, 1)
+        .recv_timeout(PATIENCE)
+        .context("a small append is blocked by the large one")??;
     store.sync()?;
     assert_eq!(log.durable(), Offset(2));
 
     disk.set_capacity(None);
     append_all(&log, 700_000, 5)
         .recv_timeout(PATIENCE)
-        .context("it waits for a file that nobody makes")??;
+        .context("the append waits for a journal file that is never created")??;
     store.sync()?;
     assert_eq!(log.durable(), Offset(7));
     Ok(store.close()?)

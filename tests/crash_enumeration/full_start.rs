@@ -1,4 +1,4 @@
-//! A start on a disk that has become full needs no space for what is gone.
+//! Recovery on a full disk needs no space for deleted records.
 
 use super::full_ring::{Nobody, batch};
 use anyhow::Result;
@@ -41,17 +41,17 @@ fn open(disk: &FaultyDisk) -> Result<(Store, RecoveryReport), OpenError> {
 }
 
 #[test]
-fn deleted_records_take_no_space_again_at_a_start() -> Result<()> {
+fn recovery_allocates_no_space_for_deleted_records() -> Result<()> {
     let disk = FaultyDisk::new(3);
     let (store, _) = open(&disk)?;
     let options = LogOptions { segment_bytes: 150_000, ..LogOptions::default() };
     let log = store.create_log(LogId(1), Offset(0), options)?;
-    // Until the journal has room enough to do without a checkpoint.
+    // Let the journal grow until it can hold the appends without a checkpoint.
     for _ in 0..50 {
         store.maintain();
     }
     store.checkpoint()?;
-    // Each in a segment of its own, and in the journal.
+    // Each batch gets its own segment and is also in the journal.
     for _ in 0..12 {
         log.append(&batch(100_000)?, LeaderEpoch(1))?;
         store.sync()?;
@@ -63,12 +63,12 @@ fn deleted_records_take_no_space_again_at_a_start() -> Result<()> {
     disk.shared().sync_dir(Path::new("/store/logs/1"))?;
     let files = disk.files();
     let segments = files.iter().filter(|(path, _)| path.extension().is_some_and(|kind| kind == "log"));
-    assert_eq!(segments.count(), 1, "the others are gone: {files:?}");
+    assert_eq!(segments.count(), 1, "the other segments must be deleted: {files:?}");
     disk.set_capacity(Some(disk.used_bytes()));
 
     let (store, report) = open(&disk)?;
     assert!(report.frames_replayed > 12, "{report:?}");
-    let log = store.log(LogId(1)).expect("there");
+    let log = store.log(LogId(1)).expect("the log exists");
     assert_eq!((log.start(), log.end()), (Offset(11), Offset(12)));
     disk.set_capacity(None);
     log.append(&batch(100)?, LeaderEpoch(1))?;

@@ -1,4 +1,4 @@
-//! A log's directory is a name as well: a checkpoint that relies on what is in it makes that name durable.
+//! A checkpoint that relies on files in a log's directory must also make the directory's own entry durable.
 
 use anyhow::{Context, Result, ensure};
 use cairn_broker::{
@@ -36,7 +36,7 @@ fn opened(disk: &FaultyDisk) -> Result<(Store, RecoveryReport)> {
 }
 
 #[test]
-fn a_log_that_was_cut_before_its_first_checkpoint_survives_a_power_cut() -> Result<()> {
+fn log_truncated_before_its_first_checkpoint_survives_power_loss() -> Result<()> {
     let disk = FaultyDisk::new(1);
     let (store, _) = opened(&disk)?;
     let log = store.create_log(LOG, Offset(0), LogOptions::default())?;
@@ -49,6 +49,6 @@ fn a_log_that_was_cut_before_its_first_checkpoint_survives_a_power_cut() -> Resu
     store.checkpoint()?;
     let (store, report) = opened(&disk.crash(CrashPolicy::NOTHING, &mut ChaCha8Rng::seed_from_u64(1)))?;
     ensure!(report.problems.is_empty(), "{:?}", report.problems);
-    ensure!(store.log(LOG).context("it is there")?.end() == Offset(2));
+    ensure!(store.log(LOG).context("the log is missing")?.end() == Offset(2));
     Ok(())
 }

@@ -1,9 +1,9 @@
-//! Bugs on purpose: the checker that finds nothing in the store must find each of these.
+//! Planted bugs. The checker finds nothing in the real store, so these tests prove that it can detect bugs.
 
 use cairn_broker::storage::options::StorePlant;
 use cairn_tests::storage::{CrashTest, enumerate_crashes, planted::DiskPlant};
 
-/// The seeds after which a bug counts as not found.
+/// Number of seeds to try before a bug counts as undetected.
 const SEEDS_MAX: u64 = 12;
 
 fn finding_in(plant: impl std::fmt::Debug, test: impl Fn(u64) -> CrashTest) -> String {
@@ -32,12 +32,12 @@ fn finds_a_journal_file_recycled_before_the_segments_are_synced() {
 }
 
 #[test]
-fn finds_a_segments_name_that_was_not_synced() {
+fn finds_an_unsynced_segment_directory_entry() {
     assert!(finding(DiskPlant::SkipSyncDir("/logs/")).contains("cut at call"));
 }
 
 #[test]
-fn finds_a_journal_files_name_that_was_not_synced() {
+fn finds_an_unsynced_journal_directory_entry() {
     assert!(finding(DiskPlant::SkipSyncDir("/journal")).contains("cut at call"));
 }
 
@@ -47,7 +47,7 @@ fn finds_a_block_of_a_synced_group_rewritten() {
 }
 
 #[test]
-fn finds_a_stale_frame_of_an_older_lap_accepted() {
+fn finds_an_accepted_frame_from_an_older_file_generation() {
     finding(DiskPlant::AgelessFrames);
 }
 
@@ -62,12 +62,12 @@ fn finding_in_store(plant: StorePlant) -> String {
 #[test]
 fn finds_a_truncation_that_was_not_journaled() {
     let text = finding_in_store(StorePlant::TruncateNotJournaled);
-    // Records come back, or a segment is looked for that the truncation took away.
+    // Either truncated records reappear, or recovery looks for a segment that the truncation removed.
     assert!(text.contains("allowed is") || text.contains("the segment is missing"), "{text}");
 }
 
 #[test]
-fn finds_old_segments_removed_before_a_checkpoint_knows_the_compacted_one() {
+fn finds_old_segments_removed_before_the_compaction_is_checkpointed() {
     let text = finding_in_store(StorePlant::ReplacedRemovedAtOnce);
     assert!(text.contains("the segment is missing"), "{text}");
 }
@@ -78,12 +78,12 @@ fn finds_a_compacted_segment_that_was_not_synced() {
 }
 
 #[test]
-fn finds_a_batch_in_place_that_was_not_synced() {
+fn finds_an_unsynced_in_place_batch() {
     assert!(finding_in_store(StorePlant::InPlaceNotSynced).contains("cut at call"));
 }
 
 #[test]
-fn finds_a_batch_in_place_whose_segments_name_was_not_synced() {
+fn finds_an_in_place_batch_with_an_unsynced_directory_entry() {
     assert!(finding_in_store(StorePlant::InPlaceNotNamed).contains("cut at call"));
 }
 
@@ -93,12 +93,12 @@ fn finds_a_backlog_that_was_not_synced() {
 }
 
 #[test]
-fn finds_a_tail_that_a_sync_left_in_memory() {
+fn finds_a_write_buffer_not_flushed_by_sync() {
     assert!(finding_in_store(StorePlant::TailNotSynced).contains("cut at call"));
 }
 
 #[test]
-fn finds_a_batch_in_place_that_a_start_overwrites() {
+fn finds_an_in_place_batch_overwritten_by_recovery() {
     finding_in_store(StorePlant::InPlaceReused);
 }
 
@@ -109,6 +109,6 @@ fn finds_the_last_record_of_a_key_dropped() {
 }
 
 #[test]
-fn finds_damaged_offsets_healed_with_other_ones() {
+fn finds_a_repair_that_uses_the_wrong_offsets() {
     finding_in_store(StorePlant::HealedUnchecked);
 }

@@ -1,4 +1,4 @@
-//! Bytes, lengths, allocation, direct access and slices of one file.
+//! Reads, writes, lengths, allocation, direct I/O and slices of one file.
 
 use super::{Place, everywhere};
 use cairn_broker::disk::{
@@ -15,7 +15,7 @@ fn content(place: &Place, path: &Path) -> Vec<u8> {
 }
 
 #[test]
-fn bytes_come_back_and_gaps_read_as_zeros() {
+fn written_bytes_read_back_and_gaps_read_as_zeros() {
     everywhere(|place| {
         let file = create(place, "a");
         assert!(file.is_empty().unwrap());
@@ -25,7 +25,10 @@ fn bytes_come_back_and_gaps_read_as_zeros() {
         assert_eq!(file.read_at(0, &mut buffer).unwrap(), 5_011);
         assert!(buffer[..5_000].iter().all(|byte| *byte == 0));
         assert_eq!(&buffer[5_000..5_011], b"hello world");
-        assert!(buffer[5_011..].iter().all(|byte| *byte == 9), "no byte behind the end is touched");
+        assert!(
+            buffer[5_011..].iter().all(|byte| *byte == 9),
+            "the buffer must be unchanged past the end of the file"
+        );
         assert_eq!(file.read_at(5_011, &mut buffer).unwrap(), 0);
         assert_eq!(file.read_at(1 << 40, &mut buffer).unwrap(), 0);
         file.write_at(5_003, &[b"LO"]).unwrap();
@@ -34,7 +37,7 @@ fn bytes_come_back_and_gaps_read_as_zeros() {
 }
 
 #[test]
-fn many_parts_are_one_write() {
+fn vectored_write_concatenates_its_parts() {
     everywhere(|place| {
         let file = create(place, "a");
         let parts: Vec<Vec<u8>> = (0..3_000_u32).map(|part| part.to_le_bytes().to_vec()).collect();
@@ -53,7 +56,11 @@ fn allocation_extends_with_zeros_and_changes_no_byte() {
         assert_eq!(file.len().unwrap(), 10_000);
         file.allocate(100, 10).unwrap();
         file.allocate(20_000, 0).unwrap();
-        assert_eq!(file.len().unwrap(), 10_000, "allocation never cuts, and none is none");
+        assert_eq!(
+            file.len().unwrap(),
+            10_000,
+            "allocation must not shrink the file, and zero bytes must not grow it"
+        );
         file.sync_data().unwrap();
         let bytes = content(place, &place.at("a"));
         assert_eq!(&bytes[..4], b"kept");
@@ -62,7 +69,7 @@ fn allocation_extends_with_zeros_and_changes_no_byte() {
 }
 
 #[test]
-fn what_was_cut_off_does_not_come_back() {
+fn truncated_bytes_do_not_reappear() {
     everywhere(|place| {
         let file = create(place, "a");
         file.write_at(0, &[&[7; 9_000]]).unwrap();
@@ -87,7 +94,7 @@ fn a_file_open_for_reading_cannot_be_written() {
 }
 
 #[test]
-fn slices_outlive_handle_name_and_growth() {
+fn slices_stay_valid_after_growth_removal_and_close() {
     everywhere(|place| {
         let file = create(place, "a");
         file.allocate(0, 1 << 16).unwrap();
@@ -99,7 +106,7 @@ fn slices_outlive_handle_name_and_growth() {
         file.write_at(4_102, &[b"more"]).unwrap();
         assert_eq!(&file.slice(4_102, 4).unwrap()[..], b"more");
         assert_eq!(file.slice(3, 0).unwrap().len(), 0);
-        assert!(file.slice(1 << 16, 1).is_err(), "nothing is shown behind the end");
+        assert!(file.slice(1 << 16, 1).is_err(), "a slice past the end must fail");
         assert!(file.slice((1 << 16) - 1, 2).is_err());
         place.disk.remove_file(&place.at("a")).unwrap();
         drop(file);
@@ -108,7 +115,7 @@ fn slices_outlive_handle_name_and_growth() {
 }
 
 #[test]
-fn direct_access_moves_whole_aligned_blocks() {
+fn direct_io_requires_whole_aligned_blocks() {
     everywhere(|place| {
         let path = place.at("direct");
         let file = place.disk.open(&path, OpenMode::CreateNew, Caching::Direct).unwrap();
@@ -122,9 +129,9 @@ fn direct_access_moves_whole_aligned_blocks() {
             let error = file.write_at(position, &[&buffer.as_slice()[..length]]).unwrap_err();
             assert_eq!(error.kind, DiskErrorKind::Failed, "position {position}, {length} bytes");
         }
-        assert!(file.write_at(0, &[&buffer.as_slice()[1..]]).is_err(), "memory wants to be aligned too");
+        assert!(file.write_at(0, &[&buffer.as_slice()[1..]]).is_err(), "the buffer must be aligned too");
         assert!(file.read_at(0, &mut buffer.as_mut_slice()[1..]).is_err());
-        assert!(file.slice(0, 1).is_err(), "no map beside direct access");
+        assert!(file.slice(0, 1).is_err(), "a direct I/O handle must not be mapped");
 
         let mut read = AlignedBuffer::new(4 * block).unwrap();
         assert_eq!(file.read_at(0, read.as_mut_slice()).unwrap(), 3 * block);
@@ -134,7 +141,7 @@ fn direct_access_moves_whole_aligned_blocks() {
 }
 
 #[test]
-fn a_small_file_is_replaced_whole_and_read_up_to_a_limit() {
+fn small_file_is_replaced_completely_and_reads_are_size_limited() {
     everywhere(|place| {
         for text in ["first", "second and longer", "3"] {
             replace_file(&*place.disk, &place.root, "meta", text.as_bytes()).unwrap();
@@ -148,7 +155,7 @@ fn a_small_file_is_replaced_whole_and_read_up_to_a_limit() {
 }
 
 #[test]
-fn an_uncached_write_is_read_by_who_had_its_pages_cached_and_follows_no_name() {
+fn uncached_write_is_visible_to_cached_readers_and_ignores_a_reused_name() {
     everywhere(|place| {
         let create = || place.disk.open(&place.at("file"), OpenMode::CreateNew, Caching::Buffered).unwrap();
         let file = create();

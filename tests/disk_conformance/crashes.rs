@@ -1,4 +1,4 @@
-//! The crash contract, sentence by sentence, on the disk that enforces it; and the faults that it can be told to have.
+//! Tests each rule of the crash contract on the faulty disk, and the faults that this disk can inject.
 
 use cairn_broker::disk::{Caching, Disk, DiskErrorKind, DiskFile, OpenMode, replace_file};
 use cairn_tests::faulty_disk::{CrashPolicy, Fault, FaultKind, FaultyDisk, PAGE_BYTES};
@@ -31,20 +31,20 @@ fn durable_file(disk: &FaultyDisk, path: &str, pages: &[u8]) -> Arc<dyn DiskFile
     file
 }
 
-/// The first byte of each page of a file in a crash image; `None` when the name is gone.
+/// Returns the first byte of each page of a file in a crash image, or `None` if the file does not exist.
 fn pages(disk: &FaultyDisk, path: &str) -> Option<Vec<u8>> {
     let content = disk.content(Path::new(path)).ok()?;
     Some(content.chunks(PAGE_BYTES).map(|page| page[0]).collect())
 }
 
-/// The distinct states of a file that many crashes leave.
+/// Returns the distinct states of a file over many sampled crashes.
 fn outcomes(disk: &FaultyDisk, path: &str) -> BTreeSet<Option<Vec<u8>>> {
     let mut random = random();
     (0..400).map(|_| pages(&disk.crash(ANY, &mut random), path)).collect()
 }
 
 #[test]
-fn unsynced_pages_are_kept_one_by_one_and_never_mixed() {
+fn unsynced_pages_survive_independently_and_are_never_torn() {
     let disk = FaultyDisk::new(1);
     let file = durable_file(&disk, "/a", &[1, 2]);
     file.write_at(0, &[&[3; 2 * PAGE_BYTES]]).unwrap();
@@ -56,11 +56,11 @@ fn unsynced_pages_are_kept_one_by_one_and_never_mixed() {
         assert!(content.chunks(PAGE_BYTES).all(|page| page.iter().all(|byte| *byte == page[0])));
     }
     file.sync_data().unwrap();
-    assert_eq!(outcomes(&disk, "/a"), BTreeSet::from([Some(vec![3, 3])]), "synced is synced");
+    assert_eq!(outcomes(&disk, "/a"), BTreeSet::from([Some(vec![3, 3])]), "synced pages must survive");
 }
 
 #[test]
-fn a_page_written_twice_may_stand_at_either() {
+fn page_written_twice_may_survive_in_any_version() {
     let disk = FaultyDisk::new(1);
     let file = durable_file(&disk, "/a", &[1]);
     file.write_at(0, &[&[2; PAGE_BYTES]]).unwrap();
@@ -69,7 +69,7 @@ fn a_page_written_twice_may_stand_at_either() {
 }
 
 #[test]
-fn sizes_are_kept_or_lost_by_themselves() {
+fn file_length_survives_independently_of_pages() {
     let disk = FaultyDisk::new(1);
     let file = durable_file(&disk, "/a", &[1]);
     file.write_at(PAGE_BYTES as u64, &[&[2; PAGE_BYTES]]).unwrap();
@@ -79,11 +79,11 @@ fn sizes_are_kept_or_lost_by_themselves() {
     file.set_len(PAGE_BYTES as u64).unwrap();
     file.allocate(0, 2 * PAGE_BYTES as u64).unwrap();
     let expected = [vec![1], vec![1, 0], vec![1, 2]].map(Some);
-    assert_eq!(outcomes(&disk, "/a"), BTreeSet::from(expected), "a cut that was lost, too");
+    assert_eq!(outcomes(&disk, "/a"), BTreeSet::from(expected), "a truncation may be lost too");
 }
 
 #[test]
-fn a_name_needs_its_directory_synced_whatever_the_file_has() {
+fn directory_entry_is_durable_only_after_directory_sync() {
     let disk = FaultyDisk::new(1);
     let file = create(&disk, "/a");
     file.write_at(0, &[&[1; PAGE_BYTES]]).unwrap();
@@ -100,7 +100,7 @@ fn a_name_needs_its_directory_synced_whatever_the_file_has() {
 }
 
 #[test]
-fn a_lost_directory_takes_everything_below_with_it() {
+fn lost_directory_loses_its_contents() {
     let disk = FaultyDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     create(&disk, "/d/a").write_at(0, &[&[1; PAGE_BYTES]]).unwrap();
@@ -110,7 +110,7 @@ fn a_lost_directory_takes_everything_below_with_it() {
 }
 
 #[test]
-fn a_rename_leads_to_the_old_or_the_new_file() {
+fn rename_leaves_the_old_or_the_new_file() {
     let disk = FaultyDisk::new(1);
     durable_file(&disk, "/a", &[1]);
     durable_file(&disk, "/b", &[2]);
@@ -126,7 +126,7 @@ fn a_rename_leads_to_the_old_or_the_new_file() {
 }
 
 #[test]
-fn a_rename_between_directories_is_one_change() {
+fn rename_between_directories_is_atomic() {
     let disk = FaultyDisk::new(1);
     disk.make_durable_dir(Path::new("/d")).unwrap();
     durable_file(&disk, "/a", &[1]);
@@ -191,14 +191,14 @@ fn a_failed_write_may_have_written_any_of_its_pages() {
 }
 
 #[test]
-fn a_full_disk_refuses_space_and_gives_it_again_when_some_returns() {
+fn full_disk_rejects_allocation_until_space_is_freed() {
     let disk = FaultyDisk::new(1);
     disk.set_capacity(Some(4 * PAGE_BYTES as u64));
     let file = create(&disk, "/a");
     file.allocate(0, 3 * PAGE_BYTES as u64).unwrap();
     let refused = file.allocate(0, 5 * PAGE_BYTES as u64).unwrap_err();
     assert_eq!(refused.kind, DiskErrorKind::NoSpace);
-    assert_eq!(file.len().unwrap(), 3 * PAGE_BYTES as u64, "a refusal changes nothing");
+    assert_eq!(file.len().unwrap(), 3 * PAGE_BYTES as u64, "a rejected allocation must change nothing");
     assert_eq!(disk.free_bytes(Path::new("/")).unwrap(), PAGE_BYTES as u64);
     let other = create(&disk, "/b");
     other.allocate(0, PAGE_BYTES as u64).unwrap();
@@ -212,7 +212,7 @@ fn a_full_disk_refuses_space_and_gives_it_again_when_some_returns() {
 }
 
 #[test]
-fn writing_under_a_reader_is_found() {
+fn overwriting_a_live_slice_panics() {
     let disk = FaultyDisk::new(1);
     let file = durable_file(&disk, "/a", &[1, 1]);
     let slice = file.slice(10, 20).unwrap();
@@ -241,7 +241,7 @@ fn a_flipped_bit_is_seen_at_once_and_after_a_crash() {
 }
 
 #[test]
-fn one_seed_gives_one_history() {
+fn same_seed_gives_the_same_history() {
     let run = |seed| {
         let disk = FaultyDisk::new(seed);
         let mut random = ChaCha8Rng::seed_from_u64(seed);

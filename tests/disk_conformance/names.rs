@@ -1,4 +1,4 @@
-//! Names: what exists, what replaces what, and which error says so.
+//! Directory operations: creating, listing, renaming, removing and locking, and the errors that they return.
 
 use super::{Place, everywhere};
 use cairn_broker::disk::{Caching, DiskCall, DiskErrorKind, OpenMode, OsDisk, read_file};
@@ -19,7 +19,7 @@ fn names(place: &Place, path: &Path) -> Vec<(String, bool)> {
 }
 
 #[test]
-fn each_way_to_open_wants_the_name_as_it_is() {
+fn open_modes_check_whether_the_file_exists() {
     everywhere(|place| {
         let path = place.at("a");
         let open = |mode| place.disk.open(&path, mode, Caching::Buffered);
@@ -61,7 +61,7 @@ fn directories_are_created_listed_and_removed() {
 }
 
 #[test]
-fn a_rename_replaces_its_target_and_open_files_stay_what_they_are() {
+fn rename_replaces_its_target_without_affecting_open_files() {
     everywhere(|place| {
         write(place, &place.at("old"), b"old");
         write(place, &place.at("new"), b"new");
@@ -81,7 +81,7 @@ fn a_rename_replaces_its_target_and_open_files_stay_what_they_are() {
 }
 
 #[test]
-fn what_is_not_there_cannot_be_removed() {
+fn removing_or_syncing_a_missing_path_returns_not_found() {
     everywhere(|place| {
         assert_eq!(place.disk.remove_file(&place.at("a")).unwrap_err().kind, DiskErrorKind::NotFound);
         assert_eq!(place.disk.remove_dir(&place.at("a")).unwrap_err().kind, DiskErrorKind::NotFound);
@@ -90,7 +90,7 @@ fn what_is_not_there_cannot_be_removed() {
 }
 
 #[test]
-fn a_directory_has_one_owner_at_a_time() {
+fn directory_lock_is_exclusive() {
     everywhere(|place| {
         let lock = place.disk.lock_dir(&place.root).unwrap();
         assert_eq!(place.disk.lock_dir(&place.root).unwrap_err().kind, DiskErrorKind::Locked);
@@ -102,7 +102,7 @@ fn a_directory_has_one_owner_at_a_time() {
 }
 
 #[test]
-fn calls_made_together_are_all_made_once_and_an_error_is_told() {
+fn together_runs_each_call_once_and_returns_errors() {
     everywhere(|place| {
         let made: Vec<AtomicUsize> = (0..100).map(|_| AtomicUsize::new(0)).collect();
         let count = |made| -> DiskCall<'_> {
@@ -121,15 +121,15 @@ fn calls_made_together_are_all_made_once_and_an_error_is_told() {
     });
 }
 
-/// Each of two calls ends when it has seen the other one.
+/// Each of the two calls returns only after the other has started.
 #[test]
-fn a_real_disk_is_waited_for_side_by_side() {
+fn together_runs_calls_concurrently_on_a_real_disk() {
     let begun = AtomicUsize::new(0);
     let call = || {
         begun.fetch_add(1, Ordering::Relaxed);
         let since = Instant::now();
         while begun.load(Ordering::Relaxed) < 2 {
-            assert!(since.elapsed() < Duration::from_secs(30), "one call is made after the other");
+            assert!(since.elapsed() < Duration::from_secs(30), "the calls ran sequentially");
             std::thread::yield_now();
         }
         Ok(())

@@ -9,17 +9,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long a command may take that is expected to end.
+/// Timeout for a command that is expected to exit.
 const ENDS_WITHIN: Duration = Duration::from_secs(60);
 
-/// The command line, talking to one broker.
+/// Runs the CLI against one broker.
 #[derive(Clone, Debug)]
 pub struct CommandLine {
     program: PathBuf,
     broker: String,
 }
 
-/// What a command left behind.
+/// The exit code and output of a finished command.
 #[derive(Clone, Debug)]
 pub struct Finished {
     /// The exit code; `None` if a signal ended it.
@@ -31,12 +31,12 @@ pub struct Finished {
 }
 
 impl CommandLine {
-    /// The given program, talking to the given broker.
+    /// Creates a runner for `program` that connects to `broker`.
     pub fn new(program: impl Into<PathBuf>, broker: impl Into<String>) -> Self {
         Self { program: program.into(), broker: broker.into() }
     }
 
-    /// A command that is not yet started, with all its ends piped.
+    /// Builds a command with all standard streams piped, without starting it.
     pub fn command<S: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = S>) -> Command {
         let mut command = Command::new(&self.program);
         for (name, _) in std::env::vars_os() {
@@ -53,18 +53,18 @@ impl CommandLine {
         command
     }
 
-    /// Runs a command without input to its end.
+    /// Runs a command to completion with empty input.
     ///
     /// # Errors
-    /// It cannot be started or does not end.
+    /// The command cannot be started or times out.
     pub fn run<S: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = S>) -> anyhow::Result<Finished> {
         self.run_with_input(arguments, b"")
     }
 
-    /// Runs a command with this input to its end.
+    /// Runs a command to completion with `input`.
     ///
     /// # Errors
-    /// It cannot be started or does not end.
+    /// The command cannot be started or times out.
     pub fn run_with_input<S: AsRef<OsStr>>(
         &self,
         arguments: impl IntoIterator<Item = S>,
@@ -74,17 +74,17 @@ impl CommandLine {
     }
 }
 
-/// Feeds a started command and waits for its end.
+/// Writes `input` to a running command and waits for it to exit.
 ///
 /// # Errors
-/// It does not end within the given time.
+/// The command does not exit in time.
 pub fn finish(mut child: Child, input: &[u8], within: Duration) -> anyhow::Result<Finished> {
     let stdin = child.stdin.take();
     let stdout = child.stdout.take();
     let stderr = child.stderr.take();
     std::thread::scope(|scope| {
         scope.spawn(move || {
-            // A command that does not read its input closes the pipe, which is its right.
+            // A command that does not read its input may close the pipe.
             let _ = stdin.map(|mut stdin| stdin.write_all(input));
         });
         let output = scope.spawn(move || {
@@ -103,7 +103,7 @@ pub fn finish(mut child: Child, input: &[u8], within: Duration) -> anyhow::Resul
         let output = output.join().ok().context("reading standard output")??;
         let errors = errors.join().ok().context("reading standard error")??;
         let errors = String::from_utf8_lossy(&errors).into_owned();
-        let code = status.with_context(|| format!("it said: {errors}"))?;
+        let code = status.with_context(|| format!("standard error: {errors}"))?;
         Ok(Finished { code, output, errors })
     })
 }
@@ -123,12 +123,12 @@ impl Finished {
     /// Standard output as text.
     ///
     /// # Errors
-    /// It is not UTF-8.
+    /// The output is not UTF-8.
     pub fn text(&self) -> anyhow::Result<&str> {
         Ok(std::str::from_utf8(&self.output)?)
     }
 
-    /// Standard output as one JSON value a line.
+    /// Parses each line of standard output as a JSON value.
     ///
     /// # Errors
     /// A line is not JSON.
@@ -140,16 +140,16 @@ impl Finished {
     /// Standard output as one JSON value.
     ///
     /// # Errors
-    /// It is none, or several.
+    /// The output is not exactly one JSON value.
     pub fn json(&self) -> anyhow::Result<serde_json::Value> {
         let text = self.text()?;
         serde_json::from_str(text).with_context(|| format!("not one JSON value: {text:?}, {}", self.errors))
     }
 
-    /// Itself if it ended with this exit code.
+    /// Returns `self` if the command exited with `code`.
     ///
     /// # Errors
-    /// It ended otherwise; what it printed is in the error.
+    /// The exit code differs. The error includes the command's output.
     pub fn expect_code(self, code: i32) -> anyhow::Result<Self> {
         if self.code == Some(code) {
             return Ok(self);

@@ -1,5 +1,5 @@
-//! A Kafka client without any help: one connection, single requests, right or wrong in any field, and the answers as
-//! they come.
+//! A raw Kafka client. It sends individual requests, valid or not, on one connection and returns the responses
+//! unchanged.
 
 use anyhow::{Context as _, ensure};
 use bytes::{Bytes, BytesMut};
@@ -19,7 +19,7 @@ use tokio::{
 };
 use uuid::Uuid;
 
-/// Longer than any answer takes on a busy machine.
+/// Response timeout, long enough for a busy machine.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
@@ -31,17 +31,17 @@ pub struct KafkaConnection {
 }
 
 impl KafkaConnection {
-    /// A connection on which nothing was said.
+    /// Connects without sending anything.
     ///
     /// # Errors
-    /// Nobody answers there.
+    /// The connection attempt fails.
     pub async fn open(address: &str) -> anyhow::Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         Ok(Self { stream, correlation_id: 0 })
     }
 
-    /// Sends bytes as they are.
+    /// Sends raw bytes.
     ///
     /// # Errors
     /// The connection is closed.
@@ -49,10 +49,10 @@ impl KafkaConnection {
         Ok(self.stream.write_all(bytes).await?)
     }
 
-    /// Sends a request; the number that its answer carries.
+    /// Sends a request and returns its correlation id.
     ///
     /// # Errors
-    /// The connection is closed, or the version cannot say what the request says.
+    /// The connection is closed, or `version` cannot encode the request.
     pub async fn send<R: Request>(&mut self, version: i16, request: &R) -> anyhow::Result<i32> {
         self.correlation_id += 1;
         let mut frame = request_frame(self.correlation_id, Some("raw"), version, request)?;
@@ -60,7 +60,7 @@ impl KafkaConnection {
         Ok(self.correlation_id)
     }
 
-    /// The next frame, without its length.
+    /// Receives the next frame, without its length prefix.
     ///
     /// # Errors
     /// The connection is closed, or no frame comes.
@@ -72,46 +72,46 @@ impl KafkaConnection {
             self.stream.read_exact(&mut frame).await?;
             Ok(frame.freeze())
         };
-        timeout(ANSWERED_WITHIN, receive).await.context("no answer")?
+        timeout(ANSWERED_WITHIN, receive).await.context("no response")?
     }
 
-    /// The next answer: its number, and its body.
+    /// Receives the next response and returns its correlation id and body.
     ///
     /// # Errors
-    /// The connection is closed, or what comes is not the answer.
+    /// The connection is closed, or the frame is not a response to `R`.
     pub async fn receive<R: Request>(&mut self, version: i16) -> anyhow::Result<(i32, R::Response)> {
         let mut reader = Reader::new(self.receive_bytes().await?, FRAME_BYTES_MAX);
         let header = ResponseHeader::decode(&mut reader, R::API, version)?;
         Ok((header.correlation_id, R::Response::decode_body(&mut reader, version)?))
     }
 
-    /// Asks, and waits for the answer.
+    /// Sends a request and waits for its response.
     ///
     /// # Errors
-    /// As [`Self::send`] and [`Self::receive`], or another request's answer comes.
+    /// See [`Self::send`] and [`Self::receive`]. Also fails if the correlation id does not match.
     pub async fn call<R: Request>(&mut self, version: i16, request: &R) -> anyhow::Result<R::Response> {
         let sent = self.send(version, request).await?;
         let (received, response) = self.receive::<R>(version).await?;
-        ensure!(received == sent, "the answer to {received}, not to {sent}");
+        ensure!(received == sent, "received correlation id {received}, expected {sent}");
         Ok(response)
     }
 
-    /// Reads until the other side closes; how long that took, and what came before.
+    /// Reads until the broker closes the connection. Returns the elapsed time and the bytes received.
     ///
     /// # Errors
-    /// It is still open after `within`.
+    /// The connection is still open after `within`.
     pub async fn closed(&mut self, within: Duration) -> anyhow::Result<(Duration, Vec<u8>)> {
         let started = std::time::Instant::now();
         let mut rest = Vec::new();
-        // A reset is an end as well.
+        // A reset also counts as closed.
         let _ = timeout(within, self.stream.read_to_end(&mut rest)).await.context("still open")?;
         Ok((started.elapsed(), rest))
     }
 
-    /// A topic made with the defaults; its id.
+    /// Creates a topic with default settings and returns its id.
     ///
     /// # Errors
-    /// It is refused.
+    /// The broker rejects the request.
     pub async fn create_topic(&mut self, name: &str, partitions: i32) -> anyhow::Result<Uuid> {
         let topic = CreatableTopic {
             name: name.into(),
@@ -127,10 +127,10 @@ impl KafkaConnection {
         Ok(result.topic_id)
     }
 
-    /// Produces to partition 0 and waits; the result as it came.
+    /// Produces to partition 0 and returns the partition's response.
     ///
     /// # Errors
-    /// No answer.
+    /// No response arrives.
     pub async fn produce(
         &mut self,
         version: i16,
@@ -142,10 +142,10 @@ impl KafkaConnection {
         topic.partition_responses.into_iter().next().context("a partition")
     }
 
-    /// Reads partition 0 from an offset on; what came.
+    /// Fetches from partition 0 and returns the partition's response.
     ///
     /// # Errors
-    /// No answer, or one with an error of the whole.
+    /// No response arrives, or it has a top-level error.
     pub async fn fetch(&mut self, version: i16, fetch: &Fetch<'_>) -> anyhow::Result<PartitionData> {
         let response = self.call(version, &fetch.request()).await?;
         ensure!(response.error_code.is_none() && response.session_id == 0, "{response:?}");
@@ -154,25 +154,25 @@ impl KafkaConnection {
     }
 }
 
-/// A read of partition 0 of one topic.
+/// A fetch from partition 0 of one topic.
 #[derive(Clone, Copy, Debug)]
 pub struct Fetch<'a> {
-    /// By name, for versions up to 12.
+    /// Topic name, used up to version 12.
     pub topic: &'a str,
-    /// By id, for later ones.
+    /// Topic id, used from version 13.
     pub topic_id: Uuid,
-    /// From where.
+    /// The first offset to fetch.
     pub offset: i64,
-    /// How much is waited for.
+    /// Minimum response size to wait for.
     pub min_bytes: i32,
-    /// How long.
+    /// Maximum time to wait for `min_bytes`.
     pub max_wait_ms: i32,
-    /// How much may come.
+    /// Maximum response size.
     pub max_bytes: i32,
 }
 
 impl Fetch<'_> {
-    /// As it is sent.
+    /// Builds the request.
     pub fn request(&self) -> FetchRequest {
         let partition = FetchPartition {
             fetch_offset: self.offset,
@@ -192,7 +192,7 @@ impl Fetch<'_> {
     }
 }
 
-/// One batch for partition 0.
+/// Builds a request that produces one batch to partition 0.
 pub fn produce_request(topic: &str, acks: i16, records: Bytes) -> ProduceRequest {
     let partition_data = vec![PartitionProduceData { index: 0, records: Some(records) }];
     ProduceRequest {
@@ -203,16 +203,16 @@ pub fn produce_request(topic: &str, acks: i16, records: Bytes) -> ProduceRequest
     }
 }
 
-/// Asks for one topic.
+/// Builds a metadata request for one topic.
 pub fn metadata_request(topic: &str, allow_auto_topic_creation: bool) -> MetadataRequest {
     let topic = MetadataRequestTopic { name: Some(topic.into()), ..Default::default() };
     MetadataRequest { topics: Some(vec![topic]), allow_auto_topic_creation, ..Default::default() }
 }
 
-/// Whether a code is the one that was expected, with both in the message.
+/// Checks an error code.
 ///
 /// # Errors
-/// It is another.
+/// The code differs. The error includes both codes.
 pub fn expect_code(found: ErrorCode, expected: ErrorCode, what: &str) -> anyhow::Result<()> {
     ensure!(found == expected, "{what}: {found}, not {expected}");
     Ok(())

@@ -1,6 +1,6 @@
-//! The same kind of traffic as the command line's workload, over the Kafka protocol: for each partition an idempotent producer with
-//! several batches in flight, and a reader. It knows nothing but the protocol: who leads is asked again after every refusal and
-//! every silence, and what was not answered is sent again with the numbers that it had.
+//! The equivalent of the CLI's workload over the Kafka protocol. Each partition has a consumer and an idempotent
+//! producer with several batches in flight. The clients use only the protocol: they look up the leader again after
+//! every error or timeout, and resend unacknowledged batches with their original sequence numbers.
 
 mod consume;
 mod leader;
@@ -12,10 +12,10 @@ use leader::Leader;
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, task::JoinSet, time::Instant};
 
-/// How long the last answers, and the last records, may take.
+/// Timeout for the final acknowledgements, and for reading the final records.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Where the traffic goes, and what is shared.
+/// The target and the recorder that all clients share.
 #[derive(Clone, Debug)]
 struct Shared {
     addresses: Arc<[String]>,
@@ -29,11 +29,11 @@ impl Shared {
     }
 }
 
-/// How far the traffic is.
+/// The phase of the workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Sending,
-    /// Whoever is not done by then gives up.
+    /// A client that has not finished by this deadline fails.
     Ending(Instant),
 }
 
@@ -43,7 +43,7 @@ impl Phase {
     }
 }
 
-/// Running traffic. Dropped, it ends at once.
+/// A running workload. Dropping it aborts its tasks.
 #[derive(Debug)]
 pub struct KafkaLoad {
     recorder: Recorder,
@@ -52,7 +52,8 @@ pub struct KafkaLoad {
 }
 
 impl KafkaLoad {
-    /// Begins. Producers and consumers are numbered from `first`; nobody else on the topic may have these numbers.
+    /// Starts the workload. Producers and consumers are numbered from `first`; other clients of the topic must use
+    /// different numbers.
     pub fn start(
         addresses: Vec<String>,
         topic: &str,
@@ -75,10 +76,10 @@ impl KafkaLoad {
         Self { recorder, producers: (to_producers, producers), consumers: (to_consumers, consumers) }
     }
 
-    /// Sends no more, waits for the last answers, and until everything is read.
+    /// Stops producing, then waits until all records are acknowledged and consumed.
     ///
     /// # Errors
-    /// Somebody was refused something that no client would try again, or did not come to the end in time.
+    /// A client received a non-retriable error or timed out.
     pub async fn finish(mut self) -> Result<()> {
         let before = self.recorder.acknowledged();
         for (phase, tasks) in [&mut self.producers, &mut self.consumers] {
@@ -87,7 +88,7 @@ impl KafkaLoad {
                 ended??;
             }
         }
-        ensure!(before > 0, "no Kafka client was answered");
+        ensure!(before > 0, "no Kafka producer received an acknowledgement");
         Ok(())
     }
 }

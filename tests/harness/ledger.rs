@@ -1,4 +1,4 @@
-//! What was run, when, on which commit, and what came of it: one line a run in `tests/ledger.csv`, never changed afterwards.
+//! The append-only record of test runs in `tests/ledger.csv`: one line per run, with its date, commit and result.
 
 use anyhow::{Context, Result, ensure};
 use std::{
@@ -12,33 +12,33 @@ use std::{
 /// One run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// What was repeated: `simulation`, or the name of a fault on real processes.
+    /// The kind of run: `simulation`, or the name of a nemesis fault.
     pub kind: String,
-    /// The first seed, where there are any.
+    /// The first seed, if the run is seeded.
     pub first_seed: Option<u64>,
     /// Seeds or cycles.
     pub count: u64,
-    /// How long it took, in s.
+    /// Duration in seconds.
     pub seconds: u64,
-    /// `ok`, or what was found; what is too long for a line is cut off.
+    /// `ok`, or the finding. Long text is truncated.
     pub result: String,
 }
 
-/// Characters of a result.
+/// Maximum length of a result, in characters.
 const RESULT_MAX: usize = 300;
 
 /// The columns.
 const HEAD: &str = "date,commit,kind,first_seed,count,seconds,result\n";
 
-/// Where it is.
+/// Returns the path of the ledger file.
 pub fn path() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("ledger.csv")
 }
 
-/// Adds a line.
+/// Appends an entry.
 ///
 /// # Errors
-/// There is no commit to name, or the file cannot be written.
+/// The current commit cannot be determined, or the file cannot be written.
 pub fn append(entry: &Entry) -> Result<()> {
     let path = path();
     let is_new = !path.exists();
@@ -77,7 +77,7 @@ fn date() -> Result<String> {
     Ok(format!("{year:04}-{month:02}-{day:02}"))
 }
 
-/// The Gregorian date so many days after 1970-01-01: counted in eras of 400 years that begin on a 1st of March.
+/// Converts days since 1970-01-01 to a Gregorian date, using 400-year eras that start on 1 March.
 fn civil(days: i64) -> (i64, i64, i64) {
     let days = days + 719_468;
     let (era, day_of_era) = (days.div_euclid(146_097), days.rem_euclid(146_097));
@@ -94,14 +94,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn days_are_dates() {
+    fn day_counts_convert_to_dates() {
         assert_eq!(civil(0), (1970, 1, 1));
         assert_eq!(civil(11_016), (2000, 2, 29));
         assert_eq!(civil(20_819), (2027, 1, 1));
     }
 
     #[test]
-    fn a_result_stays_in_its_column() {
+    fn commas_in_a_result_are_replaced() {
         let entry = Entry {
             kind: "simulation".into(),
             first_seed: Some(7),

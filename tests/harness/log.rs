@@ -1,7 +1,8 @@
-//! What a process prints: kept, because a warning that nobody expected fails a test.
+//! Captures the output of a process, because an unexpected warning fails a test.
 //!
-//! What always holds: a line that the process has written to standard error is in the log at once. So a test that has seen what a
-//! broker did after it logged may look for the line without waiting. A pipe would not do: whoever empties it can be late.
+//! A line is available as soon as the process has written it to standard error. A test that has observed what a broker
+//! did after logging a line can therefore check for the line without waiting. A pipe would not guarantee this, because
+//! its reader can lag.
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
@@ -15,20 +16,20 @@ use std::{
     thread::JoinHandle,
 };
 
-/// In place of a log that cannot be read, which must not pass for one without complaints.
+/// Replaces an unreadable log, so that it is not mistaken for a log without warnings.
 const UNREADABLE: &str = "standard error cannot be read";
 
-/// Both outputs of a process.
+/// Standard output and standard error of a process.
 #[derive(Debug)]
 pub(crate) struct Log {
     output: Arc<Mutex<String>>,
     output_reader: Option<JoinHandle<()>>,
-    /// In memory: a broker that logs never waits for the disk that a test keeps busy.
+    /// An in-memory file, so that logging never waits for a disk that a test keeps busy.
     errors: File,
 }
 
 impl Log {
-    /// Starts a process. Lines of its standard output also go to `output_lines`, as long as somebody listens there.
+    /// Starts a process. Also sends its standard output lines to `output_lines` while that channel is open.
     pub(crate) fn spawn(
         mut command: Command,
         output_lines: mpsc::Sender<String>,
@@ -49,7 +50,7 @@ impl Log {
         format!("{}{errors}", self.output.lock())
     }
 
-    /// The lines that say that something is wrong.
+    /// Returns the warnings, errors and panics.
     pub(crate) fn complaints(&self) -> Vec<String> {
         self.text()
             .lines()
@@ -58,7 +59,7 @@ impl Log {
             .collect()
     }
 
-    /// Standard output is closed: the process has ended.
+    /// Waits until standard output is closed, which means that the process has exited.
     pub(crate) fn wait_for_the_end(&mut self) {
         if let Some(reader) = self.output_reader.take() {
             let _ = reader.join();
@@ -68,13 +69,13 @@ impl Log {
     fn errors(&self) -> io::Result<String> {
         let mut bytes = vec![0; usize::try_from(self.errors.metadata()?.len()).map_err(io::Error::other)?];
         self.errors.read_exact_at(&mut bytes, 0)?;
-        // A `kill -9` can end a write between two pages, and half a warning would not be known for an expected one.
+        // `kill -9` can interrupt a write between two pages, and a partial warning would not match an expected one.
         bytes.truncate(bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1));
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 }
 
-/// Reads for ever, because a full pipe would stop the process.
+/// Reads continuously, because a full pipe would block the process.
 fn keep(pipe: ChildStdout, kept: Arc<Mutex<String>>, also_to: mpsc::Sender<String>) -> JoinHandle<()> {
     std::thread::spawn(move || {
         for line in BufReader::new(pipe).split(b'\n').map_while(Result::ok) {
@@ -95,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whole_lines_that_were_written_are_there_without_waiting() -> anyhow::Result<()> {
+    fn complete_lines_are_available_immediately() -> anyhow::Result<()> {
         let mut command = Command::new("sh");
         command.args(["-c", r"seq 100000 >&2; printf 'panicked at last\npanicked at' >&2; echo written"]);
         let (to_lines, lines) = mpsc::channel();

@@ -1,5 +1,5 @@
-//! What the tests of the whole stand on: broker processes, clusters of them, the command line, a disk that forgets. What clients
-//! did and saw, and the checker of that, are the command line's own: `cairn verify cluster` is made of them too.
+//! The integration test harness: broker processes, clusters, the CLI, and a simulated faulty disk. The client history
+//! recorder and its checker belong to the CLI crate, because `cairn verify cluster` also uses them.
 
 pub mod cluster;
 pub mod command_line;

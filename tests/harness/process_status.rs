@@ -1,4 +1,4 @@
-//! What the kernel knows about a process, from `/proc`.
+//! Reads process statistics from `/proc`.
 
 use anyhow::Context as _;
 
@@ -10,7 +10,7 @@ pub fn anonymous_bytes(process_id: u32) -> anyhow::Result<u64> {
     Ok(status_line(process_id, "RssAnon")? * 1024)
 }
 
-/// The most bytes of memory that were ever resident.
+/// Peak resident memory in bytes.
 ///
 /// # Errors
 /// There is no such process.
@@ -34,7 +34,7 @@ pub fn written_bytes(process_id: u32) -> anyhow::Result<u64> {
 /// There is no such process.
 pub fn processor_ticks(process_id: u32) -> anyhow::Result<u64> {
     let text = std::fs::read_to_string(format!("/proc/{process_id}/stat"))?;
-    // The second field is the name in parentheses, which may hold anything.
+    // The second field is the process name in parentheses, which may contain any character.
     let behind_name = text.rsplit_once(')').context("no name")?.1;
     let mut fields = behind_name.split_whitespace().skip(11);
     let user: u64 = fields.next().context("no user time")?.parse()?;
@@ -42,7 +42,7 @@ pub fn processor_ticks(process_id: u32) -> anyhow::Result<u64> {
     Ok(user + system)
 }
 
-/// Times that any thread of the process was put to sleep and woken: what an idle process does not do.
+/// Voluntary context switches of all threads. The count does not rise in an idle process.
 ///
 /// # Errors
 /// There is no such process.

@@ -1,16 +1,16 @@
-//! Reads back a whole topic by the real client.
+//! Reads back a whole topic with the Rust client.
 
 use anyhow::Context as _;
 use cairn_client::{Client, ConsumedRecord, OffsetAt, StartAt};
 use std::time::Duration;
 
-/// A read may stand still for this long.
+/// Maximum time without read progress.
 const READ_STALLS_AFTER: Duration = Duration::from_secs(60);
 
-/// All that a topic holds now, from the beginning.
+/// Reads all records that a topic currently holds.
 ///
 /// # Errors
-/// It cannot be read, or the consumer stands still before the end.
+/// A read fails, or the consumer stalls before the end.
 pub async fn read_all(client: &Client, topic: &str) -> anyhow::Result<Vec<ConsumedRecord>> {
     let count = client.admin().describe_topic(topic).await?.summary.partitions;
     let partitions: Vec<u32> = (0..count).collect();
@@ -19,7 +19,7 @@ pub async fn read_all(client: &Client, topic: &str) -> anyhow::Result<Vec<Consum
     let mut records = Vec::new();
     while ends.iter().any(|end| consumer.position(topic, end.partition) < end.offset) {
         let next = tokio::time::timeout(READ_STALLS_AFTER, consumer.next_batch()).await;
-        let run = next.context("the consumer stands still")?.context("the client is closed")??;
+        let run = next.context("the consumer stalled")?.context("the client is closed")??;
         for record in run {
             records.push(record?);
         }

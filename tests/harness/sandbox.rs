@@ -1,6 +1,6 @@
-//! Lets a test run in namespaces of its own (users, network, mounts, processes), where it is root and alone: it may make
-//! bridges, cut links, mount small disks and kill what it likes. Nothing of that is left behind, however it ends: the
-//! kernel takes it all away with the last process inside.
+//! Runs a test as root in private user, network, mount and PID namespaces. There it can create bridges, take links
+//! down, mount small disks and kill processes. However the test ends, the kernel cleans up when the last process inside
+//! exits.
 
 use anyhow::{Context as _, ensure};
 use std::{
@@ -8,24 +8,24 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// Set for what runs inside: a file to be made there, to tell that something did run.
+/// Set inside the sandbox. Names a marker file that the process creates to prove that it ran.
 const INSIDE: &str = "CAIRN_TEST_IS_INSIDE";
 
-/// Whether this process is inside. Who started it there is told that something did run.
+/// Returns whether this process runs in the sandbox. If so, creates the marker file for the parent process.
 ///
 /// # Errors
-/// That cannot be told.
+/// The marker file cannot be written.
 pub fn is_inside() -> anyhow::Result<bool> {
     let witness = std::env::var_os(INSIDE);
     witness.iter().try_for_each(|witness| std::fs::write(witness, "inside"))?;
     Ok(witness.is_some())
 }
 
-/// Runs one test of this test binary again, inside; its name is with its modules. True where it already is there, and the
-/// test is to go on; false where it has been run, and there is nothing more to do.
+/// Reruns one test of this binary in the sandbox. `test` is the test's full path, including modules. Returns `true`
+/// inside the sandbox, where the test should continue, and `false` outside, after the sandboxed run has passed.
 ///
 /// # Errors
-/// It failed there or did not run, or this machine does not allow such namespaces.
+/// The sandboxed test failed or did not run, or the machine does not allow these namespaces.
 pub fn enter(test: &str) -> anyhow::Result<bool> {
     if is_inside()? {
         return Ok(true);
@@ -34,17 +34,17 @@ pub fn enter(test: &str) -> anyhow::Result<bool> {
     Ok(false)
 }
 
-/// Runs this program again, inside, with other arguments, to its end.
+/// Reruns this program in the sandbox with `arguments` and waits for it to exit.
 ///
 /// # Errors
-/// It failed there, or this machine does not allow such namespaces.
+/// The program failed, or the machine does not allow these namespaces.
 pub fn enter_with<S: AsRef<OsStr>>(arguments: impl IntoIterator<Item = S>) -> anyhow::Result<()> {
     let namespaces = ["-Urnm", "--pid", "--fork", "--kill-child", "--mount-proc"];
     let possible = Command::new("unshare").args(namespaces).arg("true").stderr(Stdio::piped()).output();
     let possible = possible.context("unshare (of util-linux) cannot be run")?;
     ensure!(
         possible.status.success(),
-        "this machine refuses user, network, mount and process namespaces, which this test needs \
+        "this machine does not allow user, network, mount and process namespaces, which this test needs \
          (kernel.unprivileged_userns_clone, user.max_user_namespaces, or a container's seccomp profile): {}",
         String::from_utf8_lossy(&possible.stderr)
     );
@@ -53,18 +53,19 @@ pub fn enter_with<S: AsRef<OsStr>>(arguments: impl IntoIterator<Item = S>) -> an
     let entered = witness.path().join("entered");
     let mut inside = Command::new("unshare");
     inside.args(namespaces).arg("--").arg(program).args(arguments).env(INSIDE, &entered).stdin(Stdio::null());
-    // What has a file system of its own mounted cannot be removed inside. Here it can, once they have gone with the namespace.
+    // A mount point cannot be removed inside the sandbox. This process removes it after the mounts are gone with the
+    // namespace.
     inside.env("TMPDIR", witness.path());
     let status = inside.status()?;
-    ensure!(status.success(), "it failed ({status}); what it said stands above");
-    ensure!(entered.exists(), "nothing was run inside: is the test's name right, with its modules?");
+    ensure!(status.success(), "the sandboxed run failed ({status}); see its output above");
+    ensure!(entered.exists(), "no test ran in the sandbox: check the test name and its module path");
     Ok(())
 }
 
-/// Runs a tool of the system to its end.
+/// Runs a system tool to completion.
 ///
 /// # Errors
-/// It does not exist, or failed; what it said is in the error.
+/// The tool is missing or fails. The error includes its standard error.
 pub(crate) fn tool(line: &str) -> anyhow::Result<()> {
     let mut words = line.split_whitespace();
     let program = words.next().context("no program")?;

@@ -1,4 +1,5 @@
-//! What every scenario begins with: an empty data directory, and the programs that work on it. Gone when dropped.
+//! The fixture of every scenario: an empty data directory and the programs that use it. Dropping it deletes the
+//! directory.
 
 use crate::{
     command_line::{CommandLine, Finished},
@@ -16,17 +17,17 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// How long a broker may take to end when asked.
+/// Timeout for a broker's clean shutdown.
 pub const ENDS_WITHIN: Duration = Duration::from_secs(30);
 
-/// Flags of a broker whose journal goes round and whose checkpoints come within a short test.
+/// Broker flags that make the journal wrap and checkpoints occur within a short test.
 pub const SMALL: [(&str, &str); 3] = [
     ("--journal-ring-bytes-max", "8388608"),
     ("--journal-file-bytes-max", "2097152"),
     ("--checkpoint-after-bytes", "1048576"),
 ];
 
-/// A place for one scenario.
+/// The temporary directory and programs of one scenario.
 #[derive(Debug)]
 pub struct Scene {
     directory: TempDir,
@@ -35,16 +36,16 @@ pub struct Scene {
 }
 
 impl Scene {
-    /// An empty place for the given programs.
+    /// Creates an empty fixture for the given programs.
     ///
     /// # Errors
-    /// No directory can be made.
+    /// The temporary directory cannot be created.
     pub fn new(broker: &str, cairn: &str) -> anyhow::Result<Self> {
         let directory = tempfile::Builder::new().prefix("cairn-test-").tempdir()?;
         Ok(Self { directory, broker: broker.into(), cairn: cairn.into() })
     }
 
-    /// A directory for whatever the scenario needs.
+    /// The scenario's temporary directory.
     pub fn path(&self) -> &Path {
         self.directory.path()
     }
@@ -54,30 +55,30 @@ impl Scene {
         self.path().join("data-of-broker-1")
     }
 
-    /// How to start the broker there.
+    /// Returns the command that starts a broker on the data directory.
     pub fn broker(&self) -> BrokerCommand {
         self.broker_on(self.data())
     }
 
-    /// How to start the broker elsewhere.
+    /// Returns the command that starts a broker on another directory.
     pub fn broker_on(&self, data_directory: impl Into<PathBuf>) -> BrokerCommand {
         BrokerCommand::new(&self.broker, data_directory)
     }
 
-    /// A broker whose journal goes round, whose segments roll and whose checkpoints come within a short test.
+    /// Returns the command for a broker whose journal wraps, segments roll and checkpoints occur within a short test.
     pub fn small_broker(&self) -> BrokerCommand {
         SMALL.iter().fold(self.broker(), |broker, (name, value)| broker.argument(*name).argument(*value))
     }
 
-    /// The command line, talking to a broker.
+    /// Returns a CLI runner for `broker`.
     pub fn cairn(&self, broker: &BrokerProcess) -> CommandLine {
         CommandLine::new(&self.cairn, broker.grpc_address())
     }
 
-    /// `cairn verify` of the data directory: exit code 0 and nothing found.
+    /// Runs `cairn verify` on the data directory, and expects exit code 0 and no corruption.
     ///
     /// # Errors
-    /// Damage, or no answer.
+    /// The command fails or reports corruption.
     pub fn verify_clean(&self) -> anyhow::Result<()> {
         let report = self.verify(&self.data())?.expect_code(0)?.json()?;
         let damage = report.get("damage").and_then(serde_json::Value::as_array);
@@ -85,21 +86,21 @@ impl Scene {
         Ok(())
     }
 
-    /// `cairn verify --output json` of a directory.
+    /// Runs `cairn verify --output json` on a directory.
     ///
     /// # Errors
-    /// It cannot be run.
+    /// The command cannot be run.
     pub fn verify(&self, directory: &Path) -> anyhow::Result<Finished> {
-        let directory = directory.to_str().context("a path of ours")?;
+        let directory = directory.to_str().context("the path is not UTF-8")?;
         let cairn = CommandLine::new(&self.cairn, "127.0.0.1:1");
         cairn.run(["--output", "json", "verify", "--data-dir", directory])
     }
 }
 
-/// Ends a workload, which reads everything back, and holds what was recorded against it.
+/// Finishes a workload, which reads all records back, and checks the recorded history.
 ///
 /// # Errors
-/// Whatever was not allowed to happen, or consumers were refused something or did not come to the end.
+/// The history has an anomaly, or a consumer failed or did not reach the end.
 pub async fn judge(workload: Workload, recorder: &Recorder) -> anyhow::Result<Report> {
     let report = workload.finish().await?;
     let anomalies = check(&recorder.take());
@@ -110,10 +111,10 @@ pub async fn judge(workload: Workload, recorder: &Recorder) -> anyhow::Result<Re
     Ok(report)
 }
 
-/// Asks the broker to end, and wants it to end as it should.
+/// Sends SIGTERM to the broker and expects a clean exit.
 ///
 /// # Errors
-/// It did not.
+/// The broker does not exit with code 0 in time.
 pub fn stop_cleanly(broker: BrokerProcess) -> anyhow::Result<()> {
     let status = broker.stop(Signal::TERM, ENDS_WITHIN)?;
     ensure!(status.code() == Some(0), "the broker ended with {status}");

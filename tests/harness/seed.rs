@@ -1,4 +1,4 @@
-//! One seed a test run, printed, so that a failure can be replayed.
+//! Chooses and prints one seed per test run, so that a failure can be replayed.
 
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;

@@ -1,4 +1,4 @@
-//! Directories as values: the files below one, copies of it, a single wrong bit, and what `verify` says of it.
+//! Helpers for data directories: list, copy and verify them, and flip single bits.
 
 use anyhow::{Context as _, ensure};
 use cairn_broker::{
@@ -11,10 +11,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Every file below a directory, as a path relative to it, in order.
+/// Returns the sorted relative paths of all files under a directory.
 ///
 /// # Errors
-/// It cannot be listed.
+/// A directory cannot be listed.
 pub fn files(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     let mut directories = vec![directory.to_owned()];
@@ -35,15 +35,15 @@ pub fn files(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
 /// Checks every checksum of a stopped broker's data directory.
 ///
 /// # Errors
-/// It cannot be read as one.
+/// The path is not a readable data directory.
 pub fn verified(directory: &Path) -> anyhow::Result<VerifyReport> {
     Ok(verify(&*OsDisk::shared(), directory, &mut |_| {})?)
 }
 
-/// Copies a directory with all that is below it; empty directories too.
+/// Copies a directory recursively, including empty directories.
 ///
 /// # Errors
-/// Something cannot be copied.
+/// An entry cannot be copied.
 pub fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
@@ -58,7 +58,7 @@ pub fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Turns one bit of a file over. The same call again puts it back.
+/// Flips one bit of a file. Repeating the call restores the bit.
 ///
 /// # Errors
 /// The file has no such byte.
@@ -72,10 +72,10 @@ pub fn flip(file: &Path, position: u64, bit: u32) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The length of a file without the zeros at its end.
+/// Returns the length of a file without its trailing zeros.
 ///
 /// # Errors
-/// It cannot be read.
+/// The file cannot be read.
 pub fn live_bytes(file: &Path) -> anyhow::Result<u64> {
     let bytes = fs::read(file)?;
     let live = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);

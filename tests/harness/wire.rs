@@ -1,4 +1,5 @@
-//! The public API below the client library: single requests, right or wrong in any field, and the answer as it came.
+//! Raw access to the gRPC API, without the client library. Sends individual requests, valid or not, and returns the
+//! responses unchanged.
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
@@ -12,10 +13,10 @@ use cairn_proto::{
 use std::time::{SystemTime, UNIX_EPOCH};
 use tonic::transport::{Channel, Endpoint};
 
-/// A connection of its own to a broker.
+/// Opens a dedicated connection to a broker.
 ///
 /// # Errors
-/// Nobody answers there.
+/// The connection attempt fails.
 pub async fn channel(address: &str) -> anyhow::Result<Channel> {
     Ok(Endpoint::from_shared(format!("http://{address}"))?.connect().await?)
 }
@@ -33,7 +34,7 @@ pub async fn topic_id(channel: &Channel, name: &str) -> anyhow::Result<Bytes> {
 /// A new producer id with its epoch.
 ///
 /// # Errors
-/// The broker gives none.
+/// The broker does not return a producer id.
 pub async fn producer_id(channel: &Channel) -> anyhow::Result<(i64, i16)> {
     let request = InitProducerIdRequest { producer_id: -1, producer_epoch: -1 };
     let reply = LogClient::new(channel.clone()).init_producer_id(request).await?.into_inner();
@@ -57,10 +58,10 @@ pub async fn produce(channel: &Channel, request: ProduceRequest) -> anyhow::Resu
     replies.message().await?.context("the stream ended without a reply")
 }
 
-/// The offset behind the last readable record of partition 0.
+/// Returns the offset after the last readable record of partition 0.
 ///
 /// # Errors
-/// The broker does not say.
+/// The request fails.
 pub async fn end_offset(channel: &Channel, topic_id: Bytes) -> anyhow::Result<i64> {
     let at = Some(At::Latest(true));
     let query = OffsetQuery { topic_id, partition: 0, leader_epoch: -1, isolation: 0, at };
@@ -74,10 +75,10 @@ pub async fn end_offset(channel: &Channel, topic_id: Bytes) -> anyhow::Result<i6
 /// A valid batch of records with these values.
 ///
 /// # Errors
-/// It cannot be built.
+/// The batch cannot be built.
 pub fn batch(options: BatchOptions, values: &[&[u8]]) -> anyhow::Result<Vec<u8>> {
     let mut builder = BatchBuilder::new(options);
-    // Of today: retention by age is on by default.
+    // Use the current time, because time-based retention is on by default.
     let now_ms = i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis())?;
     for (index, value) in values.iter().enumerate() {
         builder.append(now_ms + i64::try_from(index)?, None, Some(value), &[])?;
@@ -85,7 +86,7 @@ pub fn batch(options: BatchOptions, values: &[&[u8]]) -> anyhow::Result<Vec<u8>>
     Ok(builder.finish()?.to_vec())
 }
 
-/// Puts the checksum of a changed batch right.
+/// Recomputes the checksum of a modified batch.
 pub fn repair_checksum(batch: &mut [u8]) {
     let crc = batch.get(21..).map_or(0, crc32c);
     if let Some(place) = batch.get_mut(17..21) {

@@ -1,4 +1,5 @@
-//! A well-behaved client beside badly behaved ones: it must notice nothing, and the broker's memory stays bounded.
+//! A well-behaved client that runs alongside misbehaving ones. It must be unaffected, and the broker's memory must stay
+//! bounded.
 
 use crate::process_status::anonymous_bytes;
 use anyhow::{Context as _, ensure};
@@ -12,32 +13,32 @@ use std::{
 };
 use tokio::task::JoinSet;
 
-/// What a broker may hold in memory of its own, whatever its clients do.
+/// Limit on the broker's anonymous memory, regardless of client behaviour.
 const ANONYMOUS_BYTES_MAX: u64 = 256 << 20;
-/// An answer may take this long on a machine that is busy with other tests.
+/// Acknowledgement timeout, long enough for a machine that is busy with other tests.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
 const TOPIC: &str = "witness";
 
-/// Sends a record every few milliseconds and looks at the broker's memory.
+/// Sends a record every few milliseconds and samples the broker's memory use.
 #[derive(Debug)]
 pub struct Witness {
     stop: Arc<AtomicBool>,
     tasks: JoinSet<anyhow::Result<Observed>>,
 }
 
-/// What it noticed.
+/// The witness's measurements.
 #[derive(Clone, Copy, Debug)]
 pub struct Observed {
     /// Records sent and acknowledged.
     pub records: u64,
-    /// The slowest of them.
+    /// The highest acknowledgement latency.
     pub slowest: Duration,
-    /// The most anonymous memory that the broker had.
+    /// The broker's peak anonymous memory.
     pub anonymous_bytes_max: u64,
 }
 
 impl Witness {
-    /// Begins, with a topic and a connection of its own.
+    /// Starts the witness with its own topic and connection.
     ///
     /// # Errors
     /// The broker cannot be reached.
@@ -50,10 +51,10 @@ impl Witness {
         Ok(Self { stop, tasks })
     }
 
-    /// Ends, and says what it noticed.
+    /// Stops the witness and returns its measurements.
     ///
     /// # Errors
-    /// It noticed something that it must not.
+    /// A send failed, or latency or memory exceeded its limit.
     pub async fn finish(mut self) -> anyhow::Result<Observed> {
         self.stop.store(true, Ordering::Relaxed);
         let observed = self.tasks.join_next().await.context("a task")???;

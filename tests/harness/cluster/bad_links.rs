@@ -1,5 +1,5 @@
-//! A bad network: what hosts send gets lost, late, out of order and doubled. Their packets go through this process, which does
-//! that from a seed, and on to where they were bound for. What connections make of it is the kernel's work, as in earnest.
+//! An unreliable network that drops, delays, reorders and duplicates packets. The hosts' packets pass through this
+//! process, which applies seeded faults and forwards them. The kernel's real TCP stack handles the effects.
 
 use super::network::{Host, Network};
 use crate::sandbox::tool;
@@ -16,27 +16,27 @@ use std::{
 use tun_rs::{DeviceBuilder, SyncDevice};
 
 const PACKET_BYTES_MAX: usize = 1500;
-/// Where packets come back into the network.
+/// The device through which packets re-enter the network.
 const BACK: &str = "back";
-/// Of 100 packets.
+/// Percentage of packets that are dropped.
 const LOST_PERCENT: u32 = 30;
 const LOST_OR_DOUBLED_PERCENT: u32 = 35;
-/// So much later than others arrives each of them, at most: later ones overtake it.
+/// Maximum random delay of a packet. Later packets may overtake it.
 const LATE_MAX: Duration = Duration::from_millis(30);
 
-/// Packets on their way, by the time when they arrive; a number tells those of one moment apart.
+/// Packets in flight, ordered by arrival time. A sequence number breaks ties.
 type OnTheWay = BinaryHeap<Reverse<(Instant, u64, Vec<u8>)>>;
 
-/// The bad network, until [`Cluster::end_bad_links`](super::Cluster::end_bad_links).
+/// The unreliable network. It is active until [`Cluster::end_bad_links`](super::Cluster::end_bad_links).
 #[derive(Debug)]
 pub struct BadLinks {
-    /// By host; each tells how many packets it lost.
+    /// One thread per host. Each returns the number of packets that it dropped.
     carriers: Vec<(u8, JoinHandle<u64>)>,
     delivery: JoinHandle<()>,
 }
 
 impl BadLinks {
-    /// What these hosts send goes through here from now on.
+    /// Routes all outgoing traffic of `hosts` through this process.
     pub(super) fn begin(network: &Network, hosts: Vec<u8>, seed: u64) -> anyhow::Result<Self> {
         let back = device(BACK)?;
         for setting in ["ip_forward=1", "conf/all/rp_filter=0", "conf/back/rp_filter=0"] {
@@ -57,7 +57,7 @@ impl BadLinks {
         Ok(links)
     }
 
-    /// Everything arrives again. It is an error if it always did.
+    /// Restores reliable delivery. Fails if some host had no packet dropped.
     pub(super) fn end(self, network: &Network) -> anyhow::Result<()> {
         for (host, _) in &self.carriers {
             network.on(Host::Broker(*host), &format!("ip link del {}", name_of(*host)))?;
@@ -79,7 +79,7 @@ fn device(name: &str) -> anyhow::Result<SyncDevice> {
     built.with_context(|| format!("no device {name}: this test needs /dev/net/tun"))
 }
 
-/// Takes one host's packets until its device is gone; how many were lost.
+/// Forwards one host's packets until its device is removed. Returns the number of dropped packets.
 fn carry(device: &SyncDevice, mut random: ChaCha8Rng, send: &Sender<(Instant, Vec<u8>)>) -> u64 {
     let mut lost = 0;
     let mut packet = [0; PACKET_BYTES_MAX];
@@ -101,7 +101,7 @@ fn carry(device: &SyncDevice, mut random: ChaCha8Rng, send: &Sender<(Instant, Ve
     lost
 }
 
-/// Hands packets on when their time has come, until nobody brings any.
+/// Delivers each packet at its arrival time, until all senders have disconnected.
 fn deliver(back: &SyncDevice, arrivals: &Receiver<(Instant, Vec<u8>)>) {
     let mut on_the_way = OnTheWay::new();
     for number in 0.. {
@@ -116,7 +116,7 @@ fn deliver(back: &SyncDevice, arrivals: &Receiver<(Instant, Vec<u8>)>) {
         while on_the_way.peek().is_some_and(|Reverse((at, ..))| *at <= Instant::now())
             && let Some(Reverse((_, _, packet))) = on_the_way.pop()
         {
-            // A packet that is refused is lost: that is what this is about.
+            // A failed send is just another dropped packet.
             let _ = back.send(&packet);
         }
     }

@@ -1,14 +1,14 @@
-//! Addresses on the loopback interface that nobody else uses: a subnet of 127.0.0.0/8 for each cluster, so that every broker
-//! has the same ports at every start, and no outgoing connection of anybody can take one while its broker is down.
+//! Gives each cluster a private subnet of 127.0.0.0/8. A broker keeps its ports across restarts, and no outgoing
+//! connection can take one of them while the broker is down.
 
 use anyhow::Context as _;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
 
-/// Whoever holds this port of a subnet's last address has the subnet.
+/// A process claims a subnet by binding this port on the subnet's last address.
 const CLAIM_PORT: u16 = 9000;
 const ATTEMPTS: u32 = 1000;
 
-/// A subnet, ours until it is dropped.
+/// A subnet that stays claimed until this value is dropped.
 #[derive(Debug)]
 pub(super) struct Loopback {
     subnet: [u8; 2],
@@ -16,10 +16,10 @@ pub(super) struct Loopback {
 }
 
 impl Loopback {
-    /// Takes a subnet that is free.
+    /// Claims a free subnet.
     pub(super) fn claim() -> anyhow::Result<Self> {
         for attempt in 0..ATTEMPTS {
-            // Anything that spreads processes and clusters will do: the claim decides.
+            // Any hash that spreads processes and clusters works here, because the bind resolves collisions.
             let spread = std::process::id().wrapping_mul(2_654_435_761).wrapping_add(attempt * 7919);
             let [_, _, first, second] = (spread >> 8).to_be_bytes();
             let subnet = [first.max(1), second];

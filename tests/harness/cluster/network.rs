@@ -1,5 +1,6 @@
-//! A network of hosts for brokers: each in a network namespace of its own, all at one bridge, the test at the bridge itself.
-//! Only inside of a sandbox (`crate::sandbox`): names and addresses are always the same, and vanish with it.
+//! A virtual network for brokers. Each host has its own network namespace and is attached to one bridge; the test uses
+//! the bridge's own address. It works only inside a sandbox (`crate::sandbox`), because names and addresses are fixed
+//! and disappear with the sandbox.
 
 use crate::sandbox::{self, tool};
 use anyhow::{Context as _, ensure};
@@ -10,21 +11,21 @@ use std::{
 };
 
 const SUBNET: [u8; 3] = [10, 77, 0];
-/// The test itself, where its clients are.
+/// Host number of the test process, which runs the clients.
 const TEST: u8 = 254;
-/// Nobody has it: what is sent there is lost without a word.
+/// An unused MAC address. Frames sent to it are silently dropped.
 const NOBODY: &str = "02:00:00:00:00:00";
 
-/// Where a message comes from or goes to.
+/// The source or destination of traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Host {
-    /// A broker's, by its id.
+    /// The host of the broker with this id.
     Broker(u8),
-    /// The one with the clients.
+    /// The host that runs the clients.
     Clients,
 }
 
-/// The network.
+/// The bridge and its hosts.
 #[derive(Debug)]
 pub(super) struct Network {
     hosts: Vec<Child>,
@@ -40,9 +41,9 @@ fn address(host: Host) -> Ipv4Addr {
 }
 
 impl Network {
-    /// A bridge with so many hosts, numbered from 1.
+    /// Creates a bridge with `count` hosts, numbered from 1.
     pub(super) fn with_hosts(count: u8) -> anyhow::Result<Self> {
-        ensure!(sandbox::is_inside()?, "a network is made only inside of a sandbox: sandbox::enter first");
+        ensure!(sandbox::is_inside()?, "a network requires a sandbox: call sandbox::enter first");
         let test = address(Host::Clients);
         tool("ip link set lo up")?;
         tool("ip link add cairn type bridge")?;
@@ -79,18 +80,18 @@ impl Network {
         address(Host::Broker(number)).into()
     }
 
-    /// What runs a program on a host: the words before its own.
+    /// Returns the command prefix that runs a program on a host.
     pub(super) fn enter(&self, number: u8) -> anyhow::Result<Vec<String>> {
         Ok(["nsenter", "-t", &self.holder(number)?.to_string(), "-n", "--"].map(str::to_owned).to_vec())
     }
 
-    /// The process that keeps a host's namespace.
+    /// Returns the id of the process that keeps a host's namespace alive.
     fn holder(&self, number: u8) -> anyhow::Result<u32> {
         let holder = self.hosts.get(usize::from(number).wrapping_sub(1));
         Ok(holder.context("no such host")?.id())
     }
 
-    /// Changes a setting of a host's network: `conf/all/rp_filter=0`.
+    /// Sets an IPv4 sysctl on a host, for example `conf/all/rp_filter=0`.
     pub(super) fn set(&self, host: Host, setting: &str) -> anyhow::Result<()> {
         let (name, value) = setting.split_once('=').context("no value")?;
         let path = format!("/proc/sys/net/ipv4/{name}");
@@ -105,7 +106,7 @@ impl Network {
         Ok(())
     }
 
-    /// Gives a device of this process to a host, which sends everything through it from now on.
+    /// Moves a device of this process to a host, and routes all of the host's outgoing traffic through it.
     pub(super) fn take_in(&self, number: u8, device: &str) -> anyhow::Result<()> {
         tool(&format!("ip link set {device} netns {}", self.holder(number)?))?;
         let host = Host::Broker(number);
@@ -114,7 +115,7 @@ impl Network {
         }
         self.on(host, &format!("ip link set {device} up"))?;
         let [a, b, c] = SUBNET;
-        // More exact than the route through the cable.
+        // These routes are more specific than the route through `eth0`.
         for half in [0, 128] {
             let own = address(host);
             self.on(host, &format!("ip route add {a}.{b}.{c}.{half}/25 dev {device} src {own}"))?;
@@ -129,12 +130,12 @@ impl Network {
         }
     }
 
-    /// Pulls a host's cable, or puts it back.
+    /// Brings a host's link up or down.
     pub(super) fn link(&self, number: u8, up: bool) -> anyhow::Result<()> {
         tool(&format!("ip link set cairn{number} {}", if up { "up" } else { "down" }))
     }
 
-    /// Everything that one host sends to another is lost from now on, silently; the other direction goes on.
+    /// Silently drops all traffic from one host to another. The reverse direction is unaffected.
     pub(super) fn lose(&self, from: Host, to: Host) -> anyhow::Result<()> {
         self.on(
             from,
@@ -142,7 +143,7 @@ impl Network {
         )
     }
 
-    /// Ends [`lose`](Self::lose).
+    /// Undoes [`lose`](Self::lose).
     pub(super) fn deliver(&self, from: Host, to: Host) -> anyhow::Result<()> {
         self.on(from, &format!("ip neigh del {} dev {}", address(to), device(from)))
     }
@@ -158,7 +159,7 @@ fn device(host: Host) -> &'static str {
 impl Drop for Network {
     fn drop(&mut self) {
         for (number, host) in (1_u8..).zip(&mut self.hosts) {
-            // Its other end goes with it. A namespace may live a moment longer than its last process.
+            // Deleting one end of a veth pair deletes both. A namespace may briefly outlive its last process.
             let _ = tool(&format!("ip link del cairn{number}"));
             let _ = host.kill();
             let _ = host.wait();

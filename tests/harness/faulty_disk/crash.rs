@@ -1,5 +1,5 @@
-//! The power cut: a new disk that holds one of the states which the crash contract allows. Which one follows from the policy
-//! and the random numbers alone.
+//! Simulates power loss by creating a new disk in one of the states that the crash contract allows. The policy and the
+//! random generator alone determine the state.
 
 use super::{
     FaultyDisk, State,
@@ -10,22 +10,22 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a power cut tends to keep of what was not synced. Each choice is made by itself, with these odds.
+/// The probabilities that unsynced changes survive power loss. Each change is decided independently.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct CrashPolicy {
-    /// Chance that a page or a length is in one of its newer states.
+    /// Probability that a page or a file length survives in one of its unsynced versions.
     pub data_kept: f64,
-    /// Chance that a change of a name is kept.
+    /// Probability that a change to a directory entry survives.
     pub names_kept: f64,
 }
 
 impl CrashPolicy {
-    /// Nothing but what was synced.
+    /// Only synced state survives.
     pub const NOTHING: Self = Self { data_kept: 0.0, names_kept: 0.0 };
-    /// Everything, as if only the process had ended.
+    /// Everything survives, as if only the process had exited.
     pub const EVERYTHING: Self = Self { data_kept: 1.0, names_kept: 1.0 };
 
-    /// One of the extremes, or any odds in between.
+    /// Samples a policy: either extreme, or any probability in between.
     pub fn sample(random: &mut ChaCha8Rng) -> Self {
         let mut odds = || match random.random_range(0..6_u8) {
             0 => 0.0,
@@ -39,7 +39,8 @@ impl CrashPolicy {
 }
 
 impl FaultyDisk {
-    /// What the end of the process at this moment leaves: all that was written can be read, and is as unsynced as before.
+    /// Returns the disk as it would be if the process were killed now. All writes are readable, and unsynced writes
+    /// remain unsynced.
     pub fn kill(&self, random: &mut ChaCha8Rng) -> Self {
         let state = self.0.state.lock();
         Self::of(State {
@@ -57,7 +58,8 @@ impl FaultyDisk {
         })
     }
 
-    /// What a power cut at this moment might leave: a new disk, without faults or observers. This one is not changed.
+    /// Returns a possible state of the disk after power loss now, as a new disk without faults or observers. Does not
+    /// change `self`.
     pub fn crash(&self, policy: CrashPolicy, random: &mut ChaCha8Rng) -> Self {
         let state = self.0.state.lock();
         let mut cut = Cut { policy, random, kept_changes: BTreeMap::new() };
@@ -101,7 +103,7 @@ impl Cut<'_> {
         *self.kept_changes.entry(number).or_insert_with(|| random.random_bool(policy.names_kept))
     }
 
-    /// Mostly the newest of the newer states: the older ones are rarer on a real disk, and all of them legal.
+    /// Prefers the newest unsynced version. All versions are legal, but older ones are rarer on a real disk.
     fn choose(&mut self, states: usize) -> usize {
         if !self.random.random_bool(self.policy.data_kept) {
             return 0;

@@ -1,4 +1,4 @@
-//! The directory half of the disk: names, locks and space.
+//! Directory operations of the faulty disk: entries, locks and free space.
 
 use super::{
     Call, FaultyDisk, Operation, PAGE_BYTES, Shared, State, error, failed, file::FaultyFile, inode::Inode,
@@ -10,7 +10,7 @@ use cairn_broker::disk::{
 use std::{path::Path, sync::Arc};
 
 impl FaultyDisk {
-    /// Runs one call on names: counted, failed if it is its turn, and shown to the observer at the right moment.
+    /// Runs one directory operation: counts it, injects a fault if one is due, and notifies the observer.
     fn on_names<T>(
         &self,
         operation: Operation,
@@ -164,7 +164,7 @@ impl Disk for FaultyDisk {
     }
 }
 
-/// A directory's lock; gone with its owner.
+/// A directory lock, released on drop.
 struct Held {
     disk: FaultyDisk,
     path: std::path::PathBuf,

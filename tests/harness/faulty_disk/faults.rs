@@ -1,4 +1,4 @@
-//! Which calls there are, which of them fails, and who looks on.
+//! Disk operations, fault injection and observers.
 
 use super::{FaultyDisk, Shared, State, error};
 use cairn_broker::disk::{DiskError, DiskErrorKind};
@@ -13,30 +13,30 @@ pub enum Operation {
     Create,
     /// An existing file is opened.
     Open,
-    /// A name is moved.
+    /// A file or directory is renamed.
     Rename,
-    /// A file's name is removed.
+    /// A file is unlinked.
     RemoveFile,
     /// A directory is removed.
     RemoveDir,
-    /// A directory's names become durable.
+    /// A directory's entries are synced.
     SyncDir,
     /// Bytes are written.
     Write,
     /// Space is allocated.
     Allocate,
-    /// A file is cut or extended.
+    /// A file is truncated or extended.
     SetLen,
-    /// A file's bytes become durable.
+    /// A file's data is synced.
     SyncData,
-    /// Bytes are read, or a slice of them is made.
+    /// Bytes are read or mapped as a slice.
     Read,
-    /// Names, lengths or space are asked for.
+    /// Directory entries, lengths or free space are queried.
     Look,
 }
 
 impl Operation {
-    /// Whether it changes what a power cut would leave.
+    /// Whether the operation changes what can survive power loss.
     pub fn changes(self) -> bool {
         !matches!(self, Self::Open | Self::Read | Self::Look)
     }
@@ -76,18 +76,18 @@ impl Operation {
 /// One call, as an observer sees it.
 #[derive(Clone, Copy, Debug)]
 pub struct Call<'a> {
-    /// Its number among all calls, from 1.
+    /// Sequence number among all calls, starting at 1.
     pub number: u64,
-    /// What it does.
+    /// The kind of call.
     pub operation: Operation,
-    /// To which file or directory; for a rename the old name.
+    /// The target file or directory. For a rename, the old path.
     pub path: &'a Path,
 }
 
-/// Is told of every call that changes something: of a sync before it has its effect, of everything else after it. At both
-/// moments a power cut may keep any part of the call.
+/// Is notified of every mutating call: before a sync takes effect, and after any other call does. At either moment,
+/// power loss may preserve any part of the call.
 pub trait Observer: Send + Sync {
-    /// The call is under way. No lock of the disk is held.
+    /// Runs during the call, with no disk lock held.
     fn called(&self, disk: &FaultyDisk, call: &Call<'_>);
 }
 
@@ -96,7 +96,7 @@ pub trait Observer: Send + Sync {
 pub enum FaultKind {
     /// An input/output error.
     Eio,
-    /// An input/output error of the first sync of a file from there on.
+    /// An input/output error on the first file sync at or after the chosen call.
     FailedSync,
     /// No space left.
     Enospc,
@@ -105,16 +105,16 @@ pub enum FaultKind {
 /// Which call fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// The number of the call, from 1. `Enospc` waits for the first call from there on that may need space.
+    /// The call number, starting at 1. `Enospc` hits the first call at or after it that may need space.
     pub call: u64,
-    /// How.
+    /// The error to inject.
     pub kind: FaultKind,
-    /// Whether every later one fails as well.
+    /// Whether all later calls fail too.
     pub from_then_on: bool,
 }
 
 impl Shared {
-    /// Numbers a call, and fails it if it is its turn.
+    /// Numbers a call, and fails it if a fault is due.
     pub(super) fn begin(state: &mut State, operation: Operation, path: &Path) -> Result<u64, DiskError> {
         if state.untouched {
             return Ok(state.calls);

@@ -1,4 +1,4 @@
-//! The file half of the disk. A handle keeps its inode alive when the last name is gone, as on a real one.
+//! File operations of the faulty disk. As on a real disk, an open handle keeps an unlinked inode alive.
 
 use super::{Call, FaultyDisk, Operation, PAGE_BYTES, Shared, State, error, failed};
 use bytes::Bytes;
@@ -23,7 +23,7 @@ impl FaultyFile {
         Self { disk, inode, path: path.to_path_buf(), writable, caching }
     }
 
-    /// Runs one call on the file; `on_fault` is what a failed one leaves behind.
+    /// Runs one call on the file. `on_fault` applies the partial effect of a failed call.
     fn on_file<T>(
         &self,
         operation: Operation,
@@ -209,7 +209,7 @@ impl Drop for FaultyFile {
     }
 }
 
-/// Bytes that a reader holds; while it does, the file must not change there.
+/// A slice that a reader holds. That range of the file must not change until the slice is dropped.
 struct Published {
     bytes: Vec<u8>,
     _alive: Arc<()>,

@@ -1,4 +1,5 @@
-//! One file: what readers see, what is durable, and every page and length in between that a power cut may leave.
+//! One file: its visible state, its durable state, and the unsynced page versions and lengths that may survive power
+//! loss.
 
 use super::PAGE_BYTES;
 use cairn_broker::disk::Caching;
@@ -12,12 +13,12 @@ use std::{
 /// Pages are never changed, only replaced; `None` is a hole, which reads as zeros and takes no space.
 pub(super) type Page = Option<Arc<[u8; PAGE_BYTES]>>;
 
-/// States of one unsynced page that are remembered, beside the durable one.
+/// Number of unsynced versions kept per page, in addition to the durable one.
 const VERSIONS_MAX: usize = 4;
 
 static ZEROS: LazyLock<Arc<[u8; PAGE_BYTES]>> = LazyLock::new(|| Arc::new([0; PAGE_BYTES]));
 
-/// Bytes of a file at one moment. Behind the length all is zero.
+/// A snapshot of a file's bytes. All bytes past `length` are zero.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Content {
     pub(super) pages: Vec<Page>,
@@ -54,7 +55,7 @@ impl Content {
         self.pages.get(index).cloned().flatten()
     }
 
-    /// Zeroes what lies behind the length. Says which pages changed.
+    /// Zeroes the bytes past `length`. Returns the indexes of the changed pages.
     fn clear_tail(&mut self) -> Vec<usize> {
         let (whole, rest) = (page_of(self.length), in_page(self.length));
         let mut changed = Vec::new();
@@ -78,18 +79,18 @@ impl Content {
 }
 
 impl Inode {
-    /// A new file: what is written from now on is in memory.
+    /// Creates an empty file whose pages count as resident in memory.
     pub(super) fn created() -> Self {
         Self { resident: true, ..Self::default() }
     }
 
-    /// A file as a power cut left it.
+    /// Creates a file from the content that survived power loss.
     pub(super) fn of(mut content: Content) -> Self {
         content.clear_tail();
         Self { visible: content.clone(), durable: content, ..Self::default() }
     }
 
-    /// The same file once nobody has it open.
+    /// Returns a copy of the file without open handles or slices.
     pub(super) fn without_readers(&self) -> Self {
         Self {
             visible: self.visible.clone(),
@@ -109,7 +110,7 @@ impl Inode {
         self.direct_handles + self.buffered_handles
     }
 
-    /// A handle more. Direct and buffered access to one file at the same time is what the contract forbids.
+    /// Registers a handle. The contract forbids concurrent direct and buffered access to one file.
     pub(super) fn opened(&mut self, caching: Caching, path: &Path) {
         match caching {
             Caching::Direct => self.direct_handles += 1,
@@ -119,7 +120,7 @@ impl Inode {
         assert!(!mixed, "{} is open for direct and for buffered access at once", path.display());
     }
 
-    /// A handle less.
+    /// Unregisters a handle.
     pub(super) fn closed(&mut self, caching: Caching) {
         match caching {
             Caching::Direct => self.direct_handles -= 1,
@@ -157,7 +158,7 @@ impl Inode {
         count
     }
 
-    /// Writes those of the touched pages that `keeps` lets through; a write that fails keeps any of them.
+    /// Writes the affected pages for which `keeps` returns true. A failed write may apply any subset of its pages.
     pub(super) fn write(&mut self, position: u64, bytes: &[u8], mut keeps: impl FnMut() -> bool) {
         self.assert_unpublished(position, bytes.len() as u64, "written");
         let mut done = 0;
@@ -222,7 +223,8 @@ impl Inode {
         self.settle(|_| true);
     }
 
-    /// What a failed sync leaves: any of the pages became durable, none is unsynced any more, and readers see no difference.
+    /// Applies a failed sync: any subset of the dirty pages becomes durable, all are marked clean, and readers see no
+    /// difference.
     pub(super) fn lose_unsynced(&mut self, mut keeps: impl FnMut() -> bool) {
         let length = self.durable.length;
         self.settle(|_| keeps());
@@ -242,7 +244,8 @@ impl Inode {
         self.lengths.clear();
     }
 
-    /// The file after a power cut. `choose(n)` picks one of n states, the durable one being number 0 and the newest n − 1.
+    /// Returns the content after power loss. `choose(n)` picks one of n versions: 0 is the durable one, n − 1 the
+    /// newest.
     pub(super) fn after_crash(&self, mut choose: impl FnMut(usize) -> usize) -> Content {
         let mut content = self.durable.clone();
         for (index, versions) in &self.dirty {

@@ -1,11 +1,11 @@
-//! A disk in memory that keeps exactly what the crash contract of [`cairn_broker::disk`] promises and nothing more: a power
-//! cut ([`FaultyDisk::crash`]) keeps or loses every unsynced page, size and name by itself. Everything follows from one seed.
+//! An in-memory disk that guarantees exactly the crash contract of [`cairn_broker::disk`]. Power loss
+//! ([`FaultyDisk::crash`]) keeps or loses each unsynced page, length and directory entry independently. One seed
+//! determines all behaviour.
 //!
-//! What always holds:
-//! * What a successful sync covered is in every crash image; what was never written is in none.
-//! * A byte range that was handed out as a slice is not written while the slice lives: the disk panics instead, for that
-//!   would be a reader seeing its bytes change.
-//! * Every call is numbered, so that a run can be failed at any one of them, or looked at after each of them.
+//! Invariants:
+//! * Every crash image contains the data that a successful sync covered. None contains data that was never written.
+//! * A write to a byte range with a live slice panics, because a reader would see its bytes change.
+//! * Every call is numbered, so a test can fail any call or inspect the disk after each one.
 
 mod crash;
 mod disk;
@@ -29,10 +29,10 @@ use std::{
     sync::Arc,
 };
 
-/// The unit that a power cut keeps or loses.
+/// The unit of data that power loss keeps or loses.
 pub const PAGE_BYTES: usize = 4096;
 
-/// The disk. A clone is the same disk.
+/// The simulated disk. Clones share their state.
 #[derive(Clone)]
 pub struct FaultyDisk(Arc<Shared>);
 
@@ -48,7 +48,7 @@ struct State {
     next_inode: u64,
     next_name_change: u64,
     calls: u64,
-    /// The calls that change something, syncs included.
+    /// Number of mutating calls, including syncs.
     changes: u64,
     fault: Option<Fault>,
     untouched: bool,
@@ -79,7 +79,7 @@ impl FaultyDisk {
         Self(Arc::new(Shared { state: Mutex::new(state), observer: Mutex::new(None) }))
     }
 
-    /// The disk as the broker takes it.
+    /// Returns this disk as the trait object that the broker uses.
     pub fn shared(&self) -> SharedDisk {
         Arc::new(self.clone())
     }
@@ -89,37 +89,37 @@ impl FaultyDisk {
         self.0.state.lock().calls
     }
 
-    /// Calls made so far that change something: writes, syncs, and all that touches names and sizes.
+    /// Number of mutating calls so far: writes, syncs, and changes to directory entries and lengths.
     pub fn changes(&self) -> u64 {
         self.0.state.lock().changes
     }
 
-    /// Which call fails, and how; `None` for none.
+    /// Sets or clears the fault to inject.
     pub fn set_fault(&self, fault: Option<Fault>) {
         self.0.state.lock().fault = fault;
     }
 
-    /// Whether calls from now on are neither counted nor failed: somebody only looks.
+    /// While set, calls are neither counted nor failed, so that a checker can inspect the disk.
     pub fn set_untouched(&self, untouched: bool) {
         self.0.state.lock().untouched = untouched;
     }
 
-    /// Whether the fault that was set has been met.
+    /// Whether no fault is pending, which means that a one-time fault has fired.
     pub fn fault_is_over(&self) -> bool {
         self.0.state.lock().fault.is_none()
     }
 
-    /// How many bytes all files together may have; `None` for any number.
+    /// Limits the total bytes of all files. `None` removes the limit.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.0.state.lock().capacity_bytes = bytes;
     }
 
-    /// Bytes that all files, also removed ones that are still open, have allocated.
+    /// Bytes allocated by all files, including unlinked files that are still open.
     pub fn used_bytes(&self) -> u64 {
         self.0.state.lock().used_bytes()
     }
 
-    /// Who is told of every changing call; `None` for nobody.
+    /// Sets or clears the observer of mutating calls.
     pub fn set_observer(&self, observer: Option<Arc<dyn Observer>>) {
         *self.0.observer.lock() = observer;
     }
@@ -127,7 +127,7 @@ impl FaultyDisk {
     /// Flips one bit of a file on the medium: later reads see it, and so does every crash image.
     ///
     /// # Errors
-    /// There is no such file, or it is shorter.
+    /// The file does not exist, or `position` is past its end.
     pub fn flip_bit(&self, path: &Path, position: u64, bit: u8) -> DiskResult<()> {
         let mut state = self.0.state.lock();
         let id = state.file_id(path, "damage")?;
@@ -139,7 +139,7 @@ impl FaultyDisk {
         Ok(())
     }
 
-    /// Every file there is, by its whole path, with its length.
+    /// Returns the absolute path and length of every file.
     pub fn files(&self) -> Vec<(PathBuf, u64)> {
         let state = self.0.state.lock();
         let mut found = Vec::new();
@@ -159,7 +159,7 @@ impl FaultyDisk {
         found
     }
 
-    /// Reads a whole file past all faults and counts.
+    /// Reads a whole file, bypassing fault injection and call counting.
     ///
     /// # Errors
     /// There is no such file.
@@ -172,10 +172,10 @@ impl FaultyDisk {
         Ok(content)
     }
 
-    /// Creates a directory and all above it, durable at once: the mount point of a test.
+    /// Creates and syncs a directory and its ancestors, as a mount point for a test.
     ///
     /// # Errors
-    /// A file is in the way.
+    /// A path component is a file.
     pub fn make_durable_dir(&self, path: &Path) -> DiskResult<()> {
         let mut above: Vec<&Path> = path.ancestors().collect();
         above.reverse();
@@ -199,12 +199,12 @@ impl State {
         self.inodes.values().map(Inode::allocated_bytes).sum()
     }
 
-    /// Whether so many more bytes fit.
+    /// Whether `more_bytes` fit within the capacity.
     fn has_room(&self, more_bytes: u64) -> bool {
         self.capacity_bytes.is_none_or(|capacity| self.used_bytes().saturating_add(more_bytes) <= capacity)
     }
 
-    /// The inode of that number; every handle and every name leads to one.
+    /// Returns the inode `id`. Every handle and directory entry refers to an existing inode.
     fn inode(&mut self, id: u64) -> &mut Inode {
         self.inodes.entry(id).or_default()
     }
@@ -214,7 +214,7 @@ impl State {
         ids.into_iter().for_each(|id| self.collect(id));
     }
 
-    /// Forgets what no name, no crash image and no handle leads to.
+    /// Frees the inode unless a directory entry, a possible crash image or a handle refers to it.
     fn collect(&mut self, id: u64) {
         let named = self.directories.iter().any(|directory| directory.mentions(names::Node::File(id)));
         if !named && self.inodes.get(&id).is_some_and(|inode| inode.handles() == 0) {

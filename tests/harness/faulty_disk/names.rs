@@ -1,5 +1,5 @@
-//! Names in directories: what is seen, what is durable, and every change in between that a power cut keeps or loses by itself.
-//! A rename is one change, even between two directories.
+//! Directory entries: the visible ones, the durable ones, and the pending changes that power loss keeps or loses
+//! independently. A rename is one atomic change, even between two directories.
 
 use super::{State, error, failed};
 use cairn_broker::disk::{DiskErrorKind, DiskResult};
@@ -8,7 +8,7 @@ use std::{
     path::{Component, Path},
 };
 
-/// What a name leads to.
+/// The target of a directory entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Node {
     /// A file's inode.
@@ -17,7 +17,7 @@ pub(super) enum Node {
     Directory(usize),
 }
 
-/// A part of a change: a rename has two of the same number.
+/// One step of a change. A rename has two steps with the same number.
 #[derive(Clone, Debug)]
 struct NameChange {
     number: u64,
@@ -28,7 +28,7 @@ struct NameChange {
 #[derive(Clone, Copy, Debug)]
 enum Effect {
     Set(Node),
-    /// The name goes, if it leads there.
+    /// Removes the entry if it refers to this node.
     Remove(Node),
 }
 
@@ -41,17 +41,17 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    /// A directory as a power cut left it.
+    /// Creates a directory from the entries that survived power loss.
     pub(super) fn of(names: BTreeMap<String, Node>) -> Self {
         Self { visible: names.clone(), durable: names, pending: Vec::new() }
     }
 
-    /// What its names lead to.
+    /// Returns the targets of the visible entries.
     pub(super) fn nodes(&self) -> impl Iterator<Item = Node> {
         self.visible.values().copied()
     }
 
-    /// The names after a power cut that keeps the changes of these numbers.
+    /// Returns the entries after power loss. `keeps` selects the surviving changes by number.
     pub(super) fn after_crash(&self, mut keeps: impl FnMut(u64) -> bool) -> BTreeMap<String, Node> {
         let mut names = self.durable.clone();
         for change in self.pending.iter().filter(|change| keeps(change.number)) {
@@ -60,7 +60,7 @@ impl Directory {
         names
     }
 
-    /// Whether any name, seen, durable or in between, leads there.
+    /// Whether any visible, durable or pending entry refers to `node`.
     pub(super) fn mentions(&self, node: Node) -> bool {
         let pending = self
             .pending
@@ -75,7 +75,7 @@ impl Directory {
         self.pending.push(change);
     }
 
-    /// Makes one change durable out of its turn.
+    /// Makes one change durable ahead of the other pending changes.
     fn commit(&mut self, number: u64) {
         for change in self.pending.extract_if(.., |change| change.number == number) {
             change.apply(&mut self.durable);
@@ -110,7 +110,7 @@ impl State {
         self.directories.get(directory)?.visible.get(name).copied()
     }
 
-    /// What a path leads to.
+    /// Resolves a path.
     pub(super) fn node(&self, path: &Path) -> Option<Node> {
         path.components().try_fold(Node::Directory(0), |node, component| match (node, component) {
             (Node::Directory(directory), Component::Normal(name)) => self.child(directory, name.to_str()?),
@@ -135,7 +135,7 @@ impl State {
         }
     }
 
-    /// The directory that holds a name, and the name.
+    /// Returns the parent directory and the file name of `path`.
     fn place<'a>(&self, path: &'a Path, verb: &'static str) -> DiskResult<(usize, &'a str)> {
         let parent = path.parent().unwrap_or(Path::new("/"));
         let name = path.file_name().and_then(|name| name.to_str());
@@ -191,7 +191,7 @@ impl State {
         Ok(())
     }
 
-    /// Makes all names of a directory durable, and with a rename its other half.
+    /// Makes all entries of a directory durable, along with the other half of each rename.
     pub(super) fn sync_names(&mut self, directory: usize) {
         let Some(synced) = self.directories.get_mut(directory) else { return };
         let numbers: Vec<u64> = synced.pending.drain(..).map(|change| change.number).collect();

@@ -1,4 +1,4 @@
-//! A reader of one partition, from the beginning to the last offset that is known of it.
+//! Consumes one partition from the beginning to its last known offset.
 
 use super::{Phase, Shared, leader::Leader};
 use anyhow::{Context as _, Result, bail, ensure};
@@ -43,7 +43,10 @@ pub(super) async fn run(
                 reading.hear_end(data.high_watermark);
             }
             Ok(data) if !data.error_code.retriable() => {
-                bail!("partition {partition}: a Kafka consumer at {} was refused: {data:?}", reading.read_to)
+                bail!(
+                    "partition {partition}: a Kafka consumer at {} received an error: {data:?}",
+                    reading.read_to
+                )
             }
             Ok(_) | Err(_) => {
                 leader.is_lost();
@@ -75,7 +78,7 @@ async fn fetch(topic: &str, partition: u32, offset: i64, leader: &mut Leader) ->
     topic.partitions.into_iter().next().context("a partition")
 }
 
-/// Whole batches come: what lies before the offset asked for was read already.
+/// The broker returns whole batches, so this skips the records before the fetch offset.
 fn take(mut records: Bytes, reading: &mut Reading) -> Result<()> {
     let from = reading.read_to;
     while let Some(batch) = Batch::split_first(&mut records)? {

@@ -1,4 +1,4 @@
-//! The connection to the leader of one partition, found by asking any broker.
+//! The connection to a partition's leader, discovered through any broker.
 
 use crate::kafka::{KafkaConnection, metadata_request};
 use anyhow::{Context as _, Result, bail, ensure};
@@ -6,20 +6,20 @@ use cairn_proto::kafka::metadata::MetadataResponse;
 use std::{sync::Arc, time::Duration};
 use tokio::time::timeout;
 
-/// A broker that takes longer is left for another one: nothing is lost by it, requests can be repeated.
+/// After this timeout the client tries another broker. That is safe because requests can be retried.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 const VERSION: i16 = 12;
 
-/// The leader of one partition, as far as is known.
+/// The last known leader of one partition.
 #[derive(Debug)]
 pub(super) struct Leader {
     addresses: Arc<[String]>,
     topic: Arc<str>,
     partition: u32,
     connection: Option<KafkaConnection>,
-    /// The newest leader's that anybody named: who names an older one does not know yet, and is not believed.
+    /// The highest leader epoch seen. Metadata with a lower epoch is stale and ignored.
     epoch: i32,
-    /// Whom to ask next.
+    /// Index of the next broker to query.
     next: usize,
 }
 
@@ -28,20 +28,20 @@ impl Leader {
         Self { addresses, topic, partition, connection: None, epoch: -1, next: 0 }
     }
 
-    /// The connection there is, or a new one to whom any broker names.
+    /// Returns the current connection, or looks up the leader and connects to it.
     pub(super) async fn connection(&mut self) -> Result<&mut KafkaConnection> {
         if self.connection.is_none() {
-            self.connection = Some(timeout(ANSWERS_WITHIN, self.find()).await.context("no answer")??);
+            self.connection = Some(timeout(ANSWERS_WITHIN, self.find()).await.context("no response")??);
         }
         self.connection.as_mut().context("just made")
     }
 
-    /// Of the leader that the connection is to.
+    /// The epoch of the connected leader.
     pub(super) fn epoch(&self) -> i32 {
         self.epoch
     }
 
-    /// Whoever it was, it is asked for no more.
+    /// Drops the connection, so that the next request looks up the leader again.
     pub(super) fn is_lost(&mut self) {
         self.connection = None;
     }
@@ -55,7 +55,7 @@ impl Leader {
         let wanted = i32::try_from(self.partition)?;
         let partition = partitions.into_iter().find(|partition| partition.partition_index == wanted);
         let partition = partition.context("no such partition there")?;
-        ensure!(partition.leader_epoch >= self.epoch, "an old leader");
+        ensure!(partition.leader_epoch >= self.epoch, "stale leader epoch");
         self.epoch = partition.leader_epoch;
         let leader = partition.leader_id;
         match known.brokers.iter().find(|broker| broker.node_id == leader) {

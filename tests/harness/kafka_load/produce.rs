@@ -25,7 +25,7 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
 const AGAIN_AFTER: Duration = Duration::from_millis(30);
 const PAUSE: Duration = Duration::from_millis(4);
 
-/// A batch that is not answered.
+/// An unacknowledged batch.
 struct Batch {
     sends: Vec<SendHandle>,
     records: Bytes,
@@ -37,9 +37,9 @@ struct Producer {
     number: u32,
     next: u32,
     identity: (i64, i16),
-    /// In order.
+    /// Oldest first.
     unanswered: VecDeque<Batch>,
-    /// How many of them are on the way to the present leader.
+    /// Number of unacknowledged batches in flight to the current leader.
     sent: usize,
 }
 
@@ -71,7 +71,7 @@ pub(super) async fn run(
         }
         ensure!(
             !now.has_given_up(),
-            "partition {partition}: {waiting} batches of a Kafka producer are not answered"
+            "partition {partition}: {waiting} batches of a Kafka producer are unacknowledged"
         );
         match producer.step(&mut leader, is_sending).await? {
             true => tokio::time::sleep(PAUSE).await,
@@ -93,7 +93,8 @@ async fn identity(leader: &mut Leader) -> Result<(i64, i16)> {
 }
 
 impl Producer {
-    /// Sends what may be sent and takes one answer. False: it has to be tried again, perhaps elsewhere.
+    /// Fills the send window and handles one response. Returns `false` if the caller must retry, possibly at another
+    /// broker.
     async fn step(&mut self, leader: &mut Leader, is_sending: bool) -> Result<bool> {
         let Ok(connection) = leader.connection().await else { return Ok(false) };
         if self.fill(connection, is_sending).await.is_err() {
@@ -105,7 +106,7 @@ impl Producer {
         let result = result.partition_responses.into_iter().next().context("a partition")?;
         let code = result.error_code;
         if code.is_none() {
-            let batch = self.unanswered.pop_front().context("an answer to nothing")?;
+            let batch = self.unanswered.pop_front().context("a response without a pending batch")?;
             self.sent -= 1;
             for (send, offset) in batch.sends.into_iter().zip(result.base_offset..) {
                 let outcome = Outcome::Acknowledged { partition: self.partition, offset };
@@ -113,11 +114,11 @@ impl Producer {
             }
             return Ok(true);
         }
-        // Behind one that was refused for now, the next ones are out of order.
+        // After a retriable error, the following batches fail as out of order.
         if code.retriable() || code == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER {
             return Ok(false);
         }
-        bail!("partition {}: a Kafka producer was refused: {result:?}", self.partition)
+        bail!("partition {}: a Kafka producer received an error: {result:?}", self.partition)
     }
 
     async fn fill(&mut self, connection: &mut KafkaConnection, is_sending: bool) -> Result<()> {

@@ -1,4 +1,4 @@
-//! What can be done to a cluster, in one table: its name, the row of faults that it stands for, and how it is done and undone.
+//! The faults that the nemesis can inject into a cluster, with their names and the code that applies and reverts them.
 
 use crate::cluster::{Cluster, Host};
 use anyhow::{Context as _, Result};
@@ -11,27 +11,27 @@ use std::{fs, thread::sleep, time::Duration};
 pub enum Fault {
     /// `kill -9` of one broker.
     KillOne,
-    /// `kill -9` of all at once.
+    /// `kill -9` of all brokers at once.
     KillAll,
     /// `kill -9` of the controller.
     KillController,
-    /// SIGSTOP of one broker for a while: it wakes up and does not know that time has passed.
+    /// SIGSTOP of one broker for a while. The broker resumes unaware of the pause.
     Pause,
-    /// The cable of one broker's host is pulled.
+    /// The network link of one broker's host goes down.
     LinkDown,
-    /// What one host sends to another one is lost, and only that.
+    /// Traffic from one host to another is dropped, in that direction only.
     OneWay,
-    /// What brokers send is lost, late, out of order or doubled.
+    /// Packets from brokers are dropped, delayed, reordered or duplicated.
     BadLinks,
     /// No space on the disk of one broker, or of all.
     DiskFull,
     /// One broker comes back with an empty disk.
     Wipe,
-    /// All brokers are stopped in order and started again, one after the other.
+    /// Each broker in turn is shut down cleanly and restarted.
     RollingRestart,
 }
 
-/// All of them, by name.
+/// All faults and their names.
 pub const FAULTS: &[(Fault, &str)] = &[
     (Fault::KillOne, "kill-one"),
     (Fault::KillAll, "kill-all"),
@@ -46,33 +46,34 @@ pub const FAULTS: &[(Fault, &str)] = &[
 ];
 
 impl Fault {
-    /// By its name.
+    /// Looks up a fault by name.
     pub fn named(name: &str) -> Option<Self> {
         FAULTS.iter().find(|(_, known)| *known == name).map(|(fault, _)| *fault)
     }
 
-    /// Its name.
+    /// Returns the name used on the command line and in the ledger.
     pub fn name(self) -> &'static str {
         FAULTS.iter().find(|(fault, _)| *fault == self).map_or("", |(_, name)| name)
     }
 
-    /// Whether another one may only follow when every replica is complete again: each costs a copy.
+    /// Whether the fault destroys a replica, so that the next fault must wait until all replicas are in sync.
     pub(super) fn costs_a_copy(self) -> bool {
         self == Self::Wipe
     }
 
-    /// Whether a broker that goes says so, at least by its connections, and all others work.
+    /// Whether the cluster detects the fault immediately, at least through closed connections, and the other brokers
+    /// keep working.
     pub(super) fn is_noticed_at_once(self) -> bool {
         matches!(self, Self::KillOne | Self::RollingRestart)
     }
 
-    /// Whether applications may be told of it. Everything else costs them time only.
+    /// Whether applications may see errors from this fault. All other faults may only delay them.
     pub(super) fn may_be_told(self) -> bool {
         self == Self::DiskFull
     }
 }
 
-/// Does it, waits, and undoes it.
+/// Applies the fault, waits, and reverts it.
 pub(super) fn strike(
     cluster: &mut Cluster,
     fault: Fault,

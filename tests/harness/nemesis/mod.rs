@@ -1,5 +1,5 @@
-//! Faults on real processes, again and again, while clients of both protocols produce and consume; what they did and saw is
-//! checked. A run that finds nothing says how many cycles that were, and how long clients had to wait.
+//! Repeatedly injects faults into real processes while clients of both protocols produce and consume, then checks the
+//! client history. A successful run reports its number of cycles and the longest client waits.
 
 mod fault;
 
@@ -20,27 +20,27 @@ use rand::Rng as _;
 use rand_chacha::ChaCha8Rng;
 use std::time::{Duration, Instant};
 
-/// Cycles on one topic: so much is remembered at a time.
+/// Cycles per topic. This bounds the history held in memory.
 const ROUND: u32 = 20;
-/// After a fault is undone, the next acknowledgement comes within this time.
+/// After a fault is reverted, the next acknowledgement must arrive within this time.
 const GOES_ON_WITHIN: Duration = Duration::from_secs(30);
-/// And every replica is complete within this one.
+/// After a fault is reverted, all replicas must be in sync within this time.
 const COMPLETE_WITHIN: Duration = Duration::from_secs(90);
-/// Where a fault is noticed at once, nobody waits until a replica counts as lagging: that takes 10 s.
+/// After an immediately detected fault, producers must not have to wait for the replica lag timeout of 10 s.
 const SILENCE_MAX: Duration = Duration::from_secs(9);
-/// There no single record waits longer, whatever becomes of others. An election among the voters (2 s), the end of a dead broker's session
-/// (2 s), a connection (3 s) and the pause before the next attempt (1 s) may come together, and once more with the next fault; a slow
-/// machine takes twice as long.
+/// The longest that any one record may wait after an immediately detected fault. A quorum election (2 s), a dead
+/// broker's session timeout (2 s), a connection attempt (3 s) and the retry backoff (1 s) can add up, and can recur
+/// with the next fault. The sum is doubled for slow machines.
 const ANSWER_MAX: Duration = Duration::from_secs(32);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 const DISK_BYTES: u64 = 256 << 20;
-/// The Kafka clients' numbers begin here.
+/// The first client number of the Kafka clients.
 const KAFKA_CLIENTS: u32 = 100;
 
-/// What a run came to.
+/// The results of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
-    /// Faults done and undone.
+    /// Number of faults applied and reverted.
     pub cycles: u32,
     /// Acknowledged records of both protocols.
     pub acknowledged: u64,
@@ -50,7 +50,8 @@ pub struct Summary {
     pub slowest_answer: Duration,
 }
 
-/// Strikes so often, in a sandbox (`crate::sandbox`): what it came to, and whatever was not allowed to happen.
+/// Injects `fault` for `cycles` cycles. Must run in a sandbox (`crate::sandbox`). Returns the summary and any
+/// violation.
 pub async fn run(
     scene: &Scene,
     brokers: u8,
@@ -116,11 +117,14 @@ async fn round(
     kafka.finish().await?;
     let report = judge(workload, &recorder).await?;
     let told_nothing = report.produce_errors.is_empty() || fault.may_be_told();
-    ensure!(told_nothing, "applications were told: {:?}", report.produce_errors);
+    ensure!(told_nothing, "applications received errors: {:?}", report.produce_errors);
     let (silence, slowest) = (report.longest_silence, report.slowest_answer);
     if fault.is_noticed_at_once() {
         ensure!(silence < SILENCE_MAX, "nothing was acknowledged for {silence:?}");
-        ensure!(slowest < ANSWER_MAX, "a record waited {slowest:?} for its answer while others had theirs");
+        ensure!(
+            slowest < ANSWER_MAX,
+            "a record waited {slowest:?} for its acknowledgement while others were acknowledged"
+        );
     }
     summary.acknowledged += recorder.acknowledged();
     summary.longest_silence = summary.longest_silence.max(silence);

@@ -1,5 +1,5 @@
-//! What happens when, on virtual time. Two things at the same moment happen in the order in which they were planned, so that
-//! nothing but the seed decides.
+//! The event queue, on virtual time. Simultaneous events run in the order in which they were scheduled, so the seed
+//! alone determines a run.
 
 use std::{
     collections::BTreeMap,
@@ -10,12 +10,12 @@ use std::{
     time::Duration,
 };
 
-/// The world's time, readable by every clock. Starts at one second, so that nothing lies before the beginning.
+/// The simulation's time, which every clock reads. It starts at one second, so that no timestamp precedes zero.
 #[derive(Clone, Debug)]
 pub(super) struct WorldTime(Arc<AtomicU64>);
 
 impl WorldTime {
-    /// Since the beginning.
+    /// Returns the current virtual time.
     pub(super) fn now(&self) -> Duration {
         Duration::from_nanos(self.0.load(Ordering::Relaxed))
     }
@@ -29,34 +29,34 @@ pub(super) struct Agenda<E> {
 }
 
 impl<E> Agenda<E> {
-    /// Nothing planned yet.
+    /// Creates an empty queue.
     pub(super) fn new() -> Self {
         let time = WorldTime(Arc::new(AtomicU64::new(1_000_000_000)));
         Self { time, next_number: 0, events: BTreeMap::new() }
     }
 
-    /// For clocks.
+    /// Returns the time source for clocks.
     pub(super) fn time(&self) -> &WorldTime {
         &self.time
     }
 
-    /// Now.
+    /// Returns the current virtual time.
     pub(super) fn now(&self) -> Duration {
         self.time.now()
     }
 
-    /// Plans an event; never before now.
+    /// Schedules an event at `moment`, or now if that is in the past.
     pub(super) fn at(&mut self, moment: Duration, event: E) {
         self.next_number += 1;
         self.events.insert((moment.max(self.now()), self.next_number), event);
     }
 
-    /// Everything that is planned, the next event first.
+    /// Returns all scheduled events in order.
     pub(super) fn planned(&self) -> impl Iterator<Item = &E> {
         self.events.values()
     }
 
-    /// The next event; time moves to it.
+    /// Removes the next event and advances the time to it.
     pub(super) fn next(&mut self) -> Option<E> {
         let ((moment, _), event) = self.events.pop_first()?;
         let nanos = u64::try_from(moment.as_nanos()).unwrap_or(u64::MAX);

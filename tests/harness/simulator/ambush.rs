@@ -1,5 +1,5 @@
-//! Faults that strike while something is under way: a proposed ISR lies somewhere in the network while one of its members ends
-//! and comes back. Each of the two happens by itself; that they meet is too rare to wait for.
+//! Targeted faults: delays an ISR proposal in the network while one of the proposed members crashes and restarts.
+//! Random faults produce this combination too rarely.
 
 use super::{
     Storm,
@@ -12,25 +12,25 @@ use cairn_broker::{ids::BrokerId, metadata::Command};
 use rand::Rng;
 use std::time::Duration;
 
-/// How often a proposed ISR is ambushed.
+/// Probability that an ISR proposal is targeted.
 const ODDS: f64 = 0.2;
 
 impl World {
-    /// Whether a letter is held up, and for how long. Somebody that it speaks of is struck meanwhile.
+    /// Returns how long to delay a letter, if at all. Crashes a broker that the letter names in the meantime.
     pub(super) fn ambush(&mut self, letter: &Letter) -> Option<Duration> {
         let Letter::Propose { command, .. } = letter else { return None };
         let Command::ChangePartition { broker: leader, isr, .. } = &**command else { return None };
         if self.nemesis.is_over() || !self.stage.random.random_bool(ODDS) {
             return None;
         }
-        // Who joins stands behind who was there.
+        // A joining member is listed after the existing ones.
         let victim = isr.last().map(|(member, _)| *member).filter(|member| member != leader)?;
         self.stage.note(format_args!("ambush: an ISR is on its way, and b{victim} is struck"));
         let end = self.any_end(victim);
         self.end(victim, end);
         self.stage.between(20, 200, Event::Start(victim));
         if self.stage.random.random_bool(0.7) {
-            // It comes back, and others see it before its leader does.
+            // The broker restarts, and the others see it before its leader does.
             let (one, other) = (Place::Broker(victim), Place::Broker(*leader));
             self.stage.network.block(one, other);
             self.stage.network.block(other, one);
@@ -38,7 +38,7 @@ impl World {
         Some(Duration::from_millis(self.stage.random.random_range(300..1_200)))
     }
 
-    /// The worst end that the cluster promises to survive now, or a milder one.
+    /// Picks a kind of crash that the cluster guarantees to survive in its current state.
     pub(super) fn any_end(&mut self, victim: BrokerId) -> End {
         let policy = CrashPolicy::sample(&mut self.stage.random);
         match self.stage.random.random_range(0..4_u8) {

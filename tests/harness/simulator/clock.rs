@@ -1,5 +1,5 @@
-//! A broker's clock: the world's time, at a rate of its own, and a wall that jumps. Monotonic time never goes back, whatever
-//! is done to it.
+//! A broker's clock. It follows the simulation's time at its own rate, and its wall clock can jump. Monotonic time
+//! never goes backwards.
 
 use super::agenda::WorldTime;
 use crate::faulty_disk::FaultyDisk;
@@ -7,24 +7,24 @@ use cairn_broker::clock::{Clock, Monotonic};
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
 
-/// A broker that waits so often within one event waits for space on its disk.
+/// A broker that sleeps this often within one event is waiting for disk space.
 const WAITS_MAX: u32 = 100;
 
-/// What the wall says at the beginning of the world.
+/// The wall-clock time at the start of the simulation.
 const WALL_START_MS: i64 = 1_700_000_000_000;
 
 struct Hands {
-    /// The world's time when the rate was set, and what this clock said then.
+    /// The simulation's time and this clock's time when the rate was last set.
     base: (Duration, Duration),
-    /// How fast it runs: 1,000,000 is right.
+    /// The clock rate; 1,000,000 is exact.
     rate_millionths: u32,
     wall_ahead_ms: i64,
-    /// When a broker waited last, how often in a row, and for which disk.
+    /// The time of the broker's last sleep, and the number of consecutive sleeps at that time.
     waits: (Duration, u32),
     disk: Option<FaultyDisk>,
 }
 
-/// The clock of one machine; a clone is the same one.
+/// The clock of one machine. Clones share their state.
 #[derive(Clone)]
 pub(super) struct MachineClock {
     world: WorldTime,
@@ -44,17 +44,17 @@ impl MachineClock {
         Self { world: world.clone(), hands: Arc::new(Mutex::new(hands)) }
     }
 
-    /// A broker begins to work with this disk.
+    /// Sets the disk that the broker uses.
     pub(super) fn watch(&self, disk: &FaultyDisk) {
         self.hands.lock().disk = Some(disk.clone());
     }
 
-    /// The wall jumps.
+    /// Steps the wall clock.
     pub(super) fn step_wall(&self, by_ms: i64) {
         self.hands.lock().wall_ahead_ms += by_ms;
     }
 
-    /// It runs fast or slow from here on.
+    /// Makes the clock run fast or slow from now on.
     pub(super) fn set_rate(&self, rate_millionths: u32) {
         let now = self.now().0;
         let mut hands = self.hands.lock();
@@ -62,7 +62,7 @@ impl MachineClock {
         hands.rate_millionths = rate_millionths;
     }
 
-    /// Right again, but for what it has gained or lost.
+    /// Restores the rate and removes wall-clock steps. Accumulated drift remains.
     pub(super) fn heal(&self) {
         self.set_rate(1_000_000);
         self.hands.lock().wall_ahead_ms = 0;
@@ -81,8 +81,8 @@ impl Clock for MachineClock {
         Monotonic(hands.base.1 + passed * hands.rate_millionths / 1_000_000)
     }
 
-    /// Whoever waits in a stepped broker waits for something that only a later event brings: its clock moves, the world's
-    /// does not. Space on a full disk comes while it waits.
+    /// A stepped broker that sleeps is waiting for a later event, so its own clock advances and the simulation's does
+    /// not. After many sleeps, its full disk gets space again.
     fn sleep(&self, duration: Duration) {
         let now = self.world.now();
         let mut hands = self.hands.lock();

@@ -1,5 +1,5 @@
-//! What compaction may make of a partition's batches: they may be missing or emptied, never others or moved, and of each key the
-//! last committed one keeps a record, unless it is a tombstone. Where the topic is not compacted everything stays.
+//! Checks the result of compaction. Batches may be missing or emptied, but never replaced or moved. The last committed
+//! batch of each key keeps a record, unless it is a tombstone. In a topic without compaction, all batches remain.
 
 use super::truth::{BatchId, PartitionTruth};
 use anyhow::{Result, ensure};
@@ -24,7 +24,7 @@ impl PartitionTruth {
         self.id_at(base).is_some_and(|id| self.tombstones.contains(&id))
     }
 
-    /// Holds the batches that somebody has from `from` to `to` against those that are committed there.
+    /// Compares a replica's or consumer's batches in `from..to` with the committed ones.
     pub(super) fn check(&self, found: &[BatchHeader], from: Offset, to: Offset) -> Result<()> {
         let committed: Vec<_> = self.batches(from, to).copied().collect();
         let with_records = found.iter().filter(|header| header.record_count > 0);
@@ -39,7 +39,7 @@ impl PartitionTruth {
         Ok(())
     }
 
-    /// Whether compaction may leave the one of the other.
+    /// Whether compaction may reduce `whole` to `left`.
     pub(super) fn may_be_left(&self, left: &[BatchHeader], whole: &[BatchHeader]) -> bool {
         if !self.is_compacted {
             return left == whole;
@@ -53,7 +53,8 @@ impl PartitionTruth {
     }
 }
 
-/// Whether a batch is another one without some of its records, or with a delete horizon. Without any it may have lost its producer, too.
+/// Whether `header` is `original` with fewer records or with a delete horizon. An emptied batch may also have lost its
+/// producer.
 fn is_less(header: &BatchHeader, original: &BatchHeader) -> bool {
     let place = |one: &BatchHeader| (one.base_offset, one.last_offset_delta, one.leader_epoch);
     let producer = |one: &BatchHeader| (one.producer_id, one.producer_epoch, one.base_sequence);

@@ -1,4 +1,5 @@
-//! A consumer of one partition: reads from the beginning to the end, and holds every answer against what is committed.
+//! A consumer of one partition. It reads from the beginning to the end and checks every response against the committed
+//! log.
 
 use super::{
     event::{Reply, Request},
@@ -22,9 +23,9 @@ const TIMEOUT: Duration = Duration::from_millis(1_500);
 pub(super) struct Consumer {
     pub(super) session: Session,
     position: Offset,
-    /// Of the record before the position.
+    /// The leader epoch of the record before `position`.
     last_epoch: Option<LeaderEpoch>,
-    /// The greatest high watermark that it was told.
+    /// The highest high watermark received.
     told: Offset,
     asked: Option<(u64, Duration)>,
 }
@@ -35,18 +36,18 @@ impl Consumer {
         Self { session: Session::new(client, partition), position, last_epoch: None, told, asked: None }
     }
 
-    /// Whether it has seen everything that was committed.
+    /// Whether the consumer has read all committed records.
     pub(super) fn is_done(&self, stage: &Stage) -> bool {
         let truth = stage.truth.partitions.get(&self.session.partition);
         truth.is_none_or(|truth| self.position >= truth.high_watermark)
     }
 
-    /// Where it is, for people.
+    /// Returns the position, for failure messages.
     pub(super) fn position(&self) -> Offset {
         self.position
     }
 
-    /// Goes on: asks the next question.
+    /// Sends the next request, if none is in flight.
     pub(super) fn work(&mut self, image: Option<&Arc<ClusterState>>, stage: &mut Stage) {
         let now = stage.now();
         if self.asked.is_some_and(|(_, at)| now.saturating_sub(at) > TIMEOUT) {
@@ -76,14 +77,14 @@ impl Consumer {
         self.asked = self.session.ask(request, stage).map(|number| (number, now));
     }
 
-    /// The connection is gone.
+    /// Handles a lost connection.
     pub(super) fn broken(&mut self, stage: &mut Stage) {
         self.asked = None;
         let pause = Duration::from_millis(stage.random.random_range(20..200));
         self.session.leave(pause, stage);
     }
 
-    /// An answer.
+    /// Handles a response.
     pub(super) fn receive(&mut self, number: u64, reply: Reply, stage: &mut Stage) -> Result<()> {
         if self.asked.take_if(|(asked, _)| *asked == number).is_none() {
             return Ok(());
@@ -107,7 +108,7 @@ impl Consumer {
         }
     }
 
-    /// A high watermark: it never falls, whoever tells it (I12, I20).
+    /// Checks a received high watermark. It must never decrease, whichever broker reports it (I12, I20).
     fn hear(&mut self, high_watermark: Offset, stage: &mut Stage) -> Result<()> {
         let truth = stage.truth.partition(self.session.partition);
         let is_known = high_watermark <= truth.high_watermark;
@@ -162,7 +163,7 @@ impl Consumer {
     }
 }
 
-/// The headers of whole batches, whose checksums are right (I36).
+/// Returns the headers of whole batches, and verifies their checksums (I36).
 pub(super) fn headers(mut bytes: Bytes) -> Result<Vec<BatchHeader>> {
     let mut headers = Vec::new();
     while let Some(batch) = Batch::split_first(&mut bytes)? {

@@ -1,5 +1,5 @@
-//! The controller's seat: the broker's own memory of who is alive and its own plans, proposed in the term that they were made
-//! in. It runs where the quorum's leader is.
+//! The controller, which runs on the quorum leader. It uses the broker's real liveness tracking and planning, and
+//! proposes each plan in the term in which it was made.
 
 use cairn_broker::{
     clock::Monotonic,
@@ -11,10 +11,10 @@ use cairn_broker::{
 };
 use std::time::Duration;
 
-/// How often partitions are looked at, and not only brokers.
+/// Interval between reviews of partitions. Brokers are reviewed on every tick.
 const REVIEW_EVERY: Duration = Duration::from_secs(1);
 
-/// The memory of one term.
+/// The controller's state for one term.
 pub(super) struct Controller {
     term: u64,
     liveness: Liveness,
@@ -26,22 +26,23 @@ impl Controller {
         Self { term, liveness: Liveness::new(LivenessOptions::default(), now), reviewed: now }
     }
 
-    /// In which term it was made.
+    /// Returns the term in which this controller started.
     pub(super) fn term(&self) -> u64 {
         self.term
     }
 
-    /// A broker lives.
+    /// Handles a heartbeat.
     pub(super) fn heard(&mut self, link: u64, heartbeat: Heartbeat, now: Monotonic) {
         self.liveness.heard(link, heartbeat, now);
     }
 
-    /// A broker's connection is gone.
+    /// Handles the loss of a broker's connection.
     pub(super) fn dropped(&mut self, link: u64, broker: BrokerId, now: Monotonic) {
         self.liveness.dropped(link, broker, now);
     }
 
-    /// What is to be proposed now. Whoever is in doubt is knocked at: `is_closed` says whether nobody listens there.
+    /// Returns the commands to propose now. Probes suspect brokers with `is_closed`, which returns whether a broker's
+    /// port refuses connections.
     pub(super) fn decide(
         &mut self,
         image: &ClusterState,

@@ -1,5 +1,5 @@
-//! How the modelled quorum decides: a leader that reaches a majority commits; one that does not is replaced after a while by
-//! one that does. A command may be committed and its answer lost.
+//! Elections and commits in the modelled quorum. A leader that reaches a majority commits. After a timeout, one that
+//! does not is replaced by one that does. A command may commit even though its response is lost.
 
 use super::{
     event::{Event, Letter, Life, Place},
@@ -19,13 +19,13 @@ use std::{collections::BTreeMap, time::Duration};
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(1_000);
 const LOOK_MS: u64 = 200;
 
-/// Voters that run and answer.
+/// Returns the voters that are running and not paused.
 fn awake(machines: &BTreeMap<BrokerId, Machine>, now: Duration) -> Vec<BrokerId> {
     let is_awake = |machine: &&Machine| machine.process.is_some() && machine.paused_until <= now;
     machines.values().filter(is_awake).map(|machine| machine.id).collect()
 }
 
-/// Whether it reaches more than half of all voters, itself included.
+/// Whether `broker` reaches a majority of the voters, including itself.
 fn has_majority(broker: BrokerId, awake: &[BrokerId], voters: usize, stage: &Stage) -> bool {
     let hears = |other: &&BrokerId| {
         **other == broker || stage.network.connects(Place::Broker(broker), Place::Broker(**other))
@@ -33,7 +33,7 @@ fn has_majority(broker: BrokerId, awake: &[BrokerId], voters: usize, stage: &Sta
     awake.contains(&broker) && awake.iter().filter(hears).count() * 2 > voters
 }
 
-/// The voters look whether they have a leader, and elect another one if not.
+/// Elects a new leader if the current one has had no majority for the election timeout.
 pub(super) fn hold_election(machines: &BTreeMap<BrokerId, Machine>, stage: &mut Stage) {
     stage.between(LOOK_MS / 2, LOOK_MS, Event::Election);
     let (now, voters) = (stage.now(), machines.len());
@@ -58,7 +58,7 @@ pub(super) fn hold_election(machines: &BTreeMap<BrokerId, Machine>, stage: &mut 
     stage.quorum.leader = elected;
 }
 
-/// A command arrives at `at`. It is committed if that one leads and still reaches a majority.
+/// Handles a command that arrives at broker `at`. It commits if that broker is the leader and still reaches a majority.
 pub(super) fn decide(
     machines: &BTreeMap<BrokerId, Machine>,
     at: BrokerId,
@@ -71,7 +71,7 @@ pub(super) fn decide(
     let answer = if stage.quorum.leader != Some(at) {
         Err(ProposeError::NoLeader)
     } else if !has_majority(at, &awake, machines.len(), stage) {
-        // It waits for the others, and whoever asked waits for it.
+        // The leader waits for a majority, so the proposer gets no response.
         return;
     } else {
         commit(command, asker, stage)
@@ -91,7 +91,7 @@ fn commit(command: &Command, asker: BrokerId, stage: &mut Stage) -> Answer {
     }
 }
 
-/// Tells everybody how far the log is committed. Also done again and again, for whom it did not reach.
+/// Sends the commit index to all brokers. Also runs periodically, in case a message was lost.
 pub(super) fn publish(stage: &mut Stage) {
     let Some(leader) = stage.quorum.leader else { return };
     let (index, brokers) = (stage.quorum.latest().index, stage.settings.brokers);

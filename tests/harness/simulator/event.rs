@@ -1,4 +1,4 @@
-//! Everything that can happen, and everything that travels. Plain values: what happens is all in the agenda.
+//! All events and messages of the simulation. They are plain values, so the event queue holds all pending activity.
 
 use super::network::ConnectionId;
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use cairn_broker::{
 };
 use std::fmt;
 
-/// Who can send and be sent to.
+/// A network endpoint.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Place {
     Broker(BrokerId),
@@ -35,7 +35,7 @@ impl fmt::Debug for Place {
     }
 }
 
-/// Which process life of a broker, counted from 1 for each machine.
+/// A broker's incarnation number, counted from 1 on each machine.
 pub(super) type Life = u32;
 
 /// A batch for a partition.
@@ -53,7 +53,7 @@ impl From<Produce> for ProduceRequest {
     }
 }
 
-/// What a client asks a broker.
+/// A client request.
 #[derive(Clone, Debug)]
 pub(super) enum Request {
     Produce(Produce),
@@ -62,7 +62,7 @@ pub(super) enum Request {
     DeleteRecords(TopicPartition, Option<Offset>),
 }
 
-/// What it is answered.
+/// A broker's response.
 #[derive(Clone, Debug)]
 pub(super) enum Reply {
     Produced(Result<Produced, ProduceError>),
@@ -71,14 +71,14 @@ pub(super) enum Reply {
     Deleted(Result<Offset, DeleteRecordsError>),
 }
 
-/// What travels on a connection.
+/// A message on a connection.
 #[derive(Clone, Debug)]
 pub(super) enum Message {
-    /// Numbered by the client.
+    /// A request, with the number that the client gave it.
     Request(u64, Request),
-    /// To the request of that number.
+    /// The response to the request with this number.
     Reply(u64, Reply),
-    /// The first on a link: who follows, as it registered.
+    /// The first message on a replication stream. It identifies the follower and its broker epoch.
     Hello { follower: BrokerId, epoch: BrokerEpoch },
     /// To the controller.
     Heartbeat(Heartbeat),
@@ -88,49 +88,49 @@ pub(super) enum Message {
     Pushes(Vec<Push>),
 }
 
-/// What travels by itself.
+/// A message that is sent without a connection.
 #[derive(Clone, Debug)]
 pub(super) enum Letter {
-    /// A command for the quorum; the life says which process waits for the answer. One of the controller is refused in
-    /// another term than its own.
+    /// A command for the quorum. `life` identifies the process that awaits the response. A controller's command is
+    /// valid only in its own term.
     Propose { life: Life, number: u64, term: Option<u64>, command: Box<Command> },
-    /// The answer, if that process still waits.
+    /// The response, which is ignored if the proposing process has exited.
     Proposed { life: Life, number: u64, answer: super::proposals::Answer },
-    /// Everything up to here is committed.
+    /// The quorum's commit index.
     Committed(MetadataIndex),
 }
 
-/// What a broker does by itself.
+/// A broker's background work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Work {
     /// The journal writes and syncs a group.
     Commit,
     /// Checkpoints, retention.
     Maintain,
-    /// Whatever is due by time: heartbeats, retries, the controller.
+    /// Periodic work: heartbeats, retries and the controller.
     Tick,
 }
 
-/// What can happen.
+/// A simulation event.
 #[derive(Debug)]
 pub(super) enum Event {
     /// A message arrives.
     Message { connection: ConnectionId, to: Place, message: Message },
-    /// An end notices that its connection is gone.
+    /// An endpoint detects that its connection is lost.
     Broken { connection: ConnectionId, at: Place },
     /// A letter arrives.
     Letter { from: Place, to: BrokerId, letter: Letter },
-    /// A broker's own work, if that life still lives.
+    /// A broker runs background work, if this incarnation is still running.
     Work { broker: BrokerId, life: Life, work: Work },
-    /// A broker has its damaged copies healed, if that life still lives.
+    /// A broker repairs its corrupt replicas, if this incarnation is still running.
     Heal { broker: BrokerId, life: Life },
     /// A machine that is down starts its broker.
     Start(BrokerId),
-    /// A broker that takes its leave ends, if that life still lives.
+    /// A broker finishes its controlled shutdown, if this incarnation is still running.
     Stop { broker: BrokerId, life: Life },
-    /// A client goes on.
+    /// A client takes its next step.
     Client(usize),
-    /// The quorum's voters look whether they have a leader.
+    /// The voters check whether they have a leader.
     Election,
     /// An operator does something.
     Administration,

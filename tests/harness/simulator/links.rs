@@ -1,4 +1,5 @@
-//! A broker's links to the others: it follows each broker that may lead, and feeds each one that follows it. A link that breaks is begun anew by its follower.
+//! A broker's replication streams. It follows every broker that may lead, and sends to every broker that follows it.
+//! The follower reopens a broken stream.
 
 use super::{
     event::{Message, Place},
@@ -22,7 +23,7 @@ use std::{
     },
 };
 
-/// Remembers that an end has something to send.
+/// Records that one end of a stream has data to send.
 #[derive(Default)]
 struct Flags {
     warm: AtomicBool,
@@ -38,7 +39,7 @@ impl LinkWaker for Flags {
     }
 }
 
-/// Another broker, as it registered.
+/// Another broker and its broker epoch.
 type Peer = (BrokerId, BrokerEpoch);
 
 /// One end of a link.
@@ -56,12 +57,12 @@ struct Link {
 #[derive(Default)]
 pub(super) struct Links {
     links: BTreeMap<ConnectionId, Link>,
-    /// The greatest log start of each partition that a leader was told: it counts as durable there.
+    /// The highest log start of each partition reported to a leader, which treats it as durable.
     told_starts: BTreeMap<TopicPartition, Offset>,
 }
 
 impl Links {
-    /// Keeps a link to every other broker that may lead, as it registered, and to nobody else.
+    /// Maintains one stream to each other unfenced broker at its current epoch, and closes outdated streams.
     pub(super) fn keep(
         &mut self,
         (own, epoch): (BrokerId, BrokerEpoch),
@@ -100,46 +101,46 @@ impl Links {
         replicas: &Replicas,
     ) {
         let flags = Arc::new(Flags::default());
-        // Whoever sends from memory begins by asking, whoever reads from the disk by waiting.
+        // Wake the sender once: the in-memory path starts by polling, whereas the disk path starts by waiting.
         flags.wake();
-        // Of a process that is gone nothing more comes on this connection.
+        // Ignore a follower process that has exited; it sends nothing more on this connection.
         if let Some(feed) = replicas.feed(follower, epoch, Arc::clone(&flags) as Arc<dyn LinkWaker>) {
             self.links.insert(connection, Link { end: End::Feed(feed), flags });
         }
     }
 
-    /// The leader's end hears how far a follower is.
+    /// Passes a follower's progress report to the leader's end.
     pub(super) fn report(&self, connection: ConnectionId, report: Report) {
         if let Some(Link { end: End::Feed(feed), .. }) = self.links.get(&connection) {
             feed.receive(report);
         }
     }
 
-    /// The follower's end gets records.
+    /// Passes records to the follower's end.
     pub(super) fn pushed(&self, connection: ConnectionId, pushes: Vec<Push>) {
         if let Some(Link { end: End::Following(_, following), .. }) = self.links.get(&connection) {
             following.receive(pushes);
         }
     }
 
-    /// The connection is gone, and with it the link.
+    /// Removes the stream of a lost connection.
     pub(super) fn broken(&mut self, connection: ConnectionId) {
         self.links.remove(&connection);
     }
 
-    /// The log start that a leader was told.
+    /// Returns the highest log start reported to a leader.
     pub(super) fn told_start(&self, partition: TopicPartition) -> Offset {
         self.told_starts.get(&partition).copied().unwrap_or_default()
     }
 
-    /// Sends whatever the ends have to say.
+    /// Sends the pending messages of all streams.
     pub(super) fn speak(&mut self, own: BrokerId, stage: &mut Stage) {
         for (connection, Link { end, flags }) in &self.links {
             let is_warm = flags.warm.swap(false, Ordering::Relaxed);
             let is_cold = flags.cold.swap(false, Ordering::Relaxed);
             match end {
                 End::Following(_, following) => {
-                    // Until it has nothing: only then it wakes again.
+                    // Drain all reports, because the waker fires again only after that.
                     while is_warm && let Some(report) = following.report() {
                         for position in &report.positions {
                             let told = self.told_starts.entry(position.stretch.partition).or_default();

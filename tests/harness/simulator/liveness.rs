@@ -1,5 +1,5 @@
-//! I46 and I29: behind the last fault, within bounded time, every partition has a leader and all of its replicas in sync, every
-//! producer was answered, and consumers have seen everything that was committed. All replicas are whole then (I37).
+//! I46 and I29: within bounded time after the last fault, every partition has a leader and a full ISR, every producer
+//! has its responses, and consumers have read all committed records. All replicas are then intact (I37).
 
 use super::world::{Client, World};
 use anyhow::{Result, bail};
@@ -7,11 +7,11 @@ use cairn_broker::metadata::PartitionRecord;
 use std::fmt::Write as _;
 
 impl World {
-    /// Whether all is well. Behind the time for healing everything that is not, is a finding.
+    /// Returns whether the cluster has recovered. Fails if it has not by the recovery deadline.
     pub(super) fn is_over(&mut self) -> Result<bool> {
         let Some(healed_at) = self.nemesis.healed_at else { return Ok(false) };
         let waited = self.stage.now().saturating_sub(healed_at);
-        // Looked at now and then only: it takes longer than most events.
+        // Check only periodically, because the check costs more than most events.
         if !self.events.is_multiple_of(64) && waited < self.stage.settings.healing {
             return Ok(false);
         }
@@ -26,7 +26,7 @@ impl World {
         Ok(false)
     }
 
-    /// What is not yet as it should be.
+    /// Describes the conditions that are not met yet.
     fn missing(&mut self) -> String {
         let mut missing = String::new();
         let latest = self.stage.quorum.latest();

@@ -1,5 +1,5 @@
-//! A machine: a disk, a clock, and now and then a broker. The disk outlives the process as the kernel would have it, and a
-//! power cut as the crash contract allows.
+//! A machine: a disk, a clock and possibly a running broker. After a process exit the disk keeps all writes; after
+//! power loss it keeps what the crash contract allows.
 
 use super::{
     clock::MachineClock,
@@ -17,12 +17,12 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::{path::Path, sync::Arc, time::Duration};
 
-/// How a broker ends.
+/// How a broker crashes.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum End {
     /// The process is killed; the kernel keeps what was written.
     Kill,
-    /// The power fails; what was not synced is kept or not.
+    /// The power fails; unsynced data may be lost.
     PowerCut(CrashPolicy),
     /// The disk is gone, and replaced by an empty one.
     DiskLost,
@@ -35,13 +35,13 @@ pub(super) struct Machine {
     pub(super) clock: MachineClock,
     pub(super) process: Option<Box<Process>>,
     pub(super) life: Life,
-    /// Of the kernel: +1 with every power cut.
+    /// The kernel's boot count, incremented on each power loss.
     pub(super) boot: u32,
-    /// Nothing happens here before this moment.
+    /// The machine is paused until this time.
     pub(super) paused_until: Duration,
-    /// The end that comes in the middle of something, once it has come.
+    /// A pending crash in the middle of an event, with its disk image once it has fired.
     sudden: Option<Arc<SuddenEnd>>,
-    /// Its disk was told to fail, or to be full, at some time.
+    /// Whether a disk error or a full disk was ever injected.
     is_disk_faulty: bool,
 }
 
@@ -54,7 +54,7 @@ impl Machine {
         Self { id, disk, clock, process, life: 0, boot: 1, paused_until, sudden, is_disk_faulty }
     }
 
-    /// Starts a broker, if none runs. One that does not start is started again a little later.
+    /// Starts a broker if none is running. Retries after a delay if startup fails.
     pub(super) fn start(&mut self, stage: &mut Stage) {
         if self.process.is_some() {
             return;
@@ -69,7 +69,7 @@ impl Machine {
                 let (broker, life) = (self.id, self.life);
                 stage.after(Duration::ZERO, Event::Work { broker, life, work: Work::Tick });
                 stage.after(Duration::ZERO, Event::Work { broker, life, work: Work::Maintain });
-                // It may know of damage.
+                // The broker may already know of corruption.
                 stage.after(Duration::from_secs(1), Event::Heal { broker, life });
             }
             Err(error) => {
@@ -79,7 +79,7 @@ impl Machine {
         }
     }
 
-    /// One disk call from now on fails, and with it the directory if it was a write or a sync.
+    /// Fails one upcoming disk call. A failed write or sync also fails the data directory.
     pub(super) fn fail_disk(&mut self, stage: &mut Stage) {
         let call = self.disk.calls() + stage.random.random_range(1..60);
         let kind = if stage.random.random_bool(0.5) { FaultKind::FailedSync } else { FaultKind::Eio };
@@ -87,13 +87,13 @@ impl Machine {
         self.is_disk_faulty = true;
     }
 
-    /// Its disk has room for so many bytes more.
+    /// Limits the disk to `room_bytes` of free space.
     pub(super) fn fill_disk(&mut self, room_bytes: u64) {
         self.disk.set_capacity(Some(self.disk.used_bytes() + room_bytes));
         self.is_disk_faulty = true;
     }
 
-    /// Whatever was wrong with it is right again.
+    /// Clears all faults of this machine.
     pub(super) fn heal(&mut self) {
         self.paused_until = Duration::ZERO;
         self.clock.heal();
@@ -103,7 +103,7 @@ impl Machine {
         self.disk.set_capacity(None);
     }
 
-    /// Ends the broker now.
+    /// Crashes the broker now.
     pub(super) fn end(&mut self, end: End, stage: &mut Stage) {
         let disk = leave(&self.disk, end, &mut stage.random);
         self.disk.set_observer(None);
@@ -116,7 +116,7 @@ impl Machine {
         self.replace(disk, end, stage);
     }
 
-    /// Ends the broker in the middle of whatever it does, after so many changing disk calls from now.
+    /// Crashes the broker in the middle of an operation, after `calls` more mutating disk calls.
     pub(super) fn end_within(&mut self, calls: u64, end: End, stage: &mut Stage) {
         let seed = stage.random.random();
         let state = Mutex::new(Countdown { calls, left: None });
@@ -125,7 +125,8 @@ impl Machine {
         self.sudden = Some(sudden);
     }
 
-    /// Whether the sudden end has come during the last event. What the broker did behind it never happened.
+    /// Returns whether the pending crash fired during the last event. If so, discards everything that the broker did
+    /// after it.
     pub(super) fn take_sudden_end(&mut self, stage: &mut Stage) -> bool {
         let Some(sudden) = &self.sudden else { return false };
         let Some(disk) = sudden.state.lock().left.take() else { return false };
@@ -134,10 +135,10 @@ impl Machine {
         true
     }
 
-    /// The broker goes on its own: everything is durable, and a file says so.
+    /// Shuts the broker down cleanly: syncs everything and writes the clean-shutdown file.
     ///
     /// # Errors
-    /// It cannot, and nothing was ever wrong with its disk.
+    /// The shutdown fails although no disk fault was ever injected.
     pub(super) fn stop(&mut self, stage: &mut Stage) -> Result<()> {
         self.remember(stage);
         let Some(process) = &self.process else { return Ok(()) };
@@ -156,7 +157,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Notes what its logs are, for the recovery to be held to.
+    /// Records the state of the broker's logs, to check the next recovery against it.
     fn remember(&self, stage: &mut Stage) {
         let Some(process) = &self.process else { return };
         let ids: Vec<_> = stage.truth.partitions.keys().copied().collect();
@@ -183,13 +184,13 @@ impl Machine {
 
 fn empty_disk(seed: u64) -> FaultyDisk {
     let disk = FaultyDisk::new(seed);
-    // Nothing is in the way on a new disk.
+    // This cannot fail on an empty disk.
     let made = disk.make_durable_dir(Path::new("/machine"));
     assert!(made.is_ok(), "{made:?}");
     disk
 }
 
-/// What the end of a broker leaves of its disk.
+/// Returns the state of the disk after a crash.
 fn leave(disk: &FaultyDisk, end: End, random: &mut ChaCha8Rng) -> FaultyDisk {
     match end {
         End::Kill => disk.kill(random),
@@ -203,7 +204,7 @@ struct Countdown {
     left: Option<FaultyDisk>,
 }
 
-/// Looks at the disk's calls and keeps what the end at one of them leaves.
+/// Counts disk calls and captures the crash image at the chosen one.
 struct SuddenEnd {
     end: End,
     seed: u64,

@@ -1,16 +1,17 @@
-//! Whole clusters from one seed, on virtual time and in one thread: the real partitions and storage on a disk that forgets, the
-//! real application of metadata commands, and around them a network, clocks, clients and an operator that are simulated.
+//! Deterministic simulation of whole clusters, on virtual time and in one thread. It runs the real partitions, storage
+//! and metadata state machine on a faulty disk, with a simulated network, clocks, clients and operator.
 //!
 //! ```text
-//!  agenda ─► event ─► broker, client, quorum, operator or nemesis ─► new events
-//!                     └─► whatever changed is held against the invariants, after each event
-//!  a storm of faults ─► everything is healed at once ─► all must be well within bounded time
+//! agenda ─► event ─► broker, client, quorum, operator or nemesis ─► new events
+//!               └─► after each event, the invariants are checked on the changed state
+//! fault phase ─► all faults are cleared at once ─► the cluster must recover within bounded time
 //! ```
 //!
-//! What always holds:
-//! * Nothing but the seed decides: the same one gives the same trace, line by line.
-//! * Faults are those that the cluster promises to survive; whatever is lost under them is a finding.
-//! * The truth is what leaders committed and brokers acknowledged. It is never taken from what a checker wishes.
+//! Guarantees:
+//! * The same seed gives the same trace, line by line.
+//! * The nemesis injects only faults that the cluster guarantees to survive, so any data loss is a failure.
+//! * The expected state comes only from what leaders committed and brokers acknowledged, never from a checker's
+//!   assumptions.
 
 mod administration;
 mod agenda;

@@ -1,5 +1,5 @@
-//! Who breaks things: one fault after the other, any of them at any time, within what the cluster promises to survive. When
-//! the storm is over everything is healed at once.
+//! Injects a random sequence of faults, limited to those that the cluster guarantees to survive. At the end of the
+//! fault phase, it clears all faults at once.
 
 use super::{
     Storm,
@@ -19,27 +19,28 @@ use cairn_broker::{
 use rand::{Rng, seq::IndexedRandom};
 use std::{collections::BTreeMap, iter, sync::Arc, time::Duration};
 
-/// How far the storm is.
+/// The state of fault injection.
 #[derive(Default)]
 pub(super) struct Nemesis {
-    /// When everything was healed.
+    /// When all faults were cleared.
     pub(super) healed_at: Option<Duration>,
-    /// Machines that lost something which counted, and under which registration: until the next one nobody may rely on them.
+    /// Brokers that may have lost replicated data, with their broker epoch at the time. They count as unreliable until
+    /// they register again.
     lossy: BTreeMap<BrokerId, BrokerEpoch>,
-    /// Who was struck last and is struck again soon.
+    /// The last fault's target, if the next fault hits it again.
     struck: Option<BrokerId>,
-    /// Where bits flip, if anywhere.
+    /// The machine that suffers bit rot, if any.
     pub(super) rot: Option<Rot>,
 }
 
 impl Nemesis {
-    /// Whether nothing will break any more.
+    /// Whether the fault phase has ended.
     pub(super) fn is_over(&self) -> bool {
         self.healed_at.is_some()
     }
 }
 
-/// What can go wrong.
+/// A kind of fault.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     Kill,
@@ -88,7 +89,7 @@ const FAULTS: &[Fault] = &[
     Fault::BitsFlip,
 ];
 
-/// In [`Storm::Disks`].
+/// The faults used in [`Storm::Disks`].
 const DISK_FAULTS: &[Fault] = &[
     Fault::PowerCut,
     Fault::PowerCut,
@@ -103,7 +104,7 @@ const DISK_FAULTS: &[Fault] = &[
 ];
 
 impl World {
-    /// The next fault, or the end of all of them.
+    /// Injects the next fault, or ends the fault phase.
     pub(super) fn fault(&mut self) -> Result<()> {
         if self.stage.now() > self.stage.settings.stormy {
             self.heal();
@@ -128,7 +129,7 @@ impl World {
             return Ok(());
         };
         let policy = CrashPolicy::sample(random);
-        // Trouble seldom comes alone: the next one may meet the same machine before it has got over this one.
+        // The next fault may hit the same machine before it has recovered from this one.
         self.nemesis.struck = random.random_bool(again).then_some(broker);
         let next_ms = if self.nemesis.struck.is_some() { 1_000 } else { 2_500 };
         self.stage.between(100, next_ms, Event::Fault);
@@ -160,7 +161,7 @@ impl World {
         Ok(())
     }
 
-    /// How many have lost something and have not yet told the quorum.
+    /// Returns the number of brokers that lost data and have not registered again.
     pub(super) fn lossy(&self) -> usize {
         let latest = self.stage.quorum.latest();
         let lossy = self.nemesis.lossy.iter();
@@ -169,15 +170,16 @@ impl World {
             .count()
     }
 
-    /// Whether some partition counts what is only written.
+    /// Whether some partition counts unsynced writes as replicated.
     fn counts_unsynced(&self) -> bool {
         let latest = self.stage.quorum.latest();
         let mut records = latest.topics.values().flat_map(|topic| topic.partitions.iter());
         records.any(|record| record.election_durability() == Durability::Async)
     }
 
-    /// Whether the cluster promises to survive that this machine loses its whole disk, or what it has not synced: whatever it
-    /// counts is complete on another one, which has lost nothing itself. If so, it is taken note of.
+    /// Whether the cluster guarantees to survive this machine losing its whole disk, or its unsynced data. That
+    /// requires each affected partition to be complete on another machine that has lost nothing. If so, records the
+    /// loss.
     pub(super) fn may_lose(&mut self, broker: BrokerId, whole_disk: bool) -> bool {
         let is_safe = |record: &PartitionRecord| {
             let is_lossy = whole_disk || record.election_durability() == Durability::Async;
@@ -189,8 +191,8 @@ impl World {
         is_safe && self.note_loss(broker)
     }
 
-    /// The cluster as it is, and as each command under way would make it. An ISR that was proposed before a loss may be accepted
-    /// behind it, and from then on nobody outside of it is eligible, however whole.
+    /// Returns the current cluster state, and the state after each command in flight. An ISR proposed before a loss may
+    /// be accepted after it, and replicas outside that ISR are then ineligible even if they are complete.
     pub(super) fn states_ahead(&self) -> Vec<Arc<ClusterState>> {
         let Stage { agenda, quorum, .. } = &self.stage;
         let under_way = agenda.planned().filter_map(|event| match event {
@@ -201,7 +203,8 @@ impl World {
         iter::once(quorum.latest()).chain(foreseen.map(|(state, _)| state)).collect()
     }
 
-    /// Whether a partition gets over the loss of this broker's copy: another one is complete, and has lost nothing itself.
+    /// Whether a partition survives the loss of this broker's replica: another replica is complete and has lost
+    /// nothing.
     pub(super) fn is_spared(&self, broker: BrokerId, record: &PartitionRecord) -> bool {
         let latest = self.stage.quorum.latest();
         let has_lost = |one: BrokerId| {
@@ -212,13 +215,13 @@ impl World {
         let complete = record.isr.union(&record.elr);
         let (lost, whole): (Vec<_>, Vec<_>) =
             complete.iter().filter(|one| *one != broker).partition(|one| has_lost(*one));
-        // The ISR may shrink to any of its members, as many as its minimum: one of them must be whole.
+        // The ISR may shrink to any subset of its minimum size, and each such subset must contain an intact replica.
         let lost = u32::try_from(lost.len()).unwrap_or(u32::MAX);
         !record.replicas.contains(broker) || (lost + 1 < record.min_isr && !whole.is_empty())
     }
 
-    /// What this broker counts may be gone, until it registers again: a partition that is made meanwhile may count what is only
-    /// written, too. Whether the quorum knows it at all.
+    /// Marks the broker as possibly having lost data until it registers again, because a partition created in the
+    /// meantime may also count unsynced writes. Returns whether the broker is registered.
     fn note_loss(&mut self, broker: BrokerId) -> bool {
         let epoch = self.stage.quorum.latest().broker(broker).map(|record| record.epoch);
         epoch.is_some_and(|epoch| {
@@ -305,7 +308,7 @@ impl World {
         }
     }
 
-    /// Everything works again, and whoever is down or failed is started.
+    /// Clears all faults, and restarts the brokers that are down or have failed.
     pub(super) fn heal(&mut self) {
         self.stage.note(format_args!("all faults are healed"));
         self.stage.network.heal();

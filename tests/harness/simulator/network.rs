@@ -1,6 +1,6 @@
-//! The network between machines. A connection is what TCP makes of it: each direction delivers a prefix of what was sent, in
-//! order, and then possibly nothing more; each end learns of that in its own time. Letters are requests on connections of
-//! their own: late, lost, doubled, in any order.
+//! The simulated network. Connections behave like TCP: each direction delivers a prefix of the sent messages in order,
+//! and each end detects a break independently. Letters are connectionless requests that may be delayed, lost,
+//! duplicated or reordered.
 
 use super::event::Place;
 use rand::Rng;
@@ -10,36 +10,36 @@ use std::{
     time::Duration,
 };
 
-/// A connection, by a number that is never used again.
+/// A unique connection id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ConnectionId(u64);
 
 impl ConnectionId {
-    /// Rises with every connection.
+    /// Returns the id, which increases with every connection.
     pub(super) fn get(self) -> u64 {
         self.0
     }
 }
 
-/// How bad it is. All of it is over when the faults are healed.
+/// Network conditions. They return to normal when the faults are cleared.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Weather {
-    /// One way, at least.
+    /// Minimum one-way delay.
     pub(super) delay_min: Duration,
-    /// One way, at most.
+    /// Maximum one-way delay.
     pub(super) delay_max: Duration,
-    /// Of a letter.
+    /// Probability that a letter is lost.
     pub(super) loss: f64,
-    /// Of a letter.
+    /// Probability that a letter is duplicated.
     pub(super) doubling: f64,
-    /// Chance that a letter lies somewhere for seconds.
+    /// Probability that a letter is delayed by seconds.
     pub(super) straggling: f64,
-    /// Chance that a message is the last one that its connection takes.
+    /// Probability that a message breaks its connection.
     pub(super) breaks: f64,
 }
 
 impl Weather {
-    /// A local network on a good day.
+    /// A healthy local network.
     pub(super) const FAIR: Self = Self {
         delay_min: Duration::from_micros(100),
         delay_max: Duration::from_micros(900),
@@ -49,7 +49,7 @@ impl Weather {
         breaks: 0.0,
     };
 
-    /// Anything from fair to awful.
+    /// Samples conditions, from healthy to very poor.
     pub(super) fn sample(random: &mut ChaCha8Rng) -> Self {
         let delay_max = Duration::from_micros(match random.random_range(0..4_u8) {
             0 => 900,
@@ -63,28 +63,28 @@ impl Weather {
     }
 }
 
-/// How long an end takes at most to notice that nothing comes any more.
+/// Maximum time for an endpoint to detect a broken connection.
 const KEEPALIVE: Duration = Duration::from_millis(1_500);
 
-/// How late a letter is at most.
+/// Maximum delay of a letter.
 const STRAGGLES_MAX: Duration = Duration::from_secs(4);
 
 struct Connection {
-    /// Who connected, and to whom.
+    /// The connecting and the accepting endpoint.
     ends: (Place, Place),
-    /// When the last message of each direction arrives: nothing overtakes it.
+    /// Arrival time of the last message in each direction. Later messages cannot arrive earlier.
     arrivals: (Duration, Duration),
-    /// What is sent from here on arrives nowhere.
+    /// Whether further messages are dropped.
     is_broken: bool,
 }
 
-/// What becomes of a message.
+/// The outcome of sending a message.
 pub(super) enum Fate {
-    /// It arrives at this moment.
+    /// The message arrives at this time.
     Arrives(Duration),
-    /// It does not, and both ends notice at these moments.
+    /// The connection breaks, and its two ends detect that at these times.
     Breaks(Duration, Duration),
-    /// It vanishes: the connection was broken before.
+    /// The message is dropped because the connection was already broken.
     Vanishes,
 }
 
@@ -92,7 +92,7 @@ pub(super) enum Fate {
 pub(super) struct Network {
     pub(super) weather: Weather,
     blocked: BTreeSet<(Place, Place)>,
-    /// Where the kernel answers that nobody listens.
+    /// Endpoints whose kernel refuses connections.
     closed: BTreeSet<Place>,
     connections: BTreeMap<ConnectionId, Connection>,
     next: u64,
@@ -109,12 +109,12 @@ impl Network {
         }
     }
 
-    /// Nothing travels from one place to the other until it is healed. One way only.
+    /// Drops traffic in one direction until the network is healed.
     pub(super) fn block(&mut self, from: Place, to: Place) {
         self.blocked.insert((from, to));
     }
 
-    /// All links carry again.
+    /// Removes all blocks and restores normal conditions.
     pub(super) fn heal(&mut self) {
         self.blocked.clear();
         self.weather = Weather::FAIR;
@@ -125,12 +125,12 @@ impl Network {
         !self.blocked.contains(&(from, to))
     }
 
-    /// Whether both can hear each other.
+    /// Whether traffic passes in both directions.
     pub(super) fn connects(&self, one: Place, other: Place) -> bool {
         self.carries(one, other) && self.carries(other, one)
     }
 
-    /// Somebody listens there from now on, or nobody does and the kernel says so.
+    /// Sets whether an endpoint's kernel refuses connections.
     pub(super) fn set_closed(&mut self, place: Place, is_closed: bool) {
         if is_closed {
             self.closed.insert(place);
@@ -139,7 +139,7 @@ impl Network {
         }
     }
 
-    /// Whether one place is told that nobody listens at the other.
+    /// Whether a connection attempt from `from` to `to` is refused.
     pub(super) fn refuses(&self, from: Place, to: Place) -> bool {
         self.connects(from, to) && self.closed.contains(&to)
     }
@@ -192,7 +192,7 @@ impl Network {
         Fate::Arrives(*last)
     }
 
-    /// Every connection that has an end there ends. Returns them with their other ends.
+    /// Closes all connections of an endpoint. Returns each with its other end.
     pub(super) fn close_all(&mut self, place: Place) -> Vec<(ConnectionId, Place)> {
         let mut closed = Vec::new();
         for (id, connection) in &mut self.connections {
@@ -205,7 +205,7 @@ impl Network {
         closed
     }
 
-    /// One end has closed it.
+    /// Closes a connection and returns its ends.
     pub(super) fn close(&mut self, id: ConnectionId) -> Option<(Place, Place)> {
         Some(self.connections.remove(&id)?.ends)
     }
@@ -215,7 +215,7 @@ impl Network {
         self.connections.contains_key(&id)
     }
 
-    /// When the copies of a letter arrive: none, one or two.
+    /// Returns the arrival times of a letter: none if it is lost, two if it is duplicated.
     pub(super) fn post(
         &self,
         from: Place,

@@ -1,5 +1,5 @@
-//! A running broker: the real partitions on the machine's disk, stepped by hand, and around them what a node does: it
-//! registers, follows the image, answers clients, and tells the controller that it lives.
+//! A running broker. It steps the real partitions on the machine's disk and models the rest of a node: registration,
+//! metadata updates, client requests and heartbeats.
 
 mod membership;
 
@@ -35,15 +35,15 @@ use std::{
 use tokio::sync::watch;
 use uuid::Uuid;
 
-/// How often a broker looks at what is due.
+/// Interval of a broker's periodic work.
 const TICK_MS: u64 = 60;
 
-/// An answer that the partitions gave, on its way out.
+/// A response that is waiting to be sent.
 struct Posted {
     connection: ConnectionId,
     number: u64,
     reply: Reply,
-    /// With acks=all: what must never be lost from here on.
+    /// For acks=all, the acknowledged batch, which must never be lost.
     promise: Option<(TopicPartition, BatchId, Produced)>,
 }
 
@@ -56,35 +56,35 @@ pub(super) struct Process {
     pub(super) replicas: Replicas,
     directory: DataDirectory,
     registration: Registration,
-    /// Durable on disk: it may act.
+    /// The broker epoch, set once it is durable. The broker may act only after that.
     pub(super) epoch: Option<BrokerEpoch>,
     pub(super) image: Arc<ClusterState>,
-    /// Whether the last image left something to be told again.
+    /// Whether applying the last image produced commands that may need a retry.
     tells: bool,
     mailbox: Mailbox,
     proposals: Proposals,
-    /// Letters on their way out.
+    /// Outgoing letters.
     letters: Vec<(BrokerId, Letter)>,
     links: Links,
     isr_news: watch::Receiver<u64>,
-    /// Applying the image again has something to tell.
+    /// Signals that applying the image again would produce commands.
     image_news: watch::Receiver<u64>,
     /// Damage was found.
     damage_news: watch::Receiver<u64>,
-    /// The connection on which it tells the controller that it lives.
+    /// The connection that carries this broker's heartbeats to the controller.
     heartbeats: Option<(BrokerId, ConnectionId)>,
-    /// Who tells it that they live, on which connections.
+    /// The broker that sends heartbeats on each incoming connection.
     heard: BTreeMap<ConnectionId, BrokerId>,
-    /// While it leads the quorum.
+    /// Set while this broker leads the quorum.
     controller: Option<Controller>,
     clock: MachineClock,
     commit_planned: bool,
-    /// Its disk takes at most so long for a sync.
+    /// Maximum sync latency of this broker's disk.
     sync_ms_max: u64,
 }
 
 impl Process {
-    /// What a broker does before it speaks to anybody.
+    /// Runs the startup steps that precede any network traffic.
     pub(super) fn start(machine: &Machine, stage: &mut Stage) -> Result<Self> {
         let (id, disk) = (machine.id, machine.disk.shared());
         let disk = stage.settings.disk_plant.map_or(disk.clone(), |plant| plant.over(disk));
@@ -151,22 +151,22 @@ impl Process {
         self.replicas.status().failure.is_some()
     }
 
-    /// Whether it knows of records that it cannot read.
+    /// Whether the broker knows of corrupt records.
     pub(super) fn is_damaged(&self) -> bool {
         !self.replicas.status().store.damaged.is_empty()
     }
 
-    /// How often it has read everything that it stores.
+    /// Returns the number of completed scrubber passes.
     pub(super) fn passes(&self) -> u64 {
         self.replicas.status().store.scrub.passes
     }
 
-    /// Whether it has no records: there is nothing to read then.
+    /// Whether the broker has no records to scrub.
     pub(super) fn is_empty(&self) -> bool {
         self.replicas.status().store.log_bytes == 0
     }
 
-    /// The log start that it has told a leader as durable.
+    /// Returns the log start that the broker has reported to a leader as durable.
     pub(super) fn told_start(&self, partition: TopicPartition) -> Offset {
         self.links.told_start(partition)
     }
@@ -175,7 +175,7 @@ impl Process {
         Place::Broker(self.id)
     }
 
-    /// Asks the quorum's leader, if there is one to be found.
+    /// Sends a command to the quorum leader, if there is one.
     pub(super) fn propose(&mut self, command: Command, purpose: Purpose, stage: &mut Stage) {
         let term = if let Purpose::Control(term) = purpose { Some(term) } else { None };
         let number = self.proposals.ask(command.clone(), purpose, stage.now());
@@ -185,7 +185,7 @@ impl Process {
         }
     }
 
-    /// Its own work is due.
+    /// Runs background work that is due.
     pub(super) fn work(&mut self, work: Work, stage: &mut Stage) {
         match work {
             Work::Commit => {
@@ -208,7 +208,7 @@ impl Process {
         }
     }
 
-    /// Something was queued: the journal's writer takes it soon.
+    /// Schedules a journal commit for the queued writes.
     fn plan_commit(&mut self, least_ms: u64, stage: &mut Stage) {
         if !std::mem::replace(&mut self.commit_planned, true) {
             let most_ms = least_ms + self.sync_ms_max.min(stage.settings.sync_ms_max);
@@ -223,7 +223,7 @@ impl Process {
             self.damage_news.mark_unchanged();
             stage.between(0, TICK_MS, Event::Heal { broker: self.id, life: self.life });
         }
-        // Before it is registered, too: after an end of all brokers nobody else could let anybody in.
+        // The controller runs before registration too. Otherwise no broker could be admitted after all have crashed.
         self.control(stage);
         match self.epoch {
             None if !self.proposals.is_open(&Purpose::Register) => {
@@ -251,7 +251,7 @@ impl Process {
     fn settle_proposals(&mut self, stage: &mut Stage) {
         let settled = self.proposals.take_settled(self.image.index, stage.now());
         for (command, purpose, answer) in settled {
-            // That one is asked again and again.
+            // Registration is retried constantly, so its errors are not traced.
             if let Err(error) = &answer
                 && purpose != Purpose::Register
             {
@@ -265,7 +265,7 @@ impl Process {
         }
     }
 
-    /// A letter of the quorum.
+    /// Handles a letter from the quorum.
     pub(super) fn receive(&mut self, letter: Letter, stage: &mut Stage) {
         match letter {
             Letter::Proposed { life, number, answer } if life == self.life => {
@@ -294,7 +294,7 @@ impl Process {
         self.plan_commit(0, stage);
     }
 
-    /// Something arrives on a connection.
+    /// Handles a message on a connection.
     pub(super) fn message(&mut self, connection: ConnectionId, message: Message, stage: &mut Stage) {
         match message {
             Message::Request(number, request) => self.answer(connection, number, request, stage),
@@ -316,7 +316,7 @@ impl Process {
         }
     }
 
-    /// A connection is gone.
+    /// Handles a lost connection.
     pub(super) fn broken(&mut self, connection: ConnectionId) {
         self.links.broken(connection);
         self.heartbeats.take_if(|(_, known)| *known == connection);
@@ -362,7 +362,7 @@ impl Process {
         }
     }
 
-    /// Sends what there is to say. From here on the outside knows it.
+    /// Sends all pending messages, which makes the broker's actions externally visible.
     pub(super) fn speak(&mut self, stage: &mut Stage) {
         if self.isr_news.has_changed().unwrap_or(false) {
             self.isr_news.mark_unchanged();
@@ -382,7 +382,7 @@ impl Process {
     }
 }
 
-/// What recovery could not vouch for, and what is known to be damaged.
+/// Returns the logs that recovery marked as suspect, and those known to be corrupt.
 fn suspect_logs(replicas: &Replicas, report: &RecoveryReport) -> Vec<LogId> {
     let damaged = replicas.status().store.damaged.into_iter().map(|(log, _)| log);
     let logs: BTreeSet<LogId> = report.suspect_logs.iter().copied().chain(damaged).collect();

@@ -1,5 +1,5 @@
-//! An idempotent producer of one partition: up to five batches in flight, each sent again with the same sequence until it is
-//! answered. Whatever it was told is the truth that the cluster is held to.
+//! An idempotent producer of one partition. It has up to five batches in flight and resends each with the same sequence
+//! until it gets a response. The checkers require the cluster to honour every acknowledgement.
 
 use super::{
     event::{Produce, Reply, Request},
@@ -18,15 +18,15 @@ use cairn_proto::record::{BatchBuilder, BatchHeader, BatchOptions};
 use rand::{Rng, RngCore, seq::IndexedRandom};
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
-/// From the oldest unanswered batch on, answered or not: what a broker remembers.
+/// Size of the send window, counted from the oldest unacknowledged batch. A broker remembers this many batches.
 pub(super) const IN_FLIGHT_MAX: u32 = 5;
 pub(super) const TIMEOUT: Duration = Duration::from_millis(2_000);
-/// Of a compacted topic: so few that most records are superseded soon.
+/// Number of active keys in a compacted topic. It is small so that most records are soon superseded.
 const KEYS: u8 = 8;
 
 struct Pending {
     batch: Bytes,
-    /// Batches that were to be made when it was, itself included.
+    /// The number of batches left to make when this one was made, including this one.
     left: u32,
     /// Number of the request on the present connection, and when it was sent.
     request: Option<(u64, Duration)>,
@@ -39,7 +39,7 @@ pub(super) struct Producer {
     producer_id: i64,
     producer_epoch: i16,
     next_sequence: i32,
-    /// Batches to be made yet.
+    /// Number of batches left to make.
     left: u32,
     pending: VecDeque<Pending>,
 }
@@ -58,12 +58,12 @@ impl Producer {
         }
     }
 
-    /// Whether everything was sent and answered.
+    /// Whether all batches were sent and acknowledged.
     pub(super) fn is_done(&self) -> bool {
         self.left == 0 && self.pending.is_empty()
     }
 
-    /// Goes on: makes batches, sends what is due.
+    /// Makes batches, and sends those that are due.
     pub(super) fn work(&mut self, image: Option<&Arc<ClusterState>>, stage: &mut Stage) -> Result<()> {
         let now = stage.now();
         let is_late =
@@ -71,7 +71,7 @@ impl Producer {
         if self.pending.iter().any(is_late) {
             self.start_over(stage);
         }
-        // Slowly enough that there are records under way during the whole storm.
+        // Produce slowly, so that records are in flight throughout the fault phase.
         while self.left > 0 && self.has_room() && stage.random.random_bool(0.15) {
             let left = self.left;
             self.left -= 1;
@@ -95,19 +95,19 @@ impl Producer {
         self.pending.front().is_none_or(|oldest| oldest.left - self.left < IN_FLIGHT_MAX)
     }
 
-    /// On a new connection everything that is not answered is sent again, in order.
+    /// Reconnects and resends all unacknowledged batches in order.
     fn start_over(&mut self, stage: &mut Stage) {
         let pause = Duration::from_millis(stage.random.random_range(20..300));
         self.session.leave(pause, stage);
         self.pending.iter_mut().for_each(|pending| pending.request = None);
     }
 
-    /// The connection is gone.
+    /// Handles a lost connection.
     pub(super) fn broken(&mut self, stage: &mut Stage) {
         self.start_over(stage);
     }
 
-    /// An answer.
+    /// Handles a response.
     pub(super) fn receive(&mut self, number: u64, reply: Reply, stage: &mut Stage) -> Result<()> {
         let Reply::Produced(result) = reply else { return Ok(()) };
         let asked = |pending: &Pending| pending.request.is_some_and(|(request, _)| request == number);
@@ -134,7 +134,7 @@ impl Producer {
         Ok(())
     }
 
-    /// What was in flight is given up: nobody knows whether it is there.
+    /// Bumps the producer epoch and abandons the batches in flight, whose outcome is unknown.
     fn begin_anew(&mut self) {
         self.producer_epoch += 1;
         self.next_sequence = 0;

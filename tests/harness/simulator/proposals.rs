@@ -1,5 +1,5 @@
-//! What a broker asks of the metadata quorum, and what it makes of the answer. An answer may never come, while the command is
-//! committed all the same: whoever asks decides whether asking again is harmless.
+//! Tracks a broker's proposals to the metadata quorum. A command may commit even if its response never arrives, so the
+//! proposer must decide whether a retry is safe.
 
 use cairn_broker::{
     metadata::{Command, Committed, ProposeError},
@@ -7,21 +7,21 @@ use cairn_broker::{
 };
 use std::{collections::BTreeMap, time::Duration};
 
-/// What the quorum's leader says, or nobody in time.
+/// The quorum leader's response, or a timeout.
 pub(super) type Answer = Result<Committed, ProposeError>;
 
-/// Why it was asked.
+/// The reason for a proposal.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Purpose {
-    /// The process life begins.
+    /// A new incarnation registers.
     Register,
-    /// An applied image wants it told. Another image asks again.
+    /// Applying an image produced the command. The next image produces it again if needed.
     Tell,
-    /// It wants to be let in.
+    /// The broker requests unfencing.
     Enter,
     /// The controller of that term decided it.
     Control(u64),
-    /// A leader wants another ISR.
+    /// A leader requests an ISR change.
     Isr(IsrChange),
 }
 
@@ -32,10 +32,10 @@ struct Open {
     answer: Option<Answer>,
 }
 
-/// How long an answer is waited for.
+/// Response timeout.
 const PATIENCE: Duration = Duration::from_millis(1_000);
 
-/// The open questions of one process.
+/// The pending proposals of one process.
 #[derive(Default)]
 pub(super) struct Proposals {
     next: u64,
@@ -43,7 +43,7 @@ pub(super) struct Proposals {
 }
 
 impl Proposals {
-    /// Notes a question; its number comes back with the answer.
+    /// Records a proposal and returns the number that its response will carry.
     pub(super) fn ask(&mut self, command: Command, purpose: Purpose, now: Duration) -> u64 {
         self.next += 1;
         let open = Open { command, purpose, until: now + PATIENCE, answer: None };
@@ -51,19 +51,20 @@ impl Proposals {
         self.next
     }
 
-    /// Whether something is asked for this purpose already.
+    /// Whether a proposal with this purpose is pending.
     pub(super) fn is_open(&self, purpose: &Purpose) -> bool {
         self.open.values().any(|open| open.purpose == *purpose)
     }
 
-    /// An answer arrives. A second one says nothing new.
+    /// Records a response. Ignores duplicates.
     pub(super) fn answered(&mut self, number: u64, answer: Answer) {
         if let Some(open) = self.open.get_mut(&number).filter(|open| open.answer.is_none()) {
             open.answer = Some(answer);
         }
     }
 
-    /// What is decided now, with an image of this index, in the order of asking. What was accepted is in the image.
+    /// Removes and returns the completed proposals in proposal order. An accepted proposal completes once the image at
+    /// index `image` includes it.
     pub(super) fn take_settled(
         &mut self,
         image: cairn_broker::ids::MetadataIndex,

@@ -1,5 +1,6 @@
-//! The metadata quorum as its users see it: one committed log of commands, which grows only through a leader that reaches a
-//! majority of the voters. Everybody's image is a prefix of it (I9). How voters agree is openraft's, and has tests of its own.
+//! A model of the metadata quorum: one committed command log, which grows only through a leader that reaches a majority
+//! of the voters. Every broker's image is a prefix of it (I9). Consensus itself is implemented by openraft and tested
+//! separately.
 
 use cairn_broker::{
     ids::{BrokerId, MetadataIndex},
@@ -7,19 +8,19 @@ use cairn_broker::{
 };
 use std::{sync::Arc, time::Duration};
 
-/// The committed log, by the images that it makes.
+/// The committed log, stored as the image after each command.
 pub(super) struct Quorum {
     images: Vec<Arc<ClusterState>>,
-    /// Where the leader is.
+    /// The current leader.
     pub(super) leader: Option<BrokerId>,
-    /// +1 with every election.
+    /// Incremented with every election.
     pub(super) term: u64,
-    /// Since when no leader reaches a majority.
+    /// When the leader lost its majority.
     pub(super) silent_since: Option<Duration>,
 }
 
 impl Quorum {
-    /// Before the first command. `plant` puts a bug into every image.
+    /// Creates an empty log. `plant` puts a bug into every image.
     pub(super) fn new(plant: Option<fn(&mut ClusterState)>) -> Self {
         let mut first = ClusterState::new();
         if let Some(plant) = plant {
@@ -28,7 +29,7 @@ impl Quorum {
         Self { images: vec![Arc::new(first)], leader: None, term: 0, silent_since: None }
     }
 
-    /// What all committed commands come to.
+    /// Returns the image after all committed commands.
     pub(super) fn latest(&self) -> Arc<ClusterState> {
         self.images.last().cloned().unwrap_or_default()
     }
@@ -39,7 +40,7 @@ impl Quorum {
         self.images.get(behind.saturating_sub(1)).cloned().unwrap_or_default()
     }
 
-    /// What a command would make of the cluster now.
+    /// Returns the result of applying a command now, without committing it.
     pub(super) fn foresee(&self, command: &Command) -> Result<(Arc<ClusterState>, Outcome), Rejection> {
         let mut next = ClusterState::clone(&self.latest());
         let outcome = next.apply(next.index.next(), command)?;

@@ -1,5 +1,6 @@
-//! A disk that forgets: bits flip in what one machine has stored, and nowhere else, so that at every moment another replica is
-//! whole. Damage must be found by reading, never be given out (I36), change nothing on others, and be healed from them (I37).
+//! Bit rot. Bits flip on only one machine at a time, so another replica is always intact. Reads must detect the
+//! corruption, and the broker must never serve it (I36). It must not affect other replicas, and must be repaired from
+//! them (I37).
 
 use super::{
     event::{Event, Life, Place},
@@ -21,16 +22,16 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Whoever had nothing to give is asked again after this.
+/// Retry interval for a repair that no replica could serve.
 const RETRY_MS: u64 = 1_000;
-/// Passes of the scrubber that count as having read everything: the first may have begun before the last bit flipped.
+/// Scrubber passes needed to cover all data. The first pass may have started before the last bit flipped.
 const PASSES: u64 = 2;
 
-/// The machine that forgets.
+/// The machine that suffers bit rot.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rot {
     pub(super) broker: BrokerId,
-    /// In which life its last bit flipped, and how often that one had read everything by then.
+    /// The incarnation in which the last bit flipped, and its number of scrubber passes at that time.
     since: (Life, u64),
 }
 
@@ -39,7 +40,7 @@ struct Others<'a> {
     from: BrokerId,
     machines: &'a BTreeMap<BrokerId, Machine>,
     stage: &'a Stage,
-    /// What they did not give, and why not.
+    /// The failed range requests and their errors.
     refusals: Mutex<Vec<String>>,
 }
 
@@ -59,7 +60,7 @@ impl RangeSource for Others<'_> {
 }
 
 impl World {
-    /// Flips some bits of committed records on the machine that forgets; on `broker`, if there is none yet.
+    /// Flips bits in committed records on the machine with bit rot, or on `broker` if there is none yet.
     pub(super) fn flip_bits(&mut self, broker: BrokerId) {
         let broker = self.nemesis.rot.map_or(broker, |rot| rot.broker);
         let files = self.committed_segments(broker);
@@ -75,7 +76,7 @@ impl World {
         self.nemesis.rot = Some(Rot { broker, since: (machine.life, passes) });
     }
 
-    /// The files of whole segments below the high watermark, which another complete replica has too.
+    /// Returns the segment files that are entirely below the high watermark and also exist on another complete replica.
     fn committed_segments(&mut self, broker: BrokerId) -> Vec<(PathBuf, u64)> {
         let Some(machine) = self.machines.get(&broker) else { return Vec::new() };
         let mut segments: BTreeMap<LogId, BTreeMap<i64, (PathBuf, u64)>> = BTreeMap::new();
@@ -99,7 +100,7 @@ impl World {
         found
     }
 
-    /// A broker has its damaged copies healed from whoever has them.
+    /// Repairs a broker's corrupt replicas from other brokers.
     pub(super) fn heal_copies(&mut self, broker: BrokerId, life: Life) -> Option<BrokerId> {
         let again = Event::Heal { broker, life };
         let machine = self.machines.get_mut(&broker).filter(|machine| machine.life == life)?;
@@ -110,7 +111,7 @@ impl World {
         let process = machine.process.take()?;
         let refusals = Mutex::new(Vec::new());
         let others = Others { from: broker, machines: &self.machines, stage: &self.stage, refusals };
-        // Before it knows its partitions it has nobody to ask.
+        // The broker cannot request ranges until it knows its partitions.
         let is_left = process.replicas.heal(&process.image, &others) || process.is_damaged();
         let refusals = others.refusals.into_inner();
         if is_left || !refusals.is_empty() {
@@ -123,7 +124,7 @@ impl World {
         self.with_process(broker, Event::Heal { broker, life }, |_, _| {})
     }
 
-    /// Whether the machine that forgot has read everything since, and is whole. Then the next one may forget.
+    /// Whether the machine with bit rot has scrubbed all data since and is intact. Another machine may then be chosen.
     pub(super) fn is_rot_over(&mut self) -> bool {
         let Some(rot) = self.nemesis.rot else { return true };
         let Some(machine) = self.machines.get(&rot.broker) else { return true };
@@ -136,7 +137,7 @@ impl World {
         is_over
     }
 
-    /// I37: in the end every replica can read all that it has, and has what is committed.
+    /// I37: at the end of a run, every replica is fully readable and has all committed records.
     pub(super) fn check_copies(&mut self) -> Result<()> {
         for id in self.partitions() {
             let Some(mut view) = View::of(id, &self.machines, &mut self.stage) else { continue };
@@ -156,7 +157,8 @@ impl World {
     }
 }
 
-/// The log and the first offset of a segment's file. What a healing has written has a version in its name, and is spared.
+/// Parses the log id and base offset from a segment path. Repaired segments have a version in their name and are
+/// skipped.
 fn segment(path: &Path) -> Option<(LogId, i64)> {
     let log = path.parent().filter(|log| log.parent().is_some_and(|logs| logs.ends_with("data/logs")))?;
     let base = path.file_name()?.to_str()?.strip_suffix(".log")?;
@@ -164,7 +166,7 @@ fn segment(path: &Path) -> Option<(LogId, i64)> {
 }
 
 impl Rot {
-    /// Whether this machine's copies are not to be counted on.
+    /// Whether `broker` is the machine with bit rot, whose replicas are unreliable.
     pub(super) fn is_at(self, broker: BrokerId) -> bool {
         self.broker == broker
     }

@@ -1,4 +1,4 @@
-//! Runs worlds: one of them, or many on all cores. An assertion of the broker is a finding like any other.
+//! Runs one simulation, or many on all cores. A failed assertion in the broker counts as a failure of the run.
 
 use super::{Scenario, world::World};
 use anyhow::anyhow;
@@ -11,10 +11,10 @@ use std::{
     thread::{self, available_parallelism},
 };
 
-/// What a run came to.
+/// The results of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// Of all lines of the trace: the same for the same seed.
+    /// Hash of the whole trace. The same seed gives the same hash.
     pub trace_hash: u64,
     /// Lines of the trace.
     pub trace_lines: u64,
@@ -22,12 +22,12 @@ pub struct Report {
     pub commands: u64,
     /// Batches acknowledged with acks=all.
     pub acknowledged: u64,
-    /// Batches that consumers were given.
+    /// Batches delivered to consumers.
     pub read: u64,
 }
 
 impl Report {
-    /// Both together.
+    /// Combines two reports.
     #[must_use]
     fn plus(self, other: Self) -> Self {
         Self {
@@ -40,12 +40,12 @@ impl Report {
     }
 }
 
-/// An invariant does not hold, or something asserted, or not all was well in the end.
+/// An invariant violation, a panic, or a cluster that did not recover in time.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// Of this world.
+    /// The seed of the failed run.
     pub seed: u64,
-    /// What was found.
+    /// A description of the failure.
     pub finding: String,
     /// The last lines of the trace, or all of them.
     pub trace: String,
@@ -63,10 +63,10 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// Runs the world of a seed to its end.
+/// Runs the simulation of one seed to completion.
 ///
 /// # Errors
-/// What was found.
+/// The run fails.
 pub fn simulate(seed: u64, scenario: &Scenario) -> Result<Report, Failure> {
     let failure = |finding, trace| Failure { seed, finding, trace };
     let mut world =
@@ -87,10 +87,10 @@ pub fn simulate(seed: u64, scenario: &Scenario) -> Result<Report, Failure> {
     })
 }
 
-/// Runs many worlds, as many at a time as there are cores, until so many have failed.
+/// Runs the simulations of `seeds`, one per core at a time, and stops after `failures_max` failures.
 ///
 /// # Errors
-/// The failures, by seed.
+/// The failures, sorted by seed.
 pub fn simulate_all(
     seeds: Range<u64>,
     scenario: &Scenario,

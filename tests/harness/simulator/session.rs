@@ -1,5 +1,5 @@
-//! A client's way to the leader of its partition: it knows the cluster as some broker told it, connects, and numbers its
-//! requests. An answer on an older connection is nobody's.
+//! A client's connection to its partition's leader. It finds the leader in some broker's metadata, connects, and
+//! numbers its requests. Responses on older connections are ignored.
 
 use super::{
     event::{Message, Place, Request},
@@ -16,7 +16,7 @@ use std::{sync::Arc, time::Duration};
 pub(super) struct Session {
     pub(super) client: usize,
     pub(super) partition: TopicPartition,
-    /// The newest leader epoch that it has heard of.
+    /// The highest leader epoch seen.
     pub(super) epoch: LeaderEpoch,
     connection: Option<ConnectionId>,
     next_request: u64,
@@ -33,7 +33,7 @@ impl Session {
         Place::Client(self.client)
     }
 
-    /// Connects to the leader that `image` names, unless it is connected. Whether it is now.
+    /// Connects to the leader that `image` names, unless already connected. Returns whether the session is connected.
     pub(super) fn connect(&mut self, image: Option<&Arc<ClusterState>>, stage: &mut Stage) -> bool {
         if self.connection.is_some() {
             return true;
@@ -50,7 +50,7 @@ impl Session {
         stage.network.connect(self.place(), Place::Broker(leader))
     }
 
-    /// Sends; the number comes back with the answer.
+    /// Sends a request and returns the number that its response will carry.
     pub(super) fn ask(&mut self, request: Request, stage: &mut Stage) -> Option<u64> {
         let connection = self.connection?;
         self.next_request += 1;
@@ -58,12 +58,12 @@ impl Session {
         Some(self.next_request)
     }
 
-    /// Whether a message on this connection is for it.
+    /// Whether `connection` is the session's current connection.
     pub(super) fn is_on(&self, connection: ConnectionId) -> bool {
         self.connection == Some(connection)
     }
 
-    /// Gives the connection up and waits a moment, so that somebody else may lead by then.
+    /// Closes the connection and backs off, to allow time for a leader change.
     pub(super) fn leave(&mut self, pause: Duration, stage: &mut Stage) {
         if let Some(connection) = self.connection.take() {
             stage.close(connection, self.place());

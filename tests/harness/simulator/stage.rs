@@ -1,4 +1,5 @@
-//! What everybody in the world stands on: time, chance, the network, the quorum's log, and the truth that only checkers know.
+//! The state that all simulated actors share: time, randomness, the network, the quorum's log, and the expected state
+//! that only checkers read.
 
 use super::{
     agenda::Agenda,
@@ -14,7 +15,7 @@ use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use std::{fmt, time::Duration};
 
-/// The stage.
+/// The shared simulation state.
 pub(super) struct Stage {
     pub(super) agenda: Agenda<Event>,
     pub(super) random: ChaCha8Rng,
@@ -28,30 +29,30 @@ pub(super) struct Stage {
 }
 
 impl Stage {
-    /// Now.
+    /// Returns the current virtual time.
     pub(super) fn now(&self) -> Duration {
         self.agenda.now()
     }
 
-    /// A line of the trace.
+    /// Adds a line to the trace.
     pub(super) fn note(&mut self, text: fmt::Arguments<'_>) {
         let now = self.now();
         self.trace.note(now, text);
     }
 
-    /// Plans an event.
+    /// Schedules an event after `delay`.
     pub(super) fn after(&mut self, delay: Duration, event: Event) {
         let moment = self.now() + delay;
         self.agenda.at(moment, event);
     }
 
-    /// Plans an event some time between two delays.
+    /// Schedules an event after a random delay within the given bounds.
     pub(super) fn between(&mut self, least_ms: u64, most_ms: u64, event: Event) {
         let micros = self.random.random_range(least_ms * 1_000..=most_ms * 1_000);
         self.after(Duration::from_micros(micros), event);
     }
 
-    /// Sends on a connection. Both ends hear of it when it breaks.
+    /// Sends on a connection. If it breaks, both ends are notified.
     pub(super) fn send(&mut self, connection: ConnectionId, from: Place, message: Message) {
         let now = self.now();
         let Some(to) = self.network.peer(connection, from) else { return };
@@ -73,7 +74,7 @@ impl Stage {
         }
     }
 
-    /// Whoever was connected with this place notices, sooner where its kernel still says so.
+    /// Closes all connections of an endpoint. Peers notice sooner if its kernel is still running and reachable.
     pub(super) fn hang_up(&mut self, place: Place, silently: bool) {
         self.network.set_closed(place, !silently);
         for (connection, peer) in self.network.close_all(place) {

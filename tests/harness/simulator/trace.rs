@@ -1,5 +1,5 @@
-//! What happened, in lines: all of them in a hash, by which two runs of a seed are compared, and the last ones as text, for
-//! whoever has to understand a failure.
+//! The trace of a run. A hash of all lines allows comparing two runs of a seed, and the last lines are kept as text for
+//! debugging a failure.
 
 use cairn_broker::metadata::Command;
 use std::{collections::VecDeque, fmt, fmt::Write as _, time::Duration};
@@ -18,13 +18,13 @@ pub(super) struct Trace {
 }
 
 impl Trace {
-    /// `whole`: every line is kept, not only the last ones.
+    /// Creates an empty trace. If `whole` is set, it keeps all lines.
     pub(super) fn new(whole: bool) -> Self {
         let kept = if whole { usize::MAX } else { LINES_SHOWN };
         Self { hash: FNV_OFFSET, count: 0, lines: VecDeque::new(), kept }
     }
 
-    /// A line.
+    /// Adds a line.
     pub(super) fn note(&mut self, now: Duration, text: fmt::Arguments<'_>) {
         let mut line = if self.lines.len() >= self.kept {
             self.lines.pop_front().unwrap_or_default()
@@ -41,7 +41,7 @@ impl Trace {
         self.lines.push_back(line);
     }
 
-    /// Of all lines so far.
+    /// Returns the hash of all lines so far.
     pub(super) fn hash(&self) -> u64 {
         self.hash
     }
@@ -57,7 +57,7 @@ impl Trace {
     }
 }
 
-/// A command, short enough to be read among many.
+/// Formats a command briefly for the trace.
 pub(super) fn brief(command: &Command) -> String {
     if let Command::ChangePartition { partition, leader_epoch, partition_epoch, isr, .. } = command {
         let members: Vec<String> = isr.iter().map(|(broker, epoch)| format!("b{broker}@{epoch}")).collect();

@@ -1,5 +1,5 @@
-//! What only the checkers know: everything that was ever committed, acknowledged, sent and told, whoever has forgotten it.
-//! It grows; only a loss that the cluster itself has put on record takes something back.
+//! The expected state, which only the checkers read: everything ever sent, committed, acknowledged or reported. Entries
+//! are removed only for a data loss that the cluster itself has recorded.
 
 use anyhow::{Result, ensure};
 use cairn_broker::{
@@ -9,10 +9,10 @@ use cairn_broker::{
 use cairn_proto::record::BatchHeader;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How a producer numbers a batch: its id, its epoch, the first sequence.
+/// Identifies a batch by producer id, producer epoch and base sequence.
 pub(super) type BatchId = (i64, i16, i32);
 
-/// Who sent a batch, and which of theirs it is.
+/// Reads the id of a batch from its header.
 pub(super) fn batch_id(batch: &[u8]) -> Option<BatchId> {
     let header = BatchHeader::parse(batch).ok()?;
     Some((header.producer_id, header.producer_epoch, header.base_sequence))
@@ -23,50 +23,51 @@ pub(super) fn batch_id(batch: &[u8]) -> Option<BatchId> {
 pub(super) struct PartitionTruth {
     /// Every committed batch by its base offset, as it was first seen.
     pub(super) committed: BTreeMap<i64, BatchHeader>,
-    /// The same by who sent it.
+    /// The base offset of each committed batch, by batch id.
     pub(super) places: BTreeMap<BatchId, i64>,
     /// The greatest high watermark that any leader ever had.
     pub(super) high_watermark: Offset,
-    /// What was sent, by checksum.
+    /// The checksum of each sent batch.
     pub(super) sent: BTreeMap<BatchId, u32>,
-    /// Of each key only the last record has to stay.
+    /// Whether only the last record of each key must remain.
     pub(super) is_compacted: bool,
-    /// Where it is: the key of all records of a batch.
+    /// In a compacted topic, the key that all records of a batch share.
     pub(super) keys: BTreeMap<BatchId, u8>,
     /// The batches whose records have no value.
     pub(super) tombstones: BTreeSet<BatchId>,
     /// For the check of deleted keys: the changes that it has seen, and how many replicas ran at the last one.
     pub(super) deleted_keys_checked: (u64, usize),
-    /// The last committed batch of each key, by its base offset. Not known where the last one was lost: the one before may be gone.
+    /// The base offset of each key's last committed batch. Absent if that batch was lost, because the previous one may
+    /// be compacted away.
     pub(super) newest: BTreeMap<u8, i64>,
     /// Acknowledged with acks=all, and not yet compared with what is committed.
     pub(super) fresh_acknowledgements: Vec<(BatchId, Produced)>,
-    /// Who led in which epoch.
+    /// The leader of each epoch.
     pub(super) leaders: BTreeMap<LeaderEpoch, BrokerId>,
-    /// How far records may be gone for a reason.
+    /// The offset below which records may legitimately be deleted.
     pub(super) deleted_below: Offset,
-    /// How far somebody was told that they are gone, for ever.
+    /// The highest offset of an acknowledged, and therefore permanent, deletion.
     pub(super) deleted_to: Offset,
-    /// Losses on record that were taken notice of.
+    /// Number of recorded losses already applied to this state.
     pub(super) losses: usize,
 }
 
-/// A log when its broker ended.
+/// The state of a log when its broker stopped.
 pub(super) struct Remembered {
-    /// Was reported as synced.
+    /// The end offset that was reported durable.
     pub(super) durable: Offset,
-    /// A leader was told that everything below is deleted for ever.
+    /// The log start that was reported to a leader as durable.
     pub(super) told_start: Offset,
     pub(super) headers: Vec<BatchHeader>,
 }
 
-/// Everything that is known.
+/// The expected state of all partitions.
 #[derive(Default)]
 pub(super) struct Truth {
     pub(super) partitions: BTreeMap<TopicPartition, PartitionTruth>,
-    /// Up to where a replica was compared with what is committed.
+    /// The offset up to which each replica has been compared with the committed log.
     pub(super) compared: BTreeMap<(BrokerId, TopicPartition), Offset>,
-    /// What the logs of a broker that ended were, until it is compared with what its next life recovers.
+    /// The logs of stopped brokers, kept until they are compared with the result of recovery.
     pub(super) remembered: BTreeMap<(BrokerId, TopicPartition), Remembered>,
     /// Batches acknowledged with acks=all.
     pub(super) acknowledgements: u64,
@@ -80,7 +81,8 @@ impl PartitionTruth {
         self.committed.range(from.get()..to.get().max(from.get())).map(|(_, header)| header)
     }
 
-    /// A batch is committed: it was sent like this, and nothing else stands there or has been sent twice (I22, I23, I24).
+    /// Records a committed batch. Checks that a producer sent exactly this batch and that it is committed at only one
+    /// offset (I22, I23, I24).
     pub(super) fn commit(&mut self, header: &BatchHeader) -> Result<()> {
         let id = (header.producer_id, header.producer_epoch, header.base_sequence);
         let known = self.sent.get(&id);
@@ -95,7 +97,7 @@ impl PartitionTruth {
         Ok(())
     }
 
-    /// The cluster says itself that records may be missing from here on.
+    /// Applies a loss that the cluster recorded: records from `end` on may be missing.
     pub(super) fn lose_from(&mut self, end: Offset) {
         self.high_watermark = self.high_watermark.min(end);
         self.newest.retain(|_, base| *base < end.get());
@@ -106,18 +108,18 @@ impl PartitionTruth {
 }
 
 impl Truth {
-    /// A partition, known or not.
+    /// Returns a partition's state, creating it if needed.
     pub(super) fn partition(&mut self, id: TopicPartition) -> &mut PartitionTruth {
         self.partitions.entry(id).or_default()
     }
 
-    /// A broker has said that a batch is committed. From here on it must never be lost (I21).
+    /// Records that a broker acknowledged a batch as committed. The batch must never be lost (I21).
     pub(super) fn acknowledge(&mut self, id: TopicPartition, batch: BatchId, produced: Produced) {
         self.acknowledgements += 1;
         self.partition(id).fresh_acknowledgements.push((batch, produced));
     }
 
-    /// A broker begins a new life: what it has is looked at again.
+    /// Resets the comparison offsets of a restarted broker, so that its logs are checked again.
     pub(super) fn forget_comparisons(&mut self, broker: BrokerId) {
         self.compared.retain(|(one, _), _| *one != broker);
     }

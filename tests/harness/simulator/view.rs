@@ -1,4 +1,4 @@
-//! One partition as a checker sees it: what the quorum says, what is true, and what every running broker has.
+//! A checker's view of one partition: the quorum's record, the expected state, and the replica on every running broker.
 
 use super::{
     machine::Machine,
@@ -20,7 +20,7 @@ pub(super) struct Replica {
     pub(super) broker: BrokerId,
     pub(super) status: PartitionStatus,
     pub(super) log: Log,
-    /// The process is the one that the quorum knows, and may act.
+    /// Whether the process holds the broker's current registration and may act.
     pub(super) is_registered: bool,
 }
 
@@ -35,7 +35,7 @@ pub(super) struct View<'a> {
 }
 
 impl Replica {
-    /// What counts of it: what is synced, or what is written.
+    /// Returns the replicated offset: the synced end for `Fsync`, the written end for `Async`.
     pub(super) fn counted(&self, durability: Durability) -> Offset {
         match durability {
             Durability::Fsync => self.log.durable(),
@@ -43,13 +43,13 @@ impl Replica {
         }
     }
 
-    /// The headers of its batches from `from` to `to`; `None` where its copy is damaged and says so.
+    /// Returns the batch headers in `from..to`, or `None` if the replica reports corruption.
     pub(super) fn headers(&self, from: Offset, to: Offset) -> Result<Option<Vec<BatchHeader>>> {
         headers_of(&self.log, from, to).with_context(|| format!("b{} from {from}", self.broker))
     }
 }
 
-/// The headers of a log's batches; `None` where it is damaged and says so.
+/// Returns a log's batch headers in `from..to`, or `None` if the log reports corruption.
 pub(super) fn headers_of(log: &Log, from: Offset, to: Offset) -> Result<Option<Vec<BatchHeader>>> {
     let (mut headers, mut at) = (Vec::new(), from);
     while at < to {
@@ -83,7 +83,7 @@ impl<'a> View<'a> {
             let registered = latest.broker(broker).map(|record| record.epoch);
             let is_registered = process.epoch.is_some() && process.epoch == registered;
             if is_registered && found.is_none() {
-                // It was moved away meanwhile.
+                // The replica was reassigned in the meantime.
                 stage.truth.remembered.remove(&(broker, id));
             }
             replicas.extend(found.map(|(status, log)| Replica { broker, status, log, is_registered }));
@@ -95,7 +95,7 @@ impl<'a> View<'a> {
 }
 
 impl View<'_> {
-    /// Compares a replica with what is committed, below `to`. What was compared before is not looked at again.
+    /// Compares a replica with the committed log below `to`. Skips offsets that were already compared.
     pub(super) fn compare(&mut self, replica: &Replica, to: Offset) -> Result<()> {
         let compared = self.compared.entry((replica.broker, self.id)).or_default();
         let from = (*compared).min(replica.status.log_end).max(replica.status.log_start);
@@ -104,14 +104,14 @@ impl View<'_> {
             return Ok(());
         }
         let Some(found) = replica.headers(from, to)? else { return Ok(()) };
-        // The first one may begin below.
+        // The first batch may start before `from`.
         let found: Vec<_> = found.into_iter().filter(|header| header.base_offset >= from.get()).collect();
         self.truth.check(&found, from, to).with_context(|| format!("b{}", replica.broker))?;
         *compared = to;
         Ok(())
     }
 
-    /// Does something with each replica.
+    /// Runs `check` on each replica.
     pub(super) fn each(&mut self, mut check: impl FnMut(&mut Self, &Replica) -> Result<()>) -> Result<()> {
         let replicas = std::mem::take(&mut self.replicas);
         let checked = replicas.iter().try_for_each(|replica| check(self, replica));

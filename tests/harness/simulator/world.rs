@@ -1,5 +1,5 @@
-//! A whole cluster with its clients on virtual time, in one thread. Whatever happens is an event of the agenda; behind each of
-//! them the invariants are checked wherever something changed.
+//! A whole cluster and its clients, on virtual time and in one thread. All activity runs as events from the agenda.
+//! After each event, the invariants are checked on the partitions that changed.
 
 use super::{
     Scenario,
@@ -35,14 +35,14 @@ use std::{
 };
 use uuid::Uuid;
 
-/// Somebody outside the cluster.
+/// A simulated client.
 pub(super) enum Client {
     Producer(Producer),
     Pipelined(PipelinedProducer),
     Consumer(Consumer),
 }
 
-/// The whole.
+/// The whole simulation.
 pub(super) struct World {
     pub(super) stage: Stage,
     pub(super) machines: BTreeMap<BrokerId, Machine>,
@@ -50,12 +50,12 @@ pub(super) struct World {
     /// Partitions that have clients.
     pub(super) served: BTreeSet<TopicPartition>,
     pub(super) nemesis: Nemesis,
-    /// That happened so far.
+    /// Number of events processed.
     pub(super) events: u64,
-    /// The quorum's log, as far as it was checked, and the partitions in it.
+    /// The last checked index of the quorum's log; `partitions` holds the partitions at that index.
     checked: MetadataIndex,
     partitions: Vec<TopicPartition>,
-    /// How every replica was when it was checked last.
+    /// The status of each replica at its last check.
     seen: BTreeMap<(BrokerId, TopicPartition), PartitionStatus>,
 }
 
@@ -96,7 +96,7 @@ impl World {
         })
     }
 
-    /// Lets everything happen until all is well behind the last fault.
+    /// Processes events until the cluster has recovered from the last fault.
     pub(super) fn run(&mut self) -> Result<()> {
         while let Some(event) = self.stage.agenda.next() {
             self.events += 1;
@@ -111,12 +111,12 @@ impl World {
         bail!("nothing happens any more")
     }
 
-    /// Every partition there is.
+    /// Returns all partitions.
     pub(super) fn partitions(&self) -> Vec<TopicPartition> {
         self.partitions.clone()
     }
 
-    /// Does what an event says. Returns the broker that it touched.
+    /// Handles an event. Returns the broker that it affected.
     fn handle(&mut self, event: Event) -> Result<Option<BrokerId>> {
         match event {
             Event::Message { connection, to: Place::Broker(broker), message } => {
@@ -166,7 +166,7 @@ impl World {
         Ok(None)
     }
 
-    /// Has a running broker do something, or later, if it is paused: then the event comes again.
+    /// Runs `does` on a running broker. If the broker is paused, reschedules `event` instead.
     pub(super) fn with_process(
         &mut self,
         broker: BrokerId,
@@ -252,7 +252,7 @@ impl World {
 
     fn client_works(&mut self, client: usize) -> Result<()> {
         self.stage.between(20, 80, Event::Client(client));
-        // What some broker says of the cluster, which may be old.
+        // Use a random broker's metadata, which may be stale.
         let running: Vec<_> = self.machines.values().filter_map(|machine| machine.process.as_ref()).collect();
         let image = running.choose(&mut self.stage.random).map(|process| Arc::clone(&process.image));
         match self.clients.get_mut(client) {
@@ -266,7 +266,7 @@ impl World {
         }
     }
 
-    /// Checks what has changed: with every new command all partitions, otherwise those of the broker that did something.
+    /// Checks all partitions after a new command, and otherwise the changed partitions of the affected broker.
     fn check(&mut self, touched: Option<BrokerId>) -> Result<()> {
         let latest = self.stage.quorum.latest();
         let mut changed = Vec::new();
@@ -299,7 +299,7 @@ impl World {
     }
 }
 
-/// Every partition there is.
+/// Returns all partitions in `state`.
 pub(super) fn partitions_of(state: &ClusterState) -> Vec<TopicPartition> {
     let of_topic = |(id, topic): (&cairn_broker::ids::TopicId, &Arc<cairn_broker::metadata::Topic>)| {
         let topic_id = *id;

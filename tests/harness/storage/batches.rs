@@ -1,11 +1,11 @@
-//! Batches as producers send them.
+//! Generates random producer batches.
 
 use anyhow::{Context, Result};
 use cairn_proto::record::{Batch, BatchBuilder, BatchOptions, Compression};
 use rand::{Rng, RngCore, seq::IndexedRandom};
 use rand_chacha::ChaCha8Rng;
 
-/// Who sends a batch, with which sequence.
+/// The producer and base sequence of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Sequence {
     pub(super) producer_id: i64,
@@ -13,7 +13,7 @@ pub(super) struct Sequence {
     pub(super) base: i32,
 }
 
-/// Few, so that most records are superseded soon; now and then none.
+/// Few keys, so that most records are soon superseded. Some records have no key.
 const KEYS: [Option<&[u8]>; 6] = [Some(b"a"), Some(b"b"), Some(b"c"), Some(b"d"), Some(b""), None];
 const CODECS: [Compression; 5] =
     [Compression::None, Compression::None, Compression::None, Compression::Lz4, Compression::Zstd];

@@ -1,5 +1,6 @@
-//! Comparing a store with the model: which of the allowed states does each log show? One that shows none of them breaks
-//! I34 (prefix, durable end), I35 (no resurrection), I39 (start never falls) or I17 (epochs).
+//! Compares a store with the model to find which allowed state each log is in. A log that matches none violates I34
+//! (recovery yields a prefix that covers the durable end), I35 (truncated records never reappear), I39 (the start
+//! offset never decreases) or I17 (leader epochs).
 
 use super::{
     model::{LogModel, Model},
@@ -13,7 +14,7 @@ use cairn_broker::{
 };
 use std::collections::BTreeMap;
 
-/// What a log shows.
+/// The observed state of a log.
 #[derive(Debug)]
 struct Shown {
     start: i64,
@@ -21,7 +22,7 @@ struct Shown {
     bytes: Bytes,
 }
 
-/// The state of every log, which is one of those that the model allows.
+/// Returns the model state that each log matches. Fails if a log matches no allowed state.
 pub(super) fn states_of(store: &Store, model: &Model) -> Result<BTreeMap<u64, LogModel>> {
     let known: BTreeMap<u64, _> = model.histories().collect();
     for id in store.log_ids() {
@@ -65,7 +66,7 @@ fn show(log: &Log) -> Result<Shown> {
     Ok(Shown { start: start.get(), end: end.get(), bytes: read_all(log, start, end)? })
 }
 
-/// All batches from the one that holds `start`.
+/// Reads all batches, starting with the one that contains `start`.
 pub(super) fn read_all(log: &Log, start: Offset, end: Offset) -> Result<Bytes> {
     let (mut offset, mut bytes) = (start, BytesMut::new());
     while offset < end {

@@ -1,4 +1,4 @@
-//! A clock that stands until a test moves it. Sleeping moves it.
+//! A clock that advances only when a test advances it or a caller sleeps.
 
 use cairn_broker::clock::{Clock, Monotonic};
 use parking_lot::Mutex;
@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 #[derive(Clone, Debug)]
 pub(super) struct ManualClock(Arc<Mutex<Duration>>);
 
-/// What the wall says when nothing has moved.
+/// The initial wall-clock time.
 const WALL_START_MS: i64 = 1_700_000_000_000;
 
 impl ManualClock {

@@ -1,6 +1,6 @@
-//! The power cut at every changing disk call of a run. Each sampled state is recovered and compared with the model; the
-//! recovery itself is cut at some call and recovered again; and what recovered is worked with and cut once more, so that what
-//! a recovery cut off must stay dead.
+//! Simulates power loss at every mutating disk call of a run. Each sampled disk state is recovered and compared with
+//! the model. The recovery itself is also crashed at a random call and repeated. The recovered store then runs more
+//! actions and crashes again, which checks that data discarded by a recovery never reappears.
 
 use super::{Run, Settings, SharedModel, Tolerance, model::Model, planted::DiskPlant};
 use crate::faulty_disk::{Call, CrashPolicy, FaultyDisk, Observer, Operation};
@@ -15,34 +15,34 @@ use std::{
     sync::Arc,
 };
 
-/// Cuts of recoveries of recoveries, and of what was recovered, at most.
+/// Maximum nesting depth of crashes during or after a recovery.
 const DEPTH_MAX: u32 = 3;
 
-/// One run, cut everywhere.
+/// Parameters of a run that is crashed at every mutating call.
 #[derive(Clone, Debug)]
 pub struct CrashTest {
-    /// Decides everything.
+    /// Determines all random choices.
     pub seed: u64,
     /// States sampled at each call.
     pub samples: u32,
     /// The workload and the sizes.
     pub settings: Settings,
-    /// What is wrong with the disk below the store, on purpose.
+    /// A bug to plant in the disk under the store.
     pub plant: Option<DiskPlant>,
 }
 
-/// What was checked.
+/// Counts of what a run checked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CrashReport {
     /// States of the disk that were recovered and compared.
     pub states: u64,
-    /// Of these, states that a cut in a recovery left.
+    /// How many of those states came from a crash during recovery.
     pub within_recovery: u64,
-    /// Changing calls of the run.
+    /// Number of mutating calls in the run.
     pub calls: u64,
 }
 
-/// Where the store lives on the disk of a test.
+/// The store's path on the test disk.
 pub(super) fn store_path() -> PathBuf {
     PathBuf::from("/data/store")
 }
@@ -54,10 +54,10 @@ pub(super) fn empty_disk(seed: u64) -> Result<FaultyDisk> {
     Ok(disk)
 }
 
-/// Runs the workload of a seed and cuts the power at every changing call.
+/// Runs the workload of a seed and simulates power loss at every mutating call.
 ///
 /// # Errors
-/// A state that the invariants forbid, with everything that is needed to see it again.
+/// A state violates an invariant. The error includes the details needed to reproduce it.
 pub fn enumerate_crashes(test: &CrashTest) -> Result<CrashReport> {
     let disk = empty_disk(test.seed)?;
     let model = SharedModel::default();
@@ -78,7 +78,7 @@ pub fn enumerate_crashes(test: &CrashTest) -> Result<CrashReport> {
     }
 }
 
-/// Runs something whose assertions are findings.
+/// Runs `work` and converts a panic into an error.
 pub(super) fn caught<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
@@ -176,7 +176,7 @@ impl Cutter {
         run.finish()
     }
 
-    /// Works with what was recovered, and cuts again.
+    /// Runs more actions on the recovered store, then crashes it again.
     fn go_on(&self, run: &mut Run, image: &FaultyDisk, random: &mut ChaCha8Rng, depth: u32) -> Result<()> {
         run.append_everywhere()?;
         for _ in 0..random.random_range(0..4_u8) {
@@ -193,7 +193,7 @@ impl Cutter {
     }
 }
 
-/// Ends the power, or only the process: then what is unsynced may still be lost later.
+/// Simulates power loss or a process kill. After a kill, unsynced data can still be lost later.
 fn cut(disk: &FaultyDisk, random: &mut ChaCha8Rng) -> (FaultyDisk, String) {
     if random.random_bool(0.2) {
         return (disk.kill(random), "kill".to_string());
@@ -202,10 +202,10 @@ fn cut(disk: &FaultyDisk, random: &mut ChaCha8Rng) -> (FaultyDisk, String) {
     (disk.crash(policy, random), format!("{policy:?}"))
 }
 
-/// Keeps one of the states that cuts at the calls of a recovery leave, each call's as likely.
+/// Keeps the crash image of one uniformly chosen disk call of a recovery (reservoir sampling).
 struct Sampler {
     random: Mutex<(ChaCha8Rng, u32)>,
-    /// What the recovery has done with names so far.
+    /// The directory operations of the recovery so far.
     names: Mutex<Vec<String>>,
     sampled: Mutex<Option<(FaultyDisk, String)>>,
 }

@@ -1,6 +1,6 @@
-//! A disk that fails or refuses at every call of a run, one after the other, and a disk that is full for a while. A failure
-//! is final and known at once (I33); a refusal leaves everything as it was and goes away with its cause (I41); neither loses
-//! what was reported durable.
+//! Injects a disk error at each call of a run in turn, and fills the disk temporarily. A failure is permanent and
+//! reported immediately (I33). A rejection changes nothing and ends when its cause does (I41). Neither loses data that
+//! was reported durable.
 
 use super::{
     Run, Settings, SharedModel, Tolerance,
@@ -15,26 +15,26 @@ use cairn_broker::{
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-/// More than the journal's ring has files.
+/// Exceeds the number of files in the journal ring.
 const STARTS_IN_A_ROW: usize = 12;
 
-/// What was checked.
+/// Counts of what the runs checked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FaultReport {
     /// Runs, each with one fault.
     pub runs: u64,
     /// Of these, runs that ended with a fenced directory.
     pub fenced: u64,
-    /// Of these, runs in which the store did not even open at first.
+    /// Of these, runs in which the store failed to open initially.
     pub not_opened: u64,
-    /// Compactions that came to their end, in all runs.
+    /// Completed compactions in all runs.
     pub compactions: u64,
 }
 
-/// Runs the workload of a seed again and again; each time another call fails.
+/// Runs the workload of a seed repeatedly, failing a different call each time.
 ///
 /// # Errors
-/// The store did what it must not do, with everything that is needed to see it again.
+/// The store violates an invariant. The error includes the details needed to reproduce it.
 pub fn enumerate_faults(seed: u64, settings: &Settings, kind: FaultKind) -> Result<FaultReport> {
     let disk = empty_disk(seed)?;
     let before = disk.calls();
@@ -72,7 +72,7 @@ fn open(
     Run::open(disk.shared(), store_path(), settings.clone(), seed, model, tolerance)
 }
 
-/// How a run ended, and how many compactions did.
+/// Returns the outcome of one run and its number of completed compactions.
 fn with_fault(seed: u64, settings: &Settings, fault: Fault) -> Result<(Outcome, u64)> {
     let disk = empty_disk(seed)?;
     disk.set_fault(Some(fault));
@@ -90,7 +90,7 @@ fn with_fault(seed: u64, settings: &Settings, fault: Fault) -> Result<(Outcome, 
     }
     let last = run.trace.len().saturating_sub(20);
     let actions = run.trace.get(last..).unwrap_or_default().join(", ");
-    // An opening again, in the middle of the run, may have met the fault.
+    // The fault may have hit while the store was reopening in the middle of the run.
     let reopening =
         run.trace.last().is_some_and(|action| action.starts_with("Restart") || action.starts_with("Close"));
     let hit = disk.fault_is_over();
@@ -130,7 +130,7 @@ fn check_fenced(run: &mut Run) -> Result<()> {
     run.model.0.lock().check_reports()
 }
 
-/// Cuts the power, and finds the logs as the model allows; they can be worked with.
+/// Simulates power loss, then checks that the recovered logs match the model and accept appends.
 fn power_cut(
     disk: &FaultyDisk,
     settings: &Settings,
@@ -149,11 +149,11 @@ fn power_cut(
     run.finish()
 }
 
-/// Fills the disk in the middle of a run, cuts the power on the full disk, and gives the space back. How many compactions came
-/// to their end, before and behind a refusal.
+/// Fills the disk in the middle of a run, simulates power loss on the full disk, and frees the space. Returns the
+/// number of compactions completed before and after a rejection.
 ///
 /// # Errors
-/// The store failed where it should have refused, or does not resume.
+/// The store failed instead of rejecting a write, or did not resume.
 pub fn fill_up(seed: u64, settings: &Settings) -> Result<u64> {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let disk = empty_disk(seed)?;
@@ -165,7 +165,7 @@ pub fn fill_up(seed: u64, settings: &Settings) -> Result<u64> {
     let compacted = run.store()?.status().compaction.rounds;
     ensure!(
         run.store()?.failure().is_none(),
-        "a full disk was taken for a failure: {:?}",
+        "a full disk was treated as a failure: {:?}",
         run.store()?.failure()
     );
 
@@ -188,7 +188,7 @@ pub fn fill_up(seed: u64, settings: &Settings) -> Result<u64> {
     Ok(compacted)
 }
 
-/// Kills and starts the store again and again. Not one start needs what the one before it has used up.
+/// Kills and restarts the store repeatedly. No recovery may depend on space that the previous one used up.
 fn starts_in_a_row(run: &mut Run) -> Result<()> {
     for start in 0..STARTS_IN_A_ROW {
         let started = run.append_everywhere().and_then(|()| run.restart());

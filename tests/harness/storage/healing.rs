@@ -1,5 +1,5 @@
-//! Damage on the medium, found by reading and healed with what the model knows, as a broker does it with a replica. The power
-//! may fail anywhere in between: whoever opens the store then heals it first.
+//! Corrupts a segment, detects the corruption by reading, and repairs it from the model, as a broker would from a
+//! replica. Power may fail at any step; the run that next opens the store then repairs the log first.
 
 use super::{
     Run, Tolerance,
@@ -15,11 +15,11 @@ use rand::{Rng, seq::IndexedRandom};
 use rand_chacha::ChaCha8Rng;
 use std::path::PathBuf;
 
-/// Parts that are begun again because something else has changed the log, at most.
+/// Maximum number of repair attempts, including those restarted because the log changed.
 const ATTEMPTS_MAX: usize = 50;
 
 impl Run {
-    /// Flips a bit in a sealed segment and heals it.
+    /// Flips bits in a sealed segment and repairs it.
     pub(super) fn damage_and_heal(&mut self, id: u64) -> Result<()> {
         let Some(medium) = self.medium.clone().filter(|_| self.tolerance != Tolerance::Refusals) else {
             return Ok(());
@@ -32,7 +32,7 @@ impl Run {
             *length > 0 && path.starts_with(&directory) && path.extension().is_some_and(|kind| kind == "log")
         });
         segments.sort();
-        // What was written lately is in memory, and is not looked at again.
+        // Skip the active segment: recent writes are in memory and are not verified again.
         segments.pop();
         let Some((path, length)) = segments.choose(&mut self.random).cloned() else { return Ok(()) };
         if self.model.0.lock().failed() {
@@ -46,7 +46,7 @@ impl Run {
                 medium.flip_bit(&path, position, bit)?;
             }
         }
-        // The model's lock is free again before the disk is touched: what is done to the disk is told to the model.
+        // Release the model's lock before using the disk, because disk calls notify the model.
         let (store, model) = (self.store()?.clone(), self.model.0.lock().clone());
         let healed = heal(&store, id, &model, &mut self.random);
         match healed {
@@ -61,8 +61,8 @@ impl Run {
     }
 }
 
-/// Whether a position belongs to the base offset of a batch. No checksum covers it: it is wrong if it does not follow the batch
-/// before it, which says nothing where compaction has removed offsets.
+/// Whether `position` is within a batch's base offset, which no checksum covers. The store detects a bad base offset
+/// only as a gap after the previous batch, and compacted logs have legitimate gaps.
 fn is_base_offset(segment: &[u8], position: u64) -> bool {
     let mut at = 0;
     while let Some(header) = segment.get(at..).and_then(|bytes| BatchHeader::parse(bytes).ok()) {
@@ -71,11 +71,11 @@ fn is_base_offset(segment: &[u8], position: u64) -> bool {
         }
         at += header.total_bytes();
     }
-    // Behind damage that nobody had to heal there is no telling.
+    // Batch boundaries are unknown after corruption that needed no repair.
     position >= at as u64
 }
 
-/// Reads a log from end to end, and heals what is damaged.
+/// Reads a whole log and repairs any corruption.
 pub(super) fn heal(store: &Store, id: u64, model: &Model, random: &mut ChaCha8Rng) -> Result<()> {
     let Some(log) = store.log(LogId(id)) else { return Ok(()) };
     let states: Vec<LogModel> = model.allowed(id);
@@ -84,14 +84,14 @@ pub(super) fn heal(store: &Store, id: u64, model: &Model, random: &mut ChaCha8Rn
         match heal_part(store, &log, &states, random) {
             Ok(true) => {}
             Ok(false) => {
-                ensure!(log.first_damaged().is_none(), "log {id} is healed and damaged");
+                ensure!(log.first_damaged().is_none(), "log {id} is still corrupt after repair");
                 return Ok(());
             }
             Err(error) if matches!(error.downcast_ref(), Some(HealError::Overtaken)) => {}
             Err(error) => return Err(error),
         }
     }
-    bail!("log {id} is not healed after {ATTEMPTS_MAX} attempts: {:?}", log.damaged_ranges())
+    bail!("log {id} is not repaired after {ATTEMPTS_MAX} attempts: {:?}", log.damaged_ranges())
 }
 
 fn find_damage(log: &Log) -> Result<()> {
@@ -106,7 +106,7 @@ fn find_damage(log: &Log) -> Result<()> {
     Ok(())
 }
 
-/// `false`: nothing is damaged.
+/// Repairs one corrupt part of the log. Returns `false` if there is none.
 fn heal_part(store: &Store, log: &Log, states: &[LogModel], random: &mut ChaCha8Rng) -> Result<bool> {
     let Some(mut healing) = log.heal()? else { return Ok(false) };
     while let Some(lacking) = healing.lacks() {
@@ -117,7 +117,7 @@ fn heal_part(store: &Store, log: &Log, states: &[LogModel], random: &mut ChaCha8
             && let Some(other) =
                 states.iter().flat_map(|state| &state.batches).find(|b| b.base >= lacking.to.get())
         {
-            // Somebody sends what was not asked for.
+            // Simulate a replica that sends a batch outside the requested range.
             match healing.give(other.bytes.clone(), lacking.to) {
                 Ok(()) | Err(HealError::Refused { .. }) => {}
                 Err(error) => return Err(error.into()),
@@ -126,19 +126,19 @@ fn heal_part(store: &Store, log: &Log, states: &[LogModel], random: &mut ChaCha8
                 continue;
             }
         }
-        // Another state may have other batches there, of another epoch.
+        // Another allowed state may have different batches at these offsets, from another epoch.
         let mut refusals = Vec::new();
         let given = states.iter().any(|state| {
             let (bytes, to) = batches_of(state, lacking, random);
             healing.give(bytes.into(), to).map_err(|error| refusals.push(error.to_string())).is_ok()
         });
-        ensure!(given, "{lacking:?} cannot be healed: {refusals:?}");
+        ensure!(given, "{lacking:?} cannot be repaired: {refusals:?}");
     }
     healing.finish()?;
     Ok(true)
 }
 
-/// Some or all of the missing batches, and how far they go.
+/// Returns some or all of the missing batches, and their end offset.
 fn batches_of(state: &LogModel, lacking: Lacking, random: &mut ChaCha8Rng) -> (Vec<u8>, Offset) {
     let Lacking { from, to } = lacking;
     let missing = state.batches.iter().filter(|batch| batch.end > from.get() && batch.end <= to.get());

@@ -1,5 +1,5 @@
-//! A store under a random workload, beside a plain model that knows what must be true of it at any moment, also after a
-//! power cut. One seed decides everything.
+//! Runs a store under a random workload and checks it against a simple model of its allowed states, including after
+//! power loss. One seed determines the whole run.
 
 mod batches;
 mod check;

@@ -1,5 +1,5 @@
-//! What is known of the logs: every state that each of them has been in, and from which of these on a power cut must leave
-//! one. A state becomes the floor when the store has said that it is durable.
+//! The model of the logs: the history of each log's states, and the oldest state (the floor) that may survive power
+//! loss. A state becomes the floor when the store reports it durable.
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
@@ -17,19 +17,19 @@ use std::{
 /// A batch of a log.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ModelBatch {
-    /// As it stands in the log.
+    /// The batch as stored in the log.
     pub bytes: Bytes,
-    /// As it was sent.
+    /// The batch as the producer sent it.
     pub sent: Batch,
-    /// Its first offset.
+    /// The base offset.
     pub base: i64,
-    /// The offset behind it.
+    /// The exclusive end offset.
     pub end: i64,
     /// The leader's epoch.
     pub epoch: i32,
     /// The append time stamped into it.
     pub append_time_ms: Option<i64>,
-    /// Its records, once somebody looked at them.
+    /// The records, decoded on first use.
     pub(super) records: OnceLock<Vec<Record>>,
 }
 
@@ -42,14 +42,14 @@ pub struct LogModel {
     pub start_max: i64,
     /// The exclusive end.
     pub end: i64,
-    /// The batches that reach beyond the start.
+    /// The batches that end after the start offset.
     pub batches: Vec<Arc<ModelBatch>>,
-    /// Epochs and where they began.
+    /// Leader epochs and their start offsets.
     pub epochs: Vec<(i32, i64)>,
-    /// What the store was told to be committed: below it the log may be compacted. The batches here stay as they were
-    /// appended; what the store shows may be less, which `allows` holds it to.
+    /// The committed offset given to the store, which may compact below it. The model keeps batches as they were
+    /// appended; `allows` checks the store's compacted version against them.
     pub committed: i64,
-    /// Whether compaction was ever asked for: nothing that is committed is truncated then.
+    /// Whether compaction was ever enabled. If so, the workload never truncates committed records.
     pub may_be_compacted: bool,
 }
 
@@ -59,7 +59,7 @@ impl LogModel {
         Self { start, start_max: start, end: start, ..Self::default() }
     }
 
-    /// A leader begins an epoch here, above all others.
+    /// Starts a leader epoch, higher than all earlier ones, at offset `start`.
     pub fn begin_epoch(&mut self, epoch: i32, start: i64) {
         if self.epochs.last().is_some_and(|(last, _)| *last == epoch) {
             return;
@@ -68,20 +68,21 @@ impl LogModel {
         self.epochs.push((epoch, start));
     }
 
-    /// A batch at the end.
+    /// Appends a batch.
     pub fn append(&mut self, batch: ModelBatch) {
         self.begin_epoch(batch.epoch, batch.base);
         self.end = batch.end;
         self.batches.push(Arc::new(batch));
     }
 
-    /// Where a truncation to `end` really ends: at the beginning of the batch that holds it, but not below the start.
+    /// Returns the actual end after truncating to `end`: the base offset of the batch that contains it, but at least
+    /// the start offset.
     pub fn truncation_end(&self, end: i64) -> i64 {
         let cut = self.batches.iter().find(|batch| batch.base < end && end < batch.end);
         cut.map_or(end, |batch| batch.base.max(self.start)).min(self.end)
     }
 
-    /// Everything from there on is gone.
+    /// Removes the batches at and after `end`.
     pub fn truncate(&mut self, end: i64) {
         let end = self.truncation_end(end);
         self.batches.retain(|batch| batch.end <= end);
@@ -90,7 +91,7 @@ impl LogModel {
         self.epochs.retain(|(_, begin)| *begin < end);
     }
 
-    /// Everything below is gone.
+    /// Moves the start offset forward and removes the batches before it.
     pub fn advance_start(&mut self, start: i64) {
         if start <= self.start {
             return;
@@ -112,7 +113,7 @@ impl LogModel {
         }
     }
 
-    /// The last five batches of a producer's present epoch, as far as the log still holds them, oldest first.
+    /// Returns the last five batches of a producer's current epoch that are still in the log, oldest first.
     pub fn repeatable(&self, producer_id: i64) -> Vec<Arc<ModelBatch>> {
         let of = |batch: &&Arc<ModelBatch>| batch.sent.header().producer_id == producer_id;
         let mine: Vec<_> = self.batches.iter().filter(of).cloned().collect();
@@ -123,7 +124,7 @@ impl LogModel {
     }
 }
 
-/// What made a state.
+/// The kind of change that produced a state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Made {
     ByAppend,
@@ -131,14 +132,14 @@ enum Made {
     Otherwise,
 }
 
-/// A state of a log; `None`: it does not exist.
+/// One state of a log. `None` means that the log does not exist.
 #[derive(Clone, Debug)]
 struct Version {
     made: Made,
     state: Option<LogModel>,
 }
 
-/// All states of a log, and the oldest that a power cut may leave.
+/// All states of a log, and the index of the oldest that may survive power loss.
 #[derive(Clone, Debug)]
 pub(super) struct History {
     versions: Vec<Version>,
@@ -154,7 +155,7 @@ impl History {
         self.versions.last().and_then(|version| version.state.as_ref())
     }
 
-    /// The states that a power cut may leave, newest first.
+    /// Returns the states that may survive power loss, newest first.
     pub(super) fn allowed(&self) -> impl Iterator<Item = Option<&LogModel>> {
         self.versions.iter().skip(self.floor).rev().map(|version| version.state.as_ref())
     }
@@ -177,16 +178,16 @@ impl History {
 #[derive(Clone, Debug, Default)]
 pub struct Model {
     logs: BTreeMap<u64, History>,
-    /// What the store was told to have said and must not have, if it did.
+    /// Describes an invalid report from the store, if there was one.
     complaint: Option<String>,
     failed: bool,
-    /// A log with damage on the medium, while it is being healed.
+    /// The log that is corrupt on disk, until its repair finishes.
     pub(super) damaged: Option<u64>,
-    /// No producer has had a higher epoch, in whatever log.
+    /// The highest producer epoch used in any log.
     producer_epoch_max: i16,
 }
 
-/// The model as the store's listener and the checker share it.
+/// The model, shared between the store's listener and the checker.
 #[derive(Clone, Debug, Default)]
 pub struct SharedModel(pub Arc<Mutex<Model>>);
 
@@ -207,7 +208,7 @@ impl StoreListener for SharedModel {
 }
 
 impl Model {
-    /// Known logs, also those that are gone.
+    /// Returns all known logs, including deleted ones.
     pub(super) fn histories(&self) -> impl Iterator<Item = (u64, &History)> {
         self.logs.iter().map(|(id, history)| (*id, history))
     }
@@ -222,13 +223,13 @@ impl Model {
         self.logs.get(&log)?.latest()
     }
 
-    /// Begins anew with these states, which a store has just shown.
+    /// Resets the model to the states just observed in a store.
     pub(super) fn begin_from(&mut self, states: BTreeMap<u64, LogModel>) {
         let logs = states.into_iter().map(|(id, state)| (id, History::beginning(Some(state)))).collect();
         *self = Self { logs, producer_epoch_max: self.producer_epoch_max, ..Self::default() };
     }
 
-    /// An epoch that is new for every producer: a log may remember producers whose batches are gone.
+    /// Returns an epoch that no producer has used. A log may remember producers whose batches were deleted.
     pub(super) fn next_producer_epoch(&mut self) -> i16 {
         self.producer_epoch_max += 1;
         self.producer_epoch_max
@@ -269,16 +270,16 @@ impl Model {
         }
     }
 
-    /// The last change did not happen, as the store has said.
+    /// Undoes the last change, which the store rejected.
     pub(super) fn retract(&mut self, log: u64) {
         let Some(history) = self.logs.get_mut(&log) else { return };
         history.versions.pop();
         if history.floor >= history.versions.len() {
-            self.complaint = Some(format!("log {log}: a change was reported durable and then refused"));
+            self.complaint = Some(format!("log {log}: a change was reported durable and then rejected"));
         }
     }
 
-    /// The last change is known better now.
+    /// Updates the last change with its actual outcome.
     pub(super) fn correct(&mut self, log: u64, change: impl FnOnce(&mut LogModel)) {
         let history = self.logs.get_mut(&log);
         if let Some(state) = history.and_then(|history| history.versions.last_mut()?.state.as_mut()) {
@@ -286,12 +287,13 @@ impl Model {
         }
     }
 
-    /// The store is about to be told that a log is committed up to there. Whatever a power cut may leave was committed too.
+    /// Records that the log is committed up to `end`, before the store learns it. Applies to every state that may
+    /// survive power loss.
     pub(super) fn note_committed(&mut self, log: u64, end: i64) {
         self.each_allowed(log, |state| state.committed = state.committed.max(end.min(state.end)));
     }
 
-    /// A log is about to be compacted from now on, now and then.
+    /// Records that the log may be compacted from now on.
     pub(super) fn will_be_compacted(&mut self, log: u64) {
         self.each_allowed(log, |state| state.may_be_compacted = true);
     }
@@ -302,21 +304,21 @@ impl Model {
         allowed.filter_map(|version| version.state.as_mut()).for_each(&mut change);
     }
 
-    /// The store has said that everything so far is durable.
+    /// Records that the store reported all changes durable.
     pub(super) fn all_durable(&mut self) {
         for history in self.logs.values_mut() {
             history.floor = history.versions.len() - 1;
         }
     }
 
-    /// The store has said that a log is durable up to there.
+    /// Records that the store reported a log durable up to `end`.
     pub(super) fn note_durable(&mut self, log: u64, end: i64) {
         if let Some(history) = self.logs.get_mut(&log) {
             history.note_durable(end);
         }
     }
 
-    /// The model that somebody has who finds the disk after a power cut now.
+    /// Returns the model to check against if power is lost now.
     pub(super) fn after_power_cut(&self) -> Self {
         let cut = |history: &History| History {
             versions: history.versions.iter().skip(history.floor).cloned().collect(),
@@ -327,12 +329,12 @@ impl Model {
         Self { logs, damaged, producer_epoch_max, ..Self::default() }
     }
 
-    /// The states of a log that a power cut may leave, newest first.
+    /// Returns the states of a log that may survive power loss, newest first.
     pub(super) fn allowed(&self, log: u64) -> Vec<LogModel> {
         self.logs.get(&log).map(|history| history.allowed().flatten().cloned().collect()).unwrap_or_default()
     }
 
-    /// The store has answered that it failed.
+    /// Records that the store returned a failure.
     pub(super) fn note_failure(&mut self) {
         self.failed = true;
     }
@@ -342,7 +344,7 @@ impl Model {
         self.failed
     }
 
-    /// Nothing was reported that must not have been.
+    /// Checks that the store made no invalid report.
     pub(super) fn check_reports(&self) -> Result<()> {
         ensure!(self.complaint.is_none(), "{}", self.complaint.as_deref().unwrap_or_default());
         Ok(())

@@ -1,5 +1,5 @@
-//! Disks with a bug between the store and the honest disk: each stands for a bug of the store that would look the same from
-//! below. The checker must find every one of them.
+//! Disk wrappers with planted bugs. Each simulates a store bug that would issue the same disk calls. The checker must
+//! detect all of them.
 
 #[path = "stale_frames.rs"]
 mod stale_frames;
@@ -10,23 +10,23 @@ use cairn_broker::disk::{
 };
 use std::{path::Path, sync::Arc};
 
-/// What is wrong.
+/// The bug to plant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskPlant {
-    /// Files whose name ends so are never synced, and the sync is reported as done.
+    /// Syncs of files with this suffix are skipped but reported as successful.
     SkipSync(&'static str),
-    /// The names in directories whose path holds this are never synced.
+    /// Syncs of directories whose path contains this string are skipped.
     SkipSyncDir(&'static str),
-    /// Before the journal writes a block, it writes the one in front of it again, in two steps.
+    /// Before the journal writes a block, the previous block is rewritten in two steps.
     RewriteBlock,
-    /// A sync that failed is tried again, and its success believed.
+    /// A failed sync is retried, and the retry's success is trusted.
     SyncRetried,
-    /// Frames that an older lap left in a journal file read as if they followed the newest one.
+    /// Stale frames from a journal file's previous generation appear to follow the newest frame.
     AgelessFrames,
 }
 
 impl DiskPlant {
-    /// A disk with this bug over an honest one.
+    /// Wraps a correct disk with this bug.
     pub fn over(self, inner: SharedDisk) -> SharedDisk {
         Arc::new(Planted { inner, plant: self })
     }
@@ -90,7 +90,7 @@ impl PlantedFile {
         self.inner.path().to_string_lossy().ends_with(suffix)
     }
 
-    /// The block in front of `position` is emptied and filled again.
+    /// Zeroes the block before `position`, then restores it.
     fn rewrite_block_before(&self, position: u64) -> DiskResult<()> {
         let block_bytes = self.inner.block_bytes();
         let Some(before) = position.checked_sub(block_bytes as u64).filter(|before| *before > 0) else {

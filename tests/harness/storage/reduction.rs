@@ -1,5 +1,5 @@
-//! What compaction may make of a log: batches and records may be missing, never changed or moved. Of each key the last
-//! committed record stays; if that one has no value, it may go, and with it everything in front of it.
+//! Checks the result of compaction. Batches and records may be missing, but never changed or moved. The last committed
+//! record of each key must remain, unless it is a tombstone and all earlier records of the key are gone too.
 
 use super::model::{LogModel, ModelBatch};
 use anyhow::{Context, Result, ensure};
@@ -11,17 +11,17 @@ use std::{
 
 const LIMIT: DecompressLimit = DecompressLimit { bytes_max: 1 << 24 };
 
-/// Which part of a log some bytes show.
+/// The part of a log that some bytes cover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Shows {
     /// From the start to the end.
     Everything,
-    /// From the batch at or behind this offset on.
+    /// From the batch at or after this offset.
     From(i64),
 }
 
 impl LogModel {
-    /// Whether a log in this state may show these batches.
+    /// Checks that a log in this state may contain these batches.
     pub(super) fn allows(&self, shown: &[u8], part: Shows) -> Result<()> {
         let from = match part {
             Shows::Everything => self.start,
@@ -46,7 +46,7 @@ impl LogModel {
                 by_base.get(&base).with_context(|| format!("a batch at {base}, where none was"))?;
             ensure!(last_base.is_none_or(|last| last < base), "batch {base} is out of order");
             last_base = Some(base);
-            // One that does not name its producer any more cannot be told from a new one.
+            // A batch that has lost its producer id cannot be used to detect a duplicate.
             if !is_of_nobody(batch.header()) {
                 bases.insert(base);
             }
@@ -74,7 +74,7 @@ impl LogModel {
                 records.push(record);
             }
         }
-        // What stands in front of the start, in a batch that reaches over it, is seen by nobody.
+        // Records before the start offset are invisible, even if their batch spans it.
         for record in records.into_iter().filter(|record| record.offset >= self.start) {
             let is_shown = offsets.contains(&record.offset);
             let last = record.key.as_ref().and_then(|key| last_of_key.get(&key[..]));
@@ -88,7 +88,7 @@ impl LogModel {
                 "record {} is missing, the last of its key",
                 last.offset
             );
-            ensure!(last_is_shown || !is_shown, "record {} is back: what deleted it is gone", record.offset);
+            ensure!(last_is_shown || !is_shown, "record {} reappeared: its tombstone is gone", record.offset);
         }
         for producer_id in 1..4 {
             for batch in self.repeatable(producer_id) {
@@ -103,7 +103,7 @@ impl LogModel {
     }
 }
 
-/// The offsets of the records that are left of a batch; each of them is as it was.
+/// Returns the offsets of a batch's remaining records, and checks that each is unchanged.
 fn surviving(original: &ModelBatch, shown: &Batch) -> Result<Vec<i64>> {
     if shown.bytes() == &original.bytes {
         return Ok(original_records(original)?.iter().map(|record| record.offset).collect());
@@ -127,7 +127,7 @@ fn surviving(original: &ModelBatch, shown: &Batch) -> Result<Vec<i64>> {
     Ok(left.into_iter().map(|record| record.offset).collect())
 }
 
-/// Without records and without a producer: it only says where an epoch began.
+/// Whether the batch has no records and no producer, and only marks the start of an epoch.
 fn is_of_nobody(header: &BatchHeader) -> bool {
     header.record_count == 0
         && (header.producer_id, header.producer_epoch, header.base_sequence) == (-1, -1, -1)

@@ -1,5 +1,5 @@
-//! A store that is being worked with, its model beside it. Every change is announced to the model before the store is told,
-//! so that the model is right at every disk call in between.
+//! A store under test and its model. Each change is applied to the model before the store, so that the model is valid
+//! at every disk call of the change.
 
 use super::{
     Settings, SharedModel,
@@ -30,35 +30,35 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-/// Which errors of the store are answers and not findings.
+/// Which store errors are expected and do not fail the test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tolerance {
     /// None: no fault was injected.
     Nothing,
-    /// A full disk: refusals, but never a failure.
+    /// A full disk: the store may reject writes but must not fail.
     Refusals,
-    /// A disk that failed or refused, once.
+    /// One injected disk error: the store may reject a write or fail.
     Failures,
 }
 
-/// A store that is being worked with.
+/// A store under test.
 pub struct Run {
     /// `None` only between the end of one store and the opening of the next.
     store: Option<Store>,
     pub(super) disk: SharedDisk,
-    /// The same, where it may be damaged.
+    /// The same disk, if the run may corrupt it.
     pub medium: Option<FaultyDisk>,
     pub(super) path: PathBuf,
     pub(super) settings: Settings,
     pub(super) clock: ManualClock,
     pub(super) random: ChaCha8Rng,
-    /// Shared with whoever checks power cuts.
+    /// Shared with the power-loss checker.
     pub model: SharedModel,
-    /// Reads that somebody still holds, and what they were.
+    /// Slices that readers still hold, each with a copy of its original bytes.
     pub(super) held: VecDeque<(Bytes, Vec<u8>)>,
     pub(super) next_log: u64,
     pub(super) next_leader_epoch: i32,
-    /// The last epoch that was begun in this life of the store, for each log.
+    /// The last leader epoch started on each log since the store was opened.
     pub(super) leading: BTreeMap<u64, i32>,
     pub(super) options: BTreeMap<u64, LogOptions>,
     pub(super) tolerance: Tolerance,
@@ -70,7 +70,7 @@ impl Run {
     /// Opens the store on a disk whose state the model knows.
     ///
     /// # Errors
-    /// The store does not open, or shows what the model does not allow.
+    /// The store fails to open, or its state is not allowed by the model.
     #[expect(clippy::too_many_arguments, reason = "a run is made of them, each once")]
     pub fn open(
         disk: SharedDisk,
@@ -103,7 +103,7 @@ impl Run {
         Ok(run)
     }
 
-    /// Compares the store with the model, and begins anew from what it shows.
+    /// Compares the store with the model, then resets the model to the observed state.
     fn learn(&mut self) -> Result<()> {
         let model = self.model.0.lock().clone();
         if let Some(id) = model.damaged {
@@ -131,7 +131,7 @@ impl Run {
             self.model.0.lock().will_be_compacted(id);
         }
         self.log(id)?.set_options(options.clone());
-        // Nobody waits for its syncs, so they come late.
+        // No caller waits for this log's syncs, so they are delayed.
         self.log(id)?.count_written(self.random.random_bool(0.4));
         self.options.insert(id, options);
         Ok(())
@@ -148,7 +148,7 @@ impl Run {
     pub fn restart(&mut self) -> Result<()> {
         let held = std::mem::take(&mut self.held);
         check_held(held)?;
-        // The store that ends commits what it has in hand; the model is told.
+        // Dropping the store commits its pending writes and notifies the model.
         drop(self.store.take());
         self.store = Some(open_store(&self.disk, &self.path, &self.settings, &self.clock, &self.model)?);
         self.learn()
@@ -166,11 +166,11 @@ impl Run {
         self.model.0.lock().latest(id).cloned().with_context(|| format!("log {id} is unknown"))
     }
 
-    /// What holds after every action: ends are as the model says, and nothing was reported that must not be.
+    /// Runs after every action. Checks that the log bounds match the model and that the store made no invalid report.
     pub(super) fn check_ends(&self) -> Result<()> {
         let mut model = self.model.0.lock();
         model.check_reports()?;
-        ensure!(self.store()?.failure().is_none() || model.failed(), "the store failed and told nobody");
+        ensure!(self.store()?.failure().is_none() || model.failed(), "the store failed without reporting it");
         for id in model.live() {
             let Some(log) = self.store()?.log(LogId(id)) else { bail!("log {id} is missing") };
             let durable = log.durable();
@@ -184,7 +184,7 @@ impl Run {
         Ok(())
     }
 
-    /// A batch where the log ends, as the leader would stamp it.
+    /// Stamps a batch for the end of the log, as the leader would.
     pub(super) fn stamped(&self, state: &LogModel, sent: &Batch, epoch: i32, stamp_time: bool) -> ModelBatch {
         let append_time_ms = stamp_time.then(|| self.clock.wall_ms());
         let stamped = sent.stamp(state.end, epoch, append_time_ms);
@@ -199,7 +199,7 @@ impl Run {
         }
     }
 
-    /// What an append must answer, if it is not to be a finding.
+    /// Checks the result of an append.
     pub(super) fn settle_append(
         &mut self,
         id: u64,
@@ -218,11 +218,11 @@ impl Run {
                 self.model.0.lock().retract(id);
                 Ok(())
             }
-            Err(error) => bail!("log {id}: append was refused: {error}"),
+            Err(error) => bail!("log {id}: append was rejected: {error}"),
         }
     }
 
-    /// A change other than an append.
+    /// Checks the result of a change other than an append.
     pub(super) fn settle_change(&mut self, id: u64, result: Result<(), TruncateError>) -> Result<()> {
         match result {
             Ok(()) => Ok(()),
@@ -235,28 +235,28 @@ impl Run {
         }
     }
 
-    /// A failure is an answer only where one was injected; it leaves open whether the last change happened.
+    /// Accepts a failure only if a fault was injected. The last change may or may not have been applied.
     pub(super) fn settle_failure(&mut self, failure: &StoreFailure) -> Result<()> {
         ensure!(self.tolerance == Tolerance::Failures, "the store failed: {failure}");
         ensure!(
             self.store()?.failure().is_some(),
-            "a failure was answered, and the store is not fenced (I33)"
+            "a failure was returned, but the store is not fenced (I33)"
         );
         self.model.0.lock().note_failure();
         Ok(())
     }
 
-    /// Whether a failed read is an answer.
+    /// Accepts a read error only if a fault was injected.
     pub(super) fn settle_read(&self, error: &ReadError) -> Result<()> {
         let injected = self.tolerance == Tolerance::Failures;
         ensure!(injected && matches!(error, ReadError::Damaged { .. } | ReadError::Disk(_)), "{error}");
         Ok(())
     }
 
-    /// Ends the run: what readers still hold has not changed.
+    /// Ends the run and checks that the slices that readers hold are unchanged.
     ///
     /// # Errors
-    /// It has.
+    /// A slice has changed.
     pub fn finish(self) -> Result<()> {
         check_held(self.held)
     }
@@ -305,11 +305,11 @@ fn open_store(
         listener: Arc::new(model.clone()),
     })
     .context("the store does not open")?;
-    ensure!(report.suspect_logs.is_empty(), "without damage, suspects: {report:?}");
-    // The directory of a log whose creation was lost: it is kept and reported, as anything unknown is.
+    ensure!(report.suspect_logs.is_empty(), "recovery reported suspect logs without corruption: {report:?}");
+    // If a log's creation was lost, recovery keeps and reports its directory, like any unknown entry.
     let unknown = |problem: &&String| !problem.ends_with("nothing knows of it");
     let problems: Vec<_> = report.problems.iter().filter(unknown).collect();
-    ensure!(problems.is_empty(), "without damage, problems: {problems:?}");
+    ensure!(problems.is_empty(), "recovery reported problems without corruption: {problems:?}");
     Ok(store)
 }
 

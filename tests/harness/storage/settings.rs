@@ -1,4 +1,4 @@
-//! Sizes so small that rolls, laps, checkpoints and full rings happen in every run.
+//! Sizes small enough that every run has segment rolls, journal file reuse, checkpoints and a full ring.
 
 use cairn_broker::storage::{
     CompactionOptions, CompactorOptions, JournalOptions, LogOptions, ScrubOptions, StoreOptions, TailOptions,
@@ -7,12 +7,12 @@ use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use std::time::Duration;
 
-/// What a run does how often; each is a weight.
+/// The size of a run.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Actions of a run.
+    /// Number of actions in a run.
     pub actions: usize,
-    /// Logs that live at the same time.
+    /// Number of logs that exist at the same time.
     pub logs: usize,
     /// The store's sizes.
     pub store: StoreOptions,
@@ -42,7 +42,7 @@ pub fn small_store_options() -> StoreOptions {
         allocate_bytes_min: 4 << 10,
         allocate_bytes_max: 16 << 10,
         window_bytes: 1 << 10,
-        // Fewer than there are logs: both ways to a segment are taken.
+        // Fewer than the number of logs, so that both segment write paths are used.
         tail: TailOptions {
             files_max: 2,
             buffer_bytes: 4 << 10,
@@ -55,14 +55,14 @@ pub fn small_store_options() -> StoreOptions {
         reserve_for_appends: false,
         feature_level: cairn_broker::levels::FeatureLevel::LATEST,
         producer_expiry_ms: 24 * 60 * 60 * 1000,
-        // A map of 16 keys at least; pieces of 64 KiB, so that other things happen in between.
+        // A map of at least 16 keys, and steps of 64 KiB, so that other actions interleave.
         scrub: ScrubOptions { bytes_per_second: 1 << 20, interval: Duration::from_secs(1) },
         compaction: CompactorOptions { memory_bytes: 0, bytes_per_second: 1 << 20, interval: Duration::ZERO },
         ..StoreOptions::default()
     }
 }
 
-/// Some options of a log.
+/// Returns random log options.
 pub(super) fn log_options(random: &mut ChaCha8Rng) -> LogOptions {
     LogOptions {
         segment_bytes: random.random_range(1_500..12_000),

@@ -1,5 +1,5 @@
-//! Makes the frames that an older lap left in a journal file look as if they belonged to the present one: what a reader sees
-//! that looks at checksums and not at lap, sequence and chain. The numbers are those of the journal's format.
+//! Rewrites stale frames from a journal file's previous generation (lap) so that they appear current. This simulates a
+//! reader that verifies checksums but ignores lap, sequence and chain. The constants follow the journal format.
 
 use std::ops::Range;
 
@@ -9,7 +9,7 @@ const FLAGS: usize = 10;
 const FLAG_FIRST: u8 = 1;
 const FLAG_LAST: u8 = 2;
 
-/// Where numbers stand in a file's head.
+/// Field positions in the file header.
 mod head {
     use std::ops::Range;
     pub(super) const LAP: Range<usize> = 16..24;
@@ -18,7 +18,7 @@ mod head {
     pub(super) const CHAIN: Range<usize> = 48..56;
 }
 
-/// Where numbers stand in a frame.
+/// Field positions in a frame.
 mod frame {
     use std::ops::Range;
     pub(super) const CHECKSUM: Range<usize> = 0..4;
@@ -29,7 +29,7 @@ mod frame {
     pub(super) const SYNCED: Range<usize> = 56..64;
 }
 
-/// Changes a whole journal file. What is not understood stays as it is.
+/// Rewrites a whole journal file. Leaves bytes that it cannot parse unchanged.
 pub(super) fn rejuvenate(file: &mut [u8]) {
     let lap = number(file, head::LAP);
     let block = usize::try_from(number(file, head::BLOCK_BYTES)).unwrap_or(0);

@@ -1,4 +1,4 @@
-//! One action after the other, chosen by the random numbers and what the model says is possible.
+//! The random workload. It chooses each action from those that the model allows.
 
 use super::{
     Run, Tolerance,
@@ -16,7 +16,7 @@ use cairn_proto::record::Batch;
 use rand::{Rng, seq::IndexedRandom};
 use std::time::Duration;
 
-/// Reads that are held for some time.
+/// Maximum number of read slices held at once.
 const HELD_MAX: usize = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ enum Action {
     PassTime,
 }
 
-/// What is done, and how often.
+/// The actions and their relative frequencies.
 const WEIGHTS: &[(Action, u32)] = &[
     (Action::Append, 24),
     (Action::AppendIdempotent, 14),
@@ -70,10 +70,10 @@ const WEIGHTS: &[(Action, u32)] = &[
 ];
 
 impl Run {
-    /// One random action. `false` once the store has failed: nothing is left to do then.
+    /// Runs one random action. Returns `false` once the store has failed.
     ///
     /// # Errors
-    /// The store did what it must not do.
+    /// The store violates an invariant.
     pub fn act(&mut self) -> Result<bool> {
         if self.model.0.lock().failed() {
             return Ok(false);
@@ -94,10 +94,10 @@ impl Run {
         Ok(true)
     }
 
-    /// Appends to every log, as somebody does who has just opened the store.
+    /// Appends to every log, as a broker would after opening the store.
     ///
     /// # Errors
-    /// The store did what it must not do.
+    /// The store violates an invariant.
     pub(super) fn append_everywhere(&mut self) -> Result<()> {
         let live = self.model.0.lock().live();
         for id in live {
@@ -143,7 +143,7 @@ impl Run {
         }
     }
 
-    /// An append whose answer is somebody else's business.
+    /// Appends a random batch and returns the result unchecked.
     pub(super) fn append_anything(&mut self, log: &Log) -> Result<Result<Appended, AppendError>> {
         let sent = batch(&mut self.random, self.clock.wall_ms(), None)?;
         Ok(log.append(&sent, LeaderEpoch(self.next_leader_epoch)))
@@ -180,7 +180,7 @@ impl Run {
         self.append(id, Some(sequence))
     }
 
-    /// Sends batches again that are in the log: each must be answered with its own offset.
+    /// Resends batches that are already in the log. The store must return the original offset of each.
     fn repeat_all(&mut self, id: u64) -> Result<()> {
         let (log, state) = (self.log(id)?, self.state(id)?);
         for producer_id in 1..4 {
@@ -217,7 +217,7 @@ impl Run {
             Err(AppendError::OutOfOrderSequence { .. }) => Ok(()),
             Err(AppendError::Failed(failure)) => self.settle_failure(&failure),
             Err(AppendError::NoSpace(_)) if self.tolerance != Tolerance::Nothing => Ok(()),
-            other => bail!("log {id}: a sequence was skipped, and the answer is {other:?}"),
+            other => bail!("log {id}: a sequence was skipped, and the result is {other:?}"),
         }
     }
 
@@ -240,7 +240,7 @@ impl Run {
                 refused.for_each(|_| self.model.0.lock().retract(id));
                 Ok(())
             }
-            Err(error) => bail!("log {id}: a follower's append was refused: {error}"),
+            Err(error) => bail!("log {id}: a follower's append was rejected: {error}"),
         }
     }
 
@@ -297,18 +297,18 @@ impl Run {
         result.map(|_| ()).or_else(|error| self.settle_change(id, Err(error)))
     }
 
-    /// Everything durable is committed.
+    /// Marks all durable records as committed.
     fn commit(&mut self, id: u64, log: &Log) -> Offset {
         let durable = log.durable();
         self.model.0.lock().note_committed(id, durable.get());
         log.note_high_watermark(durable);
-        // As on a broker alone: no other replica holds the floor back.
+        // As on a single broker, no other replica holds back the floor.
         let floor = log.checkpointed_compacted_to();
         log.set_cleaning(cairn_broker::storage::Cleaning { floor, ..Default::default() });
         durable
     }
 
-    /// Some pieces of background work, after which every log still shows what the model allows.
+    /// Runs a few maintenance steps, then checks the log against the model.
     fn compact(&mut self, id: u64) -> Result<()> {
         let log = self.log(id)?;
         self.commit(id, &log);
@@ -329,7 +329,7 @@ impl Run {
         self.create().map(|_| ())
     }
 
-    /// Everything is durable.
+    /// Syncs the store and marks all changes durable.
     ///
     /// # Errors
     /// The store failed, and no failure was injected.

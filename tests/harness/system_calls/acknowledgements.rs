@@ -1,14 +1,14 @@
-//! The rule: a reply to a produce request leaves (its `write` begins) only after a sync of a journal file has ended that
-//! began after the write had ended which put the request's bytes into that same file.
+//! Checks that a produce response follows its sync. The write of the request's bytes to a journal file must finish,
+//! then a sync of that file must start and finish, and only then may the `write` of the response start.
 //!
-//! Requests are told apart by their id, which their record repeats in its bytes as a [`marker`].
+//! Requests are identified by their id, which the record also contains as a [`marker`].
 
 use super::{Call, http2};
 use cairn_proto::v1::{ErrorCode, ProduceResponse};
 use prost::Message as _;
 use std::collections::BTreeMap;
 
-/// Marked requests have ids from here on, so that no other message looks like a reply to one.
+/// The lowest id of a marked request. It is large so that no other message decodes as a response to one.
 pub const MARKED_REQUEST: u64 = 0x00ca_1a00_0000_0000;
 
 /// What the record of a marked request must contain.
@@ -21,9 +21,9 @@ pub fn marker(request_id: u64) -> String {
 pub enum Finding {
     /// A completed sync covers it.
     Covered,
-    /// It left before any sync that covers it had completed.
+    /// The response was sent before any covering sync completed.
     BeforeItsSync,
-    /// Its bytes were written to no journal file before it left.
+    /// The response was sent before the record was written to a journal file.
     NeverWritten,
 }
 
@@ -64,7 +64,7 @@ fn is_sync(call: &Call) -> bool {
     call.name == "fdatasync" || call.name == "fsync"
 }
 
-/// By request id, the line at which the reply began to leave.
+/// Maps each request id to the trace line at which the write of its response started.
 fn acknowledged(calls: &[Call]) -> BTreeMap<u64, usize> {
     let mut sockets: BTreeMap<&str, Vec<(usize, &[u8])>> = BTreeMap::new();
     for call in calls.iter().filter(|call| call.target.starts_with("socket:")) {
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sync_that_began_too_early_or_failed_or_was_elsewhere_covers_nothing() {
+    fn early_failed_or_unrelated_sync_does_not_cover_a_reply() {
         assert_eq!(verdict(&[sync((1, 4)), write((2, 3)), reply(5)]), Finding::BeforeItsSync);
         let failed = Call { result: -1, ..sync((3, 4)) };
         assert_eq!(verdict(&[write((1, 2)), failed, reply(5)]), Finding::BeforeItsSync);

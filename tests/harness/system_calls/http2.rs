@@ -1,5 +1,5 @@
-//! Just enough HTTP/2 to find gRPC messages in what a server wrote to a socket: the payload of DATA frames, stream by
-//! stream, each message with the moment at which its first byte left.
+//! A minimal HTTP/2 parser that extracts gRPC messages from a server's socket writes. It joins the DATA frames of each
+//! stream and records when the first byte of each message was sent.
 
 use std::collections::HashMap;
 
@@ -8,7 +8,7 @@ const MESSAGE_HEADER_BYTES: usize = 5;
 const DATA: u8 = 0;
 const PADDED: u8 = 8;
 
-/// All gRPC messages of one connection. `writes`: what went out and when, in order.
+/// Returns all gRPC messages of one connection. `writes` holds the time and bytes of each write, in order.
 pub(super) fn messages(writes: &[(usize, &[u8])]) -> Vec<(usize, Vec<u8>)> {
     let bytes: Vec<(usize, u8)> =
         writes.iter().flat_map(|(when, data)| data.iter().map(move |byte| (*when, *byte))).collect();

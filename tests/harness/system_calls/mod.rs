@@ -1,5 +1,5 @@
-//! Reads what `strace` wrote about a broker, and says whether any acknowledgement left before the sync that covers it.
-//! A `kill -9` cannot show a missing sync; this can.
+//! Parses a broker's `strace` output and checks that no acknowledgement is sent before the sync that covers it. This
+//! detects missing syncs, which `kill -9` tests cannot.
 
 mod acknowledgements;
 mod http2;
@@ -8,8 +8,8 @@ mod trace;
 pub use acknowledgements::{Finding, MARKED_REQUEST, judge, marker};
 pub use trace::{Call, parse};
 
-/// How to run a broker so that [`parse`] understands the outcome: traced by a process beside it, so that the broker
-/// stays our own child and gets our signals.
+/// Returns the `strace` command prefix whose output [`parse`] accepts. The tracer runs detached, so the broker remains
+/// a direct child of the test and receives its signals.
 pub fn strace(output: &std::path::Path) -> Vec<std::ffi::OsString> {
     let calls = "trace=write,writev,pwrite64,pwritev,pwritev2,sendto,sendmsg,fsync,fdatasync";
     let mut words: Vec<std::ffi::OsString> =

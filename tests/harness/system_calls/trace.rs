@@ -1,16 +1,16 @@
-//! The lines of `strace -f -y -xx` as calls. What stands in the file first happened first: a call begins at the line
-//! that names its arguments and has ended at the line that names its result.
+//! Parses the output of `strace -f -y -xx` into calls. Line order is time order: a call starts at the line with its
+//! arguments and has finished by the line with its result.
 
 use std::collections::HashMap;
 
 /// One system call on a descriptor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call {
-    /// Its name.
+    /// The name of the system call.
     pub name: String,
-    /// What the descriptor leads to: a path, or `socket:[…]`.
+    /// The target of the descriptor: a path, or `socket:[…]`.
     pub target: String,
-    /// The bytes that it was given, all parts together.
+    /// All buffers passed to the call, concatenated.
     pub data: Vec<u8>,
     /// The line at which it began.
     pub begun: usize,
@@ -20,7 +20,7 @@ pub struct Call {
     pub result: i64,
 }
 
-/// All calls of a trace, in the order in which they began. Lines that are no calls (exits, signals) are skipped.
+/// Returns the calls of a trace in start order. Skips other lines, such as exits and signals.
 pub fn parse(trace: &str) -> Vec<Call> {
     let mut calls: Vec<Call> = Vec::new();
     let mut unfinished: HashMap<&str, usize> = HashMap::new();
@@ -52,7 +52,7 @@ fn begin(line: &str, number: usize) -> Option<Call> {
     let (target, rest) = after_descriptor.strip_prefix('<')?.split_once('>')?;
     let target = String::from_utf8_lossy(&unescape(target)).into_owned();
     let mut data = Vec::new();
-    // Every second piece between quotation marks is inside of them: with -xx no byte of data is a quotation mark.
+    // Every second piece is quoted data, because -xx escapes any quotation mark within the data.
     for quoted in rest.split('"').skip(1).step_by(2) {
         data.extend(unescape(quoted));
     }
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_that_overlap_are_put_together() {
+    fn overlapping_calls_are_reassembled() {
         let trace = "\
 7 pwrite64(3<\\x2f\\x61>, \"\\x48\\x69\", 2, 0 <unfinished ...>
 8 sendto(4<\\x73\\x6f>, \"\\x21\", 1, MSG_NOSIGNAL, NULL, 0) = 1

@@ -1,5 +1,5 @@
-//! I2: every running member of the ISR and of the eligible replicas counts everything that is committed: any of them may lead
-//! next.
+//! I2: every running member of the ISR or ELR has replicated all committed records, because any of them may become
+//! leader.
 
 use crate::simulator::view::View;
 use anyhow::{Result, ensure};

@@ -1,5 +1,5 @@
-//! I7, I22, I24: what a leader's high watermark covers is committed, for ever: it was sent, once, and every other leader's
-//! high watermark covers the same.
+//! I7, I22, I24: records below a leader's high watermark are permanently committed. A producer sent each of them, each
+//! appears once, and all other leaders have the same records at those offsets.
 
 use crate::simulator::view::View;
 use anyhow::{Result, bail};

@@ -1,5 +1,5 @@
-//! I21, I25: what a broker acknowledges with acks=all is committed at that moment, at the offset that it tells. From then on
-//! the other invariants keep it.
+//! I21, I25: when a broker acknowledges an acks=all batch, the batch is committed at the reported offset. The other
+//! invariants then ensure that it is never lost.
 
 use crate::simulator::view::View;
 use anyhow::{Result, ensure};

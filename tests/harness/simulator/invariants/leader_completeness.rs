@@ -1,4 +1,4 @@
-//! I1: the leader that the quorum names, once it leads, has everything that is committed.
+//! I1: once the elected leader takes over, it has all committed records.
 
 use crate::simulator::view::View;
 use anyhow::{Result, ensure};

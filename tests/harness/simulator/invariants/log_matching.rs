@@ -1,4 +1,4 @@
-//! I4: below its own high watermark every replica, whoever it follows, has exactly what is committed.
+//! I4: below its own high watermark, every replica has exactly the committed records, whichever leader it follows.
 
 use crate::simulator::view::View;
 use anyhow::Result;

@@ -1,5 +1,5 @@
-//! I38, I39: no replica's log begins behind what somebody asked to delete, and no leader's before what somebody was told is
-//! deleted.
+//! I38, I39: no replica's log start exceeds the highest requested deletion, and no leader's log start is below an
+//! acknowledged deletion.
 
 use crate::simulator::view::View;
 use anyhow::{Result, ensure};
@@ -10,7 +10,7 @@ pub(super) fn check(view: &mut View<'_>) -> Result<()> {
         let (start, allowed) = (status.log_start, view.truth.deleted_below);
         ensure!(start <= allowed, "b{} begins at {start}, deleted is up to {allowed}", replica.broker);
         let is_named = view.record.leader == Some(replica.broker);
-        // What a recorded loss has left may have records that were deleted elsewhere.
+        // After a recorded data loss, the leader may still have records that other replicas deleted.
         if is_named
             && status.leading
             && status.leader_epoch == view.record.leader_epoch

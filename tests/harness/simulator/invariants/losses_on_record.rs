@@ -1,4 +1,4 @@
-//! What the cluster itself has put on record as a possible loss is taken back from the truth: from there on nothing else may
+//! Removes from the expected state the records that the cluster itself recorded as possibly lost. No other records may
 //! be missing.
 
 use crate::simulator::view::View;

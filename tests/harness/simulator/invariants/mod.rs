@@ -1,5 +1,5 @@
-//! What must hold of every partition at every moment: one small file each, named after its invariant. Each is given a view of
-//! a partition, and says what is wrong with it.
+//! The invariants that hold for every partition at all times, one per file. Each check takes a view of a partition and
+//! returns any violation.
 
 mod candidate_completeness;
 mod committed_by_leaders;
@@ -22,7 +22,7 @@ use anyhow::{Context, Result};
 /// An invariant, and its check.
 type Check = (&'static str, fn(&mut View<'_>) -> Result<()>);
 
-/// In this order: what leaders have committed is learned before anybody is compared with it.
+/// The order matters: the leaders' commits must be recorded before replicas are compared with them.
 const CHECKS: &[Check] = &[
     ("I34 recovered prefix", recovered_prefix::check),
     ("I11 one leader per epoch", one_leader_per_epoch::check),
@@ -38,7 +38,7 @@ const CHECKS: &[Check] = &[
     ("deleted keys stay deleted", deleted_keys::check),
 ];
 
-/// All of them.
+/// Checks all invariants.
 pub(super) fn check(view: &mut View<'_>) -> Result<()> {
     for (name, check) in CHECKS {
         check(view).with_context(|| format!("{name}, partition {}, {:?}", view.id, view.record))?;

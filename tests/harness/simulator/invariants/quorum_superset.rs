@@ -1,5 +1,5 @@
-//! I3: a leader waits for at least everybody whom the quorum counts as complete. Otherwise it could commit what the next leader
-//! does not have.
+//! I3: a leader waits for at least every replica in the quorum's ISR and ELR. Otherwise it could commit records that
+//! the next leader lacks.
 
 use crate::simulator::view::View;
 use anyhow::{Result, ensure};

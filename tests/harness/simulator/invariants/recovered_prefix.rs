@@ -1,5 +1,5 @@
-//! I34, I35, I40: what a start recovers is what the log had when its broker ended, up to some point behind everything that was
-//! reported durable; nothing that was cut off comes back; and what it knows of producers is what its batches say.
+//! I34, I35, I40: recovery yields a prefix of the log as it was when the broker stopped, and that prefix covers
+//! everything reported durable. Truncated records do not reappear, and the producer state matches the batches.
 
 use crate::simulator::view::{Replica, View};
 use anyhow::{Result, ensure};
@@ -29,10 +29,11 @@ pub(super) fn check(view: &mut View<'_>) -> Result<()> {
             .filter(|header| header.next_offset() > start.get() && header.next_offset() <= end.get())
             .copied()
             .collect();
-        // Where the start had moved and that was not synced, the oldest are back.
+        // If an advance of the start offset was not synced, the oldest batches reappear.
         let first = was.first().map_or(i64::MAX, |first| first.base_offset);
         let found_too: Vec<_> = found.iter().filter(|header| header.base_offset >= first).copied().collect();
-        // A compaction that no checkpoint knew is undone: then there is more than there was, but not behind its end.
+        // Recovery undoes a compaction that was not checkpointed. The log then has more batches, but none past its old
+        // end.
         let end_of = |headers: &[BatchHeader]| headers.last().map(BatchHeader::next_offset);
         ensure!(
             view.truth.may_be_left(&was, &found_too) && end_of(&found_too) <= end_of(&before.headers),

@@ -1,5 +1,5 @@
-//! How a broker belongs to its cluster: it registers, asks to be let in, says that it lives, takes its leave; and where it leads
-//! the quorum, it decides for all.
+//! A broker's cluster membership: registration, unfencing, heartbeats and controlled shutdown. Also runs the controller
+//! on the quorum leader.
 
 use super::Process;
 use crate::simulator::{
@@ -17,7 +17,7 @@ use cairn_broker::{
 };
 
 impl Process {
-    /// Ends in order: everything is durable, and the last file says under which epoch.
+    /// Shuts down cleanly: syncs everything, then writes the broker epoch to the clean-shutdown file.
     pub(in crate::simulator) fn close(&self) -> Result<()> {
         self.replicas.close()?;
         if let Some(broker_epoch) = self.epoch {
@@ -27,14 +27,14 @@ impl Process {
         Ok(())
     }
 
-    /// Takes its leave; others take over what it leads.
+    /// Begins a controlled shutdown, so that other brokers take over leadership.
     pub(in crate::simulator) fn begin_shutdown(&mut self, stage: &mut Stage) {
         if let Some(epoch) = self.epoch {
             self.propose(Command::BeginShutdown { broker: self.id, epoch }, Purpose::Tell, stage);
         }
     }
 
-    /// Asks to be let in, once its epoch is durable. Who comes back is let in by the controller.
+    /// Requests unfencing once the broker epoch is durable. The controller unfences a broker that was fenced later.
     pub(super) fn enter(&mut self, epoch: BrokerEpoch, stage: &mut Stage) {
         let is_out = self
             .image
@@ -45,7 +45,7 @@ impl Process {
         }
     }
 
-    /// Tells the controller that it lives, on one connection as long as that lasts.
+    /// Sends a heartbeat to the controller, reusing the connection while it lasts.
     pub(super) fn beat(&mut self, epoch: BrokerEpoch, stage: &mut Stage) {
         if let Some((known, connection)) = self.heartbeats
             && stage.quorum.leader != Some(known)
@@ -66,7 +66,7 @@ impl Process {
         }
     }
 
-    /// Decides for the cluster, if it leads the quorum.
+    /// Runs the controller if this broker leads the quorum.
     pub(super) fn control(&mut self, stage: &mut Stage) {
         if stage.quorum.leader != Some(self.id) {
             self.controller = None;
@@ -83,7 +83,7 @@ impl Process {
         }
     }
 
-    /// The epoch is durable before the broker acts on it.
+    /// Handles the registration response. Makes the epoch durable before the broker acts on it.
     pub(super) fn registered(&mut self, answer: &Answer, stage: &mut Stage) {
         if let Err(ProposeError::Rejected(Rejection::RegisteredMeanwhile { epoch, .. })) = answer {
             self.registration.follows = Some(*epoch);
