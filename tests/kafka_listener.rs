@@ -1,4 +1,4 @@
-//! The Kafka listener of the real broker, asked by a client that says exactly what a test wants it to say.
+//! Tests the real broker's Kafka listener with a raw client that sends exactly the requests that each test builds.
 
 #![cfg(test)]
 
@@ -41,7 +41,7 @@ use cairn_tests::{
     wire,
 };
 
-/// A broker, and a Kafka client of it.
+/// A running broker and a Kafka connection to it.
 struct Served {
     scene: Scene,
     broker: BrokerProcess,
@@ -62,7 +62,7 @@ impl Served {
         Ok(Self { scene, broker, kafka })
     }
 
-    /// One more connection.
+    /// Opens another connection.
     async fn another(&self) -> Result<KafkaConnection> {
         KafkaConnection::open(self.broker.kafka_address()).await
     }

@@ -1,5 +1,5 @@
-//! Bytes that are not the protocol: the connection closes at once, memory stays where it is, and a well-behaved client
-//! notices nothing.
+//! Input that violates the protocol. The broker must close the connection promptly, use no extra memory, and not affect
+//! a well-behaved client.
 
 use super::{Served, batch};
 use anyhow::{Result, ensure};
@@ -15,10 +15,10 @@ use rand::{Rng as _, RngCore as _};
 use std::time::{Duration, Instant};
 
 const TOPIC: &str = "target";
-/// What is promised, and what a machine that does other things besides may add at times.
+/// The guaranteed time to close a connection. `PATIENCE` allows for delays on a busy machine.
 const CLOSED_WITHIN: Duration = Duration::from_millis(10);
 const PATIENCE: Duration = Duration::from_secs(20);
-/// More than a request may cost while it is under way.
+/// Upper bound on the memory that one request may use while in flight.
 const EXTRA_BYTES_MAX: u64 = 64 << 20;
 
 fn frame(bytes: &[u8]) -> Vec<u8> {
@@ -26,13 +26,13 @@ fn frame(bytes: &[u8]) -> Vec<u8> {
     [&length.to_be_bytes(), bytes].concat()
 }
 
-/// The shortest of several tries: how long the broker needs, whatever else the machine does.
+/// Checks that `bytes` closes the connection in time. Takes the fastest of several attempts, to exclude machine load.
 pub(super) async fn closes(address: &str, what: &str, bytes: &[u8]) -> Result<()> {
     let mut shortest = PATIENCE;
     for _ in 0..20 {
         let mut connection = KafkaConnection::open(address).await?;
         let started = Instant::now();
-        // The broker may close while it is being written to.
+        // The broker may close the connection during the write.
         let _ = connection.send_bytes(bytes).await;
         let (_, rest) = connection.closed(PATIENCE).await?;
         ensure!(rest.is_empty(), "{what}: answered with {rest:?}");
@@ -45,7 +45,7 @@ pub(super) async fn closes(address: &str, what: &str, bytes: &[u8]) -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_not_the_protocol_closes_the_connection() -> Result<()> {
+async fn invalid_protocol_bytes_close_the_connection() -> Result<()> {
     let mut served = Served::begin().await?;
     served.kafka.create_topic(TOPIC, 1).await?;
     let witness = Witness::start(served.broker.grpc_address(), served.broker.id()).await?;
@@ -68,15 +68,15 @@ async fn what_is_not_the_protocol_closes_the_connection() -> Result<()> {
         ("a negative length", b"\xff\xff\xff\xff"),
         ("two gigabytes", b"\x7f\xff\xff\xff\0\0\0\x0b"),
         ("too short for a header", b"\0\0\0\x07\0\x12\0\0\0\0\0"),
-        ("an API that there is not", &api_not_served),
+        ("an unknown API", &api_not_served),
         ("an API that is not served", &sasl),
         ("an API without a handler", &group),
         ("a version that is only advertised", &old_produce),
-        ("a version of the future", &future_metadata),
-        ("bytes behind the message", &trailing),
+        ("a future version", &future_metadata),
+        ("trailing bytes", &trailing),
         ("a count beyond the end", &count),
         ("a string beyond the end", &client_id),
-        ("a client id that is no text", &not_text),
+        ("a client id that is not UTF-8", &not_text),
     ];
     for (what, bytes) in rows {
         closes(served.broker.kafka_address(), what, bytes).await?;
@@ -84,15 +84,15 @@ async fn what_is_not_the_protocol_closes_the_connection() -> Result<()> {
     closes(served.broker.kafka_address(), "a call of five megabytes", &large_call).await?;
     let extra = anonymous_bytes(served.broker.id())?.saturating_sub(before);
     ensure!(extra < EXTRA_BYTES_MAX, "{extra} bytes are held");
-    // The connection that was there before is as it was.
+    // The existing connection still works.
     served.kafka.call(12, &MetadataRequest::default()).await?;
     println!("the witness: {:?}", witness.finish().await?);
     served.end().await
 }
 
-/// Requests of every API and version, whole ones and damaged ones: an answer or a closed connection.
+/// Sends intact and corrupted requests of every API and version. Each must get a response or a closed connection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damaged_requests_of_every_api_are_answered_or_close_the_connection() -> Result<()> {
+async fn corrupt_requests_get_a_response_or_close_the_connection() -> Result<()> {
     let mut served = Served::begin_with(&["--partitions-max", "1000"]).await?;
     served.kafka.create_topic(TOPIC, 1).await?;
     let witness = Witness::start(served.broker.grpc_address(), served.broker.id()).await?;
@@ -113,7 +113,7 @@ async fn damaged_requests_of_every_api_are_answered_or_close_the_connection() ->
                 }
                 let mut connection = served.another().await?;
                 let _ = connection.send_bytes(&bytes).await;
-                // Behind it, a request that ends the connection: what is still open then has hung.
+                // Follow with an invalid frame that closes the connection. If it stays open, the broker has hung.
                 let _ = connection.send_bytes(b"\xff\xff\xff\xff").await;
                 connection.closed(Duration::from_secs(90)).await?;
             }
@@ -124,7 +124,7 @@ async fn damaged_requests_of_every_api_are_answered_or_close_the_connection() ->
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_connection_too_many_is_closed_and_a_place_that_is_left_is_free() -> Result<()> {
+async fn connection_limit_is_enforced_and_closed_slots_are_reused() -> Result<()> {
     let mut served = Served::begin_with(&["--connections-max", "2"]).await?;
     served.kafka.call(12, &MetadataRequest::default()).await?;
     let mut second = served.another().await?;
@@ -137,14 +137,14 @@ async fn one_connection_too_many_is_closed_and_a_place_that_is_left_is_free() ->
         if again.call(12, &MetadataRequest::default()).await.is_ok() {
             break;
         }
-        ensure!(started.elapsed() < PATIENCE, "the place of a closed connection is not free");
+        ensure!(started.elapsed() < PATIENCE, "the slot of a closed connection was not freed");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     served.end().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_stops_in_the_middle_is_given_up() -> Result<()> {
+async fn stalled_connections_time_out() -> Result<()> {
     let arguments = [
         ["--handshake-timeout-ms", "1000"],
         ["--request-timeout-ms", "1000"],
@@ -163,7 +163,7 @@ async fn who_stops_in_the_middle_is_given_up() -> Result<()> {
         println!("{what}: closed after {after:?}");
         ensure!(rest.is_empty(), "{what}: {rest:?}");
     }
-    // As much memory as all requests may have is asked for by clients that send no more than a length.
+    // Clients that send only a length prefix claim all of the request memory.
     let mut greedy = Vec::new();
     for _ in 0..20 {
         let mut connection = KafkaConnection::open(&address).await?;
@@ -177,7 +177,10 @@ async fn who_stops_in_the_middle_is_given_up() -> Result<()> {
     let response = producer.call(11, &request).await?;
     expect_code(response.responses[0].partition_responses[0].error_code, ErrorCode::NONE, "a producer")?;
     println!("beside {} greedy clients a batch takes {:?}", greedy.len(), started.elapsed());
-    ensure!(started.elapsed() < Duration::from_millis(900), "the others had to be given up first");
+    ensure!(
+        started.elapsed() < Duration::from_millis(900),
+        "the producer had to wait for the stalled clients to time out"
+    );
     drop((producer, greedy));
     drop(served.kafka);
     let (scene, broker) = (served.scene, served.broker);

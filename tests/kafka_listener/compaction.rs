@@ -1,5 +1,4 @@
-//! Compacted topics as clients see them: the last record of each key is there, at its offset, and reads go over what is
-//! not.
+//! Compacted topics from a client's view. The last record of each key keeps its offset, and reads skip the gaps.
 
 use super::Served;
 use anyhow::{Context as _, Result, ensure};
@@ -46,7 +45,7 @@ async fn make_topic(broker: &BrokerProcess, configs: &[(&str, &str)]) -> Result<
     Ok(client)
 }
 
-/// Every record there is, by offset: the key, and the value if there is one. Fetches end.
+/// Returns the key and optional value of every record, by offset. Checks that each fetch makes progress.
 async fn read_all(kafka: &mut KafkaConnection) -> Result<BTreeMap<i64, (String, Option<String>)>> {
     let (mut offset, mut found) = (0, BTreeMap::new());
     loop {
@@ -79,7 +78,7 @@ async fn read_all(kafka: &mut KafkaConnection) -> Result<BTreeMap<i64, (String, 
     }
 }
 
-/// Reads until the log shows what is awaited.
+/// Rereads the log until `is_done` accepts its records.
 async fn await_compaction(
     kafka: &mut KafkaConnection,
     is_done: impl Fn(&BTreeMap<i64, (String, Option<String>)>) -> bool,
@@ -97,7 +96,7 @@ async fn await_compaction(
 
 /// Trap 11.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trap_11_the_last_record_of_each_key_is_there_and_reads_go_over_what_is_not() -> Result<()> {
+async fn trap_11_compaction_keeps_the_last_record_per_key_and_reads_skip_gaps() -> Result<()> {
     let mut served = Served::begin_with(OFTEN).await?;
     let client = make_topic(&served.broker, &[]).await?;
     let mut newest = BTreeMap::new();
@@ -119,13 +118,14 @@ async fn trap_11_the_last_record_of_each_key_is_there_and_reads_go_over_what_is_
     for (key, (offset, value)) in &newest {
         ensure!(found.get(offset) == Some(&(key.clone(), Some(value.clone()))), "{key} at {offset}");
     }
-    // The library reads the same, in order, and so does a reader after a restart.
+    // The Rust client reads the same records in order, and so does a Kafka client after a restart.
     let mut consumer = client.consumer().assign_all(TOPIC).from(StartAt::Beginning).build().await?;
     let mut last = -1;
     while last < 599 {
-        let next = tokio::time::timeout(LATE, consumer.next_record()).await.context("it stands still")?;
+        let next =
+            tokio::time::timeout(LATE, consumer.next_record()).await.context("the consumer stalled")?;
         let record = next.context("the client is closed")??;
-        ensure!(record.offset > last, "{} behind {last}", record.offset);
+        ensure!(record.offset > last, "offset {} arrived after {last}", record.offset);
         last = record.offset;
         let key = String::from_utf8(record.key.context("a key")?.to_vec())?;
         let (offset, _) = newest.get(&key).context("a known key")?;
@@ -147,7 +147,7 @@ async fn trap_11_the_last_record_of_each_key_is_there_and_reads_go_over_what_is_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_key_without_a_value_is_deleted_and_then_gone() -> Result<()> {
+async fn tombstone_deletes_its_key_and_then_expires() -> Result<()> {
     let mut served = Served::begin_with(OFTEN).await?;
     make_topic(&served.broker, &[("delete.retention.ms", "0")]).await?;
     let filling = "x".repeat(10_000);
@@ -165,18 +165,18 @@ async fn a_key_without_a_value_is_deleted_and_then_gone() -> Result<()> {
         }
         let found = read_all(&mut reader).await?;
         let is_there = |offset: i64| found.contains_key(&offset);
-        ensure!(is_there(tombstone) || !is_there(value), "the value outlives what deleted it");
+        ensure!(is_there(tombstone) || !is_there(value), "the value outlived its tombstone");
         if !is_there(tombstone) {
             break;
         }
-        ensure!(started.elapsed() < LATE, "the tombstone stays");
+        ensure!(started.elapsed() < LATE, "the tombstone did not expire");
     }
     served.end().await
 }
 
 /// Trap 20.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trap_20_records_without_a_key_are_refused_one_by_one() -> Result<()> {
+async fn trap_20_keyless_records_are_rejected_individually() -> Result<()> {
     let mut served = Served::begin().await?;
     let client = make_topic(&served.broker, &[]).await?;
     let pairs = [(Some("a"), Some("1")), (None, Some("2")), (Some(""), None), (None, None)];
@@ -190,10 +190,10 @@ async fn trap_20_records_without_a_key_are_refused_one_by_one() -> Result<()> {
     let producer = client.producer().build().await?;
     let refused = producer.send(Record::to(TOPIC).value("without a key")).await?.await;
     ensure!(matches!(refused, Err(ProduceError::InvalidRecord { .. })), "{refused:?}");
-    ensure!(read_all(&mut served.kafka).await?.is_empty(), "nothing of them is in the log");
+    ensure!(read_all(&mut served.kafka).await?.is_empty(), "a rejected record is in the log");
     let produced = served.kafka.produce(9, TOPIC, keyed(Compression::None, &[(Some(""), None)])?).await?;
-    expect_code(produced.error_code, ErrorCode::NONE, "an empty key is one")?;
-    // They share a batch, and what is wrong with one says nothing of the other.
+    expect_code(produced.error_code, ErrorCode::NONE, "an empty key is valid")?;
+    // Both records share a batch, but only the invalid one must fail.
     let producer = client.producer().linger(Duration::from_millis(200)).build().await?;
     let keyless = producer.send(Record::to(TOPIC).partition(0).value("without a key")).await?;
     let keyed = producer.send(Record::to(TOPIC).partition(0).key("a").value("with one")).await?;
@@ -204,7 +204,7 @@ async fn trap_20_records_without_a_key_are_refused_one_by_one() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn records_of_long_ago_are_refused_where_a_topic_says_so() -> Result<()> {
+async fn old_timestamps_are_rejected_when_the_topic_sets_a_limit() -> Result<()> {
     let mut served = Served::begin().await?;
     let configs = [("cleanup.policy", "delete"), ("message.timestamp.before.max.ms", "60000")];
     make_topic(&served.broker, &configs).await?;
@@ -213,6 +213,6 @@ async fn records_of_long_ago_are_refused_where_a_topic_says_so() -> Result<()> {
     let produced = served.kafka.produce(9, TOPIC, builder.finish()?).await?;
     expect_code(produced.error_code, ErrorCode::INVALID_TIMESTAMP, "a record of 1970")?;
     let produced = served.kafka.produce(9, TOPIC, keyed(Compression::None, &[(None, Some("now"))])?).await?;
-    expect_code(produced.error_code, ErrorCode::NONE, "a record of now")?;
+    expect_code(produced.error_code, ErrorCode::NONE, "a current record")?;
     served.end().await
 }

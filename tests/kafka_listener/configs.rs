@@ -1,4 +1,4 @@
-//! Settings of topics and of the broker, described and changed.
+//! Describing and altering topic and broker settings.
 
 use super::{Served, batch};
 use anyhow::{Context as _, Result, ensure};
@@ -50,14 +50,14 @@ fn config<'a>(result: &'a DescribeConfigsResult, name: &str) -> Result<&'a Descr
     result.configs.iter().find(|config| config.name == name).with_context(|| format!("no {name}"))
 }
 
-/// The value of one setting of the topic, and where it comes from.
+/// Returns the value and source of one topic setting.
 async fn value(kafka: &mut KafkaConnection, name: &str) -> Result<(String, i8)> {
     let result = describe(kafka, 4, (OF_TOPIC, TOPIC), Some(&[name])).await?;
     let found = config(&result, name)?;
     Ok((found.value.clone().context("a value")?, found.config_source))
 }
 
-/// Changes one setting; the code, and what was said.
+/// Changes one setting. Returns the error code and message.
 async fn alter(
     kafka: &mut KafkaConnection,
     (resource_type, resource): (i8, &str),
@@ -95,7 +95,7 @@ async fn every_setting_of_a_topic_is_described() -> Result<()> {
         let result = describe(&mut served.kafka, version, (OF_TOPIC, TOPIC), None).await?;
         expect_code(result.error_code, ErrorCode::NONE, "DescribeConfigs")?;
         ensure!((result.resource_type, result.resource_name.as_str()) == (OF_TOPIC, TOPIC), "{result:?}");
-        // What one listener says, the other says.
+        // Both listeners must report the same settings.
         let found: BTreeMap<_, _> =
             result.configs.iter().map(|it| (it.name.clone(), it.value.clone().unwrap_or_default())).collect();
         let expected: BTreeMap<_, _> =
@@ -136,9 +136,9 @@ async fn every_setting_of_a_topic_is_described() -> Result<()> {
     served.end().await
 }
 
-/// What is asked for again and again is answered once: the answer is hundreds of times as long as the question.
+/// A repeated resource is described once, because a description is hundreds of times larger than its request.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_resource_that_is_named_often_is_described_once() -> Result<()> {
+async fn repeated_resource_is_described_once() -> Result<()> {
     let mut served = Served::begin().await?;
     served.kafka.create_topic(TOPIC, 1).await?;
     let one = |name: &str| DescribeConfigsResource {
@@ -151,7 +151,7 @@ async fn a_resource_that_is_named_often_is_described_once() -> Result<()> {
     let response = served.kafka.call(4, &request).await?;
     let codes: Vec<_> = response.results.iter().map(|result| result.error_code).collect();
     ensure!(codes == [ErrorCode::NONE, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION], "{codes:?}");
-    // More than one request may name.
+    // More resources than one request may contain.
     let resources = [vec![one(TOPIC); 10_000], vec![one("absent")]].concat();
     let request = DescribeConfigsRequest { resources, ..Default::default() };
     let response = served.kafka.call(4, &request).await?;
@@ -161,7 +161,7 @@ async fn a_resource_that_is_named_often_is_described_once() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_brokers_settings_are_described_by_its_names_and_by_kafkas() -> Result<()> {
+async fn broker_settings_are_described_under_cairn_and_kafka_names() -> Result<()> {
     let arguments = ["--default-partitions", "6", "--auto-create-topics=false"];
     let mut served = Served::begin_with(&arguments).await?;
     for version in ApiKey::DescribeConfigs.served() {
@@ -187,9 +187,9 @@ async fn the_brokers_settings_are_described_by_its_names_and_by_kafkas() -> Resu
         }
     }
     let all = describe(&mut served.kafka, 4, (OF_BROKER, ""), None).await?;
-    ensure!(all.error_code.is_none() && all.configs.is_empty(), "nothing is set for all brokers: {all:?}");
+    ensure!(all.error_code.is_none() && all.configs.is_empty(), "expected no cluster-wide settings: {all:?}");
 
-    // What is described is so: a topic gets six partitions.
+    // The described default is in effect: a new topic gets six partitions.
     served.kafka.create_topic(TOPIC, -1).await?;
     let described =
         Client::connect(served.broker.grpc_address()).await?.admin().describe_topic(TOPIC).await?;
@@ -212,7 +212,7 @@ async fn the_brokers_settings_are_described_by_its_names_and_by_kafkas() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn settings_change_one_by_one() -> Result<()> {
+async fn incremental_alter_configs_changes_single_settings() -> Result<()> {
     let mut served = Served::begin().await?;
     served.kafka.create_topic(TOPIC, 1).await?;
     let kafka = &mut served.kafka;
@@ -236,7 +236,10 @@ async fn settings_change_one_by_one() -> Result<()> {
         expect_code(code, expected, &format!("{operation} {name} {given:?}: {message}"))?;
         ensure!(message.is_empty() == expected.is_none(), "{name}: {message}");
         if name == "retention.m" && !expected.is_none() {
-            ensure!(message.contains("\"retention.ms\""), "the nearest name is not in: {message}");
+            ensure!(
+                message.contains("\"retention.ms\""),
+                "the message does not suggest the closest name: {message}"
+            );
         }
     }
     ensure!(value(kafka, "retention.ms").await? == ("5000".into(), SET_FOR_TOPIC), "retention.ms");
@@ -253,9 +256,9 @@ async fn settings_change_one_by_one() -> Result<()> {
     served.end().await
 }
 
-/// All of a request's changes of a topic, or none; a mistake of one topic is not the other's.
+/// A request's changes to one topic apply atomically. An error for one topic does not affect another.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn changes_of_a_topic_belong_together() -> Result<()> {
+async fn changes_to_one_topic_are_atomic() -> Result<()> {
     let mut served = Served::begin().await?;
     served.kafka.create_topic(TOPIC, 1).await?;
     served.kafka.create_topic("other", 1).await?;
@@ -292,13 +295,13 @@ async fn changes_of_a_topic_belong_together() -> Result<()> {
         let response = kafka.call(1, &request(resources, validate_only)).await?;
         let codes: Vec<_> = response.responses.iter().map(|one| one.error_code).collect();
         ensure!(codes == expected, "{codes:?}, not {expected:?}");
-        ensure!(value(kafka, "retention.ms").await?.1 == DEFAULT, "it was set");
+        ensure!(value(kafka, "retention.ms").await?.1 == DEFAULT, "the setting changed");
     }
     served.end().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn settings_are_replaced_as_a_whole() -> Result<()> {
+async fn alter_configs_replaces_all_settings() -> Result<()> {
     let mut served = Served::begin().await?;
     served.kafka.create_topic(TOPIC, 1).await?;
     let kafka = &mut served.kafka;
@@ -323,7 +326,7 @@ async fn settings_are_replaced_as_a_whole() -> Result<()> {
         expect_code(replace(kafka, &one, true).await?, ErrorCode::NONE, "only checked")?;
         ensure!(value(kafka, "retention.ms").await? == ("5000".into(), SET_FOR_TOPIC), "retention.ms");
         expect_code(replace(kafka, &one, false).await?, ErrorCode::NONE, "one")?;
-        ensure!(value(kafka, "retention.ms").await?.1 == DEFAULT, "what is not named is still set");
+        ensure!(value(kafka, "retention.ms").await?.1 == DEFAULT, "an omitted setting was not reset");
         ensure!(value(kafka, "segment.ms").await? == ("7000".into(), SET_FOR_TOPIC), "segment.ms");
         for (values, expected) in [
             (&[("segment.ms", Some("0"))][..], ErrorCode::INVALID_CONFIG),
@@ -333,16 +336,19 @@ async fn settings_are_replaced_as_a_whole() -> Result<()> {
         ] {
             expect_code(replace(kafka, values, false).await?, expected, &format!("{values:?}"))?;
         }
-        ensure!(value(kafka, "segment.ms").await? == ("7000".into(), SET_FOR_TOPIC), "a refusal changed it");
+        ensure!(
+            value(kafka, "segment.ms").await? == ("7000".into(), SET_FOR_TOPIC),
+            "a rejected request changed the setting"
+        );
         expect_code(replace(kafka, &[], false).await?, ErrorCode::NONE, "nothing")?;
-        ensure!(value(kafka, "segment.ms").await?.1 == DEFAULT, "nothing is named, and it is still set");
+        ensure!(value(kafka, "segment.ms").await?.1 == DEFAULT, "an empty request did not reset the setting");
     }
     served.end().await
 }
 
-/// A changed limit holds for the next batch, and what CreateTopics answers is what is described.
+/// A changed limit applies to the next batch, and CreateTopics returns the same settings as DescribeConfigs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_changed_setting_is_what_the_broker_does() -> Result<()> {
+async fn changed_setting_takes_effect() -> Result<()> {
     let mut served = Served::begin().await?;
     let set = CreatableTopicConfig { name: "max.message.bytes".into(), value: Some("2000".into()) };
     for version in 5..=7 {

@@ -1,4 +1,4 @@
-//! Batches out: whole ones, as many as are asked for, at once or when they come; offsets by position, time and epoch.
+//! Fetching: whole batches, size limits, long polls and sessions. Also offset lookup by position, time and epoch.
 
 use super::{Served, batch};
 use anyhow::{Context as _, Result, ensure};
@@ -46,7 +46,7 @@ fn values(data: &PartitionData) -> Result<Vec<(i64, Vec<u8>)>> {
 
 /// Trap 10.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trap_10_whole_batches_and_at_least_one_in_every_version() -> Result<()> {
+async fn trap_10_fetch_returns_at_least_one_whole_batch_in_every_version() -> Result<()> {
     let mut served = Served::begin().await?;
     let topic_id = served.kafka.create_topic(TOPIC, 1).await?;
     let mut sizes = Vec::new();
@@ -59,7 +59,7 @@ async fn trap_10_whole_batches_and_at_least_one_in_every_version() -> Result<()>
     for version in ApiKey::Fetch.served() {
         for (offset, max_bytes, expected) in [
             (0, 16 << 20, 0..10),
-            // In the middle of a batch: the whole of it.
+            // An offset in the middle of a batch returns the whole batch.
             (3, 16 << 20, 2..10),
             // At least one batch, and never a part of one.
             (4, 0, 4..6),
@@ -83,9 +83,9 @@ async fn trap_10_whole_batches_and_at_least_one_in_every_version() -> Result<()>
     served.end().await
 }
 
-/// Trap 10. A client has set room aside for so much, and gives up what does not fit.
+/// Trap 10. A client allocates a buffer of the requested size and discards a response that does not fit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trap_10_only_the_first_batch_of_an_answer_may_exceed_its_limit() -> Result<()> {
+async fn trap_10_only_the_first_batch_may_exceed_max_bytes() -> Result<()> {
     let mut served = Served::begin().await?;
     let topic_id = served.kafka.create_topic(TOPIC, 4).await?;
     let records = batch(&[&[7; 1000]])?;
@@ -115,7 +115,7 @@ async fn trap_10_only_the_first_batch_of_an_answer_may_exceed_its_limit() -> Res
 
 /// Trap 10.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trap_10_a_long_poll_ends_when_enough_is_there_or_the_time_is_up() -> Result<()> {
+async fn trap_10_long_poll_ends_at_min_bytes_or_timeout() -> Result<()> {
     let mut served = Served::begin().await?;
     let topic_id = served.kafka.create_topic(TOPIC, 1).await?;
     let mut producer = served.another().await?;
@@ -147,14 +147,14 @@ async fn trap_10_a_long_poll_ends_when_enough_is_there_or_the_time_is_up() -> Re
         ensure!(started.elapsed() < LATE, "after {:?}", started.elapsed());
     }
 
-    // Not enough for a long while: what is there comes at the end of it.
+    // If `min_bytes` is not reached, the available records are returned at the timeout.
     let short = Fetch { min_bytes: 1 << 20, max_wait_ms: 200, ..fetch(topic_id, 0) };
     ensure!(values(&served.kafka.fetch(FETCH, &short).await?)?.len() == 7, "seven records");
     served.end().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_long_poll_does_not_hold_the_broker_up() -> Result<()> {
+async fn long_poll_does_not_delay_shutdown() -> Result<()> {
     let mut served = Served::begin().await?;
     let topic_id = served.kafka.create_topic(TOPIC, 1).await?;
     let mut waiting = served.another().await?;
@@ -169,7 +169,7 @@ async fn a_long_poll_does_not_hold_the_broker_up() -> Result<()> {
     Ok(())
 }
 
-/// The end of partition 0, and the current epoch.
+/// Returns the end offset and current leader epoch of partition 0.
 async fn ends(kafka: &mut KafkaConnection) -> Result<(i64, i32)> {
     let answer = list_offset(kafka, 9, -1).await?;
     Ok((answer.offset, answer.leader_epoch))
@@ -192,9 +192,9 @@ async fn list_offset(
         .context("an answer")
 }
 
-/// One request over many partitions, of which one gets a record.
+/// One fetch covers many partitions, and only one of them receives a record.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_long_poll_over_many_partitions_hears_of_each() -> Result<()> {
+async fn long_poll_wakes_for_any_of_its_partitions() -> Result<()> {
     let mut served = Served::begin().await?;
     let topic_id = served.kafka.create_topic(TOPIC, 50).await?;
     let mut producer = served.another().await?;
@@ -212,14 +212,14 @@ async fn a_long_poll_over_many_partitions_hears_of_each() -> Result<()> {
         expect_code(data.error_code, ErrorCode::NONE, "Fetch")?;
         ensure!(values(data)?.len() == usize::from(data.partition_index == 37), "{data:?}");
     }
-    // Deleted while it is waited for: told at once.
+    // Deleting the topic ends the long poll immediately with an error.
     request.topics[0].partitions[37].fetch_offset = 1;
     served.kafka.send(FETCH, &request).await?;
     tokio::time::sleep(Duration::from_millis(100)).await;
     Client::connect(served.broker.grpc_address()).await?.admin().delete_topic(TOPIC).await?;
     let (_, response) = served.kafka.receive::<cairn_proto::kafka::fetch::FetchRequest>(FETCH).await?;
     let told = response.responses[0].partitions.iter().any(|data| !data.error_code.is_none());
-    ensure!(told, "nobody told of the deletion");
+    ensure!(told, "no partition reported the deletion");
     served.end().await
 }
 
@@ -297,9 +297,9 @@ async fn offsets_by_position_time_and_epoch() -> Result<()> {
     served.end().await
 }
 
-/// KIP-227: partitions are named once; what has nothing new is left out.
+/// KIP-227: the client lists its partitions once, and responses omit unchanged partitions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fetch_session_answers_with_what_is_new() -> Result<()> {
+async fn fetch_session_returns_only_changed_partitions() -> Result<()> {
     let mut served = Served::begin().await?;
     let topic_id = served.kafka.create_topic(TOPIC, 3).await?;
     for version in [7, 12, 13, 16] {
@@ -327,14 +327,14 @@ async fn a_fetch_session_answers_with_what_is_new() -> Result<()> {
 
         request.session_epoch = 2;
         let response = served.kafka.call(version, &request).await?;
-        expect_code(response.error_code, ErrorCode::INVALID_FETCH_SESSION_EPOCH, "an epoch again")?;
+        expect_code(response.error_code, ErrorCode::INVALID_FETCH_SESSION_EPOCH, "a repeated session epoch")?;
     }
     served.end().await
 }
 
-/// Whoever believes in a session that there is not is told.
+/// A fetch with an unknown session id or topic id gets an error.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fetch_session_that_does_not_exist() -> Result<()> {
+async fn unknown_fetch_session_or_topic_id_is_rejected() -> Result<()> {
     let mut served = Served::begin().await?;
     let topic_id = served.kafka.create_topic(TOPIC, 1).await?;
     let mut request = fetch(topic_id, 0).request();
@@ -350,10 +350,10 @@ async fn a_fetch_session_that_does_not_exist() -> Result<()> {
     served.end().await
 }
 
-/// KIP-320 and KIP-595: whoever read beyond the end of an epoch is told where the epoch ends, and not that the log is
-/// shorter.
+/// KIP-320 and KIP-595: a consumer past the end of its epoch receives that epoch's end offset instead of
+/// `OFFSET_OUT_OF_RANGE`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reader_beyond_the_end_of_its_epoch_is_told_where_that_is() -> Result<()> {
+async fn fetch_past_the_epoch_end_returns_the_diverging_epoch() -> Result<()> {
     let mut served = Served::begin().await?;
     let topic_id = served.kafka.create_topic(TOPIC, 1).await?;
     served.kafka.produce(11, TOPIC, batch(&[b"a", b"b", b"c"])?).await?;

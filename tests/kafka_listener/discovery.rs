@@ -1,4 +1,4 @@
-//! What a client asks first: versions, brokers, topics.
+//! A client's first requests: API versions, brokers and topics.
 
 use super::Served;
 use anyhow::{Context as _, Result, ensure};
@@ -25,7 +25,7 @@ const TIER_1: [ApiKey; 10] = [
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_apis_of_tier_1_are_advertised_in_every_version_of_the_question() -> Result<()> {
+async fn every_api_versions_version_advertises_the_tier_1_apis() -> Result<()> {
     let mut served = Served::begin().await?;
     for version in ApiKey::ApiVersions.served() {
         let request =
@@ -37,7 +37,7 @@ async fn the_apis_of_tier_1_are_advertised_in_every_version_of_the_question() ->
             let expected = if api == ApiKey::Produce { 0..=11 } else { api.served() };
             ensure!((row.min_version..=row.max_version) == expected, "{api}: {row:?}");
         }
-        // What is advertised is served: the versions of every API are called elsewhere in these tests.
+        // Other tests call every advertised version of every API.
         ensure!(response.api_keys.len() >= TIER_1.len(), "{response:?}");
     }
     served.end().await
@@ -47,7 +47,7 @@ async fn the_apis_of_tier_1_are_advertised_in_every_version_of_the_question() ->
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_01_an_unknown_version_of_api_versions_is_answered_in_version_0() -> Result<()> {
     let mut served = Served::begin().await?;
-    // What follows the correlation id of an unknown version may be anything.
+    // For an unknown version, any bytes may follow the correlation id.
     let request = b"\0\0\0\x0c\0\x12\0\x63\0\0\0\x07\xff\xfe\xfd\xfc";
     served.kafka.send_bytes(request).await?;
     let mut reader = Reader::new(served.kafka.receive_bytes().await?, 1 << 20);
@@ -58,7 +58,7 @@ async fn trap_01_an_unknown_version_of_api_versions_is_answered_in_version_0() -
     let own = response.api_keys.iter().find(|row| row.api_key == ApiKey::ApiVersions.number());
     let own = own.context("the row of ApiVersions")?;
     ensure!((own.min_version..=own.max_version) == ApiKey::ApiVersions.served(), "{own:?}");
-    // The client asks again on the same connection.
+    // The client retries on the same connection.
     let response = served.kafka.call(0, &ApiVersionsRequest::default()).await?;
     expect_code(response.error_code, ErrorCode::NONE, "version 0")?;
     served.end().await
@@ -95,7 +95,7 @@ async fn metadata_in_every_version() -> Result<()> {
     };
     for (version, name, topic_id, expected) in [
         (12, None, id, ErrorCode::NONE),
-        // The id counts.
+        // The topic id takes precedence over the name.
         (12, Some("another"), id, ErrorCode::NONE),
         (12, Some("known"), uuid::Uuid::from_u128(7), ErrorCode::UNKNOWN_TOPIC_ID),
         (12, None, uuid::Uuid::nil(), ErrorCode::INVALID_REQUEST),
@@ -112,16 +112,16 @@ async fn metadata_in_every_version() -> Result<()> {
     served.end().await
 }
 
-/// librdkafka leaves four bytes for the count of topics when it asks for all of them in a flexible version.
+/// librdkafka writes a four-byte topic count when it requests all topics in a flexible version.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_topics_with_a_count_of_four_bytes() -> Result<()> {
+async fn metadata_accepts_librdkafkas_four_byte_topic_count() -> Result<()> {
     let mut served = Served::begin().await?;
     served.kafka.create_topic("known", 3).await?;
     for version in 9..=12 {
         let mut request = b"\0\0\0\x19\0\x03\0\x0c\0\0\0\x07\0\x07rdkafka\0\0\0\0\0\x01\0\0".to_vec();
         request[7] = version;
         if version < 11 {
-            // One flag more.
+            // These versions have one more flag.
             request.insert(26, 0);
             request[3] += 1;
         }
@@ -129,7 +129,7 @@ async fn all_topics_with_a_count_of_four_bytes() -> Result<()> {
         let (number, response) = served.kafka.receive::<MetadataRequest>(version.into()).await?;
         ensure!(number == 7 && response.topics.len() == 1, "{version}: {response:?}");
     }
-    // Other bytes behind a message stay refused.
+    // Other trailing bytes are still rejected.
     served.kafka.send_bytes(b"\0\0\0\x19\0\x03\0\x0c\0\0\0\x07\0\x07rdkafka\0\0\x01\0\0\x01\0\0").await?;
     served.kafka.closed(Duration::from_secs(10)).await?;
     served.end().await
@@ -137,7 +137,7 @@ async fn all_topics_with_a_count_of_four_bytes() -> Result<()> {
 
 /// Trap 15.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trap_15_topics_are_made_when_asked_for_where_that_is_allowed() -> Result<()> {
+async fn trap_15_metadata_auto_creates_topics_only_when_allowed() -> Result<()> {
     let mut served = Served::begin().await?;
     for (version, allow, name, expected) in [
         (12, false, "absent", ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
@@ -185,7 +185,7 @@ async fn the_cluster_is_described() -> Result<()> {
 
 /// Trap 18.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trap_18_localhost_is_all_of_its_addresses() -> Result<()> {
+async fn trap_18_localhost_binds_all_of_its_addresses() -> Result<()> {
     let scene = cairn_tests::scene::Scene::new(
         env!("CARGO_BIN_EXE_test-cairn-broker"),
         env!("CARGO_BIN_EXE_test-cairn"),
@@ -197,7 +197,7 @@ async fn trap_18_localhost_is_all_of_its_addresses() -> Result<()> {
     ensure!(!addresses.is_empty(), "localhost has no address");
     let mut reached = 0;
     for address in &addresses {
-        // A machine without IPv6 may still have a name for it.
+        // `localhost` may resolve to an IPv6 address on a machine without IPv6.
         if tokio::net::TcpListener::bind((address.ip(), 0)).await.is_err() {
             continue;
         }

@@ -1,4 +1,4 @@
-//! Consumer groups: members share, die, commit and come back, also over a broker that was killed.
+//! Consumer groups: assignment, member failure, commits and rejoining, including across a broker crash.
 
 use super::{Served, batch};
 use anyhow::{Context as _, Result, ensure};
@@ -33,7 +33,7 @@ use tokio::task::JoinSet;
 const GROUP: &str = "readers";
 const TOPIC: &str = "read";
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
-/// Short times, so that a test sees the end of a session.
+/// Short timeouts, so that sessions expire within a test.
 const QUICK: [&str; 6] = [
     "--group-initial-rebalance-delay-ms",
     "300",
@@ -45,7 +45,7 @@ const QUICK: [&str; 6] = [
 const SESSION_TIMEOUT_MS: i32 = 2000;
 const LATE: Duration = Duration::from_secs(20);
 
-/// The nearest version of an API that is served.
+/// Clamps `version` to the served range of an API.
 fn nearest(api: ApiKey, version: i16) -> i16 {
     version.clamp(*api.served().start(), *api.served().end())
 }
@@ -55,7 +55,7 @@ fn join_request(version: i16, member_id: &str) -> JoinGroupRequest {
     JoinGroupRequest {
         group_id: GROUP.into(),
         session_timeout_ms: SESSION_TIMEOUT_MS,
-        // What librdkafka says; version 0 cannot.
+        // librdkafka's default. Version 0 has no such field.
         rebalance_timeout_ms: if version == 0 { -1 } else { 300_000 },
         member_id: member_id.into(),
         protocol_type: "consumer".into(),
@@ -64,7 +64,7 @@ fn join_request(version: i16, member_id: &str) -> JoinGroupRequest {
     }
 }
 
-/// One topic, and nothing else to say.
+/// A subscription to one topic, without user data.
 fn subscription() -> Bytes {
     Bytes::from(&b"\0\0\0\0\0\x01\0\x04read\xff\xff\xff\xff"[..])
 }
@@ -128,7 +128,7 @@ impl Member {
         Ok(response.assignment)
     }
 
-    /// Joins and syncs; whoever leads gives everybody their own id as share.
+    /// Joins and syncs. The leader assigns each member its own id.
     async fn take_part(mut self) -> Result<Self> {
         let joined = self.join().await?;
         let share = |id: &String| SyncGroupRequestAssignment {
@@ -151,7 +151,7 @@ impl Member {
         Ok(self.kafka.call(nearest(ApiKey::Heartbeat, self.version), &request).await?.error_code)
     }
 
-    /// Commits one offset for partitions 0 to 2, with a note; the code of each.
+    /// Commits one offset with metadata for partitions 0 to 2. Returns each partition's error code.
     async fn commit(&mut self, generation: i32, offset: i64) -> Result<Vec<ErrorCode>> {
         let one = |partition_index| OffsetCommitRequestPartition {
             partition_index,
@@ -188,7 +188,7 @@ impl Member {
     }
 }
 
-/// All of them take part in one round.
+/// Runs one rebalance with all members.
 async fn together(members: Vec<Member>) -> Result<Vec<Member>> {
     let mut taking_part = JoinSet::new();
     for member in members {
@@ -200,11 +200,11 @@ async fn together(members: Vec<Member>) -> Result<Vec<Member>> {
     }
     let generations: Vec<_> = members.iter().map(|member| member.generation).collect();
     ensure!(generations.windows(2).all(|pair| pair[0] == pair[1]), "generations {generations:?}");
-    ensure!(members.iter().filter(|member| member.leads).count() == 1, "one leads");
+    ensure!(members.iter().filter(|member| member.leads).count() == 1, "expected exactly one leader");
     Ok(members)
 }
 
-/// Offset, metadata and code of partitions 0 to 2, and the code of the whole.
+/// Returns the offset, metadata and error code of partitions 0 to 2, and the top-level error code.
 async fn fetched(
     kafka: &mut KafkaConnection,
     version: i16,
@@ -257,7 +257,7 @@ fn started(scene: &Scene) -> Result<BrokerProcess> {
     tokio::task::block_in_place(|| command.start())
 }
 
-/// Heartbeats of all until each of them is told to join again.
+/// Sends heartbeats until every member receives `REBALANCE_IN_PROGRESS`.
 async fn until_rebalance(members: &mut [Member]) -> Result<()> {
     let begun = Instant::now();
     loop {
@@ -274,13 +274,13 @@ async fn until_rebalance(members: &mut [Member]) -> Result<()> {
         if told == members.len() {
             return Ok(());
         }
-        ensure!(begun.elapsed() < LATE, "nobody noticed that a member is gone");
+        ensure!(begun.elapsed() < LATE, "no rebalance started");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_outlives_a_member_and_a_killed_broker() -> Result<()> {
+async fn group_survives_member_failure_and_broker_crash() -> Result<()> {
     let mut served = Served::begin_with(&QUICK).await?;
     served.kafka.create_topic(TOPIC, 3).await?;
     let address = served.broker.kafka_address().to_owned();
@@ -291,7 +291,7 @@ async fn a_group_outlives_a_member_and_a_killed_broker() -> Result<()> {
     let mut members = together(members).await?;
     let first = members[0].generation;
     ensure!(members[0].commit(first, 3).await? == [ErrorCode::NONE; 3], "a member may commit");
-    // Its connection is gone; nobody says goodbye.
+    // One member disconnects without leaving the group.
     drop(members.pop());
     until_rebalance(&mut members).await?;
     let mut members = together(members).await?;
@@ -308,7 +308,7 @@ async fn a_group_outlives_a_member_and_a_killed_broker() -> Result<()> {
         let found = Member::open(broker.kafka_address(), member.version).await?;
         member.kafka = found.kafka;
         expect_code(member.heartbeat().await?, ErrorCode::NONE, "after the restart")?;
-        ensure!(member.sync(Vec::new()).await? == member.share, "it keeps its share");
+        ensure!(member.sync(Vec::new()).await? == member.share, "the member must keep its assignment");
         let found = fetched(&mut member.kafka, 8, (GROUP, true)).await?;
         ensure!(found == (committed(5), ErrorCode::NONE), "after the restart: {found:?}");
     }
@@ -327,12 +327,12 @@ async fn a_group_outlives_a_member_and_a_killed_broker() -> Result<()> {
     let kafka = Member::open(broker.kafka_address(), 9).await?.kafka;
     let mut served = Served { scene, broker, kafka };
     let group = described(&mut served.kafka, 5, GROUP).await?;
-    ensure!(group.group_state == "Dead", "it stays deleted: {group:?}");
+    ensure!(group.group_state == "Dead", "the group must stay deleted: {group:?}");
     served.end().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_apis_of_groups_are_advertised() -> Result<()> {
+async fn group_apis_are_advertised() -> Result<()> {
     let mut served = Served::begin().await?;
     let request =
         ApiVersionsRequest { client_software_name: "raw".into(), client_software_version: "1.0".into() };
@@ -405,7 +405,10 @@ async fn groups_are_served_in_every_version() -> Result<()> {
         ensure!(names == [GROUP], "version {version}: {response:?}");
         if list >= 4 {
             let empty = ListGroupsRequest { states_filter: vec!["empty".into()], ..Default::default() };
-            ensure!(member.kafka.call(list, &empty).await?.groups.is_empty(), "it is not empty");
+            ensure!(
+                member.kafka.call(list, &empty).await?.groups.is_empty(),
+                "the group must not be listed as empty"
+            );
         }
         expect_code(
             delete_offsets(&mut member.kafka).await?,
@@ -426,7 +429,7 @@ async fn groups_are_served_in_every_version() -> Result<()> {
     served.end().await
 }
 
-/// Forgets partition 0.
+/// Deletes the committed offset of partition 0.
 async fn delete_offsets(kafka: &mut KafkaConnection) -> Result<ErrorCode> {
     let partitions = vec![OffsetDeleteRequestPartition { partition_index: 0 }];
     let topics = vec![OffsetDeleteRequestTopic { name: TOPIC.into(), partitions }];
@@ -436,7 +439,7 @@ async fn delete_offsets(kafka: &mut KafkaConnection) -> Result<ErrorCode> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_dies_while_it_waits_holds_nobody_up_for_ever() -> Result<()> {
+async fn member_that_dies_during_a_rebalance_expires() -> Result<()> {
     let served = Served::begin_with(&QUICK).await?;
     let address = served.broker.kafka_address().to_owned();
     let mut members = together(vec![Member::open(&address, 9).await?]).await?;
@@ -444,20 +447,20 @@ async fn a_member_that_dies_while_it_waits_holds_nobody_up_for_ever() -> Result<
     dying.kafka.send(3, &join_request(3, "")).await?;
     until_rebalance(&mut members).await?;
     drop(dying);
-    // The round with it begins, and ends when it has not been heard of for a session.
+    // The rebalance includes the dead member, and ends when its session expires.
     let mut member = members.pop().context("the member")?;
-    ensure!(member.join().await?.members.len() == 2, "the dead one joined");
+    ensure!(member.join().await?.members.len() == 2, "the dead member must be in the rebalance");
     let begun = Instant::now();
     while member.heartbeat().await? == ErrorCode::NONE {
-        ensure!(begun.elapsed() < LATE, "the dead one stays");
+        ensure!(begun.elapsed() < LATE, "the dead member did not expire");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    ensure!(member.take_part().await?.leads, "alone");
+    ensure!(member.take_part().await?.leads, "the remaining member must lead");
     served.end().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_waiting_member_does_not_hold_up_a_shutdown() -> Result<()> {
+async fn waiting_member_does_not_delay_shutdown() -> Result<()> {
     let served = Served::begin_with(&QUICK).await?;
     let address = served.broker.kafka_address().to_owned();
     let mut members = together(vec![Member::open(&address, 9).await?]).await?;
@@ -470,18 +473,18 @@ async fn a_waiting_member_does_not_hold_up_a_shutdown() -> Result<()> {
     tokio::task::block_in_place(|| stop_cleanly(broker))?;
     ensure!(begun.elapsed() < Duration::from_secs(5), "stopped after {:?}", begun.elapsed());
     let (_, response) = waiting.kafka.receive::<JoinGroupRequest>(3).await?;
-    expect_code(response.error_code, ErrorCode::NOT_COORDINATOR, "it is to ask elsewhere")?;
+    expect_code(response.error_code, ErrorCode::NOT_COORDINATOR, "a JoinGroup during shutdown")?;
     tokio::task::block_in_place(|| scene.verify_clean())
 }
 
-/// The journal goes round, and its ring makes room, also when nobody produces.
+/// The journal ring wraps and frees space even when no client produces.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commits_alone_never_fill_the_journal() -> Result<()> {
     const PARTITIONS: i32 = 100;
     let mut served = Served::begin_with(&QUICK).await?;
     served.kafka.create_topic(TOPIC, PARTITIONS).await?;
     let mut kafka = Member::open(served.broker.kafka_address(), 8).await?.kafka;
-    // Twice the ring of this broker.
+    // Writes twice the size of this broker's journal ring.
     for round in 0..40 {
         let one = |partition_index| OffsetCommitRequestPartition {
             partition_index,
@@ -502,32 +505,32 @@ async fn commits_alone_never_fill_the_journal() -> Result<()> {
     served.end().await
 }
 
-/// An offset belongs to a topic, not to whatever has its name.
+/// A committed offset belongs to a topic id, not to a topic name.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_topic_made_again_begins_without_offsets() -> Result<()> {
+async fn recreated_topic_has_no_committed_offsets() -> Result<()> {
     let mut served = Served::begin_with(&QUICK).await?;
     served.kafka.create_topic(TOPIC, 3).await?;
     let mut member = Member::open(served.broker.kafka_address(), 8).await?;
-    ensure!(member.commit(-1, 7).await? == [ErrorCode::NONE; 3], "without members anybody commits");
+    ensure!(member.commit(-1, 7).await? == [ErrorCode::NONE; 3], "an empty group must accept any commit");
     let request = DeleteTopicsRequest { topic_names: vec![TOPIC.into()], ..Default::default() };
     expect_code(served.kafka.call(5, &request).await?.responses[0].error_code, ErrorCode::NONE, "deleted")?;
     let refused = member.commit(-1, 7).await?;
     ensure!(refused == [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION; 3], "{refused:?}");
-    // What is left of it can be deleted, once.
+    // The deleted topic's offset can be deleted once.
     for expected in [ErrorCode::NONE, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION] {
         expect_code(delete_offsets(&mut served.kafka).await?, expected, "OffsetDelete")?;
     }
     served.kafka.create_topic(TOPIC, 3).await?;
     let found = fetched(&mut served.kafka, 8, (GROUP, false)).await?.0;
     ensure!(found.iter().all(|one| one.0 == -1), "{found:?}");
-    ensure!(member.commit(-1, 8).await? == [ErrorCode::NONE; 3], "and takes new ones");
+    ensure!(member.commit(-1, 8).await? == [ErrorCode::NONE; 3], "the new topic must accept commits");
     let found = fetched(&mut served.kafka, 8, (GROUP, true)).await?.0;
     ensure!(found == committed(8), "{found:?}");
     served.end().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_internal_topic_is_the_brokers_own() -> Result<()> {
+async fn clients_cannot_create_write_or_delete_the_offsets_topic() -> Result<()> {
     let mut served = Served::begin_with(&QUICK).await?;
     let own = CreatableTopic {
         name: OFFSETS_TOPIC.into(),
@@ -537,7 +540,7 @@ async fn the_internal_topic_is_the_brokers_own() -> Result<()> {
     };
     let request = CreateTopicsRequest { topics: vec![own], ..Default::default() };
     let refused = served.kafka.call(7, &request).await?.topics[0].error_code;
-    expect_code(refused, ErrorCode::INVALID_TOPIC_EXCEPTION, "made by a client")?;
+    expect_code(refused, ErrorCode::INVALID_TOPIC_EXCEPTION, "created by a client")?;
     Member::open(served.broker.kafka_address(), 9).await?;
     let metadata = served.kafka.call(12, &metadata_request(OFFSETS_TOPIC, false)).await?;
     let topic = metadata.topics.first().context("the topic")?;
@@ -559,9 +562,9 @@ async fn the_internal_topic_is_the_brokers_own() -> Result<()> {
     served.end().await
 }
 
-/// More of them than all requests together may take.
+/// The waiting requests together exceed the request memory limit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_that_wait_for_others_hold_no_other_request_up() -> Result<()> {
+async fn waiting_members_do_not_block_other_requests() -> Result<()> {
     let patient = ["--group-initial-rebalance-delay-ms", "600000", "--group-session-timeout-min-ms", "100"];
     let served = Served::begin_with(&patient).await?;
     let mut waiting = Vec::new();
@@ -580,11 +583,11 @@ async fn members_that_wait_for_others_hold_no_other_request_up() -> Result<()> {
         }
         anyhow::Ok(())
     };
-    tokio::time::timeout(LATE, all_wait).await.context("no answer to anybody else")??;
+    tokio::time::timeout(LATE, all_wait).await.context("other requests are blocked")??;
     served.end().await
 }
 
-/// More tombstones than one batch holds.
+/// The deletion needs more tombstones than fit in one batch.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_with_very_many_offsets_can_be_deleted() -> Result<()> {
     let mut served = Served::begin_with(&QUICK).await?;

@@ -1,4 +1,4 @@
-//! Many connections that have asked once and say nothing more: little memory, and everybody else is served.
+//! Many connections that go idle after one request must use little memory and not affect other clients.
 
 use super::Served;
 use anyhow::{Context as _, Result, ensure};
@@ -6,13 +6,13 @@ use cairn_proto::kafka::{api_versions::ApiVersionsRequest, metadata::MetadataReq
 use cairn_tests::{kafka::KafkaConnection, process_status::anonymous_bytes, witness::Witness};
 use tokio::task::JoinSet;
 
-/// This process and the broker have one descriptor for each.
+/// Each connection takes one file descriptor in this process and one in the broker.
 const CONNECTIONS: usize = 2000;
-/// A fifth of what ten thousand may cost.
+/// One fifth of the memory budget for 10,000 connections.
 const EXTRA_BYTES_MAX: u64 = 40 << 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn idle_connections_hold_next_to_nothing() -> Result<()> {
+async fn idle_connections_use_little_memory() -> Result<()> {
     let mut served = Served::begin().await?;
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
     let raised = rustix::process::Rlimit { current: limit.maximum, maximum: limit.maximum };

@@ -1,5 +1,5 @@
-//! What one request may name: whatever it does, it costs little more memory than it has bytes, and who names too much is
-//! told so.
+//! Limits on the number of items in one request. A request must use little more memory than its own size, and one with
+//! too many items must get an error.
 
 use super::Served;
 use anyhow::{Result, ensure};
@@ -22,13 +22,13 @@ use std::time::Duration;
 const TOPIC: &str = "named";
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// More than a request may cost while it is under way.
+/// Upper bound on the memory that one request may use while in flight.
 const EXTRA_BYTES_MAX: u64 = 64 << 20;
 
-/// Holds the broker's memory to its limit while it has this request.
+/// Checks that the broker's peak memory stays within the limit while it handles `request`.
 async fn costs_little<R: Request>(served: &Served, version: i16, request: &R) -> Result<()> {
     let before = peak_bytes(served.broker.id())?;
-    // Answered or closed: here that is the same.
+    // A response and a closed connection are both acceptable.
     let _ = served.another().await?.call(version, request).await;
     let extra = peak_bytes(served.broker.id())?.saturating_sub(before);
     println!("{}: {extra} bytes", R::API);
@@ -36,7 +36,7 @@ async fn costs_little<R: Request>(served: &Served, version: i16, request: &R) ->
     Ok(())
 }
 
-/// A copy of the name for each of them would take 300 MB.
+/// Copying the name for each partition would take 300 MB.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_name_with_many_partitions_is_not_copied_for_each() -> Result<()> {
     let served = Served::begin().await?;
@@ -59,9 +59,9 @@ async fn a_long_name_with_many_partitions_is_not_copied_for_each() -> Result<()>
     served.end().await
 }
 
-/// Each of them may be answered with everything that it has committed.
+/// The response for each group may contain all of its committed offsets.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_offsets_are_wanted_of_counts_and_is_told_once() -> Result<()> {
+async fn offset_fetch_deduplicates_and_limits_groups() -> Result<()> {
     let arguments = ["--subscriptions-per-stream-max", "4", "--offsets-topic-partitions", "1"];
     let mut served = Served::begin_with(&arguments).await?;
     let all_of = |group: &str| OffsetFetchRequestGroup { group_id: group.into(), topics: None };
@@ -81,13 +81,16 @@ async fn what_offsets_are_wanted_of_counts_and_is_told_once() -> Result<()> {
     let mut other = served.another().await?;
     let groups = vec![all_of("a"); 5];
     other.send(8, &OffsetFetchRequest { groups, ..Default::default() }).await?;
-    ensure!(other.closed(PATIENCE).await?.1.is_empty(), "more groups than partitions may be named");
+    ensure!(
+        other.closed(PATIENCE).await?.1.is_empty(),
+        "a request with too many groups must close the connection"
+    );
     served.end().await
 }
 
-/// Clients show people what they are told; a connection that closes tells nothing, and they try again.
+/// Clients show error messages to users. A closed connection explains nothing, and clients just retry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_names_too_much_is_told_so() -> Result<()> {
+async fn request_with_too_many_items_gets_an_error_naming_the_limit() -> Result<()> {
     let mut served = Served::begin_with(&["--offset-queries-max", "2"]).await?;
     let kafka = &mut served.kafka;
     kafka.create_topic(TOPIC, 3).await?;
@@ -132,9 +135,9 @@ async fn who_names_too_much_is_told_so() -> Result<()> {
     served.end().await
 }
 
-/// A consumer without committed offsets asks for all that it reads at once, and again and again if it is refused.
+/// A consumer without committed offsets queries all its partitions at once, and retries indefinitely if rejected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn consumers_ask_for_more_offsets_than_others_may_name() -> Result<()> {
+async fn list_offsets_limit_applies_only_to_timestamp_lookups() -> Result<()> {
     let mut served = Served::begin_with(&["--offset-queries-max", "2"]).await?;
     served.kafka.create_topic(TOPIC, 3).await?;
     let one = |partition_index| ListOffsetsPartition { partition_index, timestamp: -2, ..Default::default() };
@@ -144,7 +147,7 @@ async fn consumers_ask_for_more_offsets_than_others_may_name() -> Result<()> {
     let codes: Vec<_> = listed.topics[0].partitions.iter().map(|answer| answer.error_code).collect();
     ensure!(codes == [ErrorCode::NONE; 3], "{codes:?}");
 
-    // Where the log has to be looked into, what others may name is the limit.
+    // Lookups by timestamp read the log, so the normal limit applies.
     let mut by_time = request;
     by_time.topics[0].partitions.iter_mut().for_each(|partition| partition.timestamp = 1);
     let listed = served.kafka.call(7, &by_time).await?;

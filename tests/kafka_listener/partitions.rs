@@ -1,4 +1,4 @@
-//! Partitions added, emptied, measured and described.
+//! Adding partitions, deleting records, and describing log directories, partitions and producers.
 
 use super::{Served, batch};
 use anyhow::{Context as _, Result, ensure};
@@ -40,7 +40,7 @@ fn assigned(name: &str, count: i32, rows: &[&[i32]]) -> CreatePartitionsTopic {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn partitions_are_added_and_every_topic_is_answered() -> Result<()> {
+async fn create_partitions_returns_a_result_for_every_topic() -> Result<()> {
     let mut served = Served::begin().await?;
     let kafka = &mut served.kafka;
     for version in ApiKey::CreatePartitions.served() {
@@ -76,7 +76,7 @@ async fn partitions_are_added_and_every_topic_is_answered() -> Result<()> {
         let codes: Vec<_> = response.results.iter().map(|it| (it.name.as_str(), it.error_code)).collect();
         let twice = (topic.as_str(), ErrorCode::INVALID_REQUEST);
         ensure!(codes == [twice, ("absent", ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)], "{codes:?}");
-        // What is added can be written to.
+        // A new partition accepts writes.
         let mut produce = cairn_tests::kafka::produce_request(&topic, -1, batch(&[b"x"])?);
         produce.topic_data[0].partition_data[0].index = 4;
         let response = kafka.call(11, &produce).await?;
@@ -110,7 +110,7 @@ async fn records_are_deleted_up_to_an_offset_or_all_of_them() -> Result<()> {
         }
         for (partition, offset, expected) in [
             (0, 3, Ok(3)),
-            // What lies before the start already is a success, and the start stays.
+            // An offset before the log start succeeds and does not move the start.
             (0, 1, Ok(3)),
             (0, 11, Err(ErrorCode::OFFSET_OUT_OF_RANGE)),
             (0, -2, Err(ErrorCode::OFFSET_OUT_OF_RANGE)),
@@ -135,7 +135,7 @@ async fn records_are_deleted_up_to_an_offset_or_all_of_them() -> Result<()> {
         fetch.offset = 3;
         let data = served.kafka.fetch(16, &fetch).await?;
         expect_code(data.error_code, ErrorCode::NONE, "the first that is kept")?;
-        // -1 is everything that there is.
+        // Offset -1 deletes all records.
         let all = delete_records(&mut served.kafka, version, (&topic, 0, -1)).await?;
         ensure!(all == (ErrorCode::NONE, 10), "{all:?}");
         let of_grpc =
@@ -143,7 +143,7 @@ async fn records_are_deleted_up_to_an_offset_or_all_of_them() -> Result<()> {
         ensure!(of_grpc.partitions[0].log_start_offset == Some(10), "{:?}", of_grpc.partitions[0]);
         served.kafka.produce(11, &topic, batch(&[b"again"])?).await?;
     }
-    // Many at a time, each answered in its place.
+    // One request for many partitions gets their results in order.
     let topics = (0..3).map(|version| DeleteRecordsTopic {
         name: format!("{TOPIC}-{version}"),
         partitions: (0..3)
@@ -172,7 +172,7 @@ async fn log_dirs(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_data_directory_is_measured() -> Result<()> {
+async fn describe_log_dirs_reports_sizes() -> Result<()> {
     let mut served = Served::begin().await?;
     served.kafka.create_topic(TOPIC, 3).await?;
     served.kafka.create_topic("empty", 1).await?;
@@ -218,10 +218,10 @@ async fn the_data_directory_is_measured() -> Result<()> {
     served.end().await
 }
 
-/// A topic, and its partitions on a page.
+/// A topic name and its partition indexes on one page.
 type Described = (String, Vec<i32>);
 
-/// Names with the partitions on a page, and where the next one begins.
+/// Returns the topics and partitions of a page, and the cursor of the next page.
 fn shape(response: &DescribeTopicPartitionsResponse) -> (Vec<Described>, Option<(String, i32)>) {
     let topics = response.topics.iter().map(|topic| {
         let indexes = topic.partitions.iter().map(|it| it.partition_index).collect();
@@ -261,7 +261,7 @@ async fn topics_are_described_a_page_at_a_time() -> Result<()> {
         ensure!(partition.offline_replicas.is_empty(), "{partition:?}");
     }
 
-    // Page by page it is the same, whatever the size of a page.
+    // Paging returns the same partitions for any page size.
     for limit in [-1, 0, 1, 2, 3, 7, 8] {
         let (mut pages, mut cursor, mut seen) = (0, None::<(String, i32)>, Vec::new());
         loop {
@@ -276,7 +276,7 @@ async fn topics_are_described_a_page_at_a_time() -> Result<()> {
                     .flat_map(|(name, indexes)| indexes.into_iter().map(move |it| (name.clone(), it))),
             );
             pages += 1;
-            ensure!(pages < 20, "it does not end");
+            ensure!(pages < 20, "paging does not terminate");
             let Some(next) = next else { break };
             cursor = Some(next);
         }
@@ -299,7 +299,7 @@ async fn topics_are_described_a_page_at_a_time() -> Result<()> {
     ensure!(codes == expected, "{codes:?}");
     let (topics, _) = shape(&kafka.call(0, &describing(&["a", "b"], 2000, Some(("b", 3)))).await?);
     ensure!(topics == [("b".into(), vec![3, 4])], "{topics:?}");
-    // A cursor may stand on what is gone.
+    // A cursor may name a topic that no longer exists.
     let (topics, _) = shape(&kafka.call(0, &describing(&[], 2000, Some(("bb", 3)))).await?);
     ensure!(topics == [("c".into(), vec![0])], "{topics:?}");
     for names in [&["a"][..], &[]] {
@@ -318,7 +318,7 @@ async fn producers(kafka: &mut KafkaConnection, topic: &str, index: i32) -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn producers_are_described_as_the_partition_remembers_them() -> Result<()> {
+async fn describe_producers_returns_the_partitions_producer_state() -> Result<()> {
     let mut served = Served::begin().await?;
     let kafka = &mut served.kafka;
     kafka.create_topic(TOPIC, 2).await?;
@@ -357,9 +357,12 @@ async fn producers_are_described_as_the_partition_remembers_them() -> Result<()>
         expect_code(unknown.error_code, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, topic)?;
         ensure!(unknown.error_message.is_some() && unknown.partition_index == index, "{unknown:?}");
     }
-    // Asked for again and again, answered once.
+    // A repeated partition appears once in the response.
     let topics = vec![ProducersOf { name: TOPIC.into(), partition_indexes: vec![0; 9000] }; 2];
     let response = kafka.call(0, &DescribeProducersRequest { topics }).await?;
-    ensure!(response.topics.len() == 1 && response.topics[0].partitions.len() == 1, "answered often");
+    ensure!(
+        response.topics.len() == 1 && response.topics[0].partitions.len() == 1,
+        "the response has duplicates"
+    );
     served.end().await
 }

@@ -1,6 +1,5 @@
-//! Bad requests of every API that is served, in every version of it: a proper answer or a closed connection, within the
-//! limits of memory, while a well-behaved client on another connection notices nothing. Everything random is drawn from a
-//! seed that is printed.
+//! Invalid requests for every version of every served API. Each must get a valid response or a closed connection,
+//! within the memory limits, and must not affect a well-behaved client. The random seed is printed.
 
 use super::{Served, bad_input::closes};
 use anyhow::{Context as _, Result, ensure};
@@ -24,27 +23,27 @@ use tokio::{
 mod texts;
 
 const TOPIC: &str = "target";
-/// A request that may wait for something is given up after this.
+/// Timeout for a request that the broker may legitimately hold.
 const GIVEN_UP_AFTER: Duration = Duration::from_millis(300);
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Connections at a time.
+/// Number of concurrent connections.
 const TOGETHER: usize = 16;
 const CORRELATION_ID: i32 = 7;
 const LENGTH_BYTES: usize = 4;
-/// Length, API, version and correlation id.
+/// The client id follows the length, API key, version and correlation id.
 const CLIENT_ID_AT: usize = 12;
 const CLIENT_ID: &str = "poison";
-/// The body, or in flexible versions the header's tagged fields.
+/// Start of the body or, in flexible versions, of the header's tagged fields.
 const BEHIND_CLIENT_ID: usize = CLIENT_ID_AT + 2 + CLIENT_ID.len();
 
 /// What a case expects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Expected {
-    /// The connection closes without a word.
+    /// The connection closes without a response.
     Closed,
-    /// An answer.
+    /// The broker responds.
     Answered,
-    /// Either.
+    /// Both outcomes are acceptable.
     Either,
 }
 
@@ -56,11 +55,11 @@ struct Case {
     what: String,
     bytes: Vec<u8>,
     expected: Expected,
-    /// How long an answer, or the end, is waited for before the client ends its side.
+    /// How long the client waits for a response or a close before it shuts down its side.
     waits: Duration,
 }
 
-/// A broker that makes no topics by itself, somebody who watches, and every API with every version.
+/// A broker without topic auto-creation, a witness client, and all served API versions.
 struct Poisoned {
     served: Served,
     witness: Witness,
@@ -87,12 +86,12 @@ impl Poisoned {
         let witness = Witness::start(served.broker.grpc_address(), served.broker.id()).await?;
         let rows = served.kafka.call(0, &ApiVersionsRequest::default()).await?.api_keys;
         let apis: Option<Vec<ApiKey>> = rows.iter().map(|row| ApiKey::from_number(row.api_key)).collect();
-        let apis = apis.context("an API that there is no codec for")?;
+        let apis = apis.context("an advertised API has no codec")?;
         let apis = apis.into_iter().flat_map(|api| api.served().map(move |version| (api, version))).collect();
         Ok(Self { served, witness, apis })
     }
 
-    /// Sends each on a connection of its own, and holds the outcome to what is expected.
+    /// Sends each case on its own connection and checks the outcome.
     async fn hold(&self, cases: Vec<Case>) -> Result<()> {
         let count = cases.len();
         let address = self.served.broker.kafka_address();
@@ -140,19 +139,19 @@ async fn hold_one(address: String, case: Case) -> Result<()> {
     Ok(())
 }
 
-/// What came of a request.
+/// The outcome of a request.
 #[derive(Debug)]
 struct Outcome {
     /// Everything that came back until the connection closed.
     answer: Vec<u8>,
-    /// Whether the broker ended it, before the client did.
+    /// Whether the broker closed the connection before the client did.
     ended: bool,
 }
 
 async fn outcome(address: &str, bytes: &[u8], waits: Duration) -> Result<Outcome> {
     let mut stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
-    // The broker may close while it is being written to.
+    // The broker may close the connection during the write.
     let _ = stream.write_all(bytes).await;
     read_to_end(&mut stream, waits).await
 }
@@ -168,12 +167,12 @@ async fn read_to_end(stream: &mut TcpStream, waits: Duration) -> Result<Outcome>
         }
     }
     let _ = stream.shutdown().await;
-    // A reset is an end as well.
+    // A reset also counts as closed.
     let _ = timeout(PATIENCE, stream.read_to_end(&mut answer)).await.context("the connection hangs")?;
     Ok(Outcome { answer, ended: false })
 }
 
-/// The bytes as whole frames.
+/// Splits bytes into complete frames.
 fn frames(mut bytes: &[u8]) -> Result<Vec<Bytes>> {
     let mut frames = Vec::new();
     while let Some((length, rest)) = bytes.split_first_chunk::<LENGTH_BYTES>() {
@@ -182,11 +181,11 @@ fn frames(mut bytes: &[u8]) -> Result<Vec<Bytes>> {
         frames.push(Bytes::copy_from_slice(frame));
         bytes = &rest[length..];
     }
-    ensure!(bytes.is_empty(), "{} bytes are no frame", bytes.len());
+    ensure!(bytes.is_empty(), "{} trailing bytes are not a frame", bytes.len());
     Ok(frames)
 }
 
-/// The answer is one to this request, to its last byte.
+/// Checks that the whole frame decodes as the response to this case.
 fn understood(case: &Case, frame: &Bytes) -> Result<()> {
     let mut reader = Reader::new(frame.clone(), 64 << 20);
     let header = ResponseHeader::decode(&mut reader, case.api, case.version)?;
@@ -195,29 +194,29 @@ fn understood(case: &Case, frame: &Bytes) -> Result<()> {
     Ok(())
 }
 
-/// A whole request of this body, with its length in front.
+/// Encodes a request, including its length prefix.
 fn whole(body: &RequestBody, version: i16) -> Result<Vec<u8>> {
     let mut frame = body.frame(CORRELATION_ID, Some(CLIENT_ID), version)?;
     Ok(frame.copy_to_bytes(frame.remaining()).to_vec())
 }
 
-/// The same with everything empty, zero or null.
+/// Encodes a request whose fields are all empty, zero or null.
 fn empty(api: ApiKey, version: i16) -> Result<Vec<u8>> {
     whole(&RequestBody::sample(api, version, &[]).context("served")?, version)
 }
 
-/// A frame of these bytes, whatever stood in front of them.
+/// Adds a correct length prefix to `bytes`.
 fn framed(bytes: &[u8]) -> Result<Vec<u8>> {
     Ok([&i32::try_from(bytes.len())?.to_be_bytes()[..], bytes].concat())
 }
 
-/// About `count` places from `from` to below `to`, the first and the last among them.
+/// Returns about `count` positions in `from..to`, including the first and the last.
 fn places(from: usize, to: usize, count: usize) -> impl Iterator<Item = usize> {
     let step = (to.saturating_sub(from) / count).max(1);
     (from..to).step_by(step).chain(to.checked_sub(1).filter(|last| *last > from))
 }
 
-/// Without acknowledgements nothing is answered.
+/// An empty Produce request has acks=0 and gets no response.
 fn answers_when_empty(api: ApiKey) -> bool {
     api != ApiKey::Produce
 }
@@ -228,7 +227,7 @@ fn case((api, version): (ApiKey, i16), what: impl Into<String>, bytes: Vec<u8>, 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_that_are_cut_short_close_the_connection() -> Result<()> {
+async fn truncated_requests_close_the_connection() -> Result<()> {
     let poisoned = Poisoned::begin().await?;
     let mut random = seed::random("kafka_listener");
     let mut cases = Vec::new();
@@ -239,14 +238,14 @@ async fn requests_that_are_cut_short_close_the_connection() -> Result<()> {
         let body = RequestBody::sample(api, version, &entropy).context("served")?;
         for frame in [empty(api, version)?, whole(&body, version)?] {
             for length in places(0, frame.len() - LENGTH_BYTES, 8) {
-                // Cut by whoever wrote it: its own length is right.
+                // Truncated by the sender: the length prefix is correct.
                 let cut = framed(&frame[LENGTH_BYTES..LENGTH_BYTES + length])?;
-                cases.push(case(*served, format!("{length} bytes of it"), cut, Expected::Closed));
+                cases.push(case(*served, format!("truncated to {length} bytes"), cut, Expected::Closed));
             }
-            // Cut on the way: more was announced than comes.
+            // Truncated in transit: the length prefix exceeds the bytes sent.
             for sent in places(1, frame.len(), 4) {
                 let bytes = frame[..sent].to_vec();
-                let cut = case(*served, format!("{sent} bytes come"), bytes, Expected::Closed);
+                let cut = case(*served, format!("{sent} bytes sent"), bytes, Expected::Closed);
                 cases.push(Case { waits: Duration::ZERO, ..cut });
             }
         }
@@ -256,7 +255,7 @@ async fn requests_that_are_cut_short_close_the_connection() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lengths_and_counts_that_lie_are_found_out() -> Result<()> {
+async fn invalid_lengths_and_counts_are_detected() -> Result<()> {
     let poisoned = Poisoned::begin().await?;
     let mut random = seed::random("kafka_listener");
     let lies: [&[u8]; 6] = [
@@ -264,7 +263,7 @@ async fn lengths_and_counts_that_lie_are_found_out() -> Result<()> {
         b"\xff\xff\xff\xfe",
         b"\x80\0\0\0",
         b"\0\xff\xff\xff",
-        // As numbers of seven bits a byte: the greatest, and one that does not end.
+        // Varints: the largest one, and an unterminated one.
         b"\xff\xff\xff\xff\x0f",
         b"\xff\xff\xff\xff\xff\xff",
     ];
@@ -275,7 +274,7 @@ async fn lengths_and_counts_that_lie_are_found_out() -> Result<()> {
         random.fill_bytes(&mut entropy);
         let body = RequestBody::sample(api, version, &entropy).context("served")?;
         let frame = whole(&body, version)?;
-        // Every field of the header, and places all over the body, are overwritten with each.
+        // Write each bad value over every header field and at positions throughout the body.
         let header = [CLIENT_ID_AT, BEHIND_CLIENT_ID];
         for at in header.into_iter().chain(places(BEHIND_CLIENT_ID, frame.len(), 12)) {
             for lie in lies {
@@ -285,7 +284,7 @@ async fn lengths_and_counts_that_lie_are_found_out() -> Result<()> {
                 cases.push(case(*served, format!("{lie:?} at {at}"), framed(&bytes)?, Expected::Either));
             }
         }
-        // Arrays and texts of an empty request begin behind the header: more than the frame has.
+        // A client id length that exceeds the frame.
         let mut counts = frame[LENGTH_BYTES..CLIENT_ID_AT].to_vec();
         counts.extend(b"\x7f\xff");
         cases.push(case(*served, "a client id longer than the frame", framed(&counts)?, Expected::Closed));
@@ -295,7 +294,7 @@ async fn lengths_and_counts_that_lie_are_found_out() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tagged_fields_that_nobody_knows_are_skipped_and_garbage_closes() -> Result<()> {
+async fn unknown_tagged_fields_are_skipped_and_malformed_ones_close_the_connection() -> Result<()> {
     let poisoned = Poisoned::begin().await?;
     let mut many = vec![0x80, 0x08];
     for tag in 0..1024_u32 {
@@ -339,7 +338,7 @@ async fn tagged_fields_that_nobody_knows_are_skipped_and_garbage_closes() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_not_served_closes_and_what_is_empty_is_answered() -> Result<()> {
+async fn unserved_apis_close_the_connection_and_empty_requests_get_a_response() -> Result<()> {
     let poisoned = Poisoned::begin().await?;
     let mut cases = Vec::new();
     for served in &poisoned.apis {
@@ -356,7 +355,7 @@ async fn what_is_not_served_closes_and_what_is_empty_is_answered() -> Result<()>
         let (first, last) = (*api.served().start(), *api.served().end());
         for version in [first - 1, last + 1, last + 100, i16::MIN, i16::MAX] {
             let bytes = with(api.number(), version, b"\xff\xff\0\0\0\0\0\0\0\0")?;
-            cases.push(case((api, version), "a version that there is not", bytes, Expected::Closed));
+            cases.push(case((api, version), "an unknown version", bytes, Expected::Closed));
         }
     }
     let numbers = (-3..=120).chain([i16::MIN, 1000, i16::MAX]);
@@ -368,7 +367,7 @@ async fn what_is_not_served_closes_and_what_is_empty_is_answered() -> Result<()>
         }
     }
     poisoned.hold(cases).await?;
-    // The versions themselves can be asked for in any version.
+    // ApiVersions responds to any version.
     for version in [i16::MIN, -1, 5, 99, i16::MAX] {
         let bytes = with(ApiKey::ApiVersions.number(), version, b"\xff\xfe\xfd")?;
         let answer = outcome(poisoned.served.broker.kafka_address(), &bytes, PATIENCE).await?.answer;
@@ -381,36 +380,36 @@ async fn what_is_not_served_closes_and_what_is_empty_is_answered() -> Result<()>
     poisoned.end().await
 }
 
-/// As long as the protocol has them, and no text at all: names of topics, groups and settings, in each API.
+/// Sends maximum-length and non-UTF-8 strings as topic, group and setting names in each API.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn texts_of_any_length_and_texts_that_are_none() -> Result<()> {
+async fn long_strings_get_a_response_and_invalid_utf8_closes_the_connection() -> Result<()> {
     const MARK: &str = "MARKMARK";
     let poisoned = Poisoned::begin().await?;
     let huge = "x".repeat(0x7fff);
     let mut cases = Vec::new();
     for served in &poisoned.apis {
         let (api, version) = *served;
-        // By id since version 13.
+        // Fetch identifies topics by id from version 13.
         let Some(body) = texts::saying(api, version, &huge) else {
-            ensure!(api == ApiKey::Fetch, "{api} says nothing");
+            ensure!(api == ApiKey::Fetch, "{api} has no string field");
             continue;
         };
         cases.push(case(*served, "32 KiB of text", whole(&body, version)?, Expected::Answered));
         for odd in ["", "..", "/", "\0", "a\nb", "水", "../../etc/passwd", "%s%n", "'; --"] {
-            let body = texts::saying(api, version, odd).context("said before")?;
+            let body = texts::saying(api, version, odd).context("the request has a string field")?;
             cases.push(case(*served, format!("{odd:?}"), whole(&body, version)?, Expected::Answered));
         }
-        let body = texts::saying(api, version, MARK).context("said before")?;
+        let body = texts::saying(api, version, MARK).context("the request has a string field")?;
         let frame = whole(&body, version)?;
         let at = frame.windows(MARK.len()).position(|window| window == MARK.as_bytes());
         if let Some(at) = at {
             for bytes in [&b"\xff\xfe\xfd\xfc\xfb\xfa\xf9\xf8"[..], b"MARK\xc3(AR", b"\xed\xa0\x80MARKM"] {
                 let mut broken = frame.clone();
                 broken[at..at + MARK.len()].copy_from_slice(bytes);
-                cases.push(case(*served, "text that is none", broken, Expected::Closed));
+                cases.push(case(*served, "a string that is not UTF-8", broken, Expected::Closed));
             }
         }
-        // The client's own name: of any length, and not text.
+        // A client id of maximum length, and one that is not UTF-8.
         let frame = empty(api, version)?;
         let expected = if answers_when_empty(api) { Expected::Answered } else { Expected::Either };
         let named = |name: &[u8]| {
@@ -419,14 +418,14 @@ async fn texts_of_any_length_and_texts_that_are_none() -> Result<()> {
             framed(&[front, &length, name, &frame[BEHIND_CLIENT_ID..]].concat())
         };
         cases.push(case(*served, "a client id of 32 KiB", named(huge.as_bytes())?, expected));
-        cases.push(case(*served, "a client id that is no text", named(b"\xff\xfe")?, Expected::Closed));
+        cases.push(case(*served, "a client id that is not UTF-8", named(b"\xff\xfe")?, Expected::Closed));
     }
     poisoned.hold(cases).await?;
     poisoned.end().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damage_anywhere_is_answered_or_closes() -> Result<()> {
+async fn random_corruption_gets_a_response_or_closes_the_connection() -> Result<()> {
     let poisoned = Poisoned::begin().await?;
     let mut random = seed::random("kafka_listener");
     let mut cases = Vec::new();
@@ -437,7 +436,7 @@ async fn damage_anywhere_is_answered_or_closes() -> Result<()> {
             random.fill_bytes(&mut entropy);
             let body = RequestBody::sample(api, version, &entropy).context("served")?;
             let mut bytes = whole(&body, version)?[LENGTH_BYTES..].to_vec();
-            // API, version and correlation id stay, so that an answer can be told.
+            // Keep the API key, version and correlation id, so that the response can be decoded.
             let from = CLIENT_ID_AT - LENGTH_BYTES;
             for _ in 0..round % 5 {
                 match random.random_range(0..4) {
@@ -468,15 +467,15 @@ async fn damage_anywhere_is_answered_or_closes() -> Result<()> {
     poisoned.end().await
 }
 
-/// The length of a frame is refused as soon as it is known whose it is; nothing of that length is waited for.
+/// The broker rejects a frame's length as soon as it knows the API, without waiting for the body.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn frames_beyond_the_limit_are_refused_by_their_length() -> Result<()> {
+async fn oversized_frames_are_rejected_by_length_prefix() -> Result<()> {
     let poisoned = Poisoned::begin().await?;
     let mut cases = Vec::new();
     for served in &poisoned.apis {
         let (api, version) = *served;
         let frame = empty(api, version)?;
-        // Calls have 4 MiB, batches 16 MiB.
+        // The limit is 16 MiB for Produce and 4 MiB for other requests.
         let least = if api == ApiKey::Produce { (16 << 20) + 1 } else { (4 << 20) + 1 };
         for length in [least, 100 << 20, i32::MAX, -1, i32::MIN, 0, 7] {
             let bytes = [&length.to_be_bytes()[..], &frame[LENGTH_BYTES..]].concat();
@@ -487,9 +486,9 @@ async fn frames_beyond_the_limit_are_refused_by_their_length() -> Result<()> {
     poisoned.end().await
 }
 
-/// How soon: of each API in each version, a count that lies. The shortest of several tries counts.
+/// Measures how fast an invalid length is rejected in each API version. Takes the fastest of several attempts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bad_request_of_any_api_is_refused_at_once() -> Result<()> {
+async fn invalid_request_of_any_api_is_rejected_promptly() -> Result<()> {
     let poisoned = Poisoned::begin().await?;
     for (api, version) in &poisoned.apis {
         let frame = empty(*api, *version)?;
@@ -499,9 +498,9 @@ async fn a_bad_request_of_any_api_is_refused_at_once() -> Result<()> {
     poisoned.end().await
 }
 
-/// Byte by byte it is the same request; who takes longer than a request may is given up, however busy.
+/// A request may arrive byte by byte, but it must finish within the request timeout even if bytes keep arriving.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_byte_at_a_time() -> Result<()> {
+async fn fragmented_requests_succeed_and_slow_requests_time_out() -> Result<()> {
     let arguments = ["--request-timeout-ms", "1500", "--handshake-timeout-ms", "1500"];
     let poisoned = Poisoned::begin_with(&arguments).await?;
     let address = poisoned.served.broker.kafka_address().to_owned();
@@ -529,7 +528,7 @@ async fn one_byte_at_a_time() -> Result<()> {
                 }
                 sleep(Duration::from_millis(100)).await;
             }
-            ensure!(begun.elapsed() < PATIENCE, "{api}: still taken after {:?}", begun.elapsed());
+            ensure!(begun.elapsed() < PATIENCE, "{api}: still accepted after {:?}", begun.elapsed());
             let rest = read_to_end(&mut stream, PATIENCE).await?;
             ensure!(rest.ended && rest.answer.is_empty(), "{api}: {rest:?}");
             anyhow::Ok(())
@@ -541,7 +540,7 @@ async fn one_byte_at_a_time() -> Result<()> {
     poisoned.end().await
 }
 
-/// Long enough that it would take a minute.
+/// Returns a request that takes a minute to send at one byte per 100 ms.
 fn texts_of(api: ApiKey, version: i16) -> Result<RequestBody> {
     let long = "x".repeat(600);
     match texts::saying(api, version, &long) {
@@ -550,9 +549,9 @@ fn texts_of(api: ApiKey, version: i16) -> Result<RequestBody> {
     }
 }
 
-/// Ten thousand requests at once by clients that read nothing, and by one that reads everything.
+/// Pipelines 10,000 requests from clients that read nothing, and from one that reads every response.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ten_thousand_requests_at_once() -> Result<()> {
+async fn pipelined_requests_complete_despite_clients_that_never_read() -> Result<()> {
     const REQUESTS: usize = 10_000;
     let poisoned = Poisoned::begin().await?;
     let address = poisoned.served.broker.kafka_address().to_owned();
@@ -561,7 +560,7 @@ async fn ten_thousand_requests_at_once() -> Result<()> {
     let mut deaf = Vec::new();
     for _ in 0..10 {
         let mut stream = TcpStream::connect(&address).await?;
-        // As much as the broker takes; it takes no more once nobody takes its answers.
+        // Write as much as the broker accepts. It stops reading when its responses are not read.
         let _ = timeout(Duration::from_millis(200), stream.write_all(&bytes)).await;
         deaf.push(stream);
     }

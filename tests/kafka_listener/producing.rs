@@ -1,4 +1,4 @@
-//! Batches in: order, acknowledgements, identities, and what is refused.
+//! Producing: ordering, acknowledgements, producer ids and rejected batches.
 
 use super::{Served, batch, compressed};
 use anyhow::{Context as _, Result, ensure};
@@ -21,7 +21,7 @@ use uuid::Uuid;
 const TOPIC: &str = "produced";
 const PRODUCE: i16 = 11;
 
-/// Everything that partition 0 holds.
+/// Returns the high watermark and all batches of partition 0.
 async fn content(kafka: &mut KafkaConnection, topic_id: Uuid) -> Result<(i64, Bytes)> {
     let fetch =
         Fetch { topic: TOPIC, topic_id, offset: 0, min_bytes: 0, max_wait_ms: 0, max_bytes: 64 << 20 };
@@ -32,7 +32,7 @@ async fn content(kafka: &mut KafkaConnection, topic_id: Uuid) -> Result<(i64, By
 
 /// rskafka rounds the records' timestamps and the batch's differently.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_max_timestamp_that_is_not_the_records_is_put_right() -> Result<()> {
+async fn wrong_max_timestamp_is_corrected() -> Result<()> {
     const MAX_TIMESTAMP: std::ops::Range<usize> = 35..43;
     let mut served = Served::begin().await?;
     let topic_id = served.kafka.create_topic(TOPIC, 1).await?;
@@ -51,9 +51,9 @@ async fn a_max_timestamp_that_is_not_the_records_is_put_right() -> Result<()> {
     served.end().await
 }
 
-/// What is put right is held to the topic's limits: no header hides records that are too far ahead.
+/// The topic's limits apply to the corrected max timestamp, so a header cannot hide records too far in the future.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_max_timestamp_hides_no_record_that_is_too_far_ahead() -> Result<()> {
+async fn max_timestamp_cannot_hide_records_too_far_in_the_future() -> Result<()> {
     const BASE_TIMESTAMP: std::ops::Range<usize> = 27..35;
     const TWO_HOURS_MS: i64 = 2 * 60 * 60 * 1000;
     let mut served = Served::begin().await?;
@@ -64,7 +64,7 @@ async fn a_max_timestamp_hides_no_record_that_is_too_far_ahead() -> Result<()> {
     wire::repair_checksum(&mut sent);
     let result = served.kafka.produce(PRODUCE, TOPIC, sent.into()).await?;
     expect_code(result.error_code, ErrorCode::INVALID_TIMESTAMP, "two hours ahead")?;
-    ensure!(content(&mut served.kafka, topic_id).await?.0 == 0, "nothing is kept of it");
+    ensure!(content(&mut served.kafka, topic_id).await?.0 == 0, "the rejected batch was appended");
     served.end().await
 }
 
@@ -83,7 +83,7 @@ async fn trap_07_replies_come_in_the_order_of_the_requests() -> Result<()> {
         let records = batch(&[value.as_bytes()])?;
         request.topic_data[0].partition_data =
             vec![PartitionProduceData { index: 0, records: Some(records) }];
-        // One with nothing to wait for, between those that wait for a sync.
+        // Mix requests that fail immediately with those that wait for a sync.
         let unknown = number % 10 == 3;
         request.topic_data[0].name = if unknown { "unknown".into() } else { TOPIC.into() };
         sent.push((served.kafka.send(PRODUCE, &request).await?, Some(unknown)));
@@ -110,7 +110,7 @@ async fn trap_07_replies_come_in_the_order_of_the_requests() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_codec_in_each_version_comes_back_byte_for_byte() -> Result<()> {
+async fn every_codec_round_trips_unchanged_in_every_version() -> Result<()> {
     let mut served = Served::begin().await?;
     let topic_id = served.kafka.create_topic(TOPIC, 1).await?;
     let long = vec![b'x'; 30_000];
@@ -133,7 +133,7 @@ async fn each_codec_in_each_version_comes_back_byte_for_byte() -> Result<()> {
     ensure!(end == i64::try_from(expected.len())? * 3, "the end is {end}");
     for (base_offset, sent) in expected {
         let found = content.split_to(sent.len());
-        // Offset and epoch are the broker's to set: they are not in the checksum.
+        // The broker sets the base offset and leader epoch, which the checksum does not cover.
         ensure!(found[..8] == base_offset.to_be_bytes(), "at offset {base_offset}");
         ensure!(found[8..12] == sent[8..12] && found[16..] == sent[16..], "at offset {base_offset}");
     }
@@ -142,26 +142,26 @@ async fn each_codec_in_each_version_comes_back_byte_for_byte() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_acknowledgements_there_is_no_reply_and_an_error_ends_the_connection() -> Result<()> {
+async fn acks_0_gets_no_response_and_an_error_closes_the_connection() -> Result<()> {
     let mut served = Served::begin().await?;
     let topic_id = served.kafka.create_topic(TOPIC, 1).await?;
     for _ in 0..10 {
         served.kafka.send(PRODUCE, &produce_request(TOPIC, 0, batch(&[b"quiet"])?)).await?;
     }
-    // The next reply is that of the next request that wants one.
+    // The next response belongs to the next request that expects one.
     let result = served.kafka.produce(PRODUCE, TOPIC, batch(&[b"loud"])?).await?;
     expect_code(result.error_code, ErrorCode::NONE, "acks=all")?;
     ensure!(result.base_offset == 10, "{result:?}");
     served.kafka.send(PRODUCE, &produce_request("unknown", 0, batch(&[b"lost"])?)).await?;
     let (_, rest) = served.kafka.closed(std::time::Duration::from_secs(10)).await?;
-    ensure!(rest.is_empty(), "{rest:?} was replied");
+    ensure!(rest.is_empty(), "unexpected response {rest:?}");
     served.kafka = served.another().await?;
     ensure!(content(&mut served.kafka, topic_id).await?.0 == 11, "eleven records");
     served.end().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_no_batch_is_refused_and_appends_nothing() -> Result<()> {
+async fn invalid_batches_are_rejected_and_not_appended() -> Result<()> {
     let mut served = Served::begin().await?;
     let topic_id = served.kafka.create_topic(TOPIC, 1).await?;
     let good = batch(&[b"good"])?;
@@ -192,7 +192,7 @@ async fn what_is_no_batch_is_refused_and_appends_nothing() -> Result<()> {
         ("a flipped bit", changed(65, 0x55), ErrorCode::CORRUPT_MESSAGE),
         ("cut short", good.slice(..good.len() - 1), ErrorCode::INVALID_RECORD),
         ("noise", Bytes::from_static(b"this is no batch"), ErrorCode::INVALID_RECORD),
-        ("gzip that is none", repaired(22, 1), ErrorCode::INVALID_RECORD),
+        ("invalid gzip", repaired(22, 1), ErrorCode::INVALID_RECORD),
         ("a record longer than its batch", repaired(61, 120), ErrorCode::INVALID_RECORD),
         ("too large", batch(&[&vec![7; 2 << 20]])?, ErrorCode::MESSAGE_TOO_LARGE),
         ("a transaction", wire::batch(transactional, &[b"x"])?.into(), ErrorCode::INVALID_TXN_STATE),
@@ -213,13 +213,13 @@ async fn what_is_no_batch_is_refused_and_appends_nothing() -> Result<()> {
         let response = served.kafka.call(PRODUCE, &request).await?;
         expect_code(response.responses[0].partition_responses[0].error_code, expected, topic)?;
     }
-    ensure!(content(&mut served.kafka, topic_id).await?.0 == 0, "something was appended");
+    ensure!(content(&mut served.kafka, topic_id).await?.0 == 0, "a rejected batch was appended");
     served.end().await
 }
 
 /// Trap 8.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trap_08_five_idempotent_batches_in_flight_are_there_once() -> Result<()> {
+async fn trap_08_five_idempotent_batches_in_flight_are_deduplicated() -> Result<()> {
     let mut served = Served::begin().await?;
     let topic_id = served.kafka.create_topic(TOPIC, 1).await?;
     let mut seen = std::collections::BTreeSet::new();
@@ -257,7 +257,8 @@ async fn trap_08_five_idempotent_batches_in_flight_are_there_once() -> Result<()
     }
     let gap = served.kafka.produce(PRODUCE, TOPIC, numbered(producer_id, 7)?).await?;
     expect_code(gap.error_code, ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, "a gap")?;
-    // As when the topic was deleted and made again: clients take another id and go on, if they learn where the log begins.
+    // This can follow topic recreation. Clients get a new id and continue, provided that they learn the log start
+    // offset.
     let stranger = served.kafka.produce(PRODUCE, TOPIC, numbered(producer_id + 1_000_000, 5)?).await?;
     expect_code(
         stranger.error_code,
@@ -270,7 +271,7 @@ async fn trap_08_five_idempotent_batches_in_flight_are_there_once() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn half_an_identity_and_a_transaction_without_time_are_refused() -> Result<()> {
+async fn init_producer_id_rejects_partial_identity_and_invalid_timeout() -> Result<()> {
     let mut served = Served::begin().await?;
     let named = Some("named".to_owned());
     for (transactional_id, producer_id, producer_epoch, transaction_timeout_ms, expected) in [
@@ -291,9 +292,9 @@ async fn half_an_identity_and_a_transaction_without_time_are_refused() -> Result
     served.end().await
 }
 
-/// franz-go sends as much as a Kafka broker takes unless it is told otherwise.
+/// By default, franz-go sends requests as large as a Kafka broker accepts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_is_as_large_as_kafkas_clients_make_it() -> Result<()> {
+async fn large_multi_partition_request_is_accepted() -> Result<()> {
     let mut served = Served::begin().await?;
     served.kafka.create_topic(TOPIC, 50).await?;
     let records = batch(&[&vec![7; 900 << 10]])?;
@@ -308,17 +309,17 @@ async fn a_request_is_as_large_as_kafkas_clients_make_it() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_that_is_too_large_is_told_to_the_operator() -> Result<()> {
+async fn oversized_request_is_logged_once() -> Result<()> {
     let mut served = Served::begin_with(&["--kafka-request-bytes-max", "65536"]).await?;
     served.kafka.create_topic(TOPIC, 1).await?;
     served.broker.expect_complaint("kafka-request-bytes-max is 65536");
     for _ in 0..2 {
         let mut producer = served.another().await?;
-        // The broker may close while it is being written to.
+        // The broker may close the connection during the write.
         let _ = producer.send(PRODUCE, &produce_request(TOPIC, -1, batch(&[&[7; 65536]])?)).await;
         producer.closed(std::time::Duration::from_secs(20)).await?;
     }
     let told = served.broker.said().matches("kafka-request-bytes-max is").count();
-    ensure!(told == 1, "told {told} times");
+    ensure!(told == 1, "logged {told} times");
     served.end().await
 }

@@ -1,4 +1,4 @@
-//! Topics made and deleted.
+//! Creating and deleting topics.
 
 use super::Served;
 use anyhow::{Context as _, Result, bail, ensure};
@@ -20,7 +20,7 @@ fn set(name: &str, value: &str) -> CreatableTopicConfig {
 
 /// Traps 14 and 20.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn topics_are_made_or_refused_in_every_version() -> Result<()> {
+async fn create_topics_accepts_and_rejects_in_every_version() -> Result<()> {
     let mut served = Served::begin().await?;
     for version in ApiKey::CreateTopics.served() {
         let defaults = format!("defaults-{version}");
@@ -59,7 +59,11 @@ async fn topics_are_made_or_refused_in_every_version() -> Result<()> {
         [(nonsense[..1].to_vec(), ErrorCode::NONE), (nonsense[1..].to_vec(), ErrorCode::TOPIC_ALREADY_EXISTS)]
     {
         let response = served.kafka.call(7, &CreateTopicsRequest { topics, ..Default::default() }).await?;
-        expect_code(response.topics[0].error_code, expected, "there already, whatever else is asked")?;
+        expect_code(
+            response.topics[0].error_code,
+            expected,
+            "an existing topic takes precedence over other errors",
+        )?;
     }
     let configured =
         CreatableTopic { configs: vec![set("retention.ms", "5000")], ..topic("only-checked", 2, 1) };
@@ -77,7 +81,7 @@ async fn topics_are_made_or_refused_in_every_version() -> Result<()> {
 
 /// Trap 6.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn topics_are_deleted_by_name_and_by_id_and_made_again_with_another() -> Result<()> {
+async fn topics_are_deleted_by_name_or_id_and_recreated_with_a_new_id() -> Result<()> {
     let mut served = Served::begin().await?;
     let mut last = Uuid::nil();
     for version in ApiKey::DeleteTopics.served() {
@@ -132,7 +136,7 @@ async fn a_topic_that_is_named_twice_is_not_deleted() -> Result<()> {
         expect_code(refused[0].error_code, ErrorCode::INVALID_REQUEST, "twice")?;
         ensure!(deleted.iter().all(|result| result.error_code.is_none()), "{response:?}");
         let found = served.kafka.call(12, &metadata_request("stays", false)).await?;
-        expect_code(found.topics[0].error_code, ErrorCode::NONE, "it stays")?;
+        expect_code(found.topics[0].error_code, ErrorCode::NONE, "the topic must still exist")?;
     }
     served.end().await
 }

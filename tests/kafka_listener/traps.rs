@@ -1,6 +1,5 @@
-//! What clients trip over: each trap that a real client was seen in, by its number. Those that are about batches alone stand
-//! with the tests of producing and consuming (7, 8, 10), those about the first questions with those of discovery (1, 15,
-//! 18); the names say which.
+//! Numbered compatibility traps, each observed in a real client. Traps about batches (7, 8, 10) are with the produce
+//! and consume tests, and traps about discovery (1, 15, 18) are with the discovery tests. Test names carry the numbers.
 
 use super::{Served, batch};
 use anyhow::{Context as _, Result, ensure};
@@ -50,7 +49,7 @@ fn fetch(topic_id: Uuid, offset: i64) -> Fetch<'static> {
     Fetch { topic: TOPIC, topic_id, offset, min_bytes: 0, max_wait_ms: 0, max_bytes: 1 << 20 }
 }
 
-/// Asks anything; the answer, and how many tagged fields are in it.
+/// Sends any request. Returns the response and its number of tagged fields.
 async fn tagged_fields(
     kafka: &mut KafkaConnection,
     version: i16,
@@ -66,7 +65,8 @@ async fn tagged_fields(
     Ok((body, reader.tagged_fields_read()))
 }
 
-/// Old librdkafka miscounts them. What every client asks, and what goes wrong for it.
+/// Old librdkafka versions miscount tagged fields. Starts with the requests that every client sends, and their error
+/// cases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_02_no_tagged_field_is_sent() -> Result<()> {
     let mut served = Served::begin_with(&groups::QUICK).await?;
@@ -100,8 +100,8 @@ async fn trap_02_no_tagged_field_is_sent() -> Result<()> {
             asked += 1;
         }
     }
-    ensure!(asked > 30, "only {asked} questions");
-    // And whatever else there is, asked anyhow. JoinGroup and Fetch would wait.
+    ensure!(asked > 30, "only {asked} requests");
+    // Then send random requests for all other APIs. Skip those that would wait, such as JoinGroup and Fetch.
     let mut random = seed::random("trap_02");
     for row in versions(&mut served.kafka).await?.api_keys {
         let api = ApiKey::from_number(row.api_key).context("an API")?;
@@ -112,15 +112,15 @@ async fn trap_02_no_tagged_field_is_sent() -> Result<()> {
                 random.fill_bytes(&mut entropy);
                 let Some(request) = RequestBody::sample(api, version, &entropy) else { continue };
                 let mut other = served.another().await?;
-                // A question that cannot be understood ends its connection.
+                // A request that cannot be decoded closes its connection.
                 let Ok((body, tagged)) = tagged_fields(&mut other, version, &request).await else { continue };
                 ensure!(tagged == 0, "version {version} of {request:?}: {tagged} tagged fields in {body:?}");
                 asked += 1;
             }
         }
     }
-    println!("{asked} answers without a tagged field");
-    ensure!(asked > 150, "only {asked} answers");
+    println!("{asked} responses without a tagged field");
+    ensure!(asked > 150, "only {asked} responses");
     served.end().await
 }
 
@@ -134,7 +134,7 @@ async fn trap_03_produce_is_advertised_from_zero_and_served_from_three() -> Resu
         expect_code(result.error_code, ErrorCode::NONE, &format!("version {version}"))?;
     }
     for version in [0_u8, 1, 2] {
-        // acks, timeout, no topic: whole in those versions.
+        // Acks, timeout and no topics: a complete request in these versions.
         let request =
             [b"\0\0\0\x14\0\0\0", &[version][..], b"\0\0\0\x01\xff\xff\xff\xff\0\0\0\0\0\0\0\0"].concat();
         let mut old = served.another().await?;
@@ -144,9 +144,9 @@ async fn trap_03_produce_is_advertised_from_zero_and_served_from_three() -> Resu
     served.end().await
 }
 
-/// It refuses brokers that do not have these versions.
+/// The Platformatic client rejects brokers that lack these versions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trap_05_what_platformatic_wants_is_there() -> Result<()> {
+async fn trap_05_versions_required_by_platformatic_are_served() -> Result<()> {
     let mut served = Served::begin().await?;
     let versions = versions(&mut served.kafka).await?;
     for (api, wanted) in [
@@ -161,7 +161,7 @@ async fn trap_05_what_platformatic_wants_is_there() -> Result<()> {
     ] {
         let (first, last) = advertised(&versions, api)?;
         ensure!((first..=last).contains(&wanted) && api.served().contains(&wanted), "{api} {first}..{last}");
-        // The version is not only named: an empty question in it is answered.
+        // The version is served as well as advertised: an empty request gets a response.
         let request = RequestBody::sample(api, wanted, &[]).context("a request")?;
         let mut other = served.another().await?;
         let answered = tagged_fields(&mut other, wanted, &request).await;
@@ -188,7 +188,7 @@ async fn trap_06_topic_ids_are_stable_and_never_used_again() -> Result<()> {
     let broker = tokio::task::block_in_place(|| scene.small_broker().start())?;
     let mut kafka = KafkaConnection::open(broker.kafka_address()).await?;
     for version in 10..=12 {
-        ensure!(id_of(&mut kafka, version).await? == first, "another one after a restart");
+        ensure!(id_of(&mut kafka, version).await? == first, "the topic id changed after a restart");
     }
     let by_name = DeleteTopicsRequest { topic_names: vec![TOPIC.into()], ..Default::default() };
     kafka.call(5, &by_name).await?;
@@ -209,7 +209,7 @@ async fn trap_06_topic_ids_are_stable_and_never_used_again() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trap_12_a_leader_epoch_of_minus_one_is_no_epoch() -> Result<()> {
+async fn trap_12_leader_epoch_minus_one_skips_the_epoch_check() -> Result<()> {
     let mut served = Served::begin().await?;
     let topic_id = served.kafka.create_topic(TOPIC, 1).await?;
     let kafka = &mut served.kafka;
@@ -217,7 +217,7 @@ async fn trap_12_a_leader_epoch_of_minus_one_is_no_epoch() -> Result<()> {
     let metadata = kafka.call(12, &metadata_request(TOPIC, false)).await?;
     let epoch = metadata.topics[0].partitions[0].leader_epoch;
     ensure!(epoch >= 0, "no epoch");
-    // -1 is taken by every version that has one, the present epoch is taken, others are told apart.
+    // Every version with this field accepts -1 and the current epoch, and rejects other epochs.
     for (sent, expected) in
         [(-1, ErrorCode::NONE), (epoch, ErrorCode::NONE), (epoch + 1, ErrorCode::UNKNOWN_LEADER_EPOCH)]
     {
@@ -255,7 +255,7 @@ async fn trap_12_a_leader_epoch_of_minus_one_is_no_epoch() -> Result<()> {
             );
         }
     }
-    // A client that has read nothing yet knows no last epoch either.
+    // A client that has not read anything has no last fetched epoch.
     let mut request = fetch(topic_id, 1).request();
     request.topics[0].partitions[0].last_fetched_epoch = -1;
     let response = kafka.call(16, &request).await?;
@@ -264,7 +264,7 @@ async fn trap_12_a_leader_epoch_of_minus_one_is_no_epoch() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trap_13_the_controller_is_a_broker_of_the_list_and_the_cluster_has_an_id() -> Result<()> {
+async fn trap_13_controller_is_a_listed_broker_and_cluster_has_an_id() -> Result<()> {
     let mut served = Served::begin().await?;
     let mut ids = std::collections::BTreeSet::new();
     for version in ApiKey::Metadata.served().filter(|version| *version >= 1) {
@@ -279,7 +279,7 @@ async fn trap_13_the_controller_is_a_broker_of_the_list_and_the_cluster_has_an_i
         let response = served.kafka.call(version, &DescribeClusterRequest::default()).await?;
         let controller = response.brokers.iter().find(|it| it.broker_id == response.controller_id);
         let controller = controller.with_context(|| format!("no controller in {response:?}"))?;
-        // It lives: it answers where it says it does, and takes what only a controller does.
+        // The controller is reachable at its advertised address and accepts controller requests.
         let mut kafka = KafkaConnection::open(&format!("{}:{}", controller.host, controller.port)).await?;
         kafka.create_topic(&format!("{TOPIC}-{version}"), 1).await?;
         ids.insert(response.cluster_id);
@@ -312,7 +312,7 @@ async fn trap_14_minus_one_is_the_default_in_every_version() -> Result<()> {
     served.end().await
 }
 
-/// A batch whose records are these bytes, compressed with Snappy by whoever gave them.
+/// Builds a Snappy batch from records that the caller has already compressed.
 fn snappy_batch(plain: &Bytes, records: &[u8]) -> Result<Bytes> {
     const LENGTH_AT: usize = 8;
     const CRC_AT: usize = 17;
@@ -327,7 +327,7 @@ fn snappy_batch(plain: &Bytes, records: &[u8]) -> Result<Bytes> {
     Ok(batch.into())
 }
 
-/// Snappy's own format: the length, and literals of up to sixty bytes.
+/// Encodes raw Snappy: the length, then literals of up to 60 bytes.
 fn raw_snappy(bytes: &[u8]) -> Result<Vec<u8>> {
     let mut raw = Vec::new();
     let mut length = bytes.len();
@@ -343,7 +343,7 @@ fn raw_snappy(bytes: &[u8]) -> Result<Vec<u8>> {
     Ok(raw)
 }
 
-/// The framing of Java's library: a magic word, two versions, and blocks with their lengths.
+/// Encodes the Java library's framing: a magic word, two versions, and length-prefixed blocks.
 fn framed_snappy(bytes: &[u8]) -> Result<Vec<u8>> {
     let mut framed = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01".to_vec();
     for block in bytes.chunks(100) {
@@ -355,7 +355,7 @@ fn framed_snappy(bytes: &[u8]) -> Result<Vec<u8>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trap_19_snappy_comes_in_two_framings() -> Result<()> {
+async fn trap_19_both_snappy_framings_are_accepted() -> Result<()> {
     let mut served = Served::begin().await?;
     let topic_id = served.kafka.create_topic(TOPIC, 1).await?;
     let values: [&[u8]; 3] = [b"one", &[b'x'; 300], b""];
@@ -369,7 +369,7 @@ async fn trap_19_snappy_comes_in_two_framings() -> Result<()> {
             expect_code(result.error_code, ErrorCode::NONE, &format!("version {version}"))?;
         }
     }
-    // Neither of the two, and a good framing of something else.
+    // Invalid framing, and valid framing around bytes that are not records.
     for records in
         [b"\x82SNAPPY\0nonsense".to_vec(), framed_snappy(b"no records")?, raw_snappy(b"no records")?]
     {

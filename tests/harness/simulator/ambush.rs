@@ -25,7 +25,7 @@ impl World {
         }
         // A joining member is listed after the existing ones.
         let victim = isr.last().map(|(member, _)| *member).filter(|member| member != leader)?;
-        self.stage.note(format_args!("ambush: an ISR is on its way, and b{victim} is struck"));
+        self.stage.note(format_args!("ambush: b{victim} crashes while an ISR proposal is in flight"));
         let end = self.any_end(victim);
         self.end(victim, end);
         self.stage.between(20, 200, Event::Start(victim));

@@ -33,7 +33,7 @@ impl PartitionTruth {
         let has_newest = newest.all(|base| with_records.contains(base) || self.is_tombstone(*base));
         ensure!(
             has_newest && self.may_be_left(found, &committed),
-            "found is {found:?}, committed is {committed:?}, the last of their keys begin at {:?}",
+            "found {found:?}, committed {committed:?}, last batch of each key {:?}",
             self.newest
         );
         Ok(())

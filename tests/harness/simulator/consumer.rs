@@ -100,7 +100,7 @@ impl Consumer {
             Reply::Deleted(Ok(start)) => {
                 let truth = stage.truth.partition(self.session.partition);
                 let allowed = truth.deleted_below;
-                ensure!(start <= allowed, "I38: deleted up to {start}, asked for was {allowed}");
+                ensure!(start <= allowed, "I38: deleted up to {start}, but the request was for {allowed}");
                 truth.deleted_to = truth.deleted_to.max(start);
                 Ok(())
             }
@@ -112,7 +112,11 @@ impl Consumer {
     fn hear(&mut self, high_watermark: Offset, stage: &mut Stage) -> Result<()> {
         let truth = stage.truth.partition(self.session.partition);
         let is_known = high_watermark <= truth.high_watermark;
-        ensure!(is_known, "I28: {high_watermark} was told, and only {} is committed", truth.high_watermark);
+        ensure!(
+            is_known,
+            "I28: high watermark {high_watermark} was reported, but only {} is committed",
+            truth.high_watermark
+        );
         ensure!(
             high_watermark >= self.told || truth.losses > 0,
             "I20: the latest offset was {} and is now {high_watermark}",
@@ -130,7 +134,7 @@ impl Consumer {
         let first = seen.first().map_or(self.position, |first| Offset(first.base_offset));
         ensure!(
             first <= self.position || truth.is_compacted,
-            "I27: read from {first} on, asked for was {}",
+            "I27: the read starts at {first}, but the request was for {}",
             self.position
         );
         let checked = truth.check(&seen, first.min(self.position), read.next_offset);
@@ -155,7 +159,7 @@ impl Consumer {
                 self.last_epoch = None;
             }
             FetchError::OutOfRange { .. } | FetchError::Truncated { .. } => {
-                bail!("I31: a consumer at {} (epoch {:?}) is told: {error}", self.position, self.last_epoch)
+                bail!("I31: a consumer at {} (epoch {:?}) received: {error}", self.position, self.last_epoch)
             }
             _ => self.broken(stage),
         }
@@ -167,7 +171,7 @@ impl Consumer {
 pub(super) fn headers(mut bytes: Bytes) -> Result<Vec<BatchHeader>> {
     let mut headers = Vec::new();
     while let Some(batch) = Batch::split_first(&mut bytes)? {
-        ensure!(batch.crc_ok(), "I36: damaged bytes were given out: {:?}", batch.header());
+        ensure!(batch.crc_ok(), "I36: corrupt bytes were served: {:?}", batch.header());
         headers.push(*batch.header());
     }
     Ok(headers)

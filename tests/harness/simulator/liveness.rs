@@ -47,7 +47,7 @@ impl World {
             }
         }
         if !self.is_rot_over() {
-            missing += "the machine that forgot has not read everything again; ";
+            missing += "the machine with bit rot has not finished scrubbing; ";
         }
         for (number, client) in self.clients.iter().enumerate() {
             let done = match client {
@@ -57,7 +57,7 @@ impl World {
             };
             if !done {
                 let what = match client {
-                    Client::Producer(_) | Client::Pipelined(_) => "waits for an answer".to_string(),
+                    Client::Producer(_) | Client::Pipelined(_) => "waits for a response".to_string(),
                     Client::Consumer(consumer) => format!("is at {}", consumer.position()),
                 };
                 let _ = write!(missing, "c{number} {what}; ");

@@ -125,9 +125,11 @@ impl Producer {
                 );
                 self.begin_anew();
             }
-            Err(ProduceError::ProducerFenced { .. }) => bail!("a producer was fenced, and there is no other"),
+            Err(ProduceError::ProducerFenced { .. }) => {
+                bail!("a producer was fenced although no other producer has its id")
+            }
             Err(error) => {
-                stage.note(format_args!("c{} is told: {error}", self.session.client));
+                stage.note(format_args!("c{} receives: {error}", self.session.client));
                 self.start_over(stage);
             }
         }

@@ -115,7 +115,7 @@ impl World {
         let is_left = process.replicas.heal(&process.image, &others) || process.is_damaged();
         let refusals = others.refusals.into_inner();
         if is_left || !refusals.is_empty() {
-            self.stage.note(format_args!("b{broker} is damaged still: {refusals:?}"));
+            self.stage.note(format_args!("b{broker} is still corrupt: {refusals:?}"));
         }
         if is_left {
             self.stage.between(RETRY_MS / 2, RETRY_MS, again);
@@ -144,9 +144,8 @@ impl World {
             view.each(|view, replica| {
                 let (start, end) = (replica.status.log_start, view.truth.high_watermark);
                 let found = replica.headers(start, end)?;
-                let found = found.with_context(|| {
-                    format!("I37: b{} is damaged, and nobody has noticed", replica.broker)
-                })?;
+                let found =
+                    found.with_context(|| format!("I37: b{} has undetected corruption", replica.broker))?;
                 let found: Vec<_> =
                     found.into_iter().filter(|header| header.base_offset >= start.get()).collect();
                 view.truth.check(&found, start, end).with_context(|| format!("I37: b{}", replica.broker))

@@ -86,10 +86,10 @@ impl PartitionTruth {
     pub(super) fn commit(&mut self, header: &BatchHeader) -> Result<()> {
         let id = (header.producer_id, header.producer_epoch, header.base_sequence);
         let known = self.sent.get(&id);
-        ensure!(known == Some(&header.crc), "I22: nobody sent {header:?}");
+        ensure!(known == Some(&header.crc), "I22: no producer sent {header:?}");
         let place = *self.places.entry(id).or_insert(header.base_offset);
         let base = header.base_offset;
-        ensure!(place == base, "I24: the batch {id:?} stands at {place} and at {base}");
+        ensure!(place == base, "I24: the batch {id:?} is committed at {place} and at {base}");
         self.committed.insert(base, *header);
         if let Some(key) = self.keys.get(&id) {
             self.newest.insert(*key, base);

@@ -108,7 +108,7 @@ impl World {
                 return Ok(());
             }
         }
-        bail!("nothing happens any more")
+        bail!("the event queue is empty")
     }
 
     /// Returns all partitions.

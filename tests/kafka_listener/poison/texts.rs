@@ -1,4 +1,4 @@
-//! A request of each API whose text is what a test wants: names of topics, of groups, of settings.
+//! Builds a request for each API with a chosen string as its topic, group and setting names.
 
 use bytes::Bytes;
 use cairn_proto::kafka::{
@@ -12,7 +12,7 @@ use cairn_proto::kafka::{
     offset_delete, offset_fetch, offset_for_leader_epoch, produce, sync_group::SyncGroupRequest,
 };
 
-/// A request that says `text` where there is place for text, if the version has such a place.
+/// Returns a request with `text` in its string fields, or `None` if this version has none.
 pub(super) fn saying(api: ApiKey, version: i16, text: &str) -> Option<RequestBody> {
     let of_partitions = partitions(api, version, text);
     of_partitions.or_else(|| of_topics(api, version, text)).or_else(|| of_groups(api, version, text))

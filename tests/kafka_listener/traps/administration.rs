@@ -1,4 +1,4 @@
-//! The traps of administration (20): what is refused, and what is listed.
+//! Administration traps (20): rejected requests and listed settings.
 
 use super::{Served, TOPIC, batch};
 use anyhow::{Context as _, Result, ensure};
@@ -10,7 +10,7 @@ use cairn_proto::kafka::{
 };
 use cairn_tests::kafka::{KafkaConnection, expect_code, metadata_request};
 
-/// Kafka's topic settings that stand in this broker's table, and its own.
+/// The Kafka topic settings that this broker supports, and its own settings.
 const AT_LEAST: [&str; 11] = [
     "cleanup.policy",
     "compression.type",
@@ -47,14 +47,14 @@ async fn create(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trap_20_the_largest_message_is_what_the_topic_says() -> Result<()> {
+async fn trap_20_topic_max_message_bytes_is_enforced() -> Result<()> {
     let mut served = Served::begin().await?;
     let limit = [("max.message.bytes", "1500")];
     expect_code(create(&mut served.kafka, 7, TOPIC, &limit).await?, ErrorCode::NONE, "CreateTopics")?;
     for version in ApiKey::Produce.served() {
         let small = served.kafka.produce(version, TOPIC, batch(&[&[7; 1000]])?).await?;
         expect_code(small.error_code, ErrorCode::NONE, &format!("within, version {version}"))?;
-        // The batch counts, not its records.
+        // The limit applies to the batch, not to each record.
         let large = served.kafka.produce(version, TOPIC, batch(&[&[7; 800], &[7; 800]])?).await?;
         expect_code(large.error_code, ErrorCode::MESSAGE_TOO_LARGE, &format!("beyond, version {version}"))?;
     }
@@ -83,7 +83,7 @@ async fn trap_20_every_config_is_listed_with_its_source_and_default() -> Result<
         for name in AT_LEAST {
             let config = result.configs.iter().find(|config| config.name == name);
             let config = config.with_context(|| format!("{name} is not listed"))?;
-            // Set for the topic is 1, the default 5; the default is told in any case.
+            // Source 1 is a topic override and source 5 is the default. The default is always listed as a synonym.
             let source = if name == "retention.ms" { 1 } else { 5 };
             ensure!(config.config_source == source && config.value.is_some(), "{config:?}");
             let default = config.synonyms.last().context("a default")?;

@@ -37,7 +37,7 @@ fn join(group: &str, member_id: &str) -> JoinGroupRequest {
     }
 }
 
-/// The first coordinator that is asked for makes the internal topic; its making is not what is measured here.
+/// Waits for a coordinator. The first lookup creates the offsets topic, and the tests must not measure that time.
 async fn coordinated(kafka: &mut KafkaConnection) -> Result<()> {
     let begun = Instant::now();
     loop {
@@ -51,9 +51,10 @@ async fn coordinated(kafka: &mut KafkaConnection) -> Result<()> {
     }
 }
 
-/// kafka-go and kafkajs send these versions whatever is advertised: a consumer's life in nothing else.
+/// kafka-go and kafkajs send these versions regardless of what is advertised. Runs a consumer's whole lifecycle with
+/// them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trap_04_a_group_in_the_oldest_versions() -> Result<()> {
+async fn trap_04_group_works_with_the_oldest_versions() -> Result<()> {
     let mut served = Served::begin_with(&QUICK).await?;
     served.kafka.create_topic(TOPIC, 1).await?;
     served.kafka.produce(3, TOPIC, batch(&[b"a", b"b"])?).await?;
@@ -95,7 +96,7 @@ async fn trap_04_a_group_in_the_oldest_versions() -> Result<()> {
     let leave = LeaveGroupRequest { group_id: GROUP.into(), member_id, ..Default::default() };
     expect_code(kafka.call(0, &leave).await?.error_code, ErrorCode::NONE, "LeaveGroup 0")?;
     let gone = kafka.call(0, &heartbeat).await?;
-    expect_code(gone.error_code, ErrorCode::UNKNOWN_MEMBER_ID, "a heartbeat behind it")?;
+    expect_code(gone.error_code, ErrorCode::UNKNOWN_MEMBER_ID, "a heartbeat after leaving")?;
     served.end().await
 }
 
@@ -107,7 +108,7 @@ async fn trap_09_the_first_join_ends_with_the_initial_delay() -> Result<()> {
     for version in ApiKey::JoinGroup.served() {
         let group = format!("{GROUP}-{version}");
         let kafka = &mut served.kafka;
-        // As librdkafka has it: five minutes.
+        // librdkafka's default of five minutes.
         let rebalance_timeout_ms = if version == 0 { -1 } else { 300_000 };
         let mut request = JoinGroupRequest { rebalance_timeout_ms, ..join(&group, "") };
         if version >= 4 {
@@ -129,7 +130,7 @@ async fn trap_09_the_first_join_ends_with_the_initial_delay() -> Result<()> {
     served.end().await
 }
 
-/// A static member needs no id, and takes its place again without a new round; its former self is told.
+/// A static member needs no member id and rejoins without a rebalance. Its previous incarnation is fenced.
 async fn static_member(kafka: &mut KafkaConnection, version: i16) -> Result<()> {
     let group = format!("{GROUP}-static-{version}");
     let instance = Some("the-one".to_owned());
@@ -156,7 +157,7 @@ async fn static_member(kafka: &mut KafkaConnection, version: i16) -> Result<()> 
     expect_code(synced.error_code, ErrorCode::NONE, "SyncGroup")?;
     let again: JoinGroupResponse = kafka.call(version, &request).await?;
     expect_code(again.error_code, ErrorCode::NONE, "the static member again")?;
-    ensure!(again.generation_id == first.generation_id, "a new round: {again:?}");
+    ensure!(again.generation_id == first.generation_id, "unexpected rebalance: {again:?}");
     ensure!(again.member_id != first.member_id, "{again:?}");
     let former = HeartbeatRequest {
         group_id: group,
@@ -164,10 +165,14 @@ async fn static_member(kafka: &mut KafkaConnection, version: i16) -> Result<()> 
         member_id: first.member_id,
         group_instance_id: instance,
     };
-    expect_code(kafka.call(4, &former).await?.error_code, ErrorCode::FENCED_INSTANCE_ID, "its former self")
+    expect_code(
+        kafka.call(4, &former).await?.error_code,
+        ErrorCode::FENCED_INSTANCE_ID,
+        "the previous incarnation",
+    )
 }
 
-/// Commits (partition, offset, note) in the topic; the code of each.
+/// Commits (partition, offset, metadata) tuples for the topic. Returns each partition's error code.
 async fn commit(
     kafka: &mut KafkaConnection,
     version: i16,
@@ -195,7 +200,7 @@ async fn commit(
 
 type FetchedOffset = (i32, i64, Option<String>, ErrorCode);
 
-/// Partition, offset, note and code of each partition.
+/// Returns the index, offset, metadata and error code of each partition.
 async fn fetched(
     kafka: &mut KafkaConnection,
     version: i16,
@@ -226,7 +231,7 @@ async fn trap_16_offsets_are_never_an_empty_list() -> Result<()> {
     served.kafka.create_topic(TOPIC, 4).await?;
     let kafka = &mut served.kafka;
     coordinated(kafka).await?;
-    // The text of a client comes back as it was, empty or not.
+    // Commit metadata is returned unchanged, even when empty.
     let notes = [(0, 7, ""), (1, 8, "état: 水, \"quoted\"\n\0"), (2, 9, " ")];
     for version in ApiKey::OffsetCommit.served() {
         let group = format!("{GROUP}-{version}");
@@ -237,7 +242,7 @@ async fn trap_16_offsets_are_never_an_empty_list() -> Result<()> {
             let known = notes
                 .iter()
                 .map(|(index, offset, note)| (*index, *offset, Some((*note).to_owned()), ErrorCode::NONE));
-            // Where nothing was committed there is -1, and no error.
+            // A partition without a commit returns offset -1 and no error.
             let unknown = [3, 99].map(|index| (index, -1, Some(String::new()), ErrorCode::NONE));
             let expected: Vec<_> = known.chain(unknown).collect();
             ensure!(found == expected, "versions {version} and {fetch}: {found:?}");

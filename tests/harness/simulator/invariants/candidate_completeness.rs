@@ -15,7 +15,7 @@ pub(super) fn check(view: &mut View<'_>) -> Result<()> {
             (replica.counted(record.durability_of(replica.broker)), view.truth.high_watermark);
         ensure!(
             counted >= committed,
-            "b{} may lead and counts {counted}, committed is {committed}",
+            "b{} may lead but has replicated only {counted}, the committed offset is {committed}",
             replica.broker
         );
         view.compare(replica, committed)

@@ -8,7 +8,11 @@ pub(super) fn check(view: &mut View<'_>) -> Result<()> {
     view.each(|view, replica| {
         let status = &replica.status;
         let (start, allowed) = (status.log_start, view.truth.deleted_below);
-        ensure!(start <= allowed, "b{} begins at {start}, deleted is up to {allowed}", replica.broker);
+        ensure!(
+            start <= allowed,
+            "b{} starts at {start}, but deletion was requested only up to {allowed}",
+            replica.broker
+        );
         let is_named = view.record.leader == Some(replica.broker);
         // After a recorded data loss, the leader may still have records that other replicas deleted.
         if is_named
@@ -17,7 +21,11 @@ pub(super) fn check(view: &mut View<'_>) -> Result<()> {
             && view.record.loss_events.is_empty()
         {
             let told = view.truth.deleted_to;
-            ensure!(start >= told, "b{} leads from {start} on, deleted was up to {told}", replica.broker);
+            ensure!(
+                start >= told,
+                "b{} leads with log start {start}, but deletion was acknowledged up to {told}",
+                replica.broker
+            );
         }
         Ok(())
     })

@@ -18,7 +18,7 @@ pub(super) fn check(view: &mut View<'_>) -> Result<()> {
         );
         ensure!(
             start >= before.told_start,
-            "I32: b{} begins at {start} again, and has told its leader that everything below {} is deleted",
+            "I32: b{} recovers log start {start}, but had reported log start {} to its leader",
             replica.broker,
             before.told_start
         );
