@@ -1,5 +1,6 @@
-//! Brokers come and go. A registration takes the broker out of every ISR in its own command, judged by how it stopped;
-//! unfencing lets it lead again. So an (offset, leader epoch) can never name two records, on a single broker either.
+//! Applies broker lifecycle commands. A registration atomically removes the broker from every ISR, taking into account
+//! how it stopped; unfencing lets it lead again. An (offset, leader epoch) pair therefore never identifies two records,
+//! even on a single broker.
 
 use super::{
     BrokerRecord, BrokerSet, ClusterState, DiskCondition, LossCause, Outcome, Registration, Rejection,
@@ -20,7 +21,7 @@ impl ClusterState {
             if self.brokers.len() > 1 && is_elsewhere(known, registration) {
                 return Err(Rejection::SessionActive { broker });
             }
-            // Perhaps it was on its way for long, and whoever sent it has ended.
+            // The registration may have been delayed, and its sender may have exited since.
             if registration.follows.is_some_and(|epoch| epoch != known.epoch) {
                 return Err(Rejection::RegisteredMeanwhile { broker, epoch: known.epoch });
             }
@@ -34,14 +35,14 @@ impl ClusterState {
         Ok(Outcome::Registered { epoch })
     }
 
-    /// Takes the broker out of every ISR, and where it stopped unclean out of the ELR.
+    /// Removes the broker from every ISR, and from the ELR where it stopped uncleanly.
     fn judge_replicas(&mut self, registration: &Registration, stop: &Stop) {
         let broker = registration.broker;
         self.change_partitions_of(broker, |partition, around| {
             let mut changed = partition.clone();
             let mut unclean = stop.cause(partition, registration);
             if unclean == Some(LossCause::DamagedLog) {
-                // Of a single copy, damage that is known is no new loss.
+                // For a sole replica, already known damage is not a new loss.
                 let is_known = partition.replicas.len() == 1 && partition.unfit.contains(broker);
                 unclean = unclean.filter(|_| !is_known);
                 changed.unfit = changed.unfit.union(&BrokerSet::one(broker));
@@ -95,7 +96,7 @@ impl ClusterState {
         self.change_broker(broker, epoch, |record| record.disk = disk)
     }
 
-    /// Changes what the broker is good for, and brings its partitions back under the rules.
+    /// Changes the broker's eligibility and reapplies the rules to its partitions.
     fn change_broker(
         &mut self,
         broker: BrokerId,
@@ -118,7 +119,7 @@ impl ClusterState {
         let record = self.brokers.get(&broker).ok_or(Rejection::UnknownBroker { broker })?;
         if !record.fenced {
             return Err(Rejection::Invalid(format!(
-                "broker {broker} is running: stop it first, and for good"
+                "broker {broker} is running: stop it first, and do not restart it"
             )));
         }
         let records = self.topics.values().flat_map(|topic| topic.partitions.iter());
@@ -156,8 +157,8 @@ impl ClusterState {
         Ok(Outcome::Done)
     }
 
-    /// Whether a process life of a broker has ended as far as the cluster is concerned: another one has registered since, the
-    /// broker was removed, or the cluster was recovered. One that has yet to show here has not.
+    /// Whether the cluster considers this incarnation ended: a later one has registered, the broker was removed, or the
+    /// cluster was recovered. False for a registration that this state has not reached yet.
     pub fn has_ended(&self, broker: BrokerId, epoch: BrokerEpoch) -> bool {
         if self.was_recovered_after(epoch) {
             return true;
@@ -173,7 +174,7 @@ impl ClusterState {
         Generation::of(self.index.get()) > Generation::of(epoch.get())
     }
 
-    /// The broker's record, if the command comes from its present process life.
+    /// Returns the broker's record if the command comes from its current incarnation.
     pub(super) fn registered(&self, broker: BrokerId, sent: BrokerEpoch) -> Result<&BrokerRecord, Rejection> {
         let record = self.brokers.get(&broker).ok_or(Rejection::UnknownBroker { broker })?;
         if record.epoch != sent {
@@ -183,9 +184,9 @@ impl ClusterState {
     }
 }
 
-/// Whether another process with this id may be running: one that was not yet fenced, and whose directories the new one does not
-/// have. Who has locked a directory has proof that the process before it ended. But who knows an older epoch of it than was on
-/// disk when the present process was let in, speaks for a life that ended before: the registration was under way for long.
+/// Whether another process with this id may be running: the registered one is not fenced, and the new one has none of
+/// its directories. Holding a directory's lock proves that the previous process exited. However, a disk epoch older
+/// than that of the registered process marks a delayed registration from an earlier incarnation.
 fn is_elsewhere(known: &BrokerRecord, registration: &Registration) -> bool {
     let has_directory =
         registration.directories.iter().any(|directory| known.directories.contains(directory));
@@ -205,7 +206,7 @@ fn registered_anew(
         fenced: true,
         shutting_down: false,
         directories: registration.directories.clone(),
-        // What is there now. Its present epoch may reach the disk or not before this life ends.
+        // The epoch on disk now. The new epoch may or may not reach the disk before this process exits.
         disk_epoch: registration.disk_epoch,
         boot_id: registration.boot_id.clone(),
         logs_created_below: known.map_or(LogId(0), |known| known.logs_created_below),

@@ -1,5 +1,5 @@
-//! Ways out for a partition that nobody complete can lead: brokers report how far their logs go, and an operator may accept a
-//! loss. Either is recorded for ever.
+//! Applies the commands for a partition with no complete replica: brokers report their log ends, or an operator accepts
+//! a loss. Either kind of election is recorded permanently.
 
 use super::{
     ClusterState, KnownLogEnd, LogEnd, Outcome, PartitionRecord, RecoveryState, Rejection, settle::Change,
@@ -8,8 +8,8 @@ use super::{
 use crate::ids::{BrokerEpoch, BrokerId, PartitionEpoch, TopicPartition};
 
 impl ClusterState {
-    /// Partitions of this broker that can only be led again by comparing log ends, and that lack its own: it reports them
-    /// with [`Command::ReportLogEnds`](super::Command::ReportLogEnds).
+    /// Returns this broker's partitions that need an election by log end and still lack its report. The broker sends
+    /// them with [`Command::ReportLogEnds`](super::Command::ReportLogEnds).
     pub fn log_ends_wanted(&self, broker: BrokerId) -> Vec<TopicPartition> {
         let Some(epoch) = self.broker(broker).filter(|record| record.is_live()).map(|record| record.epoch)
         else {
@@ -78,7 +78,7 @@ impl ClusterState {
     }
 }
 
-/// Every replica that was complete may lack something by now.
+/// Whether every formerly complete replica may have lost records.
 fn is_hopeless(record: &PartitionRecord) -> bool {
     record.leader.is_none()
         && record.isr.is_empty()

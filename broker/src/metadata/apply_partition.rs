@@ -1,5 +1,6 @@
-//! What a leader may change of its partition: its ISR, compare-and-set on both epochs. The order of the checks decides
-//! which answer a deposed or late leader gets, and each answer means something else to it.
+//! Applies a leader's changes to its partition, chiefly ISR changes, as compare-and-set on both epochs. The order of
+//! the checks matters: it decides which error a deposed or late leader gets, and the leader handles each one
+//! differently.
 
 use super::{
     BrokerSet, ClusterState, Command, Fitness, FsyncUnconfirmed, LossCause, Outcome, PartitionRecord,
@@ -7,7 +8,7 @@ use super::{
 };
 use crate::ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, TopicPartition};
 
-/// What the proposer believes.
+/// The epochs known to the proposer.
 type Epochs = (LeaderEpoch, PartitionEpoch);
 
 impl ClusterState {
@@ -30,14 +31,14 @@ impl ClusterState {
             return Err(Rejection::Invalid(format!("broker {broker} does not lead {id}")));
         }
         let wanted: BrokerSet = isr.iter().map(|(member, _)| *member).collect();
-        // A lost reply must not fence a leader for ever: what stands already is a success.
+        // Requesting the current ISR succeeds, so that a lost response cannot block the leader permanently.
         if wanted.same_members(&before.isr) {
             return Ok(outcome(&before, false));
         }
         check_partition_epoch(*id, &before, *partition_epoch)?;
         if !wanted.is_subset(&before.replicas) || !wanted.contains(*broker) || wanted.len() != isr.len() {
             return Err(Rejection::Invalid(format!(
-                "an ISR of {id} names replicas once each, the leader among them"
+                "the ISR of {id} must consist of distinct replicas and include the leader"
             )));
         }
         let mut new = isr.iter().filter(|(member, _)| !before.isr.contains(*member));
@@ -48,7 +49,8 @@ impl ClusterState {
         self.change_one(*id, &Change::isr(&wanted), |_| {})
     }
 
-    /// Whether a replica may join the ISR: in the process life under which it caught up, and as it is now.
+    /// Whether a replica may join the ISR: its broker still has the epoch in which it caught up, and it is currently
+    /// eligible.
     fn is_eligible(&self, record: &PartitionRecord, member: BrokerId, epoch: BrokerEpoch) -> bool {
         let is_same_life = self.brokers.get(&member).is_some_and(|known| known.epoch == epoch);
         (is_same_life || self.skips_broker_epochs())
@@ -56,7 +58,7 @@ impl ClusterState {
             && !record.unfit.contains(member)
     }
 
-    /// One replica after the other; what is said of an earlier switch says nothing of this one.
+    /// Records one replica's confirmation. Confirmations of an earlier switch are ignored.
     pub(super) fn confirm_durability(&mut self, command: &Command) -> Result<Outcome, Rejection> {
         let Command::ConfirmDurability { partition: id, replica, leader_epoch, partition_epoch, durability } =
             command
@@ -153,7 +155,8 @@ fn outcome(record: &PartitionRecord, ineligible: bool) -> Outcome {
     Outcome::Partition { leader_epoch, partition_epoch, ineligible }
 }
 
-/// Newer epochs than ours: we are not the controller any more. An older leader epoch: the sender was deposed.
+/// Checks the proposer's epochs. Newer epochs mean that this broker is no longer the controller; an older leader epoch
+/// means that the sender was deposed.
 fn check_leadership(id: TopicPartition, record: &PartitionRecord, sent: Epochs) -> Result<(), Rejection> {
     let (leader_epoch, partition_epoch) = sent;
     if leader_epoch > record.leader_epoch || partition_epoch > record.partition_epoch {

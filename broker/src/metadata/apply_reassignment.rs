@@ -1,5 +1,5 @@
-//! A partition moves to other brokers: the new ones are added to its replicas, and once they are in sync the old ones go, in
-//! the command that says so. Until then everything can be taken back.
+//! Applies partition reassignments. The new replicas are added first, and the command that brings them into the ISR
+//! removes the old ones. Until then the reassignment can be cancelled.
 
 use super::{BrokerSet, ClusterState, Outcome, PartitionRecord, Rejection, command::Rules, settle::Change};
 use crate::ids::{PartitionEpoch, TopicPartition};
@@ -20,7 +20,7 @@ impl ClusterState {
         let settled = settled_replicas(before);
         let adding = target.filter(|broker| !settled.contains(broker));
         let removing = settled.filter(|broker| !target.contains(broker));
-        // What an earlier reassignment was adding, and this one does not want.
+        // This drops replicas that an earlier reassignment was adding and this one does not want.
         let replicas = settled.union(&adding);
         let isr = self.staying(id, before, &replicas)?;
         let is_new_order = adding.is_empty() && removing.is_empty();
@@ -59,7 +59,8 @@ impl ClusterState {
 }
 
 impl ClusterState {
-    /// The ISR among `replicas`. Who has everything, in the ISR or out of it, may be dropped only if enough others in sync have it too.
+    /// Returns the ISR restricted to `replicas`. A complete replica (ISR or ELR) may be dropped only if enough in-sync
+    /// replicas remain.
     fn staying(
         &self,
         id: TopicPartition,
@@ -78,8 +79,8 @@ impl ClusterState {
         Ok(isr)
     }
 
-    /// Partitions that are added from now on get as many replicas as the present ones, once somebody has given another number to all of
-    /// them. One that only moves says nothing of that.
+    /// Updates the topic's replication factor, used for partitions added later, once all partitions have been
+    /// reassigned to the same new count. A reassignment that keeps the count has no effect on it.
     fn note_replication_factor(&mut self, id: TopicPartition, before: usize) {
         let Some(topic) = self.topics.get_mut(&id.topic) else { return };
         let wanted = topic.partition(id.partition).map_or(before, wanted_replicas);
@@ -94,7 +95,7 @@ impl ClusterState {
     }
 }
 
-/// How many there are to be.
+/// Returns the number of replicas after any reassignment completes.
 fn wanted_replicas(record: &PartitionRecord) -> usize {
     match record.target.len() {
         0 => record.replicas.len(),
@@ -102,7 +103,7 @@ fn wanted_replicas(record: &PartitionRecord) -> usize {
     }
 }
 
-/// Without those that are still being added: what a cancel goes back to.
+/// Returns the replicas without those still being added, which is what a cancellation restores.
 fn settled_replicas(record: &PartitionRecord) -> BrokerSet {
     record.replicas.filter(|broker| !record.adding.contains(broker))
 }

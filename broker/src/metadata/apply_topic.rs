@@ -1,5 +1,5 @@
-//! Topics come, change and go. A deleted topic leaves a record with its logs until every broker has removed them: nobody
-//! ever deletes because something is absent.
+//! Applies topic creation, changes and deletion. A deleted topic leaves a record of its logs until every broker has
+//! removed them: a broker never deletes a log just because it is absent from the metadata.
 
 use super::{
     BrokerSet, ClusterState, Command, DeletedTopic, Durability, FsyncUnconfirmed, Outcome, PartitionRecord,
@@ -18,11 +18,11 @@ use crate::{
 use imbl::Vector;
 use std::sync::Arc;
 
-/// Topics have so many replicas where there are enough brokers.
+/// The default replication factor, given enough brokers.
 const REPLICATION_FACTOR: u32 = 3;
 
 impl ClusterState {
-    /// Of topics that do not say how many replicas they want: 3 once three brokers are registered, else 1.
+    /// The replication factor of topics that do not specify one: 3 once three brokers are registered, else 1.
     pub fn default_replication_factor(&self) -> u32 {
         match u32::try_from(self.brokers.len()) {
             Ok(0..REPLICATION_FACTOR) => 1,
@@ -30,7 +30,7 @@ impl ClusterState {
         }
     }
 
-    /// The same as far as brokers that are not being emptied allow it.
+    /// The default replication factor, capped at the number of brokers that are not being drained.
     pub(super) fn default_replicas(&self, places: &Places) -> u32 {
         let places = u32::try_from(places.count()).unwrap_or(u32::MAX);
         self.default_replication_factor().min(places).max(1)
@@ -68,7 +68,7 @@ impl ClusterState {
         };
         self.add_partitions(&mut topic, *partitions, assignment, &config)?;
         if assignment.is_empty() && *wanted == 0 {
-            // What it lacks while brokers are being emptied is told from there on.
+            // Store the uncapped factor, so that status reports the replicas omitted during a drain.
             topic.replication_factor = self.default_replication_factor();
         }
         self.put_topic(Arc::new(topic));
@@ -115,7 +115,7 @@ impl ClusterState {
         }
     }
 
-    /// `wanted` in all, of which `added` are new.
+    /// Checks the partition limits for a total of `wanted`, of which `added` are new.
     fn check_partitions(&self, wanted: u32, least: u32, added: u32) -> Result<(), Rejection> {
         if !(least..=TOPIC_PARTITIONS_MAX).contains(&wanted) {
             let allowed = format!("use {least} to {TOPIC_PARTITIONS_MAX}");
@@ -156,7 +156,8 @@ impl ClusterState {
         Ok(())
     }
 
-    /// As many replicas of each new partition as of all others, on known brokers, one of them running.
+    /// Checks that each new partition has as many replicas as the others, all on registered brokers and at least one on
+    /// a running broker.
     fn check_assignment(&self, topic: &Topic, count: u32, assignment: &[BrokerSet]) -> Result<(), Rejection> {
         if assignment.is_empty() {
             return Ok(());
@@ -209,7 +210,7 @@ impl ClusterState {
 
     pub(super) fn delete_topic(&mut self, id: TopicId) -> Result<Outcome, Rejection> {
         let topic = self.take_topic(id).ok_or(Rejection::UnknownTopic { topic: id })?;
-        // Also who has no replica any more may still have a log of one.
+        // Wait for all brokers: a former replica may still have a log.
         let remaining = self.brokers.keys().copied().collect();
         let logs = topic.partitions.iter().map(|partition| partition.log).collect();
         let deleted = DeletedTopic { id, name: topic.name.clone(), index: self.index, logs, remaining };
@@ -225,14 +226,14 @@ impl ClusterState {
     ) -> Result<Outcome, Rejection> {
         self.registered(broker, epoch)?;
         for id in topics {
-            // One that is gone was confirmed before: a retry.
+            // A missing record means that this is a retry of an earlier confirmation.
             let Some(deleted) = self.deleted.get(id).cloned() else { continue };
             self.confirm_one_deletion(broker, &deleted);
         }
         Ok(Outcome::Done)
     }
 
-    /// The record goes with the last broker that had logs of the topic.
+    /// Records one broker's confirmation, and removes the record after the last one.
     pub(super) fn confirm_one_deletion(&mut self, broker: BrokerId, deleted: &DeletedTopic) {
         let remaining = deleted.remaining.without(broker);
         if remaining.is_empty() {
@@ -244,7 +245,7 @@ impl ClusterState {
     }
 }
 
-/// The record under new settings; unchanged if they do not touch it.
+/// Returns the record under the new settings, unchanged if they do not affect it.
 fn reconfigured(
     partition: &Arc<PartitionRecord>,
     config: &TopicConfig,
@@ -262,7 +263,7 @@ fn reconfigured(
     shared_if_equal(partition, settle(partition, changed, &Change::isr(&partition.isr), around))
 }
 
-/// All running replicas begin in sync: an empty log is complete.
+/// Creates a partition record. All running replicas start in the ISR, because an empty log is complete.
 fn new_partition(
     log: LogId,
     replicas: BrokerSet,

@@ -1,5 +1,5 @@
-//! A few brokers, in the order they were named, without duplicates. As small as a slice: a cluster has several per
-//! partition, and most are empty.
+//! A small insertion-ordered set of brokers. Stored as a boxed slice, because every partition has several and most are
+//! empty.
 
 use crate::ids::BrokerId;
 use serde::{Deserialize, Serialize};
@@ -10,60 +10,60 @@ use serde::{Deserialize, Serialize};
 pub struct BrokerSet(Box<[BrokerId]>);
 
 impl BrokerSet {
-    /// Just this one.
+    /// Returns a set with one broker.
     pub fn one(broker: BrokerId) -> Self {
         Self(Box::new([broker]))
     }
 
-    /// In order.
+    /// Iterates in order.
     pub fn iter(&self) -> impl Iterator<Item = BrokerId> + '_ {
         self.0.iter().copied()
     }
 
-    /// In order.
+    /// Returns the brokers in order.
     pub fn as_slice(&self) -> &[BrokerId] {
         &self.0
     }
 
-    /// How many.
+    /// Returns the number of brokers.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is none.
+    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether it is among them.
+    /// Whether the set contains `broker`.
     pub fn contains(&self, broker: BrokerId) -> bool {
         self.0.contains(&broker)
     }
 
-    /// Whether all of these are among `others`.
+    /// Whether every member is in `others`.
     pub fn is_subset(&self, others: &BrokerSet) -> bool {
         self.iter().all(|broker| others.contains(broker))
     }
 
-    /// Those that pass, in the same order.
+    /// Returns the members for which `keep` is true, in the same order.
     #[must_use]
     pub fn filter(&self, keep: impl Fn(BrokerId) -> bool) -> Self {
         Self(self.iter().filter(|broker| keep(*broker)).collect())
     }
 
-    /// All but this one.
+    /// Returns the set without `broker`.
     #[must_use]
     pub fn without(&self, broker: BrokerId) -> Self {
         self.filter(|one| one != broker)
     }
 
-    /// These, then those of `others` that are not among them.
+    /// Returns these members, followed by the new ones from `others`.
     #[must_use]
     pub fn union(&self, others: &BrokerSet) -> Self {
         self.iter().chain(others.iter()).collect()
     }
 
-    /// The same members, in whatever order.
+    /// Whether both sets have the same members, in any order.
     pub fn same_members(&self, others: &BrokerSet) -> bool {
         self.len() == others.len() && self.is_subset(others)
     }
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn order_stays_and_duplicates_go() {
+    fn set_keeps_order_and_drops_duplicates() {
         assert_eq!(set(&[3, 1, 3, 2]).as_slice(), [BrokerId(3), BrokerId(1), BrokerId(2)]);
         assert_eq!(set(&[3, 1]).union(&set(&[1, 2])), set(&[3, 1, 2]));
         assert_eq!(set(&[3, 1, 2]).without(BrokerId(1)), set(&[3, 2]));

@@ -1,5 +1,5 @@
-//! Everything that can change the cluster's state, as it is logged: JSON with a format number. What an earlier version
-//! wrote is read for ever; a format or command that is not known refuses to start.
+//! The commands that change the cluster state, and their log encoding: JSON with a format number. Formats written by
+//! earlier versions stay readable permanently. An unknown format or command prevents startup.
 
 use super::{BrokerSet, DiskCondition, Durability, Fitness, LogEnd, Registration};
 use crate::{
@@ -17,13 +17,13 @@ pub(super) const fn format_at(level: FeatureLevel) -> u32 {
     if level.allows(Feature::MetadataFormat3) { 3 } else { 2 }
 }
 
-/// By which rules a logged command changes the state: those of the build that wrote it. By others a start would make another state of
-/// the same log than the one that was acted on.
+/// The state machine rules for a logged command: those of the build that wrote it. Replaying under other rules would
+/// produce a different state from the one that brokers acted on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Rules {
-    /// Of format 1. A move looks at the ISR alone, and says how many replicas later partitions get.
+    /// Format 1. A reassignment checks only the ISR, and sets the replication factor for partitions added later.
     First,
-    /// Of formats 2 and 3.
+    /// Formats 2 and 3.
     #[default]
     Second,
 }
@@ -32,221 +32,222 @@ pub(super) enum Rules {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Command {
-    /// The first of all: the cluster gets its identity.
+    /// The first command: assigns the cluster id.
     FormCluster {
-        /// Made by the proposer, at random.
+        /// The cluster id, generated at random by the proposer.
         cluster: ClusterId,
     },
     /// A broker started. Its epoch is this command's index; it stays fenced until [`Command::UnfenceBroker`].
     RegisterBroker(Registration),
-    /// The broker has made its epoch durable and caught up with its registration: it may lead from here on.
+    /// Unfences a broker that has made its epoch durable and applied its own registration. It may lead from then on.
     UnfenceBroker {
-        /// Which.
+        /// The affected broker.
         broker: BrokerId,
-        /// Its registration.
+        /// The broker epoch of its current registration.
         epoch: BrokerEpoch,
     },
-    /// The broker is gone, or takes its leave.
+    /// Fences a broker that has failed or is shutting down.
     FenceBroker {
-        /// Which.
+        /// The affected broker.
         broker: BrokerId,
-        /// Its registration.
+        /// The broker epoch of its current registration.
         epoch: BrokerEpoch,
     },
     /// The broker has durably created all of its logs with smaller numbers.
     ConfirmLogs {
-        /// Which.
+        /// The affected broker.
         broker: BrokerId,
-        /// Its registration.
+        /// The broker epoch of its current registration.
         epoch: BrokerEpoch,
-        /// Logs below this exist.
+        /// All of the broker's logs with an id below this exist.
         below: LogId,
     },
-    /// A new topic.
+    /// Creates a topic.
     CreateTopic {
-        /// Made by the proposer, at random.
+        /// The topic id, generated at random by the proposer.
         topic: TopicId,
-        /// A valid, free name.
+        /// A valid, unused name.
         name: String,
-        /// How many partitions.
+        /// The number of partitions.
         partitions: u32,
-        /// How many replicas of each; 0 for the cluster's default
+        /// The number of replicas per partition; 0 for the cluster's default
         /// ([`ClusterState::default_replication_factor`](super::ClusterState::default_replication_factor)).
         replication_factor: u32,
-        /// The replicas of each partition, the preferred leader first, all of one length. Empty: they are chosen.
+        /// The replicas of each partition, preferred leader first, all of the same length. Empty for automatic
+        /// placement.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         assignment: Vec<BrokerSet>,
-        /// By Kafka's names.
+        /// Topic settings, by their Kafka names.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         configs: BTreeMap<String, String>,
-        /// The broker's own.
+        /// Whether this is an internal topic.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         internal: bool,
     },
-    /// More partitions, other configuration, or both: all of it or nothing.
+    /// Adds partitions, changes settings, or both, atomically.
     AlterTopic {
-        /// Which.
+        /// The affected topic.
         topic: TopicId,
-        /// The new total.
+        /// The new total number of partitions.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         partitions: Option<u32>,
-        /// The replicas of each new partition. Empty: they are chosen.
+        /// The replicas of each new partition. Empty for automatic placement.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         assignment: Vec<BrokerSet>,
         /// Values to set.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         set: BTreeMap<String, String>,
-        /// Names that go back to their defaults.
+        /// Settings to reset to their defaults.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         reset: Vec<String>,
     },
-    /// The topic is gone; a record of it stays until its logs are.
+    /// Deletes a topic. A record of it remains until all its logs are removed.
     DeleteTopic {
-        /// Which.
+        /// The affected topic.
         topic: TopicId,
     },
     /// The broker has durably deleted the logs of these deleted topics.
     ConfirmDeletion {
-        /// Which.
+        /// The affected broker.
         broker: BrokerId,
-        /// Its registration.
+        /// The broker epoch of its current registration.
         epoch: BrokerEpoch,
         /// Deleted topics.
         topics: Vec<TopicId>,
     },
-    /// A run of producer ids that nobody else gets.
+    /// Allocates a unique range of producer ids.
     AllocateProducerIds {
-        /// How many.
+        /// The number of ids.
         count: u32,
     },
-    /// A leader's change of its ISR: compare-and-set on both epochs.
+    /// Changes the ISR at the leader's request: compare-and-set on both epochs.
     ChangePartition {
-        /// Which.
+        /// The affected partition.
         partition: TopicPartition,
-        /// The leader that asks.
+        /// The requesting leader.
         broker: BrokerId,
-        /// Its registration.
+        /// The broker epoch of its current registration.
         broker_epoch: BrokerEpoch,
-        /// As the leader knows it.
+        /// The leader epoch known to the leader.
         leader_epoch: LeaderEpoch,
-        /// As the leader knows it.
+        /// The partition epoch known to the leader.
         partition_epoch: PartitionEpoch,
-        /// The wanted ISR, each member with the registration under which it caught up.
+        /// The proposed ISR, each member with the broker epoch in which it caught up.
         isr: Vec<(BrokerId, BrokerEpoch)>,
     },
-    /// A replica has synced everything that it had counted before the switch of `durability`.
+    /// A replica has synced everything that it had reported as replicated before `durability` was switched.
     ConfirmDurability {
-        /// Which.
+        /// The affected partition.
         partition: TopicPartition,
-        /// The replica; `None` in logs of earlier builds, where the leader spoke for all.
+        /// The confirming replica; `None` in logs of earlier builds, where the leader confirmed for all replicas.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         replica: Option<BrokerId>,
-        /// As the leader knows it.
+        /// The leader epoch known to the leader.
         leader_epoch: LeaderEpoch,
-        /// As the leader knows it.
+        /// The partition epoch known to the leader.
         partition_epoch: PartitionEpoch,
-        /// What it counts now.
+        /// The durability mode that the replica now uses.
         durability: Durability,
     },
-    /// The broker takes its leave: others take over what it leads, and it leaves every ISR. Until it registers again.
+    /// Begins a controlled shutdown: the broker gives up its leaderships and leaves every ISR until it registers again.
     BeginShutdown {
-        /// Which.
+        /// The affected broker.
         broker: BrokerId,
-        /// Its registration.
+        /// The broker epoch of its current registration.
         epoch: BrokerEpoch,
     },
-    /// What the broker can do with its data directory has changed.
+    /// Reports a change in the condition of the broker's data directory.
     ReportDisk {
-        /// Which.
+        /// The affected broker.
         broker: BrokerId,
-        /// Its registration.
+        /// The broker epoch of its current registration.
         epoch: BrokerEpoch,
-        /// Since now.
+        /// The new condition.
         disk: DiskCondition,
     },
-    /// An operator wants the broker emptied, so that it can be removed; or does not want it any more.
+    /// Starts or cancels draining a broker so that it can be removed.
     RetireBroker {
-        /// Which.
+        /// The affected broker.
         broker: BrokerId,
-        /// Whether its replicas are to move away.
+        /// Whether to move its replicas to other brokers.
         retiring: bool,
     },
-    /// A broker that is gone for good: fenced, and without replicas.
+    /// Removes a broker permanently. It must be fenced and hold no replicas.
     RemoveBroker {
-        /// Which.
+        /// The affected broker.
         broker: BrokerId,
     },
-    /// A leader that cannot go on as one: it leaves the ISR and is elected last.
+    /// A leader resigns: it leaves the ISR and is elected last.
     ResignLeadership {
-        /// Which.
+        /// The affected partition.
         partition: TopicPartition,
         /// The leader.
         broker: BrokerId,
-        /// Its registration.
+        /// The broker epoch of its current registration.
         broker_epoch: BrokerEpoch,
-        /// As the leader knows it.
+        /// The leader epoch known to the leader.
         leader_epoch: LeaderEpoch,
-        /// As the leader knows it.
+        /// The partition epoch known to the leader.
         partition_epoch: PartitionEpoch,
     },
-    /// A replica found damage in itself, or was healed.
+    /// Reports that a replica is damaged or has been repaired.
     ReportFitness {
-        /// Which.
+        /// The affected partition.
         partition: TopicPartition,
-        /// Whose replica.
+        /// The broker that holds the replica.
         broker: BrokerId,
-        /// Its registration.
+        /// The broker epoch of its current registration.
         broker_epoch: BrokerEpoch,
-        /// As the broker knows it.
+        /// The partition epoch known to the broker.
         partition_epoch: PartitionEpoch,
-        /// Since now.
+        /// The replica's new condition.
         fitness: Fitness,
     },
-    /// Another in-sync replica is to lead.
+    /// Transfers leadership to another in-sync replica.
     MoveLeader {
-        /// Which.
+        /// The affected partition.
         partition: TopicPartition,
-        /// As the proposer knows it.
+        /// The partition epoch known to the proposer.
         partition_epoch: PartitionEpoch,
-        /// Who; `None` for the preferred leader, the first replica.
+        /// The new leader; `None` for the preferred leader, which is the first replica.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         to: Option<BrokerId>,
     },
-    /// Other brokers are to hold the partition. It is done once the new ones are in sync, by the change that says so.
+    /// Starts a reassignment. The ISR change that adds the last new replica completes it.
     ReassignPartition {
-        /// Which.
+        /// The affected partition.
         partition: TopicPartition,
-        /// As the proposer knows it.
+        /// The partition epoch known to the proposer.
         partition_epoch: PartitionEpoch,
-        /// All of them, the preferred leader first.
+        /// The target replicas, preferred leader first.
         replicas: BrokerSet,
     },
-    /// The replicas stay what they were.
+    /// Cancels a reassignment and restores the original replicas.
     CancelReassignment {
-        /// Which.
+        /// The affected partition.
         partition: TopicPartition,
-        /// As the proposer knows it.
+        /// The partition epoch known to the proposer.
         partition_epoch: PartitionEpoch,
     },
-    /// How far a broker's logs go, of partitions that nobody complete can lead
-    /// ([`ClusterState::log_ends_wanted`](super::ClusterState::log_ends_wanted)). What is out of date by now is left out.
+    /// Reports a broker's log ends for partitions that have no complete replica to elect
+    /// ([`ClusterState::log_ends_wanted`](super::ClusterState::log_ends_wanted)). Stale entries are ignored.
     ReportLogEnds {
-        /// Whose.
+        /// The reporting broker.
         broker: BrokerId,
-        /// Its registration.
+        /// The broker epoch of its current registration.
         epoch: BrokerEpoch,
-        /// Of each partition.
+        /// One log end per partition.
         ends: Vec<LogEnd>,
     },
-    /// An operator's last resort for a partition without a leader: this replica leads, whatever it lacks.
+    /// An operator's last resort for a leaderless partition: elects a replica even if it lacks records.
     ElectUnclean {
-        /// Which.
+        /// The affected partition.
         partition: TopicPartition,
-        /// As the operator saw it.
+        /// The partition epoch known to the operator.
         partition_epoch: PartitionEpoch,
-        /// Who is to lead.
+        /// The replica to elect.
         replica: BrokerId,
-        /// Refused without it: acknowledged records may be lost, and the loss is on record for ever.
+        /// Must be true. Acknowledged records may be lost, and the loss is recorded permanently.
         accept_data_loss: bool,
     },
     /// Raises the cluster's feature level.
@@ -258,7 +259,7 @@ pub enum Command {
     },
 }
 
-/// How a command stands in the log.
+/// The log encoding of a command.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Envelope<C> {
@@ -274,7 +275,7 @@ pub(super) enum CommandProblem {
         "command format {found}, this build reads up to {COMMAND_FORMAT}: start the newer version on this directory"
     )]
     NewerFormat {
-        /// What it says.
+        /// The command's format version.
         found: u32,
     },
     /// Not a command that this build knows.
@@ -283,7 +284,7 @@ pub(super) enum CommandProblem {
 }
 
 impl Command {
-    /// As it is logged in a cluster at `level`. [`Command::RaiseLevel`] has the format of the level that it raises to.
+    /// Encodes the command for a cluster at `level`. [`Command::RaiseLevel`] uses the format of its target level.
     pub(super) fn encode(&self, level: FeatureLevel) -> Vec<u8> {
         let level = match self {
             Self::RaiseLevel { level: raised, .. } => *raised,
@@ -296,19 +297,19 @@ impl Command {
         }
     }
 
-    /// As it was proposed.
+    /// Decodes a proposed command.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, CommandProblem> {
         Self::decode_logged(bytes).map(|(command, _)| command)
     }
 
-    /// From the log.
+    /// Decodes a logged command, and returns the rules to apply it with.
     pub(super) fn decode_logged(bytes: &[u8]) -> Result<(Self, Rules), CommandProblem> {
         #[derive(Deserialize)]
         struct FormatOnly {
             format: u32,
         }
         let unknown = |error: serde_json::Error| CommandProblem::Unknown(error.to_string());
-        // Not by way of a generic value: the body may be large.
+        // Avoid an intermediate `serde_json::Value`: the body may be large.
         match serde_json::from_slice::<Envelope<Command>>(bytes) {
             Ok(Envelope { format: 1, command }) => Ok((command, Rules::First)),
             Ok(Envelope { format: 2..=COMMAND_FORMAT, command }) => Ok((command, Rules::Second)),

@@ -1,6 +1,7 @@
-//! The controller runs on every broker and acts on the one that leads the quorum: it compares who is alive with what the state
-//! says, and proposes what [`plan`](super::plan) wants. It decides nothing itself, and it never acts on "I lead" alone: each step
-//! begins with most of the voters confirming the term, and commands are refused in any other.
+//! The controller loop. It runs on every broker but acts only on the quorum leader, where it compares broker liveness
+//! with the state and proposes the commands from [`plan`](super::plan). It makes no decisions itself and never trusts
+//! its local view of leadership: a majority confirms the term before each step, and commands are rejected in any other
+//! term.
 
 use super::{
     ClusterState, Command, ConversationKind, Handle, Liveness, LivenessOptions, PeerTransport, ProposeError,
@@ -20,11 +21,11 @@ use std::{
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-/// Partitions are looked over so often while nothing else happens.
+/// The interval between partition reviews while no broker changes.
 const REVIEW_EVERY: Duration = Duration::from_secs(1);
-/// Behind a step that failed.
+/// The delay after a failed step.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// A broker in doubt is knocked at so often: a process that is ending still listens for a moment.
+/// The interval between probes of a suspect broker's port. An exiting process still listens briefly.
 const KNOCK_EVERY: Duration = Duration::from_millis(10);
 
 /// The controller's loop. It needs a runtime with timers.
@@ -38,7 +39,7 @@ pub struct Controller {
 }
 
 impl Controller {
-    /// Answers heartbeats from now on; [`Controller::run`] does the rest. Without a transport there are no other brokers.
+    /// Starts serving heartbeats; [`Controller::run`] does the rest. `transport` is `None` for a single broker.
     pub fn new(
         metadata: Handle,
         transport: Option<Arc<dyn PeerTransport>>,
@@ -57,7 +58,7 @@ impl Controller {
         Self { metadata, transport, options, clock, receiver, reviewed: Monotonic::default() }
     }
 
-    /// Until it is stopped, or the metadata is closed.
+    /// Runs until `stop` is cancelled or the metadata is closed.
     pub async fn run(mut self, stop: CancellationToken) {
         let _ = stop.run_until_cancelled(self.lead_when_elected()).await;
     }
@@ -66,7 +67,7 @@ impl Controller {
         let mut quorum = self.metadata.quorum();
         let mut images = self.metadata.watch();
         loop {
-            // A broker alone has nobody to watch over: nothing runs until another one registers.
+            // A single broker needs no controller: wait until a second one registers.
             let is_closed = images.wait_for(|image| image.brokers.len() > 1).await.is_err();
             if is_closed {
                 return;
@@ -86,11 +87,11 @@ impl Controller {
                 _ = quorum.wait_for(|view| !view.is_leader || view.term != term) => {}
             }
             *self.receiver.liveness.lock() = None;
-            tracing::info!(term, "this broker is not the controller any more");
+            tracing::info!(term, "this broker is no longer the controller");
         }
     }
 
-    /// Steps until one says that the term is over.
+    /// Runs steps until one reports that the term has ended.
     async fn lead(&mut self, term: u64) {
         while let Ok(pause) = self.step(term).await {
             tokio::select! {
@@ -105,10 +106,10 @@ impl Controller {
         }
     }
 
-    /// The first broker in doubt whose host says that nobody listens there any more.
+    /// Resolves with the first suspect broker whose port refuses connections.
     async fn closed(&self) -> (BrokerId, BrokerEpoch) {
         let image = self.metadata.image();
-        // Not itself: its own address may lead nowhere from here.
+        // Never probe this broker: its advertised address may not be reachable from here.
         let own = self.metadata.quorum().borrow().leader;
         let doubtful = {
             let liveness = self.receiver.liveness.lock();
@@ -132,41 +133,42 @@ impl Controller {
         select_all(knocks).await.0
     }
 
-    /// Does what is to be done now, and says how long nothing will be. An error: another one may be the controller.
+    /// Proposes the commands that are due, and returns the delay until the next step. Fails if another broker may be
+    /// the controller.
     async fn step(&mut self, term: u64) -> Result<Duration, ()> {
         let image = self.metadata.image();
         let (commands, pause) = self.plan(&image);
         if commands.is_empty() {
             return Ok(pause);
         }
-        // The image may be behind what was committed: what is planned on it is refused by its epochs then.
+        // The image may be stale. Commands planned from a stale image are rejected by their epoch checks.
         if self.metadata.confirm_leadership().await.ok() != Some(term) {
             return Err(());
         }
-        // That a broker is not heard may be this one's fault.
+        // Missing heartbeats may mean that this broker is the unreachable one.
         let fences = commands.iter().any(|command| matches!(command, Command::FenceBroker { .. }));
         if fences && self.metadata.step_aside_if_unreachable(term).await {
             return Err(());
         }
         commands.iter().for_each(tell);
-        // Together, or a broker that dies meanwhile is seen late.
+        // Propose all at once, so that a broker failure in the meantime is not detected late.
         let outcomes = self.metadata.propose_in_term(term, &commands).await;
         let mut pause = Duration::ZERO;
         for error in outcomes.into_iter().filter_map(Result::err) {
             match error {
                 ProposeError::Deposed => return Err(()),
-                // No trouble: the next plan starts from what stands by then.
+                // Harmless: the next plan uses the newer state.
                 ProposeError::Rejected(rejection) => {
                     tracing::debug!("the controller's command is out of date: {rejection}");
                 }
-                error => tracing::warn!("the controller's command is not taken, trying again: {error}"),
+                error => tracing::warn!("a controller command failed, retrying: {error}"),
             }
             pause = RETRY_AFTER;
         }
         Ok(pause)
     }
 
-    /// What is to be done, and how long nothing will be if that is nothing.
+    /// Returns the commands that are due, and how long to wait if there are none.
     fn plan(&mut self, image: &ClusterState) -> (Vec<Command>, Duration) {
         let (now, voters) = (self.clock.now(), self.metadata.voter_ids());
         let mut guard = self.receiver.liveness.lock();
@@ -188,13 +190,13 @@ impl Controller {
     }
 }
 
-/// What people want to know of.
+/// Logs the commands that matter to operators.
 fn tell(command: &Command) {
     match command {
         Command::FenceBroker { broker, epoch } => {
-            tracing::warn!(%broker, %epoch, "the broker is gone: others take over what it led");
+            tracing::warn!(%broker, %epoch, "fencing an unresponsive broker; its leaderships move to other brokers");
         }
-        Command::UnfenceBroker { broker, epoch } => tracing::info!(%broker, %epoch, "the broker is back"),
+        Command::UnfenceBroker { broker, epoch } => tracing::info!(%broker, %epoch, "unfencing the broker"),
         Command::RaiseLevel { level, .. } => {
             tracing::info!("every broker supports feature level {level}: raising the cluster to it");
         }

@@ -1,5 +1,5 @@
-//! What two brokers talk about over a lasting connection. The first byte of the first message says which conversation it is;
-//! everything behind it belongs to that conversation.
+//! Long-lived peer streams ("conversations") between two brokers. The first byte of the first message selects the
+//! stream's kind; everything after it is that kind's payload.
 
 use super::{BoxStream, transport::TransportError};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -11,18 +11,18 @@ use std::{
 };
 use tokio_stream::Stream;
 
-/// Which conversation.
+/// The kind of a peer stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum ConversationKind {
     /// A broker outside the quorum follows the committed metadata.
     Follow = 1,
-    /// A broker tells the controller that it lives.
+    /// A broker sends heartbeats to the controller.
     Heartbeats = 2,
 }
 
 impl ConversationKind {
-    /// The first message of such a conversation.
+    /// Builds the first message of a stream of this kind.
     pub fn opening(self, body: &[u8]) -> Bytes {
         let mut message = BytesMut::with_capacity(1 + body.len());
         message.put_u8(self as u8);
@@ -30,7 +30,7 @@ impl ConversationKind {
         message.freeze()
     }
 
-    /// Takes the kind off a first message.
+    /// Splits a first message into its kind and its body.
     pub fn split(mut message: Bytes) -> Option<(Self, Bytes)> {
         let kind = match message.first()? {
             1 => Self::Follow,
@@ -41,23 +41,23 @@ impl ConversationKind {
     }
 }
 
-/// Answers conversations of one kind, on whichever broker they arrive.
+/// Serves peer streams of one kind.
 pub trait ConversationServer: Send + Sync + 'static {
-    /// `opening` is the first message without its kind, `incoming` what follows it. The conversation ends when either stream
-    /// does; an `Err` ends it with a reason for the other side.
+    /// `opening` is the first message without its kind byte, and `incoming` yields the later messages. The peer stream
+    /// ends when either direction does; an `Err` ends it and sends the reason to the peer.
     fn converse(&self, opening: Bytes, incoming: BoxStream<Bytes>) -> BoxStream<Result<Bytes, String>>;
 }
 
-/// Who answers which kind.
+/// The registered server for each kind.
 pub(super) type Servers = Arc<Mutex<Vec<(ConversationKind, Arc<dyn ConversationServer>)>>>;
-/// Begins the answer to a conversation whose first message is there.
+/// Creates the response stream once the first message has arrived.
 type Begin = Box<dyn FnOnce(Bytes, BoxStream<Bytes>) -> BoxStream<Result<Bytes, String>> + Send>;
 
-/// The answering side: once the first message is there, whoever it is for.
+/// The server side of a peer stream: waits for the first message, then delegates to the server for its kind.
 pub(super) enum Conversation {
-    /// Nothing was said yet.
+    /// No message has arrived yet.
     Silent(Option<(BoxStream<Bytes>, Begin)>),
-    /// Somebody answers.
+    /// A server is responding.
     Answered(BoxStream<Result<Bytes, String>>),
 }
 
@@ -84,5 +84,5 @@ impl Stream for Conversation {
     }
 }
 
-/// A conversation as the side sees it that began it.
+/// The responses on a peer stream, as seen by the side that opened it.
 pub type Answers = BoxStream<Result<Bytes, TransportError>>;

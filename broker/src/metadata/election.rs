@@ -1,5 +1,6 @@
-//! Who leads. A complete replica whenever one can be had; where none ever will be, only by a rule that records the possible
-//! loss for ever: the only copy, the greatest log end of enough candidates, or an operator's word.
+//! Partition leader election. A complete replica is elected whenever one is available. If none can ever be, the
+//! possible loss is recorded permanently and the leader is the sole replica, the highest log end among enough
+//! candidates, or an operator's choice.
 
 use super::{
     BrokerSet, Durability, KnownLogEnd, LossCause, LossEvent, PartitionRecord, RecoveryState,
@@ -8,8 +9,8 @@ use super::{
 };
 use crate::ids::{BrokerId, MetadataIndex};
 
-/// A valid leader stays, unless another one is wanted or fitter; else the first replica in order of the ISR, or of the ELR
-/// when the ISR is empty.
+/// Keeps a valid leader unless another replica is requested or more eligible. Otherwise elects the first replica, in
+/// assignment order, from the ISR, or from the ELR if the ISR is empty.
 pub(super) fn elect(
     before: &PartitionRecord,
     after: &mut PartitionRecord,
@@ -25,7 +26,7 @@ pub(super) fn elect(
         let is_able = (around.standing)(*broker) == Standing::Able;
         (is_wanted, is_willing, is_able, after.leader == Some(*broker))
     };
-    // Of equals the last one is taken: so from behind.
+    // `max_by_key` returns the last of equal elements, so iterate in reverse.
     let replicas = after.replicas.as_slice().iter().rev().copied();
     let can_lead = |broker: &BrokerId| candidates.contains(*broker) && can_serve(after, around, *broker);
     let elected = replicas.filter(can_lead).max_by_key(rank);
@@ -36,8 +37,8 @@ pub(super) fn elect(
     }
 }
 
-/// Nobody complete can take over: who leads goes on, whatever its disk is like. Its damaged range answers an error, the rest
-/// is served.
+/// Keeps the current leader, whatever its disk condition, if no complete replica can take over. Reads of a damaged
+/// range fail; the rest is served.
 fn hold_on(before: &PartitionRecord, after: &mut PartitionRecord, around: &Surroundings<'_>) {
     let Some(leader) = before.leader.filter(|_| after.isr.is_empty()) else { return };
     let has_successor = after.elr.iter().any(|broker| broker != leader && can_serve(after, around, broker));
@@ -50,7 +51,7 @@ fn hold_on(before: &PartitionRecord, after: &mut PartitionRecord, around: &Surro
     }
 }
 
-/// With one copy there is nobody to wait for: it leads again, and what may be missing is on record for ever.
+/// Re-elects a sole replica, since there is no other to wait for, and records the possible loss permanently.
 pub(super) fn elect_sole(after: &mut PartitionRecord, around: &Surroundings<'_>) {
     let &[sole] = after.replicas.as_slice() else { return };
     let RecoveryState::Suspect(cause) = after.recovery_state else { return };
@@ -59,8 +60,9 @@ pub(super) fn elect_sole(after: &mut PartitionRecord, around: &Surroundings<'_>)
     }
 }
 
-/// After a crash of everybody none may be known to be complete. Among enough of those who were, the one with the most has all
-/// that was acknowledged, if fewer than the minimum ISR lost some of it. With `durability=async` that is too bold an assumption.
+/// Elects by log end when no replica is known to be complete, as after a crash of all brokers. Among enough formerly
+/// complete replicas, the highest log end has all acknowledged records, provided that fewer than the minimum ISR lost
+/// any. That assumption is unsafe with `durability=async`.
 pub(super) fn elect_from_log_ends(after: &mut PartitionRecord, around: &Surroundings<'_>) {
     let RecoveryState::Suspect(cause) = after.recovery_state else { return };
     let is_hopeless = after.isr.is_empty() && after.elr.is_empty();
@@ -68,13 +70,13 @@ pub(super) fn elect_from_log_ends(after: &mut PartitionRecord, around: &Surround
         return;
     }
     let Some(best) = best_log_end(after) else { return };
-    // The best one may be away: a lesser one must not take its place.
+    // If the best replica is down, wait for it: a shorter log must not be elected instead.
     if can_serve(after, around, best.broker) {
         lead_with_loss(after, best.broker, cause, around.index);
     }
 }
 
-/// The greatest log end, once enough candidates are heard whose word counts.
+/// Returns the highest log end, once enough trustworthy candidates have reported.
 fn best_log_end(record: &PartitionRecord) -> Option<KnownLogEnd> {
     let leaderless = record.leaderless.as_ref()?;
     let candidates = leaderless.candidates.union(&record.last_elr);
@@ -87,7 +89,8 @@ fn best_log_end(record: &PartitionRecord) -> Option<KnownLogEnd> {
     ends.max_by_key(|end| (end.last_epoch, end.end)).filter(|_| heard >= needed).copied()
 }
 
-/// An operator accepts the loss. Who was complete is not any more: its log will differ.
+/// Performs an unclean election that an operator accepted. Formerly complete replicas leave the ELR, because their logs
+/// will diverge.
 pub(super) fn elect_by_force(after: &mut PartitionRecord, replica: BrokerId, index: MetadataIndex) {
     lead_with_loss(after, replica, LossCause::Accepted, index);
 }

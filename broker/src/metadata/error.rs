@@ -1,4 +1,4 @@
-//! Why a command is refused, why a proposal failed, and why the metadata does not open. Messages say what to do.
+//! Errors from applying commands, proposing them and opening the metadata. Messages include the remedy.
 
 use super::{BrokerSet, ConfigError, TopicNameError};
 use crate::{
@@ -8,22 +8,22 @@ use crate::{
 };
 use std::{path::PathBuf, sync::Arc};
 
-/// Why a command changed nothing. Deterministic: every voter comes to the same answer.
+/// Why a command was rejected without changing the state. Deterministic: every voter gets the same result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
-    /// The cluster has an identity already.
-    #[error("the cluster is formed already")]
+    /// The cluster already has an id.
+    #[error("the cluster is already formed")]
     AlreadyFormed,
-    /// No identity yet.
+    /// The cluster has no id yet.
     #[error("the cluster is not formed yet")]
     NotFormed,
-    /// The name breaks a rule.
+    /// The topic name is invalid.
     #[error(transparent)]
     TopicName(#[from] TopicNameError),
     /// The name is taken.
     #[error("topic {name:?} exists already")]
     TopicExists {
-        /// The name.
+        /// The requested name.
         name: String,
     },
     /// Metrics could not tell the two names apart.
@@ -31,158 +31,158 @@ pub enum Rejection {
         "topic {name:?} collides with {existing:?}: '.' and '_' count as the same character in metric names"
     )]
     TopicNameCollides {
-        /// The wanted name.
+        /// The requested name.
         name: String,
-        /// The topic in its way.
+        /// The existing topic that it collides with.
         existing: String,
     },
-    /// No such topic, or no longer.
+    /// The topic does not exist or was deleted.
     #[error("there is no topic with id {topic}")]
     UnknownTopic {
-        /// Its identity.
+        /// The topic id.
         topic: TopicId,
     },
-    /// The identity is taken: the same command twice.
+    /// The topic id is taken, which means the command is a duplicate.
     #[error("topic id {topic} exists already")]
     TopicIdExists {
-        /// Its identity.
+        /// The topic id.
         topic: TopicId,
     },
     /// No such partition.
     #[error("there is no partition {partition}")]
     UnknownPartition {
-        /// Which.
+        /// The affected partition.
         partition: TopicPartition,
     },
-    /// A configuration name or value.
+    /// A setting's name or value is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// Not a number of partitions.
+    /// The partition count is invalid.
     #[error("{wanted} partitions are not possible: {allowed}")]
     Partitions {
-        /// What was asked for.
+        /// The requested count.
         wanted: u32,
         /// What is allowed, and why.
         allowed: String,
     },
-    /// Not a replication factor.
+    /// The replication factor is invalid.
     #[error(
         "replication factor {wanted} is not possible: use 1 to {brokers}, the number of brokers that can hold one{}",
         except(draining)
     )]
     ReplicationFactor {
-        /// What was asked for.
+        /// The requested factor.
         wanted: u32,
-        /// Brokers that could hold a replica.
+        /// The number of brokers that can hold a replica.
         brokers: usize,
-        /// Brokers that get none because they are being emptied.
+        /// Brokers that are excluded because they are being drained.
         draining: BrokerSet,
     },
-    /// Every broker is fenced or leaving: so it is for a moment after all of them have started.
+    /// Every broker is fenced or shutting down. This is briefly the case after a full cluster restart.
     #[error("no broker is ready to lead a partition: if they have just started, try again in a few seconds")]
     NobodyReady,
-    /// A number that is used up, or a limit reached.
+    /// An id space is exhausted or a limit is reached.
     #[error("{0}")]
     LimitReached(String),
-    /// Never registered.
+    /// The broker is not registered.
     #[error("broker {broker} is not registered")]
     UnknownBroker {
-        /// Which.
+        /// The affected broker.
         broker: BrokerId,
     },
-    /// Another process with this id was running a moment ago: the controller has not seen it go yet.
+    /// Another process with this broker id may still be running: the controller has not fenced it yet.
     #[error(
         "broker {broker} is running already, or stopped a moment ago: if another process has this --broker-id, choose another one"
     )]
     SessionActive {
-        /// Which.
+        /// The affected broker.
         broker: BrokerId,
     },
-    /// The broker has registered since the life that this registration follows.
+    /// The broker has registered again since the incarnation that this registration follows.
     #[error("broker {broker} registered again meanwhile, with epoch {epoch}")]
     RegisteredMeanwhile {
-        /// Which.
+        /// The affected broker.
         broker: BrokerId,
-        /// Its present epoch: ask again, following this one.
+        /// The current broker epoch. Retry with `follows` set to it.
         epoch: BrokerEpoch,
     },
-    /// Only an in-sync replica can take over without a loss.
+    /// The requested leader is not in the ISR, so it cannot take over without data loss.
     #[error(
-        "{replica} is no in-sync replica of {partition}, it cannot lead now: wait until it has caught up"
+        "{replica} is not an in-sync replica of {partition} and cannot lead now: wait until it has caught up"
     )]
     NotInSync {
-        /// Which.
+        /// The affected partition.
         partition: TopicPartition,
-        /// Who was asked for.
+        /// The requested leader, as text.
         replica: String,
     },
-    /// Nothing to cancel.
+    /// There is no reassignment to cancel.
     #[error("{partition} is not being reassigned")]
     NoReassignment {
-        /// Which.
+        /// The affected partition.
         partition: TopicPartition,
     },
-    /// The replicas that would be dropped are needed.
+    /// Dropping the replicas would leave the ISR below its minimum.
     #[error(
         "{partition} would have {in_sync} in-sync replicas left, it needs {min_isr}: wait until more have caught up"
     )]
     TooFewInSync {
-        /// Which.
+        /// The affected partition.
         partition: TopicPartition,
-        /// Would be left.
+        /// The resulting ISR size.
         in_sync: u32,
-        /// The minimum.
+        /// The effective `min.insync.replicas`.
         min_isr: u32,
     },
-    /// An unclean election must be asked for in so many words.
+    /// An unclean election requires explicit acceptance of data loss.
     #[error("this election may lose acknowledged records of {partition}: it must be accepted explicitly")]
     LossNotAccepted {
-        /// Which.
+        /// The affected partition.
         partition: TopicPartition,
     },
-    /// The command comes from an earlier process life.
+    /// The command comes from an earlier incarnation of the broker.
     #[error("broker {broker} epoch {sent} is stale, it is {current}")]
     StaleBrokerEpoch {
-        /// Which.
+        /// The affected broker.
         broker: BrokerId,
-        /// What the command says.
+        /// The broker epoch in the command.
         sent: BrokerEpoch,
-        /// What is registered.
+        /// The registered broker epoch.
         current: BrokerEpoch,
     },
-    /// The proposer knows more than this state: not the controller any more.
+    /// The command has newer epochs than this state, so this broker is no longer the controller.
     #[error(
         "epochs {leader_epoch}/{partition_epoch} of {partition} are newer than this controller's: ask the controller"
     )]
     NotController {
-        /// Which.
+        /// The affected partition.
         partition: TopicPartition,
-        /// What the command says.
+        /// The leader epoch in the command.
         leader_epoch: LeaderEpoch,
-        /// What the command says.
+        /// The partition epoch in the command.
         partition_epoch: PartitionEpoch,
     },
     /// Another leader was elected.
     #[error("leader epoch {sent} of {partition} is fenced by {current}")]
     FencedLeaderEpoch {
-        /// Which.
+        /// The affected partition.
         partition: TopicPartition,
-        /// What the command says.
+        /// The leader epoch in the command.
         sent: LeaderEpoch,
-        /// What stands.
+        /// The current leader epoch.
         current: LeaderEpoch,
     },
-    /// The record has changed since.
+    /// The partition changed after the proposer read it.
     #[error("partition epoch {sent} of {partition} is behind {current}")]
     StalePartitionEpoch {
-        /// Which.
+        /// The affected partition.
         partition: TopicPartition,
-        /// What the command says.
+        /// The partition epoch in the command.
         sent: PartitionEpoch,
-        /// What stands.
+        /// The current partition epoch.
         current: PartitionEpoch,
     },
-    /// Not something that its sender may ask for.
+    /// The request is invalid or not allowed for its sender.
     #[error("invalid request: {0}")]
     Invalid(String),
 }
@@ -195,7 +195,7 @@ fn except(draining: &BrokerSet) -> String {
     format!(" (being drained: {})", numbers.join(", "))
 }
 
-/// The metadata cannot go on: the process ends with a documented exit code.
+/// A fatal metadata failure: the process exits with a documented exit code.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum MetadataFailure {
     /// The metadata journal failed.
@@ -204,54 +204,56 @@ pub enum MetadataFailure {
     /// A snapshot could not be made durable.
     #[error("the metadata snapshot failed: {0}. Check the disk, then restart; nothing acknowledged is lost")]
     Snapshot(Arc<DiskError>),
-    /// The log did not do as it should.
+    /// The metadata log failed unexpectedly.
     #[error("the metadata log failed: {0}")]
     Log(String),
-    /// Another process votes with this broker's number.
+    /// Another process votes with this broker's id.
     #[error("{0}")]
     Rival(String),
 }
 
-/// Why a proposal was not accepted, or not answered.
+/// Why a proposal failed or has an unknown outcome.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ProposeError {
-    /// The state refused it; nothing changed.
+    /// The state machine rejected the command; nothing changed.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// Too many proposals wait; nothing changed.
-    #[error("{waiting} metadata changes are waiting already: retry later")]
+    /// The proposal queue is full; nothing changed.
+    #[error("{waiting} metadata changes are already queued: retry later")]
     Busy {
-        /// How many.
+        /// The number of queued proposals.
         waiting: usize,
     },
-    /// Larger than one command may be; nothing changed.
+    /// The command exceeds the size limit; nothing changed.
     #[error("the command has {bytes} bytes, at most {bytes_max} are accepted: split it")]
     TooLarge {
-        /// Its size.
+        /// The encoded size in bytes.
         bytes: usize,
-        /// The limit.
+        /// The limit in bytes.
         bytes_max: usize,
     },
-    /// No space for it; nothing changed, reads go on, a later attempt may succeed.
+    /// The disk is full; nothing changed. Reads continue, and a retry may succeed.
     #[error("refused, no space left for metadata: {0}")]
     NoSpace(String),
-    /// Closed; nothing changed.
+    /// The metadata is closed; nothing changed.
     #[error("the broker is shutting down")]
     Closed,
-    /// Nobody leads the quorum, or nobody there could be reached in time; nothing changed.
-    #[error("the metadata quorum has no leader that can be reached: retry when most of its brokers are up")]
+    /// The quorum has no leader, or the leader could not be reached in time; nothing changed.
+    #[error(
+        "the metadata quorum has no leader that can be reached: retry when a majority of its voters is up"
+    )]
     NoLeader,
-    /// It was for one term of this broker's leadership, which is over; nothing changed.
+    /// The proposal was restricted to a leadership term that has ended; nothing changed.
     #[error("this broker does not lead the metadata quorum any more")]
     Deposed,
-    /// The quorum took it and did not answer in time, or this broker was told a later state at once: whether the change was
-    /// made shows in the metadata.
-    #[error("outcome unknown: the metadata quorum did not answer in time. Look whether the change was made")]
+    /// The quorum received the proposal but did not respond in time, or this broker skipped ahead to a later state.
+    /// Read the metadata to find out whether the change was made.
+    #[error("outcome unknown: the metadata quorum did not answer in time. Check whether the change was made")]
     Unanswered,
-    /// The metadata failed while it was under way: whether it will be there after a restart is not known.
+    /// The metadata failed while the proposal was in flight. The change may or may not be present after a restart.
     #[error("outcome unknown: {0}")]
     OutcomeUnknown(MetadataFailure),
-    /// The metadata failed before; nothing changed.
+    /// The metadata had already failed; nothing changed.
     #[error(transparent)]
     Failed(MetadataFailure),
 }
@@ -262,7 +264,7 @@ impl ProposeError {
         matches!(self, Self::Busy { .. } | Self::NoSpace(_) | Self::NoLeader)
     }
 
-    /// Whether another process has this broker's number.
+    /// Whether another process uses this broker's id.
     pub fn is_rivalry(&self) -> bool {
         match self {
             Self::Rejected(rejection) => matches!(rejection, Rejection::SessionActive { .. }),
@@ -280,33 +282,33 @@ pub enum LeadershipError {
     /// Another broker leads the quorum, or none does.
     #[error("this broker does not lead the metadata quorum")]
     NotLeader,
-    /// Most of the quorum did not confirm it in time: another one may lead by now.
-    #[error("most of the metadata quorum did not answer in time")]
+    /// A majority did not confirm the leadership in time, so another broker may lead by now.
+    #[error("a majority of the metadata quorum did not answer in time")]
     Unconfirmed,
     /// The metadata is closed or failed.
     #[error("the metadata is closed")]
     Closed,
 }
 
-/// Why the quorum's members did not change.
+/// Why a quorum membership change failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
-    /// Only the leader changes them.
+    /// Only the leader can change the membership.
     #[error("this broker does not lead the metadata quorum: ask the leader")]
     NotLeader,
-    /// Not possible as the quorum is; says why.
+    /// The change is not possible in the quorum's current state. The text gives the reason.
     #[error("{0}")]
     Refused(String),
-    /// The change was begun and its end not seen: the quorum's view tells.
+    /// The change started but was not seen to complete. Check the quorum view.
     #[error("outcome unknown: {0}")]
     Unknown(String),
 }
 
-/// Why the metadata did not open.
+/// Why the metadata could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum MetadataError {
-    /// The directory's store did not.
-    #[error("the metadata log does not open: {0}")]
+    /// The metadata store could not be opened.
+    #[error("cannot open the metadata log: {0}")]
     Open(#[from] OpenError),
     /// A disk call failed.
     #[error(transparent)]
@@ -314,8 +316,8 @@ pub enum MetadataError {
     /// The store has failed already.
     #[error(transparent)]
     Failed(#[from] StoreFailure),
-    /// The log could not be begun.
-    #[error("the metadata log cannot be begun: {0}")]
+    /// The log could not be initialized.
+    #[error("cannot initialize the metadata log: {0}")]
     Begin(#[from] AppendError),
     /// Written by a newer version.
     #[error(
@@ -324,12 +326,12 @@ pub enum MetadataError {
     NewerFormat {
         /// The file.
         file: PathBuf,
-        /// Its format.
+        /// The file's format version.
         found: u32,
-        /// The newest one known.
+        /// The newest format version that this build reads.
         known: u32,
     },
-    /// Damage that leaves the state unknown.
+    /// Corruption makes the state unrecoverable.
     #[error(
         "{file} is damaged: {detail}. Nothing was changed. Restore the directory from a copy, or start with an empty --data-dir"
     )]
@@ -344,15 +346,15 @@ pub enum MetadataError {
     Command {
         /// The metadata directory.
         directory: PathBuf,
-        /// Its index.
+        /// The command's index.
         index: u64,
-        /// Why.
+        /// Why it cannot be applied.
         detail: String,
     },
-    /// The quorum's core did not start.
-    #[error("the metadata quorum does not start: {0}")]
+    /// The consensus core failed to start.
+    #[error("cannot start the metadata quorum: {0}")]
     Quorum(String),
-    /// The system refused a thread.
+    /// The metadata thread could not be spawned.
     #[error("cannot start the metadata thread: {0}")]
     Thread(String),
 }

@@ -1,5 +1,5 @@
-//! Why a partition is not as it should be, and what to do about it: for people, from the agreed state alone, so that every broker
-//! says the same.
+//! Explains to operators why a partition is unhealthy and what to do about it. Uses only committed metadata, so every
+//! broker gives the same explanation.
 
 use super::{
     BrokerRecord, BrokerSet, ClusterState, DiskCondition, Durability, LossCause, PartitionRecord,
@@ -8,26 +8,26 @@ use super::{
 use crate::ids::{BrokerId, TopicPartition};
 use std::fmt;
 
-/// Where everything is that a damaged replica lacks.
+/// Where an intact copy of a damaged replica's records exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Whole {
-    /// On a broker that runs.
+    /// On a running broker.
     Running,
-    /// On these, none of which runs; nowhere if there is none.
+    /// Only on these brokers, none of which is running. Empty if no intact copy exists.
     Away(BrokerSet),
 }
 
-/// One thing that is not as it should be. `Display` says what, [`Reason::advice`] what to do.
+/// One problem with a partition. `Display` describes it, and [`Reason::advice`] gives the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Reason {
-    /// Everything acknowledged is on brokers that are away.
+    /// The partition has no leader because all complete replicas are on brokers that are down.
     #[error(
         "no leader: everything acknowledged is on {}, which {} not running",
         list(waiting_for),
         are(waiting_for)
     )]
     WaitingFor {
-        /// One of them is enough.
+        /// The brokers with a complete replica. Starting any one of them is enough.
         waiting_for: BrokerSet,
     },
     /// No replica is known to be complete.
@@ -35,109 +35,109 @@ pub enum Reason {
     NoCompleteReplica {
         /// What happened to the last complete one.
         cause: LossCause,
-        /// The replica that goes furthest of those that were heard.
+        /// The replica with the highest reported log end.
         best: Option<BrokerId>,
-        /// A leader follows by itself once enough replicas are heard.
+        /// Whether a leader is elected automatically once enough replicas have reported their log ends.
         by_itself: bool,
     },
-    /// Writes that wait for all in-sync replicas are refused.
+    /// The ISR is below its minimum, so writes with `acks=all` are rejected.
     #[error("{in_sync} of at least {min_isr} replicas in sync: writes with acks=all are refused")]
     BelowMinimum {
-        /// In sync now.
+        /// The current ISR size.
         in_sync: usize,
-        /// The minimum.
+        /// The effective `min.insync.replicas`.
         min_isr: u32,
     },
-    /// A replica's broker is not there.
+    /// A replica's broker is down.
     #[error("the replica on broker {broker} is behind: the broker is not running")]
     BrokerAway {
-        /// Which.
+        /// The affected broker.
         broker: BrokerId,
     },
     /// A replica's broker is stopping.
     #[error("the replica on broker {broker} is behind: the broker is shutting down")]
     BrokerLeaving {
-        /// Which.
+        /// The affected broker.
         broker: BrokerId,
     },
     /// A replica is copying what it lacks.
     #[error("the replica on broker {broker} is catching up")]
     CatchingUp {
-        /// Which.
+        /// The affected broker.
         broker: BrokerId,
     },
     /// A replica has unreadable records.
     #[error("the replica on broker {broker} is damaged")]
     Damaged {
-        /// Which.
+        /// The affected broker.
         broker: BrokerId,
-        /// Who has the same records.
+        /// Where an intact copy exists.
         whole: Whole,
     },
     /// A broker cannot write.
     #[error("the data directory of broker {broker} {}", match disk { DiskCondition::Full => "is full", _ => "has failed" })]
     Disk {
-        /// Which.
+        /// The affected broker.
         broker: BrokerId,
-        /// What is wrong.
+        /// The condition of its disk.
         disk: DiskCondition,
     },
-    /// On the way to other brokers.
+    /// A reassignment is in progress.
     #[error("moving to {}", list(to))]
     Moving {
-        /// All replicas when it is done.
+        /// The target replicas.
         to: BrokerSet,
     },
-    /// A broker is being emptied, and there is no other one.
+    /// A broker is being drained, and no other broker can take its replica.
     #[error("broker {broker} is being emptied, and no other broker can take its replica")]
     NowhereToGo {
-        /// Which.
+        /// The affected broker.
         broker: BrokerId,
     },
-    /// It was made while there were not enough brokers.
+    /// The topic was created while too few brokers were available.
     #[error("{replicas} of {wanted} replicas: there were no other brokers when the topic was made")]
     TooFewReplicas {
-        /// It has.
+        /// The current number of replicas.
         replicas: usize,
-        /// It should have.
+        /// The topic's replication factor.
         wanted: u32,
     },
 }
 
 impl Reason {
-    /// What to do, in few words.
+    /// Returns brief advice for the operator.
     pub fn advice(&self) -> String {
         match self {
             Self::WaitingFor { waiting_for } => format!(
-                "Start {}. If that is impossible for good, see \"A partition without a leader\" in docs/operations.md.",
+                "Start {}. If that is no longer possible, see \"A partition without a leader\" in docs/operations.md.",
                 one_of(waiting_for)
             ),
             Self::NoCompleteReplica { by_itself: true, .. } => {
-                "Start its other brokers: a leader is chosen once enough of them are heard.".into()
+                "Start its other brokers: a leader is elected once enough of them have reported.".into()
             }
             Self::NoCompleteReplica { best, .. } => {
                 let best = best
-                    .map_or("one of its brokers".into(), |best| format!("broker {best}, which has the most"));
-                format!("Start all of its brokers, then choose {best}, and accept what may be lost.")
+                    .map_or("one of its brokers".into(), |best| format!("broker {best}, which has the most data"));
+                format!("Start all of its brokers, then elect {best}, and accept the possible data loss.")
             }
             Self::BelowMinimum { .. } => {
                 "Start the missing brokers, or wait until they have caught up.".into()
             }
             Self::BrokerAway { broker } => {
                 format!(
-                    "Start broker {broker}; if it is gone for good, drain it and its replicas move to others."
+                    "Start broker {broker}; if it is permanently lost, drain it to move its replicas to other brokers."
                 )
             }
-            Self::BrokerLeaving { broker } => format!("Start broker {broker} again when its work is done."),
-            Self::CatchingUp { .. } | Self::Moving { .. } => "Wait: it is done by itself.".into(),
+            Self::BrokerLeaving { broker } => format!("Start broker {broker} again after its maintenance."),
+            Self::CatchingUp { .. } | Self::Moving { .. } => "Wait: this completes automatically.".into(),
             Self::Damaged { whole: Whole::Running, .. } => {
-                "Wait: it is healed from another replica. If it happens again, check the disk.".into()
+                "Wait: it is repaired from another replica. If it happens again, check the disk.".into()
             }
             Self::Damaged { whole: Whole::Away(others), .. } if !others.is_empty() => {
-                format!("Start {}: what is missing is healed from there.", one_of(others))
+                format!("Start {}: the missing records are repaired from there.", one_of(others))
             }
             Self::Damaged { .. } => {
-                "No other replica has these records: check the disk, and restore from a copy if there is one."
+                "No other replica has these records: check the disk, and restore from a backup if there is one."
                     .into()
             }
             Self::Disk { disk: DiskCondition::Full, broker } => {
@@ -145,7 +145,7 @@ impl Reason {
             }
             Self::Disk { broker, .. } => format!("Check the disk of broker {broker}, then restart it."),
             Self::NowhereToGo { .. } => {
-                "Add a broker, free space on the others, or take the drain back.".into()
+                "Add a broker, free space on the others, or cancel the drain.".into()
             }
             Self::TooFewReplicas { wanted, .. } => format!(
                 "Once there are {wanted} brokers that are not being drained: cairn topic reassign TOPIC --replication-factor {wanted}"
@@ -154,7 +154,7 @@ impl Reason {
     }
 }
 
-/// Everything that is not as it should be, the worst first; empty for a healthy or unknown partition.
+/// Returns the partition's problems, worst first. Empty for a healthy or unknown partition.
 pub fn explain(state: &ClusterState, id: TopicPartition) -> Vec<Reason> {
     let Some(record) = state.partition(id) else { return Vec::new() };
     let mut reasons = Vec::new();
@@ -197,7 +197,7 @@ fn no_leader(record: &PartitionRecord) -> Reason {
         return Reason::WaitingFor { waiting_for: record.elr.clone() };
     }
     let ends = record.leaderless.iter().flat_map(|leaderless| &leaderless.log_ends);
-    // Who came back without its disk has a log again, and nothing in it that counts.
+    // A broker that lost its disk has a log again, but its log end is meaningless.
     let sure = ends.filter(|end| !end.suspect && !record.suspects.contains(end.broker));
     let best = sure.max_by_key(|end| (end.last_epoch, end.end));
     let by_itself = record.election_durability() == Durability::Fsync && cause != LossCause::LostDirectory;
@@ -218,7 +218,7 @@ fn of_replica(state: &ClusterState, record: &PartitionRecord, broker: BrokerId) 
             Some(Reason::Disk { broker, disk: known.disk })
         }
         Some(known) if known.is_live() && record.isr.contains(broker) => None,
-        // It lacks nothing that the partition had: all others are still there.
+        // A replica being added is not a problem: the original replicas still exist.
         Some(known) if known.is_live() && record.adding.contains(broker) => None,
         Some(known) if known.is_live() => Some(Reason::CatchingUp { broker }),
         _ => Some(Reason::BrokerAway { broker }),

@@ -1,10 +1,10 @@
-//! Bodies for fuzzing: any bytes in, nothing out, and no way to panic. What decodes says the same when it is encoded and
-//! decoded again. Each answers whether anything decoded. Property tests and fuzz targets call them.
+//! Entry points for fuzz targets and property tests. Each takes arbitrary bytes, must not panic, checks that decoded
+//! values survive a round trip, and returns whether anything decoded.
 
 use super::{ClusterState, Command, quorum::LogPoint, snapshot};
 use crate::levels::FeatureLevel;
 
-/// Bytes as a snapshot file; also with its head put right, so that the JSON is read too.
+/// Decodes the bytes as a snapshot file, and again with a valid header so that the JSON parser is reached.
 pub fn metadata_snapshot(data: &[u8]) -> bool {
     let mut decoded = false;
     let json = data.get(snapshot::HEADER_BYTES..).unwrap_or_default();
@@ -18,11 +18,11 @@ pub fn metadata_snapshot(data: &[u8]) -> bool {
     decoded
 }
 
-/// Bytes as a logged command. One that decodes is applied or refused, and the state that it leads to can be stored.
+/// Decodes the bytes as a logged command and applies it. If it is accepted, the resulting state must be storable.
 pub fn metadata_command(data: &[u8]) -> bool {
     let Ok(command) = Command::decode(data) else { return false };
     let again = Command::decode(&command.encode(FeatureLevel::LATEST));
-    assert_eq!(again.ok().as_ref(), Some(&command), "a command says the same after a round trip");
+    assert_eq!(again.ok().as_ref(), Some(&command), "a command survives a round trip");
     let mut state = sample_state();
     let index = state.index.next();
     if state.apply(index, &command).is_ok() {
@@ -31,7 +31,7 @@ pub fn metadata_command(data: &[u8]) -> bool {
     true
 }
 
-/// The file of a state with a broker, a topic and a deleted one, to be spoilt.
+/// Returns a seed snapshot with a broker, a topic and a deleted topic, for tests to mutate.
 pub fn sample_snapshot() -> Vec<u8> {
     snapshot::file_of(1, SAMPLE.as_bytes())
 }
@@ -68,5 +68,5 @@ fn sample_state() -> ClusterState {
 
 fn comes_back(state: &ClusterState, log: Option<&LogPoint>) {
     let again = snapshot::decode(&snapshot::encode(state, log));
-    assert_eq!(again, Ok((state.clone(), log.cloned())), "a state says the same after a round trip");
+    assert_eq!(again, Ok((state.clone(), log.cloned())), "a state survives a round trip");
 }

@@ -1,5 +1,5 @@
-//! The way into the metadata: propose a command on any broker, look at the image, answer other brokers. What decides stands
-//! behind it, in `quorum/`.
+//! The entry point to the metadata: propose a command on any broker, read the image, and serve other brokers. Consensus
+//! is implemented in `quorum/`.
 
 use super::{
     BoxStream, ClusterState, Command, ConversationKind, ConversationServer, LeadershipError, MembershipError,
@@ -27,28 +27,29 @@ use std::{
 };
 use tokio::sync::{oneshot, watch};
 
-/// The largest command.
+/// The maximum size of an encoded command.
 const COMMAND_BYTES_MAX: usize = 2 << 20;
 
-/// Sizes of the metadata, with their defaults.
+/// Limits and timeouts of the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetadataOptions {
-    /// Proposals that may wait; one more is refused as busy.
+    /// The maximum number of queued proposals. Further ones are rejected as busy.
     pub proposals_max: usize,
-    /// A snapshot is written after so many commands.
+    /// A snapshot is written after this many commands.
     pub snapshot_after_commands: u64,
-    /// Or once the log has so many bytes.
+    /// A snapshot is also written once the log reaches this size.
     pub snapshot_after_bytes: u64,
-    /// Entries that stay behind a snapshot where there are several voters, for those who lag a little.
+    /// With several voters, the number of entries kept from before a snapshot, for followers that lag slightly.
     pub kept_entries: u64,
-    /// Voters that heard nothing of a leader for so long elect another one, at most twice as late. Several times the worst
-    /// sync of the metadata's disk.
+    /// Voters start an election after one to two times this long without contact with a leader. Should be several times
+    /// the worst sync latency of the metadata disk.
     pub election_timeout: Duration,
-    /// The controller takes a broker that is silent for so long for dead: whoever starts in its place waits for that.
+    /// The controller fences a broker that is silent for this long. A replacement process with its id must wait for
+    /// that.
     pub session_timeout: Duration,
-    /// A proposal that nobody could take, or nobody answered, fails after so long.
+    /// A proposal fails if it is not accepted or answered within this time.
     pub proposal_timeout: Duration,
-    /// How its log is read again to find damage: a snapshot takes the place of damaged entries.
+    /// How the log is scrubbed for damage. A snapshot replaces damaged entries.
     pub scrub: ScrubOptions,
     /// The highest feature level that this broker reports, unless the cluster's is higher already.
     pub level_limit: FeatureLevel,
@@ -70,39 +71,39 @@ impl Default for MetadataOptions {
     }
 }
 
-/// What the metadata needs.
+/// The parameters of [`Handle::open`].
 pub struct MetadataSetup {
     /// The file system.
     pub disk: SharedDisk,
-    /// Its own directory, made if missing; the parent must exist (`<data-dir>/metadata`).
+    /// The metadata directory (`<data-dir>/metadata`), created if missing. Its parent must exist.
     pub path: PathBuf,
-    /// Sizes.
+    /// Limits and timeouts.
     pub options: MetadataOptions,
-    /// The time, only to stamp.
+    /// The clock, used only for timestamps.
     pub clock: SharedClock,
-    /// Who syncs its journal.
+    /// What drives the journal's syncs.
     pub driver: CommitDriver,
     /// This broker.
     pub broker: BrokerId,
     /// This broker's internal address as others reach it; empty without a transport.
     pub address: String,
-    /// The quorum of a first start, the same list on every broker: this one may stand among them or not. Empty: this broker
-    /// alone. Once a cluster is formed, its members are what the metadata says, whatever stands here.
+    /// The initial voters: the same list on every broker, whether or not it includes this one. Empty for a single
+    /// broker. Ignored once the cluster is formed, when the metadata defines the membership.
     pub voters: Vec<Voter>,
-    /// How other brokers are reached. `None`: there are no others.
+    /// The transport to other brokers; `None` for a single broker.
     pub transport: Option<Arc<dyn PeerTransport>>,
 }
 
 /// A proposal that is durable and applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed {
-    /// The image has it from this index on.
+    /// The first image index that includes the command.
     pub index: MetadataIndex,
-    /// What it did.
+    /// The command's result.
     pub outcome: Outcome,
 }
 
-/// The metadata. Cheap to clone; the last one to be dropped ends its thread.
+/// A handle to the metadata. Cheap to clone; dropping the last clone stops the metadata thread.
 #[derive(Clone)]
 pub struct Handle {
     inner: Arc<Inner>,
@@ -113,7 +114,7 @@ struct Inner {
     taken: Taken,
     failures: watch::Receiver<Option<MetadataFailure>>,
     closed: AtomicBool,
-    /// Sent to, or dropped: it ends.
+    /// Sending on this, or dropping it, stops the thread.
     closing: Mutex<Option<oneshot::Sender<()>>>,
     thread: Mutex<Option<JoinHandle<()>>>,
     servers: Servers,
@@ -121,7 +122,7 @@ struct Inner {
 
 #[cfg(test)]
 impl Handle {
-    /// What its tasks work on.
+    /// The state shared by the metadata's tasks.
     pub(in crate::metadata) fn shared(&self) -> &Arc<Shared> {
         &self.inner.shared
     }
@@ -136,12 +137,12 @@ impl std::fmt::Debug for Handle {
 type Answered = oneshot::Receiver<Result<Committed, ProposeError>>;
 
 impl Handle {
-    /// Opens the metadata. Blocking. A broker alone has its whole state then; one of several has what its last snapshot says,
-    /// and the rest follows once the others are there, which need this one's [`Handle::serve`] for it. To an empty state
-    /// [`Command::FormCluster`] is proposed first.
+    /// Opens the metadata. Blocking. A single broker then has its complete state. In a cluster, the broker has its last
+    /// snapshot and gets the rest once the other voters are up, which requires [`Handle::serve`] to be reachable. If
+    /// the state is empty, the first proposal must be [`Command::FormCluster`].
     ///
     /// # Errors
-    /// Damage, a newer format, a disk failure: each names the file. Nothing was changed then.
+    /// Damage, a newer format or a disk failure. Each names the file, and nothing was changed.
     pub fn open(setup: MetadataSetup) -> Result<Self, MetadataError> {
         let (failures, failures_seen) = watch::channel(None);
         let Started { shared, closing, thread } = quorum::start(setup, failures)?;
@@ -157,17 +158,17 @@ impl Handle {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// The state now. Everything in it is committed.
+    /// Returns the current state. Everything in it is committed.
     pub fn image(&self) -> Arc<ClusterState> {
         self.inner.shared.audience.images.borrow().clone()
     }
 
-    /// The state, and every later one.
+    /// Watches the state.
     pub fn watch(&self) -> watch::Receiver<Arc<ClusterState>> {
         self.inner.shared.audience.images.subscribe()
     }
 
-    /// What this broker knows of the quorum, and every later view. Never a reason to act: see [`QuorumView`].
+    /// Watches this broker's view of the quorum. The view may be stale, so never act on it alone: see [`QuorumView`].
     pub fn quorum(&self) -> watch::Receiver<QuorumView> {
         self.inner.shared.view.subscribe()
     }
@@ -182,17 +183,17 @@ impl Handle {
         self.inner.shared.options.level_limit
     }
 
-    /// Where a voter may be reached now, the likeliest address first.
+    /// Returns a voter's candidate addresses, most likely first.
     pub(super) fn addresses_of(&self, voter: &Voter) -> Vec<String> {
         self.inner.shared.network.addresses_of(voter)
     }
 
-    /// Nobody answered there as this voter.
+    /// Records that the voter did not respond at this address.
     pub(super) fn pass_over(&self, voter: &Voter, address: &str) {
         self.inner.shared.network.pass_over(voter, address);
     }
 
-    /// Whether this broker has lost the quorum: its image and its view are then what was known last.
+    /// Returns `Some` if this broker has lost contact with the quorum. Its image and view are then the last known ones.
     pub async fn quorum_loss(&self) -> Option<QuorumLoss> {
         quorum::loss(&self.inner.shared).await
     }
@@ -212,26 +213,26 @@ impl Handle {
         quorum::awaits_vote(&self.inner.shared)
     }
 
-    /// Whether this broker hears of what most voters decide, as far as it knows without asking anybody.
+    /// Whether this broker is in contact with a working quorum, judged from local state only.
     pub fn hears_quorum(&self) -> bool {
         quorum::silence(&self.inner.shared).is_none()
     }
 
-    /// Asks most of the voters whether this broker still leads; then its image holds everything that was committed before
-    /// this call. Returns the term.
+    /// Confirms with a majority of voters that this broker still leads, and returns the term. The image then contains
+    /// everything committed before this call.
     ///
     /// # Errors
-    /// Another one leads, or it may be so.
+    /// Another broker leads, or may lead.
     pub async fn confirm_leadership(&self) -> Result<u64, LeadershipError> {
         quorum::confirm_leadership(&self.inner.shared).await
     }
 
-    /// Whether this broker leaves the lead of this term to another one, because most voters cannot connect to it.
+    /// Gives up this term's leadership if a majority of voters cannot connect to this broker. Returns whether it did.
     pub(super) async fn step_aside_if_unreachable(&self, term: u64) -> bool {
         quorum::step_aside_if_unreachable(&self.inner.shared, term).await
     }
 
-    /// Makes a broker a voter, in place of the one with the same number if it is one already. Only on the leader.
+    /// Adds a voter, replacing any voter with the same id. Only on the leader.
     ///
     /// # Errors
     /// See [`MembershipError`].
@@ -239,7 +240,7 @@ impl Handle {
         quorum::add_voter(&self.inner.shared, voter).await
     }
 
-    /// Takes a broker out of the quorum; it follows from then on. Only on the leader.
+    /// Removes a voter, which continues as a non-voting follower. Only on the leader.
     ///
     /// # Errors
     /// See [`MembershipError`].
@@ -247,10 +248,11 @@ impl Handle {
         quorum::remove_voter(&self.inner.shared, broker).await
     }
 
-    /// Answers a message that another broker's [`PeerTransport::call`] brought; at most about 3 MiB either way.
+    /// Serves a request from another broker's [`PeerTransport::call`]. Request and response are at most about 3 MiB
+    /// each.
     ///
     /// # Errors
-    /// Not a message for this broker; the text goes back to the sender.
+    /// This broker cannot serve the request. The text is returned to the sender.
     pub async fn serve(&self, message: Bytes) -> Result<Bytes, String> {
         if self.inner.closed.load(Ordering::Acquire) {
             return Err("this broker is shutting down".into());
@@ -258,7 +260,7 @@ impl Handle {
         quorum::answer(&self.inner.shared, &self.inner.taken, message).await
     }
 
-    /// Answers a conversation that another broker's [`PeerTransport::converse`] brought. Its first message says which.
+    /// Serves a stream opened by another broker's [`PeerTransport::converse`]. The first message selects its kind.
     pub fn serve_conversation(&self, incoming: BoxStream<Bytes>) -> BoxStream<Result<Bytes, String>> {
         let (shared, servers) = (Arc::clone(&self.inner.shared), Arc::clone(&self.inner.servers));
         let begin = move |first: Bytes, incoming| match ConversationKind::split(first) {
@@ -271,39 +273,39 @@ impl Handle {
                     .map(|(_, server)| Arc::clone(server));
                 match server {
                     Some(server) => server.converse(opening, incoming),
-                    None => refused("this broker does not answer that yet"),
+                    None => refused("this broker does not serve this stream kind yet"),
                 }
             }
-            None => refused("a conversation that this build does not know"),
+            None => refused("this build does not know this stream kind"),
         };
         Box::pin(Conversation::Silent(Some((incoming, Box::new(begin)))))
     }
 
-    /// Who answers conversations of a kind that the metadata's log does not answer itself: heartbeats to the controller. The
-    /// latest one does.
+    /// Registers the server for a stream kind that the metadata log does not serve itself (heartbeats to the
+    /// controller). Replaces any earlier server for that kind.
     pub fn answer_conversations(&self, kind: ConversationKind, server: Arc<dyn ConversationServer>) {
         let mut servers = self.inner.servers.lock();
         servers.retain(|(known, _)| *known != kind);
         servers.push((kind, server));
     }
 
-    /// Becomes `Some` when the metadata cannot go on: the process must end, with its documented exit code.
+    /// Becomes `Some` on a fatal failure. The process must then exit with the documented exit code.
     pub fn fatal(&self) -> watch::Receiver<Option<MetadataFailure>> {
         self.inner.failures.clone()
     }
 
-    /// Proposes a command, on any broker; resolves once it is committed and in this broker's image. Proposals that wait
-    /// together share one sync. None is done twice, also when the quorum's leader changes meanwhile.
+    /// Proposes a command on any broker, and resolves once it is committed and in this broker's image. Concurrent
+    /// proposals share one sync. A command is applied at most once, even if the quorum's leader changes.
     ///
     /// # Errors
-    /// Refused, or failed: each says whether something may have changed. Dropping the future does not withdraw the
-    /// proposal.
+    /// The proposal was rejected or failed; each variant says whether the state may have changed. Dropping the future
+    /// does not withdraw the proposal.
     pub async fn propose(&self, command: Command) -> Result<Committed, ProposeError> {
         let answered = self.send(&command, None)?;
         answered.await.unwrap_or_else(|_| Err(self.unanswered()))
     }
 
-    /// [`Handle::propose`] for a plain thread.
+    /// The blocking version of [`Handle::propose`].
     ///
     /// # Errors
     /// As for `propose`.
@@ -312,19 +314,19 @@ impl Handle {
         answered.blocking_recv().unwrap_or_else(|_| Err(self.unanswered()))
     }
 
-    /// [`Handle::propose`] for several commands, in their order. They share syncs.
+    /// Proposes several commands in order, as [`Handle::propose`] does. They share syncs.
     ///
     /// # Errors
-    /// As for `propose`, one by one.
+    /// As for `propose`, per command.
     pub async fn propose_all(&self, commands: &[Command]) -> Vec<Result<Committed, ProposeError>> {
         self.propose_together(None, commands).await
     }
 
-    /// The same for a controller: good only if this broker leads the quorum in that term when it is committed. Each is taken behind
-    /// those before it: it finds what they did.
+    /// Like [`Handle::propose_all`], for the controller: a command applies only if this broker leads the quorum in
+    /// `term` when it is committed. Each command sees the effects of those before it.
     ///
     /// # Errors
-    /// As for `propose`, one by one; [`ProposeError::Deposed`] when the term is over.
+    /// As for `propose`, per command; [`ProposeError::Deposed`] if the term has ended.
     pub async fn propose_in_term(
         &self,
         term: u64,
@@ -372,7 +374,7 @@ impl Handle {
         Ok(answered)
     }
 
-    /// The thread ended with the proposal in its hands, or behind a close.
+    /// The error for a proposal that was pending when the thread exited, or that arrived after `close`.
     fn unanswered(&self) -> ProposeError {
         let failure = self.inner.failures.borrow().clone();
         match failure {
@@ -382,11 +384,11 @@ impl Handle {
         }
     }
 
-    /// Refuses new proposals, answers those that wait, makes everything durable and ends the thread. Blocking,
+    /// Rejects new proposals, completes pending ones, makes everything durable and stops the thread. Blocking and
     /// idempotent.
     ///
     /// # Errors
-    /// The metadata failed, now or before: the shutdown was not clean.
+    /// The metadata failed, now or earlier, so the shutdown was not clean.
     pub fn close(&self) -> Result<(), MetadataFailure> {
         self.inner.closed.store(true, Ordering::Release);
         drop(self.inner.closing.lock().take());

@@ -1,5 +1,6 @@
-//! Every broker keeps one conversation with the controller: it says that it lives, the controller says how far all others have
-//! come. A lost connection is the fastest sign that a process ended; a broker that is alone has nobody to talk to and is silent.
+//! Broker heartbeats. Every broker keeps one stream to the controller, which responds to each heartbeat with the
+//! metadata index that all brokers have applied. A dropped connection is the fastest sign that a process has exited. A
+//! single broker sends no heartbeats.
 
 mod receiver;
 mod sender;
@@ -12,10 +13,10 @@ use crate::ids::MetadataIndex;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The controller's answer to a heartbeat.
+/// The controller's response to a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct HeartbeatAnswer {
-    /// All brokers that are there act on the metadata up to here.
+    /// All live brokers have applied the metadata up to this index.
     pub(super) applied_everywhere: MetadataIndex,
 }
 

@@ -1,5 +1,5 @@
-//! How a broker's process life begins and ends, as the cluster sees it: it registers until it is let in, and takes its leave
-//! until others have taken over. What must be on disk in between is its caller's duty.
+//! A broker's registration and controlled shutdown. At startup it retries registering until it is accepted; at shutdown
+//! it waits until other brokers have taken over. The caller is responsible for the disk writes between these steps.
 
 use super::{
     Command, Committed, Handle, Heartbeats, Outcome, ProposeError, Registration, Rejection,
@@ -9,25 +9,25 @@ use crate::ids::{BrokerEpoch, BrokerId, ClusterId};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Before the next attempt.
+/// The delay between attempts.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// A registration that was accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Joined {
-    /// The cluster.
+    /// The cluster id.
     pub cluster: ClusterId,
-    /// This process life's. It must be durable on disk before the broker acts on it.
+    /// This incarnation's broker epoch. It must be durable on disk before the broker acts on it.
     pub epoch: BrokerEpoch,
 }
 
-/// Why a broker does not get in.
+/// Why a broker could not join the cluster.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum JoinError {
-    /// The directory belongs to a cluster of which the metadata knows nothing.
+    /// The directory belongs to a cluster, but the metadata is empty.
     #[error("this directory belongs to cluster {known}, but its metadata is empty")]
     MetadataLost {
-        /// As the directory says.
+        /// The cluster id in the directory.
         known: ClusterId,
     },
     /// The directory belongs to another cluster.
@@ -35,9 +35,9 @@ pub enum JoinError {
         "this directory belongs to cluster {known}, the quorum is that of cluster {found}: start with another --data-dir"
     )]
     OtherCluster {
-        /// As the directory says.
+        /// The cluster id in the directory.
         known: ClusterId,
-        /// As the quorum says.
+        /// The quorum's cluster id.
         found: ClusterId,
     },
     /// The voters that this broker reaches are from before a recovery that its directory has seen.
@@ -50,13 +50,13 @@ pub enum JoinError {
         /// The generation of the quorum.
         found: Generation,
     },
-    /// The metadata said no, or nothing.
+    /// The proposal was rejected or failed.
     #[error(transparent)]
     Propose(#[from] ProposeError),
 }
 
-/// Registers, and forms the cluster if there is none; `known` is the cluster that the data directory belongs to, `new` a
-/// random identity. Repeats what may succeed later until `patience` is over: the same incarnation keeps its epoch.
+/// Registers the broker, and forms the cluster if none exists. `known` is the data directory's cluster id, and `new` is
+/// a random id for a new cluster. Retries transient errors until `patience` expires; a retry keeps the same epoch.
 ///
 /// # Errors
 /// See [`JoinError`].
@@ -73,7 +73,7 @@ pub async fn join(
     }
     let attempt = || try_to_join(metadata, registration.clone(), known.is_none(), new);
     let registered = match repeat(attempt, patience).await {
-        // The quorum may have come together a moment ago: it gets its time to see that the other process is gone.
+        // The quorum may have only just formed. Give it a full timeout to detect that the other process has exited.
         Err(ProposeError::Rejected(Rejection::SessionActive { .. })) => repeat(attempt, patience).await,
         registered => registered,
     };
@@ -84,10 +84,10 @@ pub async fn join(
     Ok(Joined { cluster: metadata.image().cluster.unwrap_or(new), epoch })
 }
 
-/// Before anything is registered: the other cluster may have a broker with this number.
+/// Checks the cluster id before registering, because a different cluster may have a broker with the same id.
 async fn compare_cluster(metadata: &Handle, known: ClusterId, patience: Duration) -> Result<(), JoinError> {
     if metadata.image().cluster.is_none() {
-        // This broker may not have heard of it yet. Whatever the quorum answers, the image is there with it; this asks for nothing.
+        // The image may just be stale. Propose a no-op: whatever the response, the image has caught up by then.
         let asked = repeat(|| metadata.propose(Command::AllocateProducerIds { count: 0 }), patience).await;
         match asked {
             Err(ProposeError::Rejected(Rejection::NotFormed)) => {
@@ -130,18 +130,18 @@ async fn try_to_join(
         return register(metadata, registration).await;
     }
     let form = metadata.propose(Command::FormCluster { cluster: new });
-    // In this order, and without waiting in between: they share a sync.
+    // Propose both in this order without waiting in between, so that they share a sync.
     let (formed, registered) = tokio::join!(biased; form, register(metadata, registration.clone()));
     match (formed, registered) {
-        // Overtaken on the way to the quorum.
+        // The registration overtook `FormCluster` on the way to the quorum.
         (Ok(_), Err(ProposeError::Rejected(Rejection::NotFormed))) => register(metadata, registration).await,
-        // Another broker was first.
+        // `AlreadyFormed` means that another broker formed the cluster first.
         (Ok(_) | Err(ProposeError::Rejected(Rejection::AlreadyFormed)), registered) => registered,
         (Err(error), _) => Err(error),
     }
 }
 
-/// Follows the life before, whichever that was: who asks is alive.
+/// Registers as the successor of whichever incarnation is registered. That is safe because this process is alive.
 async fn register(metadata: &Handle, mut registration: Registration) -> Result<Committed, ProposeError> {
     let level_max = || metadata.image().level_to_register(metadata.level_limit());
     loop {
@@ -157,11 +157,11 @@ async fn register(metadata: &Handle, mut registration: Registration) -> Result<C
     }
 }
 
-/// Lets a registered broker lead, once its epoch is durable on its disk. Where there are others, the controller does that: as soon
-/// as the broker's heartbeats say that it acts on its registration. Nothing is waited for then.
+/// Unfences a single broker once its epoch is durable on disk. In a multi-broker cluster it returns at once: the
+/// controller unfences the broker when its heartbeats show that it has applied its registration.
 ///
 /// # Errors
-/// The metadata said no, or nothing until `patience` was over.
+/// The proposal was rejected, or did not succeed within `patience`.
 pub async fn enter(
     metadata: &Handle,
     broker: BrokerId,
@@ -174,11 +174,11 @@ pub async fn enter(
     repeat(|| metadata.propose(Command::UnfenceBroker { broker, epoch }), patience).await.map(|_| ())
 }
 
-/// Takes this broker's leave: others lead what it led, and all of them know it. Then its clients have somewhere to go, and the
-/// process may end. Does nothing for a broker alone.
+/// Performs a controlled shutdown: returns once other brokers lead this broker's partitions and all brokers know it.
+/// Clients can then be redirected and the process may exit. Does nothing for a single broker.
 ///
 /// # Errors
-/// The metadata said no, or nothing, until `patience` was over: clients will notice the end as they notice a crash.
+/// The handover was rejected or did not finish within `patience`. Clients will see the exit as a crash.
 pub async fn drain(
     metadata: &Handle,
     heartbeats: &Heartbeats,
@@ -200,18 +200,18 @@ pub async fn drain(
     timeout(patience, leave).await.unwrap_or(Err(DrainError::NotEverywhere))
 }
 
-/// Why a leave was not taken in good order.
+/// Why a controlled shutdown did not complete.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum DrainError {
-    /// It did not begin.
+    /// The shutdown could not be started.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// Others lead, but not every broker has said that it knows.
-    #[error("not every broker has said in time that it knows the new leaders")]
+    /// Leadership has moved, but not every broker has confirmed that it applied the change.
+    #[error("not every broker confirmed the new leaders in time")]
     NotEverywhere,
 }
 
-/// Until it succeeds, cannot succeed, or `patience` is over.
+/// Retries until the attempt succeeds, fails permanently, or `patience` expires.
 async fn repeat<F: Future<Output = Result<Committed, ProposeError>>>(
     attempt: impl Fn() -> F,
     patience: Duration,
@@ -233,7 +233,7 @@ async fn repeat<F: Future<Output = Result<Committed, ProposeError>>>(
     result.unwrap_or(Err(last))
 }
 
-/// Also what may have succeeded: these commands can be repeated.
+/// Includes unknown outcomes, because these commands are idempotent.
 fn may_succeed_later(error: &ProposeError) -> bool {
     match error {
         ProposeError::Rejected(rejection) => matches!(rejection, Rejection::SessionActive { .. }),

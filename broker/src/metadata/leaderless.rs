@@ -1,5 +1,5 @@
-//! What is known of a partition that nobody leads: who had everything that was acknowledged when the last leader went, and
-//! how far their logs go. From that the one with the most can be elected, if enough of them are heard.
+//! State of a leaderless partition: which replicas had all acknowledged records when the last leader was lost, and
+//! their log ends. Once enough of them have reported, the replica with the highest log end can be elected.
 
 use super::BrokerSet;
 use crate::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicPartition};
@@ -9,35 +9,35 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Fitness {
-    /// Whole, or healed.
+    /// Intact or repaired.
     Fit,
     /// Records that it had are unreadable.
     Damaged,
 }
 
-/// How far a replica's log goes, as its broker says.
+/// A replica's log end, as reported by its broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LogEnd {
-    /// Which.
+    /// The affected partition.
     pub partition: TopicPartition,
-    /// Of the partition's record: a report from before another election says nothing.
+    /// The partition's leader epoch at the time of the report. A report from an earlier epoch is ignored.
     pub leader_epoch: LeaderEpoch,
     /// The epoch of the last batch; -1 for an empty log.
     pub last_epoch: LeaderEpoch,
-    /// The exclusive end of what counts: durable or written, as the partition's durability says.
+    /// The exclusive end offset: durable or written, depending on the partition's durability.
     pub end: Offset,
     /// Recovery found damage, or cannot tell what is missing. A torn tail is not damage.
     pub suspect: bool,
 }
 
-/// A replica's log end, as it is kept.
+/// A reported log end, as stored in the metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KnownLogEnd {
-    /// Whose.
+    /// The reporting broker.
     pub broker: BrokerId,
-    /// The process life that said it.
+    /// The broker epoch of the incarnation that reported it.
     pub broker_epoch: BrokerEpoch,
     /// See [`LogEnd::last_epoch`].
     pub last_epoch: LeaderEpoch,
@@ -47,13 +47,13 @@ pub struct KnownLogEnd {
     pub suspect: bool,
 }
 
-/// Of a partition without a leader.
+/// Election state of a partition without a leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Leaderless {
-    /// Had everything that was acknowledged when the last leader went; frozen since.
+    /// The replicas that had all acknowledged records when the last leader was lost. Frozen since then.
     pub candidates: BrokerSet,
-    /// At most one of each candidate.
+    /// The reported log ends, at most one per candidate.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub log_ends: Vec<KnownLogEnd>,
 }

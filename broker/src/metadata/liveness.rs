@@ -1,6 +1,6 @@
-//! Which brokers are alive, as far as the controller can tell: events and times in, verdicts out, no clock. It is the memory
-//! of one term, and it errs on the side of life: a controller that has just begun, or that was paused itself, treats every
-//! broker as just heard.
+//! The controller's failure detector. Pure: the caller passes in events and the time. Its state is valid for one term,
+//! and it errs towards "alive": a controller that has just started, or was itself paused, treats every broker as just
+//! heard from.
 
 use super::{ClusterState, DiskCondition, returns::Returns};
 use crate::{
@@ -14,11 +14,12 @@ use std::{collections::BTreeMap, time::Duration};
 /// How long the controller waits for a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LivenessOptions {
-    /// A connected broker that says nothing for so long is gone: its host is, or the way to it.
+    /// A connected broker that is silent for this long is considered dead: its host or the network failed.
     pub session_timeout: Duration,
-    /// A broker whose connection was lost and is not restored for so long is gone: its process ended.
+    /// A broker that does not reconnect within this time is considered dead: its process exited.
     pub reconnect_grace: Duration,
-    /// A broker that does not connect to a new controller within this is gone: it ended together with the last one.
+    /// A broker that does not connect to a new controller within this time is considered dead: it failed together with
+    /// the previous controller.
     pub takeover_grace: Duration,
 }
 
@@ -32,16 +33,16 @@ impl Default for LivenessOptions {
     }
 }
 
-/// What a broker says of itself, again and again.
+/// A broker's periodic status report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
-    /// Who.
+    /// The sending broker.
     pub broker: BrokerId,
-    /// Its registration.
+    /// Its broker epoch.
     pub epoch: BrokerEpoch,
-    /// It acts on the metadata up to here.
+    /// The last metadata index that it has applied.
     pub applied: MetadataIndex,
-    /// What it can do with its data directory.
+    /// The condition of its data directory.
     #[serde(default)]
     pub disk: DiskCondition,
     /// The highest feature level that it accepts. Builds of level 1 omit the field, and ignore it.
@@ -49,18 +50,18 @@ pub struct Heartbeat {
     pub level_max: FeatureLevel,
 }
 
-/// Whether a broker is there.
+/// A broker's liveness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Presence {
-    /// Connected, and heard within the session timeout.
+    /// Connected, with a heartbeat within the session timeout.
     Here,
-    /// Not heard as it should be, and not yet long enough to call it gone.
+    /// Suspect: not connected, but not yet timed out.
     Doubtful,
     /// To be fenced.
     Gone,
 }
 
-/// One broker's process life, as seen in this term.
+/// The session of one broker incarnation in this term.
 #[derive(Clone, Copy, Debug)]
 struct Session {
     epoch: BrokerEpoch,
@@ -69,10 +70,10 @@ struct Session {
     heard: Monotonic,
     /// When the newest connection was lost.
     dropped: Option<Monotonic>,
-    /// Without an interruption since.
+    /// The start of the current uninterrupted connection.
     steady_since: Monotonic,
     last: Option<Heartbeat>,
-    /// Nobody listens where it was.
+    /// Whether its port refuses connections.
     closed: bool,
 }
 
@@ -82,24 +83,24 @@ impl Session {
     }
 }
 
-/// The controller's memory of all brokers.
+/// The controller's liveness state for all brokers.
 #[derive(Clone, Debug)]
 pub struct Liveness {
     options: LivenessOptions,
     looked: Monotonic,
     sessions: BTreeMap<BrokerId, Session>,
-    /// What came of leads that brokers got back.
+    /// Recent preferred leader elections.
     pub(super) returns: Returns,
 }
 
 impl Liveness {
-    /// At the beginning of a term.
+    /// Creates the state for a new term.
     pub fn new(options: LivenessOptions, now: Monotonic) -> Self {
         Self { options, looked: now, sessions: BTreeMap::new(), returns: Returns::default() }
     }
 
-    /// A heartbeat arrived over a connection; later connections have greater numbers. However long it waited in a queue, it
-    /// counts as contact.
+    /// Records a heartbeat on connection `link`; later connections have higher numbers. It counts as contact at `now`,
+    /// however long it was queued.
     pub fn heard(&mut self, link: u64, heartbeat: Heartbeat, now: Monotonic) {
         let Heartbeat { broker, epoch, .. } = heartbeat;
         let known = self.sessions.get(&broker).filter(|session| session.epoch == epoch).copied();
@@ -120,15 +121,15 @@ impl Liveness {
         self.sessions.insert(broker, session);
     }
 
-    /// A connection ended. It says nothing if the broker has a newer one.
+    /// Records that a connection ended. Ignored if the broker has a newer one.
     pub fn dropped(&mut self, link: u64, broker: BrokerId, now: Monotonic) {
         if let Some(session) = self.sessions.get_mut(&broker).filter(|session| session.link == Some(link)) {
             session.dropped.get_or_insert(now);
         }
     }
 
-    /// The broker's host said that nobody listens where this life of it did: it has ended, and nothing needs to be waited for. It
-    /// says nothing of one that has connected since.
+    /// Records that this incarnation's port refuses connections: it has exited, so no timeout applies. Ignored if the
+    /// broker has reconnected since.
     pub fn closed(&mut self, broker: BrokerId, epoch: BrokerEpoch) {
         let session = self.sessions.get_mut(&broker);
         if let Some(session) = session.filter(|session| session.epoch == epoch && !session.is_connected()) {
@@ -136,20 +137,20 @@ impl Liveness {
         }
     }
 
-    /// Unfenced brokers that are not heard as they should be, and not yet called gone.
+    /// Returns the unfenced brokers that are suspect but not yet considered dead.
     pub fn doubtful(&self, state: &ClusterState, now: Monotonic) -> Vec<(BrokerId, BrokerEpoch)> {
         let unfenced = state.brokers.iter().filter(|(_, record)| !record.fenced);
         let unfenced = unfenced.map(|(broker, record)| (*broker, record.epoch));
         unfenced.filter(|(broker, epoch)| self.presence(*broker, *epoch, now) == Presence::Doubtful).collect()
     }
 
-    /// Looks may be so far apart. A controller that comes much later was paused.
+    /// The maximum interval between calls to `look`. A much longer gap means that the controller was paused.
     pub fn look_every(&self) -> Duration {
         self.options.session_timeout / 4
     }
 
-    /// To be called before every plan. Brokers that are new to this controller count from now; so do all if it was not able to
-    /// look for a while, because their heartbeats may still be waiting.
+    /// Call before every plan. Starts the timeouts of brokers that are new to this controller. If the controller was
+    /// paused, restarts all timeouts, because heartbeats may still be queued.
     pub fn look(&mut self, state: &ClusterState, now: Monotonic) {
         let was_paused =
             now.since(self.looked) > self.options.reconnect_grace.max(self.options.session_timeout / 2);
@@ -177,7 +178,7 @@ impl Liveness {
         self.sessions.retain(|broker, _| state.brokers.contains_key(broker));
     }
 
-    /// Whether this process life of a broker is there.
+    /// Returns the liveness of this incarnation of a broker.
     pub fn presence(&self, broker: BrokerId, epoch: BrokerEpoch, now: Monotonic) -> Presence {
         let Some(session) = self.session(broker, epoch) else { return Presence::Doubtful };
         match self.expiry(session) {
@@ -187,7 +188,7 @@ impl Liveness {
         }
     }
 
-    /// What the broker said last in this term.
+    /// Returns the broker's latest heartbeat in this term.
     pub fn last_heartbeat(&self, broker: BrokerId, epoch: BrokerEpoch) -> Option<&Heartbeat> {
         self.sessions.get(&broker).filter(|session| session.epoch == epoch)?.last.as_ref()
     }
@@ -200,13 +201,13 @@ impl Liveness {
         }
     }
 
-    /// When the next unfenced broker will be gone if nothing more is heard.
+    /// Returns the earliest time at which an unfenced broker times out without further heartbeats.
     pub fn next_expiry(&self, state: &ClusterState) -> Option<Monotonic> {
         let unfenced = state.brokers.iter().filter(|(_, record)| !record.fenced);
         unfenced.filter_map(|(broker, record)| Some(self.expiry(self.session(*broker, record.epoch)?))).min()
     }
 
-    /// All brokers that are there act on the metadata up to here.
+    /// Returns the metadata index that all live brokers have applied.
     pub fn applied_everywhere(&self, state: &ClusterState, now: Monotonic) -> MetadataIndex {
         let here = state.brokers.iter().filter(|(broker, record)| {
             !record.fenced && self.presence(**broker, record.epoch, now) != Presence::Gone

@@ -1,16 +1,17 @@
-//! What the cluster has agreed on: brokers, topics, partitions, configuration. A quorum of one, three or five voters decides
-//! (`quorum/`); nobody outside sees how.
+//! The replicated cluster metadata: brokers, topics, partitions and configuration. A quorum of one, three or five
+//! voters commits each change; consensus is private to `quorum/`.
 //!
 //! ```text
-//!  Handle::propose ─► whichever broker leads the quorum ─► log of every voter, synced ─► image of every broker ─► answer
-//!  Handle::open    ─► snapshot (the better of two copies) ─► commands behind it ─► image
+//!  Handle::propose ─► quorum leader ─► log of every voter, synced ─► image of every broker ─► response
+//!  Handle::open    ─► snapshot (the better of two copies) ─► later commands ─► image
 //! ```
 //!
-//! What always holds:
-//! * [`ClusterState::apply`] is pure and deterministic; a refused command changes nothing.
-//! * Commands are numbered: the image's index is that of the last one it has, on every broker the same.
-//! * An image that anybody sees is committed. Images share what did not change.
-//! * Every change of a partition raises its partition epoch by one, and only from the epochs that its proposer saw.
+//! Invariants:
+//! * [`ClusterState::apply`] is pure and deterministic; a rejected command changes nothing.
+//! * Commands are numbered identically on every broker. An image's index is that of the last command applied to it.
+//! * Every visible image is committed. Successive images share unchanged data.
+//! * Every change to a partition increments its partition epoch, and applies only if the proposer saw the current
+//!   epochs.
 
 mod apply_broker;
 mod apply_leaderless;

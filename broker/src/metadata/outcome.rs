@@ -1,45 +1,45 @@
-//! What a command did, told to its proposer. It follows from the state alone: nothing of it is stored.
+//! The result of a command, returned to its proposer. It is derived from the state and never stored.
 
 use crate::ids::{BrokerEpoch, ClusterId, LeaderEpoch, PartitionEpoch, ProducerId, TopicId};
 
-/// What a command did.
+/// The result of an applied command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The cluster's identity.
+    /// The cluster was formed.
     Formed {
-        /// It.
+        /// The new cluster id.
         cluster: ClusterId,
     },
     /// A broker is registered.
     Registered {
-        /// Its epoch; the earlier one if the same incarnation asked again.
+        /// The broker epoch. A retry by the same incarnation gets the same epoch.
         epoch: BrokerEpoch,
     },
-    /// A topic exists.
+    /// A topic was created.
     TopicCreated {
-        /// Its identity.
+        /// The topic id.
         topic: TopicId,
-        /// Its partitions.
+        /// The number of partitions.
         partitions: u32,
-        /// Replicas of each.
+        /// The number of replicas per partition.
         replication_factor: u32,
     },
-    /// Producer ids `first..first + count` are the proposer's.
+    /// Producer ids `first..first + count` were allocated to the proposer.
     ProducerIds {
-        /// The first.
+        /// The first allocated id.
         first: ProducerId,
-        /// How many.
+        /// The number of ids.
         count: u32,
     },
-    /// A partition's record stands so.
+    /// The partition's epochs after the command.
     Partition {
-        /// Its leader epoch now.
+        /// The current leader epoch.
         leader_epoch: LeaderEpoch,
-        /// Its partition epoch now.
+        /// The current partition epoch.
         partition_epoch: PartitionEpoch,
-        /// A new member was not eligible: only the partition epoch has changed.
+        /// A proposed ISR member was not eligible, so only the partition epoch changed.
         ineligible: bool,
     },
-    /// Done, with nothing more to say.
+    /// The command succeeded and has no result value.
     Done,
 }

@@ -1,5 +1,5 @@
-//! The one way to change partitions: each record goes through the rules, and what did not change stays shared with the
-//! state before, so that a command costs what it changes.
+//! The only way to change partitions. Each record goes through the partition rules, and unchanged records stay shared
+//! with the previous state, so a command's cost is proportional to what it changes.
 
 use super::{
     BrokerSet, ClusterState, Outcome, PartitionRecord, Rejection, Topic,
@@ -19,7 +19,7 @@ impl ClusterState {
         Standing::of(self.brokers.get(&broker))
     }
 
-    /// Calls `work` with what the rules have to know of a topic's partitions.
+    /// Calls `work` with the rule inputs for a topic's partitions.
     pub(super) fn around<T>(&self, topic: &Topic, work: impl FnOnce(&Surroundings<'_>) -> T) -> T {
         let standing = |broker: BrokerId| self.standing(broker);
         work(&Surroundings {
@@ -30,7 +30,7 @@ impl ClusterState {
         })
     }
 
-    /// Brings every partition of a broker whose standing changed back under the rules.
+    /// Reapplies the rules to every partition of a broker whose eligibility changed.
     pub(super) fn settle_partitions_of(&mut self, broker: BrokerId) {
         self.change_partitions_of(broker, |partition, around| {
             settle(partition, partition.clone(), &Change::isr(&partition.isr), around)
@@ -65,8 +65,8 @@ impl ClusterState {
         }
     }
 
-    /// Changes one partition, which the caller has checked to be as its proposer saw it. `prepare` sets what the command sets
-    /// besides the ISR.
+    /// Changes one partition. The caller has already checked the proposer's epochs. `prepare` sets the command's fields
+    /// other than the ISR.
     pub(super) fn change_one(
         &mut self,
         id: TopicPartition,
@@ -81,7 +81,8 @@ impl ClusterState {
         Ok(self.replace_partition(id, after, false))
     }
 
-    /// Replaces one record; I18 was checked by the caller, I10 is asserted here again.
+    /// Replaces one record. The caller has checked the proposer's epochs (I18); this asserts again that the partition
+    /// epoch rises by one (I10).
     pub(super) fn replace_partition(
         &mut self,
         id: TopicPartition,
@@ -103,8 +104,8 @@ impl ClusterState {
         Outcome::Partition { leader_epoch, partition_epoch, ineligible }
     }
 
-    /// The record, if it is still the one that the proposer saw (I18). Every change of the leader epoch is one of the partition
-    /// epoch too.
+    /// Returns the record if it is unchanged since the proposer read it (I18). Checking the partition epoch is enough,
+    /// because it changes whenever the leader epoch does.
     pub(super) fn seen(
         &self,
         id: TopicPartition,
@@ -121,7 +122,7 @@ impl ClusterState {
         Ok(record)
     }
 
-    /// Refuses brokers that never registered.
+    /// Rejects unregistered brokers.
     pub(super) fn check_brokers(&self, brokers: &BrokerSet) -> Result<(), Rejection> {
         match brokers.iter().find(|broker| !self.brokers.contains_key(broker)) {
             Some(broker) => Err(Rejection::UnknownBroker { broker }),
@@ -130,7 +131,7 @@ impl ClusterState {
     }
 }
 
-/// The record before, if nothing has changed: whoever compares images sees at once that it is the same.
+/// Reuses the previous `Arc` if nothing changed, so that image comparisons can use pointer equality.
 pub(super) fn shared_if_equal(before: &Arc<PartitionRecord>, after: PartitionRecord) -> Arc<PartitionRecord> {
     if **before == after { Arc::clone(before) } else { Arc::new(after) }
 }

@@ -1,5 +1,5 @@
-//! Where a new partition's replicas go: every broker leads its share, replicas of one partition stand in different racks as
-//! far as there are enough, and when a broker fails the others take over alike.
+//! Replica placement. Spreads leadership evenly, puts a partition's replicas in different racks where possible, and
+//! spreads a failed broker's leaderships evenly over the others.
 
 use super::{BrokerSet, ClusterState, Rejection, standing::Standing};
 use crate::ids::{BrokerId, TopicPartition};
@@ -7,21 +7,21 @@ use std::collections::BTreeMap;
 
 /// Brokers that can hold new replicas.
 pub(super) struct Places {
-    /// Running ones: neighbours stand in different racks as far as possible.
+    /// Running brokers, ordered so that neighbours are in different racks where possible.
     ring: Vec<Place>,
-    /// Others, taken only when there are not enough; they catch up once they are back.
+    /// Other brokers, used only if there are too few running ones. They catch up when they return.
     away: Vec<Place>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Place {
     broker: BrokerId,
-    /// Without one, a broker counts as a rack of its own.
+    /// A broker without a rack counts as its own rack.
     rack: Option<String>,
 }
 
 impl Places {
-    /// Not those that are being emptied.
+    /// Returns all brokers that are not being drained.
     pub(super) fn of(state: &ClusterState) -> Self {
         let staying = state.brokers.iter().filter(|(_, record)| !record.retiring);
         let (running, away): (Vec<_>, Vec<_>) = staying
@@ -30,7 +30,8 @@ impl Places {
         Self { ring: alternate(running), away }
     }
 
-    /// For replicas that are copied from others: who has no space for them keeps what it has, and gets no new ones.
+    /// Returns the candidates for replicas that must be copied. A broker with a full disk keeps its replicas but gets
+    /// no new ones.
     pub(super) fn for_copies(state: &ClusterState) -> Self {
         let Self { ring, mut away } = Self::of(state);
         let is_able = |place: &Place| state.standing(place.broker) == Standing::Able;
@@ -39,22 +40,22 @@ impl Places {
         Self { ring, away }
     }
 
-    /// How many there are.
+    /// Returns the number of candidate brokers.
     pub(super) fn count(&self) -> usize {
         self.ring.len() + self.away.len()
     }
 
-    /// Replicas of the partition with that number in the cluster's count, the preferred leader first. `None` if there are not
-    /// enough brokers, or none is running.
+    /// Chooses replicas, preferred leader first, for the partition with this cluster-wide sequence number. Returns
+    /// `None` if there are too few brokers or none is running.
     pub(super) fn place(&self, replication_factor: usize, sequence: u64) -> Option<BrokerSet> {
         let running = fill(Vec::new(), replication_factor, &self.order(sequence)?);
         let away: Vec<_> = self.away.iter().collect();
         if_enough(&fill(running, replication_factor, &away), replication_factor)
     }
 
-    /// The same for a partition that has replicas already: those that can stay do, where they are in the order, and each new one
-    /// takes the place of one that goes, with its share of the leaderships. New ones go to running brokers only, which can copy at once;
-    /// and if there are to be fewer, those on running brokers stay.
+    /// Like `place`, for a partition that already has replicas. Replicas that can stay keep their positions, and each
+    /// new one takes the position, and so the leadership preference, of one that leaves. New replicas go only to
+    /// running brokers, which can copy at once. When the count shrinks, replicas on running brokers are kept first.
     pub(super) fn keep_and_fill(
         &self,
         present: &BrokerSet,
@@ -76,7 +77,7 @@ impl Places {
         if_enough(&chosen, replication_factor)
     }
 
-    /// As many replicas of a partition as there shall be from now on; new ones also on brokers that are away, if there are not enough others.
+    /// Like `keep_and_fill`, but also places new replicas on brokers that are down if there are too few running ones.
     fn keep_and_wait(
         &self,
         present: &BrokerSet,
@@ -95,11 +96,11 @@ impl Places {
         })
     }
 
-    /// All running brokers, in the order in which a partition asks them.
+    /// Returns all running brokers in this partition's order of preference.
     fn order(&self, sequence: u64) -> Option<Vec<&Place>> {
         let brokers = u64::try_from(self.ring.len()).ok()?;
         let first = usize::try_from(sequence.checked_rem(brokers)?).ok()?;
-        // Each time round, the partitions of one leader have another second replica, which takes over from it.
+        // Rotate the second replica on each round, so that one leader's partitions fail over to different brokers.
         let others = self.ring.len() - 1;
         let turn = usize::try_from(sequence.checked_div(brokers)?).ok()?.checked_rem(others).unwrap_or(0);
         let followers = self.ring.iter().cycle().skip(first + 1).take(others);
@@ -109,9 +110,9 @@ impl Places {
 }
 
 impl ClusterState {
-    /// Replicas for a partition that is to move, to be given to [`Command::ReassignPartition`](super::Command). `among` (empty: all
-    /// brokers that are not being emptied) limits the choice. `factor` says how many, and those that it has stay as far as possible then;
-    /// 0: as many as now, spread as if the partition were new.
+    /// Chooses target replicas for [`Command::ReassignPartition`](super::Command). `among` limits the choice; if empty,
+    /// all brokers that are not being drained qualify. A nonzero `factor` sets the count and keeps existing replicas
+    /// where possible. A `factor` of 0 keeps the count and places the partition as if it were new.
     ///
     /// # Errors
     /// No such partition or broker, or not enough brokers.
@@ -129,7 +130,7 @@ impl ClusterState {
             places.away.retain(|place| among.contains(&place.broker));
         }
         let present = record.replicas.filter(|broker| !record.adding.contains(broker));
-        // Who is away cannot copy: rather one that has the partition.
+        // A broker that is down cannot copy, so prefer one that already has the partition.
         places.away.sort_by_key(|place| !present.contains(place.broker));
         let wanted = if factor == 0 { present.len() } else { usize::try_from(factor).unwrap_or(usize::MAX) };
         let chosen = match factor {
@@ -141,13 +142,13 @@ impl ClusterState {
 }
 
 impl ClusterState {
-    /// Whether a partition could leave a broker that is being emptied.
+    /// Whether the partition can be moved off a draining broker.
     pub(super) fn can_leave(&self, record: &super::PartitionRecord) -> bool {
         let replicas = record.destination();
         Places::for_copies(self).keep_and_fill(replicas, replicas.len(), record.log.get()).is_some()
     }
 
-    /// Why there is no place for so many replicas.
+    /// Returns the rejection that explains why `wanted` replicas cannot be placed.
     pub(super) fn no_place(&self, places: &Places, wanted: u32) -> Rejection {
         if places.ring.is_empty() && !places.away.is_empty() {
             return Rejection::NobodyReady;
@@ -157,7 +158,7 @@ impl ClusterState {
     }
 }
 
-/// Takes brokers in that order until there are enough, those in new racks first.
+/// Adds brokers from `order` until there are `factor`, preferring unused racks.
 fn fill<'a>(mut chosen: Vec<&'a Place>, factor: usize, order: &[&'a Place]) -> Vec<&'a Place> {
     for place in order {
         let is_new_rack = chosen.iter().all(|other| place.rack.is_none() || other.rack != place.rack);
@@ -177,7 +178,7 @@ fn if_enough(chosen: &[&Place], factor: usize) -> Option<BrokerSet> {
     (factor > 0 && chosen.len() == factor).then(|| chosen.iter().map(|place| place.broker).collect())
 }
 
-/// One of each rack in turn.
+/// Interleaves the brokers by rack.
 fn alternate(places: Vec<Place>) -> Vec<Place> {
     let mut turns: BTreeMap<Option<String>, usize> = BTreeMap::new();
     let mut numbered: Vec<(usize, Place)> = places
@@ -188,7 +189,7 @@ fn alternate(places: Vec<Place>) -> Vec<Place> {
             (*turn, place)
         })
         .collect();
-    // Stable: within a turn by number.
+    // Within each round, sort by broker id.
     numbered.sort_by_key(|(turn, place)| (place.rack.is_some().then_some(*turn), place.broker));
     numbered.into_iter().map(|(_, place)| place).collect()
 }
@@ -213,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn every_broker_leads_its_share_and_all_others_take_over() {
+    fn leadership_and_failover_are_spread_evenly() {
         let places = places(&[(1, ""), (2, ""), (5, "")], &[]);
         let all: Vec<Vec<u32>> = (0..6).map(|sequence| numbers(places.place(3, sequence))).collect();
         assert_eq!(all, [[1, 2, 5], [2, 5, 1], [5, 1, 2], [1, 5, 2], [2, 1, 5], [5, 2, 1]]);
@@ -222,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_stand_in_different_racks() {
+    fn replicas_are_placed_in_different_racks() {
         let racks = [(1, "a"), (2, "a"), (3, "b"), (4, "b"), (5, "c"), (6, "c")];
         let places = places(&racks, &[]);
         for sequence in 0..60 {
@@ -238,30 +239,30 @@ mod tests {
     }
 
     #[test]
-    fn a_new_replica_takes_the_place_of_the_one_that_goes() {
+    fn new_replica_takes_position_of_removed_replica() {
         let present = |brokers: &[u32]| brokers.iter().copied().map(BrokerId).collect::<BrokerSet>();
         let places = places(&[(1, ""), (2, ""), (4, "")], &[(5, "")]);
         assert_eq!(numbers(places.keep_and_fill(&present(&[3, 2, 1]), 3, 0)), [4, 2, 1]);
         assert_eq!(numbers(places.keep_and_fill(&present(&[2, 3]), 3, 0)), [2, 1, 4]);
         assert_eq!(numbers(places.keep_and_fill(&present(&[3, 2, 1]), 1, 0)), [2]);
         assert_eq!(numbers(places.keep_and_fill(&present(&[3]), 1, 1)), [2]);
-        assert_eq!(places.keep_and_fill(&present(&[1]), 4, 0), None, "who is away cannot copy");
+        assert_eq!(places.keep_and_fill(&present(&[1]), 4, 0), None, "a stopped broker cannot copy");
         assert_eq!(numbers(places.keep_and_wait(&present(&[1]), 4, 0)), [1, 2, 4, 5]);
         assert_eq!(places.keep_and_wait(&present(&[1]), 5, 0), None);
         assert_eq!(
             numbers(places.keep_and_wait(&present(&[5, 2, 1]), 2, 0)),
             [2, 1],
-            "of fewer, those that run"
+            "shrinking keeps the running brokers"
         );
         assert_eq!(numbers(places.keep_and_wait(&present(&[2, 5, 1]), 3, 0)), [2, 5, 1]);
     }
 
     #[test]
-    fn who_is_away_comes_last() {
+    fn stopped_brokers_are_chosen_last() {
         let places = places(&[(2, ""), (3, "")], &[(1, "")]);
         assert_eq!(numbers(places.place(3, 0)), [2, 3, 1]);
         assert_eq!(numbers(places.place(2, 1)), [3, 2]);
-        assert_eq!(self::places(&[], &[(1, "")]).place(1, 0), None, "nobody could lead it");
+        assert_eq!(self::places(&[], &[(1, "")]).place(1, 0), None, "no broker could lead it");
         assert_eq!(numbers(self::places(&[(1, "")], &[]).place(1, 7)), [1]);
     }
 }

@@ -1,10 +1,11 @@
-//! What the controller does next: the cluster's state and who is alive in, commands out. Pure; the same commands may come out
-//! again until they are applied, and a command that is out of date by then is refused by its epochs.
+//! The controller's planner: computes commands from the cluster state and broker liveness. Pure. It may return the same
+//! commands until they are applied; epoch checks reject those that are stale by then.
 //!
-//! In this order: one broker that is gone is fenced, alone, because its partitions' next leaders change what follows. Then those
-//! that are back may lead again. Only when nobody is missing or in doubt, partitions are moved: home to their preferred leaders, off
-//! leaders that cannot write while others in sync can, away from brokers that are being emptied, also where they were only on their
-//! way there, and the broker's own topics to as many replicas as new ones get. And moves are ended that nothing else ends.
+//! Order of work: first fence one dead broker, on its own, because the resulting elections affect later decisions. Then
+//! unfence brokers that have returned. Change partitions only while no broker is missing or suspect: restore preferred
+//! leaders, move leadership from leaders that cannot write to in-sync replicas that can, move replicas (including
+//! pending ones) off draining brokers, and grow internal topics to the default replication factor. Finally, complete
+//! reassignments that nothing else would complete.
 
 pub use super::state::feature_level::{plan_level, plan_level_alone};
 
@@ -18,24 +19,24 @@ use crate::{
 };
 use std::time::Duration;
 
-/// A broker gets its leaderships back once it has been there for so long.
+/// How long a broker must stay connected before it regains its preferred leaderships.
 const STEADY: Duration = Duration::from_secs(5);
-/// Preferred leaders return within about so many steps, however many partitions there are.
+/// Preferred leaders are restored within about this many steps, regardless of the partition count.
 const RETURN_STEPS: usize = 64;
-/// Leaders that move in one step at least.
+/// The lower bound of the limit on leader moves per step.
 const RETURNS_MIN: usize = 16;
-/// Partitions that move between brokers at the same time at most.
+/// The maximum number of partitions that copy data for a reassignment at the same time.
 const MOVING_MAX: usize = 32;
 
-/// Everything that is to be done now.
+/// Returns all commands that are due.
 pub fn plan(state: &ClusterState, liveness: &Liveness, now: Monotonic) -> Vec<Command> {
     let commands = plan_brokers(state, liveness, now);
     if commands.is_empty() { plan_partitions(state, liveness, now) } else { commands }
 }
 
-/// Fences, unfences, and takes over what brokers say of their disks. Costs as much as there are brokers.
+/// Plans fencing, unfencing and disk condition updates. Linear in the number of brokers.
 pub fn plan_brokers(state: &ClusterState, liveness: &Liveness, now: Monotonic) -> Vec<Command> {
-    // Nobody could tell whether a broker alone is there, and nobody could take over.
+    // A single broker has no peer to detect its failure or to take over.
     if state.brokers.len() < 2 {
         return Vec::new();
     }
@@ -54,7 +55,7 @@ pub fn plan_brokers(state: &ClusterState, liveness: &Liveness, now: Monotonic) -
         if presence(epoch, broker) != Presence::Here {
             continue;
         }
-        // Before it knows of its registration it would act on what an earlier life was told.
+        // Until the broker has applied its registration, it would act on the roles of its previous incarnation.
         if record.fenced && !record.shutting_down && last.applied.get() >= epoch.get() {
             commands.push(Command::UnfenceBroker { broker, epoch });
         }
@@ -65,7 +66,7 @@ pub fn plan_brokers(state: &ClusterState, liveness: &Liveness, now: Monotonic) -
     commands
 }
 
-/// Moves partitions, a few at a time. Costs as much as there are partitions.
+/// Plans leader moves and reassignments, a few at a time. Linear in the number of partitions.
 pub fn plan_partitions(state: &ClusterState, liveness: &Liveness, now: Monotonic) -> Vec<Command> {
     let is_calm = state.brokers.iter().all(|(broker, record)| {
         record.fenced
@@ -108,7 +109,8 @@ fn move_leaders(state: &ClusterState, liveness: &Liveness, now: Monotonic) -> Ve
     wanted.take(at_once).collect()
 }
 
-/// Who should lead in place of a broker that is only to lead where nobody else can. Elections see to that; a new partition had none.
+/// Returns a fully eligible replacement for a last-resort leader. Elections already prefer one, but a new partition has
+/// had no election.
 fn fitter_leader(state: &ClusterState, record: &PartitionRecord) -> Option<BrokerId> {
     let is_able = |broker: BrokerId| state.standing(broker) == Standing::Able;
     let is_fitter = |broker: &BrokerId| record.isr.contains(*broker) && is_able(*broker);
@@ -125,15 +127,15 @@ fn move_replicas(state: &ClusterState) -> Vec<Command> {
     let is_thin = |record: &PartitionRecord, internal: bool| {
         internal && record.target.is_empty() && record.replicas.len() < factor
     };
-    // What only waits costs nobody anything, and may wait for ever: for a leader, for a broker that is gone or has no space, or for
-    // one that stays.
+    // A blocked reassignment costs nothing and does not count towards the limit. It may wait indefinitely for a leader,
+    // for a new replica's broker that is down or full, or for a replica that stays.
     let is_copying = |record: &PartitionRecord| {
         let can_copy = |broker: BrokerId| state.standing(broker) == Standing::Able;
         record.leader.is_some() && !record.adding.is_subset(&record.isr) && record.adding.iter().all(can_copy)
     };
     let moving = partitions(state).filter(|(_, record, _)| is_copying(record)).count();
     partitions(state)
-        // Nothing moves that has no leader to copy from.
+        // A partition without a leader has no source to copy from.
         .filter(|(_, record, _)| record.leader.is_some())
         .filter(|(_, record, internal)| is_retiring(record) || is_thin(record, *internal))
         .filter_map(|(partition, record, internal)| {
@@ -147,8 +149,9 @@ fn move_replicas(state: &ClusterState) -> Vec<Command> {
         .collect()
 }
 
-/// A move is ended by the change of the partition that says that all who are wanted are in sync. After an election with a loss none may
-/// follow: who was elected is in sync at once, and may be all that is wanted. The same move again ends it then.
+/// Completes reassignments whose target replicas are all in sync. Normally an ISR change does that, but after an
+/// unclean election none may follow: the elected replica is in sync at once and may be the whole target. Repeating the
+/// reassignment then completes it.
 fn end_moves(state: &ClusterState) -> Vec<Command> {
     let can_stay = |record: &PartitionRecord, broker: BrokerId| {
         let is_fit = !record.unfit.contains(broker) && state.standing(broker) >= Standing::Reluctant;
@@ -166,7 +169,7 @@ fn end_moves(state: &ClusterState) -> Vec<Command> {
     .collect()
 }
 
-/// All partitions, and whether they belong to a topic of the broker's own.
+/// Iterates over all partitions, with a flag for those of internal topics.
 fn partitions(state: &ClusterState) -> impl Iterator<Item = (TopicPartition, &PartitionRecord, bool)> {
     state.topics.iter().flat_map(|(id, topic)| {
         topic

@@ -1,5 +1,6 @@
-//! What a broker knows of the quorum. It is told, never decided upon: "I lead" may be out of date by the time it is read, so
-//! whoever acts for the cluster writes a command or asks [`Handle::confirm_leadership`](super::Handle::confirm_leadership).
+//! A broker's view of the quorum. The view is only informational: `is_leader` may be stale by the time it is read, so
+//! code that acts for the cluster must propose a command or call
+//! [`Handle::confirm_leadership`](super::Handle::confirm_leadership).
 
 use crate::ids::BrokerId;
 use serde::{Deserialize, Serialize};
@@ -9,47 +10,47 @@ use std::time::Duration;
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Voter {
-    /// Which broker.
+    /// The voter's broker id.
     pub broker: BrokerId,
-    /// `HOST:PORT` for other brokers; empty for a quorum that never had company.
+    /// `HOST:PORT` for other brokers; empty in a cluster that has only ever had one broker.
     pub address: String,
 }
 
 /// The quorum as this broker sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QuorumView {
-    /// Who leads, as far as is known. It is the controller.
+    /// The last known quorum leader, which is also the controller.
     pub leader: Option<BrokerId>,
-    /// The term in which it does. One term has at most one leader, and only one process life of it: what a controller
-    /// remembers is good for one term. 0: none known yet.
+    /// The leader's term, or 0 if none is known yet. A term has at most one leader and one incarnation of it, so a
+    /// controller's in-memory state is valid for one term.
     pub term: u64,
-    /// This broker leads, as far as it knows.
+    /// Whether this broker believes that it is the leader.
     pub is_leader: bool,
-    /// Who votes, ascending by broker.
+    /// The voters, ascending by broker id.
     pub voters: Vec<Voter>,
 }
 
 impl QuorumView {
-    /// The leader as it joined the quorum. It may be reached elsewhere by now.
+    /// The leader, with the address it had when it joined the quorum. That address may be outdated.
     pub(super) fn leading_voter(&self) -> Option<&Voter> {
         self.voters.iter().find(|voter| Some(voter.broker) == self.leader)
     }
 }
 
-/// A broker hears nothing of what the quorum decides, if that decides anything.
+/// Describes a broker's loss of contact with the quorum. The quorum itself may or may not still work.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumLoss {
-    /// Which broker says so.
+    /// The reporting broker.
     pub asked: BrokerId,
-    /// It heard of the quorum so long ago.
+    /// Time since its last contact with the quorum.
     pub silent_for: Duration,
-    /// Voters that do not answer it.
+    /// Voters that do not respond to it.
     pub silent: Vec<BrokerId>,
     /// Voters that respond but have an empty data directory. They cannot vote until the quorum has a leader again.
     pub empty: Vec<BrokerId>,
     /// If no broker that responds knows a cluster: why a new one cannot form.
     pub unformed: Option<String>,
-    /// All voters, as far as it knows.
+    /// All voters known to the reporting broker.
     pub voters: Vec<BrokerId>,
 }
 
@@ -59,7 +60,7 @@ impl QuorumLoss {
         (self.silent.len() + self.empty.len()) * 2 < self.voters.len()
     }
 
-    /// What is wrong.
+    /// Describes the problem.
     pub fn reason(&self) -> String {
         let (asked, voters, seconds) = (self.asked, list(&self.voters), self.silent_for.as_secs());
         if let Some(why) = &self.unformed {
@@ -86,7 +87,7 @@ impl QuorumLoss {
         format!("the metadata quorum (brokers {voters}) has no majority: {}", causes.join(", and "))
     }
 
-    /// What to do about it.
+    /// Returns advice for the operator.
     pub fn advice(&self) -> String {
         let recover = "stop all brokers and run `cairn cluster recover --data-dir DIR` on a voter that kept its data (docs/recovery.md)";
         if self.unformed.is_some() {
@@ -95,12 +96,12 @@ impl QuorumLoss {
             );
         }
         let what = if self.has_majority() {
-            "Most of them answer: see whether they reach one another. With --log-level info,openraft=info their logs say why they elect none.".to_owned()
+            "A majority responds: check that the voters can reach one another. With --log-level info,openraft=info their logs show why the election fails.".to_owned()
         } else if self.empty.len() * 2 >= self.voters.len() {
             format!("If the old directories still exist, restart these brokers on them. Otherwise {recover}.")
         } else {
             format!(
-                "Start {}, or mend the network in between. If their data is lost permanently, {recover}.",
+                "Start {}, or repair the network between the brokers. If their data is lost permanently, {recover}.",
                 named(&self.silent)
             )
         };
@@ -121,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_loss_names_who_is_missing_and_what_to_do() {
+    fn quorum_loss_names_missing_voters_and_gives_advice() {
         let brokers = |numbers: &[u32]| numbers.iter().copied().map(BrokerId).collect::<Vec<_>>();
         let mut loss = QuorumLoss {
             asked: BrokerId(2),
@@ -140,7 +141,7 @@ mod tests {
         loss.empty = brokers(&[4]);
         let causes = "broker 4 came back with an empty data directory and cannot vote, and broker 2 has had no answer from 3";
         assert!(!loss.has_majority() && loss.reason().contains(causes), "{}", loss.reason());
-        assert!(loss.advice().starts_with("Start broker 3, or "), "waiting loses nothing: {}", loss.advice());
+        assert!(loss.advice().starts_with("Start broker 3, or "), "waiting is safe: {}", loss.advice());
         (loss.silent, loss.empty) = (Vec::new(), brokers(&[3, 4]));
         assert!(loss.advice().contains("cairn cluster recover") && !loss.advice().contains("network"));
     }

@@ -1,5 +1,5 @@
-//! The records that the cluster agrees on, as they stand in commands' results and in snapshots. Every field that
-//! replication needs is here from the first version on, also those that a single broker never changes.
+//! The replicated metadata records, as held in the state and stored in snapshots. Every field that replication needs
+//! has existed since the first version, including those that a single broker never changes.
 
 use super::{BrokerSet, Leaderless};
 use crate::ids::{
@@ -14,27 +14,28 @@ use std::{collections::BTreeMap, sync::Arc};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Durability {
-    /// What is synced.
+    /// The synced offset.
     #[default]
     Fsync,
-    /// What is written; a power cut may take an acknowledged tail.
+    /// The written offset. A power failure may lose an acknowledged tail.
     Async,
 }
 
-/// What a broker can do with its data directory.
+/// The condition of a broker's data directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DiskCondition {
-    /// Everything.
+    /// Readable and writable.
     #[default]
     Healthy,
-    /// No space for new records: it leads last.
+    /// No space for new records: the broker is elected last.
     Full,
-    /// It failed: what is durable can be read, nothing is written any more. Out of every ISR that has another member.
+    /// Failed: durable data is readable, but nothing more is written. The broker leaves every ISR that has another
+    /// member.
     Failed,
 }
 
-/// Where a broker is reached, each `HOST:PORT` as told to others; absent where it does not listen.
+/// A broker's advertised addresses, each `HOST:PORT`; `None` for a listener that is off.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Endpoints {
@@ -49,43 +50,43 @@ pub struct Endpoints {
     pub internal: Option<String>,
 }
 
-/// A broker as it registered last. What earlier versions kept besides (`former_incarnations`) is passed over.
+/// A broker's latest registration and its status. The `former_incarnations` field of earlier versions is ignored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerRecord {
-    /// Index of the registration: one per process life.
+    /// The broker epoch: the metadata index of the registration, unique per incarnation.
     pub epoch: BrokerEpoch,
-    /// Which process life; a retried registration carries the same.
+    /// Identifies the process; a retried registration has the same id.
     pub incarnation: IncarnationId,
-    /// Where it is reached.
+    /// The advertised addresses.
     pub endpoints: Endpoints,
-    /// Where it stands, for placement.
+    /// The rack, used for replica placement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
     /// A fenced broker leads nothing and is in no ISR.
     pub fenced: bool,
-    /// It is handing over and will go.
+    /// Whether a controlled shutdown is in progress.
     pub shutting_down: bool,
     /// Its data directories.
     pub directories: Vec<DirectoryId>,
-    /// The epoch that its disks are known to carry: that of the registration which was last unfenced.
+    /// The epoch known to be on its disks: that of the last registration that was unfenced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_epoch: Option<BrokerEpoch>,
-    /// The boot of the kernel it registered under, where known.
+    /// The kernel's boot id at registration, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_id: Option<String>,
-    /// Logs with a smaller number that are assigned to it were durably created on its disks: one that is missing there
-    /// was lost and must not begin anew.
+    /// The broker has durably created all of its assigned logs with an id below this. If one of them is missing, it was
+    /// lost and must not be recreated empty.
     pub logs_created_below: LogId,
-    /// As it last said.
+    /// The last reported disk condition.
     #[serde(default, skip_serializing_if = "is_default")]
     pub disk: DiskCondition,
-    /// It gets no new replicas, and those that it has move away.
+    /// Whether the broker is being drained: it gets no new replicas, and its existing ones are reassigned.
     #[serde(default, skip_serializing_if = "is_default")]
     pub retiring: bool,
 }
 
 impl BrokerRecord {
-    /// Whether it may lead and stand in an ISR.
+    /// Whether the broker may lead and be in an ISR.
     pub fn is_live(&self) -> bool {
         !self.fenced && !self.shutting_down
     }
@@ -95,23 +96,23 @@ impl BrokerRecord {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LossCause {
-    /// The kernel went down under a partition with `durability=async`.
+    /// The host crashed while the partition had `durability=async`.
     UncleanShutdown,
-    /// Recovery found damage that may have taken records which were synced.
+    /// Recovery found damage that may have destroyed synced records.
     DamagedLog,
-    /// A data directory is missing, or is an older state of itself.
+    /// A data directory is missing or was rolled back to an older state.
     LostDirectory,
-    /// An operator accepted it, to have a leader again.
+    /// An operator accepted the loss to get a leader again.
     Accepted,
 }
 
-/// A leader was elected that may lack acknowledged records. Never removed.
+/// Records the election of a leader that may lack acknowledged records. Never removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LossEvent {
-    /// The leader epoch that began with it.
+    /// The leader epoch that the election started.
     pub leader_epoch: LeaderEpoch,
-    /// The command that elected.
+    /// The index of the command that caused the election.
     pub index: MetadataIndex,
     /// The elected replica.
     pub replica: BrokerId,
@@ -126,68 +127,69 @@ pub enum RecoveryState {
     /// Nothing is known to be missing.
     #[default]
     Recovered,
-    /// Every complete replica was dropped as unclean: an election from here is a loss event.
+    /// Every complete replica was dropped as unclean, so the next election is a loss event.
     Suspect(LossCause),
 }
 
-/// A switch to `durability=fsync` that is under way.
+/// A switch to `durability=fsync` that is in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FsyncUnconfirmed {
-    /// The record that began it.
+    /// The partition epoch at which the switch began.
     pub since: PartitionEpoch,
-    /// Those that have not confirmed: async rules still decide whether they are clean.
+    /// Replicas that have not confirmed yet. The async rules still decide whether their shutdown was clean.
     pub replicas: BrokerSet,
 }
 
-/// A partition, as the replication rules name its state.
+/// The replication state of a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PartitionRecord {
-    /// Its log in every replica's storage; never used again.
+    /// The partition's log id in every replica's storage; never reused.
     pub log: LogId,
     /// Assigned brokers, the preferred leader first.
     pub replicas: BrokerSet,
-    /// Of a reassignment: to be added.
+    /// Replicas that the current reassignment adds.
     #[serde(default, skip_serializing_if = "BrokerSet::is_empty")]
     pub adding: BrokerSet,
-    /// Of a reassignment: to be removed.
+    /// Replicas that the current reassignment removes.
     #[serde(default, skip_serializing_if = "BrokerSet::is_empty")]
     pub removing: BrokerSet,
-    /// Of a reassignment: what the replicas will be, in order.
+    /// The target replicas of the current reassignment, in order.
     #[serde(default, skip_serializing_if = "BrokerSet::is_empty")]
     pub target: BrokerSet,
     /// In-sync replicas.
     #[serde(default, skip_serializing_if = "BrokerSet::is_empty")]
     pub isr: BrokerSet,
-    /// Left the ISR while it was below the minimum: still complete.
+    /// Eligible leader replicas: they left the ISR while it was below the minimum, so they are still complete.
     #[serde(default, skip_serializing_if = "BrokerSet::is_empty")]
     pub elr: BrokerSet,
-    /// Dropped as unclean since the ISR last had its minimum.
+    /// Replicas dropped as unclean since the ISR last had its minimum size.
     #[serde(default, skip_serializing_if = "BrokerSet::is_empty")]
     pub last_elr: BrokerSet,
-    /// Of those: their directory was lost or went back, so that how far their logs go now says nothing.
+    /// Members of `last_elr` whose directory was lost or rolled back, so their log ends are meaningless.
     #[serde(default, skip_serializing_if = "BrokerSet::is_empty")]
     pub suspects: BrokerSet,
-    /// Reported damage.
+    /// Replicas that reported damage.
     #[serde(default, skip_serializing_if = "BrokerSet::is_empty")]
     pub unfit: BrokerSet,
-    /// Who led last.
+    /// The most recent leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_known_leader: Option<BrokerId>,
-    /// Who leads.
+    /// The current leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<BrokerId>,
-    /// +1 with every change of leader.
+    /// Incremented on every change of leader.
     pub leader_epoch: LeaderEpoch,
-    /// +1 with every change of this record.
+    /// Incremented on every change of this record.
     pub partition_epoch: PartitionEpoch,
-    /// Effective: min(configured, replication factor).
+    /// The effective minimum ISR size: min(configured, replication factor).
     pub min_isr: u32,
-    /// Which offset counts.
+    /// Whether the high watermark follows synced or written offsets.
     #[serde(default, skip_serializing_if = "is_default")]
     pub durability: Durability,
-    /// `durability` was switched to fsync, and not every replica has confirmed yet that it has synced what it had counted before.
+    /// Set after a switch to `durability=fsync`, until every replica confirms that it has synced what it had replicated
+    /// before.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_unconfirmed")]
     pub fsync_unconfirmed: Option<Box<FsyncUnconfirmed>>,
     /// Whether the next election is a loss event.
@@ -196,13 +198,13 @@ pub struct PartitionRecord {
     /// Every election that may have lost records.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub loss_events: Vec<LossEvent>,
-    /// Only while nobody leads.
+    /// Election state, present only while the partition has no leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leaderless: Option<Box<Leaderless>>,
 }
 
 impl PartitionRecord {
-    /// The mode whose rules decide whether this replica is still complete when it stopped uncleanly.
+    /// The durability mode that decides whether this replica is still complete after an unclean shutdown.
     pub fn durability_of(&self, replica: BrokerId) -> Durability {
         let is_unconfirmed = |switch: &FsyncUnconfirmed| switch.replicas.contains(replica);
         if self.fsync_unconfirmed.as_deref().is_some_and(is_unconfirmed) {
@@ -212,12 +214,12 @@ impl PartitionRecord {
         }
     }
 
-    /// The replicas that it has once it has moved, if it moves.
+    /// The target replicas during a reassignment, otherwise the current replicas.
     pub(super) fn destination(&self) -> &BrokerSet {
         if self.target.is_empty() { &self.replicas } else { &self.target }
     }
 
-    /// Who is no replica any more has nothing to confirm.
+    /// Stops waiting for durability confirmations from brokers that are no longer replicas.
     pub(super) fn settle_switch(&mut self) {
         if let Some(switch) = &mut self.fsync_unconfirmed {
             switch.replicas = switch.replicas.filter(|replica| self.replicas.contains(replica));
@@ -225,7 +227,8 @@ impl PartitionRecord {
         self.fsync_unconfirmed.take_if(|switch| switch.replicas.is_empty());
     }
 
-    /// The mode whose rules decide what log ends say: async, while one replica is judged so.
+    /// The durability mode for interpreting log ends in an election: async while any replica has not confirmed a switch
+    /// to fsync.
     pub fn election_durability(&self) -> Durability {
         if self.fsync_unconfirmed.is_some() { Durability::Async } else { self.durability }
     }
@@ -239,23 +242,23 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Topic {
-    /// Its identity: a re-created topic has another one.
+    /// The topic id. A recreated topic gets a new one.
     pub id: TopicId,
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// The broker's own.
+    /// Whether this is an internal topic.
     #[serde(default, skip_serializing_if = "is_default")]
     pub internal: bool,
-    /// Replicas of each new partition; the present ones have fewer where there were not enough brokers.
+    /// The number of replicas per new partition. Existing partitions have fewer if there were not enough brokers.
     pub replication_factor: u32,
-    /// What was set, by name; the rest are defaults ([`TopicConfig::parse`](super::TopicConfig::parse)).
+    /// Explicit settings, by name. All others have their defaults ([`TopicConfig::parse`](super::TopicConfig::parse)).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub configs: BTreeMap<String, String>,
     /// Producers with a lower id may have written to a deleted topic of the same name, and continue here in mid-sequence.
     /// Always 0 below feature level 2.
     #[serde(default, skip_serializing_if = "is_default")]
     pub earlier_producers_below: ProducerId,
-    /// By partition number. One that changes is copied alone.
+    /// Indexed by partition number. A change copies only the affected record.
     #[serde(serialize_with = "write_partitions", deserialize_with = "read_partitions")]
     pub partitions: Vector<Arc<PartitionRecord>>,
 }
@@ -266,14 +269,14 @@ impl Topic {
         self.partitions.get(usize::try_from(index.get()).ok()?).map(|record| &**record)
     }
 
-    /// Whether it was made while there were not enough brokers for as many replicas as it should have. Partitions that were given
-    /// fewer on purpose are not meant: others have more.
+    /// Whether the topic was created with fewer replicas than its replication factor, for lack of brokers. False if
+    /// only some partitions have fewer, because those were reduced on purpose.
     pub fn lacks_replicas(&self) -> bool {
         let wanted = usize::try_from(self.replication_factor).unwrap_or(usize::MAX);
         self.partitions.iter().all(|record| record.replicas.len() < wanted)
     }
 
-    /// How many a new partition gets: as many as the others, also where these have fewer than they should.
+    /// The number of replicas for a new partition: as many as the existing ones, even if the topic lacks replicas.
     pub fn replicas_of_new(&self) -> u32 {
         let most = self.partitions.iter().map(|record| record.replicas.len()).max();
         let most = most.filter(|_| self.lacks_replicas()).and_then(|most| u32::try_from(most).ok());
@@ -285,8 +288,8 @@ impl Topic {
         (0..).map(PartitionIndex).zip(self.partitions.iter().map(|record| &**record))
     }
 
-    /// Partitions whose records differ from those of an earlier state of this topic, in time that hardly depends on how
-    /// many do not.
+    /// Returns the partitions whose records differ from an earlier state of this topic. Unchanged records cost almost
+    /// nothing to skip.
     pub fn changed_since<'a>(
         &'a self,
         earlier: &'a Topic,
@@ -300,7 +303,7 @@ impl Topic {
     }
 }
 
-/// Earlier builds wrote a yes for the moment until the leader had confirmed.
+/// Also reads the boolean of earlier builds, which was true until the leader had confirmed.
 fn read_unconfirmed<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Box<FsyncUnconfirmed>>, D::Error> {
@@ -312,7 +315,7 @@ fn read_unconfirmed<'de, D: Deserializer<'de>>(
     }
     Ok(match Word::deserialize(deserializer)? {
         Word::Earlier(false) => None,
-        // Of all replicas, as `read_partitions` says.
+        // `read_partitions` expands the empty set to all replicas.
         Word::Earlier(true) => {
             Some(Box::new(FsyncUnconfirmed { since: PartitionEpoch(0), replicas: BrokerSet::default() }))
         }
@@ -339,15 +342,15 @@ fn read_partitions<'de, D: Deserializer<'de>>(
     Ok(records.into_iter().map(Arc::new).collect())
 }
 
-/// A deleted topic whose logs are not yet removed everywhere: the recorded cause that a broker deletes by.
+/// A deleted topic whose logs are not yet removed everywhere. This record is what authorizes a broker to delete them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DeletedTopic {
-    /// What it was.
+    /// The deleted topic's id.
     pub id: TopicId,
-    /// What it was called.
+    /// The deleted topic's name.
     pub name: String,
-    /// The command that deleted it.
+    /// The index of the command that deleted it.
     pub index: MetadataIndex,
     /// Its logs.
     pub logs: Vec<LogId>,

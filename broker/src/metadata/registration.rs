@@ -1,4 +1,5 @@
-//! What a broker says of itself when its process life begins: enough to judge how the life before ended.
+//! The registration that a broker sends at startup. It has enough information to determine how the previous incarnation
+//! ended.
 
 use super::Endpoints;
 use crate::{
@@ -7,35 +8,36 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 
-/// What a broker says of itself at every start.
+/// The registration that a broker sends at every startup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Registration {
-    /// Who it is.
+    /// The registering broker.
     pub broker: BrokerId,
-    /// Which process life: a new random one at every start, the same one for a retry.
+    /// Identifies the process: random at every startup, unchanged on a retry.
     pub incarnation: IncarnationId,
-    /// The epoch of the life before, as far as this one knows; 0 for none. Where another one is registered, this process learns of
-    /// it and asks again; one that has ended meanwhile does not. `None`: not compared (the first version).
+    /// The broker epoch of the previous incarnation as known to this one, or 0 if there is none. On a mismatch the
+    /// registration is rejected: a live process retries with the current epoch, an exited one cannot. `None` (written
+    /// by the first version) skips the check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub follows: Option<BrokerEpoch>,
-    /// Where it is reached.
+    /// The broker's advertised addresses.
     pub endpoints: Endpoints,
-    /// Where it stands.
+    /// The broker's rack.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
     /// Its data directories.
     pub directories: Vec<DirectoryId>,
-    /// Of the clean-shutdown file, if there was one.
+    /// The epoch in the clean-shutdown file, if that file existed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clean_epoch: Option<BrokerEpoch>,
     /// The broker epoch on its disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_epoch: Option<BrokerEpoch>,
-    /// The kernel's boot, where known.
+    /// The kernel's boot id, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_id: Option<String>,
-    /// Logs of which recovery cannot exclude that it lost what was synced.
+    /// Logs that may have lost synced data, according to recovery.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub suspect_logs: Vec<LogId>,
     /// The highest feature level that the broker accepts. Absent at level 1, required from level 2 on.

@@ -1,6 +1,6 @@
-//! Leads that went back to their preferred brokers, and were lost again. A broker that others cannot connect to gives up what it
-//! leads, since nobody follows it there. Its own connections work, so it is in sync again a moment later, and would get the lead back
-//! for ever: its partitions would take writes for a second in thirty.
+//! Backs off preferred leader elections that do not last. A broker that others cannot connect to resigns its
+//! leaderships, because no follower reaches it. Its outgoing connections work, so it is soon in sync again and would
+//! regain leadership indefinitely: its partitions would accept writes for one second in thirty.
 
 use super::{ClusterState, Command};
 use crate::{
@@ -9,15 +9,15 @@ use crate::{
 };
 use std::{collections::BTreeMap, time::Duration};
 
-/// A lead that was lost again goes back no sooner.
+/// The minimum time before a failed preferred leader election is repeated.
 const REST: Duration = Duration::from_secs(600);
 
-/// When leads went back lately, to whom, and from which leader epochs.
+/// Recent preferred leader elections: the elected broker, the previous leader epoch and the time.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Returns(BTreeMap<TopicPartition, (BrokerId, LeaderEpoch, Monotonic)>);
 
 impl Returns {
-    /// Takes note of what is about to be done.
+    /// Records the preferred leader elections among the commands about to be proposed.
     pub(super) fn note(&mut self, state: &ClusterState, commands: &[Command], now: Monotonic) {
         self.0.retain(|_, (_, _, at)| now.since(*at) < REST);
         for command in commands {
@@ -30,8 +30,8 @@ impl Returns {
         }
     }
 
-    /// Whether the lead went back to this broker a while ago and was lost again, though the broker has been there all the time.
-    /// `steady_for`: how long it has.
+    /// Whether this broker recently regained leadership and lost it again although it stayed connected. `steady_for` is
+    /// how long it has been connected.
     pub(super) fn was_in_vain(
         &self,
         partition: TopicPartition,
@@ -41,7 +41,7 @@ impl Returns {
     ) -> bool {
         let Some((broker, before, at)) = self.0.get(&partition) else { return false };
         let age = now.since(*at);
-        // There and back are two epochs; with fewer it was not done at all.
+        // Gaining and losing leadership takes two epochs. With fewer, the election never happened.
         *broker == preferred && age < REST && steady_for >= age && leader_epoch > before.next()
     }
 }

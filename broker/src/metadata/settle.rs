@@ -1,5 +1,5 @@
-//! The rules of a partition's record as one pure function. Every change of a partition goes through [`settle`]: it says who
-//! is in sync, who is still complete, whether a reassignment is done, who leads, and asserts what must hold behind it.
+//! The partition state rules as one pure function. Every change to a partition goes through [`settle`], which computes
+//! the ISR and the ELR, completes reassignments, elects the leader and asserts the invariants.
 
 use super::{
     BrokerSet, Leaderless, LossCause, PartitionRecord, RecoveryState,
@@ -8,38 +8,38 @@ use super::{
 };
 use crate::ids::{BrokerId, MetadataIndex};
 
-/// What the rules have to know besides the record.
+/// The inputs that the rules need besides the record.
 #[derive(Clone, Copy)]
 pub(super) struct Surroundings<'a> {
-    /// What each broker is good for.
+    /// Each broker's eligibility.
     pub(super) standing: &'a dyn Fn(BrokerId) -> Standing,
     /// `min.insync.replicas` of the topic.
     pub(super) min_isr_wanted: u32,
-    /// The command.
+    /// The index of the command being applied.
     pub(super) index: MetadataIndex,
-    /// A bug on purpose: the ELR stays when the ISR has its minimum again.
+    /// A planted bug: the ELR is not cleared when the ISR reaches its minimum again.
     pub(super) keeps_elr: bool,
 }
 
-/// What is to become of a partition.
+/// A requested change to a partition.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Change {
-    /// The wanted ISR; members that cannot be in it are left out.
+    /// The requested ISR. Ineligible members are dropped.
     pub(super) isr: BrokerSet,
-    /// A replica that lacks something of what it had counted, and why.
+    /// A replica that may have lost replicated records, and the cause.
     pub(super) unclean: Option<(BrokerId, LossCause)>,
-    /// The leader epoch rises whoever is elected (its leader registered anew).
+    /// Increments the leader epoch even if the leader stays the same (the leader registered again).
     pub(super) new_leadership: bool,
-    /// A leader that gave up: out of the ISR, unless nobody else can lead.
+    /// A leader that resigned. It leaves the ISR unless no other replica can lead.
     pub(super) resigned: Option<BrokerId>,
-    /// Leads if it is in the ISR.
+    /// Elected if it is in the ISR.
     pub(super) wanted_leader: Option<BrokerId>,
-    /// Leads whatever it lacks.
+    /// Elected even if it lacks records.
     pub(super) forced_leader: Option<BrokerId>,
 }
 
 impl Change {
-    /// Only the ISR, if at all.
+    /// Returns a change that only sets the ISR.
     pub(super) fn isr(isr: &BrokerSet) -> Self {
         Self { isr: isr.clone(), ..Self::default() }
     }
@@ -49,8 +49,8 @@ impl Change {
     }
 }
 
-/// The record after the change. `changed` has whatever else the command sets, with the epochs and sets of `before`. Equal
-/// records come back as they are.
+/// Returns the record after the change. `changed` is `before` with the command's other fields set, and with the same
+/// epochs and sets. If nothing changes, the epochs stay the same.
 pub(super) fn settle(
     before: &PartitionRecord,
     changed: PartitionRecord,
@@ -90,12 +90,13 @@ pub(super) fn can_serve(record: &PartitionRecord, around: &Surroundings<'_>, bro
     (around.standing)(broker) >= Standing::Reluctant && !is_unfit(record, broker)
 }
 
-/// Whether others must take over from a damaged replica. From a single copy nobody can: it goes on as it is.
+/// Whether other replicas must take over from a damaged one. A sole replica continues despite damage.
 pub(super) fn is_unfit(record: &PartitionRecord, broker: BrokerId) -> bool {
     record.unfit.contains(broker) && record.replicas.len() > 1
 }
 
-/// The new replicas are in sync, and enough of those that stay: nobody waits for the others any more.
+/// Completes a reassignment once all new replicas, and enough target replicas overall, are in sync. Drops the removed
+/// replicas.
 fn complete_reassignment(after: &mut PartitionRecord, min_isr_wanted: u32) {
     if after.target.is_empty() || !after.adding.is_subset(&after.isr) {
         return;
@@ -110,13 +111,15 @@ fn complete_reassignment(after: &mut PartitionRecord, min_isr_wanted: u32) {
     after.isr = remaining;
 }
 
-/// The wanted one, but never more than there are replicas; while they change, not more than before nor than behind it.
+/// Caps the configured minimum ISR at the number of replicas. During a reassignment, the cap is the smaller of the
+/// counts before and after it.
 pub(super) fn effective_min_isr(record: &PartitionRecord, wanted: u32) -> u32 {
     let without = |others: &BrokerSet| count(&record.replicas.filter(|broker| !others.contains(broker)));
     wanted.min(without(&record.adding)).min(without(&record.removing)).max(1)
 }
 
-/// Who left the ISR while it was below its minimum is still complete, unless it stopped unclean or is damaged.
+/// Updates the ELR. A replica that left the ISR while it was below its minimum is still complete, unless it stopped
+/// uncleanly or is damaged.
 fn keep_eligible(
     before: &PartitionRecord,
     after: &mut PartitionRecord,
@@ -143,7 +146,7 @@ fn keep_eligible(
     after.suspects = after.suspects.filter(|broker| after.last_elr.contains(broker));
 }
 
-/// With an ISR of its minimum, who is not in it may lack what is acknowledged from now on.
+/// Clears the ELR once the ISR has its minimum, because replicas outside the ISR may miss later acknowledged records.
 fn forget_eligible(after: &mut PartitionRecord, around: &Surroundings<'_>) {
     if has_minimum(after) {
         if !around.keeps_elr {
@@ -154,7 +157,7 @@ fn forget_eligible(after: &mut PartitionRecord, around: &Surroundings<'_>) {
     }
 }
 
-/// Freezes who had everything when the last leader went.
+/// Records which replicas were complete when the last leader was lost.
 fn remember_candidates(before: &PartitionRecord, after: &mut PartitionRecord) {
     if after.leader.is_some() {
         after.leaderless = None;
@@ -185,7 +188,7 @@ pub(super) fn has_minimum(record: &PartitionRecord) -> bool {
     count(&record.isr) >= record.min_isr
 }
 
-/// The set rules and the monotone epochs, in release too.
+/// Asserts the set invariants and that epochs are monotonic, in release builds too.
 fn check(before: &PartitionRecord, after: &PartitionRecord, around: &Surroundings<'_>) {
     if !around.keeps_elr {
         check_sets(after, &|broker| (around.standing)(broker) > Standing::Gone);
@@ -198,7 +201,7 @@ fn check(before: &PartitionRecord, after: &PartitionRecord, around: &Surrounding
     );
 }
 
-/// I6.
+/// Asserts the invariants on the replica set, ISR, ELR and leader (I6).
 pub(super) fn check_sets(record: &PartitionRecord, live: &dyn Fn(BrokerId) -> bool) {
     let PartitionRecord { replicas, isr, elr, leader, .. } = record;
     assert!(isr.is_subset(replicas) && elr.is_subset(replicas), "I6: ISR and ELR are replicas: {record:?}");

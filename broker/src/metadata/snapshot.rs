@@ -1,5 +1,5 @@
-//! The state as a file: JSON framed with a checksum, in two copies, each replaced atomically. The log behind a snapshot may
-//! only be cut once both copies are durable, so that either can be lost.
+//! Metadata snapshots: checksummed JSON in two copies, each replaced atomically. The log that a snapshot covers may be
+//! deleted only once both copies are durable, so that either copy can be lost.
 //!
 //! ```text
 //! bytes 0..8    "CAIRNSNP"
@@ -8,8 +8,8 @@
 //!       20..24  CRC-32 of bytes 8..20 and the JSON (u32)
 //!       24..    the JSON, to the end of the file
 //! ```
-//! Numbers are big-endian. Format 1 is a snapshot of a log whose indexes are the commands' own; format 2 says where in the
-//! quorum's log it stands, and who its members were. Format 3 is written from feature level 2 on.
+//! Numbers are big-endian. Format 1 belongs to a log whose indexes equal the command indexes. Format 2 adds the
+//! position in the quorum's log and the membership at that position. Format 3 is written from feature level 2 on.
 
 use super::{
     BrokerRecord, ClusterState, DamagedFile, DeletedTopic, MetadataError, PartitionRecord, Topic,
@@ -27,14 +27,14 @@ use std::{collections::BTreeMap, path::Path, sync::Arc};
 pub(super) const SNAPSHOT_FILES: [&str; 2] = ["snapshot", "snapshot.copy"];
 /// The newest format that this build reads.
 pub(super) const SNAPSHOT_FORMAT: u32 = format_at(FeatureLevel::LATEST);
-/// That of the first version, without its place in the quorum's log.
+/// The first version's format, which has no position in the quorum's log.
 const FORMAT_WITHOUT_POINT: u32 = 1;
 
 const MAGIC: &[u8; 8] = b"CAIRNSNP";
 pub(super) const HEADER_BYTES: usize = 24;
-/// No snapshot is larger: some kilobytes for each of the most partitions that there can be.
+/// The maximum snapshot size: a few kilobytes for each of the maximum number of partitions.
 const SNAPSHOT_BYTES_MAX: usize = 1 << 30;
-/// Epochs and numbers that a snapshot may hold: far from where the next one overflows.
+/// Upper bounds for the epochs and counters in a snapshot, far below overflow.
 const EPOCH_MAX: i32 = i32::MAX / 2;
 const NUMBER_MAX: u64 = 1 << 62;
 
@@ -67,21 +67,21 @@ struct Incoming {
     log: Option<LogPoint>,
 }
 
-/// Why bytes are no snapshot.
+/// Why a snapshot cannot be decoded.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum SnapshotProblem {
-    /// Of a newer version, whose checksum is right.
+    /// The checksum is valid, but a newer version wrote the file.
     NewerFormat(u32),
-    /// Anything else, in words.
+    /// Any other problem, with a description.
     Damaged(String),
 }
 
-/// The format of a snapshot at this level, with or without its place in the quorum's log.
+/// Returns the snapshot format for this level, with or without a position in the quorum's log.
 fn format_of(level: FeatureLevel, has_point: bool) -> u32 {
     if has_point || level > FeatureLevel::FIRST { format_at(level) } else { FORMAT_WITHOUT_POINT }
 }
 
-/// The whole file.
+/// Encodes a complete snapshot file.
 pub(super) fn encode(state: &ClusterState, log: Option<&LogPoint>) -> Vec<u8> {
     let outgoing = Outgoing {
         cluster: state.cluster,
@@ -101,7 +101,7 @@ pub(super) fn encode(state: &ClusterState, log: Option<&LogPoint>) -> Vec<u8> {
     file_of(format_of(state.feature_level, log.is_some()), &json)
 }
 
-/// The file that holds this JSON.
+/// Prepends the file header to the JSON.
 pub(super) fn file_of(format: u32, json: &[u8]) -> Vec<u8> {
     let mut file = Vec::with_capacity(HEADER_BYTES + json.len());
     file.extend_from_slice(MAGIC);
@@ -120,10 +120,10 @@ fn checksum(head: &[u8], json: &[u8]) -> u32 {
     crc.finalize()
 }
 
-/// A state, and where it stands in the quorum's log.
+/// A state and its position in the quorum's log.
 pub(super) type Placed = (ClusterState, Option<LogPoint>);
 
-/// The state of a file's bytes, whatever they are.
+/// Decodes a snapshot file. Safe on arbitrary bytes.
 pub(super) fn decode(file: &[u8]) -> Result<Placed, SnapshotProblem> {
     let damaged = |detail: &str| SnapshotProblem::Damaged(detail.to_string());
     let (magic, rest) =
@@ -160,12 +160,12 @@ pub(super) fn decode(file: &[u8]) -> Result<Placed, SnapshotProblem> {
         return Err(damaged("its format does not match its feature level and its place in the log"));
     }
     if log.as_ref().is_some_and(|log| !log.is_possible()) {
-        return Err(damaged("its place in the log cannot be"));
+        return Err(damaged("its log position is invalid"));
     }
     Ok((build(incoming).map_err(SnapshotProblem::Damaged)?, log))
 }
 
-/// Only what could have been written makes a state: nothing that the state machine asserts is taken on trust.
+/// Builds the state, and validates everything that the state machine would otherwise assert.
 fn build(incoming: Incoming) -> Result<ClusterState, String> {
     let Incoming { cluster, index, feature_level, next_log, next_producer, brokers, topics, deleted, log: _ } =
         incoming;
@@ -194,11 +194,11 @@ fn check_topic(topic: &Topic, state: &ClusterState) -> Result<(), String> {
     topic_name::check(&topic.name).map_err(|error| error.to_string())?;
     TopicConfig::parse(&topic.configs).map_err(|error| format!("topic {}: {error}", topic.name))?;
     if state.topics.contains_key(&topic.id) || state.colliding(&topic.name).is_some() {
-        return Err(format!("topic {:?} stands there twice", topic.name));
+        return Err(format!("topic {:?} appears twice", topic.name));
     }
     match topic.partitions.iter().find(|partition| !is_possible(partition, state)) {
         None => Ok(()),
-        Some(partition) => Err(format!("a partition of topic {:?} cannot be: {partition:?}", topic.name)),
+        Some(partition) => Err(format!("a partition of topic {:?} is invalid: {partition:?}", topic.name)),
     }
 }
 
@@ -219,7 +219,7 @@ fn is_possible(partition: &PartitionRecord, state: &ClusterState) -> bool {
 /// Replaces both copies, one after the other.
 ///
 /// # Errors
-/// The disk's. The copies that were there are still there, one of them perhaps newer.
+/// A disk error. Existing copies remain, and one of them may be the new version.
 pub(super) fn write(
     disk: &dyn Disk,
     directory: &Path,
@@ -230,18 +230,18 @@ pub(super) fn write(
     SNAPSHOT_FILES.iter().try_for_each(|name| replace_file(disk, directory, name, &file))
 }
 
-/// What the two copies say.
+/// The result of reading both copies.
 #[derive(Debug, Default)]
 pub(super) struct Found {
-    /// The newer one that can be read.
+    /// The newest readable copy.
     pub(super) state: Option<Placed>,
-    /// Copies that cannot be read. With a state they are healed by the next snapshot.
+    /// Unreadable copies. If `state` is present, the next snapshot repairs them.
     pub(super) problems: Vec<DamagedFile>,
-    /// Both copies are there and the same.
+    /// Whether both copies exist and are at the same position.
     pub(super) whole: bool,
 }
 
-/// Reads both copies. That one is missing or damaged is told; that none is there is an empty result.
+/// Reads both copies, and reports a missing or damaged one in the result. If neither exists, the result is empty.
 ///
 /// # Errors
 /// A newer format, a disk failure.

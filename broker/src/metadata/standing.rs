@@ -1,17 +1,17 @@
-//! What a broker is good for, seen from a partition: each step can do what the ones below it can.
+//! A broker's eligibility for ISR membership and leadership. Each level includes the abilities of the levels below it.
 
 use super::{BrokerRecord, DiskCondition};
 
-/// From worst to best.
+/// Broker eligibility, ordered from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Standing {
-    /// Fenced, leaving, or never seen: in no ISR, leads nothing.
+    /// Fenced, shutting down or unregistered: cannot be in an ISR or lead.
     Gone,
-    /// Its disk failed: it goes on only where nobody else can.
+    /// Its disk failed: it keeps leading only partitions that no other replica can take over.
     Failing,
-    /// In sync as any other, and elected last: its disk is full, or it is being emptied.
+    /// Its disk is full or it is being drained: it can be in an ISR but is elected last.
     Reluctant,
-    /// Everything.
+    /// Fully eligible.
     Able,
 }
 

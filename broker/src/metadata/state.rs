@@ -1,5 +1,5 @@
-//! The cluster's state as a value. Commands change it in [`ClusterState::apply`] and nowhere else; whoever applies the
-//! same commands has the same state. Clones share everything that did not change.
+//! The cluster state as a value. Only [`ClusterState::apply`] changes it, and the same commands always produce the same
+//! state. Clones share unchanged data.
 
 pub(super) mod feature_level;
 
@@ -14,12 +14,12 @@ use crate::{
 use imbl::OrdMap;
 use std::sync::Arc;
 
-/// Partitions that one topic may have.
+/// The maximum number of partitions in a topic.
 pub(super) const TOPIC_PARTITIONS_MAX: u32 = 100_000;
-/// Partitions that the cluster may have.
+/// The maximum number of partitions in the cluster.
 pub(super) const CLUSTER_PARTITIONS_MAX: usize = 200_000;
 
-/// Everything the cluster has agreed on.
+/// The committed cluster metadata.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ClusterState {
     /// The cluster's identity, once formed.
@@ -28,25 +28,25 @@ pub struct ClusterState {
     pub index: MetadataIndex,
     /// Every broker that ever registered.
     pub brokers: OrdMap<BrokerId, BrokerRecord>,
-    /// Topics.
+    /// Topics by id.
     pub topics: OrdMap<TopicId, Arc<Topic>>,
     /// Topics by name.
     pub names: OrdMap<String, TopicId>,
     /// Deleted topics whose logs are not removed everywhere yet.
     pub deleted: OrdMap<TopicId, Arc<DeletedTopic>>,
-    /// The next log's number.
+    /// The next log id to assign.
     pub next_log: LogId,
-    /// The next producer's number.
+    /// The next producer id to assign.
     pub next_producer: ProducerId,
     /// Which features every broker supports. Test one with [`FeatureLevel::allows`].
     pub feature_level: FeatureLevel,
-    /// Sum over all topics.
+    /// The number of partitions in all topics.
     pub partition_count: usize,
-    /// Names as metrics see them: two topics must not share one.
+    /// Topics by their name as it appears in metrics, which must be unique.
     pub(super) collisions: OrdMap<String, TopicId>,
-    /// Of the command that is being applied; not part of any snapshot.
+    /// The rules for the command being applied; not part of any snapshot.
     pub(super) rules: Rules,
-    /// What is wrong on purpose; not part of any snapshot.
+    /// A deliberately planted bug; not part of any snapshot.
     #[cfg(feature = "planted-bugs")]
     pub plant: Option<MetadataPlant>,
 }
@@ -58,7 +58,7 @@ impl Default for ClusterState {
 }
 
 impl ClusterState {
-    /// Before the first command.
+    /// Returns the state before the first command.
     pub fn new() -> Self {
         Self {
             cluster: None,
@@ -78,7 +78,7 @@ impl ClusterState {
         }
     }
 
-    /// A topic.
+    /// Looks up a topic by id.
     pub fn topic(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.topics.get(&id)
     }
@@ -98,15 +98,15 @@ impl ClusterState {
         self.brokers.get(&broker)
     }
 
-    /// Applies the command at `index`: pure, deterministic, all of it or nothing.
+    /// Applies the command at `index`. Pure, deterministic and atomic.
     ///
     /// # Errors
-    /// The command is refused; the state is as before.
+    /// The command is rejected; the state is unchanged.
     pub fn apply(&mut self, index: MetadataIndex, command: &Command) -> Result<Outcome, Rejection> {
         self.apply_by(Rules::default(), index, command)
     }
 
-    /// The same for a command from the log.
+    /// Like [`ClusterState::apply`], with the rules that the command was logged under.
     pub(super) fn apply_by(
         &mut self,
         rules: Rules,
@@ -122,10 +122,10 @@ impl ClusterState {
         Ok(outcome)
     }
 
-    /// What [`ClusterState::apply`] would answer now; nothing changes.
+    /// Returns what [`ClusterState::apply`] would return now, without changing the state.
     ///
     /// # Errors
-    /// The command would be refused.
+    /// The command would be rejected.
     pub fn check(&self, command: &Command) -> Result<Outcome, Rejection> {
         let mut trial = self.clone();
         trial.index = self.index.next();
@@ -160,7 +160,7 @@ impl ClusterState {
         }
     }
 
-    /// What only a cluster of several brokers needs.
+    /// Applies the commands that only multi-broker clusters need.
     fn change_more(&mut self, command: &Command) -> Result<Outcome, Rejection> {
         match command {
             Command::BeginShutdown { broker, epoch } => self.begin_shutdown(*broker, *epoch),
@@ -203,12 +203,12 @@ impl ClusterState {
         Ok(Outcome::ProducerIds { first, count })
     }
 
-    /// The topic that `name` could not be told apart from, itself included.
+    /// Returns the topic whose name equals or collides with `name`.
     pub(super) fn colliding(&self, name: &str) -> Option<&Arc<Topic>> {
         self.topics.get(self.collisions.get(&topic_name::collision_key(name))?)
     }
 
-    /// Puts a topic into all the maps; an earlier value of it is replaced.
+    /// Inserts or replaces a topic in all maps.
     pub(super) fn put_topic(&mut self, topic: Arc<Topic>) {
         let before = self.topics.get(&topic.id).map_or(0, |before| before.partitions.len());
         self.partition_count = self.partition_count.saturating_sub(before) + topic.partitions.len();
@@ -217,7 +217,7 @@ impl ClusterState {
         self.topics.insert(topic.id, topic);
     }
 
-    /// Takes a topic out of all the maps.
+    /// Removes a topic from all maps.
     pub(super) fn take_topic(&mut self, id: TopicId) -> Option<Arc<Topic>> {
         let topic = self.topics.remove(&id)?;
         self.names.remove(&topic.name);
@@ -227,13 +227,13 @@ impl ClusterState {
     }
 }
 
-/// Bugs for showing that the checkers find them. Never in a release.
+/// Deliberate bugs that prove the checkers detect them. Never in a release build.
 #[cfg(feature = "planted-bugs")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetadataPlant {
-    /// Who left the ISR stays eligible when the ISR has its minimum again.
+    /// The ELR is not cleared when the ISR reaches its minimum again.
     EligibleKept,
-    /// A replica joins the ISR whatever process life it caught up in.
+    /// A replica joins the ISR regardless of the broker epoch in which it caught up.
     BrokerEpochUnchecked,
     /// The feature level rises without a report from a fenced broker.
     FencedNotCounted,

@@ -1,12 +1,12 @@
-//! Every topic setting, in one table: Kafka's name and meaning, type, range, default. What the table does not have is
-//! refused with the nearest name it has; what is out of range is answered with the range.
+//! The table of topic settings: Kafka's name and meaning, type, range and default. An unknown name is rejected with the
+//! closest known name, and an invalid value with the allowed range.
 
 use super::Durability;
 use crate::levels::{Feature, FeatureLevel};
 use cairn_proto::record::Compression;
 use std::collections::BTreeMap;
 
-/// Who sets the timestamps.
+/// The source of record timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimestampType {
     /// The producer.
@@ -15,14 +15,14 @@ pub enum TimestampType {
     LogAppendTime,
 }
 
-/// What a setting may be.
+/// A setting's type and allowed values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A whole number.
+    /// An integer.
     Number {
-        /// Smallest.
+        /// The minimum, inclusive.
         min: i64,
-        /// Greatest.
+        /// The maximum, inclusive.
         max: i64,
     },
     /// A decimal from 0 to 1.
@@ -38,9 +38,9 @@ pub enum Kind {
 pub struct Setting {
     /// Kafka's name, or ours where Kafka has none.
     pub name: &'static str,
-    /// What it may be.
+    /// The type and allowed values.
     pub kind: Kind,
-    /// As it would be written.
+    /// The default value, as a user would write it.
     pub default: &'static str,
     /// One sentence, with the unit.
     pub documentation: &'static str,
@@ -50,25 +50,25 @@ pub struct Setting {
 
 /// A week.
 const WEEK_MS: &str = "604800000";
-/// For ever, as Kafka writes it.
+/// Kafka's value for "unlimited".
 const FOREVER: &str = "9223372036854775807";
 
 const RETENTION_MS: &str = "retention.ms";
 const RETENTION_BYTES: &str = "retention.bytes";
 const SEGMENT_BYTES: &str = "segment.bytes";
 const SEGMENT_MS: &str = "segment.ms";
-/// A broker may be able to store only less.
+/// The batch size limit. A broker's own storage limit may be lower.
 pub const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
-/// Its greatest value.
+/// The largest allowed value of [`MAX_MESSAGE_BYTES`].
 pub const MAX_MESSAGE_BYTES_MAX: usize = 8 << 20;
-/// Also decides the partitions' records.
+/// The minimum ISR size. Also stored in each partition's record.
 pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
-/// With a single replica that is one, with three it is a majority.
+/// Effectively 1 with a single replica, and a majority with three.
 const MIN_INSYNC_REPLICAS_DEFAULT: &str = "2";
 const TIMESTAMP_TYPE: &str = "message.timestamp.type";
 const TIMESTAMP_AFTER_MAX_MS: &str = "message.timestamp.after.max.ms";
 const TIMESTAMP_BEFORE_MAX_MS: &str = "message.timestamp.before.max.ms";
-/// A broker's own topics are given theirs by name.
+/// The cleanup policy. Public because the broker sets it on internal topics.
 pub const CLEANUP_POLICY: &str = "cleanup.policy";
 const DELETE_RETENTION_MS: &str = "delete.retention.ms";
 const MIN_CLEANABLE_DIRTY_RATIO: &str = "min.cleanable.dirty.ratio";
@@ -77,7 +77,7 @@ const MAX_COMPACTION_LAG_MS: &str = "max.compaction.lag.ms";
 const FLUSH_MESSAGES: &str = "flush.messages";
 const FLUSH_MS: &str = "flush.ms";
 const COMPRESSION_TYPE: &str = "compression.type";
-/// Also decides the partitions' records.
+/// The durability mode. Also stored in each partition's record.
 pub const DURABILITY: &str = "durability";
 /// Exists only in unit tests, which need a setting above level 1.
 #[cfg(test)]
@@ -103,14 +103,14 @@ pub const SETTINGS: &[Setting] = &[
         name: SEGMENT_BYTES,
         kind: Kind::Number { min: 64 << 10, max: i32::MAX as i64 },
         default: "268435456",
-        documentation: "A new segment is begun before one would exceed this, in bytes.",
+        documentation: "The maximum size of a segment, in bytes; a new segment starts before it would be exceeded.",
         feature: None,
     },
     Setting {
         name: SEGMENT_MS,
         kind: Kind::Number { min: 1, max: i64::MAX },
         default: WEEK_MS,
-        documentation: "A new segment is begun by the first append after the oldest record of one is older than this, in milliseconds.",
+        documentation: "An append starts a new segment if the oldest record of the active segment is older than this, in milliseconds.",
         feature: None,
     },
     Setting {
@@ -124,7 +124,7 @@ pub const SETTINGS: &[Setting] = &[
         name: MIN_INSYNC_REPLICAS,
         kind: Kind::Number { min: 1, max: i32::MAX as i64 },
         default: MIN_INSYNC_REPLICAS_DEFAULT,
-        documentation: "With acks=all, how many replicas must be in sync; more than there are replicas count as all of them.",
+        documentation: "With acks=all, how many replicas must be in sync; a value above the number of replicas means all replicas.",
         feature: None,
     },
     Setting {
@@ -138,14 +138,14 @@ pub const SETTINGS: &[Setting] = &[
         name: TIMESTAMP_AFTER_MAX_MS,
         kind: Kind::Number { min: 0, max: i64::MAX },
         default: "3600000",
-        documentation: "Records stamped by the producer further than this ahead of the broker's clock are refused, in milliseconds.",
+        documentation: "Records whose producer timestamp is more than this ahead of the broker's clock are rejected, in milliseconds.",
         feature: None,
     },
     Setting {
         name: TIMESTAMP_BEFORE_MAX_MS,
         kind: Kind::Number { min: 0, max: i64::MAX },
         default: FOREVER,
-        documentation: "Records stamped by the producer further than this behind the broker's clock are refused, in milliseconds.",
+        documentation: "Records whose producer timestamp is more than this behind the broker's clock are rejected, in milliseconds.",
         feature: None,
     },
     Setting {
@@ -159,14 +159,14 @@ pub const SETTINGS: &[Setting] = &[
         name: DELETE_RETENTION_MS,
         kind: Kind::Number { min: 0, max: i64::MAX },
         default: "86400000",
-        documentation: "In a compacted topic a record without a value stays at least this long behind the compaction that removed what it deletes, in milliseconds.",
+        documentation: "In a compacted topic, a tombstone is kept at least this long after the compaction that removed the records it deletes, in milliseconds.",
         feature: None,
     },
     Setting {
         name: MIN_CLEANABLE_DIRTY_RATIO,
         kind: Kind::Ratio,
         default: "0.5",
-        documentation: "A partition is compacted once more than this share of the bytes in its closed segments was never compacted.",
+        documentation: "A partition is compacted once more than this fraction of the bytes in its closed segments has never been compacted.",
         feature: None,
     },
     Setting {
@@ -180,35 +180,35 @@ pub const SETTINGS: &[Setting] = &[
         name: MAX_COMPACTION_LAG_MS,
         kind: Kind::Number { min: 1, max: i64::MAX },
         default: FOREVER,
-        documentation: "A partition is compacted, whatever its share, once a record that never was is older than this, in milliseconds since its append.",
+        documentation: "A partition is compacted regardless of its dirty ratio once an uncompacted record is older than this, in milliseconds since its append.",
         feature: None,
     },
     Setting {
         name: COMPRESSION_TYPE,
         kind: Kind::Choice(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]),
         default: "producer",
-        documentation: "Which compression batches are stored with: with producer as they were sent, which costs the broker nothing.",
+        documentation: "The compression of stored batches; producer stores them as sent, which costs the broker nothing.",
         feature: None,
     },
     Setting {
         name: FLUSH_MESSAGES,
         kind: Kind::Number { min: 1, max: i64::MAX },
         default: FOREVER,
-        documentation: "Records are synced at least once in so many. If it is set, each is synced as soon as the disk can, which is more often; 1 asks for durability=fsync.",
+        documentation: "The maximum number of records between syncs. If it is set, every record is synced as soon as the disk allows, which is more often; 1 requires durability=fsync.",
         feature: None,
     },
     Setting {
         name: FLUSH_MS,
         kind: Kind::Number { min: 0, max: i64::MAX },
         default: FOREVER,
-        documentation: "Records are synced at least this often, in milliseconds. If it is set, each is synced as soon as the disk can, which is more often.",
+        documentation: "Records are synced at least this often, in milliseconds. If it is set, every record is synced as soon as the disk allows, which is more often.",
         feature: None,
     },
     Setting {
         name: DURABILITY,
         kind: Kind::Choice(&["fsync", "async"]),
         default: "fsync",
-        documentation: "Whether an acknowledgement waits until the record is synced, or only until it is written: then it is synced within a fifth of a second.",
+        documentation: "Whether an acknowledgement waits until the record is synced, or only until it is written; with async it is synced within 200 ms.",
         feature: None,
     },
     #[cfg(test)]
@@ -221,25 +221,25 @@ pub const SETTINGS: &[Setting] = &[
     },
 ];
 
-/// Why a setting is refused.
+/// Why a setting is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// No such setting.
     #[error("there is no topic setting {name:?}: did you mean {nearest:?}?")]
     Unknown {
-        /// What was asked for.
+        /// The requested name.
         name: String,
-        /// The nearest one.
+        /// The closest known name.
         nearest: &'static str,
     },
-    /// Not such a value.
+    /// The value is invalid.
     #[error("{name} cannot be {value:?}: use {allowed}")]
     Value {
         /// The setting.
         name: &'static str,
-        /// What was given.
+        /// The rejected value.
         value: String,
-        /// What it may be.
+        /// A description of the allowed values.
         allowed: String,
     },
     /// The cluster's feature level is too low for the setting.
@@ -257,76 +257,76 @@ pub enum ConfigError {
     /// Two settings that cannot both be met.
     #[error("{name} = {value} and {other} = {other_value} cannot both be met: {reason}")]
     Conflict {
-        /// The one.
+        /// The first setting.
         name: &'static str,
         /// Its value.
         value: String,
-        /// The other.
+        /// The second setting.
         other: &'static str,
         /// Its value.
         other_value: String,
-        /// Why.
+        /// Why they conflict.
         reason: &'static str,
     },
 }
 
-/// What happens to old records; at least one of both.
+/// What happens to old records. At least one of the two flags is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanupPolicy {
-    /// Old segments go by age and size.
+    /// Delete old segments by age and size.
     pub delete: bool,
-    /// Of each key the last record stays.
+    /// Keep the latest record of each key.
     pub compact: bool,
 }
 
-/// The settings of a topic, typed; what was not set has its default.
+/// A topic's parsed settings, with defaults for those that are not set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicConfig {
-    /// `None` for ever.
+    /// Time-based retention; `None` for unlimited.
     pub retention_ms: Option<i64>,
-    /// `None` for no limit.
+    /// Size-based retention per partition; `None` for unlimited.
     pub retention_bytes: Option<u64>,
-    /// Bytes of a segment at most.
+    /// The maximum segment size.
     pub segment_bytes: u64,
-    /// Age of a segment's first record at most.
+    /// The maximum age of the active segment's first record.
     pub segment_ms: i64,
-    /// Bytes of a batch at most.
+    /// The maximum batch size.
     pub max_message_bytes: usize,
     /// As configured, not yet limited by the number of replicas.
     pub min_insync_replicas: u32,
-    /// Who stamps.
+    /// The source of record timestamps.
     pub timestamp_type: TimestampType,
-    /// How far ahead of the broker's clock.
+    /// How far a timestamp may be ahead of the broker's clock.
     pub timestamp_after_max_ms: i64,
-    /// How far behind the broker's clock; `None` for any.
+    /// How far a timestamp may be behind the broker's clock; `None` for no limit.
     pub timestamp_before_max_ms: Option<i64>,
     /// What happens to old records.
     pub cleanup: CleanupPolicy,
-    /// How long a record without a value stays behind the compaction that obeyed it.
+    /// How long a tombstone is kept after the compaction that applied it.
     pub delete_retention_ms: i64,
-    /// Share of uncompacted bytes beyond which a partition is compacted, in millionths.
+    /// The fraction of uncompacted bytes above which a partition is compacted, in millionths.
     pub dirty_ratio_min_millionths: u32,
     /// Younger records are not compacted.
     pub compaction_lag_min_ms: i64,
-    /// Older ones are, whatever the share; `None` for never.
+    /// Older records are compacted regardless of the dirty ratio; `None` for no limit.
     pub compaction_lag_max_ms: Option<i64>,
-    /// Which offsets count.
+    /// Whether the high watermark follows synced or written offsets.
     pub durability: Durability,
-    /// What batches are stored with; `None` for as they were sent.
+    /// The compression of stored batches; `None` keeps the producer's.
     pub compression: Option<Compression>,
     /// `flush.messages` or `flush.ms` is set.
     pub asks_for_syncs: bool,
 }
 
-/// The setting of that name.
+/// Looks up a setting by name.
 ///
 /// # Errors
-/// There is none.
+/// No setting has that name.
 pub fn setting(name: &str) -> Result<&'static Setting, ConfigError> {
     if let Some(setting) = SETTINGS.iter().find(|setting| setting.name == name) {
         return Ok(setting);
     }
-    // A name of any length arrives here; the distance is only taken to names of a plausible one.
+    // The name may have any length. Truncate it to bound the cost of the comparison.
     let shown: String = name.chars().take(64).collect();
     let nearest = SETTINGS
         .iter()
@@ -349,10 +349,10 @@ pub(super) fn check_level(name: &str, level: FeatureLevel) -> Result<(), ConfigE
 }
 
 impl Setting {
-    /// Whether the value is one that this setting may have.
+    /// Validates a value for this setting.
     ///
     /// # Errors
-    /// It is not; what would be.
+    /// The value is invalid. The error lists the allowed values.
     pub fn check(&self, value: &str) -> Result<(), ConfigError> {
         let allowed = match self.kind {
             Kind::Number { min, max } => match value.parse::<i64>() {
@@ -371,13 +371,13 @@ impl Setting {
     }
 }
 
-/// `min.insync.replicas` alone, of settings that were checked when they were set.
+/// Returns `min.insync.replicas` from settings that have already been validated.
 pub(super) fn min_isr_wanted(configs: &BTreeMap<String, String>) -> u32 {
     let value = configs.get(MIN_INSYNC_REPLICAS).map_or(MIN_INSYNC_REPLICAS_DEFAULT, String::as_str);
     value.parse().unwrap_or(1)
 }
 
-/// The words of a list; blanks around them do not count.
+/// Splits a comma-separated list and trims each item.
 fn items(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim)
 }
@@ -390,10 +390,10 @@ fn millionths(decimal: &str) -> Option<u32> {
 }
 
 impl TopicConfig {
-    /// Checks and types a topic's settings.
+    /// Validates and parses a topic's settings.
     ///
     /// # Errors
-    /// The first one, by name, that is not known or not in range, or two that cannot both be met.
+    /// The first setting, in name order, that is unknown or out of range, or two settings that conflict.
     pub fn parse(configs: &BTreeMap<String, String>) -> Result<Self, ConfigError> {
         for (name, value) in configs {
             setting(name)?.check(value)?;
@@ -402,7 +402,7 @@ impl TopicConfig {
             let set = configs.get(name).map(String::as_str);
             set.or_else(|| setting(name).ok().map(|setting| setting.default)).unwrap_or_default()
         };
-        // Everything was checked above, defaults by a test: no parse below falls back.
+        // The loop above validated the values and a test validates the defaults, so no parse below falls back.
         let number = |name: &str| value(name).parse::<i64>().unwrap_or_default();
         let unless_negative = |number: i64| (number >= 0).then_some(number);
         let unless_forever = |number: i64| (number < i64::MAX).then_some(number);
@@ -411,7 +411,7 @@ impl TopicConfig {
             Err(ConfigError::Conflict { name, value, other, other_value, reason })
         };
         if number(MIN_COMPACTION_LAG_MS) > number(MAX_COMPACTION_LAG_MS) {
-            let reason = "records would have to be compacted before they may be";
+            let reason = "the minimum lag exceeds the maximum lag";
             return conflict(MIN_COMPACTION_LAG_MS, MAX_COMPACTION_LAG_MS, reason);
         }
         if number(FLUSH_MESSAGES) == 1 && value(DURABILITY) == "async" {
@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_pass_their_own_rules() {
+    fn defaults_are_valid() {
         for setting in SETTINGS {
             setting.check(setting.default).expect(setting.name);
             assert!(setting.documentation.ends_with('.'), "{}", setting.name);
@@ -478,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn set_values_are_taken() {
+    fn explicit_values_override_defaults() {
         let set = configs(&[
             ("retention.ms", "-1"),
             ("retention.bytes", "5"),
@@ -502,7 +502,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_both_be_met_is_refused() {
+    fn conflicting_settings_are_rejected() {
         for (pairs, named) in [
             (
                 [("min.compaction.lag.ms", "8"), ("max.compaction.lag.ms", "7")],
@@ -517,7 +517,7 @@ mod tests {
     }
 
     #[test]
-    fn a_typo_names_its_neighbour_and_a_wrong_value_its_range() {
+    fn errors_suggest_closest_name_or_allowed_range() {
         let error = TopicConfig::parse(&configs(&[("retention.m", "1")])).expect_err("a typo");
         assert_eq!(error, ConfigError::Unknown { name: "retention.m".into(), nearest: "retention.ms" });
         let error = TopicConfig::parse(&configs(&[("segment.bytes", "1")])).expect_err("too small");

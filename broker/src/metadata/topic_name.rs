@@ -1,9 +1,9 @@
-//! Which names a topic may have: Kafka's rules, so that every name works with every client and as a metric label.
+//! Topic name validation. Uses Kafka's rules, so that every name works with every client and as a metric label.
 
 /// The longest name, in characters, each of which is one byte.
 pub const NAME_LENGTH_MAX: usize = 249;
 
-/// Why a name is refused.
+/// Why a topic name is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TopicNameError {
     /// Empty or too long.
@@ -21,10 +21,10 @@ pub enum TopicNameError {
         name: String,
         /// The first bad character.
         character: char,
-        /// Where, from 0, in characters.
+        /// The character's zero-based position, in characters.
         position: usize,
     },
-    /// A path component.
+    /// The name is `.` or `..`.
     #[error("a topic cannot be called {name:?}")]
     Reserved {
         /// The name.
@@ -57,7 +57,7 @@ pub fn is_topic_name(name: &str) -> bool {
     check(name).is_ok()
 }
 
-/// What two names share that metric names cannot tell apart: `.` and `_` are one character there.
+/// Returns a key that is equal for names that collide in metric names, where `.` and `_` are the same character.
 pub(super) fn collision_key(name: &str) -> String {
     name.replace('.', "_")
 }
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_rules_are_kafkas() {
+    fn name_validation_follows_kafka_rules() {
         let longest = "a".repeat(NAME_LENGTH_MAX);
         for good in ["a", "A.b_c-9", "...", longest.as_str()] {
             assert_eq!(check(good), Ok(()), "{good}");

@@ -1,21 +1,21 @@
-//! How the metadata's own messages reach other brokers. The metadata makes and reads every payload; whoever implements
-//! [`PeerTransport`] only carries bytes between internal addresses, each message whole or not at all.
+//! The transport for metadata messages between brokers. The metadata module encodes and decodes every payload. A
+//! [`PeerTransport`] only carries bytes between internal addresses, and delivers each message completely or not at all.
 
 use bytes::Bytes;
 use std::{future::Future, pin::Pin, time::Duration};
 use tokio::sync::mpsc;
 use tokio_stream::Stream;
 
-/// A future that owns what it needs.
+/// A boxed `Send + 'static` future.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send + 'static>>;
-/// A stream that owns what it needs.
+/// A boxed `Send + 'static` stream.
 pub type BoxStream<T> = Pin<Box<dyn Stream<Item = T> + Send + 'static>>;
 
-/// Carries messages to another broker's internal address. Its futures may be polled on a runtime of the metadata's own,
+/// Carries messages to another broker's internal address. Its futures may be polled on the metadata's own runtime,
 /// which drives timers and sockets.
 pub trait PeerTransport: Send + Sync + 'static {
-    /// One question, one answer: what the other side's [`Handle::serve`](super::Handle::serve) says. It is an error when
-    /// that takes longer than `patience`.
+    /// Sends a request and returns the response from the peer's [`Handle::serve`](super::Handle::serve). Fails if that
+    /// takes longer than `patience`.
     fn call(
         &self,
         address: &str,
@@ -23,15 +23,15 @@ pub trait PeerTransport: Send + Sync + 'static {
         patience: Duration,
     ) -> BoxFuture<Result<Bytes, TransportError>>;
 
-    /// A conversation with the other side's [`Handle::serve_conversation`](super::Handle::serve_conversation). It ends when
-    /// `outgoing` is closed, with an error when the connection is lost, and when the returned stream is dropped.
+    /// Opens a stream to the peer's [`Handle::serve_conversation`](super::Handle::serve_conversation). It ends when
+    /// `outgoing` is closed or the returned stream is dropped, and with an error when the connection is lost.
     fn converse(
         &self,
         address: &str,
         outgoing: mpsc::Receiver<Bytes>,
     ) -> BoxStream<Result<Bytes, TransportError>>;
 
-    /// Like [`PeerTransport::converse`], for a conversation that carries so much data that it must not delay heartbeats and votes.
+    /// Like [`PeerTransport::converse`], for bulk data that must not delay heartbeats and votes.
     fn converse_bulk(
         &self,
         address: &str,
@@ -40,30 +40,31 @@ pub trait PeerTransport: Send + Sync + 'static {
         self.converse(address, outgoing)
     }
 
-    /// Whether the host answers that nobody listens at this address: the process that did has ended. Silence is no answer.
+    /// Whether the host refuses connections to this address, which proves that the listening process has exited. No
+    /// response counts as `false`.
     fn is_closed(&self, address: &str) -> BoxFuture<bool>;
 }
 
-/// Why a message was not answered.
+/// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransportError {
     /// No connection: the message was certainly not delivered.
     #[error("cannot reach {address}: {detail}")]
     Unreachable {
-        /// Where.
+        /// The peer's address.
         address: String,
-        /// Why, as the connection says.
+        /// The connection error.
         detail: String,
     },
-    /// The connection was lost, or the answer did not come in time: the message may have been delivered.
+    /// The connection was lost or the response timed out: the message may have been delivered.
     #[error("no answer from {address}: {detail}")]
     Unanswered {
-        /// Where.
+        /// The peer's address.
         address: String,
-        /// Why, as the connection says.
+        /// The connection error.
         detail: String,
     },
-    /// The other side answered that it does not do that, with its reason.
+    /// The peer rejected the request, with this reason.
     #[error("refused: {0}")]
     Refused(String),
 }

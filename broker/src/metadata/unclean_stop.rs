@@ -1,12 +1,13 @@
-//! How a process life ended, judged from what the next one says: whether a replica may lack something of what it had counted.
+//! Determines from a new registration how the previous incarnation stopped, and so whether a replica may have lost
+//! replicated records.
 
 use super::{BrokerRecord, Durability, LossCause, PartitionRecord, Registration};
 
-/// How the process life before a registration ended, as far as every partition is concerned.
+/// How the previous incarnation stopped. Applies to all partitions of the broker.
 pub(super) struct Stop {
-    /// Everything it had is there.
+    /// It shut down cleanly, so no data was lost.
     clean: bool,
-    /// The kernel went on, and with it what was written but not synced.
+    /// The host did not reboot, so written but unsynced data survived.
     same_boot: bool,
     /// A directory is missing, or carries the epoch of an earlier state.
     lost_directory: bool,
@@ -15,7 +16,7 @@ pub(super) struct Stop {
 impl Stop {
     pub(super) fn judge(known: &BrokerRecord, registration: &Registration) -> Self {
         let missing = known.directories.iter().any(|directory| !registration.directories.contains(directory));
-        // The epoch reaches the disk after the registration and before the unfencing: both states are genuine.
+        // The epoch is written to disk between registration and unfencing, so both the old and the new one are valid.
         let genuine =
             registration.disk_epoch == known.disk_epoch || registration.disk_epoch == Some(known.epoch);
         Self {
@@ -25,7 +26,7 @@ impl Stop {
         }
     }
 
-    /// Why the broker's replica of this partition may lack what it had counted.
+    /// Returns why the broker's replica of this partition may have lost replicated records, if it may have.
     pub(super) fn cause(
         &self,
         partition: &PartitionRecord,

@@ -1,5 +1,5 @@
-//! The files beside the metadata log, read without a broker: damage is found before a start has to rely on them. Changes
-//! nothing.
+//! Offline, read-only verification of the files next to the metadata log. Finds damage before a startup depends on
+//! them.
 
 use super::{MetadataError, quorum::VoterRecord, snapshot};
 use crate::disk::Disk;
@@ -8,13 +8,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Where a data directory has the metadata's store.
+/// The subdirectory of a data directory that holds the metadata store.
 pub const METADATA_DIRECTORY: &str = "metadata";
 
 /// A file that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedFile {
-    /// Which one.
+    /// The file's path.
     pub file: PathBuf,
     /// What is wrong with it.
     pub detail: String,
@@ -38,17 +38,17 @@ impl DamagedFile {
     }
 }
 
-/// What was found.
+/// The result of [`verify`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MetadataDamage {
-    /// One for each file.
+    /// One entry per damaged file.
     pub problems: Vec<DamagedFile>,
-    /// A broker does not start on this directory.
+    /// Whether the damage prevents a broker from starting on this directory.
     pub refuses_start: bool,
 }
 
-/// Reads both copies of the snapshot, and what a voter must not forget. `directory` is that of the metadata's store; in one
-/// that is not there is no damage.
+/// Verifies both snapshot copies and the voter file. `directory` is the metadata store's directory; a missing directory
+/// counts as undamaged.
 pub fn verify(disk: &dyn Disk, directory: &Path) -> MetadataDamage {
     let mut damage = MetadataDamage::default();
     let mut refuse = |error: MetadataError| {

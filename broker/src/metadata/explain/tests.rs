@@ -56,7 +56,7 @@ fn a_damaged_replica_is_sent_to_a_complete_one_that_is_away() {
     assert_eq!((&record.elr, &record.unfit), (&set(&[2]), &set(&[1])));
     let said = said(&cluster);
     let damaged = said.iter().find(|line| line.contains("broker 1 is damaged")).expect("it is damaged");
-    assert!(damaged.contains("Start broker 2: what is missing is healed from there."), "{said:?}");
+    assert!(damaged.contains("Start broker 2: the missing records are repaired from there."), "{said:?}");
 }
 
 #[test]

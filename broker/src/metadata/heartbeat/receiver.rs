@@ -1,5 +1,5 @@
-//! The controller's side of the heartbeats: checks who speaks, notes that it lives, and answers. On a broker that does not lead
-//! the quorum it refuses, so that the sender looks for the one that does.
+//! The controller side of heartbeats: validates the sender, records its liveness and responds. A broker that does not
+//! lead the quorum rejects heartbeats, so that the sender looks for the leader.
 
 use super::{
     super::{BoxStream, ClusterState, ConversationServer, Heartbeat, Liveness, Presence, QuorumView},
@@ -15,19 +15,19 @@ use std::sync::{
 use tokio::sync::{Notify, watch};
 use tokio_stream::StreamExt;
 
-/// Shared by all conversations and the controller's loop.
+/// State shared by all heartbeat streams and the controller loop.
 pub(in super::super) struct Receiver {
     pub(in super::super) images: watch::Receiver<Arc<ClusterState>>,
     pub(in super::super) quorum: watch::Receiver<QuorumView>,
     pub(in super::super) clock: SharedClock,
-    /// Of the present term; `None` while this broker does not act as the controller.
+    /// The current term's liveness state; `None` while this broker is not the controller.
     pub(in super::super) liveness: Mutex<Option<Liveness>>,
-    /// Something changed that a plan may follow from.
+    /// Wakes the controller loop after a change that may need a new plan.
     pub(in super::super) news: Notify,
     pub(in super::super) links: AtomicU64,
 }
 
-/// One conversation. When it goes, so does the connection.
+/// One heartbeat stream. Dropping it records the connection as lost.
 struct Link {
     receiver: Arc<Receiver>,
     number: u64,
@@ -41,7 +41,7 @@ impl ConversationServer for Arc<Receiver> {
         let messages = tokio_stream::once(opening).chain(incoming);
         let mut is_over = false;
         let answers = messages.map_while(move |message| {
-            // An error is the last word.
+            // An error ends the stream.
             let answer = (!is_over).then(|| link.hear(&message));
             is_over = matches!(answer, Some(Err(_)) | None);
             answer
@@ -77,7 +77,8 @@ impl Link {
     }
 }
 
-/// A broker that this controller does not know yet may be ahead of it; one that it knows better is another process.
+/// Rejects a heartbeat that does not match the registration. An unknown sender may be ahead of this controller's image;
+/// a sender with an older epoch is a different process.
 fn check_epoch(state: &ClusterState, heartbeat: &Heartbeat) -> Result<(), String> {
     let Heartbeat { broker, epoch, .. } = heartbeat;
     match state.broker(*broker) {

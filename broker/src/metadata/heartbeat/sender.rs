@@ -1,5 +1,5 @@
-//! A broker's side of the heartbeats: one task that finds the controller by the quorum's view and talks to it, or waits while
-//! this broker is the only one.
+//! The broker side of heartbeats: one task that finds the controller through the quorum view and sends to it. It is
+//! idle while this is the only broker.
 
 use super::{
     super::{
@@ -21,30 +21,30 @@ use tokio::{
 use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;
 
-/// Before the next attempt to reach a controller.
+/// The delay before the next attempt to reach a controller.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// News of the metadata that is acted on is told so often at most.
+/// The minimum interval between heartbeats that report metadata progress.
 const PROGRESS_EVERY: Duration = Duration::from_millis(20);
-/// A heartbeat is sent so many times within the session timeout.
+/// The number of heartbeats per session timeout.
 const PER_SESSION: u32 = 4;
 
-/// What heartbeats need.
+/// The parameters of [`Heartbeats::new`].
 pub struct HeartbeatsSetup {
     /// This broker's metadata.
     pub metadata: Handle,
-    /// How other brokers are reached; `None` where there are none.
+    /// The transport to other brokers; `None` for a single broker.
     pub transport: Option<Arc<dyn PeerTransport>>,
     /// This broker.
     pub broker: BrokerId,
-    /// Its registration, durable on its disk.
+    /// Its broker epoch, already durable on disk.
     pub epoch: BrokerEpoch,
-    /// The images that this broker acts on.
+    /// The images that this broker has applied.
     pub applied: watch::Receiver<Arc<ClusterState>>,
-    /// As the controller counts.
+    /// The controller's timeouts.
     pub options: LivenessOptions,
 }
 
-/// Tells the controller that this broker lives. Cheap to clone.
+/// A handle to the task that sends heartbeats to the controller. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Heartbeats {
     disk: watch::Sender<DiskCondition>,
@@ -53,7 +53,7 @@ pub struct Heartbeats {
 }
 
 impl Heartbeats {
-    /// The handle, and the task to be spawned; it ends with `stop`.
+    /// Returns the handle and the task to spawn. The task ends when `stop` is cancelled.
     pub fn new(setup: HeartbeatsSetup, stop: CancellationToken) -> (Self, impl Future<Output = ()> + Send) {
         let (disk, disk_seen) = watch::channel(DiskCondition::Healthy);
         let (applied_everywhere, applied_seen) = watch::channel(MetadataIndex(0));
@@ -65,17 +65,17 @@ impl Heartbeats {
         (Self { disk, applied_everywhere: applied_seen, trouble: trouble_seen }, run)
     }
 
-    /// What this broker can do with its data directory, from now on.
+    /// Sets the disk condition that heartbeats report.
     pub fn set_disk(&self, condition: DiskCondition) {
         self.disk.send_if_modified(|known| std::mem::replace(known, condition) != condition);
     }
 
-    /// Why the last conversation with the controller ended.
+    /// Returns why the last stream to the controller ended.
     pub fn trouble(&self) -> String {
         self.trouble.borrow().clone()
     }
 
-    /// All brokers that are there act on the metadata up to here, as far as the controller has said.
+    /// Watches the metadata index that all live brokers have applied, as last reported by the controller.
     pub fn applied_everywhere(&self) -> watch::Receiver<MetadataIndex> {
         self.applied_everywhere.clone()
     }
@@ -101,7 +101,7 @@ impl Task {
         }
     }
 
-    /// Talks to one controller until the connection is lost or another one leads.
+    /// Sends heartbeats to one controller until the connection is lost or the leader changes.
     async fn converse(&mut self) -> Result<(), String> {
         let mut quorum = self.setup.metadata.quorum();
         let known = quorum.wait_for(|view| view.leader.is_some()).await.map(|view| view.clone());
@@ -110,7 +110,7 @@ impl Task {
         let opening = ConversationKind::Heartbeats.opening(&encode(&self.heartbeat()));
         outgoing.try_send(opening).map_err(|error| error.to_string())?;
         if view.is_leader {
-            // With the controller in this process there is no network between.
+            // The controller is in this process, so bypass the network.
             let incoming = Box::pin(tokio_stream::wrappers::ReceiverStream::new(sent));
             let answers = self.setup.metadata.serve_conversation(incoming);
             let answers = Box::pin(answers.map(|answer| answer.map_err(TransportError::Refused)));
@@ -119,7 +119,7 @@ impl Task {
         let leader = view.leading_voter().ok_or("the controller's address is not known")?;
         let address = self.setup.metadata.addresses_of(leader).into_iter().next();
         let address = address.ok_or("the controller's address is not known")?;
-        let transport = self.setup.transport.as_ref().ok_or("there is no way to other brokers")?;
+        let transport = self.setup.transport.as_ref().ok_or("no transport to other brokers is configured")?;
         let (answers, mut is_heard) = (transport.converse(&address, sent), false);
         let ended = self.talk(view.term, outgoing, answers, &mut is_heard).await;
         if !is_heard {
@@ -128,7 +128,7 @@ impl Task {
         ended
     }
 
-    /// Until the connection is lost or the term is over. `is_heard`: the controller has answered.
+    /// Runs until the connection is lost or the term ends. Sets `is_heard` once the controller has responded.
     async fn talk(
         &mut self,
         term: u64,
@@ -142,15 +142,15 @@ impl Task {
         loop {
             tokio::select! {
                 answer = answers.next() => {
-                    let answer = answer.ok_or("the conversation ended")?.map_err(|error| error.to_string())?;
+                    let answer = answer.ok_or("the heartbeat stream ended")?.map_err(|error| error.to_string())?;
                     self.note(&answer)?;
                     *is_heard = true;
                     silence = Box::pin(sleep(patience));
                 }
                 () = self.wait() => match outgoing.try_send(encode(&self.heartbeat())) {
-                    // The one before it is still on its way, and says the same of this broker's life.
+                    // If the channel is full, the queued heartbeat proves liveness just as well.
                     Ok(()) | Err(TrySendError::Full(_)) => {}
-                    Err(TrySendError::Closed(_)) => return Err("the conversation ended".into()),
+                    Err(TrySendError::Closed(_)) => return Err("the heartbeat stream ended".into()),
                 },
                 changed = quorum.wait_for(|view| view.term != term) => {
                     return changed.map(|_| ()).map_err(|error| error.to_string());
@@ -160,12 +160,12 @@ impl Task {
         }
     }
 
-    /// Until the next heartbeat is due, or there is something to tell.
+    /// Waits until the next heartbeat is due or there is a change to report.
     async fn wait(&mut self) {
         let broker = self.setup.broker;
         let is_leaving =
             self.setup.applied.borrow().broker(broker).is_some_and(|record| record.shutting_down);
-        // A broker that leaves waits for what the answers say.
+        // During a controlled shutdown the broker waits on the responses, so send more often.
         let interval =
             if is_leaving { PROGRESS_EVERY } else { self.setup.options.session_timeout / PER_SESSION };
         let progress = async {
