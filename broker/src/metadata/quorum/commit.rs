@@ -1,5 +1,5 @@
-//! The leader's end of all proposals: what waits together becomes one entry, with one sync on every voter. One entry is under
-//! way at a time; the next one gathers meanwhile.
+//! Group commit on the leader. Proposals that are queued together become one entry, with one sync on each voter. One
+//! entry is in flight at a time, and the next one accumulates meanwhile.
 
 use super::{
     entry::PROPOSED_HEADER_BYTES,
@@ -14,7 +14,7 @@ use std::sync::{
 };
 use tokio::sync::mpsc;
 
-/// Bytes of proposals that may wait for the leader.
+/// Maximum bytes of proposals queued on the leader.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 
 /// Proposals for one term.
@@ -24,14 +24,14 @@ pub(super) struct Submission {
     bytes: usize,
 }
 
-/// The way to the leader's task. Cheap to clone.
+/// The sending end of the commit task's queue. Cheap to clone.
 #[derive(Clone)]
 pub(in crate::metadata) struct Queue {
     sender: mpsc::UnboundedSender<Submission>,
     bytes: Arc<AtomicUsize>,
 }
 
-/// The other end.
+/// The receiving end of the commit task's queue.
 pub(in crate::metadata) struct Submissions {
     receiver: mpsc::UnboundedReceiver<Submission>,
     bytes: Arc<AtomicUsize>,
@@ -44,7 +44,7 @@ pub(in crate::metadata) fn queue() -> (Queue, Submissions) {
 }
 
 impl Queue {
-    /// `false`: too much waits; nothing was taken.
+    /// Queues proposals. Returns `false`, and queues nothing, if the queue is full.
     pub(super) fn submit(&self, term: u64, proposed: Vec<Proposed>) -> bool {
         let bytes = proposed.iter().map(|one| one.command.len() + PROPOSED_HEADER_BYTES).sum();
         let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -56,7 +56,7 @@ impl Queue {
     }
 }
 
-/// Runs as long as the quorum does, on every broker: only where the leader is there is something to do.
+/// The commit task. It runs on every broker for the lifetime of the quorum, but has work only on the leader.
 pub(in crate::metadata) async fn run(shared: Arc<Shared>, mut submissions: Submissions) {
     let mut held = None;
     loop {
@@ -85,7 +85,7 @@ async fn write(shared: &Shared, mut group: Group, bytes: usize) {
     let _under_way = shared.writing.lock().await;
     let node = shared.node();
     if node.alone {
-        // Nobody else can have changed anything: what is refused needs no entry and no sync.
+        // No other node can change the state, so rejected commands need no entry and no sync.
         let refusals = node.machine.machine().refusals(&mut group);
         shared.audience.answer(refusals, 0);
         if group.commands.is_empty() {
@@ -104,8 +104,9 @@ async fn write(shared: &Shared, mut group: Group, bytes: usize) {
         shared.audience.proposals.lock().refused(&group.commands, &refusal);
         return;
     }
-    // Whoever proposed hears of it from the state machine; or, if another leader took over, from that one's first entry.
+    // The proposer gets the outcome from the state machine or, after a leader change, from the new leader's first
+    // entry.
     if let Err(error) = node.raft.client_write(group).await {
-        tracing::debug!("metadata: proposals were not taken: {error}");
+        tracing::debug!("metadata: the proposals were not committed: {error}");
     }
 }

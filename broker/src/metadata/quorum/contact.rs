@@ -1,5 +1,5 @@
-//! Who of the quorum answers this broker. What it can tell of the cluster is as old as what it last heard of the quorum; and a leader
-//! has to know who is there before it changes who votes.
+//! Tracks which voters respond to this broker. The broker's view of the cluster is only as fresh as its last contact
+//! with the quorum, and a leader must know which voters are reachable before it changes the membership.
 
 use super::{formation, messages::Identity, node::Node, serve, shared::Shared, types::NodeId};
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
 use futures_util::future::join_all;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-/// How long it has heard nothing; `None` while it does. Nobody is asked for this.
+/// Time since the last contact with the quorum, or `None` while in contact. Sends no requests.
 pub(in crate::metadata) fn silence(shared: &Shared) -> Option<Duration> {
     let (node, timeout) = (shared.node(), shared.options.election_timeout);
     let silent_for = shared.now().since(node.last_contact(shared.now()).max(*shared.told.lock()));
@@ -17,12 +17,12 @@ pub(in crate::metadata) fn silence(shared: &Shared) -> Option<Duration> {
     (!hears).then_some(silent_for)
 }
 
-/// `None` while it hears. An election is no loss: most voters are there, and it takes a moment.
+/// Diagnoses a lost quorum. Returns `None` while in contact, and during a short election with a majority reachable.
 pub(in crate::metadata) async fn loss(shared: &Arc<Shared>) -> Option<QuorumLoss> {
     let (silent_for, timeout) = (silence(shared)?, shared.options.election_timeout);
     let mut voters = shared.view.borrow().voters.clone();
     if voters.is_empty() {
-        // Nobody has told this broker anything since its start: it can only go by its configuration.
+        // This broker has received no view since startup, so it falls back to its configuration.
         voters.clone_from(&shared.listed);
     }
     let (asked, own) = (shared.me.broker, serve::identity(shared, &shared.node()));
@@ -79,7 +79,8 @@ pub(super) async fn report_empty_voters(shared: &Arc<Shared>, reported: &mut Vec
     }
 }
 
-/// Those of these members that do not answer. Who has begun anew, with another directory, does not answer as the node that votes.
+/// Returns those of `voters` that do not respond. A broker with a new directory is a different node, so its response
+/// does not count.
 pub(super) async fn silent(shared: &Shared, node: &Node, voters: &BTreeSet<NodeId>) -> Vec<BrokerId> {
     let members = node.members();
     let others = voters.iter().filter(|id| **id != node.id);
@@ -91,6 +92,6 @@ pub(super) async fn silent(shared: &Shared, node: &Node, voters: &BTreeSet<NodeI
 }
 
 async fn answers_as(shared: &Shared, id: NodeId, voter: &Voter) -> bool {
-    // Nobody is to count as gone because it was busy.
+    // Use a long timeout, so that a busy voter is not taken for a dead one.
     shared.network.find(id, voter, shared.options.election_timeout * 2).await.is_some()
 }

@@ -1,5 +1,5 @@
-//! Brings this broker's proposals to the leader, wherever it is. A message that was not answered is repeated with the same
-//! number, so that the leader takes it once; one that certainly was not taken goes back to those that wait.
+//! Forwards this broker's proposals to the leader. An unanswered message is resent with the same number, so that the
+//! leader accepts it only once. Proposals that the leader certainly did not accept return to the unsent queue.
 
 use super::{
     messages::{BATCH_BYTES, Forwarded, LeaderReply, Request},
@@ -9,10 +9,10 @@ use super::{
 use crate::metadata::{ProposeError, Rejection, TransportError, Voter};
 use std::{sync::Arc, time::Duration};
 
-/// After a refusal or a lost connection the leader is tried again so much later.
+/// The delay before a retry after a rejection or a lost connection.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Runs as long as the quorum does.
+/// The forwarding task. Runs for the lifetime of the quorum.
 pub(in crate::metadata) async fn run(shared: Arc<Shared>, life: u64) {
     let mut view = shared.view.subscribe();
     let mut message = 0;
@@ -52,7 +52,7 @@ async fn sleep(timeout: Option<Duration>) {
     }
 }
 
-/// Until the leader has answered, or its term is over.
+/// Sends one message, retrying until the leader responds or its term ends.
 async fn forward(shared: &Shared, leader: &Voter, forwarded: Forwarded) {
     let (term, proposed) = (forwarded.term, forwarded.proposed.clone());
     let request = Request::Propose(forwarded);
@@ -79,7 +79,7 @@ async fn forward(shared: &Shared, leader: &Voter, forwarded: Forwarded) {
         }
         tokio::time::sleep(PAUSE).await;
         shared.audience.proposals.lock().expire(shared.now());
-        // What may have been taken is settled by the first entry of a later term.
+        // If the leader may have accepted the proposals, the first entry of a later term resolves them.
         if returned || shared.view.borrow().term != term {
             return;
         }

@@ -1,8 +1,10 @@
-//! When a voter asks for votes. A leader that was silent for the election timeout, and a random time more, is given up; one
-//! whose process is gone, as its closed port or its successor says, as soon as its lease is over. Nobody asks for votes while
-//! most others are content with their leader, so that a broker which was cut off does not disturb them when it returns. Times
-//! are drawn anew for every attempt: two candidates do not meet again and again. The random delay grows with the measured round
-//! trip, so that split votes stay rare on a slow link.
+//! Decides when a voter starts an election. It does so after the leader has been silent for the election timeout plus a
+//! random delay. If a closed port or a restarted process shows that the leader is gone, it waits only for the leader's
+//! lease to expire.
+//!
+//! A pre-vote blocks the election while a majority still has a leader, so a partitioned broker does not disrupt the
+//! quorum when it returns. Delays are redrawn for every attempt, so two candidates do not collide repeatedly. The
+//! random delay grows with the measured round trip, so that split votes stay rare on a slow link.
 
 use super::{
     members,
@@ -25,7 +27,7 @@ const JITTER_ROUND_TRIPS: u32 = 3;
 /// it can keep its term ahead of the only voter that is able to win.
 const ABSTAIN_TIMEOUTS: u32 = 4;
 
-/// Runs as long as the quorum does.
+/// The election task. Runs for the lifetime of the quorum.
 pub(in crate::metadata) async fn run(shared: Arc<Shared>) {
     let timeout = shared.options.election_timeout;
     let mut view = shared.view.subscribe();
@@ -40,15 +42,15 @@ pub(in crate::metadata) async fn run(shared: Arc<Shared>) {
         });
         if node.is_leader() || !node.votes() {
             if let Some(term) = node.leads() {
-                // One that is deposed begins to listen then.
+                // If this leader is deposed, its election timer starts at that point.
                 node.hear_leader(shared.now());
                 members::finish_what_was_begun(&shared);
-                // Its own connections were enough to win, and may be the only ones that there are.
+                // Outgoing connections were enough to win, so check that incoming ones work too.
                 if last_led.replace(term) != Some(term) {
                     step_aside_if_unreachable(&shared, term).await;
                 }
             }
-            // Only a change of the view can make it a matter of this task.
+            // This task has nothing to do until the view changes.
             tokio::select! {
                 changed = view.changed() => if changed.is_err() { return },
                 () = tokio::time::sleep(lease(timeout)), if !node.alone => {}
@@ -66,7 +68,7 @@ pub(in crate::metadata) async fn run(shared: Arc<Shared>) {
             tokio::time::sleep(wait.saturating_sub(silence).min(timeout / 5)).await;
             continue;
         }
-        // Whoever else noticed the same does not ask in the same moment.
+        // Avoid starting at the same moment as other voters that noticed the silence.
         tokio::time::sleep(random_part(timeout / 5)).await;
         let began = *node.heard.lock();
         let is_due = abstains_since.is_none() && shared.now().since(began) >= patience.without;
@@ -82,10 +84,10 @@ pub(in crate::metadata) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Silence after which a voter loses it, drawn for one attempt.
+/// The randomized election timeouts of one attempt.
 struct Patience {
     with_leader: Duration,
-    /// Nobody has a lease then, and an election is a matter of a few syncs.
+    /// The timeout without a leader. It is short, because there is no lease and an election takes only a few syncs.
     without: Duration,
 }
 
@@ -103,12 +105,13 @@ async fn ask(shared: &Shared, node: &Node, began: Monotonic) {
         }
         *heard = shared.now();
     }
-    tracing::info!("metadata: the quorum has no leader that is heard, asking for votes");
-    // Only a core that has ended refuses.
+    tracing::info!("metadata: no contact with a quorum leader, starting an election");
+    // This fails only if the Raft core has stopped.
     let _ = node.raft.trigger().elect().await;
 }
 
-/// Nobody listens where the leader was, or it has forgotten that it led: a process leads for one life only.
+/// Whether the leader's port is closed, or its process reports that it does not lead. Leadership never survives a
+/// restart.
 async fn is_gone(shared: &Shared, node: &Node, within: Duration) -> bool {
     let Some(leader) = node.leader() else { return false };
     let asked = shared.ask(&leader, &Request::Identify, within).await;

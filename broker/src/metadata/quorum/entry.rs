@@ -1,12 +1,13 @@
-//! An entry of the quorum's log as the one value of its batch: the batch's offset is its index, the leader epoch its term.
+//! Encodes a Raft entry as the single record value of a batch. The batch's offset is the entry's index, and its leader
+//! epoch is the term.
 //!
 //! ```text
 //! "{…"        one command, as the first version logged it (JSON)
-//! 2, 0        nothing: a leader's first entry
-//! 2, 1, …     the members from here on
+//! 2, 0        blank: a leader's first entry
+//! 2, 1, …     a new membership
 //! 2, 2, …     commands that were proposed together, each with the number of its proposal
 //! ```
-//! The 2 is the format: a higher one is of a newer version.
+//! The leading 2 is the format number. A higher number comes from a newer version.
 
 use super::{
     super::Voter,
@@ -23,10 +24,10 @@ pub(super) const ENTRY_FORMAT: u8 = 2;
 const BLANK: u8 = 0;
 const MEMBERSHIP: u8 = 1;
 const GROUP: u8 = 2;
-/// Bytes around one command in a group.
+/// Bytes of framing for each command in a group.
 pub(super) const PROPOSED_HEADER_BYTES: usize = 20;
 
-/// The value of an entry.
+/// Encodes an entry's payload as a record value.
 pub(super) fn encode(payload: &EntryPayload<super::types::Types>) -> Bytes {
     let mut writer = Writer::default();
     writer.u8(ENTRY_FORMAT);
@@ -51,7 +52,7 @@ pub(super) fn encode(payload: &EntryPayload<super::types::Types>) -> Bytes {
     writer.finish()
 }
 
-/// The entry of a value.
+/// Decodes a record value into an entry.
 pub(super) fn decode(log_id: LogId, value: Bytes) -> Result<Entry, Malformed> {
     let mut reader = Reader(value);
     if reader.0.first() == Some(&b'{') {
@@ -106,7 +107,7 @@ pub(super) fn read_membership(reader: &mut Reader) -> Result<Membership, Malform
         nodes.insert(node, Voter { broker: BrokerId(reader.u32()?), address: reader.text()? });
     }
     if configs.iter().any(|config| config.is_empty() || !config.iter().all(|node| nodes.contains_key(node))) {
-        return Err(Malformed("members that cannot be"));
+        return Err(Malformed("invalid membership"));
     }
     Ok(Membership::new(configs, nodes))
 }

@@ -1,5 +1,5 @@
-//! Tells the committed metadata to brokers outside the quorum: any voter does, so that the leader has no more work with a
-//! thousand brokers than with three.
+//! Streams committed metadata to observers, the brokers outside the quorum. Any voter can serve the stream, so the
+//! leader's load does not grow with the number of brokers.
 
 use super::{
     machine::Machine,
@@ -15,12 +15,12 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Frames that a slow follower leaves waiting.
+/// Maximum number of frames buffered for a slow observer.
 const FRAMES_MAX: usize = 4;
 
 type Frames = mpsc::Sender<Result<Bytes, String>>;
 
-/// Answers a conversation.
+/// Starts serving one observer's stream.
 pub(in crate::metadata) fn begin(shared: &Arc<Shared>, opening: Bytes) -> BoxStream<Result<Bytes, String>> {
     let (frames, told) = mpsc::channel(FRAMES_MAX);
     let task = Arc::clone(shared);
@@ -30,14 +30,14 @@ pub(in crate::metadata) fn begin(shared: &Arc<Shared>, opening: Bytes) -> BoxStr
             Err(problem) => Err(problem.to_string()),
         };
         if let Err(why) = ended {
-            // Gone already, perhaps.
+            // The observer may have disconnected.
             let _ = frames.send(Err(why)).await;
         }
     });
     Box::pin(ReceiverStream::new(told))
 }
 
-/// Until the follower is gone, or this broker is no good source any more.
+/// Streams until the observer disconnects or this broker stops being a valid source.
 async fn tell(shared: &Shared, opening: &Opening, frames: &Frames) -> Result<(), String> {
     let node = shared.node();
     let cluster = node.machine.machine().state.cluster;
@@ -69,14 +69,14 @@ async fn tell(shared: &Shared, opening: &Opening, frames: &Frames) -> Result<(),
                     }
                     Some(next)
                 }
-                // Cut behind a snapshot, or never told.
+                // The entries were purged after a snapshot, or the observer has no state yet.
                 _ => match send_snapshot(&node, frames).await? {
                     Some(next) => Some(next),
                     None => return Ok(()),
                 },
             };
         }
-        // Behind the rest: who knows the leader proposes, and who proposes should have a state first.
+        // Send the view last: an observer that knows the leader starts proposing, and needs the state first.
         let view = views.borrow_and_update().clone();
         if !send(frames, &Frame::View(view)).await {
             return Ok(());
@@ -90,7 +90,7 @@ async fn tell(shared: &Shared, opening: &Opening, frames: &Frames) -> Result<(),
     }
 }
 
-/// Whether the follower's last entry is one of ours, and committed.
+/// Whether the observer's last entry is in this voter's log and committed.
 fn has(node: &Node, last: &LogId) -> bool {
     let known = node.log.read(last.index, last.index + 1, 1).unwrap_or_default();
     last.index < *node.machine.applied().borrow() && known.first().is_some_and(|entry| entry.log_id == *last)
@@ -100,7 +100,7 @@ async fn send(frames: &Frames, frame: &Frame) -> bool {
     frames.send(Ok(frame.encode())).await.is_ok()
 }
 
-/// The whole state, in parts; returns the index behind it. `None`: the follower is gone.
+/// Sends a snapshot in parts and returns the next index after it, or `None` if the observer disconnected.
 async fn send_snapshot(node: &Node, frames: &Frames) -> Result<Option<u64>, String> {
     let machine: Machine = node.machine.machine();
     let next = next_index(machine.last.as_ref());

@@ -1,5 +1,5 @@
-//! Who waits for the metadata journal. An append counts once the journal has synced it, never before; the writer thread says
-//! so here, and tells of a failure too, and whoever finds damaged entries of that.
+//! Tracks the appends that wait for the metadata journal. An append completes only after the journal has synced it. The
+//! journal thread reports syncs and failures here, and readers report damaged entries.
 
 use super::types::Types;
 use crate::{
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use std::{collections::VecDeque, io};
 use tokio::sync::{Notify, watch};
 
-/// Callbacks by the exclusive end that each waits for, ascending.
+/// Flush callbacks, in ascending order of the exclusive end offset that each waits for.
 pub(in crate::metadata) struct Flushes {
     waiting: Mutex<VecDeque<(Offset, LogFlushed<Types>)>>,
     failures: watch::Sender<Option<MetadataFailure>>,
@@ -24,7 +24,7 @@ impl Flushes {
         Self { waiting: Mutex::default(), failures, damage: Notify::new() }
     }
 
-    /// Returns once damaged entries are found: more than before, or the same ones again.
+    /// Waits until damaged entries are reported, whether new or already known.
     pub(super) async fn damage(&self) {
         self.damage.notified().await;
     }
@@ -32,7 +32,7 @@ impl Flushes {
     /// Calls back once the log is durable up to `end`.
     pub(super) fn when_durable(&self, log: &Log, end: Offset, callback: LogFlushed<Types>) {
         self.waiting.lock().push_back((end, callback));
-        // The sync may have been faster.
+        // The sync may have completed already.
         self.advance(log.durable());
     }
 
@@ -50,7 +50,7 @@ impl Flushes {
         self.failures.borrow().clone()
     }
 
-    /// The first failure stays: the process is about to end.
+    /// Records a fatal failure. Only the first one is kept, because the process is about to exit.
     pub(in crate::metadata) fn fail(&self, failure: MetadataFailure) {
         self.failures.send_if_modified(|known| {
             let first = known.is_none();

@@ -1,6 +1,6 @@
-//! A broker that the quorum's leader does not feed follows the committed metadata: from any voter, one after the other until
-//! one is in contact with the leader. It applies the same entries with the same code, in memory; after a start it begins with
-//! a snapshot.
+//! Follows the committed metadata on a broker that the quorum leader does not replicate to. The broker tries the voters
+//! in turn until it finds one that is in contact with the leader. It applies the same entries with the same code, but
+//! only in memory, so it begins with a snapshot after every startup.
 
 use super::{
     fencing::{self, generation_of},
@@ -23,12 +23,12 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 
-/// Between two voters that both did not help.
+/// The delay before trying the next voter.
 const PAUSE: Duration = Duration::from_millis(50);
-/// No snapshot is larger.
+/// Maximum size of a snapshot.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
 
-/// Runs as long as the quorum does.
+/// The observer task. Runs for the lifetime of the quorum.
 pub(in crate::metadata) async fn run(shared: Arc<Shared>) {
     let Some(transport) = shared.network.transport.clone() else { return };
     let timeout = shared.options.election_timeout;
@@ -49,14 +49,14 @@ pub(in crate::metadata) async fn run(shared: Arc<Shared>) {
             follower.machine = own;
         }
         let mut voters = shared.others();
-        // Not everybody asks the same one.
+        // Start at a random voter to spread the load.
         let first = usize::try_from(random_part(Duration::from_nanos(voters.len() as u64)).as_nanos());
         let first = first.unwrap_or_default().min(voters.len().saturating_sub(1));
         voters.rotate_left(first);
         for voter in voters {
             for address in shared.addresses_of(&voter) {
                 if let Err(why) = follower.follow(&shared, &*transport, &address).await {
-                    tracing::debug!("metadata: broker {} does not tell it: {why}", voter.broker);
+                    tracing::debug!("metadata: cannot follow broker {}: {why}", voter.broker);
                 }
             }
             if shared.node().is_fed(shared.now(), timeout) {
@@ -74,7 +74,7 @@ struct Follower {
 }
 
 impl Follower {
-    /// Until the voter has nothing more to say, or this broker is fed otherwise.
+    /// Follows one voter until its stream ends or the leader replicates to this broker directly.
     async fn follow(
         &mut self,
         shared: &Shared,
@@ -99,7 +99,7 @@ impl Follower {
 
     fn take(&mut self, shared: &Shared, frame: Frame) -> Result<(), String> {
         match frame {
-            // One that knows no leader, or still takes this broker for it, has nothing to tell but that it lives.
+            // A view without a leader, or that still names this broker as the leader, is only a keepalive.
             Frame::View(view) if view.leader.is_none_or(|leader| leader == shared.me.broker) => {}
             Frame::View(view) => view::update(shared, view),
             Frame::Snapshot { offset, total, bytes } => {
@@ -111,7 +111,7 @@ impl Follower {
                 let mut outcomes = Vec::new();
                 for entry in &entries {
                     if entry.log_id.index != next_index(self.machine.last.as_ref()) {
-                        return Err(format!("entry {} does not follow", entry.log_id.index));
+                        return Err(format!("entry {} is out of sequence", entry.log_id.index));
                     }
                     self.machine.apply(entry, &mut outcomes)?;
                 }
@@ -177,8 +177,9 @@ impl Feed {
     }
 
     async fn next(&mut self, election_timeout: Duration) -> Result<Option<Frame>, String> {
-        let next =
-            tokio::time::timeout(election_timeout * 3, self.frames.next()).await.or(Err("it is silent"))?;
+        let next = tokio::time::timeout(election_timeout * 3, self.frames.next())
+            .await
+            .or(Err("the stream timed out"))?;
         let frame = next.transpose().map_err(|error| error.to_string())?;
         frame.map(Frame::decode).transpose().map_err(|problem| problem.to_string())
     }
@@ -199,7 +200,7 @@ impl SnapshotParts {
             self.file.clear();
         }
         if offset != self.file.len() as u64 || total > SNAPSHOT_BYTES_MAX {
-            return Err("a part of a snapshot does not follow".into());
+            return Err("a snapshot part is out of sequence".into());
         }
         self.file.extend_from_slice(bytes);
         if (self.file.len() as u64) < total {

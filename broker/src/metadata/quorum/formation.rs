@@ -1,6 +1,8 @@
-//! How a quorum of several begins. Each listed voter has a new node; the one with the smallest number begins the cluster once
-//! all of them were reached and none knows one. An empty directory among others that know a cluster neither votes nor begins
-//! anything: it may be that of a voter that lost its disk, listed or not, and asks to take its old place.
+//! Forms a quorum of several voters. Each listed voter has a new node id. The voter with the lowest broker id
+//! initializes the cluster once it has reached all the others and none of them knows a cluster.
+//!
+//! A broker with an empty directory neither votes nor initializes anything if others know a cluster. Whether listed or
+//! not, it may be a voter that lost its disk, so it asks the leader to restore its vote.
 
 use super::{
     messages::{Identity, LeaderReply, Request},
@@ -21,24 +23,24 @@ use std::{
 };
 
 const PAUSE: Duration = Duration::from_millis(100);
-/// A voter that waits for others says so this often.
+/// A voter that waits for others logs the reason once in this many rounds.
 const TELL_EVERY: u32 = 100;
-/// An earlier process of this broker gets so many election timeouts to end, and to be missed.
+/// The minimum wait, in election timeouts, for an earlier process of this broker to exit and be detected as gone.
 const RIVAL_TIMEOUTS: u32 = 10;
-/// And so many session timeouts: its host may have died just before this process began.
+/// The same minimum in session timeouts: the earlier process's host may have died just before this process started.
 const RIVAL_SESSIONS: u32 = 2;
 
-/// What to do next, from what the others say.
+/// The next step, given the other voters' responses.
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
-    /// Some are missing, or it is not ours to begin.
+    /// Some voters are missing, or another voter has to initialize the cluster.
     Wait(String),
     Begin(BTreeMap<NodeId, Voter>),
-    /// There is a cluster; any of these knows it.
+    /// A cluster exists, and these voters know it.
     Join(Vec<Voter>),
 }
 
-/// Pure: `heard` is who answered.
+/// Decides the next step from the responses in `heard`. Does no I/O.
 fn decide(me: (&Identity, &Voter), listed: &[Voter], heard: &[(Voter, Identity)]) -> Step {
     let (identity, voter) = me;
     let knowing: Vec<Voter> =
@@ -50,7 +52,7 @@ fn decide(me: (&Identity, &Voter), listed: &[Voter], heard: &[(Voter, Identity)]
     let mut nodes = BTreeMap::from([(identity.node, voter.clone())]);
     for (voter, other) in heard {
         if other.broker != voter.broker {
-            return Step::Wait(format!("broker {} answers at {}", other.broker, voter.address));
+            return Step::Wait(format!("broker {} responds at {}", other.broker, voter.address));
         }
         if other.listed.iter().copied().collect::<BTreeSet<_>>() != listed_brokers {
             return Step::Wait(format!("broker {} was started with another --quorum", voter.broker));
@@ -66,7 +68,7 @@ fn decide(me: (&Identity, &Voter), listed: &[Voter], heard: &[(Voter, Identity)]
         return Step::Wait(format!("broker {} cannot be reached", missing.join(", ")));
     }
     if listed_brokers.first() != Some(&voter.broker) {
-        return Step::Wait("the first of them has not begun yet".into());
+        return Step::Wait("the voter with the lowest id has not initialized it yet".into());
     }
     Step::Begin(nodes)
 }
@@ -80,7 +82,7 @@ pub(super) fn obstacle(shared: &Shared, heard: &[(Voter, Identity)]) -> Option<S
     }
 }
 
-/// Runs until this broker votes, or is told that it does not.
+/// Runs until this broker is a voter or learns that it is an observer.
 pub(in crate::metadata) async fn run(shared: Arc<Shared>) {
     let (mut rounds, mut rivalled) = (0, None);
     loop {
@@ -90,15 +92,20 @@ pub(in crate::metadata) async fn run(shared: Arc<Shared>) {
         }
         match step(&shared, &node).await {
             Step::Begin(nodes) => {
-                tracing::info!("all {} brokers of the metadata quorum are there: it begins", nodes.len());
+                tracing::info!(
+                    "all {} brokers of the metadata quorum are reachable, initializing it",
+                    nodes.len()
+                );
                 if let Err(error) = node.raft.initialize(nodes).await {
-                    tracing::debug!("metadata: not begun: {error}");
+                    tracing::debug!("metadata: cannot initialize the quorum: {error}");
                 }
             }
             Step::Join(knowing) => match join(&shared, &node, knowing).await {
                 Joining::Again => rivalled = None,
                 Joining::Never(why) => {
-                    tracing::info!("this broker does not vote on metadata, it follows: {why}");
+                    tracing::info!(
+                        "this broker follows the metadata as an observer and does not vote: {why}"
+                    );
                     return;
                 }
                 Joining::Rivalled(why) => {
@@ -110,7 +117,7 @@ pub(in crate::metadata) async fn run(shared: Arc<Shared>) {
             },
             Step::Wait(why) => {
                 if rounds % TELL_EVERY == TELL_EVERY / 5 {
-                    tracing::info!("the metadata quorum does not begin yet: {why}");
+                    tracing::info!("the metadata quorum cannot form yet: {why}");
                 }
             }
         }
@@ -133,17 +140,17 @@ async fn step(shared: &Arc<Shared>, node: &Node) -> Step {
     decide((&identity, &shared.me), &shared.listed, &heard)
 }
 
-/// What came of asking for the old place.
+/// The result of a request to restore this broker's vote.
 enum Joining {
-    /// It takes a while, or nobody could say.
+    /// The change is in progress, or no leader responded.
     Again,
-    /// There is none, with the reason.
+    /// This broker is not a voter, for the given reason.
     Never(String),
-    /// Another process has it.
+    /// Another process runs with this broker id.
     Rivalled(String),
 }
 
-/// Asks to take the old place.
+/// Asks the leader to restore this broker's vote.
 async fn join(shared: &Shared, node: &Node, mut knowing: Vec<Voter>) -> Joining {
     let request = Request::Join(node.id, shared.me.clone());
     let mut asked = 0;
@@ -151,7 +158,7 @@ async fn join(shared: &Shared, node: &Node, mut knowing: Vec<Voter>) -> Joining 
         asked += 1;
         // Before it responds, the leader probes for a rival process for up to one election timeout.
         match shared.ask_leader(&voter, &request, shared.options.election_timeout * 2).await {
-            // It takes a while; the members say when it is done.
+            // The change takes time. The membership shows when it is complete.
             Ok(LeaderReply::Done(_)) => {
                 tokio::time::sleep(shared.options.election_timeout).await;
                 return Joining::Again;
@@ -179,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_begins_and_only_with_everybody_there() {
+    fn lowest_voter_initializes_only_when_all_are_reachable() {
         let listed = [voter(1), voter(2), voter(3)];
         let both = [(voter(2), identity(2, 20, false)), (voter(3), identity(3, 30, false))];
         let first = (&identity(1, 10, false), &voter(1));
@@ -193,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_died_is_missed_before_its_number_counts_as_taken() {
+    fn rival_wait_outlasts_the_session_of_a_dead_process() {
         let patience = |session_timeout| {
             rival_patience(&MetadataOptions { session_timeout, ..MetadataOptions::default() })
         };
@@ -202,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_begins_where_somebody_knows_a_cluster_or_lists_others() {
+    fn existing_cluster_or_different_voter_list_prevents_initialization() {
         let listed = [voter(1), voter(2), voter(3)];
         let first = (&identity(1, 10, false), &voter(1));
         let knowing = [(voter(2), identity(2, 20, true))];

@@ -1,6 +1,6 @@
-//! The quorum's log on a [`Log`] with a journal of its own: the offset of a batch is the index of its entry, the batch's
-//! leader epoch the term. Votes and entries become durable in the order in which they are written; an append is called back
-//! once the journal has synced it.
+//! Stores the Raft log in a [`Log`] with its own journal. A batch's offset is its entry's index, and its leader epoch
+//! is the term. Votes and entries become durable in the order in which they are written. An append's callback runs
+//! after the journal has synced it.
 
 #![expect(clippy::result_large_err, reason = "the library's storage traits return this error")]
 
@@ -35,12 +35,12 @@ use std::{
     time::Duration,
 };
 
-/// The largest entry: what all its commands take together.
+/// Maximum size of an entry, over all its commands.
 pub(in crate::metadata) const ENTRY_BYTES_MAX: usize = (2 << 20) + PROPOSED_HEADER_BYTES;
-/// What waits for space on a full disk looks so often.
+/// The retry interval while waiting for disk space.
 const SPACE_RETRY: Duration = Duration::from_millis(200);
 
-/// What a log store stands on.
+/// The dependencies of a log store.
 pub(in crate::metadata) struct LogParts {
     pub(in crate::metadata) store: Store,
     pub(in crate::metadata) log: Log,
@@ -50,11 +50,11 @@ pub(in crate::metadata) struct LogParts {
     pub(in crate::metadata) driver: CommitDriver,
     pub(in crate::metadata) flushes: Arc<Flushes>,
     pub(in crate::metadata) record: VoterRecord,
-    /// The last entry that the snapshot on disk has.
+    /// The last entry that the snapshot on disk covers.
     pub(in crate::metadata) kept: Option<LogId>,
 }
 
-/// The log and the votes. Cheap to clone: everybody reads, only the quorum's core writes.
+/// The Raft log and vote storage. Cheap to clone. Any task may read it, but only the Raft core writes.
 #[derive(Clone)]
 pub(in crate::metadata) struct LogStore {
     inner: Arc<Inner>,
@@ -64,17 +64,17 @@ struct Inner {
     parts: LogParts,
     upkeep: Upkeep,
     known: Mutex<Known>,
-    /// Held while the record changes on disk: no vote is written over by another change.
+    /// Held while the voter file is written, so that a concurrent change cannot overwrite a vote.
     recording: Mutex<()>,
 }
 
 struct Known {
-    /// As it is on disk.
+    /// The content of the voter file.
     record: VoterRecord,
     last: Option<LogId>,
-    /// The last entry that the quorum's core does not need any more. A snapshot that comes in has it before that is on disk.
+    /// The last entry that the Raft core has purged. An incoming snapshot advances it before that snapshot is on disk.
     purged: Option<LogId>,
-    /// The last entry that the snapshot on disk has.
+    /// The last entry that the snapshot on disk covers.
     kept: Option<LogId>,
 }
 
@@ -117,7 +117,7 @@ impl LogStore {
         self.inner.known.lock().purged
     }
 
-    /// The last entry that cannot be read any more, if there is one.
+    /// The index of the last damaged entry, if any.
     pub(in crate::metadata) fn last_damaged(&self) -> Option<u64> {
         let log = &self.inner.parts.log;
         log.first_damaged()?;
@@ -125,12 +125,12 @@ impl LogStore {
         u64::try_from(behind.get() - 1).ok()
     }
 
-    /// Bytes of entries that no snapshot covers, about.
+    /// Approximate size of the entries that no snapshot covers.
     pub(in crate::metadata) fn size_bytes(&self) -> u64 {
         self.inner.parts.log.size_bytes()
     }
 
-    /// Entries from index `from` to `to` (exclusive), as far as they are there; not many more than `bytes_max` bytes.
+    /// Reads the existing entries in `from..to`, stopping at about `bytes_max` bytes.
     pub(in crate::metadata) fn read(
         &self,
         from: u64,
@@ -157,7 +157,7 @@ impl LogStore {
         Ok(entries)
     }
 
-    /// The last entry with a smaller index: in the log, or purged.
+    /// The id of the last entry before `index`, whether in the log or purged.
     fn last_before(&self, index: u64) -> Result<Option<LogId>, StorageError> {
         let (log, purged) = (&self.inner.parts.log, self.purged());
         let end = offset(index.min(1 << 62))?.min(log.end());
@@ -169,7 +169,7 @@ impl LogStore {
         Ok(self.read(index, index + 1, 1)?.first().map(|entry| entry.log_id))
     }
 
-    /// Makes room for the next entry, so that a full disk is a refusal and not a failure.
+    /// Reserves space for the next entry, so that a full disk rejects the proposal instead of failing the store.
     pub(in crate::metadata) fn make_room(&self, bytes: usize) -> Result<(), AppendError> {
         self.inner.parts.log.make_room(bytes + 4096)
     }
@@ -178,7 +178,7 @@ impl LogStore {
     pub(in crate::metadata) fn append_one(&self, entry: &Entry) -> Result<Offset, AppendError> {
         let Inner { parts, upkeep, known, .. } = &*self.inner;
         let Ok(term) = i32::try_from(entry.log_id.leader_id.term) else {
-            return Err(AppendError::Closed("its terms are used up"));
+            return Err(AppendError::Closed("the term exceeds the largest leader epoch"));
         };
         let unfit = |_| AppendError::Closed("an entry does not fit a batch");
         let batch = batch_of(entry, parts.clock.wall_ms()).map_err(unfit)?;
@@ -186,7 +186,7 @@ impl LogStore {
         let appended = if base == log.end() {
             log.append(&batch, LeaderEpoch(term))?
         } else {
-            // Behind a snapshot that covers more than this log ever had.
+            // The entry follows a snapshot that extends past the end of this log.
             let stamped = batch.stamp(base.get(), term, None).to_bytes();
             log.append_as_follower(&Batch::parse(stamped).map_err(unfit)?)?
         };
@@ -196,7 +196,7 @@ impl LogStore {
         Ok(appended.end_offset)
     }
 
-    /// Who this is and whom it voted for, as found at the start; on disk too if `durably`.
+    /// Sets the node id and vote determined at startup, and writes them to disk if `durably`.
     pub(in crate::metadata) fn remember(&self, record: VoterRecord, durably: bool) -> DiskResult<()> {
         if durably {
             return self.change_record(|known| *known = record);
@@ -215,7 +215,7 @@ impl LogStore {
         Ok(())
     }
 
-    /// Everything durable, and a checkpoint; the store is closed behind it.
+    /// Syncs everything, writes a checkpoint and closes the store.
     pub(in crate::metadata) fn close(&self) -> Result<(), crate::storage::StoreFailure> {
         self.inner.upkeep.stop();
         self.inner.parts.store.close()
@@ -310,7 +310,7 @@ impl RaftLogStorage<Types> for LogStore {
         self.without_gap().await;
         for entry in &entries {
             if offset_of(&entry.log_id) < parts.log.end() {
-                // Only what a snapshot has replaced can still be there.
+                // Only entries that a snapshot has replaced can still be at this offset.
                 parts.log.truncate(offset_of(&entry.log_id)).map_err(unwritten)?;
             }
             end = loop {
@@ -334,7 +334,8 @@ impl RaftLogStorage<Types> for LogStore {
     async fn truncate(&mut self, id: LogId) -> Result<(), StorageError> {
         let log = &self.inner.parts.log;
         let end = offset_of(&id).max(log.start());
-        // Nothing is cut if what is to stay cannot be read: the cut would be where the damage begins.
+        // Read the last remaining entry first. If it is unreadable, fail: truncation would cut at the start of the
+        // damage.
         let last = self.last_before(id.index)?;
         if end < log.end() {
             log.truncate(end).map_err(unwritten)?;

@@ -1,5 +1,5 @@
-//! The cluster's state as the log makes it, on voters and on brokers that follow alike: entries in, image out. Whoever applied
-//! the same entries has the same state. The image that others see only ever moves forward.
+//! Applies log entries to the cluster state, on voters and observers alike. The same entries always produce the same
+//! state, and the published image only moves forward.
 
 use super::{
     point::LogPoint,
@@ -14,7 +14,7 @@ use tokio::sync::{Notify, watch};
 
 type Outcome = (ProposalId, Result<Committed, Rejection>);
 
-/// State, place in the log and members: what a snapshot holds.
+/// The content of a snapshot: the state, its log position and the membership.
 #[derive(Clone, Debug, Default)]
 pub(in crate::metadata) struct Machine {
     pub(in crate::metadata) state: ClusterState,
@@ -23,7 +23,8 @@ pub(in crate::metadata) struct Machine {
 }
 
 impl Machine {
-    /// Of a snapshot. The first version's has no place: there every command was an entry of term 1.
+    /// Restores a snapshot. A snapshot of the first version has no log position; there every command was one entry of
+    /// term 1.
     pub(in crate::metadata) fn of(state: ClusterState, point: Option<&LogPoint>) -> Self {
         let old = (state.index.get() > 0).then(|| super::types::log_id(1, state.index.get()));
         Self {
@@ -37,7 +38,7 @@ impl Machine {
         self.last.map(|last| LogPoint::new(last, &self.members))
     }
 
-    /// Applies the next entry. A command that this build does not know is an error: to skip it would be another state.
+    /// Applies the next entry. An unknown command is an error, because skipping it would make the state diverge.
     pub(in crate::metadata) fn apply(
         &mut self,
         entry: &Entry,
@@ -49,7 +50,7 @@ impl Machine {
             EntryPayload::Membership(members) => {
                 self.members = StoredMembership::new(Some(entry.log_id), members.clone());
             }
-            // Of another term: its proposers have been told that it was not taken, or will be.
+            // Proposed for another term. Its proposers have learned, or will learn, that it was not applied.
             EntryPayload::Normal(group) if group.term != term => {}
             EntryPayload::Normal(group) => self.apply_group(group, outcomes).map_err(|problem| {
                 format!("entry {} of the metadata log cannot be applied: {problem}", entry.log_id.index)
@@ -59,8 +60,8 @@ impl Machine {
         Ok(())
     }
 
-    /// What of a group would be refused; it stays a group without them. Only where this state is all there is: on the leader,
-    /// between two entries.
+    /// Removes the commands that would be rejected from `group` and returns their rejections. Valid only if this state
+    /// is current: on the leader, between two entries.
     pub(in crate::metadata) fn refusals(&self, group: &mut Group) -> Vec<Outcome> {
         let (mut trial, mut refusals) = (self.state.clone(), Vec::new());
         group.commands.retain(|proposed| {
@@ -86,16 +87,16 @@ impl Machine {
     }
 }
 
-/// Who hears of a state: everybody who looks at the image, and the proposers on this broker.
+/// The consumers of state changes: image watchers and this broker's proposers.
 pub(in crate::metadata) struct Audience {
     pub(in crate::metadata) images: watch::Sender<Arc<ClusterState>>,
     pub(in crate::metadata) proposals: Mutex<Proposals>,
-    /// Proposals are to be sent.
+    /// Wakes the forwarding task when there are proposals to send.
     pub(in crate::metadata) errands: Notify,
 }
 
 impl Audience {
-    /// A state is committed. Of two sources the one behind says nothing new.
+    /// Publishes a committed state, unless another source has already published a newer one.
     pub(in crate::metadata) fn publish(&self, state: &ClusterState) {
         self.images.send_if_modified(|image| {
             let newer = image.index < state.index;
@@ -106,7 +107,7 @@ impl Audience {
         });
     }
 
-    /// Applied up to an entry of this term; the image has it.
+    /// Completes proposals after entries up to one of `term` have been applied and published.
     pub(in crate::metadata) fn answer(&self, outcomes: Vec<Outcome>, term: u64) {
         let mut proposals = self.proposals.lock();
         for (id, outcome) in outcomes {
@@ -117,7 +118,7 @@ impl Audience {
         }
     }
 
-    /// A snapshot took the place of commands.
+    /// Publishes a snapshot, which skips over individual commands.
     pub(in crate::metadata) fn jump(&self, machine: &Machine) {
         if self.images.borrow().index < machine.state.index {
             self.proposals.lock().jumped(machine.last.map_or(0, |last| last.index));
@@ -146,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_counts_in_its_term_only_and_a_refusal_has_no_number() {
+    fn group_applies_only_in_its_term_and_rejections_use_no_index() {
         let (mut machine, mut outcomes) = (Machine::default(), Vec::new());
         machine.apply(&entry(1, 5, 4), &mut outcomes).expect("readable");
         assert_eq!((machine.state.clone(), outcomes.len()), (ClusterState::new(), 0), "it came too late");
@@ -158,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_that_this_build_cannot_read_is_no_entry_to_skip() {
+    fn unreadable_entry_is_an_error_and_is_not_skipped() {
         let mut unknown = entry(1, 5, 5);
         if let EntryPayload::Normal(group) = &mut unknown.payload {
             group.commands[0].command = r#"{"format":99,"command":"x"}"#.into();

@@ -1,6 +1,6 @@
-//! Changes of the quorum's members, on its leader. A broker is a voter with one node: a new directory is a new node, which
-//! first learns everything and then takes the old one's place in one change. What was begun is done to its end, whoever waits for it,
-//! and if its leader ends before, by the next one.
+//! Membership changes, on the quorum leader. Each voter has one node. A new directory is a new node, which first
+//! catches up as a learner and then replaces the old node in a single change. A change that has started runs to
+//! completion even if its caller gives up. If the leader fails, the next leader completes it.
 
 use super::{
     contact,
@@ -22,14 +22,14 @@ use openraft::{
 };
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-/// A new voter gets so long to learn what there is.
+/// How long a new voter may take to catch up.
 const LEARN_PATIENCE: Duration = Duration::from_secs(60);
 
 fn unknown(error: impl std::fmt::Display) -> MembershipError {
     MembershipError::Unknown(error.to_string())
 }
 
-/// Makes a broker a voter; asks it which node it is.
+/// Adds a broker as a voter, after requesting its node id.
 pub(in crate::metadata) async fn add(shared: &Arc<Shared>, voter: Voter) -> Result<(), MembershipError> {
     let task = Arc::clone(shared);
     let added = shared.see_through(async move { add_now(&task, voter).await });
@@ -47,13 +47,14 @@ async fn add_now(shared: &Arc<Shared>, voter: Voter) -> Result<(), MembershipErr
         .map_err(|why| MembershipError::Refused(format!("broker {} does not answer: {why}", voter.broker)))?;
     if identity.broker != voter.broker {
         let (wanted, found) = (voter.broker, identity.broker);
-        let detail = format!("at {} is broker {found}, not broker {wanted}", voter.address);
+        let detail = format!("the broker at {} is broker {found}, not broker {wanted}", voter.address);
         return Err(MembershipError::Refused(detail));
     }
     replace(shared, identity.node, voter, false).await
 }
 
-/// Lets the node vote, in place of every other node of its broker; one that `returns` must still have a vote to take over.
+/// Makes node `id` a voter, replacing every other node of its broker. With `returns`, the broker must still have a vote
+/// to take over.
 pub(super) async fn replace(
     shared: &Arc<Shared>,
     id: NodeId,
@@ -92,8 +93,9 @@ async fn release_seat(node: &Node, broker: BrokerId) -> Result<(), MembershipErr
     node.raft.change_membership(seat, false).await.map(drop).map_err(unknown)
 }
 
-/// Says so if another process has the broker's number and still runs: two may have been started with the same one, and the second is
-/// to take nothing from the first. One that is silent counts as running until the controller has fenced it.
+/// Returns an error message if another running process has this broker id. Two processes may be started with the same
+/// id, and the second must not displace the first. An unresponsive process counts as running until the controller
+/// fences it.
 pub(super) async fn rival(shared: &Shared, id: NodeId, voter: &Voter) -> Option<String> {
     let (node, broker) = (shared.node(), voter.broker);
     let runs = |address: &str| {
@@ -111,18 +113,18 @@ pub(super) async fn rival(shared: &Shared, id: NodeId, voter: &Voter) -> Option<
         }
     }
     let image = shared.audience.images.borrow().clone();
-    // A broker alone is never fenced.
+    // The only broker of a cluster is never fenced.
     let registered = image.broker(broker).filter(|record| record.is_live() && image.brokers.len() > 1)?;
     registered.endpoints.internal.as_deref().filter(|address| *address != voter.address).map(runs)
 }
 
-/// The new voter may know a later term, from votes that it asked for alone, and that ends this one. The next leader can do all of
-/// it again.
+/// Maps an error to `NotLeader` if this node was deposed. The new voter may have a higher term from its own failed
+/// elections, which ends this term. The next leader can repeat the whole change.
 fn deposed(node: &Node, error: impl std::fmt::Display) -> MembershipError {
     if node.is_leader() { unknown(error) } else { MembershipError::NotLeader }
 }
 
-/// Takes a broker out.
+/// Removes a broker from the voters.
 pub(in crate::metadata) async fn remove(
     shared: &Arc<Shared>,
     broker: BrokerId,
@@ -151,7 +153,7 @@ async fn remove_now(shared: &Arc<Shared>, broker: BrokerId) -> Result<(), Member
     if !node.has_voter(broker) {
         return Err(MembershipError::Refused(format!("broker {broker} is not a voter")));
     }
-    // The change counts as soon as it is written, and could not be taken back without those who are missing.
+    // The change takes effect as soon as it is written, and could not be undone without the unreachable voters.
     let silent = contact::silent(shared, &node, &voters).await;
     if silent.len() * 2 >= voters.len() {
         return Err(MembershipError::Refused(still_needed(broker, &silent)));
@@ -161,7 +163,7 @@ async fn remove_now(shared: &Arc<Shared>, broker: BrokerId) -> Result<(), Member
     }
     change(&node, voters).await?;
     if broker == shared.me.broker {
-        // Whoever asked can go on once somebody leads again.
+        // Wait for a new leader, so that the caller's next request can succeed.
         let mut view = shared.view.subscribe();
         let succeeded = view.wait_for(|view| view.leader.is_some_and(|leader| leader != broker));
         let _ = tokio::time::timeout(shared.options.election_timeout * 5, succeeded).await;
@@ -174,7 +176,8 @@ fn still_needed(broker: BrokerId, silent: &[BrokerId]) -> String {
         silent.iter().map(|silent| format!("cairn cluster remove-voter {silent}")).collect();
     let silent: Vec<String> = silent.iter().map(ToString::to_string).collect();
     format!(
-        "without broker {broker} too few voters would answer to decide anything: nothing is heard of {}. Start what is missing, or take its vote first if it is gone for good ({})",
+        "without broker {broker} too few voters would be reachable for a majority: no response from {}. Start the \
+         missing voters, or first remove those that are permanently gone ({})",
         silent.join(", "),
         commands.join(", ")
     )
@@ -185,13 +188,13 @@ async fn change(node: &Node, voters: BTreeSet<NodeId>) -> Result<(), MembershipE
     changed.map(|_| ()).map_err(unknown)
 }
 
-/// Who votes once the change that is under way, if there is one, is done.
+/// The voters after the change in progress, if any, is complete.
 fn next_voters(members: &StoredMembership) -> impl Iterator<Item = NodeId> {
     members.membership().get_joint_config().last().into_iter().flatten().copied()
 }
 
-/// Does a change to its end that was left half done. Until then most of the earlier voters are needed too, and of those one may be
-/// gone for good.
+/// Completes an interrupted joint-consensus change. Until then the quorum also needs a majority of the old voters, one
+/// of which may be permanently gone.
 async fn finish(node: &Node) -> Result<(), MembershipError> {
     let members = node.members();
     match members.membership().get_joint_config().as_slice() {
@@ -200,24 +203,23 @@ async fn finish(node: &Node) -> Result<(), MembershipError> {
     }
 }
 
-/// Whoever leads looks again and again whether its predecessor ended in the middle of a change. Waits for nothing.
+/// Completes in the background a change that the previous leader left unfinished. The leader calls this periodically.
 pub(super) fn finish_what_was_begun(shared: &Arc<Shared>) {
     if shared.node().members().membership().get_joint_config().len() < 2 {
         return;
     }
     let task = Arc::clone(shared);
     shared.spawn(async move {
-        // Somebody has it: this is a change of our own, which is on its way.
+        // If the lock is held, this leader's own change is in progress.
         let Ok(_one_at_a_time) = task.changing.try_lock() else { return };
         if let Err(error) = finish(&task.node()).await {
-            tracing::debug!(
-                "metadata: a change of voters that was left half done is not finished yet: {error}"
-            );
+            tracing::debug!("metadata: cannot complete an interrupted voter change yet: {error}");
         }
     });
 }
 
-/// The node, able to speak to others. A lone one is begun again with heartbeats; its vote is on disk before anybody hears it.
+/// Returns a node that can replicate to others. A single voter is restarted with heartbeats enabled, after its vote is
+/// written to disk.
 async fn with_company(shared: &Arc<Shared>) -> Result<Arc<Node>, MembershipError> {
     let node = shared.node();
     if !node.alone {
@@ -228,7 +230,7 @@ async fn with_company(shared: &Arc<Shared>) -> Result<Arc<Node>, MembershipError
     if let Some(vote) = log.record().vote {
         log.save_vote(&vote).await.map_err(unknown)?;
     }
-    // Of no use to anybody from here on; the next one goes on from the same log and state.
+    // Stop the old node. The new one continues from the same log and state.
     node.raft.shutdown().await.map_err(unknown)?;
     node.machine.settled(node.log.last()).await;
     let parts = NodeParts { id: node.id, log, machine: node.machine.clone(), alone: false };
@@ -240,7 +242,7 @@ async fn with_company(shared: &Arc<Shared>) -> Result<Arc<Node>, MembershipError
     Ok(node)
 }
 
-/// Asks most voters whether this node still leads. Alone there is nobody to ask.
+/// Confirms with a majority of the voters that this node still leads. A single voter needs no round trip.
 pub(in crate::metadata) async fn confirm_leadership(shared: &Shared) -> Result<u64, LeadershipError> {
     let node = shared.node();
     let term = node.leads().ok_or(LeadershipError::NotLeader)?;

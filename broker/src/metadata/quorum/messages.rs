@@ -1,5 +1,5 @@
-//! What voters, and brokers that follow them, ask one another: one question, one answer. The first byte says which question.
-//! Whatever the bytes, reading them ends in a message or an error.
+//! Requests and responses between voters and observers. The first byte of a request is its type. Decoding arbitrary
+//! bytes returns a message or an error and never panics.
 
 use super::{
     entry,
@@ -15,22 +15,22 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, V
 /// single larger command exceeds it.
 pub(super) const BATCH_BYTES: usize = 256 << 10;
 
-/// A question.
+/// A request from another broker.
 #[derive(Debug)]
 pub(super) enum Request {
-    /// To a node, by a candidate.
+    /// A candidate's vote request to a node.
     Vote(NodeId, VoteRequest<NodeId>),
-    /// To a node, by the leader.
+    /// The leader's AppendEntries request to a node.
     Append(NodeId, AppendEntriesRequest<Types>),
-    /// To a node, by the leader.
+    /// A part of the leader's snapshot for a node.
     Snapshot(NodeId, SnapshotPart),
-    /// To a broker: who are you, and do you know a cluster?
+    /// Requests a broker's [`Identity`].
     Identify,
-    /// To the leader.
+    /// Forwards proposals to the leader.
     Propose(Forwarded),
-    /// To the leader: this voter's directory is new.
+    /// Asks the leader to restore the vote of a voter that has a new directory.
     Join(NodeId, Voter),
-    /// To a voter, by the leader: can you connect to this node?
+    /// The leader asks a voter whether it can connect to this node.
     CallBack(NodeId, Voter),
 }
 
@@ -38,7 +38,7 @@ pub(super) enum Request {
 #[derive(Debug)]
 pub(super) struct SnapshotPart {
     pub(super) vote: Vote,
-    /// Which transfer: another one begins anew.
+    /// Identifies the transfer. A new id restarts it.
     pub(super) transfer: u64,
     pub(super) offset: u64,
     pub(super) total: u64,
@@ -50,36 +50,36 @@ pub(super) struct SnapshotPart {
 pub(super) struct Forwarded {
     pub(super) term: u64,
     pub(super) life: u64,
-    /// Rises with every message of this life: a repeated one is taken once.
+    /// Increases with each message of this incarnation, so that the leader accepts a resent message only once.
     pub(super) message: u64,
     pub(super) proposed: Vec<Proposed>,
 }
 
-/// Who somebody is.
+/// A broker's identity and quorum state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Identity {
     pub(super) broker: BrokerId,
     pub(super) node: NodeId,
-    /// It has seen an entry of a cluster.
+    /// The broker has a log entry of some cluster.
     pub(super) knows_cluster: bool,
-    /// It leads the quorum, as far as it knows.
+    /// The broker believes that it leads the quorum.
     pub(super) leads: bool,
-    /// It has a leader and wants no other.
+    /// The broker has a live leader and wants no election.
     pub(super) content: bool,
-    /// Brokers that it was told form the quorum.
+    /// The voters in the broker's `--quorum` setting.
     pub(super) listed: Vec<BrokerId>,
 }
 
-/// What became of something that only the leader does.
+/// The response to a request that only the leader can handle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum LeaderReply {
-    /// It will stand behind this entry.
+    /// Accepted. The proposals will be written after this index.
     Done(u64),
-    /// Not the leader, or not of that term. Nothing was done.
+    /// The broker is not the leader, or not in that term. The request had no effect.
     NotLeader(Option<Voter>),
-    /// Too much waits, or there is no space: later perhaps. Nothing was done.
+    /// The queue or the disk is full; a retry may succeed. The request had no effect.
     Later(String),
-    /// Never. Nothing was done.
+    /// Permanently rejected. The request had no effect.
     Refused(String),
 }
 
@@ -142,7 +142,7 @@ impl Request {
             5 => Self::Propose(read_forwarded(&mut reader)?),
             6 => Self::Join(reader.u64()?, read_voter(&mut reader)?),
             7 => Self::CallBack(reader.u64()?, read_voter(&mut reader)?),
-            _ => return Err(Malformed("a question that this build does not know")),
+            _ => return Err(Malformed("unknown request type")),
         };
         reader.end()?;
         Ok(request)
@@ -152,7 +152,7 @@ impl Request {
 fn needed_vote(reader: &mut Reader) -> Result<Vote, Malformed> {
     let vote = read_vote(reader)?.ok_or(Malformed("a vote is missing"))?;
     if vote.leader_id.voted_for.is_none() {
-        return Err(Malformed("a vote for nobody"));
+        return Err(Malformed("a vote without a candidate"));
     }
     Ok(vote)
 }
@@ -160,7 +160,7 @@ fn needed_vote(reader: &mut Reader) -> Result<Vote, Malformed> {
 fn read_append(reader: &mut Reader) -> Result<AppendEntriesRequest<Types>, Malformed> {
     let vote = needed_vote(reader)?;
     if !vote.committed {
-        return Err(Malformed("entries of one who does not lead"));
+        return Err(Malformed("an append request with an uncommitted vote"));
     }
     let (prev_log_id, leader_commit) = (read_log_id(reader)?, read_log_id(reader)?);
     let mut entries = Vec::new();
@@ -168,7 +168,7 @@ fn read_append(reader: &mut Reader) -> Result<AppendEntriesRequest<Types>, Malfo
     while !reader.is_empty() {
         let entry = read_entry(reader)?;
         if entry.log_id.index != next {
-            return Err(Malformed("entries that do not follow one another"));
+            return Err(Malformed("entries are not consecutive"));
         }
         next += 1;
         entries.push(entry);
@@ -255,7 +255,7 @@ pub(super) fn decode_append_reply(reply: Bytes) -> Result<AppendEntriesResponse<
         3 => {
             AppendEntriesResponse::HigherVote(read_vote(&mut reader)?.ok_or(Malformed("a vote is missing"))?)
         }
-        _ => return Err(Malformed("an answer that this build does not know")),
+        _ => return Err(Malformed("unknown response type")),
     })
 }
 
@@ -317,7 +317,7 @@ impl LeaderReply {
             1 => Self::NotLeader(None),
             2 => Self::Later(reader.text()?),
             3 => Self::Refused(reader.text()?),
-            _ => return Err(Malformed("an answer that this build does not know")),
+            _ => return Err(Malformed("unknown response type")),
         })
     }
 }
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_come_back_as_they_were_and_cuts_are_found() {
+    fn messages_round_trip_and_truncation_is_detected() {
         for request in samples() {
             let sent = request.encode();
             let read = Request::decode(sent.clone()).expect("a message");

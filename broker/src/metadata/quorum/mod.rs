@@ -1,5 +1,5 @@
-//! The voters of the metadata: a Raft quorum of one, three or five, and everybody who follows it. Its library is named
-//! nowhere else.
+//! The metadata quorum: one, three or five Raft voters, and the observers that follow them. No other module uses
+//! openraft directly.
 //!
 //! ```text
 //!  proposals ─► courier ─► (another broker's serve) ─► commit ─► the library's core ─► log_store ─► journal, synced
@@ -8,10 +8,11 @@
 //!                        ▲───── follow ◄─ a voter's feed               (brokers outside the quorum)
 //! ```
 //!
-//! What always holds:
-//! * One entry holds what was proposed together. The index of a *command* counts commands; entries have indexes of their own.
-//! * One term is one process life of one leader. A proposal counts in one term only, and is answered from the log.
-//! * A vote is on disk before anybody hears of it; an entry is acknowledged once the journal has synced it.
+//! Invariants:
+//! * One entry holds the commands that were proposed together. Commands and entries have separate indexes.
+//! * A term belongs to one incarnation of one leader. A proposal is valid in one term only, and its outcome comes from
+//!   the log.
+//! * A vote is on disk before it is sent. An entry is acknowledged only after the journal has synced it.
 
 mod commit;
 mod contact;

@@ -1,5 +1,5 @@
-//! How the quorum's core reaches the other voters: its questions as messages over the [`PeerTransport`]. A message names the
-//! node it is for, so that a broker with a new directory never answers for the old one.
+//! Sends the Raft core's RPCs to the other voters over the [`PeerTransport`]. Each message names its target node, so
+//! that a broker with a new directory never responds for its old node.
 //!
 //! An RPC may take one election timeout, plus the time that its bytes need on a slow link.
 
@@ -34,23 +34,23 @@ use std::{
 };
 use uuid::Uuid;
 
-/// A voter that cannot be reached is tried again after so long.
+/// The delay before retrying an unreachable voter.
 const BACKOFF: Duration = Duration::from_millis(100);
-/// A part of a snapshot, and the last one with its installation.
+/// The timeouts for a snapshot part, and for the last part including the installation.
 const PART_PATIENCE: Duration = Duration::from_secs(5);
 const INSTALL_PATIENCE: Duration = Duration::from_secs(60);
 /// Deadlines allow for a link of 1 Mbit/s, because several transfers and the partitions' replication may share a faster one.
 const TRANSFER_TIME_PER_BYTE: Duration = Duration::from_micros(8);
 
-/// Where a broker may be reached now, the likeliest address first.
+/// Returns a broker's candidate addresses, the most likely first.
 pub(in crate::metadata) type Addresses = Arc<dyn Fn(&Voter) -> Vec<String> + Send + Sync>;
 
-/// Makes the ways to the others. Without a transport there are none.
+/// Creates the clients for other nodes. Without a transport, every node is unreachable.
 #[derive(Clone)]
 pub(in crate::metadata) struct Network {
     pub(in crate::metadata) transport: Option<Arc<dyn PeerTransport>>,
     addresses: Addresses,
-    /// The address behind the last one that led nowhere, by broker.
+    /// For each broker, the address to try first: the one after the last that failed.
     begin_at: Arc<Mutex<BTreeMap<BrokerId, String>>>,
     silence: Arc<Mutex<Silence>>,
     election_timeout: Duration,
@@ -65,7 +65,7 @@ struct Silence {
     lasts: bool,
 }
 
-/// The way to one node.
+/// The client for one node.
 pub(in crate::metadata) struct Peer {
     network: Network,
     node: NodeId,
@@ -87,7 +87,8 @@ impl Network {
         self.saw_newer_log.swap(false, Ordering::Relaxed)
     }
 
-    /// Nothing that it says as the leader of this term is sent. `false`: that was tried in this term already.
+    /// Suppresses this broker's messages as the leader of `term`. Returns `false` if that was already done in this
+    /// term.
     pub(super) fn fall_silent(&self, term: u64) -> bool {
         let mut silence = self.silence.lock();
         let is_new = silence.term < term;
@@ -107,8 +108,8 @@ impl Network {
         silence.lasts && silence.term == term
     }
 
-    /// Where a broker may be reached, beginning behind the address that led nowhere last: a host that is gone swallows
-    /// messages, and whoever waits for it has no time left for the next address.
+    /// A broker's addresses, starting after the one that failed last. A dead host drops messages silently, so waiting
+    /// for it leaves no time for the next address.
     pub(in crate::metadata) fn addresses_of(&self, voter: &Voter) -> Vec<String> {
         let mut addresses = (self.addresses)(voter);
         let begin_at = self.begin_at.lock().get(&voter.broker).cloned();
@@ -117,7 +118,7 @@ impl Network {
         addresses
     }
 
-    /// Nobody answered there as this broker: next time it is looked for at another address, if there is one.
+    /// Records that the broker did not respond at `address`, so that the next attempt starts at another one.
     pub(in crate::metadata) fn pass_over(&self, voter: &Voter, address: &str) {
         let addresses = (self.addresses)(voter);
         let behind = addresses.iter().skip_while(|known| *known != address).nth(1);
@@ -126,8 +127,8 @@ impl Network {
         }
     }
 
-    /// Asks a broker at the first of its addresses where somebody listens. The deadline is `patience` plus the transfer time of
-    /// the request.
+    /// Sends a request to the first of a broker's addresses that accepts a connection. The deadline is `patience` plus
+    /// the transfer time of the request.
     pub(super) async fn ask(
         &self,
         voter: &Voter,
@@ -153,7 +154,7 @@ impl Network {
         answer
     }
 
-    /// Where a broker still answers as this node, if it does. Addresses that lead nowhere are not waited for then.
+    /// Probes all of a broker's addresses concurrently, and returns the first at which it responds as `node`.
     pub(super) async fn find(&self, node: NodeId, voter: &Voter, patience: Duration) -> Option<String> {
         let transport = self.transport.as_ref()?;
         let asked = self.addresses_of(voter).into_iter().map(|address| async move {
@@ -178,7 +179,7 @@ impl Peer {
         | Request::Snapshot(_, SnapshotPart { vote, .. }) = request
             && self.network.is_silent(vote.leader_id.term)
         {
-            return Err(TransportError::Refused("this broker leaves the lead to another one".into()));
+            return Err(TransportError::Refused("this broker is giving up quorum leadership".into()));
         }
         self.network.ask(&self.voter, request, patience).await
     }
@@ -223,7 +224,7 @@ impl Peer {
             let patience = if end == total { INSTALL_PATIENCE } else { PART_PATIENCE };
             let reply = self.ask(&Request::Snapshot(self.node, part), patience).await?;
             let reply = messages::decode_vote_reply(reply)?;
-            // A higher vote ends the transfer as its last part does.
+            // The transfer ends with its last part or with a higher vote.
             if end == total || reply.vote > vote {
                 return Ok(SnapshotResponse { vote: reply.vote });
             }
@@ -249,7 +250,8 @@ impl Malformed {
 
 type CallError = RPCError<NodeId, Voter, RaftError<NodeId>>;
 
-/// Whatever went wrong, the next attempt is a little later: one that is refused at once would be repeated at once.
+/// Reports every error as `Unreachable`, so that openraft backs off. Otherwise it would retry a rejected request in a
+/// tight loop.
 fn call_error(error: TransportError) -> CallError {
     RPCError::Unreachable(Unreachable::new(&error))
 }

@@ -1,5 +1,5 @@
-//! This broker's node of the quorum: the library's core on our log and state machine. Every broker has one; outside the
-//! quorum it only waits to be asked to join.
+//! This broker's Raft node: the openraft core on Cairn's log store and state machine. Every broker has one. On an
+//! observer it is idle until the broker is added as a voter.
 
 use super::{
     log_store::LogStore,
@@ -18,27 +18,28 @@ use openraft::{Config, LogId, SnapshotPolicy};
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
 
-/// A lone voter has nobody to keep quiet: its core is not woken for that.
+/// The timeout of a single voter, which sends no heartbeats, so its core need not wake up.
 const NEVER: Duration = Duration::from_secs(365 * 24 * 3600);
-/// No snapshot is larger.
+/// Maximum size of a snapshot.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
 
-/// The node.
+/// A running Raft node.
 pub(in crate::metadata) struct Node {
     pub(in crate::metadata) id: NodeId,
     pub(in crate::metadata) raft: Raft,
     pub(in crate::metadata) log: LogStore,
     pub(in crate::metadata) machine: StateMachine,
-    /// It was begun without company: without heartbeats.
+    /// The node was started as the only voter, without heartbeats.
     pub(in crate::metadata) alone: bool,
-    /// When a leader, or a candidate that got the vote, was heard.
+    /// When this node last heard from a leader or granted a vote.
     pub(super) heard: Mutex<Monotonic>,
-    /// When a leader was, in this life.
+    /// When this incarnation last heard from a leader.
     led: Mutex<Option<Monotonic>>,
     started: Monotonic,
-    /// The members as committed, if other voters told them: nobody else tells a voter that it was taken out.
+    /// The committed membership as reported by other voters. This is the only way a removed voter learns of its
+    /// removal.
     told: Mutex<StoredMembership>,
-    /// The snapshot that is coming in.
+    /// The snapshot that is being received.
     incoming: Mutex<Option<Incoming>>,
 }
 
@@ -48,7 +49,7 @@ struct Incoming {
     bytes: Vec<u8>,
 }
 
-/// What a node is begun with.
+/// The inputs for starting a node.
 pub(in crate::metadata) struct NodeParts {
     pub(in crate::metadata) id: NodeId,
     pub(in crate::metadata) log: LogStore,
@@ -56,7 +57,7 @@ pub(in crate::metadata) struct NodeParts {
     pub(in crate::metadata) alone: bool,
 }
 
-/// Half of the election timeout is a leader's lease: so long its voters elect nobody else.
+/// The leader's lease, half the election timeout. Its voters elect no other node during that time.
 pub(super) fn lease(election_timeout: Duration) -> Duration {
     election_timeout / 2
 }
@@ -75,7 +76,7 @@ fn config(alone: bool, options: &MetadataOptions) -> Config {
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: if alone { 0 } else { options.kept_entries },
         enable_tick: !alone,
-        // Elections have timeouts of their own (`election.rs`): drawn anew each time.
+        // `election.rs` triggers elections, with timeouts that are redrawn for each attempt.
         enable_elect: false,
         ..Config::default()
     }
@@ -123,18 +124,18 @@ impl Node {
         !self.is_out() && self.members().voter_ids().any(|id| id == self.id)
     }
 
-    /// A leader spoke to it. `true`: for the first time.
+    /// Records a message from a leader. Returns `true` for the first one.
     pub(super) fn hear_leader(&self, now: Monotonic) -> bool {
         *self.heard.lock() = now;
         self.led.lock().replace(now).is_none()
     }
 
-    /// A leader has spoken to it. Whom it knows from its disk may have gone on without it.
+    /// Whether a leader has contacted this incarnation. A leader known only from disk may have removed this node since.
     pub(super) fn was_led(&self) -> bool {
         self.led.lock().is_some()
     }
 
-    /// Other voters say who the members are.
+    /// Records the membership that another voter reported.
     pub(super) fn hear_members(&self, members: &StoredMembership) {
         let mut told = self.told.lock();
         if told.log_id() < members.log_id() {
@@ -142,25 +143,27 @@ impl Node {
         }
     }
 
-    /// The quorum goes on without it, whatever its own log says: it was taken out and has not heard of it from a leader.
+    /// Whether other voters report that this node was removed, although its own log does not have that change.
     pub(super) fn is_out(&self) -> bool {
         let told = self.told.lock();
         told.log_id() > self.members().log_id() && !told.voter_ids().any(|id| id == self.id)
     }
 
-    /// A candidate that knows the change that took it out, and asks all the same, knows of a later one.
+    /// Whether a candidate's log includes this node's removal. If it still requests a vote, it knows a later
+    /// membership.
     pub(super) fn may_be_in_again(&self, known: Option<LogId<NodeId>>) -> bool {
         known >= *self.told.lock().log_id()
     }
 
-    /// The change that takes it out has begun: the leader falls silent when it is done.
+    /// Whether this node's removal is in progress. The leader stops contacting it once the change completes.
     fn is_leaving(&self) -> bool {
         let members = self.members();
         let next = members.membership().get_joint_config().last();
         members.voter_ids().any(|id| id == self.id) && next.is_some_and(|next| !next.contains(&self.id))
     }
 
-    /// It leads and is followed, or heard the leader a moment ago, or a candidate even later: it wants no election now.
+    /// Whether this node opposes an election: it leads with a responsive majority, or it recently heard from the
+    /// leader, or even more recently from a candidate.
     pub(super) fn is_content(&self, now: Monotonic, election_timeout: Duration) -> bool {
         match self.is_leader() {
             true => self.is_fed(now, election_timeout),
@@ -171,7 +174,7 @@ impl Node {
         }
     }
 
-    /// It has an entry, so there is a cluster.
+    /// Whether the log has an entry, which means that a cluster exists.
     pub(super) fn knows_cluster(&self) -> bool {
         self.log.last().is_some()
     }
@@ -193,7 +196,7 @@ impl Node {
         self.members().membership().get_node(&leader).cloned()
     }
 
-    /// Whether committed entries reach it: it leads and most voters answer, or a leader was heard lately.
+    /// Whether committed entries reach this node: it leads with a responsive majority, or recently heard from a leader.
     pub(super) fn is_fed(&self, now: Monotonic, election_timeout: Duration) -> bool {
         let is_steady = self.was_led() && !self.is_leaving();
         let patience = if is_steady { election_timeout * 2 } else { lease(election_timeout) };
@@ -203,37 +206,38 @@ impl Node {
         member && (led && !self.is_leader() || self.is_followed(heard, election_timeout))
     }
 
-    /// When a leader was heard last; on the leader, when most voters answered.
+    /// When this node last heard from a leader or, on the leader, from a majority.
     pub(super) fn last_contact(&self, now: Monotonic) -> Monotonic {
         let answered = self.raft.metrics().borrow().millis_since_quorum_ack.filter(|_| self.is_leader());
         let since = |ago| Monotonic(now.0.saturating_sub(Duration::from_millis(ago)));
         answered.map_or_else(|| self.led.lock().unwrap_or(self.started), since)
     }
 
-    /// It leads, and most voters answered lately. A leader that nobody hears learns of the next one only later.
+    /// Whether this node leads and a majority responded recently. An isolated leader learns of its successor only
+    /// later.
     fn is_followed(&self, heard: bool, election_timeout: Duration) -> bool {
         let answered = self.raft.metrics().borrow().millis_since_quorum_ack;
         let answered = answered.map_or(heard, |ago| Duration::from_millis(ago) < election_timeout * 2);
         self.is_leader() && (self.alone || answered)
     }
 
-    /// It leads, and most voters know it.
+    /// Whether this node leads and a majority acknowledges it.
     pub(super) fn leads_many(&self, now: Monotonic, election_timeout: Duration) -> bool {
         self.is_leader() && self.is_fed(now, election_timeout)
     }
 
-    /// Takes a part of a snapshot; the whole file with the last one.
+    /// Adds a snapshot part. Returns the complete file after the last one.
     pub(super) fn receive(&self, part: &SnapshotPart) -> Result<Option<Vec<u8>>, String> {
         let mut incoming = self.incoming.lock();
         if part.offset == 0 && part.total <= SNAPSHOT_BYTES_MAX {
             *incoming = Some(Incoming { transfer: part.transfer, total: part.total, bytes: Vec::new() });
         }
         let Some(current) = incoming.as_mut().filter(|current| current.transfer == part.transfer) else {
-            return Err("a part of a snapshot that was not begun".into());
+            return Err("received a part of an unknown snapshot transfer".into());
         };
         let have = current.bytes.len() as u64;
         if part.offset != have || have + part.bytes.len() as u64 > current.total {
-            return Err(format!("a part of a snapshot at {}, {have} was next", part.offset));
+            return Err(format!("received a snapshot part at offset {}, expected {have}", part.offset));
         }
         current.bytes.extend_from_slice(&part.bytes);
         if current.bytes.len() as u64 == current.total {

@@ -1,6 +1,6 @@
-//! Opens a metadata directory: snapshot, log, votes. What it cannot read in full it refuses, naming the file: a state that
-//! silently went back would reuse numbers, and a forgotten vote could make two leaders. A directory of the first version is
-//! that of a lone voter, and goes on as one.
+//! Opens a metadata directory: snapshot, log and vote. Fails, naming the file, if anything cannot be read in full. A
+//! state that silently rolled back would reuse ids, and a forgotten vote could elect two leaders. A directory of the
+//! first version opens as a single voter.
 
 use super::{
     fencing,
@@ -29,16 +29,16 @@ use std::{
 };
 use uuid::Uuid;
 
-/// The log of a new metadata store. The one with the greatest number counts.
+/// The log id in a new metadata store. If there are several logs, the one with the highest id is current.
 const LOG: StoreLogId = StoreLogId(1);
 const READ_BYTES: usize = 4 << 20;
 
-/// A directory, ready to take part.
+/// An opened directory, ready to join the quorum.
 pub(in crate::metadata) struct Opened {
     pub(in crate::metadata) id: NodeId,
     pub(in crate::metadata) log: LogStore,
     pub(in crate::metadata) machine: StateMachine,
-    /// The only member of its quorum: everything in its log is committed, and it leads from the first moment.
+    /// This is the only voter, so its whole log is committed and it leads immediately.
     pub(in crate::metadata) alone: bool,
     /// The cluster that the snapshot or the log names.
     pub(in crate::metadata) cluster: Option<ClusterId>,
@@ -78,12 +78,12 @@ pub(super) fn log_options() -> LogOptions {
     }
 }
 
-/// What lies in the directory.
+/// The content of the directory.
 pub(super) struct Found {
     pub(super) log: LogStore,
-    /// Of the snapshot, if there is one.
+    /// The state in the snapshot, if there is one.
     kept: Option<Machine>,
-    /// It with every entry behind it.
+    /// The snapshot's state with all later entries applied.
     pub(super) full: Machine,
     has_record: bool,
 }
@@ -102,7 +102,7 @@ pub(in crate::metadata) fn open(
     let record = log.record();
     let alone = is_alone(setup, &record, &full);
     if !is_new && !alone && !has_record {
-        return Err(damaged("the file \"voter\" is missing: whom it voted for is not known"));
+        return Err(damaged("the file \"voter\" is missing, so this voter's last vote is unknown"));
     }
     let id = match members.nodes().next() {
         Some((only, _)) if alone => *only,
@@ -111,12 +111,12 @@ pub(in crate::metadata) fn open(
     };
     if alone {
         if log.last() < full.last {
-            return Err(damaged("there is a snapshot, but the log behind it is gone"));
+            return Err(damaged("there is a snapshot, but the log after it is missing"));
         }
         let voter = Voter { broker: setup.broker, address: setup.address.clone() };
         lead(&log, &mut full, id, is_new.then_some(voter))?;
     } else {
-        // A leader leads for one life of its process: its next one asks for votes as everybody does.
+        // Leadership does not survive a restart: the new process must win an election like any other voter.
         let vote = record.vote.map(|mut vote| {
             vote.committed &= vote.leader_id.voted_for != Some(id);
             vote
@@ -133,25 +133,26 @@ pub(super) fn new_node() -> NodeId {
     Uuid::new_v4().as_u64_pair().0.max(1)
 }
 
-/// Whether this is the only voter, so that nobody else decides. What it has of a lone voter's log makes it none: it may have ended
-/// while it joined that one.
+/// Whether this is the only voter. Holding a single voter's log is not enough, because this broker may have crashed
+/// while joining that voter.
 fn is_alone(setup: &MetadataSetup, record: &VoterRecord, full: &Machine) -> bool {
     let members = full.members.membership();
     let mut nodes = members.nodes().map(|(node, _)| *node);
     match (members.get_joint_config().len(), nodes.next(), nodes.next()) {
-        // Who has voted has heard of others. One that knows a cluster, from before there were quorums, was alone.
+        // A node that has voted has had peers. A cluster without a membership entry predates quorums and had one
+        // broker.
         (0, ..) => {
             let is_listed_alone = setup.voters.iter().all(|voter| voter.broker == setup.broker);
             record.vote.is_none() && (full.state.index.get() > 0 || is_listed_alone)
         }
-        // One that never had company needs no file.
+        // A voter that never had peers has no voter file.
         (1, Some(only), None) => record.node == 0 || record.node == only,
         _ => false,
     }
 }
 
-/// A lone voter begins its next term with an entry of its own. Its vote needs no file: the entry says the term, and whatever
-/// others could hear of it is synced behind that entry.
+/// Starts a single voter's next term by appending an entry. The vote needs no file: the entry records the term, and
+/// anything that others could observe is synced after that entry.
 fn lead(
     log: &LogStore,
     machine: &mut Machine,
@@ -205,7 +206,7 @@ pub(super) fn find(setup: &MetadataSetup, flushes: &Arc<Flushes>) -> Result<Foun
     let mut log = match store.log_ids().last().and_then(|last| store.log(*last)) {
         Some(log) => log,
         None if found.state.is_some() || !found.problems.is_empty() => {
-            return Err(damaged(path, "there is a snapshot, but the log behind it is gone".into()));
+            return Err(damaged(path, "there is a snapshot, but the log after it is missing".into()));
         }
         None => store.create_log(LOG, Offset::ZERO, log_options())?,
     };
@@ -226,14 +227,14 @@ pub(super) fn find(setup: &MetadataSetup, flushes: &Arc<Flushes>) -> Result<Foun
             return Err(damaged(path, detail));
         }
         tracing::warn!(
-            "metadata: the snapshot that others sent is not there, they send it again. {problems}"
+            "metadata: the snapshot received from the leader is missing and will be sent again. {problems}"
         );
         log = go_back(&store, log, last_kept)?;
         known = VoterRecord { node: new_node(), purged: last_kept, ..known };
         store.with_reserve(|| known.write(&**disk, path))?;
     }
     if let Some(kept) = kept.as_ref().filter(|_| !found.whole) {
-        // One copy was lost or older: two again, before anything relies on them.
+        // One copy was missing or outdated. Restore both before anything relies on them.
         write_again(setup, &store, kept)?;
     }
     let log = LogStore::open(LogParts {
@@ -252,8 +253,9 @@ pub(super) fn find(setup: &MetadataSetup, flushes: &Arc<Flushes>) -> Result<Foun
     Ok(Found { log, kept, full, has_record: record.is_some() })
 }
 
-/// The log behind the snapshot that is there, for another node: this one has lost entries. An earlier build cut the log off before the
-/// next snapshot, which a leader had sent, was on disk. Since a log's start never falls, another log may have to take its place.
+/// Resets the log to follow the existing snapshot. The caller takes a new node id, because this node has lost entries:
+/// an earlier build purged the log before the leader's snapshot was on disk. A log's start offset never decreases, so a
+/// new log may have to replace it.
 fn go_back(store: &Store, log: Log, kept: Option<LogId>) -> Result<Log, MetadataError> {
     let next = kept.map_or(Offset::ZERO, |kept| Offset(offset_of(&kept).get() + 1));
     if log.start() <= next {
@@ -264,7 +266,7 @@ fn go_back(store: &Store, log: Log, kept: Option<LogId>) -> Result<Log, Metadata
     Ok(again)
 }
 
-/// The first version kept no record: it began at entry 1, and had but one term.
+/// Infers the purge point for the first version, which had no voter file, started at entry 1 and used a single term.
 fn first_cut(log: &Log) -> Option<LogId> {
     let before = u64::try_from(log.start().get()).ok()?.checked_sub(1)?;
     Some(log_id(u64::from(before > 0), before))
@@ -275,14 +277,14 @@ fn write_again(setup: &MetadataSetup, store: &Store, kept: &Machine) -> Result<(
     let write = || snapshot::write(&*setup.disk, &setup.path, &kept.state, point.as_ref());
     match store.with_reserve(write) {
         Err(error) if error.kind == DiskErrorKind::NoSpace => {
-            tracing::warn!("metadata: no space to write the lost copy of the snapshot again: {error}");
+            tracing::warn!("metadata: no space to rewrite the lost copy of the snapshot: {error}");
             Ok(())
         }
         result => Ok(result?),
     }
 }
 
-/// Everything behind the snapshot, committed or not: for a lone voter all of it is.
+/// Applies all entries after the snapshot, committed or not. On a single voter all of them are committed.
 fn replay(path: &Path, log: &LogStore, mut machine: Machine) -> Result<Machine, MetadataError> {
     let mut outcomes = Vec::new();
     let purged = next_index(log.record().purged.as_ref());
@@ -311,7 +313,7 @@ fn replay(path: &Path, log: &LogStore, mut machine: Machine) -> Result<Machine, 
     Ok(machine)
 }
 
-/// A log that may lack what was synced would give an earlier state: numbers would be given twice.
+/// Rejects a log that may lack synced entries. It would yield an earlier state, and ids would be assigned twice.
 fn refuse_suspect(path: &Path, report: &RecoveryReport) -> Result<(), MetadataError> {
     for problem in &report.problems {
         tracing::warn!("metadata: {problem}");

@@ -1,22 +1,22 @@
-//! A place in the quorum's log: the last entry that a state has, and who the members were there.
+//! A position in the Raft log: the last entry that a state includes, and the membership at that entry.
 
 use super::types::{LogId, Membership, StoredMembership, log_id};
 use crate::metadata::Voter;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// As it stands in a snapshot.
+/// The log position as stored in a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(in crate::metadata) struct LogPoint {
     index: u64,
     term: u64,
-    /// The entry that named the members.
+    /// The entry that set the membership.
     members_index: u64,
     members_term: u64,
-    /// Nodes that vote; two sets while the quorum changes.
+    /// The voting nodes. There are two sets during a membership change.
     voters: Vec<BTreeSet<u64>>,
-    /// Every node of the quorum, those too that only learn.
+    /// All nodes, including learners.
     nodes: BTreeMap<u64, Voter>,
 }
 
@@ -37,7 +37,7 @@ impl LogPoint {
         self.index
     }
 
-    /// Whether a quorum can have written it.
+    /// Whether the values are consistent and in range.
     pub(in crate::metadata) fn is_possible(&self) -> bool {
         let limit = 1 << 62;
         let terms = self.term < i32::MAX as u64 && self.members_term <= self.term;

@@ -1,7 +1,9 @@
-//! Proposals that wait for their outcome, as a value: no clock, no lock, no task. A proposal is sent to the leader of one
-//! term and counts in that term only. It is answered by its own appearance in this broker's log; once an entry of a later
-//! term is there and the proposal is not, it was certainly not taken, and is sent again. So nothing is done twice, and
-//! "unknown" is left for where it is true: no answer in time, or a jump over the log by a snapshot.
+//! Tracks the proposals that await their outcome. Uses no clock, lock or task.
+//!
+//! A proposal is sent to the leader of one term and is valid only in that term. It completes when it appears in this
+//! broker's log. If an entry of a later term appears first, the proposal was certainly not committed and is sent again.
+//! So no command is applied twice, and an outcome is unknown only after a timeout or when a snapshot skips over the
+//! entries.
 
 use super::types::{ProposalId, Proposed};
 use crate::{
@@ -14,37 +16,37 @@ use tokio::sync::oneshot;
 
 pub(in crate::metadata) type Answer = oneshot::Sender<Result<Committed, ProposeError>>;
 
-/// One that waits.
+/// A pending proposal.
 struct Waiting {
     command: Bytes,
     answer: Answer,
     /// The term of the leader that may have it.
     sent: Option<u64>,
-    /// It wrote it behind this entry.
+    /// The leader writes the proposal after this index.
     after: Option<u64>,
-    /// The image jumped ahead since then, perhaps over it.
+    /// A snapshot was installed since the proposal was sent, and may include it.
     overtaken: bool,
-    /// Good in this term only, and on this broker.
+    /// The proposal is valid only if this broker leads in this term.
     only_in: Option<u64>,
     deadline: Monotonic,
 }
 
-/// All that wait on this broker, by rising numbers and deadlines.
+/// This broker's pending proposals, in ascending order of number and deadline.
 pub(in crate::metadata) struct Proposals {
     life: u64,
     next: u64,
     waiting: BTreeMap<u64, Waiting>,
-    /// Those that no leader has.
+    /// The proposals that no leader has.
     unsent: BTreeSet<u64>,
-    /// None was sent to a leader of an earlier term.
+    /// A lower bound on the terms that pending proposals were sent in.
     sent_from: u64,
     bytes: usize,
     limits: Limits,
-    /// The last entry that the image has without its commands having been seen here.
+    /// The last entry that reached the image through a snapshot, so that its commands were not seen here.
     jumped_to: Option<u64>,
 }
 
-/// How many may wait.
+/// Limits on pending proposals.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::metadata) struct Limits {
     pub(in crate::metadata) proposals_max: usize,
@@ -59,7 +61,7 @@ pub(in crate::metadata) struct Proposal {
 }
 
 impl Proposals {
-    /// `life`: random, another one for every process life.
+    /// `life` is a random id that is unique to this incarnation.
     pub(in crate::metadata) fn new(life: u64, limits: Limits) -> Self {
         Self {
             life,
@@ -83,7 +85,7 @@ impl Proposals {
         answer: Answer,
     ) -> Result<(), ProposeError> {
         let full = self.waiting.len() >= self.limits.proposals_max;
-        // One that is larger than the limit alone may still wait alone.
+        // A proposal larger than the limit is accepted if nothing else is pending.
         let heavy = self.bytes > 0 && self.bytes + proposal.command.len() > self.limits.bytes_max;
         if full || heavy {
             return Err(ProposeError::Busy { waiting: self.waiting.len() });
@@ -99,8 +101,8 @@ impl Proposals {
         Ok(())
     }
 
-    /// Those that no leader has, for the leader of `term`; noted as sent. `here`: this broker leads. At most `bytes_max`, but
-    /// at least one.
+    /// Returns the unsent proposals for the leader of `term` and marks them as sent. `here` means that this broker
+    /// leads. Takes at most `bytes_max` bytes, but at least one proposal.
     pub(in crate::metadata) fn take_unsent(
         &mut self,
         term: u64,
@@ -134,12 +136,12 @@ impl Proposals {
         self.unsent.remove(&number);
         if let Some(one) = self.waiting.remove(&number) {
             self.bytes -= one.command.len();
-            // Nobody listens any more when the proposer gave up.
+            // The proposer may have given up.
             let _ = one.answer.send(result);
         }
     }
 
-    /// The leader has these, and will write them behind entry `after`.
+    /// Records that the leader accepted these proposals and will write them after index `after`.
     pub(in crate::metadata) fn taken(&mut self, proposed: &[Proposed], after: u64) {
         let jumped_to = self.jumped_to;
         for one in proposed {
@@ -150,7 +152,7 @@ impl Proposals {
         }
     }
 
-    /// The leader certainly did not take these: they may be sent again.
+    /// Requeues proposals that the leader certainly did not accept.
     pub(in crate::metadata) fn returned(&mut self, proposed: &[Proposed]) {
         for one in proposed {
             if let Some(waiting) = self.waiting.get_mut(&one.id.number) {
@@ -160,7 +162,7 @@ impl Proposals {
         }
     }
 
-    /// The leader certainly did not take these, and says why.
+    /// Fails proposals that the leader rejected.
     pub(in crate::metadata) fn refused(&mut self, proposed: &[Proposed], error: &ProposeError) {
         let life = self.life;
         for one in proposed.iter().filter(|one| one.id.life == life) {
@@ -168,14 +170,15 @@ impl Proposals {
         }
     }
 
-    /// A proposal stands in this broker's log and image.
+    /// Completes a proposal that has been applied to this broker's image.
     pub(in crate::metadata) fn applied(&mut self, id: ProposalId, outcome: Result<Committed, Rejection>) {
         if id.life == self.life {
             self.answer(id.number, outcome.map_err(ProposeError::Rejected));
         }
     }
 
-    /// An entry of this term is applied: what was sent to a leader before it was not taken. `true`: some are to be sent again.
+    /// Records that an entry of `term` was applied, so proposals still pending from earlier terms were not committed.
+    /// Returns `true` if some must be sent again.
     pub(in crate::metadata) fn passed(&mut self, term: u64) -> bool {
         if self.sent_from >= term {
             return false;
@@ -202,8 +205,8 @@ impl Proposals {
         again
     }
 
-    /// The image went on to this entry without its commands being seen one by one. What a leader has may be among them, unless
-    /// it says that it wrote it later.
+    /// Records that a snapshot advanced the image to entry `to`. It may include any sent proposal, unless the leader
+    /// reported a later position for it.
     pub(in crate::metadata) fn jumped(&mut self, to: u64) {
         self.jumped_to = Some(to);
         for one in self.waiting.values_mut().filter(|one| one.sent.is_some()) {
@@ -216,7 +219,7 @@ impl Proposals {
         self.waiting.iter().filter(|(_, one)| wanted(one)).map(|(number, _)| *number).collect()
     }
 
-    /// Answers those whose time is over, and says when the next one's is.
+    /// Fails the expired proposals and returns the next deadline.
     pub(in crate::metadata) fn expire(&mut self, now: Monotonic) -> Option<Monotonic> {
         while let Some((number, one)) = self.waiting.first_key_value() {
             if one.deadline > now {
@@ -229,7 +232,7 @@ impl Proposals {
         None
     }
 
-    /// Answers everything; `sent` is for what a leader may have.
+    /// Fails all proposals: with `sent` if a leader may have them, otherwise with `unsent`.
     pub(in crate::metadata) fn end(&mut self, unsent: &ProposeError, sent: &ProposeError) {
         let all: Vec<(u64, bool)> =
             self.waiting.iter().map(|(number, one)| (*number, one.sent.is_some())).collect();
@@ -264,22 +267,22 @@ mod tests {
     }
 
     #[test]
-    fn one_is_answered_by_its_own_appearance_and_sent_once_a_term() {
+    fn proposal_is_sent_once_per_term_and_completes_when_applied() {
         let mut proposals = proposals();
         let mut answered = add(&mut proposals, None);
         let sent = proposals.take_unsent(4, false, 1000);
         assert_eq!(sent.len(), 1);
         assert!(proposals.take_unsent(4, false, 1000).is_empty(), "the leader of term 4 has it");
-        assert!(!proposals.passed(4), "an entry of term 4 says nothing");
+        assert!(!proposals.passed(4), "an entry of term 4 does not resolve it");
         assert!(answered.try_recv().is_err());
         proposals.applied(ProposalId { life: 8, number: sent[0].id.number }, Ok(done()));
-        assert!(answered.try_recv().is_err(), "of another life");
+        assert!(answered.try_recv().is_err(), "the entry is from another incarnation");
         proposals.applied(sent[0].id, Ok(done()));
         assert_eq!(answered.try_recv().expect("answered").expect("done"), done());
     }
 
     #[test]
-    fn only_a_later_term_in_the_log_sends_it_again() {
+    fn proposal_is_resent_only_after_an_entry_of_a_later_term() {
         let mut proposals = proposals();
         let _answered = add(&mut proposals, None);
         let sent = proposals.take_unsent(4, false, 1000);
@@ -288,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn one_for_a_term_fails_when_the_term_is_over() {
+    fn proposal_bound_to_a_term_fails_when_the_term_ends() {
         let mut proposals = proposals();
         let (mut sent, mut unsent) = (add(&mut proposals, Some(4)), add(&mut proposals, Some(5)));
         assert_eq!(proposals.take_unsent(4, true, 1000).len(), 1);
@@ -298,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_have_been_taken_ends_as_unknown_and_nothing_else() {
+    fn only_sent_proposals_end_with_an_unknown_outcome() {
         let mut proposals = proposals();
         let mut sent = add(&mut proposals, None);
         proposals.take_unsent(4, false, 1000);
@@ -313,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_jump_leaves_open_only_what_may_lie_under_it() {
+    fn snapshot_makes_only_proposals_it_may_cover_unknown() {
         let mut proposals = proposals();
         let (mut under, mut behind) = (add(&mut proposals, None), add(&mut proposals, None));
         let sent = proposals.take_unsent(4, false, 1000);
@@ -328,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_has_a_size_and_the_queue_an_end() {
+    fn group_size_and_queue_length_are_limited() {
         let mut proposals = proposals();
         let _all: Vec<_> = (0..3).map(|_| add(&mut proposals, None)).collect();
         let (answer, _) = oneshot::channel();

@@ -1,8 +1,9 @@
-//! A leader that reaches the other voters, while they cannot connect to it, keeps their votes and serves nobody: proposals and
-//! heartbeats come over the others' connections. So it asks them to call back, and falls silent for them to elect another one.
+//! Handles a leader that can reach the other voters while they cannot connect to it. It would keep their votes but be
+//! useless, because proposals and heartbeats arrive over connections that the others open. The leader therefore asks
+//! them to call back, and goes silent if they cannot, so that they elect another leader.
 //!
-//! What always holds: it steps aside only where those who cannot reach it are a majority by themselves, and once in a term. Silence
-//! is lost messages to the quorum's core, so that nothing here bears on what is committed.
+//! The leader steps aside at most once per term, and only if the voters that cannot reach it form a majority by
+//! themselves. To the Raft core the silence looks like lost messages, so it cannot affect what is committed.
 
 use super::{
     messages::{Request, decode_call_back_reply},
@@ -14,15 +15,16 @@ use crate::metadata::Voter;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use std::sync::Arc;
 
-/// It is silent for so many election timeouts: the others wait for up to two, and their first attempt may fail.
+/// The length of the silence, in election timeouts. The others wait for up to two, and their first election may fail.
 const SILENT_TIMEOUTS: u32 = 5;
 
-/// Whether the leader of this term is silent from now on, because most voters cannot connect to it. Where they can, this takes two
-/// round trips, whoever else is dead.
+/// Goes silent if a majority cannot connect to this leader, and returns whether it is silent in `term`. If they can
+/// connect, the check takes two round trips even when other voters are down.
 pub(in crate::metadata) async fn step_aside_if_unreachable(shared: &Arc<Shared>, term: u64) -> bool {
     if is_unreachable(shared, &shared.node()).await && shared.network.fall_silent(term) {
         tracing::warn!(
-            "most voters cannot connect to this broker at {}, so it leaves the metadata quorum's lead to another one: check --advertise-internal, and firewalls in front of it",
+            "most voters cannot connect to this broker at {}, so it is giving up leadership of the metadata quorum: \
+             check --advertise-internal and any firewalls",
             shared.me.address
         );
         let (network, silence) = (shared.network.clone(), shared.options.election_timeout * SILENT_TIMEOUTS);
@@ -34,7 +36,7 @@ pub(in crate::metadata) async fn step_aside_if_unreachable(shared: &Arc<Shared>,
     shared.network.is_silent(term)
 }
 
-/// Whether this broker reaches the one that asks, at an address that it would use itself.
+/// Whether this broker can connect to the caller, at an address that it would normally use.
 pub(super) async fn call_back(shared: &Shared, id: NodeId, caller: &Voter) -> bool {
     shared.network.find(id, caller, shared.options.election_timeout).await.is_some()
 }
@@ -52,7 +54,7 @@ async fn is_unreachable(shared: &Shared, node: &Node) -> bool {
     while (1..=asked.len()).contains(&missing)
         && let Some(reply) = asked.next().await
     {
-        // Who does not answer elects nobody.
+        // A voter that does not respond cannot elect another leader, so it does not count.
         let has_reached = reply.ok().and_then(|reply| decode_call_back_reply(reply).ok());
         missing -= usize::from(has_reached == Some(false));
     }

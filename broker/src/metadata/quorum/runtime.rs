@@ -1,5 +1,5 @@
-//! The thread on which the quorum lives: a small runtime of its own, so that no burst of data delays a vote or a heartbeat.
-//! Calls to the metadata's own store are short there; what waits for the disk runs elsewhere.
+//! The quorum's thread. It has its own small runtime, so that a burst of data traffic cannot delay a vote or a
+//! heartbeat. Calls to the metadata store are short on this thread; work that blocks on the disk runs elsewhere.
 
 use super::{
     commit::{self, Submissions},
@@ -28,13 +28,13 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use uuid::Uuid;
 
-/// Bytes of proposals that may wait on one broker.
+/// Maximum bytes of pending proposals on one broker.
 const PROPOSAL_BYTES_MAX: usize = 64 << 20;
 
-/// A running quorum, or part of one.
+/// This broker's running part of the quorum.
 pub(in crate::metadata) struct Started {
     pub(in crate::metadata) shared: Arc<Shared>,
-    /// Ends it: when sent to, or dropped.
+    /// Stops the quorum thread when signalled or dropped.
     pub(in crate::metadata) closing: oneshot::Sender<()>,
     pub(in crate::metadata) thread: JoinHandle<()>,
 }
@@ -60,20 +60,20 @@ pub(in crate::metadata) fn start(
                 match open(setup, failures, handle).await {
                     Ok(shared) => {
                         if opened.send(Ok(Arc::clone(&shared))).is_ok() {
-                            // Dropped without a word: whoever held it is gone.
+                            // A dropped sender also means stop: its owner is gone.
                             let _ = closed.await;
                         }
                         close(&shared).await;
                     }
                     Err(error) => {
-                        // Whoever opens waits for it.
+                        // `start` is waiting for this result.
                         let _ = opened.send(Err(error));
                     }
                 }
             });
         })
         .map_err(thread_error)?;
-    let ended = || MetadataError::Thread("it ended at once".into());
+    let ended = || MetadataError::Thread("the thread exited during startup".into());
     let shared = result.recv().map_err(|_ended| ended())??;
     Ok(Started { shared, closing, thread })
 }
@@ -97,7 +97,7 @@ async fn open(
     let parts = NodeParts { id: opened.id, log: opened.log, machine: opened.machine, alone };
     let me = Voter { broker: setup.broker, address: setup.address };
     let (queue, submissions) = commit::queue();
-    // The quorum's core looks addresses up in what exists only once it runs.
+    // The network resolves addresses through `Shared`, which can be built only after the Raft core has started.
     let shared_later: Arc<std::sync::OnceLock<std::sync::Weak<Shared>>> = Arc::default();
     let network = network(setup.transport, Arc::clone(&shared_later), setup.options.election_timeout);
     let node = Node::start(parts, network.clone(), &setup.options, now).await?;
@@ -120,14 +120,14 @@ async fn open(
         tasks: TaskTracker::new(),
         stop: CancellationToken::new(),
     });
-    // Nobody else sets it.
+    // This is the only place that sets it.
     let _ = shared_later.set(Arc::downgrade(&shared));
     if alone {
         let leads =
             |metrics: &openraft::RaftMetrics<u64, Voter>| metrics.state == openraft::ServerState::Leader;
         let mut metrics = shared.node().raft.metrics();
         let led = metrics.wait_for(leads).await.map(|_| ());
-        led.map_err(|_ended| MetadataError::Quorum("the quorum's core ended".into()))?;
+        led.map_err(|_ended| MetadataError::Quorum("the Raft core stopped".into()))?;
     }
     view::refresh(&shared, &shared.node());
     begin(&shared, submissions, life);
@@ -144,7 +144,7 @@ fn begin(shared: &Arc<Shared>, submissions: Submissions, life: u64) {
     shared.spawn(fencing::run(Arc::clone(shared)));
     shared.spawn(election::run(Arc::clone(shared)));
     shared.spawn(follow::run(Arc::clone(shared)));
-    // Listed or not: who votes is what the metadata says, and any voter may have lost its disk.
+    // Runs on unlisted brokers too: the metadata determines the voters, and any voter may have lost its disk.
     shared.spawn(formation::run(Arc::clone(shared)));
 }
 
@@ -160,7 +160,7 @@ fn network(
     Network::new(transport, Arc::new(addresses), election_timeout)
 }
 
-/// Those under way are answered, everything is made durable.
+/// Completes the proposals in flight and makes everything durable.
 async fn close(shared: &Arc<Shared>) {
     let began = shared.now();
     let patience =
@@ -173,7 +173,7 @@ async fn close(shared: &Arc<Shared>) {
     shared.tasks.wait().await;
     shared.audience.proposals.lock().end(&ProposeError::Closed, &ProposeError::Unanswered);
     let node = shared.node();
-    // It only says whether the core's task could be joined. One that waits for space on its disk cannot.
+    // The result only says whether the core's task was joined. A core that waits for disk space cannot be joined.
     let _ = tokio::time::timeout(patience, node.raft.shutdown()).await;
     if let Err(failure) = node.log.close() {
         shared.flushes.fail(failure.into());

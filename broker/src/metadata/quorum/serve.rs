@@ -1,4 +1,4 @@
-//! Answers the questions of other brokers: see [`Request`]. Nothing that they send reaches the quorum's core unchecked.
+//! Handles the requests of other brokers; see [`Request`]. Every request is validated before it reaches the Raft core.
 
 use super::{
     commit::Queue,
@@ -19,7 +19,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, V
 use parking_lot::Mutex;
 use std::{collections::HashMap, sync::Arc};
 
-/// Messages with proposals that this leader took in its term.
+/// The proposal messages that this leader has accepted in its term, for deduplication.
 #[derive(Default)]
 pub(in crate::metadata) struct Taken {
     inner: Mutex<TakenInTerm>,
@@ -28,13 +28,13 @@ pub(in crate::metadata) struct Taken {
 #[derive(Default)]
 struct TakenInTerm {
     term: u64,
-    /// By the life that sent them: the last one's number, and the entry behind which it was written.
+    /// For each sending incarnation: the last message number, and the index after which it was written.
     last: HashMap<u64, (u64, u64)>,
 }
 
 impl Taken {
-    /// Takes the message; returns the entry behind which it will stand. A repeated one may have been taken when there was room, and is
-    /// never refused then: it would be said not to have happened.
+    /// Accepts a message and returns the index after which it will be written. A duplicate of an accepted message is
+    /// never rejected, even if the disk has filled since, because a rejection promises that it had no effect.
     fn take(
         &self,
         message: &Forwarded,
@@ -58,7 +58,7 @@ impl Taken {
     }
 }
 
-/// Answers one message.
+/// Handles one request.
 pub(in crate::metadata) async fn answer(
     shared: &Arc<Shared>,
     taken: &Taken,
@@ -87,15 +87,15 @@ pub(in crate::metadata) async fn answer(
     }
 }
 
-/// The message must be for this node, and its vote one that can stand beside ours.
+/// Checks that the message is for this node and that its vote does not contradict this node's vote.
 fn check(node: &Node, to: NodeId, vote: &Vote) -> Result<(), String> {
     if to != node.id {
-        return Err("this broker is another node now: its directory is new".into());
+        return Err("this broker has a new directory and a different node id".into());
     }
     let ours = node.raft.metrics().borrow().vote;
     let same_term = ours.leader_id.term == vote.leader_id.term;
     if same_term && ours.committed && vote.committed && ours.leader_id != vote.leader_id {
-        return Err("two leaders in one term: this cannot be".into());
+        return Err("invalid vote: two leaders in one term".into());
     }
     Ok(())
 }
@@ -106,8 +106,8 @@ async fn vote(
     request: VoteRequest<NodeId>,
 ) -> Result<VoteResponse<NodeId>, String> {
     if node.is_out() && !node.may_be_in_again(request.last_log_id) {
-        // Its term may have risen while it did not know that: nobody is to take it over.
-        return Err("this broker does not vote any more".into());
+        // This node's term may have risen before it learned of its removal, and must not spread to the others.
+        return Err("this broker is no longer a voter".into());
     }
     let reply = node.raft.vote(request).await.map_err(|error| error.to_string())?;
     if reply.vote_granted {
@@ -140,7 +140,7 @@ async fn install(shared: &Shared, node: &Node, part: SnapshotPart) -> Result<Vot
     let decoded = tokio::task::spawn_blocking(move || snapshot::decode(&file));
     let (state, point) = match decoded.await.map_err(|error| error.to_string())? {
         Ok((state, Some(point))) => (state, point),
-        Ok(_) => return Err("a snapshot without its place in the log".into()),
+        Ok(_) => return Err("the snapshot has no log position".into()),
         Err(problem) => return Err(format!("not a snapshot that this build reads: {problem:?}")),
     };
     let meta = SnapshotMeta {
@@ -168,10 +168,10 @@ fn propose(node: &Node, queue: &Queue, taken: &Taken, forwarded: Forwarded) -> L
     if node.leads() != Some(forwarded.term) {
         return LeaderReply::NotLeader(node.leader());
     }
-    // Nothing that a voter could not apply may reach the log.
+    // A command that a voter cannot apply must never reach the log.
     for proposed in &forwarded.proposed {
         if let Err(problem) = Command::decode(&proposed.command) {
-            return LeaderReply::Refused(format!("the leader of the quorum does not know it: {problem}"));
+            return LeaderReply::Refused(format!("the quorum leader cannot decode the command: {problem}"));
         }
     }
     let after = node.log.last().map_or(0, |last| last.index);
@@ -180,13 +180,13 @@ fn propose(node: &Node, queue: &Queue, taken: &Taken, forwarded: Forwarded) -> L
         node.log.make_room(bytes).map_err(|error| refusal(&error))?;
         match queue.submit(forwarded.term, forwarded.proposed.clone()) {
             true => Ok(()),
-            false => Err(LeaderReply::Later("too many metadata changes wait".into())),
+            false => Err(LeaderReply::Later("too many metadata changes are queued".into())),
         }
     })
 }
 
-/// A refusal is proof that the command will never be taken. Of a leader whose own log fails or is closed it would be none: that one is
-/// about to end, and the next may well take it.
+/// Maps an append error to a response. `Refused` promises that the command will never be accepted. A leader whose log
+/// has failed or closed cannot promise that: it is about to exit, and the next leader may accept the command.
 fn refusal(error: &AppendError) -> LeaderReply {
     match error {
         AppendError::NoSpace(_) => LeaderReply::Later(error.to_string()),
@@ -197,7 +197,7 @@ fn refusal(error: &AppendError) -> LeaderReply {
     }
 }
 
-/// A voter comes back with a new directory: it takes the place of the node that it was.
+/// Handles a voter that returns with a new directory: its new node replaces the old one.
 async fn join(shared: &Arc<Shared>, node: &Node, id: NodeId, voter: Voter) -> LeaderReply {
     if !node.is_leader() {
         return LeaderReply::NotLeader(node.leader());
@@ -211,7 +211,7 @@ async fn join(shared: &Arc<Shared>, node: &Node, id: NodeId, voter: Voter) -> Le
     let task = Arc::clone(shared);
     shared.spawn(async move {
         if let Err(error) = members::replace(&task, id, voter.clone(), true).await {
-            tracing::warn!("broker {} does not vote again yet: {error}", voter.broker);
+            tracing::warn!("cannot restore the vote of broker {} yet: {error}", voter.broker);
         }
     });
     LeaderReply::Done(0)
@@ -226,7 +226,7 @@ mod tests {
     };
 
     #[test]
-    fn a_leader_that_is_about_to_end_refuses_nothing_for_good() {
+    fn failing_leader_never_rejects_permanently() {
         let detail = "input/output error".into();
         let cause = DiskError { kind: DiskErrorKind::Failed, operation: "sync", path: "ring".into(), detail };
         let failed = AppendError::Failed(StoreFailure { cause: Arc::new(cause) });

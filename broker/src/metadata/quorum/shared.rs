@@ -1,4 +1,4 @@
-//! What the quorum's tasks on one broker have in common.
+//! The state that the quorum's tasks on one broker share.
 
 use super::{
     commit::Queue,
@@ -22,7 +22,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 pub(in crate::metadata) struct Shared {
     /// This broker.
     pub(in crate::metadata) me: Voter,
-    /// The quorum of a first start.
+    /// The configured voters, used to form a new cluster.
     pub(in crate::metadata) listed: Vec<Voter>,
     pub(in crate::metadata) network: Network,
     pub(in crate::metadata) options: MetadataOptions,
@@ -31,16 +31,16 @@ pub(in crate::metadata) struct Shared {
     pub(in crate::metadata) flushes: Arc<Flushes>,
     pub(in crate::metadata) fencing: Fencing,
     pub(in crate::metadata) view: watch::Sender<QuorumView>,
-    /// When a voter in contact with the leader told this broker something last.
+    /// When this broker last received a frame from a voter that is in contact with the leader.
     pub(in crate::metadata) told: parking_lot::Mutex<Monotonic>,
-    /// This broker's part in the quorum; replaced when a lone voter gets company.
+    /// This broker's Raft node. It is replaced when a single voter gets its first peer.
     pub(in crate::metadata) node: watch::Sender<Arc<Node>>,
     pub(in crate::metadata) queue: Queue,
-    /// Held while an entry is under way: a node is replaced only between two.
+    /// Held while an entry is in flight, so that the node is replaced only between entries.
     pub(in crate::metadata) writing: Mutex<()>,
-    /// One change of the members at a time.
+    /// Serializes membership changes.
     pub(in crate::metadata) changing: Mutex<()>,
-    /// The runtime of all this, its tasks, and their end.
+    /// The runtime on which the quorum's tasks run.
     pub(in crate::metadata) runtime: tokio::runtime::Handle,
     pub(in crate::metadata) tasks: TaskTracker,
     pub(in crate::metadata) stop: CancellationToken,
@@ -51,7 +51,7 @@ impl Shared {
         Arc::clone(&self.node.borrow())
     }
 
-    /// Where a broker may be reached: as it is listed here, as it registered last, as it joined the quorum.
+    /// A broker's addresses, in this order: configured here, last registered, and recorded in the membership.
     pub(super) fn addresses_of(&self, voter: &Voter) -> Vec<String> {
         let listed = self.listed.iter().find(|listed| listed.broker == voter.broker);
         let mut addresses: Vec<String> = listed.map(|listed| listed.address.clone()).into_iter().collect();
@@ -87,7 +87,7 @@ impl Shared {
         Identity::decode(self.ask(voter, &Request::Identify, timeout).await.ok()?).ok()
     }
 
-    /// Asks for something that only the leader does.
+    /// Sends a request that only the leader can handle.
     pub(super) async fn ask_leader(
         &self,
         voter: &Voter,
@@ -102,7 +102,7 @@ impl Shared {
         self.clock.now()
     }
 
-    /// Runs a task until it ends or everything does.
+    /// Spawns a task that runs until it finishes or the quorum stops.
     pub(super) fn spawn(self: &Arc<Self>, task: impl Future<Output = ()> + Send + 'static) {
         let stop = self.stop.clone();
         let until_stopped = async move {
@@ -114,22 +114,22 @@ impl Shared {
         self.tasks.spawn_on(until_stopped, &self.runtime);
     }
 
-    /// Runs a task that must not be left half done, and returns what came of it: whoever waits for that may give up, the task goes on.
-    /// `None`: everything ended before.
+    /// Runs a task to completion even if the caller stops waiting, and returns its result. Returns `None` if the quorum
+    /// stopped first.
     pub(super) async fn see_through<T: Send + 'static>(
         self: &Arc<Self>,
         task: impl Future<Output = T> + Send + 'static,
     ) -> Option<T> {
         let (done, outcome) = oneshot::channel();
         self.spawn(async move {
-            // Nobody waits for it any more, perhaps.
+            // The caller may have stopped waiting.
             let _ = done.send(task.await);
         });
         outcome.await.ok()
     }
 }
 
-/// A random part of `span`.
+/// A random duration between zero and `span`.
 pub(super) fn random_part(span: Duration) -> Duration {
     let (random, _) = uuid::Uuid::new_v4().as_u64_pair();
     let random = u32::try_from(random >> 32).unwrap_or(u32::MAX);

@@ -1,5 +1,5 @@
-//! A voter's state machine: applies what the quorum committed, writes snapshots and takes those of the leader. Both copies of
-//! a snapshot are durable before the log behind it is cut.
+//! A voter's state machine. It applies committed entries, writes snapshots and installs the leader's snapshots. Both
+//! copies of a snapshot are durable before the entries that it covers are purged.
 
 #![expect(clippy::result_large_err, reason = "the library's storage traits return this error")]
 
@@ -27,9 +27,9 @@ struct Inner {
     machine: Mutex<Machine>,
     /// The newest snapshot on disk.
     kept: Mutex<Option<Machine>>,
-    /// Held while one is written: an older one never comes behind a newer one.
+    /// Held while a snapshot is written, so that an older one never overwrites a newer one.
     writing: Mutex<()>,
-    /// The index behind the last entry applied.
+    /// The index after the last applied entry.
     applied: watch::Sender<u64>,
     audience: Arc<Audience>,
     log: LogStore,
@@ -38,7 +38,7 @@ struct Inner {
 }
 
 impl StateMachine {
-    /// `kept` is the snapshot on disk, `machine` it with what is applied already.
+    /// `kept` is the snapshot on disk, and `machine` is that snapshot plus the entries applied so far.
     pub(in crate::metadata) fn new(
         machine: Machine,
         kept: Option<Machine>,
@@ -52,12 +52,12 @@ impl StateMachine {
         Self { inner: Arc::new(Inner { machine, kept, writing, applied, audience, log, disk, path }) }
     }
 
-    /// The index behind the last entry applied, and every later one.
+    /// Watches the index after the last applied entry.
     pub(in crate::metadata) fn applied(&self) -> watch::Receiver<u64> {
         self.inner.applied.subscribe()
     }
 
-    /// All of it now.
+    /// Returns a copy of the current state.
     pub(in crate::metadata) fn machine(&self) -> Machine {
         self.inner.machine.lock().clone()
     }
@@ -65,7 +65,7 @@ impl StateMachine {
     /// Returns once everything up to `last` is applied.
     pub(in crate::metadata) async fn settled(&self, last: Option<LogId>) {
         let end = next_index(last.as_ref());
-        // The sender lives as long as this does.
+        // This cannot fail, because `self` owns the sender.
         let _ = self.applied().wait_for(|applied| *applied >= end).await;
     }
 
@@ -94,7 +94,7 @@ impl StateMachine {
         Ok(entries.len())
     }
 
-    /// Makes a state durable. `false`: no space for it now.
+    /// Writes a snapshot durably. Returns `false` if the disk is full.
     async fn write(&self, machine: Machine) -> Result<bool, StorageError> {
         let (this, last) = (self.clone(), machine.last);
         let written = tokio::task::spawn_blocking(move || {
@@ -152,7 +152,7 @@ impl RaftSnapshotBuilder<Types> for StateMachine {
         if self.write(machine.clone()).await? {
             return Ok(snapshot_of(&machine));
         }
-        // The one before it: nothing newer may be cut from the log.
+        // Return the previous snapshot, so that no newer entry is purged.
         Ok(self.kept_snapshot().unwrap_or_else(|| snapshot_of(&Machine::default())))
     }
 }

@@ -1,5 +1,5 @@
-//! The frames in which a voter tells the committed metadata to a broker outside the quorum: what it knows of the quorum, a
-//! snapshot in parts, entries in order.
+//! The frames in which a voter streams committed metadata to an observer: its view of the quorum, snapshot parts, and
+//! entries in order.
 
 use super::{
     messages::{read_entry, read_voter, write_entry, write_voter},
@@ -16,19 +16,19 @@ use bytes::Bytes;
 /// One frame.
 #[derive(Debug)]
 pub(super) enum Frame {
-    /// What the voter knows of the quorum; also a sign of life.
+    /// The voter's view of the quorum. Also serves as a keepalive.
     View(QuorumView),
-    /// A part of a snapshot file of so many bytes; the first one begins it anew.
+    /// A part of a snapshot file of `total` bytes. The part at offset 0 restarts the transfer.
     Snapshot { offset: u64, total: u64, bytes: Bytes },
-    /// Committed entries, each following the last one told.
+    /// Committed entries that continue from the last one sent.
     Entries(Vec<Entry>),
 }
 
-/// What the follower has: the body of its first message.
+/// The body of the observer's first message: the state that it already has.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Opening {
     pub(super) last: Option<LogId>,
-    /// Entries of two clusters may have the same names.
+    /// Needed because entries of two clusters can have the same log ids.
     pub(super) cluster: Option<ClusterId>,
 }
 
@@ -45,7 +45,7 @@ impl Opening {
         let (last, cluster) = (read_log_id(&mut reader)?, reader.bytes()?);
         let known = ClusterId::from_slice(&cluster);
         if known.is_none() && !cluster.is_empty() {
-            return Err(Malformed("not a cluster's identity"));
+            return Err(Malformed("invalid cluster id"));
         }
         Ok(Self { last, cluster: known })
     }

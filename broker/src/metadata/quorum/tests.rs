@@ -1,4 +1,4 @@
-//! The quorum on real directories: the library's own storage suite, and several brokers in one process.
+//! Tests the quorum on real directories: openraft's storage suite, and several brokers in one process.
 
 mod cluster;
 pub(in super::super) mod network;

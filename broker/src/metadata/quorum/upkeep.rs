@@ -1,5 +1,5 @@
-//! The background work of the metadata's store, on a thread of its own: it may wait for the disk, and votes and heartbeats
-//! must not wait with it. Idle, it sleeps until the next append.
+//! Runs the metadata store's maintenance on its own thread, because it may block on the disk and must not delay votes
+//! or heartbeats. When idle, the thread sleeps until the next append.
 
 use crate::{
     clock::{Monotonic, SharedClock},
@@ -13,9 +13,9 @@ use std::{
     time::Duration,
 };
 
-/// Background work waits so long for appends that follow one another, those of a start first of all.
+/// The delay before maintenance, so that a burst of appends, especially at startup, finishes first.
 const MAINTAIN_AFTER: Duration = Duration::from_millis(100);
-/// With so much in the journal, its next file is prepared at once: sooner than an append has to do it.
+/// Above this many journal bytes, maintenance prepares the next journal file immediately, before an append has to.
 const FILLED_BYTES: u64 = 64 << 10;
 
 /// The thread's handle. Dropping it ends the thread.
@@ -33,10 +33,10 @@ impl Upkeep {
         Ok(Self { wake: Mutex::new(Some(wake)), thread: Mutex::new(Some(thread)) })
     }
 
-    /// Something was appended.
+    /// Wakes the thread after an append.
     pub(super) fn wake(&self) {
         if let Some(wake) = &*self.wake.lock() {
-            // Full: it will look anyway.
+            // If the channel is full, a wakeup is already pending.
             let _ = wake.try_send(());
         }
     }
@@ -46,7 +46,7 @@ impl Upkeep {
         self.wake.lock().take();
         let thread = self.thread.lock().take();
         if let Some(thread) = thread {
-            // A panic there has been told already.
+            // A panic in the thread has already been reported.
             let _ = thread.join();
         }
     }

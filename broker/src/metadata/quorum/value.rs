@@ -1,4 +1,4 @@
-//! The one value of a batch of the metadata log.
+//! Extracts the single record value from a batch of the metadata log.
 
 use super::log_store::ENTRY_BYTES_MAX;
 use bytes::Bytes;

@@ -1,12 +1,12 @@
-//! Keeps the view of the quorum, asks for snapshots when they are due, sees that damaged entries go, and notices when the quorum's
-//! core ends.
+//! Maintains the view of the quorum, triggers snapshots when they are due, purges damaged entries, and detects when the
+//! Raft core stops.
 
 use super::{node::Node, shared::Shared};
 use crate::metadata::{MetadataFailure, ProposeError, QuorumView, Voter};
 use openraft::error::Fatal;
 use std::sync::Arc;
 
-/// What a node knows of the quorum. A leader that most voters do not answer counts as none, as does one that it only remembers.
+/// A node's view of the quorum. It omits a leader without a responsive majority, and a leader known only from disk.
 fn of(shared: &Shared, node: &Node) -> QuorumView {
     let metrics = node.raft.metrics().borrow().clone();
     let members = metrics.membership_config.membership();
@@ -20,12 +20,12 @@ fn of(shared: &Shared, node: &Node) -> QuorumView {
     QuorumView { leader: leader.as_ref().and_then(broker_of), term: metrics.current_term, is_leader, voters }
 }
 
-/// What is known once this was heard, if that is something else. Only a term with a leader counts, since most voters agreed to it:
-/// anybody can raise its own by asking for votes, also one that was taken out of the quorum.
+/// Merges `heard` into `known`, and returns the result if it differs. Only a term with a leader counts, because a
+/// majority agreed to it. Any node, even a removed one, can raise its own term by starting an election.
 fn newer(known: &QuorumView, heard: QuorumView) -> Option<QuorumView> {
     let next = match heard.leader {
         Some(_) if heard.term >= known.term => heard,
-        // Within a term a leader is learned, not forgotten; only it can tell that it lost the others.
+        // Within a term, only the leader itself can clear the leader, when it loses its majority.
         None if heard.term > known.term || known.leader.is_none() || known.is_leader => {
             QuorumView { term: known.term, ..heard }
         }
@@ -34,18 +34,18 @@ fn newer(known: &QuorumView, heard: QuorumView) -> Option<QuorumView> {
     (next != *known).then_some(next)
 }
 
-/// Takes a view unless a newer one is known.
+/// Publishes a view unless a newer one is known.
 pub(super) fn update(shared: &Shared, view: QuorumView) {
     shared.view.send_if_modified(|known| {
         let Some(next) = newer(known, view) else { return false };
-        // A broker alone has nothing to tell of it.
+        // A single broker does not log leader changes.
         if next.voters.len() > 1 && (known.leader != next.leader || known.term != next.term) {
             match next.leader {
                 Some(leader) => {
                     tracing::info!("broker {leader} leads the metadata quorum in term {}", next.term)
                 }
                 None => tracing::info!(
-                    "nobody leads the metadata quorum, the last leader did in term {}",
+                    "the metadata quorum has no leader; the last one led in term {}",
                     next.term
                 ),
             }
@@ -55,16 +55,16 @@ pub(super) fn update(shared: &Shared, view: QuorumView) {
     });
 }
 
-/// Tells what the node knows, if it has a part in the quorum.
+/// Publishes the node's view, if the node is a member of the quorum.
 pub(super) fn refresh(shared: &Shared, node: &Node) {
     let has_part = !node.is_out() && node.members().membership().get_node(&node.id).is_some();
-    // A leader that was taken out says itself that it does not lead any more.
+    // A removed leader must itself publish that it no longer leads.
     if has_part || shared.view.borrow().is_leader {
         update(shared, of(shared, node));
     }
 }
 
-/// Runs as long as the quorum does.
+/// The view task. Runs for the lifetime of the quorum.
 pub(in crate::metadata) async fn run(shared: Arc<Shared>) {
     let mut nodes = shared.node.subscribe();
     loop {
@@ -76,12 +76,12 @@ pub(in crate::metadata) async fn run(shared: Arc<Shared>) {
             refresh(&shared, &node);
             match running {
                 Ok(()) => {}
-                // It was stopped: this broker ends, or begins it anew.
+                // The node was stopped, for shutdown or to be restarted.
                 Err(Fatal::Stopped) => break,
                 Err(error) => return fail(&shared, MetadataFailure::Log(error.to_string())),
             }
             let damaged = node.log.last_damaged();
-            // Only a core that has ended refuses these, and that is noticed above.
+            // These fail only if the Raft core has stopped, which is detected above.
             if snapshots.are_due(&shared, &node, damaged) {
                 let _ = node.raft.trigger().snapshot().await;
             }
@@ -99,9 +99,9 @@ pub(in crate::metadata) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Nothing can be decided here any more: the process is about to end.
+/// Records a fatal failure and fails all pending proposals. The process is about to exit.
 pub(super) fn fail(shared: &Shared, failure: MetadataFailure) {
-    // The journal's own failure, if that was it, says more and is known already.
+    // If the journal failed first, its more specific failure is kept.
     shared.flushes.fail(failure);
     if let Some(failure) = shared.flushes.failure() {
         let (unsent, sent) = (ProposeError::Failed(failure.clone()), ProposeError::OutcomeUnknown(failure));
@@ -109,21 +109,22 @@ pub(super) fn fail(shared: &Shared, failure: MetadataFailure) {
     }
 }
 
-/// When the next snapshot is to be written.
+/// Decides when the next snapshot is due.
 #[derive(Default)]
 struct Snapshots {
-    /// Applied when the last one was asked for, and the log's size then.
+    /// The applied index at the last snapshot request. `bytes` is the log's size at that time.
     asked_at: u64,
     bytes: u64,
 }
 
 impl Snapshots {
-    /// A snapshot also takes the place of `damaged` entries, and of all before them: whoever lacks those gets it.
+    /// Whether a snapshot is due. A snapshot also replaces `damaged` entries and all earlier ones; a node that lacks
+    /// them receives the snapshot.
     fn are_due(&mut self, shared: &Shared, node: &Node, damaged: Option<u64>) -> bool {
         let applied = *node.machine.applied().borrow();
         let since = node.machine.entries_since_snapshot().min(applied.saturating_sub(self.asked_at));
         let bytes = node.log.size_bytes();
-        // It shrinks when a snapshot is done.
+        // The log shrinks after a snapshot.
         self.bytes = self.bytes.min(bytes);
         let options = &shared.options;
         let due = since >= options.snapshot_after_commands
@@ -147,21 +148,21 @@ mod tests {
     }
 
     #[test]
-    fn a_term_without_a_leader_hides_nobody() {
+    fn leaderless_higher_term_does_not_hide_the_leader() {
         let known = view(2, Some(1));
-        let lost = newer(&known, view(20, None)).expect("somebody asks for votes");
+        let lost = newer(&known, view(20, None)).expect("an election changes the view");
         assert_eq!(lost, view(2, None));
-        assert_eq!(newer(&lost, view(2, Some(1))), Some(known.clone()), "it leads all the same");
+        assert_eq!(newer(&lost, view(2, Some(1))), Some(known.clone()), "the earlier leader still leads");
         assert_eq!(newer(&known, view(3, Some(2))), Some(view(3, Some(2))));
     }
 
     #[test]
-    fn an_earlier_leader_is_not_believed_and_within_a_term_none_is_forgotten() {
+    fn older_leader_is_ignored_and_current_leader_is_kept_within_its_term() {
         let known = view(3, Some(2));
         assert_eq!(newer(&known, view(2, Some(1))), None);
         assert_eq!(newer(&known, view(3, None)), None);
         assert_eq!(newer(&known, known.clone()), None);
         let leading = QuorumView { is_leader: true, ..known };
-        assert_eq!(newer(&leading, view(3, None)), Some(view(3, None)), "it lost the others");
+        assert_eq!(newer(&leading, view(3, None)), Some(view(3, None)), "the leader lost its majority");
     }
 }

@@ -1,11 +1,11 @@
-//! What a voter must not forget, in a file of its own that is replaced atomically: who it is, whom it voted for, and where its
-//! log begins. It is written before anybody hears of a vote. A quorum that never had company needs none.
+//! A voter's persistent state: its node id, its vote and its last purged entry. The file is replaced atomically and is
+//! written before a vote is sent. A single voter that never had peers needs no file.
 //!
 //! ```text
 //! bytes 0..8   "CAIRNVOT"
 //!       8..12  format (u32)
-//!       12..16 CRC-32 of everything behind (u32)
-//!       16..   node, then vote (term, for whom, committed) and last purged entry (term, index), each behind a yes or no
+//!       12..16 CRC-32 of all later bytes (u32)
+//!       16..   node, then vote (term, candidate, committed) and last purged entry (term, index), each after a presence flag
 //! ```
 //! Numbers are big-endian.
 
@@ -46,16 +46,16 @@ impl VoterRecord {
         file.finish()
     }
 
-    /// `Err(Some(format))` for one of a newer version.
+    /// Fails with `Err(Ok(format))` for a file of a newer version.
     fn decode(bytes: Vec<u8>) -> Result<Self, Result<u32, Malformed>> {
         let mut reader = Reader(bytes.into());
         let mut header = || Ok((reader.u64()?, reader.u32()?, reader.u32()?));
         let (magic, format, crc) = header().map_err(Err)?;
         if magic != MAGIC {
-            return Err(Err(Malformed("byte 0: it does not begin as such a file does")));
+            return Err(Err(Malformed("byte 0: wrong magic number")));
         }
         if crc != crc32fast::hash(&reader.0) {
-            return Err(Err(Malformed("byte 12: its checksum does not match its bytes")));
+            return Err(Err(Malformed("byte 12: checksum mismatch")));
         }
         if format != FORMAT {
             return Err(Ok(format));
@@ -72,7 +72,7 @@ impl VoterRecord {
         body().map_err(Err)
     }
 
-    /// `None`: there is no such file.
+    /// Reads the file. Returns `None` if it does not exist.
     pub(in crate::metadata) fn read(
         disk: &dyn Disk,
         directory: &Path,
@@ -128,13 +128,13 @@ pub(super) fn read_log_id(reader: &mut Reader) -> Result<Option<LogId>, Malforme
     Ok(Some(log_id(read_term(reader)?, read_index(reader)?)))
 }
 
-/// A term is a batch's leader epoch too.
+/// Reads a term, which must also fit a batch's leader epoch.
 pub(super) fn read_term(reader: &mut Reader) -> Result<u64, Malformed> {
     let term = reader.u64()?;
     if term >= i32::MAX as u64 { Err(Malformed("a term is out of range")) } else { Ok(term) }
 }
 
-/// An index is an offset too.
+/// Reads an index, which must also fit an offset.
 pub(super) fn read_index(reader: &mut Reader) -> Result<u64, Malformed> {
     let index = reader.u64()?;
     if index >= 1 << 62 { Err(Malformed("an index is out of range")) } else { Ok(index) }
@@ -148,7 +148,7 @@ mod tests {
         VoterRecord { node: 7, vote: Some(Vote::new_committed(3, 9)), purged: Some(log_id(2, 44)) }
     }
 
-    /// A change of these bytes is a change of the format: an old directory must still open.
+    /// Changing these bytes changes the format, and an old directory must still open.
     #[test]
     fn the_bytes_are_as_documented() {
         let hex: String = sample().encode().iter().map(|byte| format!("{byte:02x}")).collect();
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_and_every_cut_is_found() {
+    fn every_bit_flip_and_truncation_is_detected() {
         for record in [sample(), VoterRecord { node: 1, ..VoterRecord::default() }] {
             let sound = record.encode().to_vec();
             assert_eq!(VoterRecord::decode(sound.clone()), Ok(record));
@@ -169,7 +169,7 @@ mod tests {
                     damaged[byte] ^= 1 << bit;
                     assert!(VoterRecord::decode(damaged).is_err(), "a flipped bit");
                 }
-                assert!(VoterRecord::decode(sound[..byte].to_vec()).is_err(), "a cut");
+                assert!(VoterRecord::decode(sound[..byte].to_vec()).is_err(), "a truncated file");
             }
         }
     }

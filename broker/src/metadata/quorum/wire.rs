@@ -1,19 +1,19 @@
-//! Numbers and bytes as the quorum writes them into its log and its messages: big-endian, lengths in front. Reading never
-//! takes a declared length on trust: it is checked against the bytes that are there.
+//! The encoding of the quorum's log entries and messages: big-endian numbers and length-prefixed bytes. The reader
+//! checks every declared length against the remaining bytes.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// The bytes are not what they should be.
+/// The bytes cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed: {0}")]
 pub(in crate::metadata) struct Malformed(pub(super) &'static str);
 
-/// Takes values off the front.
+/// Reads values from the front of a buffer.
 pub(super) struct Reader(pub(super) Bytes);
 
 impl Reader {
     fn array<const LENGTH: usize>(&mut self) -> Result<[u8; LENGTH], Malformed> {
-        let value = *self.0.first_chunk::<LENGTH>().ok_or(Malformed("it ends too early"))?;
+        let value = *self.0.first_chunk::<LENGTH>().ok_or(Malformed("unexpected end of data"))?;
         let _ = self.0.split_to(LENGTH);
         Ok(value)
     }
@@ -26,7 +26,7 @@ impl Reader {
         match self.u8()? {
             0 => Ok(false),
             1 => Ok(true),
-            _ => Err(Malformed("neither yes nor no")),
+            _ => Err(Malformed("a flag is neither 0 nor 1")),
         }
     }
 
@@ -41,7 +41,7 @@ impl Reader {
     pub(super) fn bytes(&mut self) -> Result<Bytes, Malformed> {
         let length = usize::try_from(self.u32()?).or(Err(Malformed("a length is out of range")))?;
         if length > self.0.len() {
-            return Err(Malformed("a length is beyond the end"));
+            return Err(Malformed("a length exceeds the remaining bytes"));
         }
         Ok(self.0.split_to(length))
     }
@@ -50,11 +50,11 @@ impl Reader {
         String::from_utf8(self.bytes()?.to_vec()).or(Err(Malformed("a text is not UTF-8")))
     }
 
-    /// How many items follow, each of at least `bytes_min` bytes.
+    /// Reads a count of items, each at least `bytes_min` bytes long.
     pub(super) fn count(&mut self, bytes_min: usize) -> Result<usize, Malformed> {
         let count = usize::try_from(self.u32()?).or(Err(Malformed("a count is out of range")))?;
         if count > self.0.len() / bytes_min.max(1) {
-            return Err(Malformed("a count is beyond the end"));
+            return Err(Malformed("a count exceeds the remaining bytes"));
         }
         Ok(count)
     }
@@ -64,11 +64,11 @@ impl Reader {
     }
 
     pub(super) fn end(&self) -> Result<(), Malformed> {
-        if self.0.is_empty() { Ok(()) } else { Err(Malformed("there are bytes behind its end")) }
+        if self.0.is_empty() { Ok(()) } else { Err(Malformed("unexpected trailing bytes")) }
     }
 }
 
-/// Puts values behind one another.
+/// Appends values to a buffer.
 #[derive(Default)]
 pub(super) struct Writer(pub(super) BytesMut);
 
@@ -92,11 +92,11 @@ impl Writer {
         self
     }
 
-    /// A length or a count. What the quorum writes is far below the limit.
+    /// Writes a length or a count. The quorum's values are far below the `u32` limit.
     pub(super) fn count(&mut self, count: usize) -> &mut Self {
         match u32::try_from(count) {
             Ok(count) => self.u32(count),
-            Err(_) => panic!("{count} is no count for a message"),
+            Err(_) => panic!("count {count} is too large for a message"),
         }
     }
 

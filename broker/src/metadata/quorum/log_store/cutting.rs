@@ -1,5 +1,6 @@
-//! The log's beginning is cut off behind a snapshot. The quorum's core asks for that as soon as one has come in from the leader, and
-//! goes on; here it is done once the snapshot is on disk. A voter that ends in between has its old log and its old snapshot.
+//! Purges the log prefix that a snapshot covers. The Raft core requests the purge as soon as a snapshot arrives from
+//! the leader, but the store defers it until the snapshot is on disk. A voter that crashes in between keeps its old log
+//! and snapshot.
 
 use super::{Known, LogStore, SPACE_RETRY, offset_of, unwritten};
 use crate::{
@@ -9,14 +10,14 @@ use crate::{
 };
 
 impl Known {
-    /// The core needs nothing up to here, and the disk has it all the same.
+    /// The purge point that the Raft core requested, if it has not been applied on disk yet.
     fn uncut(&self) -> Option<LogId> {
         self.purged.filter(|purged| purged.index >= next_index(self.record.purged.as_ref()))
     }
 }
 
 impl LogStore {
-    /// The core needs nothing up to this entry any more.
+    /// Records that the Raft core no longer needs the entries up to and including `id`.
     pub(super) fn cut_behind(&self, id: LogId) -> Result<(), StorageError> {
         {
             let mut known = self.inner.known.lock();
@@ -31,7 +32,7 @@ impl LogStore {
         self.cut()
     }
 
-    /// A snapshot on disk has everything up to this entry.
+    /// Records that a snapshot on disk covers the entries up to and including `last`.
     pub(in crate::metadata) fn note_snapshot(&self, last: Option<LogId>) -> Result<(), StorageError> {
         {
             let mut known = self.inner.known.lock();
@@ -52,8 +53,8 @@ impl LogStore {
         log.advance_start(start, DeletionCause::Snapshot).map_err(unwritten)
     }
 
-    /// Returns once no entries are missing that only a snapshot on its way to the disk has. Nobody is told before that this voter has
-    /// them, and nothing is written behind them: a start could not read past the gap.
+    /// Waits while some entries exist only in a snapshot that is not yet on disk. Until then this voter must not
+    /// acknowledge them or append after them, because recovery could not read past the gap.
     pub(in crate::metadata) async fn without_gap(&self) {
         let is_gap = |uncut: LogId| offset_of(&uncut) >= self.inner.parts.log.end();
         while self.inner.known.lock().uncut().is_some_and(is_gap) {

@@ -1,4 +1,4 @@
-//! The storage suite of the quorum's library, on our log and state machine.
+//! Runs openraft's storage test suite on Cairn's log store and state machine.
 
 use super::super::{
     flushes::Flushes,
@@ -59,19 +59,22 @@ impl StoreBuilder<Types, LogStore, StateMachine, TempDir> for Builder {
 }
 
 #[test]
-fn the_librarys_storage_suite_passes() {
+fn openraft_storage_suite_passes() {
     Suite::test_all(Builder).expect("every test of it");
 }
 
 #[tokio::test]
-async fn what_follows_a_snapshot_is_written_behind_it() {
+async fn append_after_a_snapshot_waits_until_the_snapshot_is_on_disk() {
     let (_directory, mut log, _machine) = Builder.build().await.expect("an empty directory opens");
     let last = log_id(1, 9);
     log.purge(last).await.expect("asked for");
     assert_eq!(log.record().purged, None, "the snapshot is not on disk");
     let (mut writer, next) = (log.clone(), Entry { log_id: log_id(1, 10), payload: EntryPayload::Blank });
     let mut appended = Box::pin(writer.blocking_append([next]));
-    assert!(timeout(Duration::from_millis(300), &mut appended).await.is_err(), "it would follow nothing");
+    assert!(
+        timeout(Duration::from_millis(300), &mut appended).await.is_err(),
+        "the append would leave a gap"
+    );
     log.note_snapshot(Some(last)).expect("cut off");
     appended.await.expect("written");
     assert_eq!((log.record().purged, log.last()), (Some(last), Some(log_id(1, 10))));

@@ -1,4 +1,4 @@
-//! A voter whose disk has no space for the snapshot that it is sent, and that dies meanwhile.
+//! Tests a voter that crashes while its disk has no space for an incoming snapshot.
 
 use super::{
     super::super::{flushes::Flushes, opening, types::log_id, voter_file::VoterRecord},
@@ -14,7 +14,7 @@ use crate::{
 };
 use tokio::sync::watch;
 
-/// Refuses every new snapshot, and counts the refusals.
+/// A disk that rejects every new snapshot and counts the rejections.
 fn without_snapshots(refusals: watch::Sender<u32>) -> SharedDisk {
     AskingDisk::shared(OsDisk::shared(), move |step, path| {
         let is_snapshot = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("snapshot"));
@@ -27,7 +27,7 @@ fn without_snapshots(refusals: watch::Sender<u32>) -> SharedDisk {
     })
 }
 
-/// Three, one of which was killed before the others had so much more that they may send it a snapshot.
+/// Three voters, one of which is stopped and lags so far that the others may send it a snapshot.
 async fn one_behind(kept_entries: u64) -> (Cluster, u32) {
     let mut cluster = Cluster::of(1..=3);
     cluster.options.kept_entries = kept_entries;
@@ -47,12 +47,12 @@ async fn one_behind(kept_entries: u64) -> (Cluster, u32) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_voter_that_ends_while_it_takes_a_snapshot_starts_again() {
+async fn voter_restarts_after_a_crash_during_snapshot_installation() {
     let (mut cluster, away) = one_behind(0).await;
     let (refusals, mut refused) = watch::channel(0);
     cluster.disk = without_snapshots(refusals);
     cluster.start(away).await;
-    // It tries again and again, and has done by then what it does without the snapshot.
+    // After several retries the voter has done everything that it does without the snapshot.
     in_time(refused.wait_for(|refused| *refused > 2)).await.expect("it runs");
     in_time(cluster.kill(away)).await;
     cluster.disk = OsDisk::shared();
@@ -60,7 +60,7 @@ async fn a_voter_that_ends_while_it_takes_a_snapshot_starts_again() {
     cluster.works_everywhere().await;
 }
 
-/// As an earlier build left it there: cut off up to the snapshot that was on its way.
+/// Recreates the state that an earlier build left: the log is purged up to a snapshot that never reached the disk.
 fn cut_ahead(setup: &MetadataSetup) {
     let flushes = Arc::new(Flushes::new(watch::Sender::new(None)));
     let found = opening::find(setup, &flushes).expect("it opens");
@@ -72,7 +72,7 @@ fn cut_ahead(setup: &MetadataSetup) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_voter_that_an_earlier_build_left_without_its_snapshot_starts_again() {
+async fn voter_restarts_after_an_earlier_build_lost_its_snapshot() {
     // The others send it a snapshot, or their log from the first entry on.
     for kept_entries in [0, 1000] {
         let (mut cluster, away) = one_behind(kept_entries).await;

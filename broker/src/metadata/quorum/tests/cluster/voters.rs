@@ -1,10 +1,10 @@
-//! Votes that are taken, given back and taken over, while brokers die and return: nobody is left out or stands in the way.
+//! Tests removing, restoring and replacing voters while brokers crash and return.
 
 use super::{super::super::voter_file::VoterRecord, *};
 use std::{collections::BTreeSet, future::poll_fn, task::Poll};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn removed_voters_do_not_stand_in_the_way_when_a_majority_returns() {
+async fn removed_voters_do_not_block_a_returning_majority() {
     let mut cluster = Cluster::formed(1..=5).await;
     let leader = cluster.leader().await;
     let others: Vec<u32> = (1..=5).filter(|broker| *broker != leader).collect();
@@ -12,7 +12,7 @@ async fn removed_voters_do_not_stand_in_the_way_when_a_majority_returns() {
     cluster.remove(others[1]).await;
     cluster.kill(others[2]).await;
     cluster.kill(others[3]).await;
-    // Long enough for a voter that is still one to ask for votes again and again.
+    // Long enough for a node that still considers itself a voter to start several elections.
     tokio::time::sleep(Duration::from_secs(4)).await;
     cluster.start(others[2]).await;
     cluster.start(others[3]).await;
@@ -27,11 +27,11 @@ async fn removed_voters_do_not_stand_in_the_way_when_a_majority_returns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_removed_voter_that_was_away_and_has_a_term_of_its_own_follows_and_may_vote_again() {
+async fn removed_voter_with_a_higher_term_follows_and_can_be_added_again() {
     let mut cluster = Cluster::formed(1..=3).await;
     let leader = cluster.leader().await;
     let removed = (1..=3).find(|broker| *broker != leader).expect("two others");
-    // It hears nothing of the change.
+    // The removed voter does not learn of the change.
     cluster.network.isolate(&voter(removed).address, true);
     cluster.remove(removed).await;
     let node = cluster.running[&removed].shared().node();
@@ -47,10 +47,10 @@ async fn a_removed_voter_that_was_away_and_has_a_term_of_its_own_follows_and_may
     let allocated = tokio::time::timeout(Duration::from_secs(4), allocate(&restarted)).await;
     assert!(
         allocated.is_ok_and(|allocated| allocated.is_ok()),
-        "it knows soon whom to ask, and hears the answer"
+        "the restarted broker finds the leader quickly and gets the outcome"
     );
     cluster.works_everywhere().await;
-    assert_eq!(cluster.running[&leader].quorum().borrow().term, term, "nobody was disturbed");
+    assert_eq!(cluster.running[&leader].quorum().borrow().term, term, "the term did not change");
     cluster.add(removed).await;
     cluster.works_everywhere().await;
     cluster.kill(leader).await;
@@ -58,7 +58,7 @@ async fn a_removed_voter_that_was_away_and_has_a_term_of_its_own_follows_and_may
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_vote_that_is_needed_is_not_taken_before_that_of_a_dead_voter() {
+async fn live_voter_cannot_be_removed_if_the_rest_has_no_majority() {
     let mut cluster = Cluster::formed(1..=3).await;
     let leader = cluster.leader().await;
     let others: Vec<u32> = (1..=3).filter(|broker| *broker != leader).collect();
@@ -81,7 +81,7 @@ async fn a_vote_that_is_needed_is_not_taken_before_that_of_a_dead_voter() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_change_of_voters_that_was_left_half_done_is_finished_by_whoever_leads() {
+async fn leader_completes_an_interrupted_voter_change() {
     let cluster = Cluster::formed(1..=3).await;
     cluster.works_everywhere().await;
     let leader = cluster.leader().await;
@@ -89,7 +89,7 @@ async fn a_change_of_voters_that_was_left_half_done_is_finished_by_whoever_leads
     let gone = cluster.running[&removed].shared().node().id;
     let node = cluster.running[&leader].shared().node();
     let next: BTreeSet<_> = node.members().voter_ids().filter(|id| *id != gone).collect();
-    // Whoever asks for a change also takes its second step, once the first one is done. Here nobody does.
+    // The caller of a change also drives its second step. Dropping the future leaves that step undone.
     let mut change = Box::pin(node.raft.change_membership(next.clone(), false));
     assert!(poll_fn(|context| Poll::Ready(change.as_mut().poll(context).is_pending())).await);
     drop(change);
@@ -101,7 +101,7 @@ async fn a_change_of_voters_that_was_left_half_done_is_finished_by_whoever_leads
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_voter_that_is_not_listed_takes_its_old_place_with_an_empty_directory() {
+async fn unlisted_voter_regains_its_vote_with_an_empty_directory() {
     let mut cluster = Cluster::formed(1..=3).await;
     cluster.start(4).await;
     cluster.add(4).await;
@@ -122,13 +122,13 @@ async fn a_voter_that_is_not_listed_takes_its_old_place_with_an_empty_directory(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_voter_that_was_killed_while_it_joined_a_lone_one_does_not_lead() {
+async fn voter_killed_while_joining_a_single_voter_does_not_lead() {
     let mut cluster = Cluster::of([1]);
     let first = cluster.start(1).await;
     form(&first).await;
     let founder = first.shared().node().id;
     cluster.kill(1).await;
-    // Of the first entries the second one has all but the one that names it.
+    // The second broker has the initial entries, except the one that adds it.
     let (first, second) = (cluster.directories.remove(&1).expect("there"), founder / 2 + 1);
     let record = VoterRecord { node: second, ..VoterRecord::default() };
     record.write(&*cluster.disk, &first.path().join("metadata")).expect("written");
@@ -138,7 +138,7 @@ async fn a_voter_that_was_killed_while_it_joined_a_lone_one_does_not_lead() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lone_voter_goes_on_whenever_the_call_for_company_is_given_up() {
+async fn single_voter_survives_add_voter_cancelled_at_any_point() {
     let (mut polls, mut is_done) = (0, false);
     while !is_done {
         polls += 1;
@@ -157,6 +157,6 @@ async fn a_lone_voter_goes_on_whenever_the_call_for_company_is_given_up() {
         .await;
         drop(adding);
         let allocated = allocate(&first).await;
-        assert!(allocated.is_ok(), "given up after {polls} looks: {allocated:?}");
+        assert!(allocated.is_ok(), "cancelled after {polls} polls: {allocated:?}");
     }
 }
