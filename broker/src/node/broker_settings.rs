@@ -1,13 +1,13 @@
-//! The configuration as clients are told of it: every key with the value that this broker runs with.
+//! The configuration as reported to clients: every key with its effective value.
 
 use crate::{
     config::{Config, KEYS, Key, Kind},
     service::{BrokerSetting, ConfigType},
 };
 
-/// All keys, in the order of their table.
+/// Returns all keys, in the order of the key table.
 pub(super) fn of(config: &Config) -> Vec<BrokerSetting> {
-    // What the values look like in a file is decided once, where that file is read.
+    // Reuse the serialization of the configuration file, so that values are formatted the same way.
     let values = serde_json::to_value(config).unwrap_or_default();
     let setting = |key: &'static Key| {
         let value = values.get(key.name)?;
@@ -37,7 +37,7 @@ mod tests {
     use crate::service::KAFKA_NAMES;
 
     #[test]
-    fn every_key_is_told_and_a_default_is_told_as_one() {
+    fn every_key_is_reported_and_defaults_are_marked() {
         let settings = of(&Config { default_partitions: 6, ..Config::default() });
         assert_eq!(settings.len(), KEYS.len());
         let changed: Vec<_> = settings.iter().filter(|setting| setting.value != setting.default).collect();
@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn kafkas_names_are_those_of_keys() {
+    fn kafka_names_map_to_existing_keys() {
         for (name, key) in KAFKA_NAMES {
             assert!(KEYS.iter().any(|known| known.name == *key), "{name} is {key}, which is no key");
         }

@@ -1,5 +1,5 @@
-//! What a broker does for and with the others of its cluster, put together: the listener for them, links to them, and what its
-//! leaders want of their in-sync replicas. A broker alone has all of it, asleep.
+//! Starts the cluster tasks of a broker: the internal listener, the replication streams to other brokers, and the ISR
+//! changes that its leaders request. A single broker runs the same tasks, which stay idle.
 
 use super::descriptors::Budget;
 use super::registration::SAY_EVERY;
@@ -24,14 +24,14 @@ use std::{
 use tokio::{net::TcpListener, task::JoinSet};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// See the module.
+/// The cluster tasks of one broker.
 pub(super) struct Company {
     broker: BrokerId,
     liveness: LivenessOptions,
     transport: Option<Arc<dyn PeerTransport>>,
     metrics: Metrics,
     replicas: Arc<OnceLock<Replicas>>,
-    /// Ends the listener for other brokers: the last of all, the quorum needs this voter until then.
+    /// Stops the internal listener. It is cancelled last, because the quorum needs this voter until then.
     stop: CancellationToken,
 }
 
@@ -42,19 +42,19 @@ impl Company {
             reconnect_grace: Duration::from_millis(config.reconnect_grace_ms),
             ..LivenessOptions::default()
         };
-        // Whom nobody reaches has nobody to reach.
+        // A broker without an internal listener has no peers to connect to.
         let transport =
             (config.listen_internal != Listen::Off).then(|| Arc::new(GrpcTransport::default()) as _);
         let (replicas, stop) = (Arc::default(), CancellationToken::new());
         Self { broker, liveness, transport, metrics, replicas, stop }
     }
 
-    /// How the metadata reaches other brokers; `None` where this one does not listen to them.
+    /// The transport that the metadata layer uses to reach other brokers. `None` if the internal listener is off.
     pub(super) fn transport(&self) -> Option<Arc<dyn PeerTransport>> {
         self.transport.clone()
     }
 
-    /// Answers other brokers.
+    /// Serves the internal listener.
     pub(super) fn serve(
         &self,
         listener: TcpListener,
@@ -74,14 +74,14 @@ impl Company {
         internal::serve(listener, services, limits, self.metrics.clone(), self.stop.clone())
     }
 
-    /// Followers may ask from here on.
+    /// Starts accepting requests from followers.
     pub(super) fn partitions_are_open(&self, replicas: &Replicas) {
-        // Nobody else sets it.
+        // This is the only place that sets it.
         let _ = self.replicas.set(replicas.clone());
     }
 
-    /// Watches over the others if this broker is elected to. Before it registers itself: where all of them start at once,
-    /// somebody has to end their last lives.
+    /// Starts the controller, which is active while this broker leads the quorum. Call it before registering: when all
+    /// brokers restart together, a controller has to fence their previous incarnations.
     pub(super) fn watch_over(
         &self,
         followers: &mut JoinSet<()>,
@@ -94,8 +94,8 @@ impl Company {
         followers.spawn(controller.run(stop.clone()));
     }
 
-    /// Says that this broker lives, follows what others lead, carries what its own leaders want, and heals damaged copies from
-    /// whole ones. Returns once the cluster has let the broker in.
+    /// Starts the tasks for heartbeats, replication from other leaders, ISR changes and repair from intact replicas.
+    /// Returns once the controller has unfenced this broker.
     pub(super) async fn follow(&self, followers: &mut JoinSet<()>, member: Member<'_>) -> Heartbeats {
         let Member { metadata, replicas, epoch, images, stop } = member;
         let setup = HeartbeatsSetup {
@@ -119,22 +119,22 @@ impl Company {
         }
         let healing = Healing::new(replicas.clone(), Arc::new(Ranges::new(images.clone())));
         followers.spawn(healing.run(images.clone(), stop.clone()));
-        // Or not wanted any more, which whoever watches the node finds out.
+        // Also true if this registration was removed or replaced, which `Node::failed` reports.
         let is_in = |image: &Arc<ClusterState>| {
             image.broker(self.broker).is_none_or(|record| record.epoch != epoch || !record.fenced)
         };
         let mut images = metadata.watch();
-        // An error means that the metadata is closed: whoever comes next finds out.
+        // An error means that the metadata is closed, which the next step detects.
         while tokio::time::timeout(SAY_EVERY, images.wait_for(is_in)).await.is_err() {
             tracing::info!(
-                "waiting for the controller to let this broker in, its heartbeats do not get through: {}",
+                "waiting for the controller to unfence this broker, its heartbeats do not get through: {}",
                 heartbeats.trouble()
             );
         }
         heartbeats
     }
 
-    /// Answers other brokers no more.
+    /// Stops the internal listener.
     pub(super) fn leave(&self) {
         self.stop.cancel();
     }

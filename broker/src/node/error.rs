@@ -1,4 +1,4 @@
-//! Why a broker does not start, or did not stop cleanly. Each text says what to do.
+//! Startup and shutdown errors. Each message tells the operator what to do.
 
 use crate::{
     disk::{DirectoryError, DiskError, DiskErrorKind},
@@ -7,7 +7,7 @@ use crate::{
 };
 use std::path::PathBuf;
 
-/// Why a broker does not start.
+/// Why a broker failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// An address that cannot be listened on as configured.
@@ -20,7 +20,7 @@ pub enum StartError {
         listener: &'static str,
         /// The address.
         address: String,
-        /// Why, and what to do.
+        /// The cause, with advice.
         detail: String,
     },
     /// Another broker uses the directory.
@@ -30,7 +30,7 @@ pub enum StartError {
     Locked {
         /// The directory.
         directory: PathBuf,
-        /// What the lock said.
+        /// The error from the lock attempt.
         detail: String,
     },
     /// The directory cannot be used.
@@ -39,22 +39,22 @@ pub enum StartError {
     /// The directory belongs to another cluster than the quorum's, or its cluster's metadata is lost.
     #[error("{0}")]
     Cluster(String),
-    /// The metadata does not open.
+    /// The metadata store cannot be opened.
     #[error(transparent)]
     Metadata(#[from] MetadataError),
-    /// The partitions do not open.
+    /// The partitions cannot be opened.
     #[error(transparent)]
     Open(#[from] ReplicationError),
     /// The broker's registration failed.
     #[error("the broker cannot be registered: {0}")]
     Register(#[from] ProposeError),
-    /// Something of the process.
+    /// A process-level failure, such as a thread that cannot start or a limit that is too low.
     #[error("{0}")]
     Process(String),
 }
 
 impl StartError {
-    /// A directory's error; a lock that somebody holds is a case of its own.
+    /// Converts a directory error. A lock held by another process becomes [`Self::Locked`].
     pub(super) fn directory(directory: PathBuf, error: DirectoryError) -> Self {
         match error {
             DirectoryError::Disk(DiskError { kind: DiskErrorKind::Locked, detail, .. }) => {
@@ -74,10 +74,10 @@ pub enum ShutdownError {
     /// The metadata had failed.
     #[error("not a clean shutdown, the next start recovers: {0}")]
     Metadata(MetadataFailure),
-    /// The last file could not be written.
+    /// The clean-shutdown file could not be written.
     #[error("not a clean shutdown, the next start recovers: {0}")]
     CleanFile(DiskError),
-    /// The shutdown itself was cut short.
+    /// The shutdown task was interrupted.
     #[error("not a clean shutdown, the next start recovers: {0}")]
     Cut(String),
 }

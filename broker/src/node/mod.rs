@@ -1,10 +1,10 @@
-//! One broker, put together. The node builds components, hands out their handles, and orders start and shutdown; it
-//! decides nothing.
+//! Assembles one broker. The node builds the components, distributes their handles, and orders startup and shutdown. It
+//! contains no policy.
 //!
-//! Start: the directory is locked and the clean-shutdown file read; sockets are bound; the stores recover; the metadata
-//! gives the broker its epoch, which is durable, and the clean-shutdown file gone, before anything acts on it; the
-//! partitions follow the image; then clients are served. Shutdown goes the other way, and the clean-shutdown file is the
-//! last thing written.
+//! Startup locks the directory, reads the clean-shutdown file, binds the sockets and recovers the stores. The metadata
+//! then assigns the broker epoch. The epoch is made durable and the clean-shutdown file is removed before anything uses
+//! that epoch. Finally the partitions apply the metadata image and the listeners serve clients. Shutdown runs in
+//! reverse order and writes the clean-shutdown file last.
 
 mod broker_settings;
 mod company;
@@ -42,10 +42,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// After calls were given their time, the sockets get this much to close.
+/// How long sockets get to close after the shutdown timeout for requests.
 const CLOSE_WITHIN: Duration = Duration::from_millis(500);
 
-/// A running broker. Dropping it is a crash: nothing is closed, what was acknowledged is safe.
+/// A running broker. Dropping it acts like a crash: nothing is closed, and acknowledged records are safe.
 pub struct Node {
     broker: Broker,
     metadata: Handle,
@@ -57,12 +57,12 @@ pub struct Node {
     maintenance: MaintenanceThread,
     company: Company,
     heartbeats: Heartbeats,
-    /// Ends what serves clients.
+    /// Stops the client listeners.
     stop: CancellationToken,
     listeners: JoinSet<Result<(), String>>,
-    /// Answers other brokers, until the metadata is closed.
+    /// The internal listener, which runs until the metadata is closed.
     peers: JoinSet<Result<(), String>>,
-    /// Ends what follows the metadata and the groups: only after the last change was answered.
+    /// Stops the tasks that follow the metadata and the groups. Cancelled only after the last change has been answered.
     follow: CancellationToken,
     followers: JoinSet<()>,
     shutdown_timeout: Duration,
@@ -90,7 +90,7 @@ impl Node {
     ///
     /// # Errors
     /// See [`StartError`]; everything that was opened is closed again.
-    #[expect(clippy::too_many_lines, reason = "the order of a start is its content, and stands in one place")]
+    #[expect(clippy::too_many_lines, reason = "the startup order is easier to check in one function")]
     pub async fn start_on(disk: SharedDisk, config: Config) -> Result<Self, StartError> {
         let config = Arc::new(config);
         let budget = Budget::of_process(&config)?;
@@ -136,7 +136,7 @@ impl Node {
             registered = registration::register(&opened, arrival, &state.readiness) => registered?,
             never = answer_meanwhile(bound.grpc.as_ref(), waiting, options.0.clone(), &metrics) => match never {},
         };
-        state.readiness.set(Phase::Starting("waiting for the controller to let the broker in".into()));
+        state.readiness.set(Phase::Starting("waiting for the controller to unfence the broker".into()));
         let Opened { metadata, replicas, .. } = opened;
         let Registered { directory, epoch, image } = registered;
         let level = LevelFollower::new(directory.meta().broker, epoch, directory.level_file());
@@ -159,7 +159,7 @@ impl Node {
         followers.spawn(groups.run(stop.clone(), follow.clone()));
         followers.spawn(broker.clone().watch_catch_up(follow.clone()));
         serve_clients(&mut listeners, (bound.grpc, bound.kafka), &broker, options, &stop);
-        // Nobody else sets it.
+        // This is the only place that sets it.
         let _ = state.broker.set(broker.clone());
         state.readiness.set(Phase::Serving);
         Ok(Self {
@@ -197,12 +197,12 @@ impl Node {
         self.addresses.internal
     }
 
-    /// Where health and metrics are; `None` when that listener is off.
+    /// The address of the health and metrics endpoints; `None` when that listener is off.
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.addresses.http
     }
 
-    /// Where everything durable lives.
+    /// The path of the data directory.
     pub fn data_dir(&self) -> &Path {
         self.directory.path()
     }
@@ -212,7 +212,7 @@ impl Node {
         &self.broker
     }
 
-    /// Returns when the broker cannot go on, with the reason.
+    /// Waits for a fatal failure and returns it.
     pub async fn failed(&mut self) -> NodeFailure {
         let mut fatal = self.metadata.fatal();
         tokio::select! {
@@ -227,11 +227,11 @@ impl Node {
         }
     }
 
-    /// Stops: new work is refused, what is in flight finishes within its time, everything is synced, and the clean-shutdown
-    /// file is written.
+    /// Shuts down: rejects new work, lets requests in flight finish within the shutdown timeout, syncs everything, and
+    /// writes the clean-shutdown file.
     ///
     /// # Errors
-    /// It was not a clean shutdown; the next start recovers.
+    /// Fails if the shutdown was not clean. The next startup then runs recovery.
     pub async fn shutdown(self) -> Result<(), ShutdownError> {
         let Self { broker, metadata, replicas, directory, disk, mut listeners, mut followers, .. } = self;
         broker.readiness().set(Phase::ShuttingDown);
@@ -239,7 +239,7 @@ impl Node {
             metadata::drain(&metadata, &self.heartbeats, broker.id(), self.epoch, self.shutdown_timeout);
         match left.await {
             Ok(()) => linger::for_consumers(&broker, &metadata, self.shutdown_timeout).await,
-            Err(error) => tracing::warn!("this broker leaves without having handed over: {error}"),
+            Err(error) => tracing::warn!("shutting down without handing over leadership: {error}"),
         }
         replicas.begin_shutdown();
         broker.admission().close();
@@ -258,11 +258,11 @@ impl Node {
         let clean = CleanShutdown { broker_epoch: self.epoch, boot_id: disk.boot_id() };
         let maintenance = self.maintenance;
         let closing = tokio::task::spawn_blocking(move || {
-            // A failure here is told by the close below.
+            // The close below reports a failure here.
             let _ = replicas.finish_appends();
             maintenance.stop();
             let decided = metadata.close();
-            // Also when the metadata failed: what the partitions hold is made durable all the same.
+            // Make the partitions durable even if the metadata failed.
             replicas.close().map_err(ShutdownError::Replicas)?;
             decided.map_err(ShutdownError::Metadata)?;
             replicas.with_reserve(|| directory.write_clean_shutdown(&clean)).map_err(ShutdownError::CleanFile)
@@ -279,19 +279,19 @@ fn metadata_failure(failure: Option<MetadataFailure>) -> NodeFailure {
     match failure {
         Some(MetadataFailure::Rival(reason)) => NodeFailure::Replaced(reason),
         Some(failure) => NodeFailure::Metadata(failure.to_string()),
-        None => NodeFailure::Metadata("the metadata ended".into()),
+        None => NodeFailure::Metadata("the metadata layer stopped unexpectedly".into()),
     }
 }
 
 fn listener_failure(ended: Result<Result<(), String>, JoinError>) -> NodeFailure {
     NodeFailure::Listener(match ended {
         Ok(Err(problem)) => problem,
-        Ok(Ok(())) => "a listener ended by itself".into(),
+        Ok(Ok(())) => "a listener stopped unexpectedly".into(),
         Err(error) => format!("a listener failed: {error}"),
     })
 }
 
-/// While a start waits for a lost quorum, clients can ask how the cluster is, and nothing else.
+/// Serves only cluster status requests while startup waits for a lost quorum.
 async fn answer_meanwhile(
     listener: Option<&TcpListener>,
     broker: WaitingBroker,
@@ -308,7 +308,7 @@ async fn answer_meanwhile(
     std::future::pending().await
 }
 
-/// Starts the listeners for clients that are on.
+/// Starts the enabled client listeners.
 fn serve_clients(
     listeners: &mut JoinSet<Result<(), String>>,
     (grpc, kafka): (Option<TcpListener>, Vec<TcpListener>),
@@ -328,10 +328,10 @@ async fn drain(listeners: &mut JoinSet<Result<(), String>>) {
     while listeners.join_next().await.is_some() {}
 }
 
-/// Why a broker cannot go on.
+/// A fatal failure of a running broker.
 #[derive(Clone, Debug)]
 pub enum NodeFailure {
-    /// The metadata journal failed: nothing can be decided any more.
+    /// The metadata journal failed, so no metadata change can be committed.
     Metadata(String),
     /// A listener ended.
     Listener(String),

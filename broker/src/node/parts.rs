@@ -1,4 +1,4 @@
-//! How each component is built from the configuration. Plain wiring: what goes where, and on which thread.
+//! Builds each component from the configuration and assigns it to a thread. Contains only wiring.
 
 use super::{StartError, broker_settings, descriptors::Budget, stores::Opened};
 use crate::{
@@ -18,7 +18,7 @@ use crate::{
 use std::{sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 
-/// What a [`Broker`] stands on.
+/// The dependencies of a [`Broker`].
 pub(super) struct Foundation<'a> {
     pub(super) config: &'a Config,
     pub(super) clock: SharedClock,
@@ -58,7 +58,7 @@ pub(super) fn broker(foundation: Foundation<'_>) -> Result<(Broker, MaintenanceT
     Ok((broker, thread, worker))
 }
 
-/// What there is of the broker before it is registered.
+/// Builds the part of the broker that is available before registration.
 pub(super) fn waiting_broker(
     opened: &Opened,
     directory: &DataDirectory,
@@ -131,7 +131,7 @@ pub(super) fn listener_options(config: &Config, budget: Budget) -> (GrpcOptions,
     (grpc_options(config, limits.clone()), kafka_options(config, limits))
 }
 
-/// The Kafka listener's.
+/// The options of the Kafka listener.
 fn kafka_options(config: &Config, connections: ConnectionLimits) -> KafkaOptions {
     KafkaOptions {
         connections,
@@ -142,7 +142,7 @@ fn kafka_options(config: &Config, connections: ConnectionLimits) -> KafkaOptions
     }
 }
 
-/// The gRPC listener's.
+/// The options of the gRPC listener.
 fn grpc_options(config: &Config, connections: ConnectionLimits) -> GrpcOptions {
     GrpcOptions {
         connections,
@@ -161,7 +161,7 @@ mod tests {
     use crate::service::{MemoryFor, Refusal};
 
     #[tokio::test]
-    async fn a_large_request_waits_for_large_ones_alone_and_no_other_for_it() {
+    async fn large_requests_wait_only_for_each_other() {
         let admission = Admission::new(limits(&Config::default()), crate::clock::SystemClock::shared());
         let batches = |bytes| admission.memory(MemoryFor::Batches, bytes);
         let (small, large) = (batches(16 << 20).await, batches(100 << 20).await);

@@ -1,5 +1,6 @@
-//! A process life begins: the cluster gets its identity at the first start, the broker its epoch at every start. The epoch
-//! is durable on disk before the broker acts on it. Where others decide too, a start waits for them, and says so.
+//! Registers a new incarnation of the broker. The cluster gets its id at the first startup, and the broker gets a new
+//! epoch at every startup. The epoch is durable before the broker uses it. With several voters, startup waits for the
+//! quorum and logs why.
 
 use super::{StartError, stores::Opened};
 use crate::{
@@ -13,28 +14,28 @@ use crate::{
 use std::{sync::Arc, time::Duration};
 use uuid::Uuid;
 
-/// A start that waits for the quorum says so this often.
+/// The interval between log lines while startup waits for the quorum.
 pub(super) const SAY_EVERY: Duration = Duration::from_secs(5);
 
 /// The broker is registered and may lead.
 pub(super) struct Registered {
     pub(super) directory: DataDirectory,
     pub(super) epoch: BrokerEpoch,
-    /// The image that says so.
+    /// A metadata image that contains the registration.
     pub(super) image: Arc<ClusterState>,
 }
 
-/// What a broker says of itself, and what its directory says.
+/// The inputs of a registration, from the configuration and the data directory.
 pub(super) struct Arrival {
     pub(super) directory: DataDirectory,
     pub(super) last: LastShutdown,
     pub(super) endpoints: Endpoints,
     pub(super) rack: Option<String>,
-    /// A process that was this broker before, and has died, is missed after so long.
+    /// The controller detects after this long that the broker's previous process has died.
     pub(super) session_timeout: Duration,
 }
 
-/// Forms the cluster if need be, registers, makes the epoch durable, and leaves the fence.
+/// Forms the cluster if necessary, registers, makes the epoch durable, and requests unfencing.
 pub(super) async fn register(
     opened: &Opened,
     arrival: Arrival,
@@ -85,30 +86,33 @@ pub(super) async fn register(
     Ok(Registered { directory, epoch, image: opened.metadata.image() })
 }
 
-/// Returns once another process has registered as this broker, or the broker was removed, with what to say of it.
+/// Waits until another process registers as this broker or the broker is removed, and returns the message for the
+/// operator.
 pub(super) async fn replaced(metadata: &Handle, broker: BrokerId, epoch: BrokerEpoch) -> String {
     let is_replaced = |image: &Arc<ClusterState>| image.has_ended(broker, epoch);
     if metadata.watch().wait_for(is_replaced).await.is_err() {
-        // The metadata is closed: whoever waits for its end hears of that.
+        // The metadata is closed. `Node::failed` reports that through another branch.
         std::future::pending::<()>().await;
     }
     let image = metadata.image();
     if image.was_recovered_after(epoch) {
-        return "the cluster was recovered while this broker ran, so this process ends: start it again"
+        return "the cluster was recovered while this broker ran, so this process is exiting: start it again"
             .into();
     }
     let Some(record) = image.broker(broker) else {
         return format!(
-            "broker {broker} was removed from the cluster, so this process ends: start it again only if it is to join anew"
+            "broker {broker} was removed from the cluster, so this process is exiting: start it again only if it \
+             should rejoin"
         );
     };
     let address = record.endpoints.internal.as_deref().unwrap_or("an unknown address");
     format!(
-        "another process has started as broker {broker}, at {address}, and has taken its place, so this one ends: let only one run, or give each its own --broker-id"
+        "another process has started as broker {broker}, at {address}, and replaced this one, which is exiting: run \
+         only one, or give each its own --broker-id"
     )
 }
 
-/// What recovery could not vouch for, and what is known to be damaged.
+/// The logs that recovery could not verify, and those known to be damaged.
 fn suspect_logs(opened: &Opened) -> Vec<LogId> {
     let damaged = opened.replicas.status().store.damaged;
     let mut logs = opened.suspect_logs.clone();
@@ -118,8 +122,8 @@ fn suspect_logs(opened: &Opened) -> Vec<LogId> {
     logs
 }
 
-/// As long as it takes: without the quorum there is nothing to serve. Only who has the broker's number already is waited for no longer
-/// than until it would have been missed.
+/// Joins the cluster. Waits indefinitely for the quorum, because the broker cannot serve without it. Waits for another
+/// process with the same broker id only until that process's session would have expired.
 async fn join(
     metadata: &Handle,
     registration: &Registration,
@@ -128,7 +132,7 @@ async fn join(
     session_timeout: Duration,
 ) -> Result<Joined, StartError> {
     let (known, new) = (directory.meta().cluster, ClusterId(Uuid::new_v4()));
-    // One call takes so long where there is another process.
+    // One call takes this long if another process holds the broker id.
     let mut waited = SAY_EVERY * 2;
     loop {
         match metadata::join(metadata, registration.clone(), known, new, SAY_EVERY).await {
@@ -156,12 +160,12 @@ async fn join(
     }
 }
 
-/// Says what a start waits for, and what to do about it.
+/// Logs what startup is waiting for, with advice, and sets it as the readiness phase.
 async fn tell_wait(metadata: &Handle, readiness: &Readiness, error: &ProposeError) {
     let why = match (metadata.quorum_loss().await, error) {
         (Some(loss), _) => format!("{}. {}", loss.reason(), loss.advice()),
-        // A registration can be repeated: nobody has to look whether it was made.
-        (None, ProposeError::Unanswered) => "it has not answered yet".into(),
+        // Registration is idempotent, so the operator need not check whether it was applied.
+        (None, ProposeError::Unanswered) => "it has not responded yet".into(),
         (None, error) => error.to_string(),
     };
     let what = format!("waiting for the quorum: {why}");

@@ -1,4 +1,5 @@
-//! The addresses of a broker: checked before anything is opened, bound before anything is recovered, served last.
+//! The broker's listener addresses. They are validated before anything is opened, bound before recovery, and served
+//! last.
 
 use super::{Addresses, StartError};
 use crate::{
@@ -8,7 +9,7 @@ use crate::{
 use std::{io, net::SocketAddr};
 use tokio::net::{TcpListener, lookup_host};
 
-/// The name that may have two addresses.
+/// The host name that may resolve to both an IPv4 and an IPv6 address.
 const LOCALHOST: &str = "localhost";
 
 /// One listener that is on: its configuration key, its address as configured, and what that resolves to.
@@ -31,11 +32,11 @@ pub(super) struct Sockets {
     advertise_internal: String,
 }
 
-/// Bound sockets, and what others are told about them.
+/// The bound sockets and their advertised addresses.
 #[derive(Debug)]
 pub(super) struct Bound {
     pub(super) grpc: Option<TcpListener>,
-    /// Of every address that the name has: clients try them in an order of their own. Empty: off.
+    /// One socket per resolved address, because clients try them in any order. Empty if the listener is off.
     pub(super) kafka: Vec<TcpListener>,
     pub(super) internal: Option<TcpListener>,
     pub(super) http: Option<TcpListener>,
@@ -46,7 +47,7 @@ impl Sockets {
     /// Checks the addresses.
     ///
     /// # Errors
-    /// An address does not resolve, is beyond loopback without `--insecure`, or cannot be told to clients.
+    /// Fails if an address does not resolve, is not loopback without `--insecure`, or cannot be advertised.
     pub(super) async fn of(config: &Config) -> Result<Self, StartError> {
         let grpc = wanted("listen-grpc", &config.listen_grpc, config.insecure).await?;
         let http = wanted("listen-http", &config.listen_http, config.insecure).await?;
@@ -66,10 +67,10 @@ impl Sockets {
         })
     }
 
-    /// Binds them.
+    /// Binds the sockets.
     ///
     /// # Errors
-    /// Which listener, which address, why, and what to do.
+    /// The error names the listener, the address and the cause, and gives advice.
     pub(super) async fn bind(self) -> Result<Bound, StartError> {
         let grpc = bind(self.grpc.as_ref()).await?;
         let kafka = bind_all(self.kafka.as_ref()).await?;
@@ -85,12 +86,12 @@ impl Sockets {
     }
 }
 
-/// What clients are told of a listener that is bound: what the configuration says, else the listener's own address.
+/// The advertised address: the configured one, or else the bound one.
 fn told(advertised: String, own: String) -> String {
     if advertised.is_empty() { own } else { advertised }
 }
 
-/// The name `localhost` is told as it is, since there may be two sockets behind it; other names as what they mean.
+/// Advertises `localhost` by name, because it may have two sockets. Other names are advertised as the resolved address.
 fn kafka_address(wanted: Option<&Wanted>, bound: &[TcpListener]) -> Option<String> {
     let own = bound.first()?.local_addr().ok()?;
     match wanted?.address.rsplit_once(':') {
@@ -100,7 +101,7 @@ fn kafka_address(wanted: Option<&Wanted>, bound: &[TcpListener]) -> Option<Strin
 }
 
 impl Bound {
-    /// Where they listen.
+    /// Returns the bound addresses.
     pub(super) fn addresses(&self) -> Addresses {
         let address =
             |listener: &Option<TcpListener>| listener.as_ref().and_then(|one| one.local_addr().ok());
@@ -133,27 +134,27 @@ async fn wanted(key: &'static str, listen: &Listen, insecure: bool) -> Result<Op
     Ok(Some(Wanted { key, address: address.clone(), resolved }))
 }
 
-/// A listener on every address of the machine has none that clients could be told.
+/// Rejects a wildcard listener that has no advertised address.
 fn tellable(wanted: Option<&Wanted>, key: &str, advertised: &str) -> Result<(), StartError> {
     let everywhere = |wanted: &&Wanted| wanted.resolved.iter().any(|address| address.ip().is_unspecified());
     match wanted.filter(everywhere) {
         Some(wanted) if advertised.is_empty() => Err(StartError::Address(format!(
-            "{} is {}, which is every address of this machine: say which one clients are to use with --{key} HOST:PORT",
+            "{} is {}, which is every address of this machine: set the address for clients with --{key} HOST:PORT",
             wanted.key, wanted.address
         ))),
         _ => Ok(()),
     }
 }
 
-/// The first of its addresses that can be bound.
+/// Binds the first resolved address that is available.
 async fn bind(wanted: Option<&Wanted>) -> Result<Option<TcpListener>, StartError> {
     let Some(wanted) = wanted else { return Ok(None) };
     let bound = TcpListener::bind(wanted.resolved.as_slice()).await;
     bound.map(Some).map_err(|error| refused(wanted, &error))
 }
 
-/// All of its addresses, on one port; those that this machine does not have (IPv6, say) are left out, but not all of
-/// them.
+/// Binds all resolved addresses on one port. Skips addresses that this machine lacks, such as IPv6, but fails if none
+/// is left.
 async fn bind_all(wanted: Option<&Wanted>) -> Result<Vec<TcpListener>, StartError> {
     let Some(wanted) = wanted else { return Ok(Vec::new()) };
     let mut bound: Vec<TcpListener> = Vec::new();
@@ -175,7 +176,7 @@ async fn bind_all(wanted: Option<&Wanted>) -> Result<Vec<TcpListener>, StartErro
     }
 }
 
-/// The machine has no such address, or no such family of addresses.
+/// Whether the error means that the machine lacks the address or its address family.
 fn is_absent(error: &io::Error) -> bool {
     let code = error.raw_os_error();
     error.kind() == io::ErrorKind::AddrNotAvailable || code == Some(libc::EAFNOSUPPORT)
@@ -183,7 +184,7 @@ fn is_absent(error: &io::Error) -> bool {
 
 fn refused(wanted: &Wanted, error: &io::Error) -> StartError {
     let todo = match error.kind() {
-        io::ErrorKind::AddrInUse => "stop whoever uses it, or choose another address",
+        io::ErrorKind::AddrInUse => "stop the process that uses it, or choose another address",
         io::ErrorKind::PermissionDenied => "choose a port above 1023",
         io::ErrorKind::AddrNotAvailable => "choose an address of this machine",
         _ => "choose another address",
@@ -197,14 +198,14 @@ fn refused(wanted: &Wanted, error: &io::Error) -> StartError {
 mod tests {
     use super::*;
 
-    /// A name with addresses of both families, whatever this machine's own list of names says.
+    /// Uses a name with IPv4 and IPv6 addresses, independent of this machine's hosts file.
     #[tokio::test]
     async fn trap_18_every_address_of_a_name_is_listened_on_at_one_port() {
         let every: [SocketAddr; 3] =
             ["127.0.0.1:0", "[::1]:0", "127.0.0.2:0"].map(|address| address.parse().expect("an address"));
         let mut there = Vec::new();
         for address in every {
-            // A machine without IPv6 is not to be told of it.
+            // Skip addresses that this machine lacks, such as IPv6.
             if TcpListener::bind(address).await.is_ok() {
                 there.push(address.ip());
             }

@@ -1,4 +1,4 @@
-//! What is opened before a broker is one: its data directory, the metadata and the partitions.
+//! Opens the data directory, the metadata store and the partitions at startup.
 
 use super::{StartError, descriptors::Budget};
 use crate::{
@@ -17,7 +17,7 @@ use crate::{
 use std::{sync::Arc, time::Duration};
 use uuid::Uuid;
 
-/// What recovery gave.
+/// The result of recovery.
 pub(super) struct Opened {
     pub(super) metadata: Handle,
     pub(super) replicas: Replicas,
@@ -25,14 +25,14 @@ pub(super) struct Opened {
     pub(super) boot_id: Option<String>,
 }
 
-/// Runs what may wait for the disk.
+/// Runs work that may block on disk I/O.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StartError> + Send + 'static,
 ) -> Result<T, StartError> {
     tokio::task::spawn_blocking(work).await.map_err(|error| StartError::Process(error.to_string()))?
 }
 
-/// Locks the directory, and reads how the broker before this one ended.
+/// Locks the directory and reads whether the last shutdown was clean.
 pub(super) async fn open_directory(
     disk: SharedDisk,
     config: Arc<Config>,
@@ -52,7 +52,7 @@ pub(super) async fn open_directory(
     .await
 }
 
-/// What the stores are opened with.
+/// The inputs for opening the stores.
 pub(super) struct Opening<'a> {
     pub(super) disk: SharedDisk,
     pub(super) config: &'a Config,
@@ -61,12 +61,12 @@ pub(super) struct Opening<'a> {
     pub(super) directory: &'a DataDirectory,
     /// Where other brokers reach this one; empty where they cannot.
     pub(super) internal_address: String,
-    /// How this one reaches them.
+    /// The transport to other brokers.
     pub(super) transport: Option<Arc<dyn PeerTransport>>,
 }
 
-/// Recovers both stores, at the same time: neither needs the other. `metadata_is_open` is called as soon as the metadata can
-/// answer other brokers, who may be waiting for this voter.
+/// Recovers both stores concurrently, since they are independent. Calls `metadata_is_open` as soon as the metadata can
+/// serve other brokers, which may be waiting for this voter.
 pub(super) async fn open_stores(
     opening: Opening<'_>,
     metadata_is_open: impl FnOnce(&Handle),
@@ -88,7 +88,7 @@ pub(super) async fn open_stores(
         metadata_is_open(&metadata);
         Ok::<_, StartError>(metadata)
     };
-    // Both are waited for, also when one fails: nothing is being opened any more when the directory's lock goes.
+    // Wait for both even if one fails, so that nothing is still opening when the directory lock is released.
     let (metadata, replicas) = tokio::join!(metadata, open_replicas(replicas));
     let (metadata, (replicas, report)) = (metadata?, replicas?);
     Ok(Opened { metadata, replicas, suspect_logs: report.suspect_logs, boot_id })
@@ -124,10 +124,10 @@ async fn open_replicas(setup: ReplicasSetup) -> Result<(Replicas, RecoveryReport
         let (replicas, report) = Replicas::open(setup)?;
         if let Some(torn) = &report.torn_tail {
             tracing::info!(
-                "the journal was cut behind its last whole frame, nothing acknowledged is missing: {torn}"
+                "truncated the journal after its last complete frame; no acknowledged record is missing: {torn}"
             );
         }
-        // Only said here: what could not be put right is told by the partitions, for as long as it lasts.
+        // These are logged only here. The partitions keep reporting any problem that recovery could not repair.
         for problem in &report.problems {
             tracing::warn!("recovery: {problem}");
         }

@@ -1,4 +1,4 @@
-//! A whole broker in this process, asked through real sockets with the generated client.
+//! Tests a complete in-process broker over real sockets, with the generated client.
 
 mod client;
 mod held_up;
@@ -26,7 +26,7 @@ fn config(data_dir: &Path) -> Config {
     }
 }
 
-/// A broker on a directory, and a client of it.
+/// Starts a broker on a directory and connects a client.
 async fn start(data_dir: &Path) -> (Node, Connected) {
     let node = Node::start(config(data_dir)).await.expect("starts");
     let client = Connected::to(&node).await;

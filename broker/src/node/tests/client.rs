@@ -1,4 +1,4 @@
-//! A thin client over the generated one: what each test says about a topic in one line.
+//! A thin wrapper around the generated client, so that each test step is one line.
 
 use crate::node::Node;
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Streaming, transport::Channel};
 
-/// Longer than anything here takes on a busy machine.
+/// A timeout longer than any step takes on a busy machine.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 
 pub(super) struct Connected {
@@ -95,7 +95,7 @@ impl FetchStream {
         next.expect("in time").expect("no error").expect("not the end")
     }
 
-    /// Reads until so many records have come; their values in order.
+    /// Reads `count` records and returns their values in order.
     pub(super) async fn values(&mut self, count: usize) -> Vec<String> {
         let mut values = Vec::new();
         while values.len() < count {

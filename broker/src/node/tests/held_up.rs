@@ -1,4 +1,5 @@
-//! A partition whose log waits for the disk: what there is of the others is answered at once, and it is read as soon as it goes on.
+//! Tests a fetch while one partition is blocked on the disk: it returns the other partitions immediately, and reads the
+//! blocked one as soon as the disk resumes.
 
 use super::{
     client::{Connected, PATIENCE, batch, request, values_of},
@@ -16,7 +17,7 @@ use crate::{
 };
 use std::{sync::Arc, time::Duration};
 
-/// From the first record on; one byte is enough.
+/// A fetch from offset 0 with a minimum of one byte.
 fn question(partitions: &[TopicPartition]) -> FetchOnce {
     let from_start = |partition: &TopicPartition| ReadRequest {
         partition: *partition,
@@ -31,7 +32,7 @@ fn question(partitions: &[TopicPartition]) -> FetchOnce {
 }
 
 #[test]
-fn a_log_that_waits_for_the_disk_holds_up_no_other_partition_of_a_fetch() {
+fn partition_blocked_on_disk_does_not_block_others_in_a_fetch() {
     let directory = tempfile::tempdir().expect("a directory");
     let (data, stall) = (directory.path().join("data"), Arc::new(Stall::default()));
     runtime().block_on(async {
@@ -48,7 +49,7 @@ fn a_log_that_waits_for_the_disk_holds_up_no_other_partition_of_a_fetch() {
             listener: ListenerKind::Kafka,
             deadline: None,
         };
-        // More than its segment has space for.
+        // Larger than the segment's allocated space.
         let long = batch(&["x".repeat(900_000).as_str()]);
         let produce = ProduceRequest { partition: hangs, leader_epoch: None, acks: Acks::All, batch: long };
         stall.begin(Step::Allocate, &data.join("data/logs"));

@@ -1,4 +1,4 @@
-//! One broker a directory, one a port; readiness tells the truth; shutdown answers what is in flight.
+//! Tests startup and shutdown: exclusive directories and ports, readiness, and responses to requests in flight.
 
 use super::{
     StartError,
@@ -10,7 +10,7 @@ use cairn_proto::v1;
 use tonic::Code;
 
 #[test]
-fn a_second_broker_on_the_same_directory_is_refused() {
+fn second_broker_on_the_same_directory_is_rejected() {
     let directory = tempfile::tempdir().expect("a directory");
     let data = directory.path().join("data");
     runtime().block_on(async {
@@ -24,7 +24,7 @@ fn a_second_broker_on_the_same_directory_is_refused() {
 }
 
 #[test]
-fn a_port_in_use_is_named_with_its_listener() {
+fn port_in_use_error_names_the_listener() {
     let directory = tempfile::tempdir().expect("a directory");
     runtime().block_on(async {
         let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -37,7 +37,7 @@ fn a_port_in_use_is_named_with_its_listener() {
 }
 
 #[test]
-fn listeners_beyond_loopback_need_consent_and_an_address_to_tell() {
+fn non_loopback_listener_requires_insecure_and_an_advertised_address() {
     let directory = tempfile::tempdir().expect("a directory");
     runtime().block_on(async {
         let mut config = config(&directory.path().join("data"));
@@ -76,7 +76,7 @@ fn health_metrics_and_status_show_a_serving_broker() {
 }
 
 #[test]
-fn what_a_start_has_put_right_is_no_problem_for_the_rest_of_its_life() {
+fn problem_repaired_at_startup_is_not_reported_in_status() {
     let directory = tempfile::tempdir().expect("a directory");
     let data = directory.path().join("data");
     runtime().block_on(async {
@@ -92,7 +92,7 @@ fn what_a_start_has_put_right_is_no_problem_for_the_rest_of_its_life() {
 }
 
 #[test]
-fn a_watch_tells_of_topics_that_come_and_go() {
+fn watch_reports_a_new_topic_and_ends_at_shutdown() {
     let directory = tempfile::tempdir().expect("a directory");
     runtime().block_on(async {
         let (node, mut client) = start(&directory.path().join("data")).await;
@@ -112,7 +112,7 @@ fn a_watch_tells_of_topics_that_come_and_go() {
 }
 
 #[test]
-fn open_streams_do_not_hold_up_a_shutdown() {
+fn open_streams_do_not_block_shutdown() {
     let directory = tempfile::tempdir().expect("a directory");
     runtime().block_on(async {
         let (node, mut client) = start(&directory.path().join("data")).await;
@@ -130,7 +130,7 @@ fn open_streams_do_not_hold_up_a_shutdown() {
 }
 
 #[test]
-fn a_dropped_node_is_a_crash_that_loses_nothing() {
+fn dropped_node_loses_no_acknowledged_records() {
     let directory = tempfile::tempdir().expect("a directory");
     let data = directory.path().join("data");
     let topic = runtime().block_on(async {

@@ -1,4 +1,4 @@
-//! Records in, records out: what is acknowledged is read back, in order, under credit, and after a restart.
+//! Tests that acknowledged records are fetched in order, within the flow control credit, and after a restart.
 
 use super::{
     client::{FetchStream, batch, request, subscribe, values_of},
@@ -40,7 +40,7 @@ fn records_come_back_in_order_and_survive_a_restart() {
 }
 
 #[test]
-fn a_waiting_subscription_is_pushed_to_and_spends_its_credit() {
+fn waiting_subscription_receives_records_within_its_credit() {
     let directory = tempfile::tempdir().expect("a directory");
     runtime().block_on(async {
         let (node, mut client) = start(&directory.path().join("data")).await;
@@ -51,11 +51,11 @@ fn a_waiting_subscription_is_pushed_to_and_spends_its_credit() {
         assert_eq!(
             (first.high_watermark, first.batches.len()),
             (0, 0),
-            "the first answer tells where it stands"
+            "the first response reports the partition's position"
         );
         client.produce(vec![request(1, &topic, 0, one.clone())]).await;
         assert_eq!(values_of(stream.next().await.batches), ["x"]);
-        // The one byte of credit is overdrawn: nothing comes until there is more than the debt.
+        // The one byte of credit is overdrawn, so nothing arrives until new credit covers the debt.
         client.produce(vec![request(2, &topic, 0, one.clone())]).await;
         assert_nothing_comes(&mut stream).await;
         let debt = u64::try_from(one.len()).expect("small");
@@ -76,7 +76,7 @@ async fn assert_nothing_comes(stream: &mut FetchStream) {
 }
 
 #[test]
-fn an_error_ends_one_subscription_and_not_the_stream() {
+fn error_ends_one_subscription_but_not_the_stream() {
     let directory = tempfile::tempdir().expect("a directory");
     runtime().block_on(async {
         let (node, mut client) = start(&directory.path().join("data")).await;

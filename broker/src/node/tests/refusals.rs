@@ -1,4 +1,5 @@
-//! Bad input over the wire: each is answered with a number and a sentence that says what is allowed, and the broker goes on.
+//! Tests invalid requests: each gets an error code and a message that says what is allowed, and the broker keeps
+//! serving.
 
 use super::{
     client::{batch, request},
@@ -8,7 +9,7 @@ use bytes::Bytes;
 use cairn_proto::v1::{self, ErrorCode};
 
 #[test]
-fn topics_that_cannot_be_made() {
+fn invalid_topics_are_rejected() {
     let directory = tempfile::tempdir().expect("a directory");
     runtime().block_on(async {
         let (node, mut client) = start(&directory.path().join("data")).await;
@@ -49,7 +50,7 @@ fn topics_that_cannot_be_made() {
 }
 
 #[test]
-fn batches_that_cannot_be_taken_do_not_end_the_stream() {
+fn rejected_batches_do_not_end_the_stream() {
     let directory = tempfile::tempdir().expect("a directory");
     runtime().block_on(async {
         let (node, mut client) = start(&directory.path().join("data")).await;
@@ -87,7 +88,7 @@ fn batches_that_cannot_be_taken_do_not_end_the_stream() {
         ];
         assert_eq!(codes, expected, "{replies:#?}");
         assert!(replies[0].message.contains("exactly 16 bytes"), "{}", replies[0].message);
-        assert_eq!(replies[9].base_offset, 0, "nothing of what was refused is in the log");
+        assert_eq!(replies[9].base_offset, 0, "no rejected batch is in the log");
         node.shutdown().await.expect("a clean shutdown");
     });
 }
@@ -115,7 +116,7 @@ fn producer_ids_are_new_each_time_and_epochs_rise() {
 }
 
 #[test]
-fn bytes_that_are_not_http2_are_closed_and_harm_nobody() {
+fn non_http2_connection_is_closed_and_broker_keeps_serving() {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let directory = tempfile::tempdir().expect("a directory");
     runtime().block_on(async {
@@ -126,7 +127,7 @@ fn bytes_that_are_not_http2_are_closed_and_harm_nobody() {
             socket.write_all(garbage).await.expect("writes");
             socket.shutdown().await.expect("half-closes");
             let mut rest = Vec::new();
-            // Closed or reset: both are an end.
+            // Accept either a close or a reset.
             let _ = socket.read_to_end(&mut rest).await;
         }
         client.create("alive", 1).await;

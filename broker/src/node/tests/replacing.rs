@@ -1,4 +1,5 @@
-//! One process at a time is a broker: who was replaced ends and says why, and its links end too.
+//! Tests that only one process acts as a broker: a replaced process exits with a reason, and its replication streams
+//! end.
 
 use super::{client::PATIENCE, runtime, start};
 use crate::{
@@ -15,7 +16,7 @@ use tonic::{Code, Status, Streaming, transport::Channel};
 use uuid::Uuid;
 
 #[test]
-fn a_process_ends_once_another_one_has_taken_its_place() {
+fn process_fails_when_another_registers_with_its_broker_id() {
     let directory = tempfile::tempdir().expect("a directory");
     runtime().block_on(async {
         let (mut node, _client) = start(&directory.path().join("data")).await;
@@ -44,7 +45,7 @@ fn a_process_ends_once_another_one_has_taken_its_place() {
 }
 
 #[test]
-fn a_process_ends_once_its_broker_was_removed() {
+fn process_fails_when_its_broker_is_removed() {
     let directory = tempfile::tempdir().expect("a directory");
     runtime().block_on(async {
         let (mut node, _client) = start(&directory.path().join("data")).await;
@@ -58,7 +59,7 @@ fn a_process_ends_once_its_broker_was_removed() {
     });
 }
 
-/// A link of a follower to this broker. It ends when the sender is dropped.
+/// A follower's replication stream to this broker. It ends when the sender is dropped.
 struct Link {
     _reports: mpsc::Sender<wire::Report>,
     pushes: Streaming<wire::Push>,
@@ -89,7 +90,7 @@ impl Link {
 }
 
 #[test]
-fn a_followers_link_ends_when_a_later_process_has_one_and_does_not_come_back() {
+fn newer_follower_epoch_ends_the_old_stream_and_rejects_reopening() {
     let directory = tempfile::tempdir().expect("a directory");
     runtime().block_on(async {
         let (node, _client) = start(&directory.path().join("data")).await;
@@ -100,7 +101,7 @@ fn a_followers_link_ends_when_a_later_process_has_one_and_does_not_come_back() {
         assert_eq!(refused.code(), Code::FailedPrecondition);
         assert!(refused.message().contains("broker 2"), "{refused}");
         let quiet = timeout(Duration::from_millis(100), successor.pushes.message()).await;
-        assert!(quiet.is_err(), "it goes on: {quiet:?}");
+        assert!(quiet.is_err(), "the newer stream stays open: {quiet:?}");
         node.shutdown().await.expect("a clean shutdown");
     });
 }

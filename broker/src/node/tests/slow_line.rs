@@ -1,4 +1,4 @@
-//! Records for another broker over a slow line: what takes longer than a sign of life usually does arrives all the same.
+//! Tests that a range read succeeds over a slow link, even if it takes longer than a keepalive normally does.
 
 use super::{
     client::{batch, request},
@@ -17,7 +17,7 @@ use tokio::{
     sync::watch,
 };
 
-/// Whoever connects hears 200 kB a second of the broker.
+/// Relays one connection, limiting data from the broker to 200 kB/s.
 async fn relay(listener: TcpListener, broker: SocketAddr) -> Infallible {
     let (mut near, _) = listener.accept().await.expect("a connection");
     let mut far = TcpStream::connect(broker).await.expect("it listens");
@@ -32,12 +32,12 @@ async fn relay(listener: TcpListener, broker: SocketAddr) -> Infallible {
         }
     };
     let _ = tokio::join!(tokio::io::copy(&mut questions, &mut asked), slowly);
-    // Whoever waits for an answer says what came of it.
+    // The caller that waits for the response reports any failure.
     std::future::pending().await
 }
 
 #[test]
-fn records_arrive_over_a_line_that_needs_seconds_for_them() {
+fn range_read_completes_over_a_slow_link() {
     let directory = tempfile::tempdir().expect("a directory");
     runtime().block_on(async {
         let (node, mut client) = start(&directory.path().join("data")).await;
