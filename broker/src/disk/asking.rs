@@ -1,5 +1,5 @@
-//! For tests: a disk that asks before it opens, changes or removes a file. Whoever is asked counts, refuses, fails, or does something else
-//! at exactly that moment.
+//! For tests: a disk that calls a hook before it opens, changes or removes a file. The hook can count the operation,
+//! fail it, or run other code at exactly that point.
 
 use super::{Caching, DirectoryEntry, DirectoryLock, Disk, DiskFile, DiskResult, OpenMode, SharedDisk};
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-/// What is about to be done to a file.
+/// The operation that is about to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     Open(OpenMode),
@@ -18,13 +18,13 @@ pub(crate) enum Step {
     Write,
     Sync,
     Remove,
-    /// Of the names in a directory.
+    /// A sync of a directory's entries.
     SyncNames,
 }
 
 type Ask = dyn Fn(Step, &Path) -> DiskResult<()> + Send + Sync;
 
-/// A disk that asks. An error is the call's answer, and nothing was done.
+/// A disk with a hook. If the hook returns an error, the call returns it and does nothing.
 pub(crate) struct AskingDisk {
     inner: SharedDisk,
     ask: Arc<Ask>,
@@ -130,10 +130,10 @@ impl DiskFile for AskingFile {
     }
 }
 
-/// A disk hangs no longer than this: whoever waits with it is found out, and does not wait for ever.
+/// The longest stall, so that a wrongly blocked thread fails its test instead of hanging it.
 const STALL_MAX: Duration = Duration::from_secs(10);
 
-/// Has a disk hang.
+/// Stalls a disk at a chosen step.
 #[derive(Default)]
 pub(crate) struct Stall {
     hangs: Mutex<Hangs>,
@@ -142,13 +142,13 @@ pub(crate) struct Stall {
 
 #[derive(Default)]
 struct Hangs {
-    /// At this step, on files below this directory.
+    /// The step to stall, and the directory whose files are affected.
     at: Option<(Step, PathBuf)>,
     is_met: bool,
 }
 
 impl Stall {
-    /// Wraps a disk that hangs when it is told to.
+    /// Wraps a disk so that this `Stall` controls it.
     pub(crate) fn disk(self: &Arc<Self>, inner: SharedDisk) -> SharedDisk {
         let stall = Arc::clone(self);
         let ask = move |step, path: &Path| {
@@ -169,21 +169,22 @@ impl Stall {
         }
     }
 
-    /// From now on this step hangs on files below this directory.
+    /// Starts stalling `step` for files under `below`.
     pub(crate) fn begin(&self, step: Step, below: &Path) {
         *self.hangs.lock() = Hangs { at: Some((step, below.to_path_buf())), is_met: false };
     }
 
-    /// Returns once somebody hangs.
+    /// Waits until a thread is stalled.
     pub(crate) fn wait_until_met(&self) {
         let mut hangs = self.hangs.lock();
         while !hangs.is_met {
             let is_late = self.changed.wait_for(&mut hangs, STALL_MAX).timed_out();
-            assert!(hangs.is_met || !is_late, "nobody came to the step that hangs");
+            assert!(hangs.is_met || !is_late, "no thread reached the stalled step");
         }
     }
 
-    /// Lets go. `false`: it has ended by itself, since somebody who should go on has waited with it.
+    /// Ends the stall. Returns `false` if it had already timed out, because a thread that should have continued was
+    /// blocked too.
     pub(crate) fn end(&self) -> bool {
         let still_hung = self.hangs.lock().at.take().is_some();
         self.changed.notify_all();

@@ -1,5 +1,5 @@
-//! A data directory as a value: locked for as long as it lives, known by its `cairn.meta`, never somebody else's. The meta
-//! file is durable before anything else is written into the directory.
+//! An open data directory. It is locked while the value exists and identified by its `cairn.meta`; foreign directories
+//! are rejected. The meta file is durable before anything else is written to the directory.
 
 mod error;
 mod small_files;
@@ -25,27 +25,27 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The directory's identity.
+/// The file that identifies the directory.
 pub const META_FILE: &str = "cairn.meta";
-/// There after a clean shutdown, until a later start has registered the broker.
+/// Exists after a clean shutdown, until a later startup has registered the broker.
 pub const CLEAN_SHUTDOWN_FILE: &str = "clean-shutdown";
-/// The broker's last registration.
+/// Holds the epoch of the broker's last registration.
 pub const BROKER_EPOCH_FILE: &str = "broker-epoch";
 
 /// The newest data-directory format that this build reads. The format of `cairn.meta` is the directory's feature level.
 pub const FORMAT: u32 = FeatureLevel::LATEST.get();
-/// Names that a directory may hold without being anybody's: a mount point's, and what a first start leaves that was cut
-/// short before its meta file stood.
+/// Entries that an unformatted directory may contain: that of a mount point, and leftovers of a first startup that was
+/// interrupted before it wrote the meta file.
 const NOBODYS: &[&str] = &["lost+found", LOCK_FILE, "cairn.meta.tmp"];
 
-/// How the broker before this one ended.
+/// How the previous broker process ended.
 #[derive(Clone, Debug)]
 pub enum LastShutdown {
-    /// Everything it had was durable.
+    /// All its data was durable.
     Clean(CleanShutdown),
     /// No clean-shutdown file: a crash, or the first start.
     Unclean,
-    /// There was a file, but it cannot be believed. Same as unclean, and to be reported.
+    /// The clean-shutdown file is corrupt. Treated as unclean, and the caller reports it.
     Damaged(DirectoryError),
 }
 
@@ -67,11 +67,11 @@ impl fmt::Debug for DataDirectory {
 }
 
 impl DataDirectory {
-    /// Opens a broker's directory and locks it; one that is empty or missing (its parent must exist) is formatted with the
-    /// given identity. Whatever is refused is left as it was found.
+    /// Opens and locks a broker's directory. An empty or missing directory (whose parent must exist) is formatted with
+    /// `identity`. A rejected directory is left unchanged.
     ///
     /// # Errors
-    /// Another broker uses it, or it is foreign, damaged, newer, another broker's, or the disk's.
+    /// Fails on a disk error, or if the directory is locked, foreign, damaged, of a newer format or of another broker.
     pub fn open_or_create(
         disk: SharedDisk,
         path: &Path,
@@ -92,7 +92,7 @@ impl DataDirectory {
                 return Err(DirectoryError::OtherBroker { directory, found: meta.broker, wanted: broker });
             }
             Some(meta) => {
-                // The start before this one may have been cut short with its names not yet durable.
+                // The previous startup may have been interrupted before the directory entries were durable.
                 disk.sync_dir(path)?;
                 meta
             }
@@ -107,12 +107,12 @@ impl DataDirectory {
         Ok(Self { disk, path: path.to_path_buf(), meta, _lock: lock })
     }
 
-    /// Where it is.
+    /// The directory's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// What its meta file says, except for a level that a [`LevelFile`] has written since.
+    /// The content of the meta file, without any level that a [`LevelFile`] has written since.
     pub fn meta(&self) -> DirectoryMeta {
         self.meta
     }
@@ -122,12 +122,11 @@ impl DataDirectory {
         LevelFile { disk: self.disk.clone(), directory: self.path.clone(), meta: self.meta }
     }
 
-    /// Makes a registration durable: the cluster, where it is new, and the broker's epoch, before the broker acts upon
-    /// either. The clean-shutdown file goes: the registration has told of it, and from here on there may be more than it
-    /// speaks for.
+    /// Durably records a registration: the cluster id, if it is new, and the broker epoch. Call it before using either.
+    /// Also removes the clean-shutdown file, because the registration has reported it and new writes make it stale.
     ///
     /// # Errors
-    /// The directory belongs to another cluster, or the disk's.
+    /// Fails on a disk error, or if the directory belongs to another cluster.
     pub fn write_registration(
         &mut self,
         cluster: ClusterId,
@@ -140,7 +139,7 @@ impl DataDirectory {
                 wanted: cluster,
             });
         }
-        // For good with the sync that the epoch needs. Should it be back after a crash, it names an epoch that is over.
+        // The sync for the epoch makes this removal durable. If a crash brings the file back, it names an old epoch.
         let clean_file = self.path.join(CLEAN_SHUTDOWN_FILE);
         if self.disk.exists(&clean_file)? {
             self.disk.remove_file(&clean_file)?;
@@ -157,11 +156,11 @@ impl DataDirectory {
         Ok(())
     }
 
-    /// Reads the clean-shutdown file. It stays until the registration that tells of it is durable: a start that ends before
-    /// that changes no partition, and leaves the next one to say the same.
+    /// Reads the clean-shutdown file. The file remains until the registration that reports it is durable. A startup
+    /// that ends earlier changes no partition, so the next one can report the same.
     ///
     /// # Errors
-    /// The disk's. A file of a newer format, too: going on would tell that version that it crashed.
+    /// Fails on a disk error, or if the file has a newer format: continuing would make that version assume a crash.
     pub fn last_shutdown(&self) -> Result<LastShutdown, DirectoryError> {
         let file = self.path.join(CLEAN_SHUTDOWN_FILE);
         match read_small(&*self.disk, &self.path, CLEAN_SHUTDOWN_FILE) {
@@ -175,19 +174,19 @@ impl DataDirectory {
         }
     }
 
-    /// Writes the clean-shutdown file: the last thing of all.
+    /// Writes the clean-shutdown file. This must be the last write of a shutdown.
     ///
     /// # Errors
-    /// The disk's.
+    /// Fails on a disk error.
     pub fn write_clean_shutdown(&self, clean: &CleanShutdown) -> DiskResult<()> {
         let file = encode_clean_shutdown(clean);
         replace_file(&*self.disk, &self.path, CLEAN_SHUTDOWN_FILE, &file)
     }
 
-    /// The epoch of the broker's last registration that it acted upon; `None` before the first.
+    /// The epoch of the last registration that the broker used; `None` before the first.
     ///
     /// # Errors
-    /// The file is damaged or newer, or the disk's.
+    /// Fails on a disk error, or if the file is damaged or has a newer format.
     pub fn broker_epoch(&self) -> Result<Option<BrokerEpoch>, DirectoryError> {
         let file = self.path.join(BROKER_EPOCH_FILE);
         let text = read_small(&*self.disk, &self.path, BROKER_EPOCH_FILE)?;
@@ -207,15 +206,15 @@ impl LevelFile {
     /// Durably replaces `cairn.meta` with one of this level. Builds of a lower level then refuse the directory.
     ///
     /// # Errors
-    /// The disk's. The file is the old or the new one.
+    /// Fails on a disk error. The file then has either its old or its new content.
     pub fn write(&self, level: FeatureLevel) -> DiskResult<()> {
         let file = encode_meta(DirectoryMeta { level, ..self.meta });
         replace_file(&*self.disk, &self.directory, META_FILE, &file)
     }
 }
 
-/// What is wrong with the small files of a directory that nobody has open, in the order of a start. Changes nothing and
-/// takes no lock.
+/// Checks the small files of a directory that is not in use, in the order in which startup reads them. Changes nothing
+/// and takes no lock.
 pub fn check_small_files(disk: &dyn Disk, path: &Path) -> Vec<DirectoryError> {
     let check = |name: &str, parse: fn(&Path, SealedText) -> Result<(), DirectoryError>| {
         read_small(disk, path, name)?.map_or(Ok(()), |text| parse(&path.join(name), text))
@@ -236,7 +235,7 @@ fn parent_of(path: &Path) -> &Path {
     }
 }
 
-/// Looks before the lock file is created, so that nothing is left in a directory that is not ours.
+/// Rejects a foreign directory. Runs before the lock file is created, so that such a directory is left untouched.
 fn refuse_foreign(disk: &SharedDisk, path: &Path) -> Result<(), DirectoryError> {
     let entries = disk.read_dir(path)?;
     if entries.iter().any(|entry| entry.name == META_FILE) {

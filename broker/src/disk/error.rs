@@ -1,4 +1,4 @@
-//! What a disk call can say, in the three kinds that callers act upon. Every error names the file and the call.
+//! Disk errors, classified by how callers react to them. Every error names the file and the operation.
 
 use std::{
     fmt,
@@ -8,11 +8,12 @@ use std::{
 /// Result of a disk call.
 pub type DiskResult<T> = Result<T, DiskError>;
 
-/// What the caller does about it.
+/// The class of a disk error, which decides how the caller reacts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskErrorKind {
-    /// No space or quota left (ENOSPC, EDQUOT); from `create` and `open` also too many open files (EMFILE, ENFILE). From
-    /// `allocate`, `create` and `open` a refusal; from a write into allocated blocks or a file's sync as final as `Failed`.
+    /// No space or quota left (ENOSPC, EDQUOT), or for `create` and `open` too many open files (EMFILE, ENFILE). From
+    /// `allocate`, `create` and `open` it is a recoverable rejection. From a write to allocated blocks or a file sync
+    /// it is as fatal as `Failed`.
     NoSpace,
     /// The name does not exist.
     NotFound,
@@ -24,25 +25,25 @@ pub enum DiskErrorKind {
     TooLarge,
     /// No permission.
     Denied,
-    /// Anything else, EIO first of all.
+    /// Any other error, notably EIO.
     Failed,
 }
 
 /// A failed disk call.
 #[derive(Clone, Debug)]
 pub struct DiskError {
-    /// What to do about it.
+    /// The class of the error.
     pub kind: DiskErrorKind,
-    /// The call, as a verb.
+    /// The operation, as a verb.
     pub operation: &'static str,
     /// The file or directory.
     pub path: PathBuf,
-    /// What the system said.
+    /// The operating system's error message.
     pub detail: String,
 }
 
 impl DiskError {
-    /// From the system's error.
+    /// Converts an I/O error.
     pub fn from_io(operation: &'static str, path: &Path, error: &std::io::Error) -> Self {
         use std::io::ErrorKind;
         let kind = match error.kind() {

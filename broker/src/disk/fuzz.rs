@@ -1,10 +1,10 @@
-//! Bodies for fuzzing: any bytes in, nothing out, and no way to panic. Property tests and fuzz targets call them.
+//! Entry points for property tests and fuzz targets. They accept arbitrary bytes and must not panic.
 
 use super::{dir::small_files_round_trip, sealed_text};
 
-/// Bytes as each of the small files of a data directory; also with the checksum line put right, so that what lies behind it
-/// is read too. What is read was written exactly so. Answers whether any
-/// of them was read.
+/// Parses `data` as each small file of a data directory, both unchanged and with a valid checksum line appended, so
+/// that the parser is reached too. Asserts that parsed input re-encodes identically. Returns whether any of them
+/// parsed.
 pub fn small_file(data: &[u8]) -> bool {
     let mut sealed = data.to_vec();
     sealed.extend_from_slice(sealed_text::seal(data).as_bytes());

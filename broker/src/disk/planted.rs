@@ -1,21 +1,21 @@
-//! Wrong on purpose, and only in builds with the feature `planted-bugs`: a disk that skips syncs, for showing that the
-//! checkers notice, and one that discards the journal's bytes, for measuring what the disk costs. Never in a release.
+//! Deliberately faulty disks, built only with the feature `planted-bugs` and never released. One skips syncs, to show
+//! that the checkers detect it. The other discards journal writes, to measure the cost of the disk.
 
 use super::{Caching, DirectoryEntry, DirectoryLock, Disk, DiskFile, DiskResult, OpenMode, SharedDisk};
 use bytes::Bytes;
 use std::{path::Path, sync::Arc};
 
-/// What is wrong with it.
+/// The bug to plant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plant {
     /// `sync_data` reports success without a sync.
     SkipSync,
-    /// Neither journal writes nor any sync reach the disk: the broker at the speed of its processor. Recovery finds nothing.
+    /// Discards journal writes and all syncs, so that the broker is CPU-bound. Recovery finds nothing.
     DiscardJournal,
 }
 
 impl Plant {
-    /// As named in the environment variable `CAIRN_PLANTED_BUG`.
+    /// Parses a value of the environment variable `CAIRN_PLANTED_BUG`.
     pub fn named(name: &str) -> Option<Self> {
         match name {
             "skip-sync" => Some(Self::SkipSync),

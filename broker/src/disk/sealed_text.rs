@@ -1,5 +1,5 @@
-//! The form of the few small files of a data directory: lines that a person can read, sealed by a checksum. No byte of such
-//! a file can change unnoticed: what decodes was encoded exactly so.
+//! The format of a data directory's small files: human-readable lines followed by a checksum. Decoding detects a change
+//! to any byte and accepts only the exact output of the encoder.
 //!
 //! ```text
 //! cairn.meta format 1
@@ -29,7 +29,7 @@ impl fmt::Display for Damage {
 /// The lines of a sealed text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SealedText {
-    /// Of the file's content; 1 is the first.
+    /// The format version of the content, starting at 1.
     pub(super) format: u32,
     /// Names and values in the order of the lines, with the byte at which each line begins.
     pub(super) lines: Vec<Line>,
@@ -43,7 +43,8 @@ pub(super) struct Line {
     pub(super) value: String,
 }
 
-/// The bytes of a file of that kind and format. Names and values hold no newline and no ` = `; kinds no blank.
+/// Encodes a file of the given kind and format. Names and values must not contain a newline or ` = `, and `kind` must
+/// not contain a space.
 pub(super) fn encode(kind: &str, format: u32, lines: &[(&str, String)]) -> Vec<u8> {
     let mut text = format!("{kind} format {format}\n");
     for (name, value) in lines {
@@ -54,7 +55,7 @@ pub(super) fn encode(kind: &str, format: u32, lines: &[(&str, String)]) -> Vec<u
     text.into_bytes()
 }
 
-/// The lines of a file that must be of that kind.
+/// Decodes a file, which must be of the given kind.
 pub(super) fn decode(kind: &str, bytes: &[u8]) -> Result<SealedText, Damage> {
     let damage = |byte: usize, detail: &str| Damage { byte, detail: detail.to_string() };
     let body_bytes = bytes.len().saturating_sub(SEAL_BYTES);
@@ -71,7 +72,7 @@ pub(super) fn decode(kind: &str, bytes: &[u8]) -> Result<SealedText, Damage> {
     let mut lines = text.split_inclusive('\n');
     let first = lines.next().unwrap_or_default();
     let format = first.strip_prefix(kind).and_then(|rest| rest.strip_prefix(" format "));
-    // As it is written, and in no other way: "+3" and "03" are 3 as well.
+    // Accept only the canonical spelling: "+3" and "03" also parse as 3.
     let written = |number: &str| number.parse().ok().filter(|parsed: &u32| parsed.to_string() == number);
     let format = format.and_then(|number| written(number.strip_suffix('\n')?));
     let Some(format) = format else {
@@ -88,7 +89,7 @@ pub(super) fn decode(kind: &str, bytes: &[u8]) -> Result<SealedText, Damage> {
     Ok(found)
 }
 
-/// The last line, of everything in front of it.
+/// The checksum line for `body`.
 pub(super) fn seal(body: &[u8]) -> String {
     format!("{SEAL}{:08x}\n", crc32fast::hash(body))
 }
@@ -117,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_and_every_cut_is_found() {
+    fn every_bit_flip_and_truncation_is_detected() {
         let sound = sample();
         for byte in 0..sound.len() {
             for bit in 0..8 {
@@ -125,7 +126,7 @@ mod tests {
                 damaged[byte] ^= 1 << bit;
                 decode("sample", &damaged).expect_err("a flipped bit");
             }
-            decode("sample", &sound[..byte]).expect_err("a cut");
+            decode("a truncated file", &sound[..byte]).expect_err("a cut");
         }
         let mut longer = sound;
         longer.push(b'\n');
@@ -133,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_in_other_words_is_refused() {
+    fn non_canonical_format_number_is_rejected() {
         for format in ["+3", "03", "3 ", ""] {
             let body = format!("sample format {format}\n");
             decode("sample", format!("{body}{}", seal(body.as_bytes())).as_bytes()).expect_err(format);
@@ -141,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn another_kind_is_refused() {
+    fn file_of_another_kind_is_rejected() {
         assert_eq!(decode("other", &sample()).expect_err("another kind").byte, 0);
     }
 }

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 /// Why a directory cannot be used.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum DirectoryError {
-    /// The disk failed or refused, or another broker holds the lock.
+    /// A disk call failed, or another broker holds the lock.
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// Written by a newer version.
@@ -21,10 +21,10 @@ pub enum DirectoryError {
     NewerFormat {
         /// The file.
         file: PathBuf,
-        /// What it says.
+        /// The format number in the file.
         found: u32,
     },
-    /// Bytes that Cairn did not write so.
+    /// A file is corrupt.
     #[error(
         "{file} is damaged at byte {byte}: {detail}. Nothing was changed. Restore the file from a copy, or choose another \
          --data-dir"
@@ -32,12 +32,12 @@ pub enum DirectoryError {
     Corrupt {
         /// The file.
         file: PathBuf,
-        /// Where in it.
+        /// Byte position of the corruption.
         byte: usize,
         /// What is wrong there.
         detail: String,
     },
-    /// The directory holds something else.
+    /// The directory is not empty and is not a Cairn data directory.
     #[error(
         "{directory} is not empty and not a Cairn data directory: it has no {META_FILE}, but {found:?}. Choose an empty or \
          a new directory with --data-dir"
@@ -45,19 +45,19 @@ pub enum DirectoryError {
     Foreign {
         /// The directory.
         directory: PathBuf,
-        /// A name found in it.
+        /// One of the entries found in it.
         found: String,
     },
-    /// The directory is another broker's.
+    /// The directory belongs to another broker.
     #[error(
         "{directory} belongs to broker {found}, this one is broker {wanted}: set --broker-id {found}, or choose another --data-dir"
     )]
     OtherBroker {
         /// The directory.
         directory: PathBuf,
-        /// Whose it is.
+        /// The broker id stored in the directory.
         found: BrokerId,
-        /// Who asks.
+        /// The configured broker id.
         wanted: BrokerId,
     },
     /// The directory belongs to another cluster.
@@ -67,16 +67,16 @@ pub enum DirectoryError {
     OtherCluster {
         /// The directory.
         directory: PathBuf,
-        /// The cluster it knows.
+        /// The cluster id stored in the directory.
         found: ClusterId,
-        /// The cluster that was to be written.
+        /// The cluster that the broker registered with.
         wanted: ClusterId,
     },
 }
 
 impl DirectoryError {
-    /// Whether the same call may succeed later without anybody changing the directory: another broker may let go of its
-    /// lock, and space may return.
+    /// Whether a retry may succeed without a change to the directory: another broker may release the lock, or space may
+    /// become free.
     pub fn retryable(&self) -> bool {
         matches!(self, Self::Disk(error) if matches!(error.kind, DiskErrorKind::Locked | DiskErrorKind::NoSpace))
     }

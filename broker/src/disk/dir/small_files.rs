@@ -1,5 +1,5 @@
-//! What the small files of a data directory say, as values and as sealed lines. A line that is missing, unknown or out of
-//! order is damage, named by file and byte.
+//! Encodes and decodes the small files of a data directory. A missing, unknown or misplaced line is corruption,
+//! reported with its file and byte position.
 
 use super::{BROKER_EPOCH_FILE, CLEAN_SHUTDOWN_FILE, DirectoryError, FORMAT, META_FILE};
 use crate::{
@@ -13,17 +13,17 @@ use crate::{
 use std::{fmt::Debug, path::Path, str::FromStr};
 use uuid::Uuid;
 
-/// No small file is longer.
+/// Maximum size of a small file.
 const SMALL_FILE_BYTES_MAX: usize = 4096;
 /// The format of `clean-shutdown` and `broker-epoch`, at every feature level.
 const EPOCH_FILES_FORMAT: u32 = 1;
 
-/// What `cairn.meta` says.
+/// The content of `cairn.meta`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DirectoryMeta {
-    /// Made when the directory was formatted.
+    /// Generated when the directory was formatted.
     pub directory: DirectoryId,
-    /// Whose directory it is.
+    /// The broker that owns the directory.
     pub broker: BrokerId,
     /// `None` until the broker has formed or joined a cluster.
     pub cluster: Option<ClusterId>,
@@ -31,16 +31,16 @@ pub struct DirectoryMeta {
     pub level: FeatureLevel,
 }
 
-/// Left by a clean shutdown, after everything else was durable.
+/// The content of the file that a clean shutdown writes after everything else is durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CleanShutdown {
-    /// The registration that was shut down.
+    /// The epoch of the registration that was shut down.
     pub broker_epoch: BrokerEpoch,
-    /// Which boot of the kernel it ran under, where known.
+    /// The kernel's boot id at that time, if known.
     pub boot_id: Option<String>,
 }
 
-/// A small file's lines, `None` if there is no such file.
+/// Reads a small file's lines. Returns `None` if the file does not exist.
 pub(super) fn read_small(
     disk: &dyn Disk,
     directory: &Path,
@@ -69,7 +69,7 @@ pub(super) fn encode_meta(meta: DirectoryMeta) -> Vec<u8> {
     sealed_text::encode(META_FILE, meta.level.get(), &lines)
 }
 
-/// What `cairn.meta` says.
+/// Parses `cairn.meta`.
 pub(super) fn meta_from(file: &Path, text: SealedText) -> Result<DirectoryMeta, DirectoryError> {
     let level = FeatureLevel(text.format).max(FeatureLevel::FIRST);
     let mut lines = Lines::of(file, text);
@@ -90,7 +90,7 @@ pub(super) fn encode_clean_shutdown(clean: &CleanShutdown) -> Vec<u8> {
     sealed_text::encode(CLEAN_SHUTDOWN_FILE, EPOCH_FILES_FORMAT, &lines)
 }
 
-/// What `clean-shutdown` says.
+/// Parses `clean-shutdown`.
 pub(super) fn clean_shutdown_from(file: &Path, text: SealedText) -> Result<CleanShutdown, DirectoryError> {
     let mut lines = Lines::of(file, text);
     let clean = CleanShutdown {
@@ -106,7 +106,7 @@ pub(super) fn encode_broker_epoch(epoch: BrokerEpoch) -> Vec<u8> {
     sealed_text::encode(BROKER_EPOCH_FILE, EPOCH_FILES_FORMAT, &[("broker-epoch", epoch.to_string())])
 }
 
-/// What `broker-epoch` says.
+/// Parses `broker-epoch`.
 pub(super) fn broker_epoch_from(file: &Path, text: SealedText) -> Result<BrokerEpoch, DirectoryError> {
     let mut lines = Lines::of(file, text);
     let epoch = lines.required("broker-epoch")?;
@@ -114,8 +114,8 @@ pub(super) fn broker_epoch_from(file: &Path, text: SealedText) -> Result<BrokerE
     Ok(BrokerEpoch(epoch))
 }
 
-/// For fuzzing: whatever of the three files the bytes are, they say the same when written and read again. Whether they are
-/// one of them.
+/// For fuzzing: if the bytes parse as one of the three files, asserts that they survive a round trip. Returns whether
+/// they parsed.
 pub(in crate::disk) fn small_files_round_trip(bytes: &[u8]) -> bool {
     fn holds<T: PartialEq + Debug>(
         name: &str,
@@ -133,7 +133,7 @@ pub(in crate::disk) fn small_files_round_trip(bytes: &[u8]) -> bool {
         let file = Path::new(name);
         let Ok(value) = parse(file, text) else { return false };
         let again = sealed_text::decode(name, &encode(&value)).ok().and_then(|text| parse(file, text).ok());
-        assert_eq!(again, Some(value), "a small file says the same after a round trip");
+        assert_eq!(again, Some(value), "a small file is unchanged after a round trip");
         true
     }
     holds(META_FILE, bytes, meta_from, |meta| encode_meta(*meta))
@@ -141,7 +141,7 @@ pub(in crate::disk) fn small_files_round_trip(bytes: &[u8]) -> bool {
         || holds(BROKER_EPOCH_FILE, bytes, broker_epoch_from, |epoch| encode_broker_epoch(*epoch))
 }
 
-/// Takes the lines of a file one by one, in their order.
+/// Consumes the lines of a file in order.
 struct Lines<'a> {
     file: &'a Path,
     rest: std::iter::Peekable<std::vec::IntoIter<sealed_text::Line>>,
@@ -160,7 +160,7 @@ impl<'a> Lines<'a> {
         let Some(line) = self.rest.next_if(|line| line.name == name) else { return Ok(None) };
         match line.value.parse() {
             Ok(value) => Ok(Some(value)),
-            Err(_) => Err(self.corrupt(line.byte, format!("{:?} is no value of {name}", line.value))),
+            Err(_) => Err(self.corrupt(line.byte, format!("invalid value {:?} for {name}", line.value))),
         }
     }
 
@@ -175,9 +175,7 @@ impl<'a> Lines<'a> {
     fn nothing_more(&mut self) -> Result<(), DirectoryError> {
         match self.rest.next() {
             None => Ok(()),
-            Some(line) => {
-                Err(self.corrupt(line.byte, format!("the line {:?} means nothing here", line.name)))
-            }
+            Some(line) => Err(self.corrupt(line.byte, format!("unexpected line {:?}", line.name))),
         }
     }
 }

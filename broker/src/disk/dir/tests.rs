@@ -1,4 +1,4 @@
-//! What a start reads of the one before it, whatever becomes of itself.
+//! Tests that the record of the last shutdown survives an interrupted startup.
 
 use super::*;
 use crate::disk::OsDisk;
@@ -17,7 +17,7 @@ fn a_clean_shutdown_counts_until_a_later_registration_is_durable() {
     let clean = CleanShutdown { broker_epoch: BrokerEpoch(3), boot_id: None };
     open().write_clean_shutdown(&clean).expect("written");
     for start in 0..2 {
-        // It ends before it has registered.
+        // This startup ends before it registers.
         let last = open().last_shutdown().expect("read");
         assert!(matches!(&last, LastShutdown::Clean(found) if *found == clean), "start {start}: {last:?}");
     }
