@@ -1,5 +1,5 @@
-//! The only place that reads the time of the machine. Everything else is handed a [`Clock`], so that a test or a
-//! simulation decides what time it is. Wall time stamps and deletes; it never decides safety.
+//! The only module that reads the system time. All other code receives a [`Clock`], so that tests and simulations
+//! control time. Wall time is used for timestamps and retention, never for safety decisions.
 
 use rustix::time::{ClockId, clock_gettime};
 use std::{
@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-/// Time since an arbitrary fixed moment of this process; never goes back.
+/// Time since an arbitrary fixed instant in this process. Never decreases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Monotonic(pub Duration);
 
@@ -18,13 +18,13 @@ impl Monotonic {
     }
 }
 
-/// What time it is, and how to wait.
+/// A source of time that can also sleep.
 pub trait Clock: Send + Sync + 'static {
-    /// Milliseconds since 1970, as the wall clock says; may jump either way.
+    /// Wall-clock milliseconds since the Unix epoch. May jump in either direction.
     fn wall_ms(&self) -> i64;
-    /// Monotonic time. Stands still while the machine sleeps.
+    /// Monotonic time. Does not advance while the machine is suspended.
     fn now(&self) -> Monotonic;
-    /// Monotonic time that goes on while the machine sleeps, as the wall clock does.
+    /// Monotonic time that keeps advancing while the machine is suspended.
     fn now_with_sleep(&self) -> Monotonic {
         self.now()
     }
@@ -32,7 +32,7 @@ pub trait Clock: Send + Sync + 'static {
     fn sleep(&self, duration: Duration);
 }
 
-/// A clock handed around.
+/// A shared [`Clock`].
 pub type SharedClock = Arc<dyn Clock>;
 
 /// The machine's clock.
@@ -43,14 +43,14 @@ pub struct SystemClock {
 
 impl SystemClock {
     /// The machine's clock, shared.
-    #[expect(clippy::disallowed_methods, reason = "this is the clock that everybody else takes")]
+    #[expect(clippy::disallowed_methods, reason = "this is the clock that all other code uses")]
     pub fn shared() -> SharedClock {
         Arc::new(Self { origin: Instant::now() })
     }
 }
 
 impl Clock for SystemClock {
-    #[expect(clippy::disallowed_methods, reason = "this is the clock that everybody else takes")]
+    #[expect(clippy::disallowed_methods, reason = "this is the clock that all other code uses")]
     fn wall_ms(&self) -> i64 {
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         i64::try_from(since_1970.as_millis()).unwrap_or(i64::MAX)

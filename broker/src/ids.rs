@@ -1,5 +1,5 @@
-//! Newtypes for every number and name that must not be swapped with another. A value of one of these types is always
-//! within its range; arithmetic that could leave it is checked where it is done.
+//! Newtypes for the numbers and identifiers that must not be confused with each other. A value is always within its
+//! range; arithmetic that could overflow is checked where it is done.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -12,11 +12,11 @@ macro_rules! number {
         #[serde(transparent)]
         pub struct $name(pub $inner);
         impl $name {
-            /// The number itself.
+            /// Returns the underlying number.
             pub const fn get(self) -> $inner {
                 self.0
             }
-            /// The next one. Overflow is a broken invariant, not an input.
+            /// Returns the next value. Panics on overflow, which only a broken invariant can cause.
             #[must_use]
             pub fn next(self) -> Self {
                 match self.0.checked_add(1) {
@@ -43,23 +43,23 @@ number!(
     Offset(i64)
 );
 number!(
-    /// +1 on every leader change of a partition (KIP-101). Stored in each batch.
+    /// Incremented on every leader change of a partition (KIP-101). Stored in each batch.
     LeaderEpoch(i32)
 );
 number!(
-    /// +1 on every change of a partition's record (KIP-497).
+    /// Incremented on every change to a partition's metadata record (KIP-497).
     PartitionEpoch(i32)
 );
 number!(
-    /// Metadata-log index of a broker's registration: one per process life (KIP-903).
+    /// Metadata log index of a broker's registration. Each incarnation has its own (KIP-903).
     BrokerEpoch(u64)
 );
 number!(
-    /// A broker's configured number.
+    /// A broker's configured id.
     BrokerId(u32)
 );
 number!(
-    /// A log of one data directory's storage. Given by the metadata, never used again.
+    /// Identifies a log in a data directory. Assigned by the metadata and never reused.
     LogId(u64)
 );
 number!(
@@ -96,11 +96,11 @@ macro_rules! uuid_id {
         #[serde(transparent)]
         pub struct $name(pub Uuid);
         impl $name {
-            /// From 16 bytes as they travel on the wire; `None` for another length.
+            /// Parses the 16-byte wire form. Returns `None` for any other length.
             pub fn from_slice(bytes: &[u8]) -> Option<Self> {
                 Uuid::from_slice(bytes).ok().map(Self)
             }
-            /// As it travels on the wire.
+            /// Returns the 16-byte wire form.
             pub fn as_bytes(&self) -> &[u8; 16] {
                 self.0.as_bytes()
             }
@@ -119,28 +119,28 @@ macro_rules! uuid_id {
 }
 
 uuid_id!(
-    /// A topic's identity: a re-created topic of the same name has another one (KIP-516).
+    /// A topic's id. A topic that is recreated under the same name gets a new one (KIP-516).
     TopicId
 );
 uuid_id!(
-    /// A cluster's identity, made once.
+    /// A cluster's id, generated when the cluster forms.
     ClusterId
 );
 uuid_id!(
-    /// A data directory's identity, made when it is formatted.
+    /// A data directory's id, generated when it is formatted.
     DirectoryId
 );
 uuid_id!(
-    /// One process life of a broker: a retried registration carries the same.
+    /// Identifies one run of a broker process. A retried registration carries the same id.
     IncarnationId
 );
 
-/// A partition of a topic, by identity.
+/// A partition, identified by topic id and index.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TopicPartition {
     /// The topic.
     pub topic: TopicId,
-    /// Which of its partitions.
+    /// The partition's index within the topic.
     pub partition: PartitionIndex,
 }
 

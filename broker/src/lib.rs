@@ -1,8 +1,8 @@
-//! The Cairn broker as a library. `main` parses the command line and calls [`node`]; everything else is a layer that
-//! imports only what stands to its right:
+//! The Cairn broker as a library. `main` parses the command line and calls [`node`]. The other modules form layers, and
+//! each imports only the layers to its right:
 //!
-//! `node → {listener, http} → peers → service → replication → metadata → storage → disk`; `ids`, `levels`, `clock` and
-//! `telemetry` serve all.
+//! `node → {listener, http} → peers → service → replication → metadata → storage → disk`. Any layer may use `ids`,
+//! `levels`, `clock` and `telemetry`.
 
 pub mod clock;
 pub mod command_line;

@@ -1,10 +1,10 @@
-//! The broker's program: everything is in the library, so that tests can start the same one.
+//! The broker binary. All logic is in the library, so that tests can start the same broker.
 
 use std::process::ExitCode;
 
-/// Batches are received into buffers of up to a frame's size. The system's allocator gives such memory back to the kernel when
-/// it is freed, and every byte received then lands on a page that has to be made anew: half of what receiving costs.
-/// Huge pages are off for it (`no_thp`): with them an idle broker is twice as large, and no faster under load.
+/// Batches are received into buffers as large as a frame. The system allocator returns such buffers to the kernel when
+/// they are freed, so every receive causes page faults, which make up half of its cost. Transparent huge pages are off
+/// (`no_thp`): they double an idle broker's memory and give no speedup under load.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

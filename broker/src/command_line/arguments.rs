@@ -1,11 +1,11 @@
-//! The flags of `cairn-broker`, made from the table of keys, so that a key cannot lack its flag.
+//! The flags of `cairn-broker`. They are generated from the key table, so every key has a flag.
 
 use super::exit_code;
 use crate::config::{KEYS, Key, Kind};
 use clap::{Arg, ArgAction, ArgMatches, Command, parser::ValueSource};
 use std::ffi::OsString;
 
-/// What was given on the command line.
+/// The parsed command line.
 #[derive(Debug)]
 pub(super) struct Given {
     pub(super) config_file: Option<String>,
@@ -50,7 +50,7 @@ fn command() -> Command {
                 .env("CAIRN_PRINT_CONFIG")
                 .hide_env_values(true)
                 .action(ArgAction::SetTrue)
-                .help("Print every key with its value and where it comes from, as a TOML file, and exit"),
+                .help("Print every key with its value and source, as a TOML file, and exit"),
         );
     KEYS.iter().fold(command, |command, key| command.arg(argument(key)))
 }
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_are_taken_by_their_keys_and_only_when_given() {
+    fn only_flags_that_were_given_are_returned() {
         let flags = given(&["--listen-grpc", "off", "--insecure", "--broker-id=7"]).expect("valid").flags;
         let expected = [("broker-id", "7"), ("listen-grpc", "off"), ("insecure", "true")];
         assert_eq!(flags, expected.map(|(name, value)| (name.to_owned(), value.to_owned())));
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_misspelt_flag_is_answered_with_the_nearest() {
+    fn misspelled_flag_suggests_the_nearest_flag() {
         let said = given(&["--listen-gprc", "off"]).expect_err("unknown").to_string();
         assert!(said.contains("--listen-grpc"), "{said}");
     }

@@ -8,11 +8,11 @@ use std::process::ExitCode;
 pub enum Exit {
     /// Shut down cleanly, or had nothing to do.
     Clean = 0,
-    /// Failed while running, or was told to stop before it was ready, or a second time.
+    /// Failed while running, was stopped before it was ready, or received a second stop signal.
     Runtime = 1,
-    /// Wrong flags, environment or file.
+    /// Invalid flag, environment variable or configuration file.
     Usage = 2,
-    /// The data directory is locked, damaged, newer, of another cluster, or somebody else's.
+    /// The data directory is locked, damaged, of a newer version or another cluster, or not a Cairn directory.
     DataDirectory = 3,
     /// The metadata journal failed.
     Metadata = 4,
@@ -22,22 +22,22 @@ pub enum Exit {
     Replaced = 6,
 }
 
-/// For `--help`.
+/// The text that `--help` prints after the flags.
 pub(super) const HELP: &str = "\
 Exit codes:
   0  shut down cleanly
-  1  failed while running, or told to stop before it was ready, or a second time before it was done
+  1  failed while running, was stopped before it was ready, or got a second stop signal during shutdown
   2  wrong flag, environment variable or configuration file
   3  the data directory cannot be used: in use, damaged, of a newer version or another cluster, or not Cairn's
-  4  the metadata journal failed; what was acknowledged is safe, look at the disk before the next start
+  4  the metadata journal failed; acknowledged data is safe, but check the disk before restarting
   5  a listener could not be bound
   6  another process runs with the same --broker-id, the broker was removed from the cluster, or the cluster was recovered without it
 
 Every flag is also an environment variable (--listen-grpc: CAIRN_LISTEN_GRPC) and a key of the TOML file (listen-grpc).
-Flags win over the environment, the environment over the file. --print-config shows the outcome.";
+Flags override the environment, which overrides the file. --print-config shows the result.";
 
 impl Exit {
-    /// The code of a start that failed.
+    /// The exit code for a startup error.
     pub(super) fn of_start(error: &StartError) -> Self {
         match error {
             StartError::Address(_) => Self::Usage,
@@ -69,7 +69,7 @@ mod tests {
     };
 
     #[test]
-    fn a_number_that_is_taken_says_nothing_of_the_disk() {
+    fn duplicate_broker_id_is_not_reported_as_a_metadata_failure() {
         let code = |error| Exit::of_start(&StartError::Register(error));
         assert_eq!(code(Rejection::SessionActive { broker: BrokerId(2) }.into()), Exit::Replaced);
         let rival = MetadataFailure::Rival("broker 2 is running already".into());

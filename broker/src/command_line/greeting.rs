@@ -1,22 +1,22 @@
-//! What a person at the terminal reads: that the broker is ready, where, and what to type next. The only place that
-//! prints to stdout.
+//! The startup banner: reports that the broker is ready, its addresses, and a command to try next. This is the only
+//! module that writes to stdout.
 
 use crate::node::Node;
 use std::{fmt::Write as _, io::Write as _, net::SocketAddr};
 
-/// Prints to stdout; a closed pipe is no error.
+/// Prints to stdout, ignoring a closed pipe.
 pub(super) fn say(text: &str) {
     let mut stdout = std::io::stdout().lock();
     let _ = stdout.write_all(text.as_bytes());
     let _ = stdout.flush();
 }
 
-/// Prints one line to stderr, for the time before there is a log.
+/// Prints one line to stderr. Used before tracing is initialized.
 pub(super) fn complain(text: &str) {
     let _ = writeln!(std::io::stderr(), "cairn-broker: {text}");
 }
 
-/// The lines that tell that a broker is ready.
+/// Formats the banner of a broker that is ready.
 pub(super) fn ready(node: &Node) -> String {
     let mut text = String::from("cairn-broker is ready\n");
     if let Some(address) = node.grpc_address() {
@@ -38,7 +38,7 @@ pub(super) fn ready(node: &Node) -> String {
     text
 }
 
-/// What makes a first topic through a listener that there is.
+/// A command that creates a first topic through one of the enabled listeners.
 fn next_command(grpc: Option<SocketAddr>, kafka: Option<SocketAddr>) -> Option<String> {
     match (grpc, kafka) {
         (Some(address), _) if address.to_string() == "127.0.0.1:9095" => {
@@ -52,7 +52,7 @@ fn next_command(grpc: Option<SocketAddr>, kafka: Option<SocketAddr>) -> Option<S
     }
 }
 
-/// How the command line is started from here: the binary beside this one if it is built, else through cargo.
+/// How to run the CLI: the `cairn` binary next to this one if it exists, otherwise through cargo.
 fn command_line_tool() -> String {
     let beside =
         std::env::current_exe().ok().map(|path| path.with_file_name("cairn")).filter(|path| path.exists());
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_comes_next_goes_through_a_listener_that_is_on() {
+    fn suggested_command_uses_an_enabled_listener() {
         let at = |port| Some(SocketAddr::from(([127, 0, 0, 1], port)));
         let next = |grpc, kafka| next_command(grpc, kafka).unwrap_or_default();
         assert!(next(at(9095), at(9092)).ends_with(" topic create hello"));

@@ -1,5 +1,5 @@
-//! From the arguments of a process to its exit code: reads the configuration, starts a [`Node`], waits for a signal, stops
-//! it. Everything that the broker prints on stdout is printed here.
+//! Runs the broker process: reads the configuration, starts a [`Node`], waits for a signal, shuts down and returns an
+//! exit code. All stdout output of the broker comes from this module.
 
 mod arguments;
 mod descriptors;
@@ -18,16 +18,16 @@ use crate::{
 use signals::Signals;
 use std::{ffi::OsString, path::Path, process::ExitCode};
 
-/// No configuration file is longer.
+/// Maximum size of a configuration file.
 const CONFIG_FILE_BYTES_MAX: usize = 1 << 20;
 
-/// The broker's `main`: `arguments` begin with the program's name.
+/// The broker's `main`. The first of `arguments` is the program name.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let given = match arguments::parse(arguments) {
         Ok(given) => given,
         Err(error) => {
             let exit = if error.use_stderr() { Exit::Usage } else { Exit::Clean };
-            // A closed pipe is nobody's problem here.
+            // Ignore a closed pipe.
             let _ = error.print();
             return exit.into();
         }
@@ -46,7 +46,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     serve(&resolved).into()
 }
 
-/// Reads the file if one is named, and puts all sources together.
+/// Reads the configuration file, if there is one, and merges all sources.
 fn resolve(config_file: Option<&str>, flags: Vec<(String, String)>) -> Result<Resolved, ConfigError> {
     let file = match config_file {
         None => None,
@@ -96,7 +96,7 @@ fn serve(resolved: &Resolved) -> Exit {
             }
         }
     });
-    // Who is told to stop at once does not wait for a thread that waits for a disk.
+    // A forced stop must not wait for a thread that is blocked on disk I/O.
     runtime.shutdown_background();
     exit
 }
@@ -117,7 +117,7 @@ async fn start_and_wait(resolved: &Resolved) -> Result<(), (Exit, String)> {
         started = Node::start_on(disk, resolved.config.clone()) => {
             started.map_err(|error| (Exit::of_start(&error), error.to_string()))?
         }
-        // A start may wait for other brokers.
+        // Startup may be waiting for other brokers.
         name = signals.next() => return Err((Exit::Runtime, format!("{name}: stopped before the broker was ready"))),
     };
     greeting::say(&greeting::ready(&node));
@@ -136,7 +136,7 @@ async fn start_and_wait(resolved: &Resolved) -> Result<(), (Exit, String)> {
 }
 
 #[cfg(not(feature = "planted-bugs"))]
-#[expect(clippy::unnecessary_wraps, reason = "a build with planted bugs can refuse")]
+#[expect(clippy::unnecessary_wraps, reason = "a build with planted bugs can return an error")]
 fn disk() -> Result<SharedDisk, String> {
     Ok(OsDisk::shared())
 }

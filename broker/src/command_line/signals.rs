@@ -1,5 +1,5 @@
-//! What asks a broker to stop: signals, and where it was started so the end of standard input. They are caught before the
-//! broker says that it is ready, so that none of them is a crash.
+//! Stop requests: signals and, if configured, the end of standard input. The handlers are installed before the broker
+//! reports that it is ready, so that no signal kills it without a shutdown.
 
 use std::io::{self, Read as _};
 use tokio::{
@@ -7,24 +7,24 @@ use tokio::{
     sync::oneshot,
 };
 
-/// SIGTERM, SIGINT, and the end of standard input if it counts, caught from the moment this exists.
+/// Receives SIGTERM, SIGINT and optionally the end of standard input, from the moment it is created.
 pub(super) struct Signals {
     terminate: Signal,
     interrupt: Signal,
-    /// `None` where it does not count, or was told.
+    /// `None` if standard input is not watched, or its end was already reported.
     input_ended: Option<oneshot::Receiver<()>>,
 }
 
 impl Signals {
-    /// Begins to catch them.
+    /// Installs the handlers.
     pub(super) fn catch(with_stdin: bool) -> Result<Self, String> {
-        let caught = |kind| signal(kind).map_err(|error| format!("signals cannot be caught: {error}"));
+        let caught = |kind| signal(kind).map_err(|error| format!("cannot install signal handlers: {error}"));
         let (terminate, interrupt) = (caught(SignalKind::terminate())?, caught(SignalKind::interrupt())?);
         let input_ended = with_stdin.then(watch_input).transpose()?;
         Ok(Self { terminate, interrupt, input_ended })
     }
 
-    /// The next one's name.
+    /// Waits for the next stop request and returns its name.
     pub(super) async fn next(&mut self) -> &'static str {
         let input_ended = async {
             match &mut self.input_ended {
@@ -43,15 +43,18 @@ impl Signals {
     }
 }
 
-/// Resolves when there is no more standard input. A thread of its own, which may read for ever: no runtime waits for it.
+/// Resolves at the end of standard input. Reads on a dedicated thread, so that a read that never returns does not block
+/// a runtime's shutdown.
 fn watch_input() -> Result<oneshot::Receiver<()>, String> {
     let (sender, receiver) = oneshot::channel();
     let watch = move || {
         let mut ignored = [0; 512];
         while matches!(io::stdin().read(&mut ignored), Ok(1..)) {}
-        // Nobody listens any more when the broker is ending already.
+        // The receiver is gone if the broker is already stopping.
         let _ = sender.send(());
     };
     let thread = std::thread::Builder::new().name("cairn-stdin".into()).spawn(watch);
-    thread.map(|_| receiver).map_err(|error| format!("no thread to watch standard input: {error}"))
+    thread
+        .map(|_| receiver)
+        .map_err(|error| format!("cannot start the thread that watches standard input: {error}"))
 }

@@ -1,19 +1,19 @@
-//! What can be wrong with a configuration. Each error says where it stands, what is allowed there, and names the nearest
-//! known key when a name is unknown.
+//! Configuration errors. Each one names the source of the value and what is allowed, and suggests the nearest key for
+//! an unknown name.
 
 use super::keys::{KEYS, Key};
 use std::fmt;
 
-/// Where a value was given.
+/// The source of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// The built-in default.
     Default,
     /// A line of the configuration file.
     File {
-        /// The file.
+        /// Path of the file.
         path: String,
-        /// Counted from 1.
+        /// Line number, starting at 1.
         line: usize,
     },
     /// An environment variable.
@@ -33,57 +33,57 @@ impl fmt::Display for Origin {
     }
 }
 
-/// Why there is no configuration.
+/// Why a configuration is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// A name that is not a key.
-    #[error("{origin}: there is no key {name:?}{}", nearest.as_ref().map(|key| format!("; did you mean {key:?}?")).unwrap_or_default())]
+    #[error("{origin}: unknown key {name:?}{}", nearest.as_ref().map(|key| format!("; did you mean {key:?}?")).unwrap_or_default())]
     UnknownKey {
-        /// Where.
+        /// The source of the name.
         origin: Origin,
-        /// The name.
+        /// The unknown name.
         name: String,
-        /// The known name most like it, if one is near; spelled as it would be there.
+        /// The most similar key, if one is close, spelled as that source would spell it.
         nearest: Option<String>,
     },
-    /// A value that the key does not take.
-    #[error("{origin}: {key} is {value:?}; allowed is {allowed}")]
+    /// A value that is invalid for its key.
+    #[error("{origin}: {key} is {value:?}; expected {allowed}")]
     Value {
-        /// Where.
+        /// The source of the value.
         origin: Origin,
         /// The key.
         key: &'static str,
-        /// What was given.
+        /// The rejected value.
         value: String,
-        /// What could have been.
+        /// A description of the valid values.
         allowed: String,
     },
-    /// A bare number or word in the file where the key takes text.
-    #[error("{origin}: {key} is {value} without quotes; allowed is {allowed}, in quotes")]
+    /// An unquoted number or word in the file, for a key that takes a string.
+    #[error("{origin}: {key} is {value} without quotes; expected {allowed}, in quotes")]
     Unquoted {
-        /// Where.
+        /// The source of the value.
         origin: Origin,
         /// The key.
         key: &'static str,
-        /// What was given.
+        /// The rejected value.
         value: String,
-        /// What could have been.
+        /// A description of the valid values.
         allowed: String,
     },
     /// The file is not TOML.
     #[error("{path} is not valid TOML: {detail}")]
     Syntax {
-        /// The file.
+        /// Path of the file.
         path: String,
         /// Line, column and what was expected.
         detail: String,
     },
-    /// Values that do not fit together.
+    /// Values that conflict with each other.
     #[error("{0}")]
     Conflict(String),
 }
 
-/// The known key most like a name, if any is near enough to be meant.
+/// Returns the key most similar to `name`, if it is close enough to suggest.
 pub(super) fn nearest(name: &str) -> Option<&'static Key> {
     KEYS.iter()
         .map(|key| (strsim::jaro_winkler(name, key.name), key))

@@ -1,5 +1,5 @@
-//! The broker's configuration: flags over environment over file over defaults. A [`Config`] that exists is complete and
-//! every value in it is within its range; where each value came from is known.
+//! The broker's configuration. Flags override the environment, which overrides the file, which overrides the defaults.
+//! A resolved [`Config`] is complete, every value is within its range, and the source of each value is recorded.
 
 mod error;
 mod keys;
@@ -16,7 +16,7 @@ use std::{collections::BTreeMap, fmt::Write as _, path::PathBuf};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub enum Listen {
-    /// Nowhere.
+    /// The listener is disabled.
     Off,
     /// `HOST:PORT`.
     At(String),
@@ -37,32 +37,32 @@ impl From<Listen> for String {
     }
 }
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// One object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// Which replicas are written past the page cache, while they take much and nobody reads them.
+/// Which replicas bypass the page cache while they have a high write rate and no readers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum CacheBypass {
-    /// Those that follow.
+    /// Follower replicas.
     Followers,
-    /// Those that lead as well: a consumer that comes later reads from the disk.
+    /// Leader replicas too. A consumer that starts later reads from disk.
     Unread,
-    /// None.
+    /// No replica.
     Off,
 }
 
-/// All values. What each one is for, its default and its range stand in [`KEYS`]; the names are the same.
+/// All configuration values. [`KEYS`] gives the purpose, default and range of each, under the same name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-#[expect(missing_docs, reason = "the table of keys documents each of them, once")]
+#[expect(missing_docs, reason = "the key table documents each field")]
 pub struct Config {
     pub data_dir: PathBuf,
     pub broker_id: u32,
@@ -139,12 +139,12 @@ pub struct Config {
     pub producer_expiry_ms: i64,
 }
 
-/// Everything a configuration is made from.
+/// The inputs of a configuration.
 #[derive(Debug, Default)]
 pub struct Sources {
     /// Path and text of the file, if there is one.
     pub file: Option<(String, String)>,
-    /// The environment; only variables that begin with `CAIRN_` count.
+    /// The environment. Only variables that start with `CAIRN_` are used.
     pub environment: Vec<(String, String)>,
     /// Name of the key and value, for each flag that was given.
     pub flags: Vec<(String, String)>,
@@ -153,17 +153,17 @@ pub struct Sources {
 /// A configuration, and where each value came from.
 #[derive(Debug)]
 pub struct Resolved {
-    /// The values.
+    /// The merged values.
     pub config: Config,
-    /// By key.
+    /// The source of each value, by key.
     pub origins: BTreeMap<&'static str, Origin>,
 }
 
 impl Resolved {
-    /// Puts the sources together.
+    /// Merges the sources.
     ///
     /// # Errors
-    /// The first thing wrong in any source, or values that do not fit together.
+    /// Returns the first error in any source, or a conflict between values.
     pub fn from_sources(sources: Sources) -> Result<Self, ConfigError> {
         let mut layers = vec![defaults()];
         if let Some((path, text)) = &sources.file {
@@ -187,7 +187,7 @@ impl Resolved {
         Ok(Self { config, origins })
     }
 
-    /// As a file that gives the same configuration again.
+    /// Renders a TOML file that reproduces this configuration.
     pub fn to_toml(&self) -> String {
         let values = serde_json::to_value(&self.config).unwrap_or_default();
         let mut text = String::from("# Every key of cairn-broker with its value. Lines may be left out.\n");
@@ -209,10 +209,10 @@ impl Resolved {
 }
 
 impl Default for Config {
-    /// What a broker runs with when nobody says anything.
+    /// The configuration with every key at its default.
     #[expect(clippy::expect_used, reason = "the table of defaults is tested")]
     fn default() -> Self {
-        Resolved::from_sources(Sources::default()).expect("the defaults are a configuration").config
+        Resolved::from_sources(Sources::default()).expect("the defaults are valid").config
     }
 }
 
@@ -220,12 +220,12 @@ impl Default for Config {
 const OTHER_FILES: usize = 1_200;
 
 impl Config {
-    /// Files that may be open beside the connections of clients.
+    /// Maximum number of open files other than client connections.
     pub fn other_files_max(&self) -> usize {
         self.segment_open_max + OTHER_FILES
     }
 
-    /// The voters of a new cluster, by broker with their internal addresses; empty for this broker alone.
+    /// The initial voters as (broker id, internal address). Empty for a single broker.
     pub fn voters(&self) -> Vec<(u32, String)> {
         keys::voters(&self.quorum).unwrap_or_default()
     }

@@ -1,5 +1,5 @@
-//! Reads each source of configuration into values that are checked and know where they stand. Nothing is taken that the
-//! table of keys does not name.
+//! Parses each configuration source into validated values that record their origin. Names that are not in the key table
+//! are rejected.
 
 use super::{
     error::{ConfigError, Origin, nearest},
@@ -16,7 +16,8 @@ pub(super) struct Setting {
     pub(super) origin: Origin,
 }
 
-/// Variables that begin with `CAIRN_` and are not the broker's: of the command line, and of this broker's start.
+/// `CAIRN_` variables that are not configuration keys: those of the CLI, and those that the broker reads separately at
+/// startup.
 const OTHER_VARIABLES: &[&str] =
     &["CAIRN_BROKER", "CAIRN_OUTPUT", "CAIRN_CONFIG", "CAIRN_PRINT_CONFIG", "CAIRN_PLANTED_BUG"];
 
@@ -27,7 +28,7 @@ pub(super) fn setting(key: &'static Key, text: &str, origin: Origin) -> Result<S
     }
 }
 
-/// The settings of a TOML file. Keys stand at the top level, spelled as the flags are.
+/// Parses a TOML file. Keys are at the top level and are spelled like the flags.
 pub(super) fn from_file(path: &str, text: &str) -> Result<Vec<Setting>, ConfigError> {
     let table = DeTable::parse(text).map_err(|error| ConfigError::Syntax {
         path: path.into(),
@@ -68,8 +69,8 @@ fn decimal(digits: &str, radix: u32) -> String {
     i64::from_str_radix(digits, radix).map_or_else(|_| digits.to_owned(), |number| number.to_string())
 }
 
-/// Container platforms announce a service called "cairn", "cairn-kafka" or the like with variables of these forms. No key has
-/// such a name.
+/// Whether this is a service discovery variable, which container platforms set for a service named "cairn",
+/// "cairn-kafka" or similar. No key has such a name.
 fn is_announcement(name: &str, text: &str) -> bool {
     let words: Vec<&str> = name.split('_').collect();
     let is_of_service = |pair: &[&str]| match pair {

@@ -1,4 +1,5 @@
-//! The table of keys and the struct agree, later sources win, and every mistake is answered with what would be right.
+//! Tests that the key table matches the struct, that later sources override earlier ones, and that errors suggest a
+//! fix.
 
 use super::*;
 
@@ -43,22 +44,22 @@ fn flags_win_over_environment_over_file_over_defaults() {
 }
 
 #[test]
-fn an_unknown_name_is_answered_with_the_nearest() {
+fn unknown_key_suggests_the_nearest_key() {
     assert_eq!(
         refusal("broker-id = 1\n\nlisten-gprc = \"off\"\n", &[], &[]),
-        "broker.toml:3: there is no key \"listen-gprc\"; did you mean \"listen-grpc\"?"
+        "broker.toml:3: unknown key \"listen-gprc\"; did you mean \"listen-grpc\"?"
     );
     assert_eq!(
         refusal("", &[("CAIRN_DATADIR", "/x")], &[]),
-        "environment variable CAIRN_DATADIR: there is no key \"CAIRN_DATADIR\"; did you mean \"CAIRN_DATA_DIR\"?"
+        "environment variable CAIRN_DATADIR: unknown key \"CAIRN_DATADIR\"; did you mean \"CAIRN_DATA_DIR\"?"
     );
     assert!(!refusal("zzz = 1\n", &[], &[]).contains("did you mean"));
 }
 
 #[test]
-fn a_value_out_of_range_is_answered_with_the_range() {
+fn out_of_range_value_reports_the_range() {
     let said = refusal("connections-max = 0\n", &[], &[]);
-    assert_eq!(said, "broker.toml:1: connections-max is \"0\"; allowed is a whole number from 1 to 1000000");
+    assert_eq!(said, "broker.toml:1: connections-max is \"0\"; expected a whole number from 1 to 1000000");
     assert!(refusal("", &[], &[("listen-grpc", "9095")]).contains("HOST:PORT or off"));
     assert!(refusal("", &[], &[("listen-grpc", "h:65536")]).contains("HOST:PORT or off"));
     assert!(refusal("", &[("CAIRN_LOG_FORMAT", "xml")], &[]).contains("text or json"));
@@ -69,7 +70,7 @@ fn a_value_out_of_range_is_answered_with_the_range() {
 }
 
 #[test]
-fn variables_of_others_are_left_alone() {
+fn unrelated_variables_are_ignored() {
     let environment = [
         ("CAIRN_BROKER", "h:1"),
         ("CAIRN_PORT", "tcp://10.0.0.7:9095"),
@@ -81,21 +82,24 @@ fn variables_of_others_are_left_alone() {
         ("CAIRN_BROKER_KAFKA_SERVICE_PORT_KAFKA", "9092"),
     ];
     assert_eq!(resolve("", &environment, &[]).expect("valid").config, Config::default());
-    assert!(resolve("", &[("CAIRN_KAFKA_PORT", "9092")], &[]).is_err(), "somebody wants something");
+    assert!(
+        resolve("this is not a service discovery variable", &[("CAIRN_KAFKA_PORT", "9092")], &[]).is_err(),
+        "somebody wants something"
+    );
 }
 
 #[test]
-fn what_is_printed_can_be_read_back() {
+fn printed_configuration_round_trips() {
     let resolved = resolve("", &[], &[("data-dir", "/tmp/a \"b\"\\c"), ("insecure", "true")]).expect("valid");
     let again = resolve(&resolved.to_toml(), &[], &[]).expect("the printed text is valid");
     assert_eq!(again.config, resolved.config);
 }
 
 #[test]
-fn text_stands_in_quotes() {
+fn text_values_require_quotes() {
     assert_eq!(
         refusal("data-dir = 5\n", &[], &[]),
-        "broker.toml:1: data-dir is 5 without quotes; allowed is a path, in quotes"
+        "broker.toml:1: data-dir is 5 without quotes; expected a path, in quotes"
     );
     for key in KEYS.iter().filter(|key| key.takes_text()) {
         for bare in ["5", "true"] {

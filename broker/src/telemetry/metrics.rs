@@ -1,6 +1,6 @@
-//! Every metric of the broker, declared once: name, meaning and unit. Counters are bumped where things happen; gauges and
-//! everything per partition are computed when somebody scrapes, so that an idle broker does nothing and a deleted
-//! partition leaves no series behind.
+//! Declares every broker metric with its name, help text and unit. Counters are incremented where the events happen.
+//! Gauges and per-partition values are computed at scrape time, so an idle broker does no work and a deleted partition
+//! leaves no series.
 
 use prometheus_client::{
     collector::Collector,
@@ -16,7 +16,7 @@ use prometheus_client::{
 };
 use std::fmt;
 
-/// Which error a request was answered with.
+/// The labels of the error counter.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct ErrorLabels {
     /// The operation: produce, fetch, …
@@ -25,39 +25,39 @@ pub struct ErrorLabels {
     pub error: &'static str,
 }
 
-/// What is counted while the broker runs. Cheap to clone: the counters are shared.
+/// The metrics that are updated while the broker runs. Clones share the same counters.
 #[derive(Clone, Debug, Default)]
 pub struct Metrics {
     /// Batches that producers sent.
     pub produce_requests: Counter,
-    /// Their bytes.
+    /// Bytes of the batches that producers sent.
     pub produce_bytes: Counter,
-    /// From admission to the reply.
+    /// Time from the admission of a batch to its response.
     pub produce_seconds: Option<Histogram>,
     /// Responses pushed to consumers.
     pub fetch_responses: Counter,
-    /// Bytes of batches in them.
+    /// Bytes of batches pushed to consumers.
     pub fetch_bytes: Counter,
     /// Reads that had to wait for the disk.
     pub cold_reads: Counter,
-    /// Answers that were errors.
+    /// Error responses.
     pub errors: Family<ErrorLabels, Counter>,
-    /// Connections now, those of other brokers among them.
+    /// Open connections, including those of other brokers.
     pub connections: Gauge,
     /// Connections closed because there were too many.
     pub connections_refused: Counter,
-    /// Produce and fetch streams now.
+    /// Open produce and fetch streams.
     pub streams: Gauge,
 }
 
 impl Metrics {
-    /// All at zero.
+    /// Creates the metrics, all at zero.
     pub fn new() -> Self {
         let bounds = [0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 5.0];
         Self { produce_seconds: Some(Histogram::new(bounds)), ..Self::default() }
     }
 
-    /// Counts an error answer.
+    /// Counts an error response.
     pub fn count_error(&self, operation: &'static str, error: &'static str) {
         self.errors.get_or_create(&ErrorLabels { operation, error }).inc();
     }
@@ -71,7 +71,7 @@ impl Metrics {
             self.produce_bytes.clone(),
         );
         if let Some(histogram) = &self.produce_seconds {
-            let help = "From admission of a batch to its reply";
+            let help = "Time from the admission of a batch to its response";
             registry.register_with_unit("produce_duration", help, Unit::Seconds, histogram.clone());
         }
         registry.register("fetch_responses", "Responses pushed to consumers", self.fetch_responses.clone());
@@ -82,18 +82,18 @@ impl Metrics {
             self.fetch_bytes.clone(),
         );
         registry.register("cold_reads", "Reads that waited for the disk", self.cold_reads.clone());
-        registry.register("errors", "Answers that were errors", self.errors.clone());
+        registry.register("errors", "Error responses", self.errors.clone());
         registry.register(
             "connections",
             "Connections of clients and of other brokers",
             self.connections.clone(),
         );
-        let help = "Connections closed because there were as many as connections-max or the limit of open files allows";
+        let help = "Connections rejected because connections-max or the limit of open files was reached";
         registry.register("connections_refused", help, self.connections_refused.clone());
         registry.register("streams", "Produce and fetch streams", self.streams.clone());
     }
 
-    /// The text of one scrape.
+    /// Renders the response to one scrape.
     ///
     /// # Errors
     /// Never in practice: writing to a string does not fail.
@@ -107,16 +107,16 @@ impl Metrics {
     }
 }
 
-/// What is read from the components at a scrape.
+/// The values that are read from the components at scrape time.
 #[derive(Debug, Default)]
 pub struct Scrape {
-    /// Whether the broker serves.
+    /// Whether the broker is serving requests.
     pub ready: bool,
-    /// Whether the data directory takes appends.
+    /// Whether the data directory accepts appends.
     pub directory_healthy: bool,
-    /// Whether the broker hears of what most voters decide on the metadata.
+    /// Whether the broker is in contact with the metadata quorum.
     pub hears_quorum: bool,
-    /// Milliseconds since the start.
+    /// Milliseconds since startup.
     pub uptime_ms: u64,
     /// Index of the newest applied metadata command.
     pub metadata_index: u64,
@@ -128,25 +128,25 @@ pub struct Scrape {
     pub journal_uncheckpointed_bytes: u64,
     /// Bytes of batches in memory.
     pub request_memory_bytes: u64,
-    /// Rounds of compaction that came to their end.
+    /// Completed compaction rounds.
     pub compaction_rounds: u64,
     /// Bytes that compaction has read.
     pub compaction_read_bytes: u64,
     /// Bytes that compaction has written.
     pub compaction_written_bytes: u64,
-    /// Bytes that logs became smaller by.
+    /// Bytes that compaction has freed.
     pub compaction_freed_bytes: u64,
-    /// Segments that compaction left alone because they are damaged.
+    /// Segments that compaction skipped because they are damaged.
     pub compaction_segments_left_alone: u64,
     /// Partitions that may be due for compaction.
     pub compaction_waiting: u64,
-    /// Passes of the scrubber over everything.
+    /// Completed scrub passes over all records.
     pub scrub_passes: u64,
     /// Bytes that the scrubber has read.
     pub scrub_read_bytes: u64,
-    /// Ranges of records that this copy cannot serve, now.
+    /// Damaged record ranges that this broker currently cannot serve.
     pub damaged_ranges: u64,
-    /// Elections after which acknowledged records may be missing, of all topics that exist.
+    /// Elections that may have lost acknowledged records, over all existing topics.
     pub loss_events: u64,
     /// One entry for each partition that exists.
     pub partitions: Vec<PartitionScrape>,
@@ -194,14 +194,14 @@ fn signed(value: u64) -> i64 {
 impl Collector for Scrape {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let gauges = [
-            ("ready", "1 when the broker serves", i64::from(self.ready)),
+            ("ready", "1 when the broker is serving requests", i64::from(self.ready)),
             (
                 "directory_healthy",
-                "1 when the data directory takes appends",
+                "1 when the data directory accepts appends",
                 i64::from(self.directory_healthy),
             ),
-            ("quorum_contact", "1 while it hears of what most voters decide", i64::from(self.hears_quorum)),
-            ("uptime_ms", "Milliseconds since the start", signed(self.uptime_ms)),
+            ("quorum_contact", "1 while in contact with the metadata quorum", i64::from(self.hears_quorum)),
+            ("uptime_ms", "Milliseconds since startup", signed(self.uptime_ms)),
             ("metadata_index", "Newest applied metadata command", signed(self.metadata_index)),
             ("directory_free_bytes", "Space left on the file system", signed(self.free_bytes)),
             ("log_bytes", "Bytes of all logs", signed(self.log_bytes)),
@@ -212,7 +212,7 @@ impl Collector for Scrape {
             ),
             (
                 "request_memory_bytes",
-                "Bytes of batches that are not in their logs yet",
+                "Bytes of batches not yet appended to their logs",
                 signed(self.request_memory_bytes),
             ),
             (
@@ -220,7 +220,7 @@ impl Collector for Scrape {
                 "Partitions that may be due for compaction",
                 signed(self.compaction_waiting),
             ),
-            ("damaged_ranges", "Ranges of records that this copy cannot serve", signed(self.damaged_ranges)),
+            ("damaged_ranges", "Damaged record ranges that cannot be served", signed(self.damaged_ranges)),
             (
                 "loss_events",
                 "Elections in the cluster after which acknowledged records may be missing",
@@ -243,11 +243,11 @@ impl Collector for Scrape {
             ("compaction_freed_bytes", "Bytes freed by compaction", self.compaction_freed_bytes),
             (
                 "compaction_segments_left_alone",
-                "Segments that compaction left alone because they are damaged",
+                "Segments that compaction skipped because they are damaged",
                 self.compaction_segments_left_alone,
             ),
-            ("scrub_passes", "Times that all records were read again to find damage", self.scrub_passes),
-            ("scrub_read_bytes", "Bytes read again to find damage", self.scrub_read_bytes),
+            ("scrub_passes", "Completed scrub passes over all records", self.scrub_passes),
+            ("scrub_read_bytes", "Bytes read by the scrubber", self.scrub_read_bytes),
         ];
         for (name, help, value) in counters {
             let counter = ConstCounter::new(value);
@@ -270,7 +270,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_scrape_shows_counters_gauges_and_only_partitions_that_exist() {
+    fn scrape_shows_counters_gauges_and_only_existing_partitions() {
         let metrics = Metrics::new();
         metrics.produce_requests.inc();
         metrics.count_error("produce", "NOT_LEADER");

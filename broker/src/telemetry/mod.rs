@@ -1,4 +1,4 @@
-//! What the broker says about itself while it runs: its log, and its metrics.
+//! The broker's tracing output and metrics.
 
 pub mod metrics;
 pub mod tracing;

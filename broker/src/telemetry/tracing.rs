@@ -1,29 +1,33 @@
-//! The log: lines on stderr, for people or for machines. Started once a process, by the command line; a broker that is
-//! started inside a test logs wherever that test does.
+//! Tracing output on stderr, as text or JSON. The command line initializes it once per process; a broker started inside
+//! a test uses that test's subscriber.
 
 use std::io::{IsTerminal as _, stderr};
 use tracing_subscriber::{EnvFilter, fmt};
 
-/// How lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// One object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// The quorum's library tells errors of things that are none, as a peer that is down: what matters of it, the metadata says.
-/// Whoever names it hears it.
+/// This target is off unless the filter names it. openraft logs routine events, such as a peer being down, as errors,
+/// and the metadata layer logs the ones that matter.
 const QUIET: &str = "openraft";
 
-/// Starts the log of this process.
+/// Initializes tracing for this process.
 ///
 /// # Errors
-/// The directives cannot be read, or a log was started before.
+/// Fails if the directives are invalid or tracing is already initialized.
 pub fn start(format: Format, directives: &str) -> Result<(), String> {
-    let filter = EnvFilter::try_new(directives)
-        .map_err(|error| format!("log-level {directives:?} is not a filter: {error}; allowed is error, warn, info, debug, trace, or target=level,…"))?;
+    let filter = EnvFilter::try_new(directives).map_err(|error| {
+        format!(
+            "log-level {directives:?} is not a filter: {error}; expected error, warn, info, debug, trace, or \
+            target=level,…"
+        )
+    })?;
     let filter = match format!("{QUIET}=off").parse() {
         Ok(quiet) if !directives.contains(QUIET) => filter.add_directive(quiet),
         _ => filter,
@@ -33,10 +37,10 @@ pub fn start(format: Format, directives: &str) -> Result<(), String> {
         Format::Text => log.try_init(),
         Format::Json => log.json().try_init(),
     }
-    .map_err(|error| format!("the log cannot be started: {error}"))
+    .map_err(|error| format!("cannot initialize logging: {error}"))
 }
 
-/// Whoever reads a file or a pipe has no use for colours, and who sets `NO_COLOR` wants none.
+/// Uses colours only on a terminal, and only if `NO_COLOR` is unset or empty.
 fn has_colours() -> bool {
     stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|set| set.is_empty())
 }
