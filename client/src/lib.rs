@@ -1,5 +1,5 @@
-//! The Rust client of Cairn: a [`Producer`] that is idempotent by default, a [`Consumer`] that is a stream, a
-//! [`GroupConsumer`] that shares topics with others, and [`Admin`], over one [`Client`].
+//! The Rust client for Cairn. One [`Client`] provides a [`Producer`] that is idempotent by default, a [`Consumer`] that
+//! is a stream, a [`GroupConsumer`] that shares partitions with the other members of its group, and [`Admin`].
 //!
 //! ```no_run
 //! use cairn_client::{Client, NewTopic, Record, StartAt};
@@ -20,15 +20,16 @@
 //! # }
 //! ```
 //!
-//! What always holds: a delivery that resolves `Ok` under [`Acks::All`] names the offset of a record that every
-//! in-sync replica holds durably; the records of one partition stand in the order of their sends, each once;
-//! whatever cannot be known is said ([`ProduceError::OutcomeUnknown`]), never guessed. While a broker restarts the
-//! application sees latency, not errors, until its own timeout. All tasks belong to the client and end with it.
+//! Guarantees: a delivery that resolves to `Ok` under [`Acks::All`] gives the offset of a record that every in-sync
+//! replica has stored durably. The records of one partition are stored once each, in the order in which they were sent.
+//! If the client cannot determine the outcome of a send, it returns [`ProduceError::OutcomeUnknown`]. While a broker
+//! restarts, the application sees higher latency but no errors, until its timeout expires. The client owns all its
+//! tasks, and they end with it.
 //!
 //! The client logs through `tracing`: a warning gives the reason for each reconnect.
 //!
-//! A [`Client`] needs a Tokio runtime with I/O and time, the one in which it is connected, and that has to outlive it: its tasks and
-//! connections run there, also when it is used from another one.
+//! A [`Client`] must be connected inside a Tokio runtime with I/O and time enabled, and that runtime must outlive it.
+//! The client's tasks and connections run there, even when it is used from another runtime.
 
 #![forbid(unsafe_code)]
 

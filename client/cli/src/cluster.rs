@@ -1,4 +1,4 @@
-//! `cairn cluster`: the brokers, their disks, what is wrong and what to do; and what an operator does with brokers.
+//! `cairn cluster`: shows the cluster's brokers, disks and problems, and dispatches the other cluster subcommands.
 
 mod drain;
 mod feature_level;
@@ -18,33 +18,33 @@ use clap::Subcommand;
 use serde_json::{Value, json};
 use std::fmt::Write;
 
-/// Partitions that are named for each trouble.
+/// The number of partitions that are listed by name for each problem.
 const NAMES_SHOWN_MAX: usize = 8;
 
-/// What to see of the cluster, and to do with it.
+/// Subcommands of `cluster`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Brokers, their disks, who votes, and what is wrong and what to do
+    /// Show the brokers, their disks, the quorum voters, and any problems with advice
     Status,
     /// Exit 0 if the quorum has a leader, all brokers are up and all replicas are in sync; otherwise print why and exit 1
     Health(health::HealthArgs),
-    /// Move everything away from a broker, so that it can be removed
+    /// Move all replicas off a broker so that it can be removed
     Drain(drain::DrainArgs),
-    /// Forget a broker that is stopped for good, once it is drained and has no vote
+    /// Remove a permanently stopped broker; it must be drained and must not be a voter
     RemoveBroker {
-        /// The broker's number
+        /// ID of the broker to remove
         #[arg(value_name = "BROKER")]
         number: u32,
     },
-    /// Give a broker a vote on the metadata: three voters survive the loss of one, five of two
+    /// Add a broker to the metadata quorum; three voters tolerate one failure, and five tolerate two
     AddVoter {
-        /// The broker's number
+        /// ID of the broker to add as a voter
         #[arg(value_name = "BROKER")]
         number: u32,
     },
-    /// Take a broker's vote; it goes on holding partitions
+    /// Remove a broker from the metadata quorum; it keeps its partitions
     RemoveVoter {
-        /// The broker's number
+        /// ID of the voter to remove
         #[arg(value_name = "BROKER")]
         number: u32,
     },
@@ -54,7 +54,7 @@ pub(crate) enum ClusterCommand {
     Up(up::UpArgs),
 }
 
-/// Does it.
+/// Runs the subcommand.
 pub(crate) async fn run(command: &ClusterCommand, session: &Session) -> Result<(), Failure> {
     match command {
         ClusterCommand::Status => status(session).await,
@@ -141,7 +141,7 @@ fn broker_json(broker: &BrokerStatus, status: &ClusterStatus) -> Value {
 }
 
 fn state(broker: &BrokerStatus, status: &ClusterStatus) -> &'static str {
-    // Nobody can fence it then. One without an address was not asked.
+    // Without a quorum, an unresponsive broker cannot be fenced. A broker without an address was not queried.
     let is_silent =
         status.quorum_loss.is_some() && broker.version.is_empty() && !broker.grpc_address.is_empty();
     match broker {
@@ -175,7 +175,7 @@ fn status_text(status: &ClusterStatus, level_line: &str) -> String {
     text.push('\n');
     text.push_str(&directories_text(&status.brokers));
     if status.moving_partitions > 0 {
-        let _ = writeln!(text, "\non their way to other brokers: {}", status.moving_partitions);
+        let _ = writeln!(text, "\npartitions being reassigned: {}", status.moving_partitions);
     }
     text.push_str(&degraded_text(status));
     let problems = problems(status);
@@ -194,11 +194,11 @@ fn problems(status: &ClusterStatus) -> Vec<String> {
     health::missing_leader(status).into_iter().chain(status.problems.iter().cloned()).collect()
 }
 
-/// Stands before everything else, which is of no use to whoever does not know this.
+/// Describes a lost quorum. It is printed first, because the rest of the status may be stale.
 fn loss_text(loss: &QuorumLoss) -> String {
     let [reason, advice] = [&loss.reason, &loss.advice].map(|text| table::printable(text));
     let ago = table::duration(loss.silent_for_ms);
-    format!("problem: {reason}\n  {advice}\n\nWhat follows was known {ago} ago, and may be wrong by now.\n\n")
+    format!("problem: {reason}\n  {advice}\n\nThe status below is from {ago} ago and may be out of date.\n\n")
 }
 
 /// Groups degraded partitions as (reason, advice, names), so that one stopped broker does not fill the screen.
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_shows_state_disk_and_problems() {
+    fn text_shows_state_disks_and_problems() {
         let text = status_text(&sample(), "");
         assert!(text.contains("controller broker 1"), "{text}");
         assert!(
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_quorum_is_said_first_and_nothing_is_called_healthy() {
+    fn lost_quorum_is_printed_first_and_status_is_not_healthy() {
         let loss = QuorumLoss {
             silent_for_ms: 31_000,
             silent_voters: vec![3, 4],
@@ -377,7 +377,9 @@ mod tests {
         };
         let text = status_text(&status, "");
         assert!(
-            text.starts_with("problem: no majority\n  Start brokers 3, 4.\n\nWhat follows was known 31s ago"),
+            text.starts_with(
+                "problem: no majority\n  Start brokers 3, 4.\n\nThe status below is from 31s ago"
+            ),
             "{text}"
         );
         assert!(!text.contains("no problems"), "{text}");
@@ -387,13 +389,13 @@ mod tests {
         assert_eq!(value["quorum_loss"]["silent_voters"], json!([3, 4]));
         assert_eq!(value["brokers"][0]["state"], "silent");
         status.brokers[0].grpc_address.clear();
-        assert_eq!(status_json(&status)["brokers"][0]["state"], "leaving", "it was not asked");
+        assert_eq!(status_json(&status)["brokers"][0]["state"], "leaving", "it was not queried");
         assert!(status_text(&status, "").contains("1  leaving  off   off "), "{}", status_text(&status, ""));
         assert_eq!(status_json(&sample())["quorum_loss"], Value::Null);
     }
 
     #[test]
-    fn json_has_the_same_facts() {
+    fn json_reports_broker_state_disks_and_partitions() {
         let value = status_json(&sample());
         assert_eq!(value["brokers"][0]["state"], "leaving");
         let mut broker = sample().brokers.remove(0);

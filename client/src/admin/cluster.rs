@@ -1,5 +1,5 @@
-//! The cluster as a whole. Some things only each broker knows of itself (its disks), so all of them are asked, at the same time;
-//! one that does not answer soon is told without them.
+//! Cluster status and quorum administration. Only a broker itself knows the state of its disks, so the client queries
+//! all brokers concurrently. A broker that does not respond in time is reported without those details.
 
 use super::{
     Admin, ClusterStatus, FeatureLevelStatus, QuorumDescription, convert, decided, feature_level, unanswered,
@@ -17,13 +17,13 @@ use cairn_proto::v1::{
 use std::time::Duration;
 use tonic::{Request, Response, Status, metadata::MetadataValue, transport::Channel};
 
-/// So long a broker is waited for when others have answered.
+/// How long to wait for each remaining broker after the first has responded.
 const OTHERS_WITHIN: Duration = Duration::from_secs(2);
 /// Makes the broker contact every voter before it responds, instead of reporting the last known leader.
 const CHECK_QUORUM_HEADER: &str = "cairn-check-quorum";
 
 impl Admin {
-    /// How the cluster is.
+    /// Returns the cluster's status.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -55,7 +55,7 @@ impl Admin {
                 "the broker that responded is still starting, so its metadata may be out of date".into(),
             );
         }
-        // Without an address it takes no clients like this one, and cannot be asked.
+        // A broker without a gRPC address cannot be queried.
         let is_silent = |broker: &&v1::BrokerStatus| {
             broker.version.is_empty() && !broker.fenced && !broker.grpc_address.is_empty()
         };
@@ -67,7 +67,8 @@ impl Admin {
             match told {
                 Some(told) => merge(&mut status, told),
                 None => status.problems.push(format!(
-                    "the broker at {address} does not answer clients: look at its log, and whether {address} can be reached from here"
+                    "the broker at {address} does not answer clients: check its log, and that {address} is reachable \
+                     from here"
                 )),
             }
         }
@@ -80,7 +81,7 @@ impl Admin {
         call(address, OTHERS_WITHIN, client.status(checked_status())).await.ok()
     }
 
-    /// Who votes on the cluster's metadata.
+    /// Returns the voters and observers of the metadata quorum.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -94,7 +95,7 @@ impl Admin {
         Ok(QuorumDescription { observers, metadata_index: reply.metadata_index, ..convert::quorum(quorum) })
     }
 
-    /// Gives a broker a vote. It has everything before it counts.
+    /// Adds a broker to the metadata quorum. The broker catches up before its vote counts.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -103,7 +104,7 @@ impl Admin {
         self.at_controller(|mut client| async move { client.add_voter(request).await }).await
     }
 
-    /// Takes a broker's vote.
+    /// Removes a broker from the metadata quorum.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -112,8 +113,8 @@ impl Admin {
         self.at_controller(|mut client| async move { client.remove_voter(request).await }).await
     }
 
-    /// Only the controller changes who votes: it is looked for, and looked for again where it is another one by now. One that
-    /// is not the controller has done nothing.
+    /// Sends a request to the controller, the only broker that can change the voters. Looks the controller up again and
+    /// retries if it has changed, which is safe because any other broker rejects the request without effect.
     async fn at_controller<F>(
         &self,
         request: impl Fn(AdminClient<Channel>) -> F,
@@ -153,7 +154,7 @@ impl Admin {
         }
     }
 
-    /// `None`: there is no controller at the moment.
+    /// Returns the controller's gRPC address, or `None` if there is no controller.
     async fn controller_address(&self) -> Result<Option<String>, AdminError> {
         let ask = |channel| async move { cluster_client(channel).status(StatusRequest {}).await };
         let status = self.handle.core.ask_any(true, ask).await.map_err(|error| unanswered(&error))?;
@@ -169,9 +170,9 @@ impl Admin {
     }
 }
 
-/// What to say where only a broker without an address could answer.
+/// The error message for a request that only a broker without a gRPC address could serve.
 pub(super) fn takes_no_clients(what: &str) -> String {
-    format!("{what}, and takes no clients like this one: start it again with listen-grpc")
+    format!("{what}, and its gRPC listener is off: restart it with listen-grpc")
 }
 
 fn checked_status() -> Request<StatusRequest> {

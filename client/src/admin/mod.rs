@@ -1,5 +1,5 @@
-//! Topics, groups, offsets and the cluster's state: unary calls with a timeout each. A call that changes something is sent
-//! once; if its answer is lost that is said, not guessed.
+//! Administers topics, groups, offsets and the cluster through unary calls, each with a timeout. A call that changes
+//! state is sent only once; if its response is lost, it fails with `AdminError::OutcomeUnknown`.
 
 mod cluster;
 mod convert;
@@ -41,7 +41,7 @@ use tonic::{Response, Status, transport::Channel};
 
 pub(crate) use offsets::{OffsetsError, leader_offsets, offsets_now, offsets_within};
 
-/// Administration. Cheap to clone.
+/// The admin client. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Admin {
     handle: Arc<Handle>,
@@ -69,7 +69,7 @@ impl Admin {
         }
     }
 
-    /// Creates a topic; it can be used when this returns.
+    /// Creates a topic. The topic is ready for use when this returns.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -97,7 +97,7 @@ impl Admin {
         })
     }
 
-    /// Deletes a topic and its records for good.
+    /// Permanently deletes a topic and its records.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -111,7 +111,7 @@ impl Admin {
         decided(name, reply.error, reply.message)
     }
 
-    /// Changes a topic: all of the change or nothing. New partitions can be used when this returns.
+    /// Alters a topic atomically. New partitions are ready for use when this returns.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -142,7 +142,7 @@ impl Admin {
         }
     }
 
-    /// All topics by name.
+    /// Lists all topics, sorted by name.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -156,7 +156,7 @@ impl Admin {
                     async move { client.list_topics(request).await }
                 })
                 .await?;
-            // A page that does not get on would go round for ever.
+            // Stop at a page that makes no progress, or the loop would never end.
             let gets_on = page.topics.last().is_some_and(|last| last.name > after);
             topics.extend(page.topics.into_iter().map(convert::summary));
             if !page.more || !gets_on {
@@ -165,7 +165,7 @@ impl Admin {
         }
     }
 
-    /// Everything about one topic.
+    /// Returns a topic's configuration and the state of its partitions.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -185,8 +185,9 @@ impl Admin {
         })
     }
 
-    /// Deletes the records before this offset, or all of them, for good. Returns the new log start once that is
-    /// durable on all replicas in sync. Refused while too few are: the records might come back.
+    /// Permanently deletes the records before the offset `before`, or all records if it is `None`. Returns the new log
+    /// start offset once it is durable on all in-sync replicas. The request is rejected while too few replicas are in
+    /// sync, because the records could reappear.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -200,7 +201,7 @@ impl Admin {
             && before < 0
         {
             return Err(invalid(format!(
-                "offset {before} is below 0: give 0 or more, or nothing for all records"
+                "offset {before} is below 0: specify 0 or more, or omit it to delete all records"
             )));
         }
         let request =
@@ -217,7 +218,7 @@ impl Admin {
         Ok(reply.log_start_offset)
     }
 
-    /// The same offset of several partitions, in the order asked.
+    /// Looks up the offset `at` in several partitions. Results are in the order of `partitions`.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -243,12 +244,12 @@ impl Admin {
     }
 }
 
-/// A count on the wire: 0 leaves the choice to the broker, therefore an explicit 0 must not get there.
+/// Encodes a count for the wire. There 0 selects the broker's default, so an explicit 0 is rejected here.
 fn count(count: Option<u32>) -> Result<i32, AdminError> {
     match count.map(i32::try_from) {
         None => Ok(0),
         Some(Ok(count)) if count > 0 => Ok(count),
-        _ => Err(invalid(format!("{} is no possible count: give 1 or more", count.unwrap_or(0)))),
+        _ => Err(invalid(format!("invalid count {}: specify 1 or more", count.unwrap_or(0)))),
     }
 }
 

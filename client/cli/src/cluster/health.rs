@@ -130,7 +130,7 @@ fn problems(status: &ClusterStatus) -> Vec<Problem> {
 /// The problem of a quorum that has no leader but has not been reported as lost yet.
 pub(super) fn missing_leader(status: &ClusterStatus) -> Option<String> {
     (status.controller.is_none() && status.quorum_loss.is_none()).then(|| {
-        "the metadata quorum has no leader. If no election succeeds within a few seconds, check that most voters run and reach each other.".into()
+        "the metadata quorum has no leader. If no election succeeds within a few seconds, check that a majority of voters are running and can reach each other.".into()
     })
 }
 
