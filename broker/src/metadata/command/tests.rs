@@ -1,11 +1,11 @@
-//! Commands as earlier versions logged them. A line here never changes: what it shows stands in somebody's log.
+//! Commands as earlier versions logged them. Never change a line here: existing logs contain these bytes.
 
 use super::{super::state::scene::set, *};
 
 const TOPIC: &str = "00000000-0000-0000-0000-000000000005";
 
 #[test]
-fn what_was_logged_is_read_for_ever() {
+fn commands_of_earlier_versions_still_decode() {
     let partition = format!(r#""partition":{{"topic":"{TOPIC}","partition":1}}"#);
     let logged = [
         r#"{"form_cluster":{"cluster":"00000000-0000-0000-0000-000000000001"}}"#.to_string(),

@@ -1,5 +1,5 @@
-//! Whole brokers but for their data, in one process: they join, one leaves in good order, one dies, the controller dies, all
-//! come back. Times are printed, not judged: the machine may be busy.
+//! Tests with brokers in one process, without partition data: joining, controlled shutdown, broker and controller
+//! failure, and a full restart. Timings are printed but not asserted, because the machine may be busy.
 
 use super::{
     super::{
@@ -34,9 +34,9 @@ struct Cluster {
     network: Arc<Network>,
     directories: BTreeMap<u32, TempDir>,
     running: BTreeMap<u32, Process>,
-    /// As their disks have them; an image is old until the quorum is heard.
+    /// The broker epochs on disk. An image may be stale until the broker reaches the quorum.
     epochs: BTreeMap<u32, BrokerEpoch>,
-    /// Where the next life of a broker listens, if not at [`address`].
+    /// The address of a broker's next incarnation, if it differs from [`address`].
     moved: BTreeMap<u32, String>,
     clock: SharedClock,
     options: LivenessOptions,
@@ -85,7 +85,7 @@ impl Cluster {
         (handle, wire)
     }
 
-    /// They start together: none gets in before most are there.
+    /// Starts the brokers concurrently, because none can join until a majority is up.
     async fn start(&mut self, brokers: &[u32]) {
         let mut joining = JoinSet::new();
         for broker in brokers.iter().copied() {
@@ -129,7 +129,7 @@ impl Cluster {
         self.running.values().next().expect("one runs")
     }
 
-    /// Until everybody sees it so: one alone may not have heard yet of who came last.
+    /// Waits until the condition holds on every broker, since any one image may lag.
     async fn until(&self, what: &str, is_so: impl Fn(&Arc<ClusterState>) -> bool) {
         let begun = self.clock.now();
         for process in self.running.values() {
@@ -162,8 +162,8 @@ async fn enter_cluster(
     let known = metadata.image();
     let registration = registration(broker, disk_epoch, Some(wire.from.clone()));
     let new = ClusterId(Uuid::new_v4());
-    let joined = join(&metadata, registration, known.cluster, new, PATIENCE).await.expect("it gets in");
-    enter(&metadata, BrokerId(broker), joined.epoch, PATIENCE).await.expect("it gets in");
+    let joined = join(&metadata, registration, known.cluster, new, PATIENCE).await.expect("the broker joins");
+    enter(&metadata, BrokerId(broker), joined.epoch, PATIENCE).await.expect("the broker joins");
     let setup = HeartbeatsSetup {
         metadata: metadata.clone(),
         transport: Some(wire),
@@ -193,7 +193,7 @@ fn registration(broker: u32, disk_epoch: Option<BrokerEpoch>, internal: Option<S
     }
 }
 
-/// Or nobody does.
+/// Whether any partition is led by `broker` or has no leader.
 fn leads(state: &ClusterState, broker: u32) -> bool {
     let topic = state.topic(topic_id(1)).expect("there");
     topic.partitions.iter().any(|record| record.leader.is_none_or(|leader| leader.get() == broker))
@@ -204,10 +204,10 @@ fn live(state: &ClusterState) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_lives_through_leaves_deaths_and_returns() {
+async fn cluster_survives_shutdowns_crashes_and_restarts() {
     let mut cluster = Cluster::new(LivenessOptions::default());
     cluster.start(&[1, 2, 3]).await;
-    cluster.until("all are let in", |state| live(state) == 3).await;
+    cluster.until("all brokers are unfenced", |state| live(state) == 3).await;
     cluster.create_topic().await;
 
     let controller = cluster.controller().await;
@@ -217,16 +217,16 @@ async fn a_cluster_lives_through_leaves_deaths_and_returns() {
         .await
         .expect("others take over");
     let images: Vec<_> = cluster.running.values().map(|process| process.metadata.image()).collect();
-    assert!(images.iter().all(|image| !leads(image, other)), "everybody knows");
+    assert!(images.iter().all(|image| !leads(image, other)), "every broker knows the new leaders");
     cluster.kill(other).await;
     cluster.start(&[other]).await;
-    cluster.until("back from a leave", |state| live(state) == 3).await;
+    cluster.until("restarted after a controlled shutdown", |state| live(state) == 3).await;
 
     let dead = (1..=3).find(|broker| *broker != controller && *broker != other).expect("the last");
     cluster.kill(dead).await;
     cluster.until("a dead broker leads nothing", |state| !leads(state, dead)).await;
     cluster.start(&[dead]).await;
-    cluster.until("back from the dead", |state| live(state) == 3).await;
+    cluster.until("restarted after a crash", |state| live(state) == 3).await;
 
     let controller = cluster.controller().await;
     cluster.kill(controller).await;
@@ -247,12 +247,12 @@ async fn a_cluster_lives_through_leaves_deaths_and_returns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_closed_port_is_proof_enough_of_a_death() {
+async fn closed_port_fences_broker_without_timeout() {
     let never = Duration::from_secs(3_600);
     let options = LivenessOptions { session_timeout: never, reconnect_grace: never, takeover_grace: never };
     let mut cluster = Cluster::new(options);
     cluster.start(&[1, 2, 3]).await;
-    cluster.until("all are let in", |state| live(state) == 3).await;
+    cluster.until("all brokers are unfenced", |state| live(state) == 3).await;
     cluster.create_topic().await;
     let controller = cluster.controller().await;
     let other = (1..=3).find(|broker| *broker != controller).expect("two others");
@@ -260,7 +260,7 @@ async fn a_closed_port_is_proof_enough_of_a_death() {
         cluster.kill(dead).await;
         cluster.until("a dead broker leads nothing", |state| !leads(state, dead)).await;
         cluster.start(&[dead]).await;
-        cluster.until("back from the dead", |state| live(state) == 3).await;
+        cluster.until("restarted after a crash", |state| live(state) == 3).await;
     }
     for broker in 1..=3 {
         cluster.kill(broker).await;
@@ -268,34 +268,34 @@ async fn a_closed_port_is_proof_enough_of_a_death() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_controller_that_loses_its_vote_goes_on_as_a_broker() {
+async fn controller_removed_from_quorum_stays_unfenced() {
     let mut cluster = Cluster::new(LivenessOptions::default());
     cluster.start(&[1, 2, 3]).await;
-    cluster.until("all are let in", |state| live(state) == 3).await;
+    cluster.until("all brokers are unfenced", |state| live(state) == 3).await;
     let controller = cluster.controller().await;
     let metadata = cluster.running[&controller].metadata.clone();
     let mut images = metadata.watch();
     metadata.remove_voter(BrokerId(controller)).await.expect("two are left");
     let mut quorum = metadata.quorum();
     let led = quorum.wait_for(|view| view.leader.is_some_and(|next| next.get() != controller));
-    assert!(timeout(Duration::from_secs(20), led).await.is_ok(), "somebody leads again");
+    assert!(timeout(Duration::from_secs(20), led).await.is_ok(), "a new leader is elected");
     let fenced = timeout(Duration::from_secs(5), images.wait_for(|state| live(state) < 3)).await;
-    assert!(fenced.is_err(), "it was there all the time");
+    assert!(fenced.is_err(), "the former controller is never fenced");
     for broker in 1..=3 {
         cluster.kill(broker).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_controller_at_another_address_than_it_joined_with_hears_everybody() {
+async fn controller_at_new_address_receives_heartbeats() {
     let mut cluster = Cluster::new(LivenessOptions::default());
     cluster.start(&[1, 2, 3]).await;
-    cluster.until("all are let in", |state| live(state) == 3).await;
+    cluster.until("all brokers are unfenced", |state| live(state) == 3).await;
     cluster.kill(3).await;
     cluster.moved.insert(3, "another-host".into());
     cluster.start(&[3]).await;
     cluster.until("back at another address", |state| live(state) == 3).await;
-    // Until it leads the quorum; the others still list its first address.
+    // Restart controllers until broker 3 leads the quorum. The others still list its original address.
     while cluster.controller().await != 3 {
         let controller = cluster.controller().await;
         cluster.kill(controller).await;
@@ -305,26 +305,26 @@ async fn a_controller_at_another_address_than_it_joined_with_hears_everybody() {
     }
     let mut images = cluster.running[&3].metadata.watch();
     let fenced = timeout(Duration::from_secs(5), images.wait_for(|state| live(state) < 3)).await;
-    assert!(fenced.is_err(), "nobody is missing");
+    assert!(fenced.is_err(), "no broker is fenced");
     for broker in 1..=3 {
         cluster.kill(broker).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_controller_that_nobody_can_connect_to_steps_aside_and_fences_nobody() {
-    // On a busy machine the next one is not to miss anybody.
+async fn unreachable_controller_steps_down_without_fencing() {
+    // A long grace period keeps the next controller from fencing a broker on a busy machine.
     let mut cluster =
         Cluster::new(LivenessOptions { takeover_grace: PATIENCE, ..LivenessOptions::default() });
     cluster.start(&[1, 2, 3]).await;
-    cluster.until("all are let in", |state| live(state) == 3).await;
+    cluster.until("all brokers are unfenced", |state| live(state) == 3).await;
     let controller = cluster.controller().await;
     let index = cluster.running[&controller].metadata.image().index;
     for process in cluster.running.values() {
         let mut applied = process.heartbeats.applied_everywhere();
         assert!(
             timeout(PATIENCE, applied.wait_for(|applied| *applied >= index)).await.is_ok(),
-            "all are heard"
+            "the controller has heartbeats from all brokers"
         );
     }
     cluster.network.wall_in(&address(controller));
@@ -341,7 +341,7 @@ async fn a_controller_that_nobody_can_connect_to_steps_aside_and_fences_nobody()
     }
 }
 
-/// Nothing was looked over for long.
+/// A clock that makes the partition review overdue.
 struct AnHourLater;
 
 impl Clock for AnHourLater {
@@ -354,9 +354,9 @@ impl Clock for AnHourLater {
     fn sleep(&self, _duration: Duration) {}
 }
 
-/// Or a broker that dies meanwhile is seen late.
+/// Otherwise a broker failure in the meantime would be detected late.
 #[tokio::test]
-async fn what_is_planned_together_is_written_together() {
+async fn commands_of_one_plan_are_batched() {
     let directory = tempfile::tempdir().expect("a directory");
     let setup = MetadataSetup {
         disk: OsDisk::shared(),

@@ -1,4 +1,4 @@
-//! What people read when brokers are away, disks fail and replicas move.
+//! Tests of the status text for stopped brokers, failed disks and reassignments.
 
 use super::{
     super::{
@@ -14,7 +14,7 @@ fn said(cluster: &Cluster) -> Vec<String> {
 }
 
 #[test]
-fn a_healthy_partition_needs_no_word() {
+fn healthy_partition_has_no_reasons() {
     let mut cluster = Cluster::with_brokers(3);
     cluster.create_on(1, &[], &[1, 2, 3]);
     assert_eq!(said(&cluster), Vec::<String>::new());
@@ -22,7 +22,7 @@ fn a_healthy_partition_needs_no_word() {
 }
 
 #[test]
-fn missing_brokers_are_named_with_what_to_do() {
+fn missing_brokers_are_named_with_advice() {
     let mut cluster = Cluster::with_brokers(3);
     cluster.create_on(1, &[], &[1, 2, 3]);
     cluster.fence(1);
@@ -45,7 +45,7 @@ fn missing_brokers_are_named_with_what_to_do() {
 }
 
 #[test]
-fn a_damaged_replica_is_sent_to_a_complete_one_that_is_away() {
+fn damaged_replica_advice_names_stopped_complete_replica() {
     let mut cluster = Cluster::with_brokers(3);
     cluster.create_on(1, &[], &[1, 2]);
     cluster.fence(2);
@@ -60,7 +60,7 @@ fn a_damaged_replica_is_sent_to_a_complete_one_that_is_away() {
 }
 
 #[test]
-fn a_drain_without_a_place_says_so() {
+fn drain_without_target_broker_is_reported() {
     let mut cluster = Cluster::with_brokers(3);
     cluster.create_on(1, &[], &[1, 2, 3]);
     cluster.apply(Command::RetireBroker { broker: BrokerId(1), retiring: true }).expect("known");
@@ -77,7 +77,7 @@ fn a_drain_without_a_place_says_so() {
 }
 
 #[test]
-fn a_replica_that_is_being_added_is_behind_only_if_its_broker_is_away() {
+fn adding_replica_is_reported_only_if_its_broker_is_down() {
     let mut cluster = Cluster::with_brokers(4);
     cluster.create_on(1, &[], &[1, 2, 3]);
     let partition_epoch = cluster.record(1, 0).partition_epoch;

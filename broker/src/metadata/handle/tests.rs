@@ -1,4 +1,4 @@
-//! The whole metadata on a real directory: proposals, reopening, snapshots, lost copies.
+//! Tests of the metadata on a real directory: proposals, reopening, snapshots and lost snapshot copies.
 
 use super::{
     super::{Endpoints, METADATA_DIRECTORY, MetadataDamage, Registration, Rejection},
@@ -84,14 +84,14 @@ fn write(file: &Path, content: &[u8]) {
 }
 
 #[test]
-fn what_was_accepted_is_there_again_after_a_restart() {
+fn committed_commands_survive_restart() {
     let directory = tempfile::tempdir().expect("a directory");
     let handle = open(directory.path());
     assert_eq!(*handle.image(), ClusterState::new());
     started(&handle);
     let committed = handle.propose_blocking(create(5, 3)).expect("created");
     assert_eq!(committed.index, MetadataIndex(4));
-    assert_eq!(handle.image().index, MetadataIndex(4), "the image is there before the answer");
+    assert_eq!(handle.image().index, MetadataIndex(4), "the image is updated before the response");
     let refused = handle.propose_blocking(create(5, 3)).expect_err("twice");
     assert!(matches!(refused, ProposeError::Rejected(Rejection::TopicExists { .. })), "{refused}");
     let before = handle.image();
@@ -100,14 +100,14 @@ fn what_was_accepted_is_there_again_after_a_restart() {
     handle.close().expect("closed again");
     let handle = open(directory.path());
     assert_eq!(*handle.image(), *before);
-    // The same incarnation registered already; another one is a new epoch.
+    // A new incarnation gets a new broker epoch.
     let again = handle.propose_blocking(register(3)).expect("registered");
     assert_eq!(again.outcome, Outcome::Registered { epoch: BrokerEpoch(5) });
     handle.close().expect("closed");
 }
 
 #[test]
-fn a_thread_that_ends_without_a_close_loses_nothing() {
+fn drop_without_close_loses_nothing() {
     let directory = tempfile::tempdir().expect("a directory");
     let handle = open(directory.path());
     started(&handle);
@@ -119,7 +119,7 @@ fn a_thread_that_ends_without_a_close_loses_nothing() {
 }
 
 #[test]
-fn many_proposals_at_once_are_all_answered_in_one_order() {
+fn concurrent_proposals_are_serialized() {
     let directory = tempfile::tempdir().expect("a directory");
     let handle = open(directory.path());
     started(&handle);
@@ -181,7 +181,7 @@ fn snapshots_replace_the_log_and_either_copy_is_enough() {
 
 /// One command, whatever the number of partitions.
 #[test]
-fn a_thousand_partitions_are_one_command() {
+fn thousand_partitions_take_one_command() {
     let directory = tempfile::tempdir().expect("a directory");
     let handle = open(directory.path());
     started(&handle);
@@ -191,11 +191,11 @@ fn a_thousand_partitions_are_one_command() {
 }
 
 #[test]
-fn commands_larger_than_the_first_journal_file_do_not_wait_for_one_another() {
+fn commands_larger_than_first_journal_file_do_not_deadlock() {
     let directory = tempfile::tempdir().expect("a directory");
     let handle = open(directory.path());
     started(&handle);
-    // More than half a MiB each: after a damaged journal a broker with many partitions says as much.
+    // Each command exceeds 512 KiB, like the registration of a broker with many partitions after journal damage.
     let suspects: Vec<_> = (0..90_000).map(crate::ids::LogId).collect();
     let (done, answers) = std::sync::mpsc::channel();
     for life in 0..8 {

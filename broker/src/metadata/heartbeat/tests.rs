@@ -1,4 +1,4 @@
-//! The controller's loop and both sides of the heartbeats on real time: a connection ends, and others lead; it comes back.
+//! Tests the controller loop and both sides of the heartbeats in real time, across a disconnect and a reconnect.
 
 use super::{
     super::{
@@ -62,7 +62,7 @@ async fn fenced(metadata: &Handle, broker: u32, fenced: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_connection_fences_and_a_new_one_lets_in() {
+async fn disconnect_fences_and_reconnect_unfences() {
     let directory = tempfile::tempdir().expect("a directory");
     let metadata = open(directory.path());
     let options = LivenessOptions::default();
@@ -110,7 +110,7 @@ async fn a_lost_connection_fences_and_a_new_one_lets_in() {
     fenced(&metadata, 2, false).await;
     let stale = Heartbeat { epoch: BrokerEpoch(two.get() - 1), ..heartbeat };
     outgoing.send(encode(&stale)).await.expect("connected");
-    let refused = answers.next().await.expect("an answer").expect_err("another life");
+    let refused = answers.next().await.expect("an answer").expect_err("a stale broker epoch");
     assert!(refused.contains("stale"), "{refused}");
 
     heartbeats.set_disk(DiskCondition::Full);

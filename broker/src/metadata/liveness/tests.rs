@@ -1,4 +1,4 @@
-//! Each way in which a broker can go or seem to go, by the clock.
+//! Tests of real and apparent broker failures, with simulated time.
 
 use super::{
     super::{Command, Endpoints, Registration},
@@ -75,7 +75,7 @@ impl Watched {
 }
 
 #[test]
-fn a_lost_connection_is_forgiven_for_the_grace_alone() {
+fn lost_connection_expires_after_reconnect_grace() {
     let mut watched = Watched::new();
     watched.heard(1, ONE, 100);
     assert_eq!(watched.presence(ONE, 500), Presence::Here);
@@ -90,43 +90,43 @@ fn a_lost_connection_is_forgiven_for_the_grace_alone() {
 }
 
 #[test]
-fn a_closed_port_ends_all_doubt_of_that_life_alone() {
+fn closed_port_expires_only_that_incarnation() {
     let mut watched = Watched::new();
     watched.heard(1, ONE, 100);
     let (one, two) = ((ONE, watched.epoch(ONE)), (TWO, watched.epoch(TWO)));
-    assert_eq!(watched.liveness.doubtful(&watched.state, at(100)), [two], "it has not come yet");
+    assert_eq!(watched.liveness.doubtful(&watched.state, at(100)), [two], "broker 2 has not connected yet");
     watched.liveness.dropped(1, ONE, at(600));
     assert_eq!(watched.liveness.doubtful(&watched.state, at(600)), [one, two]);
     watched.liveness.closed(ONE, BrokerEpoch(0));
-    assert_eq!(watched.presence(ONE, 600), Presence::Doubtful, "that was an earlier one");
+    assert_eq!(watched.presence(ONE, 600), Presence::Doubtful, "the probe was for an earlier incarnation");
     watched.liveness.closed(ONE, one.1);
     assert_eq!(watched.presence(ONE, 600), Presence::Gone);
     assert_eq!(watched.liveness.doubtful(&watched.state, at(600)), [two]);
     watched.heard(2, ONE, 610);
     watched.liveness.closed(ONE, one.1);
-    assert_eq!(watched.presence(ONE, 610), Presence::Here, "whoever has spoken since lives");
+    assert_eq!(watched.presence(ONE, 610), Presence::Here, "a broker that has reconnected is alive");
 }
 
 #[test]
-fn silence_takes_the_session_timeout() {
+fn silent_broker_expires_after_session_timeout() {
     let mut watched = Watched::new();
     watched.heard(1, ONE, 100);
     assert_eq!(watched.presence(ONE, 2_099), Presence::Here);
     assert_eq!(watched.presence(ONE, 2_100), Presence::Gone);
-    assert_eq!(watched.liveness.next_expiry(&watched.state), Some(at(1_000)), "the other one has not come");
+    assert_eq!(watched.liveness.next_expiry(&watched.state), Some(at(1_000)), "broker 2 has not connected");
     watched.heard(2, TWO, 200);
     assert_eq!(watched.liveness.next_expiry(&watched.state), Some(at(2_100)));
 }
 
 #[test]
-fn a_new_controller_gives_everybody_time_to_come() {
+fn new_controller_waits_for_takeover_grace() {
     let watched = Watched::new();
     assert_eq!(watched.presence(ONE, 999), Presence::Doubtful);
     assert_eq!(watched.presence(ONE, 1_000), Presence::Gone);
 }
 
 #[test]
-fn a_controller_that_was_paused_blames_nobody() {
+fn paused_controller_restarts_all_timeouts() {
     let mut watched = Watched::new();
     watched.heard(1, ONE, 0);
     watched.heard(2, TWO, 0);
@@ -138,7 +138,7 @@ fn a_controller_that_was_paused_blames_nobody() {
 }
 
 #[test]
-fn an_earlier_life_says_nothing_of_this_one() {
+fn heartbeat_of_earlier_incarnation_is_ignored() {
     let mut watched = Watched::new();
     watched.heard(1, ONE, 100);
     let old = watched.epoch(ONE);
@@ -168,7 +168,7 @@ fn an_earlier_life_says_nothing_of_this_one() {
 }
 
 #[test]
-fn the_slowest_broker_says_what_is_known_everywhere() {
+fn applied_everywhere_is_minimum_of_live_brokers() {
     let mut watched = Watched::new();
     watched.heard(1, ONE, 700);
     assert_eq!(watched.liveness.applied_everywhere(&watched.state, at(700)), MetadataIndex(0));
@@ -176,6 +176,6 @@ fn the_slowest_broker_says_what_is_known_everywhere() {
     assert_eq!(watched.liveness.applied_everywhere(&watched.state, at(700)), MetadataIndex(500));
     watched.liveness.dropped(2, TWO, at(700));
     let later = watched.liveness.applied_everywhere(&watched.state, at(1_000));
-    assert_eq!(later, MetadataIndex(700), "who is gone is not waited for");
+    assert_eq!(later, MetadataIndex(700), "dead brokers are not counted");
     assert_eq!(watched.liveness.steady_for(ONE, watched.epoch(ONE), at(900)), Duration::from_millis(200));
 }

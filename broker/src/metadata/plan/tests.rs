@@ -1,4 +1,4 @@
-//! What the controller wants in each situation, by the clock.
+//! Tests of the controller's planner, with simulated time.
 
 use super::{
     super::{
@@ -49,7 +49,7 @@ impl Scene {
         commands
     }
 
-    /// The leader of the first partition sees that nobody follows it; then it follows the next one.
+    /// The first partition's leader resigns for lack of followers, then rejoins the ISR under the new leader.
     fn resign(&mut self) {
         let record = self.cluster.record(1, 0).clone();
         let broker = record.leader.expect("led");
@@ -65,7 +65,7 @@ impl Scene {
         self.cluster.change_isr(1, &[1, 2]).expect("current");
     }
 
-    /// Applies what is planned until nothing is.
+    /// Applies planned commands until none remain, and returns the number of steps.
     fn settle(&mut self, ms: u64) -> usize {
         for step in 0..100 {
             let commands = self.plan(ms);
@@ -76,12 +76,12 @@ impl Scene {
                 self.cluster.apply(command.clone()).unwrap_or_else(|error| panic!("{command:?}: {error}"));
             }
         }
-        panic!("it never ends");
+        panic!("the plan does not converge");
     }
 }
 
 #[test]
-fn the_dead_are_fenced_one_by_one_and_let_in_when_they_are_back() {
+fn dead_brokers_are_fenced_one_at_a_time_and_unfenced_on_return() {
     let mut scene = Scene::new(3);
     scene.cluster.create_on(1, &[], &[1, 2, 3]);
     scene.heard(&[1, 2, 3], 0);
@@ -99,7 +99,7 @@ fn the_dead_are_fenced_one_by_one_and_let_in_when_they_are_back() {
 }
 
 #[test]
-fn who_does_not_know_of_its_registration_stays_fenced() {
+fn broker_stays_fenced_until_it_applies_its_registration() {
     let mut scene = Scene::new(2);
     scene.cluster.fence(2);
     scene.heard(&[1], 0);
@@ -120,7 +120,7 @@ fn who_does_not_know_of_its_registration_stays_fenced() {
 }
 
 #[test]
-fn leaders_return_when_the_broker_has_been_there_for_a_while() {
+fn preferred_leader_is_restored_after_stable_period() {
     let mut scene = Scene::new(3);
     scene.cluster.create_on(1, &[], &[1, 2, 3]);
     scene.cluster.fence(1);
@@ -145,13 +145,13 @@ fn leaders_return_when_the_broker_has_been_there_for_a_while() {
 }
 
 #[test]
-fn a_lead_that_is_lost_again_and_again_does_not_go_back_at_once() {
+fn repeatedly_lost_preferred_leadership_backs_off() {
     let mut scene = Scene::new(2);
     scene.cluster.create_on(1, &[], &[1, 2]);
     scene.heard(&[1, 2], 0);
     scene.heard(&[1, 2], 5_000);
     scene.resign();
-    assert_eq!(scene.settle(5_000), 1, "it may have been a moment's trouble");
+    assert_eq!(scene.settle(5_000), 1, "the first failure may be transient");
     assert_eq!(scene.cluster.record(1, 0).leader, Some(BrokerId(1)));
     scene.resign();
     for ms in [6_000, 35_000, 604_999] {
@@ -161,7 +161,7 @@ fn a_lead_that_is_lost_again_and_again_does_not_go_back_at_once() {
     scene.heard(&[1, 2], 605_000);
     assert_eq!(scene.settle(605_000), 1);
     scene.resign();
-    // Whatever it was, it may be over with the broker's connection.
+    // A reconnect clears the backoff, because the cause may have been the old connection.
     scene.liveness.dropped(1, BrokerId(1), at(606_000));
     scene.heard(&[1, 2], 606_100);
     scene.heard(&[1, 2], 611_100);
@@ -170,7 +170,7 @@ fn a_lead_that_is_lost_again_and_again_does_not_go_back_at_once() {
 }
 
 #[test]
-fn a_partition_made_on_a_full_disk_is_led_by_another_broker_until_there_is_space() {
+fn leadership_moves_off_full_disk_until_space_is_freed() {
     let mut scene = Scene::new(3);
     scene.heard(&[2, 3], 0);
     scene.heard_of_disk(1, DiskCondition::Full, 0);
@@ -181,18 +181,18 @@ fn a_partition_made_on_a_full_disk_is_led_by_another_broker_until_there_is_space
     assert_eq!(scene.cluster.record(1, 0).leader, Some(BrokerId(2)));
     scene.heard(&[2, 3], 5_000);
     scene.heard_of_disk(1, DiskCondition::Full, 5_000);
-    assert_eq!(scene.plan(5_000), [], "it has been there for long, and is still full");
+    assert_eq!(scene.plan(5_000), [], "the broker is stable but still full");
     scene.heard(&[1], 5_000);
     scene.settle(5_000);
     assert_eq!(scene.cluster.record(1, 0).leader, Some(BrokerId(1)));
     for broker in 1..=3 {
         scene.heard_of_disk(broker, DiskCondition::Full, 5_000);
     }
-    assert_eq!(scene.settle(5_000), 1, "all are full: nobody is better");
+    assert_eq!(scene.settle(5_000), 1, "all disks are full, so no leader is better");
 }
 
 #[test]
-fn a_retiring_broker_is_emptied_a_few_partitions_at_a_time() {
+fn drain_limits_concurrent_reassignments() {
     let mut scene = Scene::new(4);
     for topic in 1..=40 {
         scene.cluster.create_on(topic, &[], &[1, 2, 3]);
@@ -212,7 +212,7 @@ fn a_retiring_broker_is_emptied_a_few_partitions_at_a_time() {
 }
 
 #[test]
-fn brokers_that_are_replaced_one_by_one_pass_their_share_on() {
+fn rolling_replacement_keeps_leadership_balanced() {
     let mut scene = Scene::new(3);
     for topic in 1..=12 {
         scene.cluster.create(topic, &[], 3).expect("valid");
@@ -245,7 +245,7 @@ fn brokers_that_are_replaced_one_by_one_pass_their_share_on() {
 }
 
 #[test]
-fn a_broker_alone_is_left_alone() {
+fn single_broker_gets_no_commands() {
     let mut scene = Scene::new(1);
     scene.cluster.create(1, &[], 1).expect("valid");
     assert_eq!(scene.plan(0), []);
@@ -253,7 +253,7 @@ fn a_broker_alone_is_left_alone() {
 }
 
 #[test]
-fn what_moves_to_a_broker_that_is_lost_goes_elsewhere_once_that_is_drained() {
+fn draining_lost_target_broker_redirects_reassignments() {
     let mut scene = Scene::new(4);
     for topic in 1..=40 {
         scene.cluster.create_on(topic, &[], &[1, 2, 3]);
@@ -267,7 +267,7 @@ fn what_moves_to_a_broker_that_is_lost_goes_elsewhere_once_that_is_drained() {
     let registration = scene.cluster.registration(5);
     scene.cluster.start(registration);
     scene.heard(&[1, 2, 3, 5], 1);
-    assert_eq!(scene.plan(1).len(), MOVING_MAX, "those that wait for the lost one hold up nobody");
+    assert_eq!(scene.plan(1).len(), MOVING_MAX, "reassignments to the lost broker do not block others");
     scene.cluster.apply(retire(4)).expect("known");
     scene.settle(1);
     let state = &scene.cluster.state;
@@ -277,7 +277,7 @@ fn what_moves_to_a_broker_that_is_lost_goes_elsewhere_once_that_is_drained() {
 }
 
 #[test]
-fn moves_that_copy_nothing_do_not_hold_up_a_drain() {
+fn reassignments_without_copying_do_not_block_drain() {
     let mut scene = Scene::new(3);
     for topic in 1..=40 {
         scene.cluster.create_on(topic, &[], &[1, 2, 3]);
@@ -301,7 +301,7 @@ fn moves_that_copy_nothing_do_not_hold_up_a_drain() {
 }
 
 #[test]
-fn moves_that_have_nobody_to_copy_from_do_not_hold_up_a_drain() {
+fn leaderless_reassignments_do_not_block_drain() {
     let mut scene = Scene::new(4);
     scene.cluster.create_on(50, &[], &[1]);
     for topic in 1..=20 {
@@ -321,17 +321,17 @@ fn moves_that_have_nobody_to_copy_from_do_not_hold_up_a_drain() {
     scene.heard(&[1, 3, 4], 0);
     scene.cluster.apply(Command::RetireBroker { broker: BrokerId(1), retiring: true }).expect("known");
     scene.settle(0);
-    assert!(!scene.cluster.record(50, 0).target.is_empty(), "it leaves all the same");
+    assert!(!scene.cluster.record(50, 0).target.is_empty(), "the drain proceeds anyway");
 }
 
 #[test]
-fn a_partition_whose_only_broker_is_gone_begins_anew_on_another() {
+fn unclean_election_of_target_completes_reassignment() {
     let mut scene = Scene::new(3);
     scene.cluster.create_on(1, &[], &[3]);
     scene.heard(&[1, 2], 0);
     scene.cluster.fence(3);
     scene.cluster.apply(Command::RetireBroker { broker: BrokerId(3), retiring: true }).expect("known");
-    assert_eq!(scene.settle(0), 0, "there is nobody to copy it from");
+    assert_eq!(scene.settle(0), 0, "there is no replica to copy from");
     let partition_epoch = scene.cluster.record(1, 0).partition_epoch;
     let moved =
         Command::ReassignPartition { partition: partition(1, 0), partition_epoch, replicas: set(&[1]) };
@@ -343,14 +343,14 @@ fn a_partition_whose_only_broker_is_gone_begins_anew_on_another() {
         replica: BrokerId(1),
         accept_data_loss: true,
     };
-    scene.cluster.apply(elected).expect("nobody leads it");
+    scene.cluster.apply(elected).expect("the partition has no leader");
     assert_eq!(scene.settle(0), 1);
     let record = scene.cluster.record(1, 0);
     assert_eq!((record.leader, &record.replicas), (Some(BrokerId(1)), &set(&[1])), "{record:?}");
 }
 
 #[test]
-fn nothing_moves_to_a_full_disk() {
+fn replicas_are_not_moved_to_full_disk() {
     let mut scene = Scene::new(4);
     scene.cluster.create_on(1, &[], &[1, 2, 3]);
     scene.heard(&[1, 2, 3], 0);

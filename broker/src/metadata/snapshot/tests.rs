@@ -1,4 +1,4 @@
-//! Snapshots and logged commands as bytes: golden, round trip, damaged.
+//! Tests of the snapshot and command encodings: golden bytes, round trips and corruption.
 
 use super::super::{Command, Endpoints, Registration};
 use super::*;
@@ -57,9 +57,9 @@ const GOLDEN: &str = concat!(
     r#""deleted":[{"id":"00000000-0000-0000-0000-000000000006","name":"two","index":6,"logs":[2],"remaining":[3]}]}"#,
 );
 
-/// A change of these bytes is a change of the format: an old data directory must still open.
+/// Changing these bytes changes the format. Old data directories must still open.
 #[test]
-fn the_json_is_as_documented() {
+fn encoding_matches_golden_json() {
     let file = encode(&sample(), None);
     assert_eq!(String::from_utf8_lossy(&file[HEADER_BYTES..]), GOLDEN);
     let command = Command::CreateTopic {
@@ -80,7 +80,7 @@ fn the_json_is_as_documented() {
 }
 
 #[test]
-fn a_state_comes_back_as_it_was() {
+fn state_survives_round_trip() {
     let state = sample();
     assert_eq!(decode(&encode(&state, None)), Ok((state, None)));
     let empty = ClusterState::new();
@@ -88,18 +88,18 @@ fn a_state_comes_back_as_it_was() {
 }
 
 #[test]
-fn every_flipped_bit_and_every_cut_is_found() {
+fn bit_flips_and_truncations_are_detected() {
     let sound = encode(&sample(), None);
     for byte in 0..sound.len() {
         let mut damaged = sound.clone();
         damaged[byte] ^= 1 << (byte % 8);
         decode(&damaged).expect_err("a flipped bit");
-        decode(&sound[..byte]).expect_err("a cut");
+        decode(&sound[..byte]).expect_err("a truncated file");
     }
 }
 
 #[test]
-fn a_newer_format_is_told_apart_from_damage() {
+fn newer_format_is_distinguished_from_damage() {
     let mut file = encode(&sample(), None);
     file[8..12].copy_from_slice(&9u32.to_be_bytes());
     let crc = checksum(&file[8..20], &file[HEADER_BYTES..]);
@@ -114,7 +114,7 @@ fn a_newer_format_is_told_apart_from_damage() {
 }
 
 #[test]
-fn one_of_two_copies_is_enough_and_the_newer_one_counts() {
+fn newest_readable_copy_is_used() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path();
     let disk = OsDisk::shared();
@@ -138,9 +138,9 @@ fn one_of_two_copies_is_enough_and_the_newer_one_counts() {
     }
 }
 
-/// What cannot have been written is refused even with a right checksum: nothing here may reach an assertion later.
+/// A valid checksum is not enough: an invalid state must be rejected before it can trigger an assertion.
 #[test]
-fn an_impossible_state_is_refused() {
+fn invalid_state_is_rejected() {
     for (from, to) in [
         (r#""isr":[3]"#, r#""isr":[4]"#),
         (r#""leader":3"#, r#""leader":4"#),
@@ -165,7 +165,7 @@ fn an_impossible_state_is_refused() {
 
 proptest! {
     #[test]
-    fn any_bytes_end_in_a_value_or_a_problem(bytes in prop::collection::vec(any::<u8>(), 0..300), sealed: bool) {
+    fn decoding_arbitrary_bytes_does_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..300), sealed: bool) {
         let mut file = bytes;
         if sealed && file.len() >= HEADER_BYTES {
             file[..8].copy_from_slice(MAGIC);
@@ -181,7 +181,7 @@ proptest! {
 }
 
 #[test]
-fn a_broker_of_an_earlier_version_is_read() {
+fn broker_record_of_earlier_version_is_readable() {
     let record = r#"{
         "epoch": 2, "incarnation": "00000000-0000-0000-0000-000000000002",
         "former_incarnations": ["00000000-0000-0000-0000-000000000001"],

@@ -1,4 +1,4 @@
-//! What brokers and operators of a cluster ask for, one by one: reassignments, drains, disks, lost power, last resorts.
+//! Tests of multi-broker commands: reassignments, drains, disk failures, power loss and unclean elections.
 
 use super::{
     super::{
@@ -26,7 +26,7 @@ fn reassign(cluster: &mut Cluster, to: &[u32]) -> Result<Outcome, Rejection> {
 }
 
 #[test]
-fn a_reassignment_is_done_when_the_new_replicas_are_in_sync() {
+fn reassignment_completes_when_new_replicas_are_in_sync() {
     let mut cluster = Cluster::with_brokers(5);
     cluster.create_on(1, &[], &[1, 2, 3]);
     let before = cluster.record(1, 0).clone();
@@ -45,7 +45,7 @@ fn a_reassignment_is_done_when_the_new_replicas_are_in_sync() {
 }
 
 #[test]
-fn a_reassignment_can_be_taken_back_or_replaced() {
+fn reassignment_can_be_cancelled_or_replaced() {
     let mut cluster = Cluster::with_brokers(5);
     cluster.create_on(1, &[], &[1, 2, 3]);
     let cancel = |cluster: &mut Cluster| {
@@ -76,7 +76,7 @@ fn a_reassignment_can_be_taken_back_or_replaced() {
 }
 
 #[test]
-fn a_new_replica_is_not_given_up_while_it_alone_has_everything() {
+fn only_complete_replica_cannot_be_dropped() {
     let mut cluster = Cluster::with_brokers(3);
     cluster.create_on(1, &[], &[1]);
     reassign(&mut cluster, &[1, 2, 3]).expect("valid");
@@ -93,9 +93,9 @@ fn a_new_replica_is_not_given_up_while_it_alone_has_everything() {
     assert_eq!(cluster.record(1, 0).leader, Some(BrokerId(2)));
 }
 
-/// What was acted on must come out of the log again, also where it was wrong.
+/// Replay must reproduce the state that brokers acted on, even where the old rules were wrong.
 #[test]
-fn a_log_of_format_1_makes_the_state_that_it_made_then() {
+fn format_1_log_replays_under_original_rules() {
     let mut cluster = Cluster::with_brokers(3);
     cluster.create_on(1, &[("durability", "async")], &[1]);
     let logged = |cluster: &mut Cluster, command: Command| {
@@ -131,7 +131,7 @@ fn a_log_of_format_1_makes_the_state_that_it_made_then() {
 }
 
 #[test]
-fn fewer_replicas_lower_the_minimum_at_once_and_more_raise_it_when_they_are_there() {
+fn min_isr_falls_at_once_and_rises_when_reassignment_completes() {
     let mut cluster = Cluster::with_brokers(3);
     cluster.create_on(1, &[], &[1, 2, 3]);
     reassign(&mut cluster, &[2]).expect("valid");
@@ -151,7 +151,7 @@ fn fewer_replicas_lower_the_minimum_at_once_and_more_raise_it_when_they_are_ther
 }
 
 #[test]
-fn a_leaving_broker_hands_over_and_registers_again_at_once() {
+fn controlled_shutdown_hands_over_and_allows_immediate_registration() {
     let mut cluster = Cluster::with_brokers(3);
     cluster.create_on(1, &[], &[1, 2, 3]);
     let registration = cluster.registration(1);
@@ -159,7 +159,7 @@ fn a_leaving_broker_hands_over_and_registers_again_at_once() {
     elsewhere.directories = cluster.registration(9).directories;
     let refused = cluster.apply(Command::RegisterBroker(elsewhere));
     assert_eq!(refused, Err(Rejection::SessionActive { broker: BrokerId(1) }));
-    // Sent by an earlier process life, and under way until now.
+    // A delayed registration from an earlier incarnation.
     let late = Registration { disk_epoch: None, ..registration.clone() };
     let refused = cluster.apply(Command::RegisterBroker(late));
     assert_eq!(refused, Err(Rejection::SessionActive { broker: BrokerId(1) }));
@@ -181,7 +181,7 @@ fn a_leaving_broker_hands_over_and_registers_again_at_once() {
 }
 
 #[test]
-fn a_full_disk_leads_last_and_a_failed_one_only_alone() {
+fn full_disk_leads_last_and_failed_disk_only_as_last_resort() {
     let mut cluster = Cluster::with_brokers(2);
     cluster.create_on(1, &[], &[1, 2]);
     cluster.create_on(2, &[], &[1]);
@@ -197,13 +197,13 @@ fn a_full_disk_leads_last_and_a_failed_one_only_alone() {
     assert_eq!(
         disk(&mut cluster, 1, DiskCondition::Failed),
         (Some(1), set(&[1]), set(&[2])),
-        "nobody is better"
+        "no replica is better"
     );
     assert_eq!(cluster.record(2, 0).leader, Some(BrokerId(1)), "reads go on");
 }
 
 #[test]
-fn a_resigned_leader_is_elected_last() {
+fn resigned_leader_is_elected_last() {
     let mut cluster = Cluster::with_brokers(3);
     cluster.create_on(1, &[], &[1, 2, 3]);
     let resign = |cluster: &mut Cluster| {
@@ -226,10 +226,10 @@ fn a_resigned_leader_is_elected_last() {
     cluster.fence(2);
     let before = cluster.record(1, 0).clone();
     resign(&mut cluster).expect("current");
-    assert_eq!(cluster.record(1, 0), &before, "nobody else can");
+    assert_eq!(cluster.record(1, 0), &before, "no other replica can lead");
 }
 
-/// Everybody lost power, and nobody can prove to be complete.
+/// Returns a cluster in which all brokers lost power and no replica is provably complete.
 fn without_power(durability: &str) -> Cluster {
     let mut cluster = Cluster::with_brokers(3);
     cluster.create_on(1, &[("durability", durability)], &[1, 2, 3]);
@@ -265,7 +265,7 @@ fn report(cluster: &mut Cluster, broker: u32, last_epoch: i32, end: i64, suspect
 }
 
 #[test]
-fn after_a_power_cut_the_greatest_log_end_of_enough_leads() {
+fn async_power_loss_requires_unclean_election() {
     let mut cluster = without_power("async");
     assert_eq!(cluster.record(1, 0).recovery_state, RecoveryState::Suspect(LossCause::UncleanShutdown));
     report(&mut cluster, 1, 0, 10, false);
@@ -283,16 +283,16 @@ fn after_a_power_cut_the_greatest_log_end_of_enough_leads() {
         })
     };
     assert!(matches!(elect(&mut cluster, false), Err(Rejection::LossNotAccepted { .. })));
-    elect(&mut cluster, true).expect("asked for in so many words");
+    elect(&mut cluster, true).expect("the loss was accepted explicitly");
     let record = cluster.record(1, 0).clone();
     assert_eq!((record.leader, record.isr, record.elr), (Some(BrokerId(3)), set(&[3]), set(&[])));
-    let event = record.loss_events.first().expect("on record for ever");
+    let event = record.loss_events.first().expect("the loss is recorded");
     assert_eq!((event.cause, event.leader_epoch), (LossCause::Accepted, record.leader_epoch));
     assert!(elect(&mut cluster, true).is_err(), "it has a leader");
 }
 
 #[test]
-fn with_fsync_two_whole_logs_of_three_are_enough_and_nobody_is_asked() {
+fn fsync_elects_automatically_from_two_intact_log_ends() {
     let mut cluster = without_power("fsync");
     assert_eq!(cluster.record(1, 0).unfit, set(&[1, 2, 3]));
     for broker in [1, 2, 3] {
@@ -315,7 +315,7 @@ fn with_fsync_two_whole_logs_of_three_are_enough_and_nobody_is_asked() {
 }
 
 #[test]
-fn a_broker_is_emptied_before_it_is_forgotten() {
+fn broker_must_be_fenced_and_empty_before_removal() {
     let mut cluster = Cluster::with_brokers(2);
     cluster.create_on(1, &[], &[1, 2]);
     let remove = Command::RemoveBroker { broker: BrokerId(1) };
@@ -332,7 +332,7 @@ fn a_broker_is_emptied_before_it_is_forgotten() {
 }
 
 #[test]
-fn a_topic_made_during_a_drain_has_what_the_others_can_hold_and_says_what_it_lacks() {
+fn topic_created_during_drain_reports_missing_replicas() {
     let mut cluster = Cluster::with_brokers(3);
     let drain = |retiring| Command::RetireBroker { broker: BrokerId(3), retiring };
     cluster.apply(drain(true)).expect("known");
@@ -369,7 +369,7 @@ fn a_topic_made_during_a_drain_has_what_the_others_can_hold_and_says_what_it_lac
 }
 
 #[test]
-fn while_nobody_is_ready_a_topic_has_to_wait() {
+fn topic_creation_is_rejected_while_all_brokers_are_fenced() {
     let mut cluster = Cluster::with_brokers(3);
     (1..=3).for_each(|broker| cluster.fence(broker));
     for factor in [0, 3] {
@@ -380,7 +380,7 @@ fn while_nobody_is_ready_a_topic_has_to_wait() {
 }
 
 #[test]
-fn defaults_follow_the_clusters_size() {
+fn defaults_depend_on_cluster_size() {
     for (brokers, factor, min_isr) in [(1, 1, 1), (2, 1, 1), (3, 3, 2), (5, 3, 2)] {
         let mut cluster = Cluster::with_brokers(brokers);
         let created = cluster.create(1, &[], 0).expect("valid");
@@ -399,7 +399,7 @@ fn defaults_follow_the_clusters_size() {
 }
 
 #[test]
-fn ten_thousand_partitions_have_other_leaders_in_one_quick_command() {
+fn one_command_fails_over_ten_thousand_partitions_quickly() {
     let mut cluster = Cluster::with_brokers(3);
     cluster
         .apply(Command::CreateTopic {
@@ -425,7 +425,7 @@ fn ten_thousand_partitions_have_other_leaders_in_one_quick_command() {
     for record in &topic.partitions {
         led[record.leader.map_or(0, |leader| usize::try_from(leader.get()).expect("small"))] += 1;
     }
-    assert!(led[2].abs_diff(led[3]) <= 2, "both take over alike: {led:?}");
+    assert!(led[2].abs_diff(led[3]) <= 2, "leadership is split evenly: {led:?}");
     let earlier = before.topic(topic_id(1)).expect("there");
     assert_eq!(topic.changed_since(earlier).count(), 10_000);
     let settled = cluster.state.clone();

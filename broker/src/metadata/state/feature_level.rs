@@ -29,7 +29,7 @@ pub fn plan_level(
     })
 }
 
-/// The same for a broker that is the only one registered. It sends no heartbeats, so it proposes the command itself.
+/// The equivalent of [`plan_level`] for a single broker. It sends no heartbeats, so it proposes the command itself.
 pub fn plan_level_alone(
     state: &ClusterState,
     voters: &[BrokerId],

@@ -1,6 +1,6 @@
-//! The state machine against a model of the data: three replicas of one partition with real logs, a leader that appends,
-//! acknowledges and changes its ISR, brokers that crash, lose their disks and come back, operators who move things. Whatever the
-//! order, every member of ISR and ELR has all that was acknowledged (I2), and so has the leader (I1).
+//! Tests the state machine against a data model: one partition with three replicas and their logs, a leader that
+//! appends, acknowledges and changes its ISR, brokers that crash, lose their disks and return, and operator commands.
+//! In any order of events, every ISR and ELR member has all acknowledged records (I2), and so does the leader (I1).
 
 use super::{
     super::{Command, Fitness, PartitionRecord, RecoveryState},
@@ -15,18 +15,18 @@ use std::collections::{BTreeMap, BTreeSet};
 const BROKERS: u32 = 4;
 const STEPS: usize = 300;
 
-/// Which record: the epoch it was appended in, and a number of its own.
+/// Identifies a record: the leader epoch of its append, and a unique number.
 type Entry = (LeaderEpoch, u32);
 
 #[derive(Default)]
 struct Disk {
     log: Vec<Entry>,
     is_up: bool,
-    /// How much of its log it has shown to the leader of this epoch.
+    /// The log length that the replica has reported to the leader of this epoch.
     shown: (LeaderEpoch, usize),
 }
 
-/// A request of the leader that is still on its way.
+/// An ISR change request that is in flight.
 struct InFlight {
     command: Command,
     leader_epoch: LeaderEpoch,
@@ -38,7 +38,7 @@ struct World {
     disks: BTreeMap<u32, Disk>,
     acknowledged: Vec<Entry>,
     in_flight: Option<InFlight>,
-    /// The leader's end when it was elected.
+    /// The leader's log end at its election.
     begun: (LeaderEpoch, usize),
     random: ChaCha8Rng,
     next: u32,
@@ -81,7 +81,7 @@ impl World {
         self.disk(leader).log.push(entry);
     }
 
-    /// A follower drops what the leader does not have, and takes a few records more.
+    /// A follower truncates what the leader does not have, then fetches a few more records.
     fn fetch(&mut self, follower: u32) {
         let record = self.record();
         let Some(leader) = self.leader().filter(|leader| *leader != follower) else { return };
@@ -97,7 +97,7 @@ impl World {
         disk.shown = (record.leader_epoch, disk.log.len());
     }
 
-    /// The leader asks for another ISR; the request may take a while.
+    /// The leader requests an ISR change, which may be delivered later.
     fn ask_for_isr(&mut self, member: u32) {
         let record = self.record();
         let Some(leader) = self.leader().filter(|leader| *leader != member) else { return };
@@ -131,7 +131,7 @@ impl World {
         }
     }
 
-    /// The high watermark: what all of the maximal ISR have shown.
+    /// Advances the high watermark to what every member of the maximal ISR has reported.
     fn acknowledge(&mut self) {
         let record = self.record();
         if record.leader_epoch != self.begun.0 {
@@ -215,7 +215,7 @@ impl World {
             22..26 => self.ask_for_isr(broker),
             26..29 => self.deliver(),
             29 => self.disk(broker).is_up = false,
-            // Also one that runs: a pause, or a network that split.
+            // Sometimes fence a running broker, as after a pause or a network partition.
             30 | 31 if !self.disks[&broker].is_up || self.random.random_bool(0.2) => {
                 self.cluster.fence(broker)
             }
@@ -239,7 +239,7 @@ impl World {
             && record.recovery_state == RecoveryState::Recovered
             && !self.acknowledged.is_empty()
         {
-            return Err(format!("I2: nobody is known to have what was acknowledged: {record:?}"));
+            return Err(format!("I2: no replica is known to have the acknowledged records: {record:?}"));
         }
         for member in complete.iter() {
             if !self.disks[&member.get()].log.starts_with(&self.acknowledged) {
@@ -253,7 +253,7 @@ impl World {
     }
 }
 
-/// One history; an error says what broke, and when.
+/// Runs one random history. An error names the violated invariant and the step.
 fn run(seed: u64, prepare: impl Fn(&mut ClusterState)) -> Result<usize, String> {
     let mut world = World::new(seed);
     prepare(&mut world.cluster.state);
@@ -265,9 +265,9 @@ fn run(seed: u64, prepare: impl Fn(&mut ClusterState)) -> Result<usize, String> 
 }
 
 #[test]
-fn whoever_may_lead_has_everything_acknowledged() {
+fn eligible_replicas_have_all_acknowledged_records() {
     let acknowledged: usize = (0..500).map(|seed| run(seed, |_| {}).expect("no rule is broken")).sum();
-    assert!(acknowledged > 500 * 5, "the histories get somewhere: {acknowledged}");
+    assert!(acknowledged > 500 * 5, "the histories make progress: {acknowledged}");
 }
 
 #[cfg(feature = "planted-bugs")]
@@ -279,9 +279,9 @@ fn planted_bugs_are_found() {
     }
 }
 
-/// What no random history above contains: damage, and a whole cluster that lost power.
+/// Covers replica damage, which the random histories above do not include.
 #[test]
-fn a_damaged_leader_hands_over_or_goes_on_alone() {
+fn damaged_leader_hands_over_or_continues_alone() {
     let mut cluster = Cluster::with_brokers(3);
     cluster.create_on(1, &[], &[1, 2, 3]);
     let report = |cluster: &Cluster, broker: u32, fitness| Command::ReportFitness {
@@ -301,8 +301,12 @@ fn a_damaged_leader_hands_over_or_goes_on_alone() {
     let damaged = report(&cluster, 2, Fitness::Damaged);
     cluster.apply(damaged).expect("current");
     let record = cluster.record(1, 0).clone();
-    assert_eq!((record.leader, record.isr), (Some(BrokerId(2)), set(&[2])), "nobody else has it all");
-    // Left while there were too few: complete, and whole.
+    assert_eq!(
+        (record.leader, record.isr),
+        (Some(BrokerId(2)), set(&[2])),
+        "no other complete replica is running"
+    );
+    // Broker 3 left while the ISR was below its minimum, so it is complete and intact.
     cluster.unfence(3);
     let record = cluster.record(1, 0).clone();
     assert_eq!((record.leader, record.isr), (Some(BrokerId(3)), set(&[3])));

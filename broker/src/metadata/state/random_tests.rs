@@ -1,4 +1,4 @@
-//! Random commands, as confused clients, brokers and operators might send them, must keep the rules.
+//! Property tests: random, possibly nonsensical commands must preserve the invariants.
 
 use super::{
     super::{Durability, settle::check_sets},
@@ -91,7 +91,8 @@ fn command(
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
-    /// I6, I10 and I18 over random commands; a refused one changes nothing; the same commands give the same state.
+    /// Random commands preserve the set and epoch invariants (I6, I10, I18). A rejected command changes nothing, and
+    /// the same commands give the same state.
     #[test]
     fn random_commands_keep_the_rules(inputs in prop::collection::vec(any_command(), 1..60)) {
         let mut cluster = Cluster::formed();

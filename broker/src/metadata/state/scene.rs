@@ -1,4 +1,4 @@
-//! A cluster's state for tests: brokers that start and stop, topics, and every command applied in order.
+//! A cluster state fixture for tests: starts and stops brokers, creates topics and applies commands in order.
 
 use super::super::{
     BrokerSet, ClusterState, Command, Endpoints, Outcome, PartitionRecord, Registration, Rejection,
@@ -64,7 +64,7 @@ impl Cluster {
         }
     }
 
-    /// The broker is gone, and a new process life of it registers and leads.
+    /// Fences the broker if it is registered, then registers and unfences a new incarnation.
     pub(in super::super) fn start(&mut self, registration: Registration) {
         let broker = registration.broker;
         if self.state.broker(broker).is_some() {
@@ -95,7 +95,7 @@ impl Cluster {
         cluster
     }
 
-    /// Two partitions.
+    /// Creates a topic with two partitions.
     pub(in super::super) fn create(
         &mut self,
         number: u128,
@@ -105,7 +105,7 @@ impl Cluster {
         self.create_with(number, configs, factor, &[])
     }
 
-    /// Its replicas are these, two partitions alike.
+    /// Creates a topic with two partitions, both on these replicas.
     pub(in super::super) fn create_on(&mut self, number: u128, configs: &[(&str, &str)], replicas: &[u32]) {
         let assignment = [set(replicas), set(replicas)];
         self.create_with(number, configs, 0, &assignment).expect("valid");
@@ -137,7 +137,7 @@ impl Cluster {
         self.state.broker(BrokerId(broker)).expect("registered").epoch
     }
 
-    /// The leader says who is in sync.
+    /// Changes the ISR of the topic's first partition, as its leader would.
     pub(in super::super) fn change_isr(&mut self, topic: u128, isr: &[u32]) -> Result<Outcome, Rejection> {
         let record = self.record(topic, 0).clone();
         let leader = record.leader.expect("led");

@@ -1,4 +1,4 @@
-//! Commands one by one, on one broker and on several.
+//! Tests of individual commands, with one broker and with several.
 
 use super::{
     super::{Durability, LossCause, RecoveryState, Registration},
@@ -9,7 +9,7 @@ use crate::ids::{BrokerEpoch, LeaderEpoch, PartitionEpoch};
 use std::collections::BTreeMap;
 
 #[test]
-fn nothing_comes_before_the_clusters_identity() {
+fn commands_are_rejected_until_cluster_is_formed() {
     let mut state = ClusterState::new();
     let refused = state.apply(MetadataIndex(1), &Command::AllocateProducerIds { count: 1 });
     assert_eq!(refused, Err(Rejection::NotFormed));
@@ -21,7 +21,7 @@ fn nothing_comes_before_the_clusters_identity() {
 }
 
 #[test]
-fn every_start_is_a_new_broker_epoch_and_a_new_leader_epoch() {
+fn restart_raises_broker_epoch_and_leader_epoch() {
     let mut cluster = Cluster::with_brokers(1);
     cluster.create(1, &[], 1).expect("valid");
     let first = cluster.record(1, 0).clone();
@@ -55,16 +55,16 @@ fn every_start_is_a_new_broker_epoch_and_a_new_leader_epoch() {
 }
 
 #[test]
-fn lives_that_end_before_they_are_let_in_lose_no_directory() {
+fn exit_before_unfencing_is_not_a_lost_directory() {
     let mut cluster = Cluster::with_brokers(1);
     cluster.create(1, &[], 1).expect("valid");
     let known = cluster.epoch(1);
     let mut register = |on_disk| {
         let next = Registration { disk_epoch: Some(on_disk), ..cluster.registration(1) };
-        cluster.apply(Command::RegisterBroker(next)).expect("a new life");
+        cluster.apply(Command::RegisterBroker(next)).expect("a new incarnation");
         cluster.epoch(1)
     };
-    // The first one's epoch reaches the disk, the second one ends before.
+    // The first incarnation's epoch reaches the disk; the second exits before writing its own.
     let written = register(known);
     register(written);
     register(written);
@@ -73,30 +73,31 @@ fn lives_that_end_before_they_are_let_in_lose_no_directory() {
 }
 
 #[test]
-fn a_registration_that_comes_late_displaces_nobody() {
+fn delayed_registration_does_not_replace_current_one() {
     let mut cluster = Cluster::with_brokers(1);
     let epoch = cluster.epoch(1);
     let following = |registration, epoch| Registration { follows: Some(epoch), ..registration };
-    // Both knew the same life before. The earlier one was under way until its process had ended and the next one was in.
+    // Both follow the same incarnation. The earlier registration was delayed until its process had exited and the next
+    // had registered.
     let (late, present) =
         (following(cluster.registration(1), epoch), following(cluster.registration(1), epoch));
-    cluster.apply(Command::RegisterBroker(present.clone())).expect("a new life");
+    cluster.apply(Command::RegisterBroker(present.clone())).expect("a new incarnation");
     let (before, epoch) = (cluster.state.brokers.clone(), cluster.epoch(1));
     let refused = cluster.apply(Command::RegisterBroker(late.clone()));
     assert_eq!(refused, Err(Rejection::RegisteredMeanwhile { broker: BrokerId(1), epoch }));
     assert_eq!(
         cluster.apply(Command::RegisterBroker(present)),
         Ok(Outcome::Registered { epoch }),
-        "a retry follows itself"
+        "a retry succeeds"
     );
     assert_eq!(cluster.state.brokers, before);
     let again = cluster.apply(Command::RegisterBroker(following(late, epoch)));
-    assert!(matches!(again, Ok(Outcome::Registered { .. })), "who asks again is alive: {again:?}");
+    assert!(matches!(again, Ok(Outcome::Registered { .. })), "a process that retries is alive: {again:?}");
 }
 
-/// (durability, clean, same boot, genuine disk) and what an unclean stop of the only broker comes to.
+/// Each case is (durability, clean, same boot, genuine disk, expected loss cause) for a restart of the only broker.
 #[test]
-fn the_only_copy_leads_again_and_a_possible_loss_is_on_record() {
+fn sole_replica_is_reelected_and_possible_loss_is_recorded() {
     let cases = [
         ("fsync", false, false, true, None),
         ("fsync", false, false, false, Some(LossCause::LostDirectory)),
@@ -123,7 +124,7 @@ fn the_only_copy_leads_again_and_a_possible_loss_is_on_record() {
         if let Some(event) = record.loss_events.first() {
             assert_eq!(event.leader_epoch, record.leader_epoch);
         }
-        // It stays there for ever, and the next clean start adds none.
+        // The loss event is permanent, and the next clean startup adds none.
         let events = record.loss_events.clone();
         let mut registration = cluster.registration(1);
         registration.clean_epoch = Some(cluster.epoch(1));
@@ -133,7 +134,7 @@ fn the_only_copy_leads_again_and_a_possible_loss_is_on_record() {
 }
 
 #[test]
-fn a_suspect_log_is_a_loss_event_of_its_partition_alone() {
+fn suspect_log_causes_loss_event_only_for_its_partition() {
     let mut cluster = Cluster::with_brokers(1);
     cluster.create(1, &[], 1).expect("valid");
     let mut registration = cluster.registration(1);
@@ -152,7 +153,7 @@ fn a_suspect_log_is_a_loss_event_of_its_partition_alone() {
 }
 
 #[test]
-fn with_three_copies_the_in_sync_ones_go_on_and_the_last_one_stays_eligible() {
+fn replicas_leaving_isr_below_minimum_stay_eligible() {
     let mut cluster = Cluster::with_brokers(3);
     cluster.create(1, &[("min.insync.replicas", "2")], 3).expect("valid");
     let leader = cluster.record(1, 0).leader.expect("led");
@@ -175,7 +176,7 @@ fn with_three_copies_the_in_sync_ones_go_on_and_the_last_one_stays_eligible() {
         }
     }
     assert_eq!(leader, BrokerId(order[0]));
-    // The first to go was not complete: it is not elected.
+    // The first broker to be fenced is not complete, so it is not elected.
     let epoch = cluster.epoch(order[0]);
     cluster.apply(Command::UnfenceBroker { broker: BrokerId(order[0]), epoch }).expect("registered");
     assert_eq!(cluster.record(1, 0).leader, None);
@@ -187,7 +188,7 @@ fn with_three_copies_the_in_sync_ones_go_on_and_the_last_one_stays_eligible() {
 }
 
 #[test]
-fn a_leader_changes_its_isr_by_compare_and_set() {
+fn isr_change_is_compare_and_set() {
     let mut cluster = Cluster::with_brokers(2);
     cluster.create(1, &[], 2).expect("valid");
     let before = cluster.record(1, 0).clone();
@@ -218,7 +219,7 @@ fn a_leader_changes_its_isr_by_compare_and_set() {
         ineligible,
     };
     assert_eq!(shrunk, expected(1, false));
-    // A lost reply: the same again is a success, without a bump.
+    // A retry after a lost response succeeds without raising the epoch.
     assert_eq!(cluster.apply(change(&alone, 0, 0, leader_be)), Ok(expected(1, false)));
     assert!(matches!(
         cluster.apply(change(&both, 0, 0, leader_be)),
@@ -228,7 +229,7 @@ fn a_leader_changes_its_isr_by_compare_and_set() {
     assert_eq!(
         cluster.apply(change(&late, 0, 1, leader_be)),
         Ok(expected(2, true)),
-        "another life: ineligible"
+        "a different broker epoch is ineligible"
     );
     assert_eq!(cluster.record(1, 0).isr, set(&[leader.get()]));
     assert_eq!(cluster.apply(change(&both, 0, 2, leader_be)), Ok(expected(3, false)));
@@ -236,7 +237,7 @@ fn a_leader_changes_its_isr_by_compare_and_set() {
 }
 
 #[test]
-fn names_collide_and_are_free_again_after_a_deletion() {
+fn colliding_name_is_free_after_deletion() {
     let mut cluster = Cluster::with_brokers(1);
     let create = |number: u128, name: &str| Command::CreateTopic {
         topic: topic_id(number),
@@ -265,7 +266,7 @@ fn names_collide_and_are_free_again_after_a_deletion() {
 }
 
 #[test]
-fn an_altered_topic_changes_as_a_whole_or_not_at_all() {
+fn alter_topic_is_atomic() {
     let mut cluster = Cluster::with_brokers(1);
     cluster.create(1, &[("retention.ms", "5")], 1).expect("valid");
     let alter = |partitions, set: &[(&str, &str)], reset: &[&str]| Command::AlterTopic {
@@ -293,7 +294,7 @@ fn an_altered_topic_changes_as_a_whole_or_not_at_all() {
 }
 
 #[test]
-fn a_switch_to_fsync_counts_as_async_until_it_is_confirmed() {
+fn switch_to_fsync_counts_as_async_until_confirmed() {
     let mut cluster = Cluster::with_brokers(2);
     cluster.create_on(1, &[("durability", "async")], &[1, 2]);
     let set = map(&[("durability", "fsync")]);
@@ -317,17 +318,17 @@ fn a_switch_to_fsync_counts_as_async_until_it_is_confirmed() {
     };
     let of_each =
         |cluster: &Cluster| [1, 2].map(|broker| cluster.record(1, 0).durability_of(BrokerId(broker)));
-    cluster.apply(confirm(1, 0)).expect("of another time");
-    assert_eq!(of_each(&cluster), [Durability::Async; 2], "it said nothing of this switch");
+    cluster.apply(confirm(1, 0)).expect("a stale confirmation is accepted");
+    assert_eq!(of_each(&cluster), [Durability::Async; 2], "a stale confirmation has no effect");
     cluster.apply(confirm(1, 1)).expect("current");
     assert_eq!(of_each(&cluster), [Durability::Fsync, Durability::Async]);
-    cluster.apply(confirm(2, 1)).expect("what it has synced stays so");
+    cluster.apply(confirm(2, 1)).expect("a confirmation stays valid at a later partition epoch");
     assert_eq!(cluster.record(1, 0).fsync_unconfirmed, None);
     assert_eq!(cluster.record(1, 1).election_durability(), Durability::Async);
 }
 
 #[test]
-fn refusals_say_what_is_allowed() {
+fn rejections_state_allowed_range() {
     let mut cluster = Cluster::with_brokers(1);
     let factor = cluster.create(1, &[], 3).expect_err("one broker");
     assert!(factor.to_string().contains("use 1 to 1"), "{factor}");
