@@ -1,6 +1,6 @@
-//! The one point that every call passes before it does anything: named limits, and the door that closes at shutdown.
-//! What is admitted holds a permit; the sum of the permits never exceeds the limit (I43). Large requests have a limit of their
-//! own, so that they need not wait for all others, nor others for them.
+//! Admission control. Every call passes through it first: it enforces the configured limits and rejects new calls at
+//! shutdown. An admitted request holds a memory permit, and the permits never add up to more than the limit (I43).
+//! Large requests have a separate limit, so that large and small requests do not block each other.
 
 use crate::clock::{Monotonic, SharedClock};
 use bytes::Bytes;
@@ -8,14 +8,14 @@ use std::{fmt, sync::Arc, time::Duration};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError, watch};
 use tokio_util::sync::CancellationToken;
 
-/// Who calls. Today everybody is anonymous; authentication will fill this in.
+/// The caller's identity. There is no authentication yet, so every caller is anonymous.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Principal {
-    /// Nobody asked.
+    /// An unauthenticated caller.
     Anonymous,
 }
 
-/// Where a call came in.
+/// The listener that received a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListenerKind {
     /// The gRPC listener for clients.
@@ -24,22 +24,22 @@ pub enum ListenerKind {
     Kafka,
 }
 
-/// What is known about a call, whatever it asks for.
+/// Per-call information that does not depend on the request type.
 #[derive(Clone, Debug)]
 pub struct Context {
-    /// Who calls.
+    /// The caller's identity.
     pub principal: Principal,
-    /// What the client calls itself; only for people to read.
+    /// The client's self-reported name, for display only.
     pub client_id: Arc<str>,
-    /// Where the call came in.
+    /// The listener that received the call.
     pub listener: ListenerKind,
-    /// When the caller stops waiting. `None` for a stream, which has no end.
+    /// When the caller stops waiting. `None` if the call has no deadline, such as a stream.
     pub deadline: Option<Monotonic>,
 }
 
-/// Limits of the service layer; each has a configuration key of the same name, where its default and range stand.
+/// Limits of the service layer. Each has a configuration key of the same name, which defines its default and range.
 #[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "the table of keys documents each of them, once")]
+#[expect(missing_docs, reason = "each field is documented in the configuration key table")]
 pub struct Limits {
     pub request_memory_bytes_max: usize,
     pub kafka_request_bytes_max: usize,
@@ -59,20 +59,20 @@ pub struct Limits {
     pub request_timeout: Duration,
 }
 
-/// Why a call was turned away before it did anything.
+/// Why admission control rejected a call. The call had no effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The broker stops.
-    #[error("the broker is shutting down; nothing was done: reconnect and try again")]
+    /// The broker is shutting down.
+    #[error("the broker is shutting down; nothing was done: reconnect and retry")]
     ShuttingDown,
-    /// More than one request may hold.
+    /// The request exceeds a per-request limit.
     #[error("{given} {what}, at most {max} are allowed ({limit})")]
     TooMuch {
-        /// What there is too much of.
+        /// The quantity that exceeds the limit.
         what: &'static str,
-        /// How much the request has.
+        /// The amount in the request.
         given: usize,
-        /// How much it may have.
+        /// The maximum allowed.
         max: usize,
         /// The configuration key.
         limit: &'static str,
@@ -86,15 +86,15 @@ impl Refusal {
     }
 }
 
-/// Bytes in flight; given back when dropped.
+/// A reservation of request memory, released on drop.
 #[derive(Debug)]
 pub struct MemoryPermit {
     _global: OwnedSemaphorePermit,
 }
 
 impl MemoryPermit {
-    /// The same bytes. They hold the permit until nobody has a part of them any more: what stands in a log and only waits to be
-    /// acknowledged takes no memory from others.
+    /// Attaches the permit to `bytes`, so that it is released when the last slice of them is dropped. A batch that is
+    /// already in a log and only awaits acknowledgement therefore holds no request memory.
     pub fn cover(self, bytes: Bytes) -> Bytes {
         Bytes::from_owner(Covered { bytes, _permit: self })
     }
@@ -111,16 +111,16 @@ impl AsRef<[u8]> for Covered {
     }
 }
 
-/// What a request's bytes are for. Each has the limit for itself, so that calls that wait keep no batch out.
+/// The memory pool that a request draws from. Each pool has the full limit, so waiting calls cannot block batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoryFor {
     /// Batches to append.
     Batches,
-    /// Anything else.
+    /// All other requests.
     Calls,
 }
 
-/// The door and its limits. Cheap to clone.
+/// Admission control and its limits. Cheap to clone.
 #[derive(Clone)]
 pub struct Admission {
     limits: Arc<Limits>,
@@ -141,7 +141,7 @@ impl fmt::Debug for Admission {
 }
 
 impl Admission {
-    /// An open door.
+    /// Creates an instance that admits calls until it is closed.
     pub fn new(limits: Limits, clock: SharedClock) -> Self {
         Self {
             request_memory: Arc::new(Semaphore::new(limits.request_memory_bytes_max)),
@@ -155,12 +155,12 @@ impl Admission {
         }
     }
 
-    /// The limits.
+    /// The configured limits.
     pub fn limits(&self) -> &Limits {
         &self.limits
     }
 
-    /// Lets a call in, with the time it may take.
+    /// Admits a call and returns its timeout.
     ///
     /// # Errors
     /// The broker is shutting down.
@@ -171,18 +171,18 @@ impl Admission {
         Ok(context.deadline.map_or(self.limits.request_timeout, |deadline| deadline.since(self.clock.now())))
     }
 
-    /// Waits until so many bytes of batches may be in flight.
+    /// Waits until `bytes` of batch memory are available, and reserves them.
     ///
     /// # Errors
-    /// They never may, or the broker is shutting down.
+    /// `bytes` exceeds the limit, or the broker is shutting down.
     pub async fn request_memory(&self, bytes: usize) -> Result<MemoryPermit, Refusal> {
         self.memory(MemoryFor::Batches, bytes).await
     }
 
-    /// Waits until so many bytes of requests of this kind may be in flight.
+    /// Waits until `bytes` are available in the pool for `purpose`, and reserves them.
     ///
     /// # Errors
-    /// They never may, or the broker is shutting down.
+    /// `bytes` exceeds the limit, or the broker is shutting down.
     pub async fn memory(&self, purpose: MemoryFor, bytes: usize) -> Result<MemoryPermit, Refusal> {
         let max = self.limits.request_memory_bytes_max;
         let (semaphore, max) = match purpose {
@@ -193,7 +193,7 @@ impl Admission {
             MemoryFor::Calls => (&self.call_memory, max),
         };
         let global = take(semaphore, bytes, max);
-        // The permit first: where there is memory, nobody queues up for the door as well.
+        // Poll the permit first: when memory is available, the call does not register as a shutdown waiter.
         tokio::select! {
             biased;
             permit = global => Ok(MemoryPermit { _global: permit? }),
@@ -201,19 +201,19 @@ impl Admission {
         }
     }
 
-    /// Waits for one of the reads that may wait for the disk. `None` never happens while the broker lives.
+    /// Waits for a permit for a read that may block on disk. Never returns `None` while the broker runs.
     pub async fn cold_read(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.cold_reads).acquire_owned().await.ok()
     }
 
-    /// Bytes of batches in memory now.
+    /// Bytes of batch memory currently reserved.
     pub fn request_memory_used(&self) -> usize {
         let max = self.limits.request_memory_bytes_max + large_request_memory_max(&self.limits);
         let free = self.request_memory.available_permits() + self.large_request_memory.available_permits();
         max.saturating_sub(free)
     }
 
-    /// Closes the door: everything new is refused, streams end once their replies are out.
+    /// Starts draining: new calls are rejected, and streams end once their responses are sent.
     pub fn close(&self) {
         self.draining.cancel();
     }
@@ -228,18 +228,18 @@ impl Admission {
         self.consumers.closed().await;
     }
 
-    /// Ends when the door closes.
+    /// A token that is cancelled when draining starts.
     pub fn draining(&self) -> &CancellationToken {
         &self.draining
     }
 }
 
-/// The largest request fits, over either protocol.
+/// The limit for large requests. It fits the largest request of either protocol.
 fn large_request_memory_max(limits: &Limits) -> usize {
     limits.kafka_request_bytes_max.max(limits.request_memory_bytes_max)
 }
 
-/// Permits for `bytes` of a semaphore that has `max` in all. The fast path takes no place in the queue.
+/// Acquires `bytes` permits from a semaphore with `max` permits in total. The fast path does not queue.
 pub(super) async fn take(
     semaphore: &Arc<Semaphore>,
     bytes: usize,

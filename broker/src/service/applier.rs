@@ -1,6 +1,6 @@
-//! Lets the replicas follow the cluster's image: each new one is applied on a thread that may block, and only then shown
-//! to everybody else. Whoever sees an image here can rely on this broker acting on it. What the replicas have done is told
-//! to the metadata, so that a log that vanishes later is missed.
+//! Applies metadata images to the replicas. Each new image is applied on a blocking thread and only then published, so
+//! a reader of a published image can rely on this broker acting on it. The applier also reports the replicas' changes
+//! to the metadata log, so that the loss of a log is detected later.
 
 use super::{LevelFollower, offsets_topic};
 use crate::{
@@ -11,26 +11,26 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// What the metadata did not take is offered again after this long.
+/// The delay before retrying commands that the metadata log did not accept.
 const TELL_AGAIN_AFTER: Duration = Duration::from_secs(1);
-/// So many commands share a sync: nobody is shown an image before all are told.
+/// Commands proposed together, sharing one sync. An image is published only after all its commands are proposed.
 const TOLD_TOGETHER: usize = 100;
 
-/// The images that this broker acts on.
+/// The images that this broker has applied.
 pub type AppliedImages = watch::Receiver<Arc<ClusterState>>;
 
-/// Follows the metadata until that ends.
+/// Applies metadata images until the metadata log closes.
 pub struct Applier {
     metadata: Handle,
     replicas: Replicas,
     level: LevelFollower,
     applied: watch::Sender<Arc<ClusterState>>,
-    /// The metadata did not take all that it was told: it is told again after a while.
+    /// Some commands were not accepted and must be proposed again after a delay.
     untold: bool,
 }
 
 impl Applier {
-    /// Applies the first image: one in which the broker is registered.
+    /// Applies the first image, in which the broker must be registered.
     pub async fn start(
         metadata: Handle,
         replicas: Replicas,
@@ -43,11 +43,11 @@ impl Applier {
         (applier, images)
     }
 
-    /// Runs until it is stopped, or the metadata is closed; what is being applied is finished first. What arrives while
-    /// one image is applied is skipped for the newest.
+    /// Runs until `stop` is cancelled or the metadata log closes, finishing the current image first. Of the images that
+    /// arrive during an apply, only the newest is applied.
     pub async fn run(mut self, stop: CancellationToken) {
         let mut news = self.metadata.watch();
-        // What changed between the first image and this call counts as news.
+        // Pick up any change between the first image and this call.
         news.mark_changed();
         let mut own_news = self.replicas.news();
         loop {
@@ -66,14 +66,14 @@ impl Applier {
         }
     }
 
-    /// Until the metadata has nothing more to be told: a topic's log takes records once the metadata knows that it exists,
-    /// and only then is the image shown. What the metadata does not take is offered again later.
+    /// Applies images until the replicas have nothing more to report, then publishes the last one. A log accepts
+    /// records only once the metadata records that it exists. Commands that were not accepted are retried later.
     async fn apply(&mut self, mut image: Arc<ClusterState>) {
         loop {
             image = self.level.follow(&self.metadata, &self.replicas, image).await;
             let (replicas, next) = (self.replicas.clone(), Arc::clone(&image));
             let Ok(mut news) = tokio::task::spawn_blocking(move || replicas.apply_image(&next)).await else {
-                // Only when the process ends.
+                // Happens only when the process exits.
                 return;
             };
             news.extend(offsets_topic::correction(&image));
@@ -87,12 +87,14 @@ impl Applier {
         }
     }
 
-    /// In their order; `false` if some are not taken.
+    /// Proposes the commands in order. Returns `false` if any is not accepted.
     async fn tell(&self, news: &[Command]) -> bool {
         for together in news.chunks(TOLD_TOGETHER) {
             let outcomes = self.metadata.propose_all(together).await;
             if let Some(error) = outcomes.into_iter().find_map(Result::err) {
-                tracing::warn!("the metadata does not take what this broker has done, trying again: {error}");
+                tracing::warn!(
+                    "cannot commit this broker's replica state to the metadata log, retrying: {error}"
+                );
                 return false;
             }
         }

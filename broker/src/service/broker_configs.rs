@@ -1,5 +1,5 @@
-//! This broker's own settings as clients see them: by the names that its configuration has for them, by Kafka's names where
-//! the value means the same, and the defaults that topics have. None can be changed while the broker runs.
+//! This broker's settings as clients see them: under Cairn's key names, under Kafka's names where the meaning is the
+//! same, and the topic defaults. None can be changed while the broker runs.
 
 use super::{
     Broker, Context, Refusal,
@@ -10,19 +10,19 @@ use crate::metadata::topic_config;
 /// A key of the broker's configuration, with the value that this broker runs with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerSetting {
-    /// The key.
+    /// The configuration key.
     pub name: &'static str,
-    /// Its value.
+    /// The effective value.
     pub value: String,
-    /// What it would be if nobody had said.
+    /// The built-in default.
     pub default: &'static str,
-    /// What values look like.
+    /// The type of the value.
     pub config_type: ConfigType,
-    /// What it is for.
+    /// A description of the key.
     pub documentation: &'static str,
 }
 
-/// Kafka's name, and the key that means the same in the same unit.
+/// Pairs of a Kafka setting name and the Cairn key with the same meaning and unit.
 pub const KAFKA_NAMES: &[(&str, &str)] = &[
     ("auto.create.topics.enable", "auto-create-topics"),
     ("broker.id", "broker-id"),
@@ -38,7 +38,7 @@ pub const KAFKA_NAMES: &[(&str, &str)] = &[
     ("node.id", "broker-id"),
     ("num.partitions", "default-partitions"),
     ("offsets.topic.num.partitions", "offsets-topic-partitions"),
-    // The internal topic is made like any other one.
+    // The offsets topic uses the same default as other topics.
     ("offsets.topic.replication.factor", "default-replication-factor"),
     ("producer.id.expiration.ms", "producer-expiry-ms"),
     ("socket.request.max.bytes", "kafka-request-bytes-max"),
@@ -47,38 +47,38 @@ pub const KAFKA_NAMES: &[(&str, &str)] = &[
 /// Why a setting of the broker was not changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BrokerConfigError {
-    /// Turned away.
+    /// Admission control rejected the call.
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// No such setting.
     #[error("there is no broker setting {name:?}: did you mean {nearest:?}?")]
     Unknown {
-        /// What was asked for, or the beginning of it.
+        /// The requested name, truncated if it is long.
         name: String,
-        /// The nearest one.
+        /// The most similar known name.
         nearest: &'static str,
     },
-    /// Only a start takes it.
+    /// The setting is read only at startup.
     #[error(
         "{name} cannot be changed while the broker runs: set {key} in its configuration file, environment or flags, and restart it"
     )]
     AtStart {
-        /// What was asked for.
+        /// The requested name.
         name: &'static str,
-        /// The key of the configuration.
+        /// The configuration key to set.
         key: &'static str,
     },
-    /// It is built in.
-    #[error("{name} cannot be changed, it is what topics have by default: set {setting} of the topics")]
+    /// The setting is a built-in topic default.
+    #[error("{name} cannot be changed because it is a built-in topic default: set {setting} on each topic")]
     OfTopics {
-        /// What was asked for.
+        /// The requested name.
         name: &'static str,
-        /// The topics' setting.
+        /// The topic setting to change instead.
         setting: &'static str,
     },
 }
 
-/// Everything, by the names of the configuration first.
+/// Describes all settings, starting with those under Cairn's key names.
 fn described(settings: &[BrokerSetting]) -> Vec<DescribedConfig> {
     let own = settings.iter().map(|setting| as_named(setting.name, setting));
     let by_kafkas_name = KAFKA_NAMES.iter().filter_map(|(name, key)| {
@@ -107,7 +107,7 @@ fn as_named(name: &'static str, setting: &BrokerSetting) -> DescribedConfig {
     }
 }
 
-/// What topics have by default, under the broker's names for it; with the topics' names.
+/// The topic defaults under their broker-level names, each paired with its topic-level name.
 fn defaults_of_topics() -> impl Iterator<Item = (&'static str, DescribedConfig)> {
     topic_config::SETTINGS.iter().filter_map(|setting| {
         let name = name_at_broker(setting.name)?;
@@ -134,7 +134,7 @@ fn refusal(settings: &[BrokerSetting], name: &str) -> BrokerConfigError {
     if let Some((setting, described)) = defaults_of_topics().find(|(_, described)| described.name == name) {
         return BrokerConfigError::OfTopics { name: described.name, setting };
     }
-    // A name of any length arrives here; the distance is only taken to names of a plausible one.
+    // The name can have any length, so truncate it before computing string distances.
     let shown: String = name.chars().take(64).collect();
     let likeness = |known: &DescribedConfig| strsim::jaro_winkler(known.name, &shown);
     let nearest = described(settings).into_iter().max_by(|a, b| likeness(a).total_cmp(&likeness(b)));
@@ -151,8 +151,8 @@ impl Broker {
         Ok(described(self.settings()))
     }
 
-    /// Changes settings of the broker, which none can be while it runs: only a change that names nothing succeeds. What is
-    /// told is about the first name.
+    /// Handles a request to change broker settings. None can change at runtime, so only an empty change succeeds. The
+    /// error describes the first name.
     ///
     /// # Errors
     /// See [`BrokerConfigError`].
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_told_under_all_of_its_names_with_where_it_comes_from() {
+    fn value_and_source_are_listed_under_every_alias() {
         let all = described(&settings());
         let named = |name: &str| all.iter().find(|config| config.name == name).expect("described");
         for name in ["default-partitions", "num.partitions"] {
@@ -199,14 +199,14 @@ mod tests {
         assert_eq!(named("log.retention.ms").value(), "604800000");
         assert_eq!(named("message.max.bytes").value(), "1048576");
         assert!(all.iter().all(|config| config.read_only));
-        // A key that this broker does not have is not made up.
+        // A key that this broker does not have is not listed.
         assert!(!all.iter().any(|config| config.name == "broker.id"));
         let names: BTreeSet<_> = all.iter().map(|config| config.name).collect();
-        assert_eq!(names.len(), all.len(), "a name stands there twice");
+        assert_eq!(names.len(), all.len(), "duplicate name");
     }
 
     #[test]
-    fn a_refusal_says_what_to_do() {
+    fn rejection_names_the_setting_to_change() {
         let refused = |name: &str| refusal(&settings(), name);
         let at_start = |name, key| BrokerConfigError::AtStart { name, key };
         assert_eq!(refused("num.partitions"), at_start("num.partitions", "default-partitions"));

@@ -1,5 +1,5 @@
-//! Changes of topics' settings, all of them at once or one by one. A change of a list needs what the list is now: such
-//! changes exclude all others, so that none is lost.
+//! Full and incremental changes to topic settings. Changing a list depends on its current value, so these changes hold
+//! an exclusive lock and no update is lost.
 
 use super::{
     Broker, Context, TopicChange, TopicError,
@@ -9,41 +9,41 @@ use super::{
 use crate::metadata::{ConfigError, topic_config};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What becomes of one setting.
+/// A change to one setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigChange {
-    /// It is this.
+    /// Sets the value.
     Set(String),
-    /// It goes back to its default.
+    /// Resets the setting to its default.
     Reset,
-    /// These words, with commas between them, are added to the list, but for those that are there.
+    /// Adds these comma-separated items to the list, skipping those already present.
     Append(String),
-    /// These words are taken out of the list.
+    /// Removes these comma-separated items from the list.
     Subtract(String),
 }
 
-/// What becomes of a topic's settings.
+/// A change to a topic's settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigChanges {
-    /// These are set, everything else goes back to its default.
+    /// Sets these values and resets all other settings to their defaults.
     Replace(Vec<(String, String)>),
-    /// These change, everything else stays.
+    /// Applies these changes and leaves all other settings unchanged.
     Each(Vec<(String, ConfigChange)>),
 }
 
-/// Why settings are not changed, beside what the table of settings refuses.
+/// Why a change to a topic's settings was rejected before its values were validated.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigChangeError {
-    /// Which of the two is meant?
+    /// The request names a setting twice.
     #[error("the request names the setting {name:?} twice")]
     Twice {
-        /// Its name, or the beginning of it.
+        /// The setting's name, truncated if it is long.
         name: String,
     },
-    /// There is nothing to append to.
-    #[error("{name} is not a list: it can be set, or go back to its default")]
+    /// The request appends to or subtracts from a setting that is not a list.
+    #[error("{name} is not a list: it can only be set or reset to its default")]
     NotAList {
-        /// Its name.
+        /// The setting's name.
         name: &'static str,
     },
     /// No such setting.
@@ -51,11 +51,11 @@ pub enum ConfigChangeError {
     Config(#[from] ConfigError),
 }
 
-/// Values to set, and names that go back to their defaults.
+/// Values to set, and names to reset to their defaults.
 type Resolved = (BTreeMap<String, String>, Vec<String>);
 
 impl ConfigChanges {
-    /// The first setting that they name.
+    /// The first setting that the changes name.
     pub fn first_name(&self) -> Option<&str> {
         match self {
             Self::Replace(values) => values.first().map(|(name, _)| name.as_str()),
@@ -63,7 +63,7 @@ impl ConfigChanges {
         }
     }
 
-    /// What they come to where `present` is set. Values are not checked here.
+    /// Resolves the changes against the `present` values. Does not validate the values.
     fn resolve(self, present: &BTreeMap<String, String>) -> Result<Resolved, ConfigChangeError> {
         let (mut set, mut reset) = (BTreeMap::new(), Vec::new());
         match self {
@@ -104,7 +104,7 @@ fn all_different<'a>(names: impl Iterator<Item = &'a String>) -> Result<(), Conf
     Ok(())
 }
 
-/// The new value.
+/// Computes the setting's value after `change`.
 fn changed(
     name: &str,
     change: ConfigChange,
@@ -139,8 +139,7 @@ fn words_of(list: &str) -> impl Iterator<Item = &str> {
 }
 
 impl Broker {
-    /// Changes a topic's settings: all that is asked for, or nothing. With `validate_only` nothing, and only whether it
-    /// could be done is said. No change at all is a success.
+    /// Changes a topic's settings atomically. With `validate_only`, only checks the changes. An empty change succeeds.
     ///
     /// # Errors
     /// See [`TopicError`].
@@ -153,7 +152,7 @@ impl Broker {
     ) -> Result<(), TopicError> {
         let patience = self.admission().admit(context)?;
         let alter = async {
-            // It may have been made at another broker a moment ago.
+            // Another broker may have created the topic a moment ago.
             self.topic_soon(name).await?;
             let _alone = self.config_changes().write().await;
             let topic = self.topic_of_clients(name)?;
@@ -192,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn replacing_resets_what_is_not_named() {
+    fn replacing_resets_unnamed_settings() {
         let values = vec![("retention.ms".to_owned(), "1".to_owned())];
         let (set, reset) = ConfigChanges::Replace(values).resolve(&map(&[])).expect("changes");
         assert_eq!(set, map(&[("retention.ms", "1")]));
@@ -211,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_grow_and_shrink_from_what_they_are() {
+    fn append_and_subtract_start_from_the_current_list() {
         let append = |words: &str| ConfigChange::Append(words.to_owned());
         let subtract = |words: &str| ConfigChange::Subtract(words.to_owned());
         let policy = |present: &[(&str, &str)], change| {
@@ -219,7 +218,7 @@ mod tests {
             assert!(reset.is_empty());
             set.get("cleanup.policy").cloned().expect("a value")
         };
-        // The default counts where nothing is set.
+        // An unset list starts from its default.
         assert_eq!(policy(&[], append("compact")), "delete,compact");
         assert_eq!(policy(&[], append(" compact , delete,compact")), "delete,compact");
         let both = [("cleanup.policy", "compact, delete")];
@@ -234,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_set_and_reset_and_none_is_named_twice() {
+    fn set_and_reset_resolve_and_duplicate_names_are_rejected() {
         let (set, reset) = each(&[], "retention.ms", ConfigChange::Set("1".into())).expect("changes");
         assert_eq!((set, reset), (map(&[("retention.ms", "1")]), Vec::new()));
         let (set, reset) = each(&[], "retention.ms", ConfigChange::Reset).expect("changes");

@@ -1,11 +1,11 @@
-//! Settings as people see them: every one with its value, where that comes from, and what would hold without it. One
-//! description for all listeners; what a setting may be is the table's to say (`metadata::topic_config`).
+//! Describes settings for all listeners: each setting's value, source and default. `metadata::topic_config` defines the
+//! valid values.
 
 use super::{Broker, Context, TopicError};
 use crate::metadata::topic_config::{self, Kind, Setting};
 use std::collections::BTreeMap;
 
-/// Where a value comes from; the first one that has a value decides.
+/// The source of a value, in order of precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigSource {
     /// Set for the topic.
@@ -16,67 +16,67 @@ pub enum ConfigSource {
     Default,
 }
 
-/// What values look like.
+/// The type of a setting's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigType {
     /// `true` or `false`.
     Boolean,
-    /// Text, or one of some words.
+    /// Free text, or one of a fixed set of words.
     Text,
-    /// A whole number that fits 32 bits.
+    /// A 32-bit integer.
     Int,
-    /// A whole number that may need 64 bits.
+    /// A 64-bit integer.
     Long,
     /// A decimal.
     Double,
-    /// Words with commas between them.
+    /// A comma-separated list.
     List,
 }
 
-/// A place that a value could come from.
+/// A setting's value in one source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigSynonym {
-    /// What the setting is called there.
+    /// The setting's name in that source.
     pub name: &'static str,
-    /// What it is there.
+    /// The value in that source.
     pub value: String,
-    /// Which place.
+    /// The source that provides the value.
     pub source: ConfigSource,
 }
 
-/// A setting as it stands.
+/// A setting with its current value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedConfig {
-    /// Its name.
+    /// The setting's name.
     pub name: &'static str,
-    /// All places that have a value, in the order in which they decide; never empty, the default is the last.
+    /// Every source that has a value, in order of precedence. Never empty: the default comes last.
     pub synonyms: Vec<ConfigSynonym>,
     /// Whether clients cannot change it.
     pub read_only: bool,
-    /// What its values look like.
+    /// The type of the value.
     pub config_type: ConfigType,
-    /// One sentence, with the unit.
+    /// A one-sentence description, including the unit.
     pub documentation: &'static str,
 }
 
 impl DescribedConfig {
-    /// What holds.
+    /// The effective value.
     pub fn value(&self) -> &str {
         self.synonyms.first().map_or("", |decides| &decides.value)
     }
 
-    /// Where that comes from.
+    /// The source of the effective value.
     pub fn source(&self) -> ConfigSource {
         self.synonyms.first().map_or(ConfigSource::Default, |decides| decides.source)
     }
 
-    /// What would hold if nobody had set anything.
+    /// The built-in default.
     pub fn default_value(&self) -> &str {
         self.synonyms.last().map_or("", |default| &default.value)
     }
 }
 
-/// What Kafka calls a topic's setting where it is the broker's: the names under which clients look for defaults.
+/// Maps topic settings to Kafka's broker-level names, under which clients look up defaults.
 const BROKER_NAMES: &[(&str, &str)] = &[
     ("cleanup.policy", "log.cleanup.policy"),
     ("compression.type", "compression.type"),
@@ -100,7 +100,7 @@ const BROKER_NAMES: &[(&str, &str)] = &[
     ("unclean.leader.election.enable", "unclean.leader.election.enable"),
 ];
 
-/// Kafka's name of a topic's setting at the broker, if it has one there.
+/// Kafka's broker-level name for a topic setting, if it has one.
 pub(super) fn name_at_broker(setting: &str) -> Option<&'static str> {
     BROKER_NAMES.iter().find(|(topic, _)| *topic == setting).map(|(_, broker)| *broker)
 }
@@ -110,7 +110,7 @@ pub fn is_topic_setting(name: &str) -> bool {
     topic_config::SETTINGS.iter().any(|setting| setting.name == name)
 }
 
-/// All settings of a topic for which these are set. `read_only`: it is not the clients' topic.
+/// Describes all settings of a topic with the overrides in `set`. `read_only` marks an internal topic.
 pub fn topic_configs(set: &BTreeMap<String, String>, read_only: bool) -> Vec<DescribedConfig> {
     let described = |setting: &'static Setting| {
         let own = set.get(setting.name).map(|value| ConfigSynonym {
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn every_setting_is_there_with_its_source_and_default() {
+    fn every_setting_is_described_with_its_source_and_default() {
         let set = BTreeMap::from([("retention.ms".to_owned(), "5000".to_owned())]);
         let all = topic_configs(&set, false);
         let names: Vec<_> = all.iter().map(|config| config.name).collect();
@@ -186,14 +186,14 @@ mod tests {
         assert_eq!((bytes.value(), bytes.source()), ("268435456", ConfigSource::Default));
         assert_eq!(bytes.config_type, ConfigType::Int);
         assert_eq!(described(&all, "cleanup.policy").config_type, ConfigType::List);
-        // Kafka has no such setting, so no name for it at the broker.
+        // Kafka has no such setting, so it has no broker-level name.
         assert_eq!(described(&all, "durability").synonyms[0].name, "durability");
         assert!(all.iter().all(|config| !config.read_only && !config.documentation.is_empty()));
         assert!(topic_configs(&set, true).iter().all(|config| config.read_only));
     }
 
     #[test]
-    fn names_at_the_broker_are_told_apart() {
+    fn broker_level_names_are_unique() {
         let brokers: BTreeSet<_> = BROKER_NAMES.iter().map(|(_, broker)| broker).collect();
         assert_eq!(brokers.len(), BROKER_NAMES.len());
         let known = |name: &str| BROKER_NAMES.iter().any(|(topic, _)| *topic == name);

@@ -1,4 +1,5 @@
-//! Tells the controller what this broker can do with its data directory: others lead while that takes no appends.
+//! Reports the condition of the data directory to the controller, which moves leadership away while the directory
+//! rejects appends.
 
 use crate::{
     metadata::{ClusterState, DiskCondition, Heartbeats},
@@ -8,21 +9,22 @@ use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-/// How often it is looked, where others could lead.
+/// How often the directory is checked when the cluster has other brokers.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// So long no append may have been refused before a full disk counts as one with space again: at the edge, small ones still fit.
+/// How long no append must have been rejected before a full disk counts as healthy again. A nearly full disk still
+/// accepts small appends.
 const QUIET: Duration = Duration::from_secs(10);
 
-/// What is known of the directory at one moment.
+/// A snapshot of the directory's state.
 #[derive(Clone, Copy, Debug)]
 struct Facts {
     has_failed: bool,
     refused_lately: bool,
-    /// More than the next append would find space.
+    /// There is space for more than just the next append.
     has_space: bool,
 }
 
-/// Full is what refuses an append; healthy again is what would take many.
+/// Applies hysteresis: one rejected append makes the disk full, and it is healthy again only with room for many.
 fn judge(known: DiskCondition, facts: Facts) -> DiskCondition {
     match known {
         _ if facts.has_failed => DiskCondition::Failed,
@@ -32,7 +34,7 @@ fn judge(known: DiskCondition, facts: Facts) -> DiskCondition {
     }
 }
 
-/// See the module.
+/// The task that reports the disk condition through the broker's heartbeats.
 #[derive(Clone, Debug)]
 pub struct DiskReports {
     replicas: Replicas,
@@ -40,12 +42,12 @@ pub struct DiskReports {
 }
 
 impl DiskReports {
-    /// Of the directory that these partitions are in.
+    /// Creates the task for the directory that holds `replicas`.
     pub fn new(replicas: Replicas, heartbeats: Heartbeats) -> Self {
         Self { replicas, heartbeats }
     }
 
-    /// Runs until it is stopped. A broker without others has nobody to tell, and sleeps.
+    /// Runs until `stop` is cancelled. Sleeps while this is the only broker.
     pub async fn run(self, mut images: watch::Receiver<Arc<ClusterState>>, stop: CancellationToken) {
         let _ = stop
             .run_until_cancelled(async {
@@ -62,7 +64,7 @@ impl DiskReports {
 
     async fn facts(&self, known: DiskCondition) -> Facts {
         let replicas = self.replicas.clone();
-        // Only a full disk is asked, on a thread that may wait for it.
+        // Check free space only for a full disk, on a blocking thread.
         let has_space = known != DiskCondition::Full
             || tokio::task::spawn_blocking(move || replicas.has_space()).await.unwrap_or(false);
         Facts {
@@ -80,17 +82,17 @@ mod tests {
     const CALM: Facts = Facts { has_failed: false, refused_lately: false, has_space: true };
 
     #[test]
-    fn a_disk_at_the_edge_does_not_flap() {
+    fn nearly_full_disk_does_not_flap() {
         let refusing = Facts { refused_lately: true, has_space: false, ..CALM };
         let mut known = judge(DiskCondition::Healthy, CALM);
         assert_eq!(known, DiskCondition::Healthy);
         known = judge(known, refusing);
         assert_eq!(known, DiskCondition::Full);
-        // Nobody asks it for anything any more, since others lead.
+        // Leadership has moved away, so no more appends arrive.
         known = judge(known, Facts { has_space: false, ..CALM });
         assert_eq!(known, DiskCondition::Full, "nothing was freed");
         known = judge(known, Facts { refused_lately: true, ..CALM });
-        assert_eq!(known, DiskCondition::Full, "a moment ago it was refused");
+        assert_eq!(known, DiskCondition::Full, "an append was rejected recently");
         known = judge(known, CALM);
         assert_eq!(known, DiskCondition::Healthy);
     }

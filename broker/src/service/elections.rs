@@ -1,4 +1,4 @@
-//! Leaders elected because an operator says so: the preferred one again, or, as a last resort, one that lacks records.
+//! Leader elections that an operator requests: preferred leader election or, as a last resort, unclean election.
 
 use super::{Broker, Context, Refusal, TopicError, within};
 use crate::{
@@ -7,49 +7,49 @@ use crate::{
 };
 use futures_util::{StreamExt as _, stream};
 
-/// Elections that are proposed at a time.
+/// Maximum number of elections proposed concurrently.
 const AT_A_TIME: usize = 256;
 
 /// Why no leader was elected.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ElectionError {
-    /// No such topic, or the metadata did not take it.
+    /// The topic does not exist, or the proposal failed.
     #[error(transparent)]
     Topic(#[from] TopicError),
-    /// It is as it should be.
-    #[error("the preferred leader leads already")]
+    /// The preferred replica is already the leader.
+    #[error("the preferred replica is already the leader")]
     NotNeeded,
     /// The first replica cannot lead now.
     #[error(
         "the preferred leader, broker {preferred}, is not in sync or not running: start it, and wait until it has caught up"
     )]
     PreferredNotAvailable {
-        /// Which it is.
+        /// The preferred replica.
         preferred: BrokerId,
     },
 }
 
-/// A leader that lacks records, for a partition that has nobody else.
+/// An unclean election: makes a replica that may lack records the leader of a leaderless partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LossyElection {
     /// The topic's name.
     pub topic: String,
     /// The partition.
     pub partition: PartitionIndex,
-    /// Who shall lead.
+    /// The replica to elect.
     pub replica: BrokerId,
-    /// The partition as the operator saw it.
+    /// The partition epoch that the operator saw.
     pub partition_epoch: PartitionEpoch,
-    /// That acknowledged records may be lost for good.
+    /// Confirms that acknowledged records may be lost permanently.
     pub accept_data_loss: bool,
 }
 
-/// A partition by the name of its topic.
+/// A topic name and partition index.
 pub type NamedPartition = (String, PartitionIndex);
 
 impl Broker {
-    /// Lets the preferred leaders lead again, of these partitions or, if there are none, of all where that is needed. Each has
-    /// an outcome of its own.
+    /// Runs preferred leader election for `partitions` or, if it is empty, for all partitions that need it. Returns one
+    /// result per partition.
     ///
     /// # Errors
     /// Too many partitions, or the broker is shutting down.
@@ -87,7 +87,7 @@ impl Broker {
         refused.unwrap_or(Err(ElectionError::NotNeeded))
     }
 
-    /// Elects a leader whatever it lacks.
+    /// Elects a leader even if it lacks records.
     ///
     /// # Errors
     /// The partition has changed, has a leader, or the loss is not accepted: see [`Rejection`].
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_replica_is_preferred_and_only_while_it_is_in_sync() {
+    fn first_replica_is_preferred_only_while_in_sync() {
         let mut state = three_brokers();
         assert!(matches!(decide(&state), Err(ElectionError::NotNeeded)));
         assert!(led_by_others(&state).is_empty());

@@ -1,10 +1,9 @@
-//! A consumer's session: subscriptions, credit, and what is ready to be read. The listener drives it: it applies what the
-//! client says and sends what [`FetchSession::next`] returns.
+//! A consumer's fetch session: its subscriptions, credit and ready queue. The listener applies the client's requests to
+//! it and sends what [`FetchSession::next`] returns.
 //!
-//! What always holds: a subscription is in exactly one of four places: waiting for its partition, in the ready queue,
-//! being read from disk, or held back for lack of credit (then it stays in the queue). Its offset only moves over what was
-//! handed out, so nothing is skipped and nothing comes twice. Credit is spent on bytes of batches; it falls below zero by
-//! at most one batch.
+//! Invariants: a subscription is in exactly one of four states: waiting for its partition, in the ready queue, being
+//! read from disk, or out of credit (it then stays in the queue). Its offset advances only past returned batches, so no
+//! record is skipped or repeated. Credit counts batch bytes and is overdrawn by at most one batch.
 
 use super::{Broker, Refusal, admission::Context, ready_queue::ReadyQueue};
 use crate::{
@@ -14,32 +13,32 @@ use crate::{
 use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::task::JoinSet;
 
-/// A log that waits for the disk is looked at again after this.
+/// How often a log that is blocked on disk I/O is polled.
 pub(super) const HELD_UP_RETRY: Duration = Duration::from_millis(5);
 
-/// What a client wants to read.
+/// A client's request to read one partition.
 #[derive(Clone, Debug)]
 pub struct Subscription {
-    /// The client's name for it.
+    /// The id that the client chose for the subscription.
     pub id: u32,
-    /// Bytes of batches in one response; 0 for the broker's default.
+    /// Maximum batch bytes per response; 0 selects the broker's default.
     pub bytes_wanted: usize,
-    /// From where and under which guards; `offset` moves on as batches are handed out. Its `bytes_max` is set here.
+    /// The read position and epoch checks. The session advances `offset` and sets `bytes_max`.
     pub request: ReadRequest,
 }
 
-/// Something to send to the client.
+/// A response to send to the client.
 #[derive(Debug)]
 pub struct Push {
-    /// For which subscription.
+    /// The subscription's id.
     pub subscription: u32,
-    /// Of which partition.
+    /// The partition that was read.
     pub partition: TopicPartition,
-    /// What was read; an error has ended the subscription.
+    /// The result of the read. An error ends the subscription.
     pub outcome: Result<Read, FetchError>,
 }
 
-/// See the module.
+/// The state of one consumer's fetch stream.
 pub struct FetchSession {
     broker: Broker,
     ready: Arc<ReadyQueue>,
@@ -53,7 +52,7 @@ pub struct FetchSession {
 
 struct Active {
     subscription: Subscription,
-    /// The first answer is sent even if it is empty: it tells the client where the partition stands.
+    /// Whether a response was sent. The first is sent even if empty, because it reports the partition's offsets.
     answered: bool,
 }
 
@@ -79,10 +78,10 @@ impl FetchSession {
         }
     }
 
-    /// Adds a subscription; one of the same id is replaced.
+    /// Adds a subscription, replacing any with the same id.
     ///
     /// # Errors
-    /// There are too many.
+    /// The session has too many subscriptions.
     pub fn subscribe(&mut self, subscription: Subscription) -> Result<(), Refusal> {
         let max = self.broker.limits().subscriptions_per_stream_max;
         self.unsubscribe(subscription.id);
@@ -98,24 +97,24 @@ impl FetchSession {
         Ok(())
     }
 
-    /// Ends a subscription; an unknown one is none.
+    /// Ends a subscription. Ignores an unknown id.
     pub fn unsubscribe(&mut self, id: u32) {
         if let Some(token) = self.tokens.remove(&id) {
             self.remove(token);
         }
     }
 
-    /// Lets the broker push so many more bytes of batches.
+    /// Allows the broker to push `bytes` more bytes of batches.
     pub fn add_credit(&mut self, bytes: u64) {
         self.credit_bytes = self.credit_bytes.saturating_add(i64::try_from(bytes).unwrap_or(i64::MAX));
     }
 
-    /// Whether batches may still be pushed, or are about to be.
+    /// Whether credit remains or a disk read is in flight.
     pub fn has_credit(&self) -> bool {
         self.credit_bytes > 0 || !self.cold.is_empty()
     }
 
-    /// Waits for something to send. Cancel-safe: what is being read when this is dropped comes with a later call.
+    /// Waits for the next response. Cancel-safe: a later call returns any read that was in flight.
     pub async fn next(&mut self) -> Push {
         loop {
             if let Some(push) = self.next_hot() {
@@ -124,11 +123,12 @@ impl FetchSession {
             let push = tokio::select! {
                 biased;
                 Some(done) = self.cold.join_next(), if !self.cold.is_empty() => {
-                    // A read that panicked has aborted the process; one that was cancelled has no session.
+                    // A panic in a read aborts the process, and a read is cancelled only with its session.
                     done.ok().and_then(|cold| self.finish_cold(cold))
                 }
                 () = self.ready.pushed(), if self.credit_bytes > 0 => None,
-                // Without credit and without a read, only `add_credit` can go on: the caller drops this future to call it.
+                // With no credit and no read in flight, only `add_credit` can make progress. The caller drops this
+                // future to call it.
                 () = std::future::pending(), if self.cold.is_empty() && self.credit_bytes <= 0 => None,
             };
             if let Some(push) = push {
@@ -137,7 +137,7 @@ impl FetchSession {
         }
     }
 
-    /// Reads what is ready and in memory.
+    /// Reads the next ready subscription whose data is in memory.
     fn next_hot(&mut self) -> Option<Push> {
         while self.credit_bytes > 0 {
             let token = self.ready.pop()?;
@@ -162,7 +162,7 @@ impl FetchSession {
         }
     }
 
-    /// How much one response may hold: what the client asked for, within the broker's limit and the credit left.
+    /// The size limit for one response: the client's limit, capped by the broker's limit and the remaining credit.
     fn bytes_max(&self, token: u64) -> Option<usize> {
         let limits = self.broker.limits();
         let wanted = self.subscriptions.get(&token)?.subscription.bytes_wanted;
@@ -171,13 +171,13 @@ impl FetchSession {
         Some(wanted.min(limits.fetch_response_bytes_max).min(credit))
     }
 
-    /// The credit that the read may need is set aside, so that several reads together do not overdraw it.
+    /// Starts a disk read. Reserves the credit that it may need, so that concurrent reads do not overdraw it.
     fn read_cold(&mut self, token: u64, request: ReadRequest) {
         let reserved_bytes = i64::try_from(request.bytes_max).unwrap_or(i64::MAX);
         self.credit_bytes = self.credit_bytes.saturating_sub(reserved_bytes);
         let broker = self.broker.clone();
         self.cold.spawn(async move {
-            // Whoever waits with a log that waits for the disk takes no place from others.
+            // Wait for a blocked log before taking a read permit, so that reads of other logs can proceed.
             while broker.replicas().is_held_up(request.partition) {
                 tokio::time::sleep(HELD_UP_RETRY).await;
             }
@@ -194,7 +194,7 @@ impl FetchSession {
         self.hand_out(cold.token, cold.outcome)
     }
 
-    /// Moves the subscription over what was read and puts it where it belongs next.
+    /// Advances the subscription past the batches read, then queues it or registers it as a waiter.
     fn hand_out(&mut self, token: u64, outcome: Result<Read, FetchError>) -> Option<Push> {
         let active = self.subscriptions.get_mut(&token)?;
         let (subscription, partition) = (active.subscription.id, active.subscription.request.partition);
@@ -209,7 +209,7 @@ impl FetchSession {
         let request = &mut active.subscription.request;
         request.offset = read.next_offset;
         if !read.batches.is_empty() {
-            // Continuing from what this very log gave out: the guard of the first read has done its work.
+            // Later reads continue from this log's own data, so only the first needs the divergence check.
             request.last_epoch = None;
         }
         let offset = request.offset;
@@ -250,7 +250,7 @@ impl Broker {
         Ok(FetchSession::new(self.clone()))
     }
 
-    /// Reads on a thread that may wait for the disk, of which there are few: not for a log that is held up.
+    /// Reads on a blocking thread. Read permits are scarce, so do not call this for a log that is blocked on disk I/O.
     pub(super) async fn read_blocking(&self, request: ReadRequest) -> Result<Read, FetchError> {
         let permit = self.admission().cold_read().await;
         self.metrics().cold_reads.inc();

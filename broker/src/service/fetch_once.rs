@@ -1,9 +1,9 @@
-//! One answer to one question about many partitions: what there is, or a wait until there is enough of it. Partitions
-//! with nothing more to read are waited for in their own lists; a question that waits costs one timer, and no task.
+//! A single fetch of many partitions: returns the available data, or waits until there is enough. The fetch registers
+//! as a waiter with each partition that is read to its end, so waiting costs one timer and no task.
 //!
-//! What always holds: nothing is skipped and nothing comes twice, since every partition is read from the offset that was
-//! asked for; at least one batch is returned where there is one; all waiting is taken back when the answer is made. A log that waits
-//! for the disk holds up no other: as long as that lasts, there is nothing new in it.
+//! Invariants: every partition is read from the requested offset, so no record is skipped or repeated. At least one
+//! batch is returned if one is available. All waiters are removed when the response is built. A log that is blocked on
+//! disk I/O counts as having no new data and does not delay the others.
 
 use super::{Broker, Context, Refusal, fetch::HELD_UP_RETRY, ready_queue::ReadyQueue};
 use crate::{
@@ -13,25 +13,25 @@ use crate::{
 use bytes::Bytes;
 use std::{sync::Arc, time::Duration};
 
-/// The question.
+/// A fetch request.
 #[derive(Clone, Debug)]
 pub struct FetchOnce {
-    /// Where to read, in the order of their claim to the bytes; `bytes_max` is a partition's own limit.
+    /// The partitions to read, in order of priority. Each `bytes_max` is a per-partition limit.
     pub partitions: Vec<ReadRequest>,
-    /// Bytes of all batches together, one batch excepted.
+    /// The limit on the total batch bytes. The first batch may exceed it.
     pub bytes_max: usize,
-    /// So many are waited for.
+    /// The number of bytes to wait for.
     pub bytes_min: usize,
-    /// So long.
+    /// The maximum wait.
     pub wait_max: Duration,
 }
 
 impl Broker {
-    /// Answers for every partition, in their order.
+    /// Returns one result per partition, in request order.
     ///
     /// # Errors
-    /// The broker is shutting down. A partition's own error is that answer's; it is not waited with, but where it only says that
-    /// nobody knows yet: clients would ask again at once.
+    /// The broker is shutting down. A partition's error is returned in its own result and ends the wait, unless it only
+    /// means that the offset is not available yet, because clients would then retry immediately.
     pub async fn fetch_once(
         &self,
         context: &Context,
@@ -55,7 +55,7 @@ struct Fetch<'a> {
     bytes_max: usize,
     bytes_min: usize,
     wait_max: Duration,
-    /// There is a batch that does not fit in any more.
+    /// A batch did not fit into the response.
     is_full: bool,
 }
 
@@ -70,17 +70,17 @@ impl Place {
         self.outcome.as_ref().map_or(0, |read| read.batches.len())
     }
 
-    /// Everything that there is has been read, and only news can add to it: about what lies behind this offset.
+    /// The offset to wait on, if the partition is read to its end and only new data can change the result.
     fn awaits(&self) -> Option<Offset> {
         match &self.outcome {
             Ok(read) => (read.next_offset >= read.high_watermark).then_some(read.next_offset),
-            // That what stands before the wanted offset is committed is news enough.
+            // Wake as soon as the records before the requested offset are committed.
             Err(FetchError::NotAvailable) => Some(Offset(self.request.offset.get().saturating_sub(1))),
             Err(_) => None,
         }
     }
 
-    /// Its log waits for the disk: it is looked at again while the question waits.
+    /// Whether the log is blocked on disk I/O. The fetch polls such logs while it waits.
     fn is_held_up(&self) -> bool {
         matches!(self.outcome, Err(FetchError::WouldBlock))
     }
@@ -109,7 +109,7 @@ impl<'a> Fetch<'a> {
         }
     }
 
-    /// Reads one partition, `others` bytes of the limit being used; the bytes of it.
+    /// Reads one partition, given that `others` bytes of the limit are used. Returns the bytes read.
     async fn read(&mut self, index: usize, others: usize) -> usize {
         let Some(place) = self.places.get_mut(index) else { return 0 };
         let mut request = place.request;
@@ -122,7 +122,8 @@ impl<'a> Fetch<'a> {
             }
             outcome => outcome,
         };
-        // One whole batch is read whatever its size. Only the first of an answer is sent so: clients have room for no more.
+        // A read returns at least one batch, whatever its size. Only the first batch of a response may exceed the
+        // limit, because clients have no room for more.
         if others > 0
             && let Ok(read) = &mut place.outcome
             && read.batches.len() > left
@@ -137,11 +138,11 @@ impl<'a> Fetch<'a> {
         self.places.iter().map(Place::bytes).sum()
     }
 
-    /// Whether waiting would be wrong, or of no use.
+    /// Whether to respond now, because waiting would be wrong or useless.
     fn is_enough(&self) -> bool {
         let refused = self.places.iter().any(Place::is_refused);
         let is_of_use = self.places.iter().any(|place| place.awaits().is_some() || place.is_held_up());
-        // A read may end early, though there is more: the client asks for that sooner than anything new comes.
+        // A read may stop before the end of the log. The client can fetch the rest sooner than new data arrives.
         let has_more = self.places.iter().any(|place| place.bytes() > 0 && place.awaits().is_none());
         refused || self.is_full || self.bytes() >= self.bytes_min || !is_of_use || has_more
     }
@@ -174,7 +175,7 @@ impl<'a> Fetch<'a> {
         }
     }
 
-    /// Waits for news of a partition that has been read to its end; what is there already is news.
+    /// Registers a waiter for a partition that is read to its end. Queues it at once if data has already arrived.
     fn park(&mut self, index: usize) {
         let Some(place) = self.places.get_mut(index) else { return };
         let Some(offset) = place.awaits() else { return };
@@ -186,7 +187,7 @@ impl<'a> Fetch<'a> {
         }
     }
 
-    /// What was held up may have gone on.
+    /// Queues the blocked logs for another attempt.
     fn look_again(&self) {
         for (token, place) in (0..).zip(&self.places) {
             if place.is_held_up() {
@@ -200,7 +201,7 @@ impl<'a> Fetch<'a> {
         let replicas = self.broker.replicas();
         let answer = |place: Place| {
             if place.is_held_up() {
-                // Where the partition stands is known all the same. After an error some clients would stay away for a while.
+                // Report the partition's offsets without data. Some clients would back off after an error.
                 return replicas.read(&ReadRequest { bytes_max: 0, ..place.request }, Residency::Required);
             }
             place.outcome
@@ -218,7 +219,7 @@ impl<'a> Fetch<'a> {
 }
 
 impl Drop for Fetch<'_> {
-    /// The client may be gone in the middle of a wait.
+    /// Removes the waiters, because the client may disconnect during a wait.
     fn drop(&mut self) {
         self.leave();
     }

@@ -1,8 +1,8 @@
-//! Consumer groups as clients use them. The internal topic behind the groups is made when the first of them is needed.
+//! Consumer group operations. The internal offsets topic is created when the first group needs it.
 //!
-//! What always holds: an offset is told only for the topic that it was committed for, not for a later one of the same name. A
-//! request that waits for other members holds no memory that their requests need: what it says is its group's by then, and
-//! groups have a limit for it.
+//! Invariants: an offset is returned only for the topic that it was committed for, never for a recreated topic of the
+//! same name. A request that waits for other members releases its request memory, which their requests may need. By
+//! then the group holds its data, under the group's own limit.
 
 use super::{Broker, Context, MemoryPermit, NewTopic, Refusal, TopicError, offsets_topic, within};
 use crate::{
@@ -21,19 +21,19 @@ use std::{
     time::Duration,
 };
 
-/// A call waits at most so long for the groups of its partition to be read; clients try again.
+/// How long a call waits for the coordinator to load the group's partition. Clients retry afterwards.
 const READY_WITHIN: Duration = Duration::from_secs(5);
 
-/// Why a call for a group fails.
+/// Why a group operation failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum GroupCallError {
-    /// Turned away.
+    /// Admission control rejected the call.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// The internal topic could not be made.
-    #[error("the internal topic of groups: {0}")]
+    /// The internal offsets topic could not be created.
+    #[error("cannot create the internal offsets topic: {0}")]
     Topic(#[from] TopicError),
-    /// What the coordinator says.
+    /// The coordinator returned an error.
     #[error(transparent)]
     Coordinator(#[from] CoordinatorError),
 }
@@ -47,7 +47,7 @@ impl Broker {
         let patience = self.admission().admit(context)?;
         self.coordinator().partition_of(group)?;
         self.make_offsets_topic(patience).await?;
-        // Whoever it is, and whether it is ready: a client that comes too early tries again.
+        // Name the coordinator even if it is another broker or not ready. A client that arrives too early retries.
         let _ = within(patience.min(READY_WITHIN), self.coordinator().ready(group)).await;
         let partition = self.coordinator().partition_of(group)?;
         let image = self.image();
@@ -57,7 +57,7 @@ impl Broker {
         Ok(leader.ok_or_else(|| CoordinatorError::NotAvailable("its partition has no leader".into()))?)
     }
 
-    /// A client joins a group; answered when the group's next generation begins. `memory` covers the request.
+    /// Joins a client to a group. Returns when the next generation begins. `memory` is the request's permit.
     ///
     /// # Errors
     /// See [`GroupCallError`].
@@ -73,7 +73,7 @@ impl Broker {
         Ok(answer.await?)
     }
 
-    /// A member asks for its share; answered when the leader has said who gets what. `memory` covers the request.
+    /// Returns a member's assignment once the group leader has provided it. `memory` is the request's permit.
     ///
     /// # Errors
     /// See [`GroupCallError`].
@@ -89,7 +89,7 @@ impl Broker {
         Ok(answer.await?)
     }
 
-    /// A member says that it lives.
+    /// Handles a member's heartbeat.
     ///
     /// # Errors
     /// See [`GroupCallError`].
@@ -98,7 +98,7 @@ impl Broker {
         Ok(self.coordinator().heartbeat(group, who)?)
     }
 
-    /// Members leave; each has an outcome of its own.
+    /// Removes members from a group. Returns one result per member.
     ///
     /// # Errors
     /// See [`GroupCallError`].
@@ -127,7 +127,7 @@ impl Broker {
         Ok(committed.unwrap_or_else(|| Err(too_slow()))?)
     }
 
-    /// A heartbeat of a member over gRPC; answered when there is news for it, or after the time that it waits.
+    /// Handles a gRPC member's heartbeat. Returns when there is an update for the member, or its wait time ends.
     ///
     /// # Errors
     /// See [`GroupCallError`].
@@ -141,7 +141,7 @@ impl Broker {
         Ok(self.coordinator().native_heartbeat(group, beat).await?)
     }
 
-    /// A member over gRPC leaves.
+    /// Removes a gRPC member from its group.
     ///
     /// # Errors
     /// See [`GroupCallError`].
@@ -155,8 +155,7 @@ impl Broker {
         Ok(self.coordinator().native_leave(group, member_id)?)
     }
 
-    /// Commits what a member over gRPC may commit of this, which is durable when this returns; what it must not commit comes
-    /// back.
+    /// Durably commits the offsets that a gRPC member may commit. Returns the partitions that it may not commit.
     ///
     /// # Errors
     /// See [`GroupCallError`].
@@ -171,7 +170,7 @@ impl Broker {
         Ok(committed.unwrap_or_else(|| Err(too_slow()))?)
     }
 
-    /// Says where a group without members shall go on; durable when this returns.
+    /// Sets the offsets of an empty group. They are durable when this returns.
     ///
     /// # Errors
     /// See [`GroupCallError`].
@@ -186,7 +185,7 @@ impl Broker {
         Ok(set.unwrap_or_else(|| Err(too_slow()))?)
     }
 
-    /// How far a group has read: the wanted partitions as far as it committed them, or all that it has committed.
+    /// Returns a group's committed offsets for the `wanted` partitions, or for all partitions if that is `None`.
     ///
     /// # Errors
     /// See [`GroupCallError`].
@@ -206,7 +205,7 @@ impl Broker {
         Ok(found)
     }
 
-    /// A group; `None`: there is none.
+    /// Describes a group. Returns `None` if it does not exist.
     ///
     /// # Errors
     /// See [`GroupCallError`].
@@ -228,7 +227,7 @@ impl Broker {
         Ok(self.coordinator().list()?)
     }
 
-    /// Deletes a group without members, with everything that it committed.
+    /// Deletes an empty group and its committed offsets.
     ///
     /// # Errors
     /// See [`GroupCallError`].
@@ -238,7 +237,7 @@ impl Broker {
         Ok(deleted.unwrap_or_else(|| Err(too_slow()))?)
     }
 
-    /// Forgets what a group committed for some partitions, but for those of topics that its members read.
+    /// Deletes a group's committed offsets for some partitions, except those of topics that its members subscribe to.
     ///
     /// # Errors
     /// See [`GroupCallError`].
@@ -253,10 +252,10 @@ impl Broker {
         Ok(deleted.unwrap_or_else(|| Err(too_slow()))?)
     }
 
-    /// Refuses a request that names more topics or partitions than one may.
+    /// Checks the number of topics or partitions in one request.
     ///
     /// # Errors
-    /// It does.
+    /// `given` exceeds `offset-queries-max`.
     pub fn check_places(&self, given: usize) -> Result<(), Refusal> {
         let max = self.limits().offset_queries_max;
         if given > max {
@@ -266,10 +265,10 @@ impl Broker {
         Ok(())
     }
 
-    /// Refuses a request that names more partitions than a consumer may have.
+    /// Checks the number of partitions in one consumer's request.
     ///
     /// # Errors
-    /// It does.
+    /// `given` exceeds `subscriptions-per-stream-max`.
     pub fn check_consumed(&self, given: usize) -> Result<(), Refusal> {
         let max = self.limits().subscriptions_per_stream_max;
         if given > max {
@@ -283,7 +282,7 @@ impl Broker {
         Ok(())
     }
 
-    /// Gives the coordinator time to read a group.
+    /// Waits a limited time for the coordinator to load a group.
     ///
     /// # Errors
     /// See [`GroupCallError`].
@@ -291,20 +290,20 @@ impl Broker {
         self.prepare_group(context, group).await.map(drop)
     }
 
-    /// Makes sure that the group has a coordinator, and gives it time to read; how long the call may take in all.
+    /// Ensures that the group has a coordinator and waits for it to load. Returns the timeout of the whole call.
     async fn prepare_group(&self, context: &Context, group: &str) -> Result<Duration, GroupCallError> {
         let patience = self.admission().admit(context)?;
         if self.coordinator().partition_of(group)?.is_none() {
             self.make_offsets_topic(patience).await?;
         }
-        // Who is not ready then says so itself.
+        // If the wait times out, the caller's next coordinator call reports that it is not ready.
         if let Some(outcome) = within(patience.min(READY_WITHIN), self.coordinator().ready(group)).await {
             outcome?;
         }
         Ok(patience)
     }
 
-    /// Makes the internal topic, unless it is there.
+    /// Creates the internal offsets topic unless it exists.
     pub(super) async fn make_offsets_topic(&self, patience: Duration) -> Result<(), TopicError> {
         if self.image().topic_by_name(OFFSETS_TOPIC).is_some() {
             return Ok(());
@@ -318,7 +317,7 @@ impl Broker {
             validate_only: false,
         };
         match self.make_topic(patience, new, true).await {
-            // Somebody else was first.
+            // Another request created it first.
             Ok(_) | Err(TopicError::Propose(ProposeError::Rejected(Rejection::TopicExists { .. }))) => Ok(()),
             Err(error) => Err(error),
         }
@@ -326,5 +325,5 @@ impl Broker {
 }
 
 fn too_slow() -> CoordinatorError {
-    CoordinatorError::OutcomeUnknown("the record was not durable in time".into())
+    CoordinatorError::OutcomeUnknown("timed out waiting for the record to become durable".into())
 }

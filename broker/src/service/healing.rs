@@ -1,5 +1,5 @@
-//! Has damaged copies healed: while anything is damaged, other replicas are asked for it. Whom to ask for what is decided in
-//! `replication`.
+//! Repairs corrupt replicas by fetching the damaged ranges from other replicas. `replication` chooses the ranges and
+//! their sources.
 
 use crate::{
     metadata::ClusterState,
@@ -9,12 +9,12 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// Who had nothing to give is asked again after this, and then after twice as long each time: what is whole of a damaged segment is
-/// read and written each time. Somebody else is asked at once.
+/// The initial delay before retrying a source that had no data. It doubles each time, because every attempt reads and
+/// rewrites the intact part of the segment. A new source is tried immediately.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(600);
 
-/// See the module.
+/// The task that repairs corrupt replicas.
 #[derive(Clone)]
 pub struct Healing {
     replicas: Replicas,
@@ -28,19 +28,19 @@ impl std::fmt::Debug for Healing {
 }
 
 impl Healing {
-    /// Of this broker's copies, from others.
+    /// Creates the task that repairs `replicas` from `source`.
     pub fn new(replicas: Replicas, source: Arc<dyn RangeSource + Send + Sync>) -> Self {
         Self { replicas, source }
     }
 
-    /// Runs until it is stopped. Without damage it sleeps, and without other brokers.
+    /// Runs until `stop` is cancelled. Sleeps while there is no corruption or no other broker.
     pub async fn run(self, mut images: watch::Receiver<Arc<ClusterState>>, stop: CancellationToken) {
         let mut news = self.replicas.damage_news();
         let mut wait = RETRY_AFTER;
         loop {
             let image = Arc::clone(&images.borrow_and_update());
             let is_alone = image.brokers.len() < 2;
-            // What is found from here on has it look again. A start may have found damage that it knew.
+            // Corruption found from here on triggers another round. The first round covers any known at startup.
             news.mark_unchanged();
             let is_left = !is_alone && self.heal(Arc::clone(&image)).await;
             let is_worthwhile = |now: &Arc<ClusterState>| {

@@ -1,5 +1,5 @@
-//! Carries to the metadata what this broker's leaders want of their in-sync replicas, and the answers back. What to want and
-//! what an answer means is decided in `replication`; a proposal without an answer is repeated there, never given up here.
+//! Proposes the ISR changes of this broker's leaders to the metadata log and returns the results. `replication` decides
+//! on the changes, interprets the results and retries unanswered proposals. This module never abandons one.
 
 use crate::{
     metadata::{ClusterState, Handle},
@@ -9,10 +9,10 @@ use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, task::JoinSet, time::MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
-/// How often lagging followers are looked for, where there can be any.
+/// How often to check for lagging followers when the cluster has other brokers.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// See the module.
+/// The task that proposes ISR changes.
 #[derive(Clone, Debug)]
 pub struct IsrChanges {
     metadata: Handle,
@@ -20,12 +20,12 @@ pub struct IsrChanges {
 }
 
 impl IsrChanges {
-    /// For the partitions that this broker leads.
+    /// Creates the task for the partitions that this broker leads.
     pub fn new(metadata: Handle, replicas: Replicas) -> Self {
         Self { metadata, replicas }
     }
 
-    /// Runs until it is stopped. A broker without others has nothing to look at, and sleeps.
+    /// Runs until `stop` is cancelled. Sleeps while this is the only broker.
     pub async fn run(self, images: watch::Receiver<Arc<ClusterState>>, stop: CancellationToken) {
         let mut news = self.replicas.isr_news();
         let mut images = images;
@@ -39,8 +39,8 @@ impl IsrChanges {
                 changed = news.changed() => if changed.is_err() { return },
                 changed = images.changed() => if changed.is_err() { return },
                 _ = look.tick(), if has_company => self.look().await,
-                // What follows from an answer is announced, and all others are still on their way: with thousands of them, a look
-                // for each answer would take longer than everything else.
+                // Do not rescan: a result that needs a new proposal is signalled separately, and the other changes are
+                // still in flight. With thousands of them, a scan per result would dominate the cost.
                 Some(_) = proposals.join_next() => continue,
             }
             for change in self.replicas.isr_changes() {
@@ -52,10 +52,10 @@ impl IsrChanges {
             }
         }
     }
-    /// On a thread that may wait for a partition's lock.
+    /// Checks for lagging followers on a blocking thread, because the check takes partition locks.
     async fn look(&self) {
         let replicas = self.replicas.clone();
-        // An error only when the process ends.
+        // Fails only when the process exits.
         let _ = tokio::task::spawn_blocking(move || replicas.tick()).await;
     }
 }

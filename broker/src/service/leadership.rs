@@ -1,6 +1,7 @@
-//! Who leads a partition, for a client that asked somebody else: told with the refusal, so that it need not ask around.
+//! Leader hints. A client that contacts the wrong broker receives the current leader with the error, which saves it a
+//! metadata lookup.
 //!
-//! What always holds: a broker never names itself with a refusal; while it knows no better, it says nothing.
+//! Invariant: a broker never names itself in a hint. If it knows of no other leader, it sends no hint.
 
 use super::{Broker, within};
 use crate::{
@@ -10,30 +11,30 @@ use crate::{
 };
 use std::time::Duration;
 
-/// So long after a leader was lost it is declared dead, and has successors.
+/// The time within which a lost leader is fenced and replaced.
 const SUCCESSORS_WITHIN: Duration = Duration::from_secs(1);
-/// Clients may notice the loss of a leader, and ask, so much sooner than this broker does.
+/// How much earlier than this broker a client may notice the loss of a leader.
 const LOSS_IS_NOTICED_WITHIN: Duration = Duration::from_millis(10);
-/// So long clients are told of a broker that was lost. librdkafka takes a partition's new leader only with its next look, a second
-/// later, if the answer that names it does not know the old one any more. This is not applied after a controlled shutdown.
+/// How long a lost broker stays in metadata responses. If a response names the new leader but omits the old one,
+/// librdkafka switches only at its next refresh, a second later. This does not apply after a controlled shutdown.
 const LOST_IS_NAMED_FOR: Duration = Duration::from_secs(30);
 
-/// The leader as the metadata has it.
+/// A partition's leader according to the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CurrentLeader {
-    /// Who; `None` while nobody is elected.
+    /// The leader, or `None` while the partition has none.
     pub leader: Option<BrokerId>,
-    /// The epoch that this is of.
+    /// The current leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Where the leader is reached.
+    /// The leader's addresses.
     pub endpoints: Endpoints,
-    /// Where it stands.
+    /// The leader's rack.
     pub rack: Option<String>,
 }
 
-/// An error that may mean: not here.
+/// An error that may mean that the request went to the wrong broker.
 pub trait Misdirected {
-    /// Whether another broker may answer better.
+    /// Whether another broker may be able to serve the request.
     fn is_misdirected(&self) -> bool;
 }
 
@@ -66,20 +67,20 @@ impl Misdirected for DeleteRecordsError {
 }
 
 impl Broker {
-    /// Who leads the partition instead, if this broker knows. To be told with an error that
-    /// [is misdirected](Misdirected::is_misdirected).
+    /// Returns the leader hint for a partition, if this broker has one. Send it with an error that [is
+    /// misdirected](Misdirected::is_misdirected).
     pub fn leader_elsewhere(&self, partition: TopicPartition) -> Option<CurrentLeader> {
-        // The newest image, not the one that this broker acts on: it may be about to lose what it still leads.
+        // Use the newest image, not the applied one: this broker may be about to lose leadership.
         elsewhere(&self.metadata().image(), self.id(), partition)
     }
 
-    /// Brokers that this one followed until lately, and that clients may still think of as leaders.
+    /// Leaders that this broker recently lost contact with, and that clients may still treat as leaders.
     pub fn lately_lost(&self) -> Vec<BrokerId> {
         self.replicas().lost_leaders(LOST_IS_NAMED_FOR)
     }
 
-    /// Waits a moment where a leader was lost just now and nobody has taken its place yet. Clients that ask then have lost it,
-    /// too: the answer of this moment would send them back to it, and most do not ask again soon.
+    /// Waits briefly if a leader was just lost and has no successor yet. Clients that request metadata at that moment
+    /// have lost it too. An immediate response would send them back to it, and most do not refresh again soon.
     pub async fn await_successors(&self) {
         let mut images = self.images();
         if images.borrow().brokers.len() < 2 {
@@ -94,13 +95,14 @@ impl Broker {
             !lost.iter().any(|leader| image.broker(*leader).is_some_and(BrokerRecord::is_live))
         };
         let settled = async { images.wait_for(|image| is_settled(image)).await.is_ok() };
-        // It may be there after all: then the old answer is the right one.
+        // On timeout the leader may be alive after all, and the current metadata is correct.
         let _ = within(SUCCESSORS_WITHIN, settled).await;
     }
 }
 
 impl Broker {
-    /// A partition that the cluster has and this broker has not is led elsewhere: clients look for it, and do not give it up.
+    /// Maps `UnknownPartition` to `NotLeader` if the partition exists on other brokers, so that clients look for its
+    /// leader instead of giving up.
     pub(super) fn led_elsewhere(&self, partition: TopicPartition, error: FetchError) -> FetchError {
         match error {
             FetchError::UnknownPartition if self.metadata().image().partition(partition).is_some() => {
@@ -110,8 +112,9 @@ impl Broker {
         }
     }
 
-    /// An in-sync replica in the client's rack that has this offset, for a partition that this broker leads from another one.
-    /// `None`: it is answered here, and so is an offset that is out of range: nobody but the leader can say so.
+    /// Returns an in-sync replica in the client's rack that has this offset, if this broker leads the partition from
+    /// another rack. `None` means that this broker serves the fetch. That includes out-of-range offsets, which only the
+    /// leader can report.
     pub fn replica_in_rack(
         &self,
         image: &ClusterState,
@@ -161,9 +164,9 @@ mod tests {
     use crate::service::scene::{PARTITION, fence, three_brokers};
 
     #[test]
-    fn a_refusal_names_the_leader_and_never_this_broker() {
+    fn hint_names_the_leader_and_never_this_broker() {
         let mut state = three_brokers();
-        assert_eq!(elsewhere(&state, BrokerId(1), PARTITION), None, "it leads itself, as far as is known");
+        assert_eq!(elsewhere(&state, BrokerId(1), PARTITION), None, "broker 1 is the leader");
         let told = elsewhere(&state, BrokerId(2), PARTITION).expect("led by broker 1");
         assert_eq!((told.leader, told.endpoints.grpc.as_deref()), (Some(BrokerId(1)), Some("host-1:1")));
         fence(&mut state, 1);
@@ -175,14 +178,14 @@ mod tests {
     }
 
     #[test]
-    fn a_consumer_is_sent_to_its_rack_while_a_replica_there_is_in_sync() {
+    fn consumer_is_redirected_to_an_in_sync_replica_in_its_rack() {
         let mut state = three_brokers();
         let sent = |state: &ClusterState, own, rack| near(state, BrokerId(own), PARTITION, rack, |_| true);
         assert_eq!(sent(&state, 1, "rack-3"), Some(BrokerId(3)));
         for rack in ["", "rack-1", "elsewhere"] {
             assert_eq!(sent(&state, 1, rack), None, "{rack:?} is served here");
         }
-        assert_eq!(sent(&state, 2, "rack-3"), None, "only the leader sends away");
+        assert_eq!(sent(&state, 2, "rack-3"), None, "only the leader redirects");
         assert_eq!(near(&state, BrokerId(1), PARTITION, "rack-3", |_| false), None, "it lacks the offset");
         fence(&mut state, 3);
         assert_eq!(sent(&state, 1, "rack-3"), None);

@@ -1,5 +1,5 @@
-//! The one background thread of the broker: retention, write-back, journal preparation, checkpoints. It sleeps until it is
-//! due or until something was written; an idle broker has it asleep for good.
+//! The broker's maintenance thread: retention, write-back, journal preparation and checkpoints. It sleeps until work is
+//! due or data is written, so on an idle broker it sleeps indefinitely.
 
 use parking_lot::{Condvar, Mutex};
 use std::{
@@ -12,10 +12,10 @@ use std::{
     time::Duration,
 };
 
-/// Between two rounds, however much is written: a round costs a walk over what was touched.
+/// The minimum delay between rounds that writes trigger. Each round visits everything that was modified.
 const ROUND_EVERY_MIN: Duration = Duration::from_millis(20);
 
-/// Wakes the thread. Cheap to clone; while a wake is pending, another one costs one atomic operation.
+/// A handle that wakes the thread. Cheap to clone. While a wake is pending, another costs one atomic operation.
 #[derive(Clone, Debug, Default)]
 pub struct Maintenance {
     shared: Arc<Shared>,
@@ -37,20 +37,20 @@ pub struct MaintenanceThread {
 }
 
 impl Maintenance {
-    /// Something was written: there may be work.
+    /// Signals that data was written and there may be work.
     pub fn wake(&self) {
         if !self.shared.pending.swap(true, Ordering::AcqRel) {
-            // Under the lock: the thread looks at `pending` and falls asleep in one step.
+            // Take the lock, because the thread checks `pending` and starts waiting atomically under it.
             let _stop = self.shared.stop.lock();
             self.shared.changed.notify_one();
         }
     }
 
-    /// Starts the thread. `round` does one round of work and says when it wants the next one at the latest; `None`: only
-    /// after the next wake.
+    /// Starts the thread. `round` runs one round and returns the maximum delay until the next, or `None` to sleep until
+    /// the next wake.
     ///
     /// # Errors
-    /// The system refused a thread.
+    /// The thread could not be spawned.
     pub fn start(
         &self,
         round: impl Fn() -> Option<Duration> + Send + 'static,
@@ -58,7 +58,7 @@ impl Maintenance {
         let inner = self.clone();
         let body = move || {
             loop {
-                // Before the round: what is written during it may need another one.
+                // Clear the flag before the round, because writes during the round may need another.
                 inner.shared.pending.store(false, Ordering::Release);
                 let due = round();
                 if !inner.wait(due) {
@@ -70,7 +70,7 @@ impl Maintenance {
         Ok(MaintenanceThread { maintenance: self.clone(), thread: Some(thread) })
     }
 
-    /// Sleeps until the next round; `false` when there is none.
+    /// Sleeps until the next round. Returns `false` if the thread must stop.
     fn wait(&self, due: Option<Duration>) -> bool {
         let mut stop = self.shared.stop.lock();
         while !*stop && !self.shared.pending.load(Ordering::Acquire) {
@@ -91,7 +91,7 @@ impl Maintenance {
 }
 
 impl MaintenanceThread {
-    /// Ends the thread after the round it is in. Blocking.
+    /// Stops the thread after its current round. Blocking.
     pub fn stop(mut self) {
         self.end();
     }
@@ -100,7 +100,7 @@ impl MaintenanceThread {
         *self.maintenance.shared.stop.lock() = true;
         self.maintenance.shared.changed.notify_all();
         if let Some(thread) = self.thread.take() {
-            // A panic in it has been reported already, and in a release build ended the process.
+            // A panic in the thread was already reported, and aborts the process in a release build.
             let _ = thread.join();
         }
     }
@@ -118,7 +118,7 @@ mod tests {
     use std::sync::mpsc;
 
     #[test]
-    fn it_sleeps_until_it_is_woken_and_ends_when_told() {
+    fn thread_sleeps_until_woken_and_exits_on_stop() {
         let (rounds, seen) = mpsc::channel();
         let maintenance = Maintenance::default();
         let thread = maintenance.start(move || {
@@ -127,15 +127,15 @@ mod tests {
         });
         let thread = thread.expect("a thread");
         seen.recv().expect("the first round");
-        assert!(seen.recv_timeout(Duration::from_millis(100)).is_err(), "a round although nobody woke it");
+        assert!(seen.recv_timeout(Duration::from_millis(100)).is_err(), "a round ran without a wake");
         maintenance.wake();
         seen.recv_timeout(Duration::from_secs(10)).expect("a round after the wake");
         thread.stop();
-        assert!(seen.recv().is_err(), "a round after the end");
+        assert!(seen.recv().is_err(), "a round ran after stop");
     }
 
     #[test]
-    fn it_comes_back_when_due() {
+    fn thread_runs_again_when_work_is_due() {
         let (rounds, seen) = mpsc::channel();
         let thread = Maintenance::default().start(move || {
             rounds.send(()).expect("the test waits");

@@ -1,5 +1,5 @@
-//! What the broker can be asked, whoever asks: the one type that listeners call. Every call takes a [`Context`] and passes
-//! [`Admission`] before it does anything; nothing in here knows a wire format.
+//! The protocol-independent service layer. Listeners call a single type, `Broker`. Every call takes a [`Context`] and
+//! passes [`Admission`] first. Nothing here depends on a wire format.
 
 mod admission;
 mod applier;
@@ -75,31 +75,31 @@ use producer_ids::ProducerIds;
 use std::{fmt, future::Future, sync::Arc, time::Duration};
 use tokio::sync::RwLock;
 
-/// What a broker is put together from.
+/// The components of a broker.
 pub struct BrokerParts {
-    /// Its number.
+    /// The broker id.
     pub id: BrokerId,
-    /// What time it is.
+    /// The source of monotonic and wall-clock time.
     pub clock: SharedClock,
-    /// What the cluster has agreed on.
+    /// The handle to the cluster metadata.
     pub metadata: Handle,
-    /// The images that this broker acts on.
+    /// The images that this broker has applied.
     pub images: AppliedImages,
-    /// The consumer groups.
+    /// The group coordinator.
     pub coordinator: Coordinator,
-    /// The partitions.
+    /// This broker's partition replicas.
     pub replicas: Replicas,
-    /// Limits, and the door.
+    /// Admission control and its limits.
     pub admission: Admission,
-    /// To be woken when something was written.
+    /// Wakes the maintenance thread after a write.
     pub maintenance: Maintenance,
-    /// Where the broker is in its life.
+    /// The broker's lifecycle state.
     pub readiness: Readiness,
-    /// Counters.
+    /// The broker's metrics.
     pub metrics: Metrics,
-    /// The data directory, for people.
+    /// The data directory, for status reports.
     pub directory: DirectoryFacts,
-    /// What it runs with, for people.
+    /// The effective configuration, for describing it to clients.
     pub settings: Vec<BrokerSetting>,
 }
 
@@ -113,7 +113,7 @@ struct Inner {
     parts: BrokerParts,
     started: Monotonic,
     producer_ids: ProducerIds,
-    /// Changes of topics share it; one that builds on what is set now has it alone.
+    /// Topic changes take the read lock. A change that depends on the current settings takes the write lock.
     config_changes: RwLock<()>,
 }
 
@@ -124,39 +124,39 @@ impl fmt::Debug for Broker {
 }
 
 impl Broker {
-    /// Puts it together.
+    /// Creates a broker from its components.
     pub fn new(parts: BrokerParts) -> Self {
         let started = parts.clock.now();
         let (producer_ids, config_changes) = (ProducerIds::default(), RwLock::new(()));
         Self { inner: Arc::new(Inner { parts, started, producer_ids, config_changes }) }
     }
 
-    /// Its number.
+    /// The broker id.
     pub fn id(&self) -> BrokerId {
         self.inner.parts.id
     }
 
-    /// What time it is.
+    /// The source of monotonic and wall-clock time.
     pub fn clock(&self) -> &SharedClock {
         &self.inner.parts.clock
     }
 
-    /// Limits, and the door.
+    /// Admission control and its limits.
     pub fn admission(&self) -> &Admission {
         &self.inner.parts.admission
     }
 
-    /// The limits.
+    /// The configured limits.
     pub fn limits(&self) -> &Limits {
         self.admission().limits()
     }
 
-    /// Where the broker is in its life.
+    /// The broker's lifecycle state.
     pub fn readiness(&self) -> &Readiness {
         &self.inner.parts.readiness
     }
 
-    /// Counters.
+    /// The broker's metrics.
     pub fn metrics(&self) -> &Metrics {
         &self.inner.parts.metrics
     }
@@ -198,7 +198,7 @@ impl Broker {
     }
 }
 
-/// The future's output, if it comes in time.
+/// Returns the future's output, or `None` on timeout.
 async fn within<T>(patience: Duration, future: impl Future<Output = T>) -> Option<T> {
     tokio::time::timeout(patience, future).await.ok()
 }

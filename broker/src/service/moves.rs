@@ -1,8 +1,8 @@
-//! Partitions on their way to other brokers: begun, ended and listed for an operator. What a move consists of, and when it is
-//! done, the metadata decides.
+//! Starts, cancels and lists partition reassignments for an operator. The metadata state machine decides the steps of a
+//! reassignment and when it is complete.
 //!
-//! What always holds: a change is proposed against the partition as this broker saw it; if it was another one by then, it is
-//! looked at again, not overwritten.
+//! Invariant: a change is proposed against the partition epoch that this broker saw. If the partition has changed
+//! since, the change is computed again instead of overwriting the newer state.
 
 use super::{Broker, Context, Refusal, TopicError, within};
 use crate::{
@@ -15,54 +15,54 @@ use crate::{
 use futures_util::{StreamExt as _, stream};
 use std::{sync::Arc, time::Duration};
 
-/// Changes of partitions that are proposed at a time.
+/// Maximum number of partition changes proposed concurrently.
 const AT_A_TIME: usize = 256;
-/// So often a change is tried against a partition that changes meanwhile.
+/// Maximum attempts to change a partition that is being modified concurrently.
 const ATTEMPTS: usize = 5;
 
-/// Where a partition is to stand.
+/// The target replicas of a reassignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Placement {
     /// On these brokers, the preferred leader first.
     On(BrokerSet),
-    /// On so many (0: as many as now) of these (none: all); those that it has stay as far as possible.
+    /// Replicas that the broker chooses, keeping the current ones where possible.
     Chosen {
-        /// Which may hold it.
+        /// The candidate brokers; empty means all brokers.
         among: Arc<[BrokerId]>,
-        /// How many shall.
+        /// The number of replicas; 0 keeps the current number.
         replication_factor: u32,
     },
-    /// Where it stood before the move that is under way.
+    /// The replicas from before the current reassignment, which cancels it.
     AsBefore,
 }
 
-/// One partition that is to move, or to stay.
+/// A request to start or cancel one partition's reassignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
     /// The topic's name.
     pub topic: String,
     /// The partition.
     pub partition: PartitionIndex,
-    /// Where to.
+    /// The target replicas.
     pub to: Placement,
 }
 
-/// How far a broker is emptied.
+/// The progress of draining a broker.
 #[derive(Clone, Debug, Default)]
 pub struct DrainProgress {
-    /// Partitions that it still holds.
+    /// The number of partitions that still have a replica on the broker.
     pub held: u64,
-    /// How many of them cannot leave, as things are.
+    /// How many of them cannot currently be reassigned.
     pub stuck: u64,
-    /// The first of these, with their names and why; a hundred at most.
+    /// The first 100 stuck partitions, each with the reason.
     pub reasons: Vec<(String, PartitionIndex, Reason)>,
 }
 
-/// So many of those that are stuck are told by name.
+/// Maximum number of stuck partitions that are listed by name.
 const REASONS_MAX: usize = 100;
 
 impl Broker {
-    /// Begins moves, or ends them; each has an outcome of its own, in their order: where the partition will stand.
+    /// Starts or cancels reassignments. Returns each partition's target replicas or error, in request order.
     ///
     /// # Errors
     /// Too many partitions, or the broker is shutting down.
@@ -93,8 +93,8 @@ impl Broker {
         Ok(target)
     }
 
-    /// Proposes what `command` makes of the partition as it is, once more if it was another one by then. `None`: it is as it
-    /// should be already.
+    /// Proposes the command that `command` builds from the partition's current state, and retries if that state was
+    /// stale. Returns `None` if no change is needed.
     pub(super) async fn change_partition(
         &self,
         partition: TopicPartition,
@@ -108,7 +108,7 @@ impl Broker {
             let Some(command) = command(&image, record)? else { return Ok(None) };
             match self.metadata().propose(command).await {
                 Err(ProposeError::Rejected(Rejection::StalePartitionEpoch { .. })) if attempts < ATTEMPTS => {
-                    // The change that was first is about to arrive here.
+                    // The conflicting change is about to reach this broker's image.
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
                 outcome => return outcome.map(Some),
@@ -116,7 +116,8 @@ impl Broker {
         }
     }
 
-    /// The partitions that are on their way, of one topic or of all (an empty name), by name and number.
+    /// Lists the reassignments in progress for `topic`, or for all topics if it is empty, sorted by topic and
+    /// partition.
     ///
     /// # Errors
     /// No such topic, or the broker is shutting down.
@@ -139,10 +140,11 @@ impl Broker {
         Ok(moving)
     }
 
-    /// Lets everything move away from a broker, or (`false`) what has not moved yet stay; and says how far that is.
+    /// Starts draining a broker and returns the progress. With `retiring` false, stops draining and leaves the
+    /// remaining replicas in place.
     ///
     /// # Errors
-    /// No such broker, or the metadata did not take it.
+    /// The broker does not exist, or the proposal failed.
     pub async fn drain(
         &self,
         context: &Context,
@@ -161,15 +163,16 @@ impl Broker {
 }
 
 impl Broker {
-    /// Forgets a broker that is stopped for good. Deleted topics wait for it no longer.
+    /// Removes a permanently stopped broker from the cluster. Topic deletions no longer wait for it.
     ///
     /// # Errors
-    /// It runs, votes or holds something, or the metadata did not take it.
+    /// The broker is running, is a voter or holds replicas, or the proposal failed.
     pub async fn remove_broker(&self, context: &Context, broker: BrokerId) -> Result<(), TopicError> {
         let patience = self.admission().admit(context)?;
         if self.quorum_view().voters.iter().any(|voter| voter.broker == broker) {
-            let votes =
-                format!("broker {broker} votes: take its vote first (cairn cluster remove-voter {broker})");
+            let votes = format!(
+                "broker {broker} is a voter: remove it from the quorum first (cairn cluster remove-voter {broker})"
+            );
             return Err(ProposeError::Rejected(Rejection::Invalid(votes)).into());
         }
         let propose = self.metadata().propose(Command::RemoveBroker { broker });
@@ -178,7 +181,7 @@ impl Broker {
     }
 }
 
-/// Where a partition will stand, and the command for it; none if it stands there already.
+/// Returns the partition's target replicas and the command to propose, or no command if it already has them.
 fn decide(
     image: &ClusterState,
     (partition, record): (TopicPartition, &PartitionRecord),
@@ -204,9 +207,10 @@ fn decide(
     Ok((target, command))
 }
 
-/// While nobody leads, a replica that was complete is not given up. Those that were being added would go at once, and one that was
-/// there before them may have missed everything since: alone, it would lead. Nor are there to be fewer replicas than have every
-/// acknowledged record: the next leader is found among as many, and the only one of fewer would need no comparison.
+/// Protects the data of a leaderless partition. The target must keep any adding replica that was complete: it would be
+/// deleted immediately, and an older replica that has missed every record since could then become leader. The target
+/// also must not have fewer replicas than the minimum ISR: the next leader is chosen by comparing that many, and a sole
+/// replica would be elected without a comparison.
 fn keep_the_last(record: &PartitionRecord, target: &BrokerSet) -> Result<(), Rejection> {
     let is_complete = |broker: BrokerId| record.isr.contains(broker) || record.elr.contains(broker);
     if record.leader.is_some() || target.iter().any(is_complete) {
@@ -214,7 +218,7 @@ fn keep_the_last(record: &PartitionRecord, target: &BrokerSet) -> Result<(), Rej
     }
     if u32::try_from(target.len()).is_ok_and(|replicas| replicas < record.min_isr) {
         return Err(Rejection::Invalid(format!(
-            "nobody leads the partition, and acknowledged records are on {} of its replicas, so it keeps that many: wait until it is led again",
+            "the partition has no leader and acknowledged records are on {} of its replicas, so it must keep at least that many: wait until it has a leader",
             record.min_isr
         )));
     }
@@ -228,14 +232,14 @@ fn keep_the_last(record: &PartitionRecord, target: &BrokerSet) -> Result<(), Rej
     }
     let dropped: Vec<_> = dropped.iter().map(|broker| broker.to_string()).collect();
     Err(Rejection::Invalid(format!(
-        "nobody leads the partition, and what this would delete, on broker {}, may be the only copy of acknowledged records: wait until it is led again, or let another replica lead and accept the loss (cairn topic elect-leaders --unclean)",
+        "the partition has no leader, and the data that this would delete, on broker {}, may be the only copy of acknowledged records: wait until it has a leader, or elect another replica and accept the loss (cairn topic elect-leaders --unclean)",
         dropped.join(" and ")
     )))
 }
 
 fn held(image: &ClusterState, broker: BrokerId) -> DrainProgress {
     let mut progress = DrainProgress::default();
-    // What nobody leads cannot be copied from anybody, and nothing is copied to who is gone or has no space.
+    // A leaderless partition has no source to copy from, and a broker that is down or full cannot receive a replica.
     let holds_up = |record: &PartitionRecord, reason: &Reason| match reason {
         Reason::NowhereToGo { .. } | Reason::WaitingFor { .. } | Reason::NoCompleteReplica { .. } => true,
         Reason::BrokerAway { broker } | Reason::Disk { broker, .. } => record.adding.contains(*broker),

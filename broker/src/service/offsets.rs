@@ -1,5 +1,5 @@
-//! Offsets by position or by time. A lookup by time may read an index or a batch from disk, so all lookups of a request
-//! run on one thread that may block, of which there are few.
+//! Offset lookups by position or timestamp. A timestamp lookup may read an index or a batch from disk, so all lookups
+//! of a request run on one blocking thread, under one read permit.
 
 use super::{Broker, Context, ListenerKind, Refusal, within};
 use crate::{
@@ -7,25 +7,25 @@ use crate::{
     replication::{FetchError, OffsetAnswer, OffsetQuery, Residency},
 };
 
-/// One question.
+/// One offset lookup.
 #[derive(Clone, Debug)]
 pub struct OffsetRequest {
-    /// Of which partition.
+    /// The partition to query.
     pub partition: TopicPartition,
-    /// As the client knows it.
+    /// The current leader epoch, as the client knows it.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// Which offset.
+    /// The offset to look up.
     pub query: OffsetQuery,
 }
 
-/// Why none of the questions was answered.
+/// Why a whole offset request failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ListOffsetsError {
-    /// Turned away.
+    /// Admission control rejected the call.
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// The deadline passed; nothing was changed.
-    #[error("no answer before the deadline: ask for fewer partitions, or try again")]
+    #[error("the offset lookup timed out: request fewer partitions, or retry")]
     TimedOut,
 }
 
@@ -39,32 +39,32 @@ impl ListOffsetsError {
     }
 }
 
-/// Which epoch's end is wanted.
+/// A request for the end offset of a leader epoch.
 #[derive(Clone, Copy, Debug)]
 pub struct EpochRequest {
-    /// Of which partition.
+    /// The partition to query.
     pub partition: TopicPartition,
     /// The current epoch, as the client knows it.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// The epoch looked for.
+    /// The epoch whose end offset is requested.
     pub epoch: LeaderEpoch,
 }
 
-/// The wanted epoch, or the largest one below it, and the offset behind its last record; `None` for an epoch that nobody
-/// led in.
+/// The requested epoch, or the largest one below it, and the offset after its last record. `None` for an epoch that had
+/// no leader.
 pub type EpochEnd = Option<(LeaderEpoch, Offset)>;
 
 impl Broker {
-    /// Where a leader epoch ends.
+    /// Returns the end offset of a leader epoch.
     ///
     /// # Errors
-    /// Of the partition.
+    /// The partition cannot be read on this broker.
     pub async fn epoch_end(&self, request: EpochRequest) -> Result<EpochEnd, FetchError> {
         let EpochRequest { partition, leader_epoch, epoch } = request;
         let replicas = self.replicas().clone();
         let ask = move |residency| replicas.epoch_end(partition, epoch, leader_epoch, residency);
         let end = match ask(Residency::Required) {
-            // Its log waits for the disk.
+            // The log is blocked on disk I/O.
             Err(FetchError::WouldBlock) => tokio::task::spawn_blocking(move || ask(Residency::MayBlock))
                 .await
                 .unwrap_or_else(|_cancelled| Err(FetchError::Storage("the broker is shutting down".into()))),
@@ -73,10 +73,10 @@ impl Broker {
         end.map_err(|error| self.led_elsewhere(partition, error))
     }
 
-    /// Answers each question, in their order.
+    /// Returns one result per lookup, in request order.
     ///
     /// # Errors
-    /// Too many questions, no time, or the broker is shutting down. A partition's own error is that answer's.
+    /// Too many lookups, a timeout, or the broker is shutting down. A partition's error is returned in its own result.
     pub async fn list_offsets(
         &self,
         context: &Context,
@@ -84,8 +84,8 @@ impl Broker {
     ) -> Result<Vec<Result<OffsetAnswer, FetchError>>, ListOffsetsError> {
         let patience = self.admission().admit(context)?;
         match context.listener {
-            // A consumer asks for all that it reads at once, and for ever if it is refused. Few of these questions may be ones that
-            // take a look into the log.
+            // A consumer looks up all its partitions at once, and retries indefinitely if rejected. The lower limit
+            // therefore applies only to lookups that read the log.
             ListenerKind::Kafka => {
                 let looks = |request: &&OffsetRequest| {
                     matches!(request.query, OffsetQuery::Timestamp(_) | OffsetQuery::MaxTimestamp)
@@ -111,7 +111,7 @@ impl Broker {
             };
             requests.into_iter().map(one).collect()
         });
-        // It is only ever cancelled when the process ends.
+        // The task is cancelled only when the process exits.
         answers
             .await
             .unwrap_or_else(|_| vec![Err(FetchError::Storage("the broker is shutting down".into())); count])

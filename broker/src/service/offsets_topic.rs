@@ -1,5 +1,5 @@
-//! How the internal topic of consumer groups is set up: compacted, so that it keeps what is known of each group and offset,
-//! and nothing that is not known any more. One from before compaction is changed to that.
+//! Settings of the internal offsets topic. It is compacted, so it keeps only the latest state of each group and offset.
+//! An existing offsets topic without compaction is converted.
 
 use crate::{
     coordinator::OFFSETS_TOPIC,
@@ -8,10 +8,10 @@ use crate::{
 use std::collections::BTreeMap;
 
 const COMPACT: &str = "compact";
-/// As Kafka's `offsets.topic.segment.bytes`: a segment that is being written is not compacted.
+/// Matches Kafka's `offsets.topic.segment.bytes`. The active segment is never compacted.
 const SEGMENT_BYTES: &str = "104857600";
 
-/// What a new one is made with. It is never cleaned by age: nothing else knows what it says.
+/// The settings for a new offsets topic. Retention is off, because the topic is the only copy of its data.
 pub(super) fn configs() -> BTreeMap<String, String> {
     let configs = [
         (CLEANUP_POLICY, COMPACT),
@@ -22,7 +22,7 @@ pub(super) fn configs() -> BTreeMap<String, String> {
     configs.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
 }
 
-/// What makes the present one compacted, if it is not.
+/// Returns the command that enables compaction on the existing offsets topic, if it is needed.
 pub(super) fn correction(image: &ClusterState) -> Option<Command> {
     let topic = image.topic_by_name(OFFSETS_TOPIC)?;
     let is_compacted = TopicConfig::parse(&topic.configs).is_ok_and(|config| config.cleanup.compact);
@@ -41,7 +41,7 @@ mod tests {
     use crate::metadata::CleanupPolicy;
 
     #[test]
-    fn it_is_compacted_and_never_deleted_from() {
+    fn offsets_topic_is_compacted_without_retention() {
         let config = TopicConfig::parse(&configs()).expect("valid");
         assert_eq!(config.cleanup, CleanupPolicy { delete: false, compact: true });
         assert_eq!((config.retention_ms, config.segment_bytes), (None, 100 << 20));

@@ -1,4 +1,4 @@
-//! What administrators do with partitions: more of them, fewer records in them; and what they ask: sizes, producers.
+//! Partition administration: adding partitions, deleting records, and describing sizes and producers.
 
 use super::{Broker, Context, Refusal, TopicChange, TopicError, within};
 use crate::{
@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 pub struct Deletion {
     /// The topic.
     pub topic: String,
-    /// Which of its partitions.
+    /// The partition to delete from.
     pub partition: PartitionIndex,
     /// The first offset to keep; `None` is the high watermark.
     pub before: Option<Offset>,
@@ -24,10 +24,10 @@ pub struct Deletion {
 /// Why records were not deleted.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum DeleteError {
-    /// The topic's side.
+    /// The topic lookup failed, or the call was rejected or timed out.
     #[error(transparent)]
     Topic(#[from] TopicError),
-    /// The partition's side.
+    /// The partition could not delete the records.
     #[error(transparent)]
     Partition(#[from] DeleteRecordsError),
 }
@@ -45,36 +45,36 @@ impl DeleteError {
 /// A data directory and what it holds.
 #[derive(Clone, Debug)]
 pub struct DirectorySize {
-    /// Where it is.
+    /// The directory's path.
     pub path: PathBuf,
-    /// Why it takes no appends, if it does not.
+    /// Why the directory rejects appends, if it does.
     pub problem: Option<String>,
-    /// The size of its file system; `None` where that is not known.
+    /// The size of the file system, if known.
     pub total_bytes: Option<u64>,
-    /// What is free there; `None` where that is not known.
+    /// The free space on the file system, if known.
     pub free_bytes: Option<u64>,
-    /// Bytes of the partitions that are here, by topic and number.
+    /// The size in bytes of each local replica, by topic and partition.
     pub partitions: BTreeMap<(String, PartitionIndex), u64>,
 }
 
-/// More partitions for a topic.
+/// A request to add partitions to a topic.
 #[derive(Clone, Debug)]
 pub struct MorePartitions {
-    /// Its name.
+    /// The topic's name.
     pub name: String,
-    /// How many there are to be in all.
+    /// The new total number of partitions.
     pub total: i64,
-    /// The brokers of each new one, the preferred leader first. Empty: they are chosen.
+    /// The replicas of each new partition, preferred leader first. If empty, the cluster chooses them.
     pub assignment: Vec<BrokerSet>,
-    /// Only say whether it could be done.
+    /// Validates the request without applying it.
     pub validate_only: bool,
 }
 
 impl Broker {
-    /// Gives a topic more partitions.
+    /// Adds partitions to a topic.
     ///
     /// # Errors
-    /// Not more than there are, too many, or another of [`TopicError`].
+    /// The total is not above the current count or exceeds a limit, or another [`TopicError`] occurred.
     pub async fn add_partitions(&self, context: &Context, more: MorePartitions) -> Result<(), TopicError> {
         self.admission().admit(context)?;
         let MorePartitions { name, total, assignment, validate_only } = more;
@@ -84,7 +84,7 @@ impl Broker {
         let total = match u32::try_from(total) {
             Ok(total) if more => total,
             _ => {
-                let allowed = format!("there are {present} already, and partitions can only be added");
+                let allowed = format!("the topic has {present} already, and partitions can only be added");
                 return Err(TopicError::Partitions { given: total, allowed });
             }
         };
@@ -93,11 +93,12 @@ impl Broker {
         self.alter_topic(context, change).await
     }
 
-    /// Moves the starts of partitions' logs forward, each to an offset or to the high watermark. Answered once that is
-    /// durable, in the order of the deletions.
+    /// Advances each partition's log start offset to the given offset or the high watermark. Returns the results in
+    /// request order once the deletions are durable.
     ///
     /// # Errors
-    /// The broker is shutting down. Of a deletion: no such partition, an offset out of range, or the storage's.
+    /// The broker is shutting down. A single deletion fails for an unknown partition, an out-of-range offset or a
+    /// storage error.
     pub async fn delete_records(
         &self,
         context: &Context,
@@ -106,7 +107,7 @@ impl Broker {
         let patience = self.admission().admit(context)?;
         self.check_places(deletions.len())?;
         let end = Monotonic(self.clock().now().0.saturating_add(patience));
-        // All of them are under way before the first one is waited for.
+        // Start all deletions before waiting for the first.
         let begun: Vec<_> = deletions.into_iter().map(|deletion| self.begin_deletion(&deletion)).collect();
         let mut outcomes = Vec::with_capacity(begun.len());
         for deletion in begun {
@@ -132,22 +133,22 @@ impl Broker {
         let is_known = topic.partition(deletion.partition).is_some();
         let (answer, answered) = oneshot::channel();
         let done = Box::new(move |outcome| {
-            // The cluster has it, and this broker has not: it is led elsewhere.
+            // The partition exists in the cluster but not on this broker, so another broker leads it.
             let outcome = match outcome {
                 Err(DeleteRecordsError::UnknownPartition) if is_known => Err(DeleteRecordsError::NotLeader),
                 outcome => outcome,
             };
-            // Nobody waits any more: the deadline has passed.
+            // The send fails if the caller has timed out.
             let _ = answer.send(outcome);
         });
         self.replicas().delete_records(partition, deletion.before, done);
         Ok(answered)
     }
 
-    /// The producers that each of these partitions remembers, in their order.
+    /// Returns the producer state of each partition, in request order.
     ///
     /// # Errors
-    /// Too many partitions, or the broker is shutting down. A partition's own error is that answer's.
+    /// Too many partitions, or the broker is shutting down. A partition's error is returned in its own result.
     pub async fn describe_producers(
         &self,
         context: &Context,
@@ -163,11 +164,11 @@ impl Broker {
             };
             partitions.into_iter().map(one).collect()
         });
-        // It is only ever cancelled when the process ends.
+        // The task is cancelled only when the process exits.
         asked.await.map_err(|_cancelled| Refusal::ShuttingDown)
     }
 
-    /// This broker's data directory, with the sizes of those partitions in it that are wanted.
+    /// Describes this broker's data directory, with the sizes of the partitions that `wanted` selects.
     ///
     /// # Errors
     /// The broker is shutting down.
@@ -195,7 +196,7 @@ impl Broker {
             }
         }
         DirectorySize {
-            // Only the name of the working directory is looked up.
+            // This only looks up the working directory's path.
             path: std::path::absolute(&directory.path).unwrap_or_else(|_| directory.path.clone()),
             problem: self.replicas().status().failure,
             total_bytes: directory.disk.total_bytes(&directory.path).ok(),

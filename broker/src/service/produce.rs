@@ -1,16 +1,16 @@
-//! Batches from producers, admitted one by one: a batch goes on only once its bytes fit into the memory of its stream and
-//! of the whole broker. The stream's is given back when the reply is there, the broker's once the batch is in its log: a
-//! partition that cannot commit stops those who write to it, and nobody else.
+//! Produce streams. A batch is admitted only once it fits the memory limits of both its stream and the broker. Stream
+//! memory is released when the response is ready, and broker memory when the batch is in its log. A partition that
+//! cannot commit therefore blocks only the streams that write to it.
 //!
-//! What always holds: whatever was handed to a partition is answered exactly once, also when the stream is gone; a client
-//! that does not read its replies stops only itself.
+//! Invariants: every batch passed to a partition completes exactly once, even if its stream has closed. A client that
+//! does not read its responses blocks only itself.
 
 use super::{AppliedImages, Broker, Context, MemoryPermit, Refusal, admission::take};
 use crate::replication::{ProduceError, ProduceRequest, Produced};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A place among the unanswered requests of a stream: held until the reply is written.
+/// A slot for one in-flight request of a stream, held until the response is written.
 #[derive(Debug)]
 pub struct ReplyPlace {
     _place: OwnedSemaphorePermit,
@@ -58,17 +58,17 @@ impl Broker {
 }
 
 impl ProduceSession {
-    /// Waits for a place for one more reply; `None` never happens while the session lives.
+    /// Waits for a slot for another request. Never returns `None` while the session exists.
     pub async fn place(&self) -> Option<ReplyPlace> {
         let place = Arc::clone(&self.places).acquire_owned().await.ok()?;
         Some(ReplyPlace { _place: place })
     }
 
-    /// Waits for memory, then hands the batch to its partition. `done` is called exactly once, perhaps before this
-    /// returns, on whatever thread knows the outcome; it must not block.
+    /// Waits for memory, then passes the batch to its partition. `done` is called exactly once, possibly before this
+    /// returns, on the thread that completes the batch. It must not block.
     ///
     /// # Errors
-    /// Nothing was appended and `done` is not called: it is given back.
+    /// Nothing was appended. `done` is returned without being called.
     pub async fn send<D>(&self, mut request: ProduceRequest, done: D) -> Result<(), (Refusal, D)>
     where
         D: FnOnce(Result<Produced, ProduceError>) + Send + 'static,
@@ -94,7 +94,7 @@ impl ProduceSession {
         Ok(())
     }
 
-    /// First the stream's own memory, then the broker's: a stream that waits for itself holds nothing that others need.
+    /// Acquires stream memory before broker memory, so a stream at its own limit holds nothing that others need.
     async fn permits(&self, bytes: usize) -> Result<(OwnedSemaphorePermit, MemoryPermit), Refusal> {
         let max = self.broker.limits().produce_stream_bytes_max;
         let draining = self.broker.admission().draining();

@@ -1,7 +1,7 @@
-//! Batches whose memory was admitted before, handed to their partitions together: the answer is there when the last of
-//! them has one. They are on their lanes when the call returns, so that calls one behind the other keep their order.
+//! Appends the batches of one request, whose memory is already reserved. The request completes with its last batch. The
+//! batches are queued on their append workers when the call returns, so consecutive calls keep their order.
 //!
-//! What always holds: each batch is answered exactly once, also when nobody waits any more.
+//! Invariant: each batch completes exactly once, even if the caller has stopped waiting.
 
 use super::{Broker, Context, Refusal};
 use crate::{
@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 type Outcome = Result<Produced, ProduceError>;
 
-/// Batches on their way.
+/// The in-flight batches of one request.
 #[derive(Debug)]
 pub struct PendingBatches {
     shared: Arc<Mutex<Shared>>,
@@ -25,12 +25,12 @@ pub struct PendingBatches {
 struct Shared {
     outcomes: Vec<Option<Outcome>>,
     missing: usize,
-    /// Gone once nothing is missing.
+    /// Taken when the last batch completes.
     on_complete: Option<oneshot::Sender<()>>,
 }
 
 impl Broker {
-    /// Hands the batches over, in their order. Their bytes hold the memory that they were given.
+    /// Passes the batches to their partitions in order. Their buffers already hold the memory permits.
     ///
     /// # Errors
     /// The broker is shutting down; nothing was appended.
@@ -75,28 +75,28 @@ impl Broker {
         let finished = if shared.missing == 0 { shared.on_complete.take() } else { None };
         drop(shared);
         if let Some(told) = finished {
-            // Nobody waits any more: the client is gone.
+            // The send fails if the client has disconnected.
             let _ = told.send(());
         }
     }
 }
 
 impl PendingBatches {
-    /// Waits until every batch has its answer, or so long. Cancel-safe.
+    /// Waits until every batch has completed, or for at most `patience`. Cancel-safe.
     pub async fn wait(&mut self, patience: Duration) {
         if self.is_complete() {
             return;
         }
-        // Without a sender there was nothing to wait for.
+        // A dropped sender means that there was nothing to wait for.
         let _ = tokio::time::timeout(patience, &mut self.complete).await;
     }
 
-    /// Whether every batch has its answer.
+    /// Whether every batch has completed.
     pub fn is_complete(&self) -> bool {
         self.shared.lock().missing == 0
     }
 
-    /// The answers, in the order of the batches; `None` for those that have none yet.
+    /// Returns the results in batch order, with `None` for batches that have not completed.
     pub fn take(self) -> Vec<Option<Outcome>> {
         std::mem::take(&mut self.shared.lock().outcomes)
     }

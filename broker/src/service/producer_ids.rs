@@ -1,4 +1,4 @@
-//! Identities of idempotent producers, handed out of blocks that the metadata allocated: nobody else ever gets the same.
+//! Issues ids to idempotent producers from blocks allocated through the metadata log. No id is issued twice.
 
 use super::{Broker, Context, Refusal, within};
 use crate::{
@@ -12,16 +12,16 @@ use std::{
 };
 use tokio::sync::Mutex;
 
-/// One command of the metadata gives so many.
+/// The number of ids that one metadata command allocates.
 const BLOCK: u32 = 1000;
-/// The last epoch that a producer may have; behind it comes a new id.
+/// The highest producer epoch. After it, the producer receives a new id.
 const PRODUCER_EPOCH_MAX: i16 = i16::MAX - 1;
 
-/// What is left of the current block.
+/// The unused ids of the current block.
 #[derive(Debug, Default)]
 pub(super) struct ProducerIds {
     block: Mutex<Block>,
-    /// The end of the blocks that this broker was given: the published image may lag behind them for a moment.
+    /// The end of the blocks allocated to this broker. The published image may briefly lag behind it.
     given_below: AtomicI64,
 }
 
@@ -48,39 +48,39 @@ impl Block {
     }
 }
 
-/// Who a producer is.
+/// A producer's id and epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerIdentity {
-    /// Never given to anybody else.
+    /// The producer id, which is unique in the cluster.
     pub producer: ProducerId,
-    /// +1 each time the producer asks again with its id: its earlier batches in flight are fenced.
+    /// Incremented each time the producer initializes with its id, which fences its earlier in-flight batches.
     pub epoch: i16,
 }
 
-/// Why there is no identity.
+/// Why a producer could not be initialized.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum InitProducerError {
-    /// Turned away.
+    /// Admission control rejected the call.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// Not an identity that was ever given.
+    /// The cluster never issued this id and epoch.
     #[error(
-        "producer id {producer} with epoch {epoch} was never given: send -1 and -1 for a new one, or an id below {known_below} \
+        "producer id {producer} with epoch {epoch} was never issued: send -1 and -1 for a new one, or an id below {known_below} \
          with an epoch of 0 to {PRODUCER_EPOCH_MAX}"
     )]
     NeverGiven {
-        /// What was sent.
+        /// The producer id in the request.
         producer: i64,
-        /// What was sent.
+        /// The producer epoch in the request.
         epoch: i32,
-        /// Ids below this have been given.
+        /// The exclusive upper bound of the allocated ids.
         known_below: i64,
     },
     /// The metadata did not allocate a block.
-    #[error("no block of producer ids: {0}")]
+    #[error("cannot allocate a block of producer ids: {0}")]
     Propose(#[from] ProposeError),
     /// The deadline passed. Ids may have been used up; that is harmless.
-    #[error("no block of producer ids before the deadline: try again")]
+    #[error("timed out allocating a block of producer ids: retry")]
     TimedOut,
 }
 
@@ -97,7 +97,7 @@ impl InitProducerError {
 }
 
 impl Broker {
-    /// A new identity (for -1 and -1), or the next epoch of a given one.
+    /// Returns a new producer id if `producer` and `epoch` are both -1, otherwise the next epoch of the given id.
     ///
     /// # Errors
     /// See [`InitProducerError`].
@@ -134,7 +134,7 @@ impl Broker {
             unreachable!("the metadata answers an allocation with ids");
         };
         let first = first.get();
-        // What is not handed out before a restart is lost, never given twice.
+        // Ids that are unused at a restart are skipped, never reissued.
         block.ids = first + 1..first + i64::from(count);
         self.producer_ids().given_below.fetch_max(block.ids.end, Ordering::AcqRel);
         Ok(ProducerId(first))

@@ -1,4 +1,4 @@
-//! Who votes on the metadata, for an operator.
+//! Describes and changes the voters of the metadata quorum.
 
 use super::{Broker, Context, Refusal, within};
 use crate::{
@@ -6,46 +6,46 @@ use crate::{
     metadata::{Attendance, ClusterState, Handle, MembershipError, QuorumView, RollCall, Voter},
 };
 
-/// The quorum, and who follows it without a vote.
+/// The metadata quorum and its observers.
 #[derive(Clone, Debug)]
 pub struct QuorumDescription {
-    /// As this broker knows it.
+    /// This broker's view of the quorum.
     pub view: QuorumView,
     /// Registered brokers without a vote.
     pub observers: Vec<BrokerId>,
-    /// How far this broker is.
+    /// The index of this broker's metadata image.
     pub index: MetadataIndex,
 }
 
-/// Why the voters stay what they were, or may have changed.
+/// Why a change of voters failed or has an unknown outcome.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum VoterError {
-    /// Turned away.
+    /// Admission control rejected the call.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// It would have to be started first.
+    /// The broker to add is not registered.
     #[error("broker {broker} is not registered: start it with the same --quorum first")]
     UnknownBroker {
-        /// Which.
+        /// The broker to add.
         broker: BrokerId,
     },
-    /// It cannot be reached by others.
+    /// The broker to add has no internal address, so other brokers cannot reach it.
     #[error("broker {broker} has no internal address: start it with --listen-internal")]
     NoAddress {
-        /// Which.
+        /// The broker to add.
         broker: BrokerId,
     },
-    /// What the quorum says.
+    /// The quorum rejected the change.
     #[error("{0}")]
     Membership(String),
     /// Another broker leads the quorum.
-    #[error("only the controller changes who votes: ask {}", leader.map_or("it once there is one".into(), |leader| format!("broker {leader}")))]
+    #[error("only the controller can change the voters: send the request to {}", leader.map_or("the controller once one is elected".into(), |leader| format!("broker {leader}")))]
     NotController {
-        /// Who leads.
+        /// The quorum leader, if known.
         leader: Option<BrokerId>,
     },
-    /// It may have been done.
-    #[error("outcome unknown ({0}): look at the quorum before trying again")]
+    /// The change may or may not have taken effect.
+    #[error("outcome unknown ({0}): check the quorum before retrying")]
     Unknown(String),
 }
 
@@ -72,7 +72,7 @@ impl Broker {
         self.metadata().quorum().borrow().leader
     }
 
-    /// Gives a broker a vote, or takes it. Only the controller can.
+    /// Adds or removes a voter. Only the controller can do this.
     ///
     /// # Errors
     /// See [`VoterError`].
@@ -93,7 +93,7 @@ impl Broker {
             let address = record.endpoints.internal.clone().ok_or(VoterError::NoAddress { broker })?;
             metadata.add_voter(Voter { broker, address }).await.map_err(|error| self.voter_error(error))
         };
-        let unknown = || VoterError::Unknown("not done before the deadline".into());
+        let unknown = || VoterError::Unknown("the request timed out".into());
         within(patience, change).await.ok_or_else(unknown)??;
         Ok(self.quorum_view())
     }
@@ -107,7 +107,7 @@ impl Broker {
     }
 }
 
-/// The quorum remembers where a voter joined it. People are told where it is.
+/// Returns the quorum view with each voter's currently registered address, not the one that it joined with.
 pub(super) fn quorum_view(metadata: &Handle) -> QuorumView {
     let (mut view, image) = (metadata.quorum().borrow().clone(), metadata.image());
     for voter in &mut view.voters {
@@ -117,14 +117,14 @@ pub(super) fn quorum_view(metadata: &Handle) -> QuorumView {
     view
 }
 
-/// Voters that are away, each with what to do. No partition may miss them, and the next voter that stops can take the majority
-/// along. Every broker says it in the same words.
+/// Reports each fenced voter, with advice. Even if no partition is affected, stopping another voter can lose the
+/// majority. Every broker uses the same text.
 pub(super) fn absent_voters(image: &ClusterState, view: &QuorumView) -> Vec<String> {
     let is_away = |broker: &BrokerId| image.broker(*broker).is_some_and(|record| record.fenced);
     let away = view.voters.iter().map(|voter| voter.broker).filter(is_away);
     let problem = |broker: BrokerId| {
         format!(
-            "broker {broker} votes on the metadata and is not running: start it before another voter stops, or give its vote to another broker (cairn cluster add-voter, then remove-voter {broker})"
+            "broker {broker} votes on the metadata and is not running: start it before another voter stops, or replace it with another voter (cairn cluster add-voter, then remove-voter {broker})"
         )
     };
     away.map(problem).collect()
@@ -133,7 +133,7 @@ pub(super) fn absent_voters(image: &ClusterState, view: &QuorumView) -> Vec<Stri
 /// The problems that a roll call by broker `own` found. [`absent_voters`] reports the voters that are fenced.
 pub(super) fn roll_call_problems(own: BrokerId, image: &ClusterState, roll: &RollCall) -> Vec<String> {
     let no_quorum = (!roll.has_quorum()).then(|| {
-        format!("broker {own} finds no leader of the metadata quorum that has a majority: if this lasts, check that most voters run and reach each other")
+        format!("broker {own} finds no leader of the metadata quorum that has a majority: if this lasts, check that a majority of voters are running and can reach each other")
     });
     let is_unfenced = |broker: &BrokerId| image.broker(*broker).is_none_or(|record| !record.fenced);
     let silent = roll.with(Attendance::Silent).filter(is_unfenced).map(|broker| {
@@ -151,7 +151,7 @@ mod tests {
     use crate::service::scene::{fence, three_brokers};
 
     #[test]
-    fn a_voter_that_is_away_is_a_problem_whatever_it_holds() {
+    fn fenced_voter_is_reported_regardless_of_its_replicas() {
         let mut state = three_brokers();
         let voter = |broker| Voter { broker: BrokerId(broker), address: String::new() };
         let mut view = QuorumView { voters: [1, 2, 3].map(voter).into(), ..QuorumView::default() };
@@ -160,6 +160,6 @@ mod tests {
         let problems = absent_voters(&state, &view);
         assert!(problems.len() == 1 && problems[0].starts_with("broker 3 votes"), "{problems:?}");
         view.voters.pop();
-        assert_eq!(absent_voters(&state, &view), Vec::<String>::new(), "the others do not need it");
+        assert_eq!(absent_voters(&state, &view), Vec::<String>::new(), "broker 3 is no longer a voter");
     }
 }

@@ -10,18 +10,18 @@ use std::{
     },
 };
 
-/// Where the broker is in its life.
+/// The broker's lifecycle phase.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Not yet serving: what it is doing, or waits for.
+    /// Not serving yet. The text describes the current startup step.
     Starting(Cow<'static, str>),
-    /// Serving.
+    /// Serving clients.
     Serving,
-    /// Refusing new work.
+    /// Rejecting new requests.
     ShuttingDown,
 }
 
-/// The phase, shared by whoever sets and whoever shows it.
+/// The lifecycle state, shared between the code that sets it and the probes that report it.
 #[derive(Clone, Debug)]
 pub struct Readiness {
     phase: Arc<Mutex<Phase>>,
@@ -38,12 +38,12 @@ impl Default for Readiness {
 }
 
 impl Readiness {
-    /// Notes the phase.
+    /// Sets the phase.
     pub fn set(&self, phase: Phase) {
         *self.phase.lock() = phase;
     }
 
-    /// The phase now.
+    /// The current phase.
     pub fn phase(&self) -> Phase {
         self.phase.lock().clone()
     }
@@ -57,7 +57,7 @@ impl Readiness {
         self.caught_up.load(Ordering::Relaxed)
     }
 
-    /// Why it is not ready as far as the phase goes; `None` while serving.
+    /// Why the phase makes the broker unready, or `None` while it is serving.
     pub fn obstacle(&self) -> Option<String> {
         match self.phase() {
             Phase::Serving => None,

@@ -1,12 +1,12 @@
-//! Which subscriptions of one fetch session have something to read. Woken from journal and lane threads, emptied by the
-//! session's task; a wake is a push and a notify, nothing else.
+//! The subscriptions of one fetch session that have data to read. Journal and append threads fill the queue, and the
+//! session's task drains it. A wake only pushes a token and notifies the task.
 
 use crate::replication::FetchWaker;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use tokio::sync::Notify;
 
-/// First in, first out; a token stands in it at most as often as it was waited for.
+/// A FIFO queue of tokens. A token appears at most once per registered wait.
 #[derive(Debug, Default)]
 pub(super) struct ReadyQueue {
     tokens: Mutex<VecDeque<u64>>,
@@ -14,18 +14,18 @@ pub(super) struct ReadyQueue {
 }
 
 impl ReadyQueue {
-    /// The token whose turn it is.
+    /// Removes the oldest token.
     pub(super) fn pop(&self) -> Option<u64> {
         self.tokens.lock().pop_front()
     }
 
-    /// Behind all others.
+    /// Appends a token and notifies the session.
     pub(super) fn push(&self, token: u64) {
         self.tokens.lock().push_back(token);
         self.pushed.notify_one();
     }
 
-    /// Returns when something was pushed since it was last waited for. Cancel-safe.
+    /// Returns once a token has been pushed since the last wait. Cancel-safe.
     pub(super) async fn pushed(&self) {
         self.pushed.notified().await;
     }

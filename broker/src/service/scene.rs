@@ -1,4 +1,4 @@
-//! A cluster's state for tests of this layer: three brokers in racks of their own, and one topic on all of them.
+//! A test fixture for this layer: three brokers in separate racks, and one topic replicated on all of them.
 
 use crate::{
     ids::{
@@ -21,7 +21,7 @@ pub(super) fn epoch(state: &ClusterState, broker: u32) -> BrokerEpoch {
     state.broker(BrokerId(broker)).expect("registered").epoch
 }
 
-/// Of the broker's first life.
+/// The registration of the broker's first incarnation.
 pub(super) fn registration(broker: u32) -> Registration {
     let number = u128::from(broker);
     let address = |port: u32| Some(format!("host-{broker}:{port}"));

@@ -1,5 +1,5 @@
-//! How the broker is: what `cairn cluster status`, `/readyz` and `/metrics` show. A problem is a sentence that says what is
-//! wrong and what to do.
+//! The broker's health, as shown by `cairn cluster status`, `/readyz` and `/metrics`. Each problem is a sentence that
+//! states what is wrong and what to do.
 
 mod catch_up;
 mod safe_to_stop;
@@ -20,14 +20,14 @@ use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 /// Below this much free space the broker warns.
 const FREE_BYTES_LOW: u64 = 1 << 30;
 
-/// A data directory as people see it.
+/// Describes a data directory for status reports.
 #[derive(Clone)]
 pub struct DirectoryFacts {
-    /// Its identity.
+    /// The directory id.
     pub id: DirectoryId,
-    /// Where it is.
+    /// The directory's path.
     pub path: PathBuf,
-    /// Its file system.
+    /// The file system that holds the directory.
     pub disk: SharedDisk,
 }
 
@@ -44,30 +44,30 @@ impl fmt::Debug for DirectoryFacts {
     }
 }
 
-/// How the cluster is, as this broker sees it.
+/// The cluster's status as this broker sees it.
 #[derive(Clone, Debug)]
 pub struct ClusterStatus {
-    /// The image it comes from.
+    /// The image that the status is based on.
     pub image: Arc<ClusterState>,
     /// This broker's directory.
     pub directory: DirectoryFacts,
-    /// Why the directory takes no appends, if it does not.
+    /// Why the directory rejects appends, if it does.
     pub directory_problem: Option<String>,
     /// Space left on its file system.
     pub free_bytes: u64,
     /// Bytes of all logs.
     pub log_bytes: u64,
-    /// Milliseconds since the start.
+    /// Milliseconds since startup.
     pub uptime_ms: u64,
-    /// Partitions that nobody leads.
+    /// The number of partitions without a leader.
     pub partitions_without_leader: u64,
     /// Partitions with fewer in-sync replicas than they need.
     pub partitions_under_min_isr: u64,
-    /// Partitions that are not as they should be, and why; the worst first.
+    /// The degraded partitions with their reasons, worst first.
     pub degraded: Degraded,
-    /// Who votes on the metadata, and controls the cluster.
+    /// The voters and leader of the metadata quorum.
     pub quorum: QuorumView,
-    /// If there is one, everything else is what was known last.
+    /// Set if the quorum is lost. The other fields then show the last known state.
     pub quorum_loss: Option<QuorumLoss>,
     /// What is wrong and what to do; empty when healthy.
     pub problems: Vec<String>,
@@ -79,7 +79,7 @@ impl ClusterStatus {
             self.problems.extend(absent_voters(&self.image, &self.quorum));
             return self;
         };
-        // Whoever it was controls nothing now.
+        // Without a quorum, the last known leader is no longer the controller.
         self.quorum.leader = None;
         if self.quorum.voters.is_empty() {
             let voter = |broker: &BrokerId| Voter { broker: *broker, address: String::new() };
@@ -89,22 +89,22 @@ impl ClusterStatus {
     }
 }
 
-/// Partitions that lack some of their safety.
+/// Partitions with reduced redundancy or availability.
 #[derive(Clone, Debug, Default)]
 pub struct Degraded {
-    /// How many there are.
+    /// The number of degraded partitions.
     pub partitions: u64,
-    /// How many are on their way to other brokers.
+    /// The number of partitions being reassigned.
     pub moving: u64,
-    /// Those that matter most, each with the worst that is to be said of it.
+    /// The most severely degraded partitions, each with its most severe reason.
     pub worst: Vec<(String, PartitionIndex, Reason)>,
 }
 
-/// So many are told by name.
+/// Maximum number of degraded partitions that are listed by name.
 const WORST_MAX: usize = 100;
 
 impl Broker {
-    /// How the cluster is. Asks the file system, so it runs on a thread that may block.
+    /// Returns the cluster's status. Queries the file system on a blocking thread.
     ///
     /// # Errors
     /// The broker is shutting down.
@@ -209,7 +209,7 @@ impl Broker {
     }
 }
 
-/// What a status is made of besides this broker's partitions.
+/// The inputs of a status report, other than this broker's replicas.
 pub(super) struct Setting<'a> {
     pub(super) broker: BrokerId,
     pub(super) image: Arc<ClusterState>,
@@ -218,7 +218,7 @@ pub(super) struct Setting<'a> {
     pub(super) quorum: QuorumView,
 }
 
-/// How the cluster is, but for a lost quorum. Asks the file system.
+/// Builds the cluster's status, without checking for quorum loss. Queries the file system.
 pub(super) fn describe(replicas: &Replicas, setting: Setting<'_>) -> ClusterStatus {
     let Setting { broker, image, directory, uptime, quorum } = setting;
     let status = replicas.status();
@@ -228,11 +228,11 @@ pub(super) fn describe(replicas: &Replicas, setting: Setting<'_>) -> ClusterStat
     if free_bytes < FREE_BYTES_LOW {
         let path = directory.path.display();
         problems.push(format!(
-            "only {free_bytes} bytes are free below {path}: free space there, or lower retention.bytes of the largest topics"
+            "only {free_bytes} bytes are free in {path}: free space there, or lower retention.bytes of the largest topics"
         ));
     }
     problems.extend(status.problems);
-    // What all brokers say is told together, and the same path may be on each of them.
+    // Name the broker, because the problems of all brokers are shown together and their paths may be identical.
     let problems = problems.into_iter().map(|problem| format!("broker {broker}: {problem}")).collect();
     let (partitions_without_leader, partitions_under_min_isr) = counted(&image);
     let degraded = degraded(&image);
@@ -276,7 +276,7 @@ fn counted(image: &ClusterState) -> (u64, u64) {
     })
 }
 
-/// Everything that is not as it should be, but for partitions that are only on their way.
+/// Collects the degraded partitions. A reassignment alone does not make a partition degraded.
 fn degraded(image: &ClusterState) -> Degraded {
     let mut degraded = Degraded::default();
     let mut others = Vec::new();
@@ -287,7 +287,7 @@ fn degraded(image: &ClusterState) -> Degraded {
             let worst = reasons.into_iter().find(|reason| !matches!(reason, Reason::Moving { .. }));
             let Some(worst) = worst else { continue };
             degraded.partitions += 1;
-            // Without a leader nothing goes on: these come first.
+            // Leaderless partitions are unavailable, so they come first.
             let list = if record.leader.is_none() { &mut degraded.worst } else { &mut others };
             if list.len() < WORST_MAX {
                 list.push((topic.name.clone(), partition, worst));

@@ -1,5 +1,5 @@
-//! Topics as people make and change them. A change is answered once it is durable and this broker acts on it, so that the
-//! next request finds it done.
+//! Creates, alters, deletes and describes topics. A change returns once it is durable and applied on this broker, so
+//! the next request sees it.
 
 mod error;
 
@@ -18,71 +18,71 @@ use crate::{
 use std::{collections::BTreeMap, ops::Bound, sync::Arc, time::Duration};
 use uuid::Uuid;
 
-/// Topics in one answer when the client does not say.
+/// The default number of topics per response.
 const LIST_LIMIT: usize = 1000;
-/// What one broker has shown is shown by all others within this, as long as all is well.
+/// The time in which an image published on one broker reaches all others in a healthy cluster.
 const NEWS_WITHIN: Duration = Duration::from_millis(200);
-/// Topics in one answer at most.
+/// The maximum number of topics per response.
 const LIST_LIMIT_MAX: usize = 10_000;
 
-/// A topic to be made; `None` is the broker's default.
+/// A topic to create. `None` selects the broker's default.
 #[derive(Clone, Debug)]
 pub struct NewTopic {
-    /// Its name.
+    /// The topic's name.
     pub name: String,
-    /// How many partitions.
+    /// The number of partitions.
     pub partitions: Option<u32>,
-    /// How many replicas of each.
+    /// The number of replicas per partition.
     pub replication_factor: Option<u32>,
-    /// The brokers of each partition, the preferred leader first. Empty: they are chosen.
+    /// The replicas of each partition, preferred leader first. If empty, the cluster chooses them.
     pub assignment: Vec<BrokerSet>,
-    /// By Kafka's names.
+    /// The topic's settings, under Kafka's names.
     pub configs: BTreeMap<String, String>,
-    /// Only say whether it could be made.
+    /// Validates the request without creating the topic.
     pub validate_only: bool,
 }
 
-/// A change of a topic: all of it or nothing.
+/// An atomic change to a topic.
 #[derive(Clone, Debug)]
 pub struct TopicChange {
-    /// Which topic.
+    /// The topic's name.
     pub name: String,
-    /// The new total.
+    /// The new total number of partitions.
     pub partitions: Option<u32>,
-    /// The brokers of each new partition. Empty: they are chosen.
+    /// The replicas of each new partition. If empty, the cluster chooses them.
     pub assignment: Vec<BrokerSet>,
     /// Values to set.
     pub set: BTreeMap<String, String>,
-    /// Names that go back to their defaults.
+    /// Settings to reset to their defaults.
     pub reset: Vec<String>,
-    /// Only say whether it could be done.
+    /// Validates the change without applying it.
     pub validate_only: bool,
 }
 
-/// A topic that was made, or could be.
+/// A topic that was created or validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CreatedTopic {
-    /// Its identity; for a validation one that nobody has.
+    /// The topic id. After a validation, no topic has this id.
     pub topic: TopicId,
-    /// Its partitions.
+    /// The number of partitions.
     pub partitions: u32,
-    /// Replicas of each.
+    /// The number of replicas per partition.
     pub replication_factor: u32,
 }
 
-/// A topic as it is described: its record, and what this broker knows of each partition.
+/// A topic's metadata and the state of its replicas on this broker.
 #[derive(Clone, Debug)]
 pub struct DescribedTopic {
-    /// What the cluster has agreed on.
+    /// The topic's metadata.
     pub topic: Arc<Topic>,
     /// By partition number; `None` where this broker has no replica.
     pub partitions: Vec<Option<PartitionStatus>>,
-    /// By partition number: what is not as it should be.
+    /// The problems of each partition, by partition number.
     pub reasons: Vec<Vec<Reason>>,
 }
 
 impl Broker {
-    /// Makes a topic.
+    /// Creates a topic.
     ///
     /// # Errors
     /// See [`TopicError`].
@@ -94,7 +94,7 @@ impl Broker {
         self.make_topic(patience, new, false).await
     }
 
-    /// Makes a topic of the clients, or one of the broker's own.
+    /// Creates a client topic or an internal topic.
     pub(super) async fn make_topic(
         &self,
         patience: Duration,
@@ -123,11 +123,11 @@ impl Broker {
             Outcome::TopicCreated { topic, partitions, replication_factor } => {
                 Ok(CreatedTopic { topic, partitions, replication_factor })
             }
-            other => unreachable!("a created topic was answered with {other:?}"),
+            other => unreachable!("unexpected outcome of CreateTopic: {other:?}"),
         }
     }
 
-    /// Deletes a topic. Its records are gone once this is answered; its space follows.
+    /// Deletes a topic. Its records are unreadable once this returns, and its disk space is freed later.
     ///
     /// # Errors
     /// See [`TopicError`].
@@ -137,7 +137,7 @@ impl Broker {
         self.delete(topic, patience).await
     }
 
-    /// The same for the topic of this identity, whatever it is called.
+    /// Deletes the topic with this id.
     ///
     /// # Errors
     /// See [`TopicError`].
@@ -167,7 +167,7 @@ impl Broker {
         within(patience, alter).await.ok_or(TopicError::TimedOut)?
     }
 
-    /// The same, with the turn taken and without an end.
+    /// Alters a topic without a timeout. The caller must hold the `config_changes` lock.
     pub(super) async fn alter(&self, change: TopicChange) -> Result<(), TopicError> {
         let TopicChange { name, partitions, assignment, set, reset, validate_only } = change;
         if partitions.is_none() && set.is_empty() && reset.is_empty() {
@@ -187,7 +187,7 @@ impl Broker {
         Ok(())
     }
 
-    /// The topic of this name; one that does not exist yet is made with the broker's defaults.
+    /// Returns the named topic, creating it with the broker's defaults if it does not exist.
     ///
     /// # Errors
     /// See [`TopicError`].
@@ -215,7 +215,7 @@ impl Broker {
         };
         let name = new.name.clone();
         match self.create_topic(context, new).await {
-            // Somebody else was first.
+            // Another request created it first.
             Ok(_) | Err(TopicError::Propose(ProposeError::Rejected(Rejection::TopicExists { .. }))) => {
                 self.topic_named(&name)
             }
@@ -223,7 +223,7 @@ impl Broker {
         }
     }
 
-    /// What the cluster has agreed on, as this broker acts on it.
+    /// Returns the metadata image that this broker has applied.
     ///
     /// # Errors
     /// The broker is shutting down.
@@ -232,7 +232,7 @@ impl Broker {
         Ok(self.image())
     }
 
-    /// Topics by name, behind `after`, at most `limit` (0: the default); and whether there are more.
+    /// Lists up to `limit` topics (0 selects the default) whose names sort after `after`, and whether there are more.
     ///
     /// # Errors
     /// The broker is shutting down.
@@ -266,7 +266,7 @@ impl Broker {
             let describe = |(partition, _)| replicas.describe(TopicPartition { topic: asked.id, partition });
             asked.numbered().map(describe).collect()
         });
-        // It is only ever cancelled when the process ends.
+        // The task is cancelled only when the process exits.
         let partitions = described.await.map_err(|_cancelled| Refusal::ShuttingDown)?;
         let image = self.image();
         let why = |(partition, _)| explain(&image, TopicPartition { topic: topic.id, partition });
@@ -274,14 +274,14 @@ impl Broker {
         Ok(DescribedTopic { topic, partitions, reasons })
     }
 
-    /// Proposes, and waits until this broker acts on it.
+    /// Proposes a command and waits until this broker has applied it.
     async fn change(&self, command: Command) -> Result<Outcome, TopicError> {
         let committed = self.metadata().propose(command).await?;
         self.applied(committed.index).await?;
         Ok(committed.outcome)
     }
 
-    /// Waits until this broker shows the image with this command, and its partitions can be used.
+    /// Waits until this broker has published the image at `index` and its partitions are usable.
     async fn applied(&self, index: MetadataIndex) -> Result<(), TopicError> {
         let (mut images, mut settled) = (self.images(), self.replicas().applied());
         // The senders live as long as the broker; without them there is nothing left to wait for.
@@ -298,19 +298,19 @@ impl Broker {
         Ok(())
     }
 
-    /// A topic that may have been made a moment ago, through another broker: what that one has shown arrives here soon.
+    /// Looks up a topic, waiting briefly in case it was just created through another broker.
     pub(super) async fn topic_soon(&self, name: &str) -> Result<Arc<Topic>, TopicError> {
         let found = self.topic_named(name);
         if found.is_ok() || self.image().brokers.len() <= 1 {
             return found;
         }
         let mut images = self.images();
-        // The sender lives as long as the broker; what is not there by then is not there.
+        // The sender lives as long as the broker. A topic that is still missing after the wait is unknown.
         let _ = within(NEWS_WITHIN, images.wait_for(|image| image.topic_by_name(name).is_some())).await;
         self.topic_named(name)
     }
 
-    /// The same, unless it is the broker's own.
+    /// Like `topic_soon`, but rejects internal topics.
     pub(super) async fn topic_of_clients_soon(&self, name: &str) -> Result<Arc<Topic>, TopicError> {
         self.topic_soon(name).await?;
         self.topic_of_clients(name)
@@ -321,7 +321,7 @@ impl Broker {
         self.image().topic_by_name(name).cloned().ok_or_else(unknown)
     }
 
-    /// The same, unless it is the broker's own.
+    /// Like `topic_named`, but rejects internal topics.
     pub(super) fn topic_of_clients(&self, name: &str) -> Result<Arc<Topic>, TopicError> {
         let topic = self.topic_named(name)?;
         if topic.internal { Err(TopicError::Internal { name: name.to_owned() }) } else { Ok(topic) }
@@ -336,20 +336,21 @@ impl Broker {
         }
         let present = u32::try_from(self.image().partition_count).unwrap_or(u32::MAX);
         if present.saturating_add(added) > max {
-            let allowed = format!("all topics together have {present} of at most {max} (partitions-max)");
+            let allowed =
+                format!("the cluster has {present} partitions and allows at most {max} (partitions-max)");
             return Err(TopicError::Partitions { given, allowed });
         }
         Ok(())
     }
 
-    /// Refuses a size of batches that would be accepted and then could not be stored. Other values are the metadata's to
-    /// check.
+    /// Rejects a `max.message.bytes` that would admit batches too large for the journal. The metadata state machine
+    /// validates all other values.
     async fn check_batches(&self, configs: &BTreeMap<String, String>) -> Result<(), TopicError> {
         let Some(Ok(given)) = configs.get(MAX_MESSAGE_BYTES).map(|value| value.parse::<usize>()) else {
             return Ok(());
         };
         let replicas = self.replicas().clone();
-        // A journal that takes more than any topic may ask for is no limit to speak of.
+        // A journal that accepts the largest size that any topic may set imposes no further limit.
         let asked = given.min(MAX_MESSAGE_BYTES_MAX);
         match tokio::task::spawn_blocking(move || replicas.beyond_journal(asked)).await {
             Ok(Some(max)) => Err(TopicError::BatchBeyondJournal { given, max }),
@@ -357,7 +358,7 @@ impl Broker {
         }
     }
 
-    /// The image that this broker acts on.
+    /// The image that this broker has applied.
     pub(super) fn image(&self) -> Arc<ClusterState> {
         self.images().borrow().clone()
     }

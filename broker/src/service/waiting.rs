@@ -1,4 +1,5 @@
-//! A broker that waits for the quorum serves no client yet. It can be asked how the cluster is: that says whom it waits for.
+//! A broker that is waiting for the metadata quorum. It serves only status requests, which show the voters that it is
+//! waiting for.
 
 use super::{
     ClusterStatus, DirectoryFacts,
@@ -14,23 +15,23 @@ use crate::{
 use std::{fmt, time::Duration};
 use tokio::time::sleep;
 
-/// How often it is looked whether the quorum is lost.
+/// How often to check whether the quorum is lost.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// What is there of a broker that is not registered.
+/// The components of a broker that has not registered yet.
 #[derive(Clone)]
 pub struct WaitingBroker {
-    /// Its number.
+    /// The broker id.
     pub id: BrokerId,
-    /// What time it is.
+    /// The source of monotonic and wall-clock time.
     pub clock: SharedClock,
-    /// When it began to wait.
+    /// When the broker started waiting.
     pub since: Monotonic,
-    /// What it knows of the cluster.
+    /// The handle to the cluster metadata.
     pub metadata: Handle,
-    /// The partitions, none of which is served.
+    /// This broker's replicas, none of which is served yet.
     pub replicas: Replicas,
-    /// The data directory, for people.
+    /// The data directory, for status reports.
     pub directory: DirectoryFacts,
 }
 
@@ -41,14 +42,14 @@ impl fmt::Debug for WaitingBroker {
 }
 
 impl WaitingBroker {
-    /// Returns when it is certain that nothing comes by itself: most voters are away.
+    /// Returns once the quorum is known to be lost, because a majority of voters is unreachable.
     pub async fn lost_quorum(&self) {
         while self.metadata.quorum_loss().await.is_none() {
             sleep(LOOK_EVERY).await;
         }
     }
 
-    /// How the cluster is, as far as this broker knew it last. `None`: the process is ending.
+    /// Returns the cluster's last known status, or `None` if the process is exiting.
     pub async fn status(&self) -> Option<ClusterStatus> {
         let (this, quorum_loss) = (self.clone(), self.metadata.quorum_loss().await);
         let described = tokio::task::spawn_blocking(move || {
@@ -63,9 +64,9 @@ impl WaitingBroker {
         });
         let mut status = described.await.ok()?.with_quorum_loss(quorum_loss);
         if status.image.cluster.is_none() {
-            // Whoever sees none must not think that they are gone.
+            // Explain the empty lists, so that the operator does not conclude that the data is lost.
             status.problems.push(format!(
-                "which brokers and topics there are, broker {} learns from the quorum: none are shown until then",
+                "broker {} has not received metadata from the quorum yet: no brokers or topics are shown until it does",
                 self.id
             ));
         }

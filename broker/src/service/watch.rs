@@ -1,6 +1,6 @@
-//! News of the cluster for clients that route by it: first everything they asked for, then what has changed, whenever it
-//! changes. Built from the images that this broker acts on, so that nobody is sent here before there is something to find.
-//! A slow client skips to the newest image; it never misses the last state.
+//! Metadata updates for client routing: first the full state of the watched topics, then each change. Updates come from
+//! applied images, so no client is routed to this broker before it is ready. A slow client skips to the newest image
+//! and never misses the latest state.
 
 use super::{Broker, Context, Refusal};
 use crate::{
@@ -10,16 +10,16 @@ use crate::{
 use std::{collections::BTreeSet, sync::Arc};
 use tokio::sync::watch;
 
-/// What is new.
+/// One metadata update.
 #[derive(Clone, Debug)]
 pub struct News {
-    /// The image it comes from.
+    /// The image that the update is based on.
     pub image: Arc<ClusterState>,
     /// Brokers that are new or have changed.
     pub brokers: Vec<(BrokerId, BrokerRecord)>,
     /// Topics that are new or have changed, by name.
     pub topics: Vec<Arc<Topic>>,
-    /// Names that were asked for, or shown before, and are no topic's (any more).
+    /// Topics that were requested or reported earlier, and do not currently exist.
     pub missing: Vec<String>,
 }
 
@@ -29,13 +29,13 @@ pub struct WatchSession {
     /// `None`: all topics.
     names: Option<BTreeSet<String>>,
     seen: Option<Arc<ClusterState>>,
-    /// Nothing older is told.
+    /// The oldest image that may be reported.
     index_min: MetadataIndex,
 }
 
 impl Broker {
-    /// Begins a watch of the topics of these names; of all, if there are none. The first news comes once this broker acts on
-    /// the state that the client has `seen`.
+    /// Starts watching the named topics, or all topics if `names` is empty. The first update is sent once this broker
+    /// has applied the metadata index that the client has `seen`.
     ///
     /// # Errors
     /// Too many names, or the broker is shutting down.
@@ -56,7 +56,7 @@ impl Broker {
 }
 
 impl WatchSession {
-    /// The next news; `None` when the broker ends. Cancel-safe.
+    /// Waits for the next update. Returns `None` when the broker stops. Cancel-safe.
     pub async fn next(&mut self) -> Option<News> {
         loop {
             match self.seen {
@@ -75,7 +75,7 @@ impl WatchSession {
     }
 }
 
-/// What `image` has that `before` had not. `None` when there is nothing to tell.
+/// Computes the update from `before` to `image`. Returns `None` if nothing relevant changed.
 fn news(
     before: Option<&ClusterState>,
     image: Arc<ClusterState>,
@@ -116,7 +116,7 @@ fn changed_named(
     (topics, missing)
 }
 
-/// Images share what did not change, so that only the difference is walked.
+/// Images share their unchanged parts, so this visits only the differences.
 fn changed_of_all(old: &ClusterState, image: &ClusterState) -> (Vec<Arc<Topic>>, Vec<String>) {
     use imbl::ordmap::DiffItem;
     let (mut topics, mut missing) = (Vec::new(), Vec::new());
@@ -126,7 +126,7 @@ fn changed_of_all(old: &ClusterState, image: &ClusterState) -> (Vec<Arc<Topic>>,
             DiffItem::Remove(_, topic) if !image.names.contains_key(&topic.name) => {
                 missing.push(topic.name.clone());
             }
-            // Deleted and made again under the same name: the new one is told above.
+            // The topic was recreated under the same name, and the arm above reports the new one.
             DiffItem::Remove(..) => {}
         }
     }

@@ -1,4 +1,4 @@
-//! A topic's switch to fsync, which is over when each of its partitions has confirmed it.
+//! Tests a topic's switch to fsync, which completes when every partition has confirmed it.
 
 use super::*;
 use crate::{
@@ -59,7 +59,7 @@ fn registration() -> Registration {
     }
 }
 
-/// A topic of thirty partitions that was made with async and has fsync by now.
+/// Creates a topic with 30 partitions and async durability, then switches it to fsync.
 fn switched() -> [Command; 2] {
     let durability = |value: &str| BTreeMap::from([("durability".to_string(), value.to_string())]);
     let create = Command::CreateTopic {
@@ -87,7 +87,7 @@ fn unconfirmed(image: &ClusterState) -> usize {
 }
 
 #[tokio::test]
-async fn all_partitions_of_a_topic_confirm_a_switch_together() {
+async fn fsync_confirmations_of_a_topic_are_batched() {
     let directory = tempfile::tempdir().expect("a directory");
     let identity = DirectoryId(Uuid::from_u128(1));
     let data = DataDirectory::open_or_create(OsDisk::shared(), directory.path(), BROKER, identity)
@@ -120,6 +120,6 @@ async fn all_partitions_of_a_topic_confirm_a_switch_together() {
         }
     };
     assert_eq!(unconfirmed(&metadata.image()), 0);
-    assert!(written < 10, "one after the other: {written} images");
+    assert!(written < 10, "confirmations were not batched: {written} images");
     tokio::task::spawn_blocking(move || metadata.close()).await.expect("it ends").expect("closed");
 }

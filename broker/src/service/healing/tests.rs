@@ -1,4 +1,4 @@
-//! A damaged copy, and others that have nothing to give.
+//! Tests the repair of a corrupt replica when the other replicas have no data.
 
 use super::*;
 use crate::{
@@ -13,7 +13,7 @@ use cairn_proto::record::{Batch, BatchBuilder, BatchOptions};
 use std::path::Path;
 use tokio::{sync::mpsc, task::JoinSet, time::timeout};
 
-/// Says who was asked.
+/// A source that has no data and records which broker was contacted.
 struct Nothing(mpsc::UnboundedSender<BrokerId>);
 
 impl RangeSource for Nothing {
@@ -23,7 +23,7 @@ impl RangeSource for Nothing {
     }
 }
 
-/// The first broker's copies.
+/// Opens broker 1's replicas.
 fn open(path: &Path, state: &ClusterState) -> Replicas {
     let setup = ReplicasSetup {
         disk: OsDisk::shared(),
@@ -40,7 +40,7 @@ fn open(path: &Path, state: &ClusterState) -> Replicas {
     replicas
 }
 
-/// The same, of which one has lost its only segment.
+/// Opens broker 1's replicas after deleting the only segment of one.
 fn damaged(path: &Path, state: &ClusterState) -> Replicas {
     let replicas = open(path, state);
     let log = replicas.log(PARTITION).expect("a replica");
@@ -55,7 +55,7 @@ fn damaged(path: &Path, state: &ClusterState) -> Replicas {
 }
 
 #[tokio::test]
-async fn a_replica_that_comes_back_is_asked_at_once() {
+async fn replica_that_rejoins_the_isr_is_tried_immediately() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut state = three_brokers();
     fence(&mut state, 2);
@@ -64,7 +64,7 @@ async fn a_replica_that_comes_back_is_asked_at_once() {
     let (images, followed) = watch::channel(Arc::new(state.clone()));
     let mut tasks = JoinSet::new();
     tasks.spawn(Healing::new(replicas, Arc::new(Nothing(asked))).run(followed, CancellationToken::new()));
-    let first = timeout(Duration::from_secs(60), asks.recv()).await.expect("it looks at once");
+    let first = timeout(Duration::from_secs(60), asks.recv()).await.expect("the first attempt is immediate");
     assert_eq!(first, Some(BrokerId(3)));
 
     let back = Command::UnfenceBroker { broker: BrokerId(2), epoch: epoch(&state, 2) };
@@ -81,5 +81,5 @@ async fn a_replica_that_comes_back_is_asked_at_once() {
     apply(&mut state, &in_sync);
     images.send_replace(Arc::new(state));
     let is_asked = async { while asks.recv().await != Some(BrokerId(2)) {} };
-    timeout(RETRY_AFTER / 2, is_asked).await.expect("it need not wait for its turn");
+    timeout(RETRY_AFTER / 2, is_asked).await.expect("the attempt precedes the retry delay");
 }

@@ -1,4 +1,4 @@
-//! Which moves are possible, and why others are not.
+//! Tests which reassignments are accepted, and the reasons given for the others.
 
 use super::*;
 use crate::{
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 
 #[test]
-fn a_broker_that_cannot_be_emptied_says_why() {
+fn stuck_drain_reports_its_reasons() {
     let mut state = three_brokers();
     assert_eq!((held(&state, BrokerId(3)).held, held(&state, BrokerId(9)).held), (1, 0));
     apply(&mut state, &Command::RetireBroker { broker: BrokerId(3), retiring: true });
@@ -36,7 +36,7 @@ fn decided(state: &ClusterState, to: &Placement) -> Result<Option<Command>, Reje
     decide(state, (PARTITION, record), to).map(|(_, command)| command)
 }
 
-/// Moves the partition, to be in sync on `isr` from then on.
+/// Reassigns the partition to `brokers`, then sets its ISR to `isr`.
 fn move_to(state: &mut ClusterState, brokers: &[u32], isr: &[u32]) {
     let to = Placement::On(brokers.iter().copied().map(BrokerId).collect());
     let command = decided(state, &to).expect("possible").expect("another place");
@@ -55,7 +55,7 @@ fn move_to(state: &mut ClusterState, brokers: &[u32], isr: &[u32]) {
 }
 
 #[test]
-fn what_only_a_dead_broker_has_cannot_leave_it_and_may_begin_anew() {
+fn sole_replica_on_a_dead_broker_blocks_drain_but_can_be_reassigned() {
     let mut state = three_brokers();
     move_to(&mut state, &[1], &[1]);
     fence(&mut state, 1);
@@ -68,7 +68,7 @@ fn what_only_a_dead_broker_has_cannot_leave_it_and_may_begin_anew() {
 }
 
 #[test]
-fn a_drain_towards_a_broker_that_is_gone_says_so() {
+fn drain_to_a_fenced_broker_is_reported_as_stuck() {
     let mut state = three_brokers();
     move_to(&mut state, &[1], &[1]);
     let command = decided(&state, &Placement::On(BrokerSet::one(BrokerId(2)))).expect("possible");
@@ -81,7 +81,7 @@ fn a_drain_towards_a_broker_that_is_gone_says_so() {
 }
 
 #[test]
-fn a_move_is_not_taken_back_while_only_a_new_replica_may_have_everything() {
+fn cancel_is_rejected_while_only_an_adding_replica_may_be_complete() {
     let mut state = three_brokers();
     move_to(&mut state, &[1], &[1]);
     move_to(&mut state, &[1, 2, 3], &[1, 2]);
@@ -101,7 +101,7 @@ fn a_move_is_not_taken_back_while_only_a_new_replica_may_have_everything() {
 
     let refused = decided(&state, &Placement::AsBefore).expect_err("broker 1 would lead").to_string();
     assert!(refused.contains("on broker 2,") && refused.contains("--unclean"), "{refused}");
-    decided(&state, &Placement::On(BrokerSet::one(BrokerId(1)))).expect_err("the same in other words");
+    decided(&state, &Placement::On(BrokerSet::one(BrokerId(1)))).expect_err("equivalent to cancelling");
     let without_3 = Placement::On([1, 2].map(BrokerId).into_iter().collect());
     decided(&state, &without_3).expect("broker 3 never had everything");
 
@@ -118,7 +118,7 @@ fn a_move_is_not_taken_back_while_only_a_new_replica_may_have_everything() {
 }
 
 #[test]
-fn a_partition_that_nobody_leads_keeps_enough_replicas_to_find_the_best() {
+fn leaderless_partition_keeps_at_least_min_isr_replicas() {
     let mut state = three_brokers();
     let [one, two] =
         [&[1][..], &[1, 2]].map(|brokers| Placement::On(brokers.iter().copied().map(BrokerId).collect()));

@@ -1,62 +1,60 @@
-//! Why topics stay as they are, in words that say what to do.
+//! Errors of topic operations.
 
 use crate::{
     metadata::ProposeError,
     service::{ConfigChangeError, Refusal},
 };
 
-/// Why a topic was not made, changed, deleted or described.
+/// Why a topic could not be created, altered, deleted or described.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum TopicError {
-    /// Turned away.
+    /// Admission control rejected the call.
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// No topic of that name.
     #[error("there is no topic {name:?}")]
     Unknown {
-        /// The name.
+        /// The requested topic name.
         name: String,
     },
-    /// The broker's own.
-    #[error("the topic {name:?} is the broker's own: clients neither make nor change nor delete it")]
+    /// The topic is internal.
+    #[error("the topic {name:?} is internal: clients cannot create, alter or delete it")]
     Internal {
-        /// The name.
+        /// The requested topic name.
         name: String,
     },
-    /// Not a possible number of partitions.
-    #[error("{given} partitions are not possible: {allowed}")]
+    /// The partition count is invalid.
+    #[error("invalid partition count {given}: {allowed}")]
     Partitions {
-        /// What was asked for.
+        /// The requested count.
         given: i64,
-        /// What could have been.
+        /// A description of the valid counts.
         allowed: String,
     },
-    /// Batches that the topic would accept and this broker's journal cannot take.
+    /// The topic would accept batches that are too large for this broker's journal.
     #[error(
-        "max.message.bytes = {given}: this broker's journal takes batches of up to {max} bytes. Choose at most that, or raise the broker's journal-file-bytes-max and journal-ring-bytes-max"
+        "max.message.bytes = {given}: this broker's journal accepts batches of up to {max} bytes. Choose at most that, or raise the broker's journal-file-bytes-max and journal-ring-bytes-max"
     )]
     BatchBeyondJournal {
-        /// What was asked for.
+        /// The requested `max.message.bytes`.
         given: usize,
-        /// What could have been.
+        /// The largest batch that the journal accepts, in bytes.
         max: usize,
     },
     /// The request names nothing to change.
-    #[error(
-        "the request changes nothing: name a number of partitions, a configuration to set or one to reset"
-    )]
+    #[error("the request changes nothing: specify a partition count, or a setting to set or reset")]
     NothingToChange,
-    /// Settings that cannot be changed so.
+    /// The change to the settings is invalid.
     #[error(transparent)]
     Config(#[from] ConfigChangeError),
-    /// The metadata did not take it.
+    /// The metadata proposal failed.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// It is recorded, and this broker's data directory is fenced.
-    #[error("recorded, but the partitions here cannot be used: {0}")]
+    /// The change is committed, but this broker's data directory is fenced.
+    #[error("the change was committed, but this broker's replicas are unavailable: {0}")]
     DirectoryFailed(String),
-    /// The deadline passed before it was known to be done.
-    #[error("not done before the deadline; it may still happen: look at the topic before trying again")]
+    /// The deadline passed before the outcome was known.
+    #[error("the request timed out and may still take effect: check the topic before retrying")]
     TimedOut,
 }
 
