@@ -26,19 +26,19 @@ const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset
 /// Concurrent `/safe-to-stop` checks. Each may wait seconds for other brokers, so they must not occupy all connections.
 const STOP_CHECKS_MAX: usize = CONNECTIONS_MAX / 4;
 
-/// What is answered from.
+/// The state that the handlers read.
 #[derive(Clone, Debug, Default)]
 pub struct HttpState {
-    /// Where the broker is in its life.
+    /// The broker's lifecycle state.
     pub readiness: Readiness,
-    /// Set once there is one.
+    /// The broker, set once startup has created it.
     pub broker: Arc<OnceLock<Broker>>,
 }
 
-/// Serves until `stop` is cancelled and the last answer is out.
+/// Serves until `stop` is cancelled and the last response is sent.
 ///
 /// # Errors
-/// The listener failed as a whole, in words.
+/// The listener as a whole failed.
 pub async fn serve(listener: TcpListener, state: HttpState, stop: CancellationToken) -> Result<(), String> {
     let stop_checks = Arc::new(Semaphore::new(STOP_CHECKS_MAX));
     let router = Router::new()
@@ -55,7 +55,7 @@ pub async fn serve(listener: TcpListener, state: HttpState, stop: CancellationTo
         .map_err(|error| format!("the HTTP listener failed: {error}"))
 }
 
-/// The process answers: that is all.
+/// Succeeds whenever the process can respond.
 async fn livez() -> &'static str {
     "ok\n"
 }

@@ -1,6 +1,6 @@
-//! Takes connections off listening sockets, as many as are allowed, and as leave enough open files to everything else: a data
-//! directory that cannot open its files fails for good. One too many is closed at once, so that its client learns it now and not
-//! by a timeout; a failing `accept` is waited out.
+//! Accepts connections up to the configured limits, and leaves enough file descriptors for storage: a data directory
+//! that cannot open its files fails permanently. An excess connection is closed immediately, so its client does not
+//! wait for a timeout. A failed `accept` is retried after a pause.
 
 use crate::telemetry::metrics::Metrics;
 use prometheus_client::metrics::gauge::Gauge;
@@ -20,23 +20,23 @@ use tokio::{
 };
 use tokio_stream::Stream;
 
-/// After a failed accept, the next one is tried this much later.
+/// The pause after a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Limits of a listener's connections.
 #[derive(Clone, Debug)]
 pub struct ConnectionLimits {
-    /// At a time.
+    /// Maximum concurrent connections.
     pub connections_max: usize,
     /// Each connection also takes a permit from this pool, which listeners may share.
     pub pool: Arc<Semaphore>,
     /// No connection is accepted while the process has this many files open.
     pub open_files_max: usize,
-    /// Until the client has said what it speaks.
+    /// How long a client has to complete the protocol handshake.
     pub handshake_timeout: Duration,
 }
 
-/// A stream of accepted connections; it has no end.
+/// An endless stream of accepted connections.
 pub struct Accept {
     listeners: Vec<TcpListener>,
     limits: ConnectionLimits,
@@ -48,7 +48,7 @@ pub struct Accept {
 }
 
 impl Accept {
-    /// From bound sockets; `refusal` is what a connection too many is told.
+    /// Accepts from bound sockets. `refusal` is sent to each excess connection.
     pub fn new(
         listeners: Vec<TcpListener>,
         limits: ConnectionLimits,
@@ -59,19 +59,20 @@ impl Accept {
         Self { listeners, limits, refusal, permits, has_warned: false, metrics, pause: None }
     }
 
-    /// From whichever socket has one.
+    /// Polls each socket for a new connection.
     fn poll_accept(&self, context: &mut Context<'_>) -> Poll<io::Result<(TcpStream, SocketAddr)>> {
         let mut polled = self.listeners.iter().map(|listener| listener.poll_accept(context));
         polled.find(Poll::is_ready).unwrap_or(Poll::Pending)
     }
 
-    /// Whether enough files are left with this connection. The system gives each the lowest number that is free: so many are open.
+    /// Whether enough file descriptors remain with this connection open. The kernel assigns the lowest free descriptor,
+    /// so at least that many files are open.
     fn leaves_files(&mut self, stream: &TcpStream) -> bool {
         let is_enough =
             usize::try_from(stream.as_raw_fd()).is_ok_and(|number| number < self.limits.open_files_max);
         if !is_enough && !std::mem::replace(&mut self.has_warned, true) {
             tracing::warn!(
-                "connections are refused: {} files are open, and the rest of what this process may open is kept for the data; raise the limit (ulimit -n)",
+                "rejecting connections: {} files are open, and the remaining file descriptors are reserved for data files; raise the limit (ulimit -n)",
                 self.limits.open_files_max
             );
         }
@@ -79,7 +80,7 @@ impl Accept {
     }
 }
 
-/// A connection's place among those that are allowed, counted as long as it is held.
+/// A connection slot. The connection counts against the limits while this is held.
 #[derive(Debug)]
 pub struct Place {
     open: Gauge,
@@ -105,7 +106,7 @@ impl Stream for Accept {
             let (stream, peer) = match ready!(self.poll_accept(context)) {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    tracing::warn!("a connection could not be accepted, trying again: {error}");
+                    tracing::warn!("cannot accept a connection, retrying: {error}");
                     self.pause = Some(Box::pin(sleep(ACCEPT_PAUSE)));
                     continue;
                 }
@@ -115,7 +116,8 @@ impl Stream for Accept {
             let permits = acquire(&self.permits).zip(acquire(&self.limits.pool));
             let Some(permits) = permits.filter(|_| leaves_files) else {
                 self.metrics.connections_refused.inc();
-                // As much as the socket takes at once; a client that has sent something already may not see it.
+                // Best effort: write what the socket accepts at once. A client that has already sent data may not see
+                // it.
                 let _ = stream.try_write(&self.refusal);
                 tracing::debug!(%peer, leaves_files, "connection rejected: this listener accepts at most {}", self.limits.connections_max);
                 continue;
@@ -138,7 +140,7 @@ mod tests {
     use tokio_stream::StreamExt as _;
 
     #[tokio::test]
-    async fn with_too_many_open_files_a_connection_is_told_and_closed() {
+    async fn connection_is_rejected_when_too_many_files_are_open() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
         let address = listener.local_addr().expect("bound");
         let limits = ConnectionLimits {

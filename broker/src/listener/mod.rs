@@ -1,8 +1,8 @@
-//! How clients come in: sockets, connection limits, and the protocols behind them. A listener converts and nothing else;
-//! everything it serves is a call of `service`.
+//! The broker's network listeners: sockets, connection limits and protocols. A listener only converts between its wire
+//! format and calls of `service`.
 //!
-//! What always holds: no more connections than allowed are open; one that does not say in time what it speaks is closed;
-//! every accepted socket has `TCP_NODELAY`.
+//! Invariants: open connections never exceed the limit. A connection that does not complete its handshake in time is
+//! closed. Every accepted socket has `TCP_NODELAY`.
 
 mod accept;
 pub mod grpc;

@@ -1,4 +1,4 @@
-//! The service `Admin`: topics and their configuration; where partitions stand, who leads and who votes is in files of its own.
+//! The `Admin` service: topics and their configuration. Submodules handle reassignments, elections and voters.
 
 mod elections;
 mod moves;
@@ -204,7 +204,7 @@ impl Services {
         self.broker.create_topic(context, new).await.map_err(|error| error.parts())
     }
 
-    /// How new the state is that this broker shows: what it has just changed is in there.
+    /// The index of this broker's published image, which includes the change that it has just made.
     fn shown(&self, context: &Context) -> u64 {
         self.broker.cluster(context).map_or(0, |image| image.index.get())
     }
@@ -318,7 +318,7 @@ fn loss_event(event: &LossEvent) -> v1::LossEvent {
     }
 }
 
-/// -1 for none.
+/// The leader's id, or -1 if there is none.
 pub(super) fn leader(record: &PartitionRecord) -> i32 {
     record.leader.and_then(|leader| i32::try_from(leader.get()).ok()).unwrap_or(-1)
 }

@@ -1,21 +1,21 @@
-//! What a gRPC call says about itself besides its message: who, and until when.
+//! Builds a call's context from its gRPC headers: the client id and the deadline.
 
 use super::Services;
 use crate::service::{Context, ListenerKind, Principal, Refusal};
 use std::time::Duration;
 use tonic::{Status, metadata::MetadataMap};
 
-/// What clients may call themselves in.
+/// The header that carries the client id.
 const CLIENT_ID_HEADER: &str = "cairn-client-id";
 /// The standard header of gRPC deadlines.
 const TIMEOUT_HEADER: &str = "grpc-timeout";
 /// Bounds the work that one idle stream can cause.
 const KEEPALIVE_INTERVAL_MIN: Duration = Duration::from_millis(100);
-/// Longer names are cut.
+/// Longer client ids are truncated.
 const CLIENT_ID_CHARACTERS_MAX: usize = 255;
 
 impl Services {
-    /// The context of a call with a beginning and an end.
+    /// The context of a unary call.
     pub(super) fn call(&self, metadata: &MetadataMap) -> Context {
         let now = self.broker.clock().now();
         let mut context = self.stream(metadata);
@@ -25,7 +25,7 @@ impl Services {
         context
     }
 
-    /// The context of a call that goes on.
+    /// The context of a streaming call, which has no deadline.
     pub(super) fn stream(&self, metadata: &MetadataMap) -> Context {
         let name = header(metadata, CLIENT_ID_HEADER).or_else(|| header(metadata, "user-agent"));
         let client_id: String = name.unwrap_or_default().chars().take(CLIENT_ID_CHARACTERS_MAX).collect();
@@ -48,7 +48,7 @@ fn header<'a>(metadata: &'a MetadataMap, name: &str) -> Option<&'a str> {
     metadata.get(name)?.to_str().ok()
 }
 
-/// At most eight digits and a unit, as the gRPC protocol says.
+/// Parses a gRPC timeout: at most eight digits and a unit.
 fn timeout(text: &str) -> Option<Duration> {
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let count: u64 = digits.parse().ok().filter(|_| digits.len() <= 8)?;
@@ -63,7 +63,7 @@ fn timeout(text: &str) -> Option<Duration> {
     }
 }
 
-/// A refusal of a whole stream.
+/// The status that rejects a whole stream.
 pub(super) fn refused(refusal: &Refusal) -> Status {
     match refusal {
         Refusal::ShuttingDown => Status::unavailable(refusal.to_string()),
@@ -71,7 +71,7 @@ pub(super) fn refused(refusal: &Refusal) -> Status {
     }
 }
 
-/// How a stream ends when the broker does.
+/// The status that ends a stream when the broker shuts down.
 pub(super) fn shutting_down() -> Status {
     refused(&Refusal::ShuttingDown)
 }
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timeouts_are_read_as_grpc_writes_them() {
+    fn grpc_timeout_header_is_parsed() {
         assert_eq!(timeout("30S"), Some(Duration::from_secs(30)));
         assert_eq!(timeout("1500m"), Some(Duration::from_millis(1500)));
         for wrong in ["", "S", "12", "123456789S", "-1S", "1ä", "1s"] {

@@ -1,4 +1,4 @@
-//! The service `Cluster`: who leads what, pushed, and how the cluster is.
+//! The `Cluster` service: streams routing updates and reports the cluster's status.
 
 use super::{
     Services, admin,
@@ -31,7 +31,7 @@ impl Cluster for Services {
     async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let context = self.stream(request.metadata());
         let v1::WatchRequest { topics, cluster_id: seen_cluster, seen_index } = request.into_inner();
-        // What was seen of another cluster, at this address before, says nothing.
+        // Ignore an index that the client saw from another cluster at this address.
         let image = self.broker.cluster(&context).map_err(|refusal| refused(&refusal))?;
         let seen = if seen_cluster == cluster_id(&image) { seen_index } else { 0 };
         let session = self.broker.watch(&context, topics, MetadataIndex(seen));
@@ -40,7 +40,7 @@ impl Cluster for Services {
         let services = self.clone();
         self.streams.spawn(async move {
             if let Err(status) = push_news(&services, session, &to_client).await {
-                // A client that is gone needs no reason.
+                // The send fails only if the client has disconnected.
                 let _ = to_client.send(Err(status)).await;
             }
         });
@@ -129,12 +129,12 @@ fn routing(topic: &Topic) -> v1::TopicRouting {
     }
 }
 
-/// What is in a record was valid when it was set.
+/// The stored settings were validated when they were set.
 fn max_message_bytes(topic: &Topic) -> u32 {
     TopicConfig::parse(&topic.configs).map_or(0, |config| number(config.max_message_bytes))
 }
 
-/// `told_by`: who says so; only it knows how its own disk is.
+/// Builds the status response. `told_by` is the responding broker, which knows only its own disk's state.
 pub(super) fn status_response(
     told_by: BrokerId,
     level_limit: FeatureLevel,
@@ -195,7 +195,7 @@ fn quorum_loss(loss: &QuorumLoss) -> v1::QuorumLoss {
     }
 }
 
-/// -1 for none.
+/// The broker's id, or -1 for `None`.
 pub(super) fn known(broker: Option<BrokerId>) -> i32 {
     broker.and_then(|broker| i32::try_from(broker.get()).ok()).unwrap_or(-1)
 }
@@ -219,7 +219,7 @@ fn degraded((topic, partition, reason): &(String, PartitionIndex, Reason)) -> v1
     }
 }
 
-/// By broker: the partitions that it leads, and all that it holds.
+/// Counts each broker's leader partitions and total replicas.
 fn held(image: &ClusterState) -> BTreeMap<BrokerId, (u64, u64)> {
     let mut held: BTreeMap<BrokerId, (u64, u64)> = BTreeMap::new();
     for record in image.topics.values().flat_map(|topic| &topic.partitions) {

@@ -1,5 +1,5 @@
-//! One gRPC client's connection: a socket with its place among the connections that are allowed, a deadline for the HTTP/2
-//! preface, and a silence timeout.
+//! A gRPC client connection: a socket with its connection slot, a deadline for the HTTP/2 preface, and a silence
+//! timeout.
 
 use super::silence::Silence;
 use crate::listener::Place;
@@ -16,10 +16,10 @@ use tokio::{
 };
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
-/// An HTTP/2 client begins with this many bytes, whatever it wants.
+/// The length of the HTTP/2 client preface.
 const PREFACE_BYTES: usize = 24;
 
-/// A socket that counts.
+/// A socket that counts against the connection limit.
 pub(super) struct Connection {
     stream: TcpStream,
     handshake: Option<Handshake>,
@@ -33,7 +33,7 @@ struct Handshake {
 }
 
 impl Connection {
-    /// From an accepted socket.
+    /// Wraps an accepted socket.
     pub(super) fn new((stream, place): (TcpStream, Place), handshake_timeout: Duration) -> Self {
         let deadline = Box::pin(tokio::time::sleep(handshake_timeout));
         let handshake = Some(Handshake { deadline, bytes_missing: PREFACE_BYTES });
@@ -82,7 +82,10 @@ impl AsyncRead for Connection {
         }
         handshake.bytes_missing -= read;
         if polled.is_pending() && handshake.deadline.as_mut().poll(context).is_ready() {
-            return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "no HTTP/2 preface in time")));
+            return Poll::Ready(Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                "timed out waiting for the HTTP/2 preface",
+            )));
         }
         polled
     }
@@ -128,14 +131,13 @@ impl Connected for Connection {
     }
 }
 
-/// What a connection too many is told before it is closed: HTTP/2 settings, as they must come first, and a GOAWAY with
-/// `ENHANCE_YOUR_CALM` and the reason in words.
+/// The bytes sent to an excess connection before it is closed: the mandatory initial SETTINGS frame, then a GOAWAY with
+/// `ENHANCE_YOUR_CALM` and the reason as text.
 pub(super) fn refusal(connections_max: usize) -> Vec<u8> {
     const ENHANCE_YOUR_CALM: [u8; 4] = [0, 0, 0, 0x0b];
-    let words = format!(
-        "this broker has as many connections as it takes (at most {connections_max}, connections-max)"
-    );
-    // Short: the words have one number.
+    let words =
+        format!("this broker has reached its connection limit (at most {connections_max}, connections-max)");
+    // The length fits in a byte, because the text is fixed except for one number.
     let length = u8::try_from(8 + words.len()).unwrap_or(u8::MAX);
     let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
     let goaway = [0, 0, length, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0];

@@ -1,13 +1,12 @@
-//! Messages into the broker's words, one function a type. Every number is checked against its range, and the refusal says
-//! the range.
+//! Converts protobuf fields to the broker's types. Every number is range-checked, and the error states the valid range.
 
 use super::error_code::Coded;
 use crate::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use cairn_proto::v1::ErrorCode;
 
-/// A message that cannot be understood.
+/// A request field with an invalid value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{field} is {given}; allowed is {allowed}")]
+#[error("{field} is {given}; expected {allowed}")]
 pub(super) struct Invalid {
     pub(super) field: &'static str,
     pub(super) given: String,
@@ -32,7 +31,7 @@ pub(super) fn topic_partition(topic_id: &[u8], partition: u32) -> Result<TopicPa
     })
 }
 
-/// -1 for unknown.
+/// Converts a leader epoch; -1 means unknown.
 pub(super) fn epoch(field: &'static str, epoch: i32) -> Result<Option<LeaderEpoch>, Invalid> {
     match epoch {
         -1 => Ok(None),
@@ -48,7 +47,7 @@ pub(super) fn offset(field: &'static str, offset: i64) -> Result<Offset, Invalid
     }
 }
 
-/// 0 or -1 for the default.
+/// Converts a count; 0 and -1 select the default.
 pub(super) fn count(field: &'static str, count: i32) -> Result<Option<u32>, Invalid> {
     match count {
         -1 | 0 => Ok(None),
@@ -58,7 +57,7 @@ pub(super) fn count(field: &'static str, count: i32) -> Result<Option<u32>, Inva
     }
 }
 
-/// A count as a message carries it.
+/// Converts a count for a response, saturating at `u32::MAX`.
 pub(super) fn number(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }

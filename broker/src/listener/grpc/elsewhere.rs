@@ -1,4 +1,4 @@
-//! Refusals that may mean "not here", with the broker to ask instead.
+//! Adds a leader hint to errors that may mean that the client contacted the wrong broker.
 
 use super::error_code::Coded;
 use crate::{
@@ -7,10 +7,10 @@ use crate::{
 };
 use cairn_proto::v1::{self, ErrorCode};
 
-/// Number, text and leader, as they stand in replies about a partition.
+/// The error code, message and leader hint of a partition's response.
 pub(super) type Directed = (i32, String, Option<v1::CurrentLeader>);
 
-/// What to tell a client about an error of this partition.
+/// Converts a partition's error for the client, with a leader hint if there is one.
 pub(super) fn directed(
     broker: &Broker,
     partition: TopicPartition,
@@ -18,7 +18,7 @@ pub(super) fn directed(
 ) -> Directed {
     let leader = error.is_misdirected().then(|| broker.leader_elsewhere(partition)).flatten();
     let code = match (error.code(), &leader) {
-        // It is somewhere: only not here.
+        // The partition exists, but not on this broker.
         (ErrorCode::UnknownTopicOrPartition, Some(_)) => ErrorCode::NotLeader,
         (code, _) => code,
     };

@@ -1,4 +1,4 @@
-//! The one place where errors become the numbers that clients tell apart.
+//! Maps the broker's errors to the error codes of the gRPC API.
 
 use crate::{
     metadata::{ProposeError, Rejection},
@@ -7,20 +7,20 @@ use crate::{
 };
 use cairn_proto::{record::BatchError, v1::ErrorCode};
 
-/// Number and text of an error.
+/// An error code and message.
 pub(super) type Parts = (i32, String);
 
-/// None.
+/// The code and message of a successful response.
 pub(super) fn success() -> Parts {
     (ErrorCode::None.into(), String::new())
 }
 
-/// An error that clients can tell from others.
+/// An error that has a gRPC API error code.
 pub(super) trait Coded: std::fmt::Display {
-    /// Its number.
+    /// The error code.
     fn code(&self) -> ErrorCode;
 
-    /// Number and text, as they stand in every reply.
+    /// The code and message, as every response carries them.
     fn parts(&self) -> Parts {
         (self.code().into(), self.to_string())
     }

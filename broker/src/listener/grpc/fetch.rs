@@ -1,4 +1,4 @@
-//! The fetch stream: one task that applies what the client says and sends what its session hands out.
+//! The fetch stream: one task applies the client's requests to a session and sends the session's responses.
 
 use super::{
     Services,
@@ -17,14 +17,14 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, metadata::MetadataMap};
 
-/// Responses between the session and the socket. Small: each holds up to a whole response of batches.
+/// Maximum responses queued between the session and the socket. It is small because each response can be large.
 const RESPONSES_QUEUED_MAX: usize = 2;
 
-/// What the client is sent.
+/// The stream of responses to the client.
 pub(super) type FetchResponses = ReceiverStream<Result<v1::FetchResponse, Status>>;
 type ToClient = mpsc::Sender<Result<v1::FetchResponse, Status>>;
 
-/// Starts the session's task and returns what it sends.
+/// Spawns the session's task and returns its response stream.
 pub(super) fn open(
     services: &Services,
     metadata: &MetadataMap,
@@ -49,7 +49,7 @@ struct FetchTask {
     services: Services,
     session: FetchSession,
     to_client: ToClient,
-    /// The client may still say something.
+    /// The client has not half-closed the stream.
     open: bool,
 }
 
@@ -62,7 +62,7 @@ enum Event {
 impl FetchTask {
     async fn run(&mut self, mut requests: Messages<v1::FetchRequest>) -> Result<(), Status> {
         let draining = self.services.broker.admission().draining().clone();
-        // A client that has half-closed can grant no more credit: the stream ends with the last of it.
+        // A half-closed client cannot grant more credit, so the stream ends when the credit runs out.
         while self.open || self.session.has_credit() {
             let event = tokio::select! {
                 biased;
@@ -121,7 +121,7 @@ impl FetchTask {
                     FetchError::Damaged { from, to, .. } => (from.get(), to.get()),
                     _ => (0, 0),
                 };
-                // A client that may go on elsewhere by itself goes to one of the two.
+                // A client that resets its offset automatically seeks to one of these two.
                 let (log_start_offset, high_watermark) = match &error {
                     FetchError::OutOfRange { start, end, .. } => (start.get(), end.get()),
                     _ => (-1, -1),
@@ -143,12 +143,12 @@ impl FetchTask {
     }
 
     async fn respond(&self, response: v1::FetchResponse) {
-        // A client that is gone ends the loop at its next turn.
+        // If the client has disconnected, the loop ends on its next iteration.
         let _ = self.to_client.send(Ok(response)).await;
     }
 }
 
-/// A response that knows nothing but its subscription.
+/// A response with only the subscription id set.
 fn empty(subscription_id: u32) -> v1::FetchResponse {
     v1::FetchResponse {
         subscription_id,
@@ -161,7 +161,7 @@ fn empty(subscription_id: u32) -> v1::FetchResponse {
 }
 
 fn converted(subscribe: &v1::Subscribe) -> Result<Subscription, convert::Invalid> {
-    // Without transactions there is nothing that a reader of committed ones must not see.
+    // Without transactions, both isolation levels see the same records.
     if v1::Isolation::try_from(subscribe.isolation).is_err() {
         let allowed = "0 (read uncommitted) or 1 (read committed)";
         return Err(convert::invalid("isolation", subscribe.isolation, allowed));

@@ -1,4 +1,4 @@
-//! The service `Groups`: consumer groups of clients over gRPC, and all groups for administrators.
+//! The `Groups` service: membership for gRPC consumers, and administration of all groups.
 
 mod told;
 mod understood;
@@ -210,12 +210,12 @@ impl Services {
         let now_ms = self.broker.clock().wall_ms();
         let (offsets, unknown) = understood::offsets(offsets, &image, now_ms)?;
         let no_partition = |place: Place| {
-            let message = format!("{} has no partition {}, or is another topic now", place.0, place.1);
+            let message = format!("{} has no partition {}, or the topic was recreated", place.0, place.1);
             refused(place, ErrorCode::UnknownTopicOrPartition, message)
         };
         let mut all_refused: Vec<v1::RefusedOffset> = unknown.into_iter().map(no_partition).collect();
         if member_id.is_empty() {
-            // An administrator means all of it or nothing.
+            // An administrator's commit is all-or-nothing.
             if all_refused.is_empty() {
                 self.broker.set_offsets(context, &group, offsets).await?;
             }
@@ -223,7 +223,7 @@ impl Services {
         }
         let commit = NativeCommit { member_id, epoch: member_epoch, number: commit_number, offsets };
         let not_held = self.broker.native_commit(context, &group, commit).await?;
-        let text = "the member does not hold this partition (any more)";
+        let text = "the partition is not currently assigned to this member";
         let not_held = not_held.into_iter().map(|place| refused(place, ErrorCode::NotAssigned, text.into()));
         all_refused.extend(not_held);
         Ok(all_refused)
@@ -256,7 +256,7 @@ impl Services {
         Ok(self.broker.delete_group(context, group).await?)
     }
 
-    /// Before the first group there is not even a place for groups: none of any name.
+    /// Fails with "not found" if the offsets topic does not exist yet, because no group can exist before it.
     fn require_groups(&self, context: &Context) -> Result<(), Failure> {
         let image = self.broker.cluster(context)?;
         image.topic_by_name(OFFSETS_TOPIC).map(drop).ok_or_else(not_found)
@@ -329,7 +329,7 @@ impl Coded for NativeError {
     }
 }
 
-/// Of the classic protocol, which nobody speaks here.
+/// Errors of the classic group protocol, which gRPC clients do not use.
 impl Coded for GroupError {
     fn code(&self) -> ErrorCode {
         match self {
@@ -352,7 +352,7 @@ mod tests {
     use crate::replication::ProduceError;
 
     #[test]
-    fn what_may_have_been_written_is_not_said_to_be_undone() {
+    fn possibly_written_record_maps_to_outcome_unknown() {
         let code = |error: ProduceError| CoordinatorError::from(error).code();
         assert_eq!(
             code(ProduceError::OutcomeUnknown("another broker leads".into())),

@@ -1,4 +1,4 @@
-//! The unary calls of the service `Log`.
+//! The unary calls of the `Log` service.
 
 use super::{
     Services, convert,
@@ -39,7 +39,7 @@ impl Log for Services {
     ) -> Result<Response<v1::ListOffsetsResponse>, Status> {
         let context = self.call(request.metadata());
         let queries = request.into_inner().queries;
-        // Those that cannot be understood are answered in their place; the others are asked together.
+        // Invalid queries get an error at their position. The valid ones run together.
         let understood: Vec<_> = queries.iter().map(converted).collect();
         let asked: Vec<_> = understood.iter().filter_map(|query| query.clone().ok()).collect();
         let answers = match self.broker.list_offsets(&context, asked).await {
@@ -85,9 +85,9 @@ impl Log for Services {
     }
 }
 
-/// `LogService` takes the streams before the generated code sees them.
+/// Unreachable in practice: `LogService` intercepts the streams before the generated code sees them.
 fn served_elsewhere() -> Status {
-    Status::internal("the stream was not served by its own service")
+    Status::internal("the stream was not routed to its dedicated handler")
 }
 
 fn converted(query: &v1::OffsetQuery) -> Result<OffsetRequest, convert::Invalid> {

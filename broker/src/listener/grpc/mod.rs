@@ -1,5 +1,5 @@
-//! The gRPC listener for clients: converts between protobuf messages and calls of [`Broker`]. Reflection and health are
-//! served beside it, so that standard tools find their way.
+//! The gRPC listener for clients: converts between protobuf messages and calls of [`Broker`]. It also serves reflection
+//! and health checks for standard gRPC tools.
 
 mod admin;
 mod call;
@@ -35,23 +35,23 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{server::NamedService, transport::Server};
 use tonic_health::{ServingStatus, server::HealthReporter};
 
-/// Everything around a batch in a message, generously.
+/// A generous bound on the bytes of a message other than its batch.
 const ENVELOPE_BYTES_MAX: usize = 64 << 10;
 /// The largest message of the services that carry no batches.
 const SMALL_REQUEST_BYTES_MAX: usize = 1 << 20;
-/// HTTP/2 frames: what matters most for throughput.
+/// The HTTP/2 frame size, which is the setting that affects throughput most.
 const FRAME_BYTES_MAX: u32 = 1 << 20;
-/// Headers of one request.
+/// The size limit of a request's headers.
 const HEADER_BYTES_MAX: u32 = 16 << 10;
-/// What another broker may send before it is taken.
+/// The HTTP/2 flow-control window for streams from other brokers.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// In effect no timeout for an unanswered ping: [`Connection`] detects silent clients.
 const PING_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
 
-/// Limits and times of this listener; each has a configuration key, where its default and range stand.
+/// Limits and timeouts of this listener. Each has a configuration key, which defines its default and range.
 #[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "the table of keys documents each of them, once")]
+#[expect(missing_docs, reason = "each field is documented in the configuration key table")]
 pub struct GrpcOptions {
     pub connections: ConnectionLimits,
     pub streams_per_connection_max: u32,
@@ -73,7 +73,7 @@ pub(super) struct Services {
 /// Serves until `stop` is cancelled and the last call has ended.
 ///
 /// # Errors
-/// The protocol stack failed as a whole, in words; a failing connection is its own affair.
+/// The server as a whole failed. The failure of a single connection is not an error.
 pub async fn serve(
     listener: TcpListener,
     broker: Broker,
@@ -148,5 +148,5 @@ fn reflection() -> Result<
         .register_encoded_file_descriptor_set(cairn_proto::FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
         .build_v1()
-        .map_err(|error| format!("the built-in service descriptions are wrong: {error}"))
+        .map_err(|error| format!("the built-in service descriptors are invalid: {error}"))
 }

@@ -1,5 +1,5 @@
-//! The produce stream: one task reads requests as memory allows, replies come from wherever a batch completes. When the
-//! client half-closes, every reply still comes before the end; when it vanishes, what was appended stays.
+//! The produce stream. One task reads requests as memory allows, and the thread that completes a batch sends its reply.
+//! If the client half-closes, it still receives every reply. If it disconnects, appended batches stay in the log.
 
 use super::{
     Services,
@@ -29,7 +29,7 @@ use tokio::{
 use tokio_stream::Stream;
 use tonic::{Status, metadata::MetadataMap};
 
-/// A reply on its way out. It keeps its place among the unanswered until it is taken: so the channel is bounded.
+/// A queued reply. It holds its request's slot until it is taken, which bounds the channel.
 type Reply = (v1::ProduceResponse, ReplyPlace);
 
 /// The replies of one stream.
@@ -62,7 +62,7 @@ impl Stream for ProduceReplies {
             Poll::Pending => return self.poll_keepalive(context).map(|reply| Some(Ok(reply))),
             Poll::Ready(None) => {}
         }
-        // All replies are out. An end that the client did not ask for has a reason, told once.
+        // All replies are sent. If the broker ended the stream, report the reason once.
         if std::mem::replace(&mut self.ended, true) {
             return Poll::Ready(None);
         }
@@ -70,7 +70,7 @@ impl Stream for ProduceReplies {
     }
 }
 
-/// Starts the reading side and returns the replies.
+/// Spawns the task that reads requests, and returns the reply stream.
 pub(super) fn open(
     services: &Services,
     metadata: &MetadataMap,
@@ -84,7 +84,7 @@ pub(super) fn open(
     let reason = Arc::clone(&end);
     services.streams.spawn(async move {
         if let Err(status) = reader.run(requests).await {
-            // Set before the last sender is gone, so that the stream finds it at its end.
+            // Set the status before the last sender drops, so that the reply stream finds it when it ends.
             let _ = reason.set(status);
         }
     });
@@ -99,7 +99,7 @@ struct Reader {
 }
 
 impl Reader {
-    /// Reads to the end. An error is how the stream ends, after its last reply.
+    /// Reads requests until the stream ends. An error becomes the stream's status after its last reply.
     async fn run(&self, mut requests: Messages<v1::ProduceRequest>) -> Result<(), Status> {
         let streams = self.services.broker.metrics().streams.clone();
         streams.inc();
@@ -110,7 +110,7 @@ impl Reader {
 
     async fn read(&self, requests: &mut Messages<v1::ProduceRequest>) -> Result<(), Status> {
         let draining = self.services.broker.admission().draining();
-        // What comes first is what is usually there: the others are asked only by a stream that waits.
+        // The first branch is usually ready, so only a waiting stream polls the others.
         while !draining.is_cancelled() {
             let place = tokio::select! {
                 biased;
@@ -210,7 +210,7 @@ impl Replier {
     }
 
     fn send(self, reply: v1::ProduceResponse) {
-        // A client that is gone learns nothing; what was appended stays.
+        // The send fails if the client has disconnected. The appended batch stays in the log.
         let _ = self.to_client.send((reply, self.place));
     }
 }

@@ -1,6 +1,7 @@
-//! The body of an answer that carries batches, to a consumer or to a follower: each message as its small fields and, behind
-//! them, its batches. Large ones go to the socket as they lie in the segment's map. Each piece of the body costs a write of its own,
-//! which is dearer than a copy of a few: so small messages that are ready together are one piece. Nothing waits for more to come.
+//! The HTTP body of a response stream that carries batches to a consumer or follower. Each message is encoded as its
+//! small fields followed by its batches. Large batches go from the segment's memory map to the socket without a copy.
+//! Each body chunk costs a write, which is more expensive than a small copy, so small messages that are ready together
+//! share a chunk. The body never waits for more messages.
 
 use bytes::Bytes;
 use cairn_proto::{framing::encode_before_last_field, v1};
@@ -13,23 +14,23 @@ use std::{
 use tokio_stream::{Stream as _, wrappers::ReceiverStream};
 use tonic::{Status, codegen::http::HeaderMap};
 
-/// No more messages are added to a piece of this size.
+/// A chunk of this size takes no more messages.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// A message whose last field has batches.
 pub(super) trait WithBatches: Message {
-    /// That field's number, the highest of all.
+    /// The tag of the batches field, which must be the message's highest.
     const BATCHES_TAG: u32;
     /// Batches of one message are copied up to this size.
     const COPIED_BYTES_MAX: usize;
 
-    /// Takes them out, and leaves the field unset.
+    /// Removes the batches, leaving the field unset.
     fn take_batches(&mut self) -> Bytes;
 }
 
 impl WithBatches for v1::FetchResponse {
     const BATCHES_TAG: u32 = 15;
-    /// Consumers are many, and may not read: what waits for them takes no memory of its own.
+    /// Never copy: there are many consumers and they may stop reading, so queued data must not use extra memory.
     const COPIED_BYTES_MAX: usize = 0;
 
     fn take_batches(&mut self) -> Bytes {
@@ -37,14 +38,14 @@ impl WithBatches for v1::FetchResponse {
     }
 }
 
-/// See the module.
+/// A response body that encodes a stream of messages with batches.
 pub(super) struct Pushes<M> {
     responses: ReceiverStream<Result<M, Status>>,
-    /// Of the next piece; kept for its memory.
+    /// The parts of the next chunk. Kept to reuse the allocation.
     parts: Vec<Bytes>,
-    /// They follow the piece that was sent last.
+    /// Large batches to send after the previous chunk.
     batches: Bytes,
-    /// What is told behind the last piece, once there are no more responses.
+    /// The status to send after the last chunk, set once there are no more responses.
     end: Option<Status>,
     ended: bool,
 }
@@ -54,7 +55,7 @@ impl<M: WithBatches> Pushes<M> {
         Self { responses, parts: Vec::new(), batches: Bytes::new(), end: None, ended: false }
     }
 
-    /// The responses that are ready, up to the first whose batches are large. Empty if there are none.
+    /// Encodes the ready responses, up to the first with large batches. Returns an empty chunk if none is ready.
     fn gather(&mut self, context: &mut Context<'_>) -> Bytes {
         let mut bytes = 0;
         while bytes < PIECE_BYTES && self.batches.is_empty() && self.end.is_none() {
@@ -77,11 +78,11 @@ impl<M: WithBatches> Pushes<M> {
     }
 }
 
-/// What stands before a message's batches, and those.
+/// Splits a message into its encoded prefix and its batches.
 fn split<M: WithBatches>(mut response: M) -> Result<(Bytes, Bytes), Status> {
     let batches = response.take_batches();
     let head = encode_before_last_field(&response, M::BATCHES_TAG, batches.len());
-    Ok((head.ok_or_else(|| Status::internal("a response is longer than a message may be"))?, batches))
+    Ok((head.ok_or_else(|| Status::internal("the response exceeds the maximum message size"))?, batches))
 }
 
 impl<M: WithBatches> http_body::Body for Pushes<M> {

@@ -1,5 +1,5 @@
-//! The service `Log` as it is served: its two streams carry batches, so they are read and written here without the copies
-//! that generated code makes; everything else goes through the generated code.
+//! Routes calls of the `Log` service. Its two streams carry batches, so this module decodes and encodes them without
+//! the copies that generated code makes. All other calls go through the generated code.
 
 use super::{SMALL_REQUEST_BYTES_MAX, Services, fetch, produce, pushes::Pushes};
 use crate::peers::Messages;
@@ -21,15 +21,15 @@ use tonic_prost::ProstEncoder;
 
 const PRODUCE_PATH: &str = "/cairn.v1.Log/Produce";
 const FETCH_PATH: &str = "/cairn.v1.Log/Fetch";
-/// One question for an offset takes no more.
+/// An upper bound on the encoded size of one offset query.
 const QUERY_BYTES: usize = 64;
 
-/// See the module.
+/// The `Log` service with custom handling of its streams.
 #[derive(Clone, Debug)]
 pub(super) struct LogService {
     services: Services,
     unary: LogServer<Services>,
-    /// The longest message.
+    /// The message size limit.
     bytes_max: usize,
 }
 

@@ -1,4 +1,4 @@
-//! What clients hear of a broker that waits for the quorum: how the cluster is, and that everything else has to wait.
+//! The gRPC service of a broker that is waiting for the quorum. It serves `Status` and rejects all other calls.
 
 use super::{GrpcOptions, cluster::status_response, incoming, server};
 use crate::{service::WaitingBroker, telemetry::metrics::Metrics};
@@ -23,21 +23,22 @@ use tonic::{
 
 const STATUS_PATH: &str = "/cairn.v1.Cluster/Status";
 
-/// Serves until it is dropped. The socket stays its owner's, who serves clients there afterwards.
+/// Serves until the future is dropped. The caller keeps the socket and serves clients on it afterwards.
 ///
 /// # Errors
-/// The protocol stack failed as a whole, in words.
+/// The server as a whole failed.
 pub async fn serve_waiting(
     listener: &TcpListener,
     broker: WaitingBroker,
     options: GrpcOptions,
     metrics: Metrics,
 ) -> Result<(), String> {
-    let failed = |problem: String| format!("how the cluster is cannot be asked here yet: {problem}");
+    let failed =
+        |problem: String| format!("cannot serve cluster status while waiting for the quorum: {problem}");
     let listener = second_handle(listener).map_err(|error| failed(error.to_string()))?;
     let service = Door(ClusterServer::new(broker));
     let incoming = incoming(listener, &options, metrics);
-    // With a signal, connections end in good order when this is dropped.
+    // Passing a shutdown signal makes connections close gracefully when this future is dropped.
     let served = server(&options).serve_with_incoming_shutdown(service, incoming, pending());
     served.await.map_err(|error| failed(error.to_string()))
 }
@@ -47,11 +48,13 @@ fn second_handle(listener: &TcpListener) -> io::Result<TcpListener> {
 }
 
 fn not_yet() -> Status {
-    // Clients take this for certain that nothing was done, and ask another broker.
-    Status::resource_exhausted("this broker waits for the metadata quorum: `cairn cluster status` says why")
+    // Clients treat this code as proof that the call had no effect, and try another broker.
+    Status::resource_exhausted(
+        "this broker is waiting for the metadata quorum: run `cairn cluster status` for details",
+    )
 }
 
-/// Lets through what can be answered.
+/// Passes `Status` calls through and rejects all others.
 #[derive(Clone)]
 struct Door(ClusterServer<WaitingBroker>);
 

@@ -1,5 +1,6 @@
-//! From a request's bytes to its reply's: header, limits, body, handler, frame. What is not served closes the connection,
-//! but for a question after the served versions, which every client must be able to ask.
+//! Turns a request frame into a response frame: decodes the header and body within limits, runs the handler and encodes
+//! the result. An unsupported request closes the connection, except for `ApiVersions`, which every client must be able
+//! to send.
 
 use super::{
     Shared,
@@ -18,32 +19,32 @@ use cairn_proto::kafka::{
 use parking_lot::Mutex;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-/// What a decoded request may take beside its frame: so many times the frame's bytes, and a little, but never more than
-/// this. Batches cost nothing; two hundred thousand partitions fit.
+/// A decoded request may use `DECODED_FACTOR` times its frame size plus `DECODED_BYTES`, up to `DECODED_BYTES_MAX`.
+/// Batches do not count. The limit fits 200,000 partitions.
 const DECODED_FACTOR: usize = 8;
 const DECODED_BYTES: usize = 64 << 10;
 const DECODED_BYTES_MAX: usize = 8 << 20;
-/// Longer names are cut.
+/// Longer client ids are truncated.
 const CLIENT_ID_CHARACTERS_MAX: usize = 255;
 
-/// Why a request gets no reply. The connection cannot go on.
+/// Why a request gets no response. The connection must close.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum AnsweringError {
-    #[error("API {api} version {version} is not served")]
+    #[error("API {api} version {version} is not supported")]
     NotServed { api: i16, version: i16 },
     #[error(transparent)]
     Decode(#[from] DecodeError),
-    #[error("a reply cannot be written: {0}")]
+    #[error("cannot encode the response: {0}")]
     Encode(#[from] EncodeError),
-    #[error("a batch was refused, and its producer wants no replies")]
+    #[error("a batch with acks=0 was rejected")]
     Silenced,
     #[error(transparent)]
     Refused(#[from] Refusal),
 }
 
-/// The body that librdkafka means when it asks for all topics: it leaves four bytes of zeros for the count of topics where
-/// a varint of one byte stands, and two or three flags behind it, by the version (seen in 2.12 and 2.16). Apache Kafka does
-/// not look at what is behind a message; we do, and let this one through.
+/// Repairs librdkafka's `Metadata` request for all topics. It encodes the topic count as four zero bytes instead of a
+/// one-byte varint, followed by two or three flags depending on the version (seen in 2.12 and 2.16). Apache Kafka
+/// ignores trailing bytes. Cairn rejects them, so it needs this exception.
 fn all_topics_in_four_bytes(version: i16, body: &Bytes) -> Option<Bytes> {
     let is_it = match (version, &**body) {
         (9..=10, [0, 0, 0, 0, flags @ .., 0]) => flags.len() == 3 && flags.iter().all(|flag| *flag <= 1),
@@ -53,24 +54,24 @@ fn all_topics_in_four_bytes(version: i16, body: &Bytes) -> Option<Bytes> {
     is_it.then(|| body.slice(3..))
 }
 
-/// What a request leads to.
+/// The result of decoding a request.
 pub(super) enum Reply {
-    /// The whole reply.
+    /// A complete response.
     Now(Frame),
-    /// Batches that are on their way.
+    /// A produce request whose batches are in flight.
     Pending(PendingProduce),
-    /// A request that is answered in its turn.
+    /// A request to handle after the earlier ones.
     Asked(Call),
 }
 
-/// Which request a reply belongs to.
+/// Identifies the request that a response belongs to.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Replying {
     pub(super) correlation_id: i32,
     pub(super) version: i16,
 }
 
-/// A request with what its handler needs besides.
+/// A request and the context that its handler needs.
 pub(super) struct Call {
     pub(super) shared: Arc<Shared>,
     pub(super) context: Context,
@@ -79,7 +80,7 @@ pub(super) struct Call {
     pub(super) peer: Option<SocketAddr>,
     correlation_id: i32,
     body: RequestBody,
-    /// Covers the request, unless somebody has taken that over.
+    /// The request's memory permit, unless a handler has taken it.
     memory: Mutex<Option<MemoryPermit>>,
 }
 
@@ -89,7 +90,7 @@ impl Call {
         matches!(self.body, RequestBody::Fetch(_) | RequestBody::Heartbeat(_) | RequestBody::OffsetCommit(_))
     }
 
-    /// Takes a request apart; batches are handed to their partitions before this returns.
+    /// Decodes a request. Produce batches are passed to their partitions before this returns.
     pub(super) fn decode(
         shared: &Arc<Shared>,
         peer: Option<SocketAddr>,
@@ -133,7 +134,7 @@ impl Call {
         }
     }
 
-    /// The context of a call that the client gives so long; it does not say with 0 or less.
+    /// The call's context with the client's timeout as its deadline. A timeout of 0 or less sets no deadline.
     pub(super) fn until(&self, timeout_ms: i32) -> Context {
         let timeout = u64::try_from(timeout_ms).ok().filter(|timeout_ms| *timeout_ms > 0);
         let end =
@@ -141,12 +142,12 @@ impl Call {
         Context { deadline: timeout.map(|timeout_ms| Monotonic(end(timeout_ms))), ..self.context.clone() }
     }
 
-    /// What covers the request, for a handler that hands this on together with it.
+    /// Takes the request's memory permit, for a handler that passes it on with the request.
     pub(super) fn take_memory(&self) -> Option<MemoryPermit> {
         self.memory.lock().take()
     }
 
-    /// The reply.
+    /// Runs the handler and encodes its response.
     pub(super) async fn answer(mut self) -> Result<Frame, AnsweringError> {
         let nothing = RequestBody::ApiVersions(Default::default());
         let request = std::mem::replace(&mut self.body, nothing);
@@ -155,7 +156,7 @@ impl Call {
     }
 }
 
-/// Every client can read version 0, and learns from it the versions to ask in.
+/// Responds in version 0, which every client can read and which lists the versions to use.
 fn unknown_api_versions(correlation_id: i32) -> Result<Frame, EncodeError> {
     response_frame(correlation_id, 0, &ApiVersionsResponse::unsupported_version())
 }

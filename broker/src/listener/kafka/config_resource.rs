@@ -1,5 +1,4 @@
-//! Whose settings a request means, and settings in the protocol's numbers: shared by everything that describes or changes
-//! them.
+//! Parses config resources and maps settings to the protocol's codes, for the handlers that describe or alter settings.
 
 use crate::{
     ids::BrokerId,
@@ -9,42 +8,44 @@ use crate::{
 };
 use cairn_proto::kafka::ErrorCode;
 
-/// What the protocol calls topics and brokers, by number.
+/// The protocol's resource types.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 
-/// An error, with what went wrong for people.
+/// An error code with a human-readable message.
 pub(super) type Problem = (ErrorCode, String);
 
-/// What has settings.
+/// A resource that has settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ConfigResource<'a> {
     Topic(&'a str),
     /// This broker.
     OwnBroker,
-    /// What was set for all brokers while they run: nothing ever is.
+    /// Cluster-wide dynamic broker settings, of which there are none.
     AllBrokers,
 }
 
 impl<'a> ConfigResource<'a> {
-    /// What a request names, if it can be asked at the broker `own`.
+    /// Parses the resource that a request names. Fails if broker `own` cannot serve it.
     pub(super) fn parse(resource_type: i8, name: &'a str, own: BrokerId) -> Result<Self, Problem> {
         let shown: String = name.chars().take(260).collect();
         match resource_type {
             TOPIC if is_topic_name(name) => Ok(Self::Topic(name)),
-            TOPIC => Err((ErrorCode::INVALID_TOPIC_EXCEPTION, format!("{shown:?} is not a topic's name"))),
+            TOPIC => {
+                Err((ErrorCode::INVALID_TOPIC_EXCEPTION, format!("{shown:?} is not a valid topic name")))
+            }
             BROKER if name.is_empty() => Ok(Self::AllBrokers),
             BROKER => match name.parse::<i32>() {
                 Ok(number) if number == broker_number(own) => Ok(Self::OwnBroker),
                 _ => {
                     let message =
-                        format!("this is broker {own}: it knows nothing of the settings of broker {shown:?}");
+                        format!("this is broker {own}: it cannot access the settings of broker {shown:?}");
                     Err((ErrorCode::INVALID_REQUEST, message))
                 }
             },
             other => {
                 let message = format!(
-                    "there are settings of topics ({TOPIC}) and brokers ({BROKER}), not of type {other}"
+                    "unsupported resource type {other}: expected topic ({TOPIC}) or broker ({BROKER})"
                 );
                 Err((ErrorCode::INVALID_REQUEST, message))
             }
@@ -52,7 +53,7 @@ impl<'a> ConfigResource<'a> {
     }
 }
 
-/// Where a value comes from, by the protocol's number.
+/// The protocol's code for a config source.
 pub(super) fn source_number(source: ConfigSource) -> i8 {
     match source {
         ConfigSource::Topic => 1,
@@ -61,7 +62,7 @@ pub(super) fn source_number(source: ConfigSource) -> i8 {
     }
 }
 
-/// What values look like, by the protocol's number.
+/// The protocol's code for a config type.
 pub(super) fn type_number(config_type: ConfigType) -> i8 {
     match config_type {
         ConfigType::Boolean => 1,
@@ -78,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topics_this_broker_and_all_brokers_have_settings() {
+    fn only_topic_own_broker_and_cluster_resources_parse() {
         let parse = |resource_type, name| ConfigResource::parse(resource_type, name, BrokerId(7));
         let code = |resource_type, name| parse(resource_type, name).map_err(|(code, _)| code);
         assert_eq!(parse(2, "orders"), Ok(ConfigResource::Topic("orders")));

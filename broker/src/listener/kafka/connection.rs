@@ -1,5 +1,5 @@
-//! One client. Requests are taken one by one; batches go to their lanes at once, so that many are under way together, and
-//! everything else is answered before the next request is looked at, as a Kafka broker does it. Replies leave in order.
+//! One client connection. Produce batches are queued immediately, so many can be in flight. As in Kafka, any other
+//! request completes before the next is processed. Responses are sent in request order.
 
 use super::{
     Shared,
@@ -13,28 +13,28 @@ use std::{collections::VecDeque, io, net::SocketAddr, sync::Arc};
 use tokio::{io::AsyncWriteExt as _, net::TcpStream, sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 
-/// Produce requests under way at a time; beyond it reading pauses.
+/// Maximum produce requests in flight. Reading pauses at this limit.
 const PENDING_MAX: usize = 256;
-/// Replies that are ready together are written together, up to about so much.
+/// Responses that are ready together are written together, up to about this size.
 const REPLY_BYTES: usize = 64 << 10;
 
-/// Why a connection ends that the client did not end.
+/// Why a connection ended other than by an orderly close.
 #[derive(Debug, thiserror::Error)]
 enum End {
     #[error(transparent)]
     Frame(#[from] FrameError),
     #[error(transparent)]
     Answering(#[from] AnsweringError),
-    #[error("writing: {0}")]
+    #[error("write failed: {0}")]
     Write(#[from] io::Error),
-    #[error("the client takes no reply")]
+    #[error("the client is not reading responses")]
     Stuck,
-    #[error("the client is gone")]
+    #[error("the client disconnected")]
     Gone,
 }
 
 impl End {
-    /// Whether a request was larger than a limit that can be raised, or named more.
+    /// Whether a request exceeded a configurable size or count limit.
     fn is_beyond_limit(&self) -> bool {
         matches!(
             self,
@@ -44,7 +44,7 @@ impl End {
     }
 }
 
-/// See the module.
+/// The state of one client connection.
 pub(super) struct Connection {
     shared: Arc<Shared>,
     stream: TcpStream,
@@ -56,7 +56,7 @@ pub(super) struct Connection {
     consumer: Option<watch::Receiver<()>>,
 }
 
-/// What happened first.
+/// The next event on the connection.
 enum Event {
     Answered,
     Received(Option<ReceivedFrame>),
@@ -77,10 +77,10 @@ impl Connection {
         Self { shared, stream, peer, frames, pending: VecDeque::new(), draining, consumer: None }
     }
 
-    /// Serves the client to the end of its connection.
+    /// Serves the client until the connection ends.
     pub(super) async fn run(mut self) {
         match self.serve().await {
-            // The client cannot be told, and tries again for ever.
+            // The client receives no error and retries indefinitely, so warn the operator.
             Err(end) if end.is_beyond_limit() && self.shared.is_time_to_tell() => {
                 tracing::warn!(peer = ?self.peer, "Kafka connection closed: {end}");
             }
@@ -93,15 +93,15 @@ impl Connection {
         loop {
             match self.event().await? {
                 Event::Answered => self.reply_in_turn().await?,
-                // In a box, so that a connection that waits is small.
+                // Boxed to keep an idle connection's future small.
                 Event::Received(Some(frame)) => Box::pin(self.handle(frame)).await?,
-                // What is under way is answered also to a client that has half-closed.
+                // A half-closed client still receives the responses to its in-flight requests.
                 Event::Received(None) | Event::Draining => return self.reply_to_all().await,
             }
         }
     }
 
-    /// The oldest request is answered, or another one is here.
+    /// Waits until the oldest request completes, a new one arrives, or draining starts.
     async fn event(&mut self) -> Result<Event, End> {
         let Self { shared, stream, frames, pending, draining, .. } = self;
         let (room, busy) = (pending.len() < PENDING_MAX, !pending.is_empty());
@@ -144,7 +144,7 @@ impl Connection {
         }
     }
 
-    /// Writes the reply of the oldest request, and of those behind it that are complete.
+    /// Writes the response to the oldest request, and to the completed requests that follow it.
     async fn reply_in_turn(&mut self) -> Result<(), End> {
         let mut replies = BytesMut::new();
         let mut oldest = self.pending.pop_front();
@@ -158,7 +158,7 @@ impl Connection {
         self.write(replies).await
     }
 
-    /// Waits for everything that is under way, and writes its replies.
+    /// Waits for all in-flight requests and writes their responses.
     async fn reply_to_all(&mut self) -> Result<(), End> {
         while let Some(oldest) = self.pending.front_mut() {
             oldest.wait(&self.shared.broker).await;
@@ -167,8 +167,8 @@ impl Connection {
         Ok(())
     }
 
-    /// All of it; the slices of a log's map go to the socket as they are. A client that takes nothing for as long as
-    /// it may be idle is given up.
+    /// Writes all of `bytes`, without copying slices of a log's memory map. Fails if the client reads nothing for the
+    /// idle timeout.
     async fn write(&mut self, mut bytes: impl bytes::Buf) -> Result<(), End> {
         while bytes.has_remaining() {
             let written = timeout(self.shared.options.idle_timeout, self.stream.write_buf(&mut bytes)).await;

@@ -1,4 +1,5 @@
-//! Refusals that may mean "not here", with the broker to ask instead: so clients need no Metadata request to find it (KIP-951).
+//! Adds a leader hint to errors that may mean that the client contacted the wrong broker, which saves it a `Metadata`
+//! request (KIP-951).
 
 use super::{
     error_code::Coded,
@@ -13,14 +14,14 @@ use cairn_proto::kafka::{
     leader::{LeaderIdAndEpoch, NodeEndpoint},
 };
 
-/// The leaders that one response names, each with its address once.
+/// The distinct endpoints of the leaders that one response names.
 #[derive(Debug, Default)]
 pub(super) struct Elsewhere {
     pub(super) endpoints: Vec<NodeEndpoint>,
 }
 
 impl Elsewhere {
-    /// The number of an error of this partition, and who leads instead, if that is known and has an address for Kafka clients.
+    /// Returns a partition's error code, and its leader if that is known and has a Kafka address.
     pub(super) fn direct(
         &mut self,
         broker: &Broker,
@@ -29,7 +30,7 @@ impl Elsewhere {
     ) -> (ErrorCode, LeaderIdAndEpoch) {
         let leader = error.is_misdirected().then(|| broker.leader_elsewhere(partition)).flatten();
         let code = match (error.code(), &leader) {
-            // It is somewhere: only not here.
+            // The partition exists, but not on this broker.
             (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, Some(_)) => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             (code, _) => code,
         };

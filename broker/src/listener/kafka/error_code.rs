@@ -1,6 +1,5 @@
-//! The one place where the broker's errors become the numbers of the Kafka protocol. Where the protocol has no number
-//! for a fact, the nearest one is chosen that makes clients do the right thing: try again where that may help, and only
-//! there.
+//! Maps the broker's errors to Kafka error codes. Where Kafka has no exact code, the mapping uses the closest one that
+//! makes clients retry if and only if a retry can help.
 
 use crate::{
     coordinator::{CoordinatorError, group::GroupError, groups::DeleteGroupError, native::NativeError},
@@ -13,9 +12,9 @@ use crate::{
 };
 use cairn_proto::{kafka::ErrorCode, record::BatchError};
 
-/// An error that clients can tell from others.
+/// An error that has a Kafka error code.
 pub(super) trait Coded {
-    /// Its number.
+    /// The Kafka error code.
     fn code(&self) -> ErrorCode;
 }
 
@@ -32,15 +31,15 @@ impl Coded for BatchError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::UnknownCompression { .. } => ErrorCode::UNSUPPORTED_COMPRESSION_TYPE,
-            // Sets of messages from before record batches, as a Kafka broker answers them.
+            // Legacy message sets get the same code as from a Kafka broker.
             Self::UnsupportedMagic { magic: 0..=1 } => ErrorCode::INVALID_RECORD,
-            // Perhaps damaged on the way, which the checksum would tell: worth another try.
+            // The batch may have been corrupted in transit, so a retry can succeed.
             Self::Checksum { .. }
             | Self::UnsupportedMagic { .. }
             | Self::BatchLength { .. }
             | Self::OffsetRange { .. }
             | Self::RecordCount { .. } => ErrorCode::CORRUPT_MESSAGE,
-            // What was sent is what came, and will never be taken.
+            // The batch arrived intact and will never be accepted.
             _ => ErrorCode::INVALID_RECORD,
         }
     }
@@ -65,12 +64,12 @@ impl Coded for ProduceError {
             Self::OutOfOrderSequence { is_known: false, .. } => ErrorCode::UNKNOWN_PRODUCER_ID,
             Self::OutOfOrderSequence { .. } => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
             Self::ProducerFenced { .. } => ErrorCode::INVALID_PRODUCER_EPOCH,
-            // Certainly not appended, and every client tries again a little later.
+            // The batch was not appended, and every client retries after a backoff.
             Self::NotEnoughReplicas { .. } | Self::Overloaded { .. } | Self::SequenceUnconfirmed { .. } => {
                 ErrorCode::NOT_ENOUGH_REPLICAS
             }
             Self::NotEnoughReplicasAfterAppend => ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
-            // Perhaps appended, and every client tries again with the same sequence.
+            // The batch may have been appended, and every client retries with the same sequence.
             Self::OutcomeUnknown(_) => ErrorCode::REQUEST_TIMED_OUT,
             Self::StorageFull(_) | Self::StorageFailed(_) | Self::Offline(_) => {
                 ErrorCode::KAFKA_STORAGE_ERROR
@@ -83,13 +82,13 @@ impl Coded for FetchError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::UnknownPartition => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-            // Who has damage hands over, or is healed: every client asks again who leads, and goes on.
+            // A corrupt leader hands over leadership or is repaired. Every client refreshes its metadata and continues.
             Self::NotLeader | Self::Healing { .. } => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             Self::FencedLeaderEpoch { .. } => ErrorCode::FENCED_LEADER_EPOCH,
             Self::UnknownLeaderEpoch { .. } => ErrorCode::UNKNOWN_LEADER_EPOCH,
             Self::OutOfRange { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
             Self::NotAvailable | Self::WouldBlock => ErrorCode::OFFSET_NOT_AVAILABLE,
-            // Where there is a field for it, it is told there instead.
+            // Versions that have a diverging epoch field report it there instead.
             Self::Truncated { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
             Self::Damaged { .. } => ErrorCode::CORRUPT_MESSAGE,
             Self::Storage(_) | Self::Offline(_) => ErrorCode::KAFKA_STORAGE_ERROR,
@@ -131,7 +130,7 @@ impl Coded for BrokerConfigError {
         match self {
             Self::Refused(refusal) => refusal.code(),
             Self::Unknown { .. } => ErrorCode::INVALID_CONFIG,
-            // As Kafka answers for what only a start takes.
+            // Kafka returns this code for settings that are read only at startup.
             Self::AtStart { .. } | Self::OfTopics { .. } => ErrorCode::INVALID_REQUEST,
         }
     }
@@ -158,7 +157,7 @@ impl Coded for DeleteRecordsError {
             Self::StorageFailed(_) | Self::StorageFull(_) | Self::Offline(_) => {
                 ErrorCode::KAFKA_STORAGE_ERROR
             }
-            // Certainly not done, and clients try again.
+            // The deletion did not happen, and clients retry.
             Self::Overloaded { .. } => ErrorCode::THROTTLING_QUOTA_EXCEEDED,
         }
     }
@@ -168,7 +167,8 @@ impl Coded for InitProducerError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::NeverGiven { .. } => ErrorCode::INVALID_PRODUCER_ID_MAPPING,
-            // A producer tries all of these again. Were no coordinator available, Java's would look for one that it has no name for.
+            // Producers retry on this code. On `COORDINATOR_NOT_AVAILABLE`, the Java producer would look for a
+            // coordinator without having a transactional id.
             Self::Refused(Refusal::ShuttingDown) | Self::Propose(_) | Self::TimedOut => {
                 ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
             }
@@ -203,7 +203,7 @@ impl Coded for CoordinatorError {
     }
 }
 
-/// Clients of this protocol are no members of such groups; what an administrator may be told is all that matters.
+/// Kafka clients are never members of native groups, so only administrators can see these errors.
 impl Coded for NativeError {
     fn code(&self) -> ErrorCode {
         match self {
@@ -268,7 +268,7 @@ impl Coded for Rejection {
             Self::Config(_) => ErrorCode::INVALID_CONFIG,
             Self::Partitions { .. } | Self::LimitReached(_) => ErrorCode::INVALID_PARTITIONS,
             Self::ReplicationFactor { .. } => ErrorCode::INVALID_REPLICATION_FACTOR,
-            // Administrators' clients try it again for a while.
+            // Admin clients retry on this code for a while.
             Self::NobodyReady => ErrorCode::NOT_CONTROLLER,
             Self::Invalid(_) | Self::LossNotAccepted { .. } => ErrorCode::INVALID_REQUEST,
             Self::NotInSync { .. } => ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE,

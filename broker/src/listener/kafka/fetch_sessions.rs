@@ -1,9 +1,9 @@
-//! Fetch sessions (KIP-227): a client that reads many partitions names them once, and then only what changes; it is
-//! answered with those that have something to say. Pure but for one lock, which is held for no longer than a look.
+//! Fetch sessions (KIP-227). A client lists its partitions once and then sends only changes, and responses contain only
+//! the partitions with updates. Does no I/O and holds its one lock only briefly.
 //!
-//! What always holds: a session is used by one request at a time, since that request takes it out and puts it back; one
-//! that is lost on the way costs its client one full request. There are never more sessions, nor more partitions in
-//! them, than the limits say: beyond them a client is answered without a session.
+//! Invariants: one request at a time uses a session, because it removes the session and puts it back. A session that is
+//! not put back costs its client one full request. The numbers of sessions and partitions never exceed the limits;
+//! beyond them a client is served without a session.
 
 use crate::{clock::Monotonic, metadata::TOPIC_NAME_LENGTH_MAX};
 use cairn_proto::kafka::{
@@ -18,24 +18,24 @@ use std::{
 };
 use uuid::Uuid;
 
-/// Sessions at a time.
+/// Maximum number of sessions.
 const SESSIONS_MAX: usize = 1000;
-/// Partitions of all sessions together.
+/// Maximum number of partitions across all sessions.
 const PARTITIONS_MAX: usize = 200_000;
-/// A session may make room for another when it was not used for this long.
+/// A session that is unused for this long may be evicted for a new one.
 const UNUSED: Duration = Duration::from_secs(120);
-/// No session.
+/// The session id that means "no session".
 const NO_SESSION: i32 = 0;
-/// The epoch of a request outside of any session, which also ends the one that it names.
+/// The epoch of a sessionless request, which also closes the session that it names.
 const OUTSIDE: i32 = -1;
 /// The epoch of a request that wants a new session.
 const FIRST: i32 = 0;
 
-/// A partition as one client reads it.
+/// One partition of a client's fetch.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
-    /// Empty where topics are named by id. All partitions of a topic share it: a request can have very many of them, and
-    /// one long name.
+    /// Empty if topics are named by id. Shared by all partitions of a topic, because a request can combine very many
+    /// partitions with one long name.
     pub(super) topic: Arc<str>,
     /// Zero where topics are named by name.
     pub(super) topic_id: Uuid,
@@ -43,7 +43,7 @@ pub(super) struct Entry {
     told: Option<Told>,
 }
 
-/// What the client was told last.
+/// The offsets last sent to the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Told {
     high_watermark: i64,
@@ -58,7 +58,7 @@ impl Entry {
     }
 }
 
-/// What one request is about.
+/// The partitions and session of one request.
 #[derive(Debug)]
 pub(super) struct Fetching {
     pub(super) entries: Vec<Entry>,
@@ -68,15 +68,15 @@ pub(super) struct Fetching {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Outside,
-    /// A session is wanted.
+    /// The client requests a new session.
     First,
-    /// The session, and the epoch of this request in it.
+    /// The session id and this request's epoch.
     Within(i32, i32),
 }
 
 #[derive(Debug)]
 struct Session {
-    /// Of the next request.
+    /// The expected epoch of the next request.
     epoch: i32,
     by_id: bool,
     entries: Vec<Entry>,
@@ -90,10 +90,10 @@ pub(super) struct FetchSessions {
 }
 
 impl FetchSessions {
-    /// The partitions that a request is about, by itself or with what its session knows.
+    /// Returns the partitions to fetch, from the request alone or merged with its session.
     ///
     /// # Errors
-    /// There is no such session, or it is not where the client thinks it is.
+    /// The session does not exist, or its epoch or topic naming does not match the request.
     pub(super) fn begin(&self, request: &FetchRequest, by_id: bool) -> Result<Fetching, ErrorCode> {
         let (id, epoch) = (request.session_id, request.session_epoch);
         if epoch == OUTSIDE || epoch == FIRST {
@@ -116,8 +116,7 @@ impl FetchSessions {
         Ok(Fetching { entries: known, kind: Kind::Within(id, epoch) })
     }
 
-    /// Keeps the session for its next request. The session's number, and what is to be told, in the order in which it was
-    /// read.
+    /// Stores the session for its next request. Returns the session id and the partitions to send, in read order.
     pub(super) fn finish(
         &self,
         fetching: Fetching,
@@ -136,13 +135,13 @@ impl FetchSessions {
             let failed = !answer.error_code.is_none() || answer.diverging_epoch.end_offset >= 0;
             let sent_away = answer.preferred_read_replica >= 0;
             let news = entry.told.replace(told) != Some(told);
-            // An error is told again and again, until the client does something about it; and so is who answers instead.
+            // Errors and redirects are repeated in every response until the client acts on them.
             if !within || has_records || failed || sent_away || news {
                 answered.push((entry.clone(), answer));
             }
             if has_records { with_records.push(entry) } else { without.push(entry) }
         }
-        // Who got something comes last the next time, so that everybody gets something.
+        // For fairness, partitions that returned records are read last next time.
         without.append(&mut with_records);
         let session = |epoch| Session { epoch, by_id, entries: without, used: now };
         let id = match kind {
@@ -153,7 +152,7 @@ impl FetchSessions {
         (id, answered)
     }
 
-    /// The number under which the session is kept; 0 when there is no room for it, or nothing in it (any more).
+    /// Stores the session and returns its id, or 0 if it is empty or there is no room.
     fn keep(&self, id: Option<i32>, session: Session) -> i32 {
         let mut sessions = self.sessions.lock();
         if sessions.len() >= SESSIONS_MAX {
@@ -165,7 +164,7 @@ impl FetchSessions {
         }
         let partitions: usize = sessions.values().map(|session| session.entries.len()).sum();
         let nothing = session.entries.is_empty();
-        // Longer names are no topic's; they are answered, and not remembered.
+        // No topic has a longer name. Such entries get a response but are not stored.
         let too_long = session.entries.iter().any(|entry| entry.topic.len() > TOPIC_NAME_LENGTH_MAX);
         if nothing || too_long || partitions.saturating_add(session.entries.len()) > PARTITIONS_MAX {
             return NO_SESSION;
@@ -187,7 +186,7 @@ fn entries(request: &FetchRequest) -> impl Iterator<Item = Entry> + '_ {
     })
 }
 
-/// Takes over what a request changes in its session.
+/// Applies a request's added, updated and forgotten partitions to its session.
 fn change(known: &mut Vec<Entry>, request: &FetchRequest) {
     let forgotten = request.forgotten_topics_data.iter();
     let forgotten: HashSet<EntryKey<'_>> = forgotten
@@ -214,7 +213,7 @@ fn change(known: &mut Vec<Entry>, request: &FetchRequest) {
     known.append(&mut added);
 }
 
-/// Nobody can guess another client's.
+/// Picks a random id, so that a client cannot guess another client's.
 fn unused_id(sessions: &HashMap<i32, Session>) -> i32 {
     loop {
         let [a, b, c, d, ..] = *Uuid::new_v4().as_bytes();

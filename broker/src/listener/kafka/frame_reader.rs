@@ -1,6 +1,6 @@
-//! Frames off a socket. What is not yet admitted is never more than a small buffer; a larger frame gets its memory in
-//! one piece, of exactly its length, once that is within its limit and admitted. Times are limited: until the first
-//! frame, within a frame, and between frames.
+//! Reads request frames from a socket. Before admission a connection holds only a small buffer. A larger frame gets one
+//! allocation of exactly its length, after it passes the size limit and admission. Timeouts apply before the first
+//! frame, within a frame and between frames.
 
 use crate::service::{Admission, MemoryFor, MemoryPermit, Refusal};
 use bytes::{Buf as _, Bytes, BytesMut};
@@ -11,63 +11,64 @@ use tokio::{
     time::{Sleep, sleep, timeout},
 };
 
-/// Bytes of length in front of every frame.
+/// The size of the length prefix of a frame.
 const LENGTH_BYTES: usize = 4;
 /// API, version and correlation id: no request is shorter.
 const FRAME_BYTES_MIN: usize = 8;
-/// Read before anything is admitted; frames that fit are copied out of it.
+/// Bytes read ahead before admission. Frames that fit are copied out of this buffer.
 const READ_AHEAD_BYTES: usize = 16 << 10;
-/// A longer length is none: something else than the protocol. No configuration allows a request of that size.
+/// A larger length means that the peer does not speak the Kafka protocol. No configuration allows such a request.
 const LENGTH_MAX: usize = 1 << 30;
-/// The frame timeout restarts after each so many bytes. With the default of 30 s a client needs 35 kbit/s, and one that stops
-/// sending holds its memory for one timeout.
+/// The frame timeout restarts each time this many bytes arrive. With the default of 30 s a client needs 35 kbit/s, and
+/// one that stops sending holds its memory for one timeout.
 const PROGRESS_BYTES: usize = 128 << 10;
 /// The largest request that carries no batches.
 pub(super) const CALL_BYTES_MAX: usize = 4 << 20;
 
-/// A whole request, without its length.
+/// A complete request, without its length prefix.
 #[derive(Debug)]
 pub(super) struct ReceivedFrame {
     pub(super) bytes: Bytes,
-    /// Covers `bytes`; `None` if there are batches in them: those hold it themselves, until they are in their logs.
+    /// The permit for `bytes`. `None` for a produce request, whose batches hold the permit until they are in their
+    /// logs.
     pub(super) memory: Option<MemoryPermit>,
 }
 
-/// Why there is no frame, and will be none.
+/// Why no more frames can be read.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FrameError {
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("a frame of {length} bytes; allowed are {FRAME_BYTES_MIN} to {length_max}")]
+    #[error("invalid frame length of {length} bytes; expected {FRAME_BYTES_MIN} to {length_max}")]
     Length { length: i32, length_max: usize },
     #[error(
-        "a request of {given} bytes with batches is refused: {limit} is {max}, raise it or make producers send less at a time"
+        "rejected a produce request of {given} bytes: {limit} is {max}, raise it or make producers send smaller requests"
     )]
     TooLarge { given: usize, max: usize, limit: &'static str },
-    #[error("the connection ended within a frame")]
+    #[error("the connection closed in the middle of a frame")]
     Cut,
-    #[error("no whole request in time")]
+    #[error("timed out waiting for a complete request")]
     Slow,
-    #[error("nothing happened for {0:?}")]
+    #[error("the connection was idle for {0:?}")]
     Idle(Duration),
     #[error(transparent)]
     Refused(#[from] Refusal),
 }
 
-/// Limits of what is read.
+/// Size limits and timeouts for reading frames.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ReadLimits {
-    /// Of a frame.
+    /// The maximum frame size.
     pub(super) frame_bytes_max: usize,
-    /// Between frames.
+    /// The maximum time between frames.
     pub(super) idle_timeout: Duration,
-    /// From the first byte of a frame to its last, or for each [`PROGRESS_BYTES`] of a large one; the wait for memory excepted.
+    /// The maximum time to receive a frame, or each [`PROGRESS_BYTES`] of a large one, excluding the wait for memory.
     pub(super) frame_timeout: Duration,
 }
 
-/// What stands at the front of the buffer.
+/// The frame at the front of the buffer.
 struct Front {
-    /// Without its length.
+    /// The frame's size, without its length prefix.
     bytes: usize,
     purpose: MemoryFor,
 }
@@ -77,24 +78,24 @@ struct Front {
 pub(super) struct FrameReader {
     limits: ReadLimits,
     buffer: BytesMut,
-    /// For the frame at the front.
+    /// The permit for the frame at the front.
     memory: Option<MemoryPermit>,
-    /// For the frame at the front, or for the first one.
+    /// The deadline for the frame at the front, or for the connection's first frame.
     deadline: Option<Pin<Box<Sleep>>>,
 }
 
 impl FrameReader {
-    /// The first frame must be there within `handshake_timeout`.
+    /// Creates a reader. The first frame must arrive within `handshake_timeout`.
     pub(super) fn new(limits: ReadLimits, handshake_timeout: Duration) -> Self {
         let deadline = Some(Box::pin(sleep(handshake_timeout)));
         Self { limits, buffer: BytesMut::new(), memory: None, deadline }
     }
 
-    /// The next frame; `None` when the client has ended between two. An idle client is only given up when `may_idle`
-    /// is false. Cancel-safe.
+    /// Reads the next frame, or `None` if the client closed the connection between frames. The idle timeout applies
+    /// only when `may_idle` is false. Cancel-safe.
     ///
     /// # Errors
-    /// See [`FrameError`]; the connection is of no more use.
+    /// See [`FrameError`]. The connection is unusable afterwards.
     pub(super) async fn next(
         &mut self,
         stream: &TcpStream,
@@ -115,7 +116,7 @@ impl FrameReader {
         }
     }
 
-    /// Reads ahead, as far as that goes, until the client is gone. Cancel-safe.
+    /// Returns when the client disconnects, which it detects by reading ahead until the buffer is full. Cancel-safe.
     pub(super) async fn gone(&mut self, stream: &TcpStream) {
         while self.buffer.len() < READ_AHEAD_BYTES {
             if stream.readable().await.is_err() {
@@ -131,7 +132,7 @@ impl FrameReader {
         std::future::pending().await
     }
 
-    /// The frame at the front, once enough of it is there to know its length and what it is.
+    /// Parses the frame at the front, once its length and API key have arrived.
     fn front(&self) -> Result<Option<Front>, FrameError> {
         let Some((length, rest)) = self.buffer.split_first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
         let length = i32::from_be_bytes(*length);
@@ -156,8 +157,8 @@ impl FrameReader {
         Ok(Some(Front { bytes, purpose }))
     }
 
-    /// Gets the memory for the frame at the front: for a small one when all of it is there, for a large one when the
-    /// client has sent as much as is read ahead. A client that sends a length and nothing else holds nothing.
+    /// Reserves memory for the frame at the front once it is complete or fills the read-ahead buffer. A client that
+    /// sends only a length reserves nothing.
     async fn admit(&mut self, front: &Front, admission: &Admission) -> Result<(), FrameError> {
         let enough = (LENGTH_BYTES + front.bytes).min(READ_AHEAD_BYTES);
         if self.memory.is_none() && self.buffer.len() >= enough {
@@ -176,7 +177,7 @@ impl FrameReader {
         self.deadline = None;
         self.buffer.advance(LENGTH_BYTES);
         let bytes = if whole <= READ_AHEAD_BYTES {
-            // A slice would keep the whole buffer for as long as the batch is under way.
+            // Copy, because a slice would keep the whole buffer alive while the batch is in flight.
             let copy = Bytes::copy_from_slice(self.buffer.get(..front.bytes).unwrap_or_default());
             self.buffer.advance(front.bytes);
             copy
@@ -190,7 +191,7 @@ impl FrameReader {
         })
     }
 
-    /// Room for what is read next: the rest of an admitted frame, else what may be read ahead.
+    /// Makes room for the rest of an admitted frame, or else for the read-ahead.
     fn make_room(&mut self, front: Option<&Front>) {
         let wanted = match front {
             Some(front) if self.memory.is_some() => LENGTH_BYTES + front.bytes,
@@ -199,13 +200,13 @@ impl FrameReader {
         if self.buffer.capacity() >= wanted {
             return;
         }
-        // Exactly so much: growing in place would double it.
+        // Allocate the exact size, because growing in place would double it.
         let mut roomy = BytesMut::with_capacity(wanted);
         roomy.extend_from_slice(&self.buffer);
         self.buffer = roomy;
     }
 
-    /// Reads what there is; `false` at the end.
+    /// Reads the available bytes. Returns `false` at the end of the stream.
     async fn receive(
         &mut self,
         stream: &TcpStream,
@@ -214,7 +215,7 @@ impl FrameReader {
     ) -> Result<bool, FrameError> {
         loop {
             self.readable(stream, may_idle).await?;
-            // Only now: who says nothing holds no buffer.
+            // Allocate only now, so that a silent client holds no buffer.
             self.make_room(front);
             match stream.try_read_buf(&mut self.buffer) {
                 Ok(count) => {

@@ -1,13 +1,13 @@
-//! The listener for clients of the Kafka protocol: frames in, calls of [`Broker`], frames out. Wire types end here.
+//! The Kafka protocol listener: decodes request frames, calls [`Broker`] and encodes the responses. Kafka wire types do
+//! not leave this module.
 //!
 //! ```text
-//! accept ─► Connection ─► FrameReader: limits, memory ─► decode ─► Produce: on its lanes at once, answered in turn
-//!                                                               └► others: one at a time, as `handlers` answers them
+//! accept ─► Connection ─► FrameReader: limits, memory ─► decode ─► Produce: queued at once, responses sent in order
+//!                                                               └► others: one at a time, through `handlers`
 //! ```
 //!
-//! What always holds: replies leave in the order of their requests; nothing is allocated for a declared length before
-//! it is within its limit and memory for it is admitted; bytes that cannot be understood close their connection and
-//! touch no other.
+//! Invariants: responses are sent in request order. No memory is allocated for a declared length until it passes the
+//! size limit and admission. Malformed input closes its own connection and affects no other.
 
 mod answering;
 mod config_resource;
@@ -29,9 +29,9 @@ use tokio::{net::TcpListener, task::JoinSet};
 use tokio_stream::StreamExt as _;
 use tokio_util::sync::CancellationToken;
 
-/// Limits and times of this listener; each has a configuration key, where its default and range stand.
+/// Limits and timeouts of this listener. Each has a configuration key, which defines its default and range.
 #[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "the table of keys documents each of them, once")]
+#[expect(missing_docs, reason = "each field is documented in the configuration key table")]
 pub struct KafkaOptions {
     pub connections: ConnectionLimits,
     pub request_bytes_max: usize,
@@ -46,15 +46,15 @@ struct Shared {
     broker: Broker,
     options: KafkaOptions,
     fetch_sessions: FetchSessions,
-    /// When the log was told last of a request beyond a limit.
+    /// When a request over a limit was last logged.
     told_at: Mutex<Option<Monotonic>>,
 }
 
-/// So long after the log was told of a request beyond a limit it is not told of another.
+/// The minimum interval between warnings about requests over a limit.
 const TOLD_EVERY: Duration = Duration::from_secs(60);
 
 impl Shared {
-    /// Whether to tell the log of a request beyond a limit: clients send one several times in a second.
+    /// Rate-limits the warning about a request over a limit, because clients resend it several times per second.
     fn is_time_to_tell(&self) -> bool {
         let (now, mut told_at) = (self.broker.clock().now(), self.told_at.lock());
         let is_time = told_at.is_none_or(|at| now.since(at) >= TOLD_EVERY);
@@ -65,17 +65,17 @@ impl Shared {
     }
 }
 
-/// Serves until `stop` is cancelled and the last connection has ended. Dropped, it ends them where they are.
+/// Serves until `stop` is cancelled and the last connection has ended. Dropping the future aborts all connections.
 ///
 /// # Errors
-/// Never: a failing connection is its own affair.
+/// Never fails: the failure of a single connection is not an error.
 pub async fn serve(
     listeners: Vec<TcpListener>,
     broker: Broker,
     options: KafkaOptions,
     stop: CancellationToken,
 ) -> Result<(), String> {
-    // There is no reply to a request that has not been made: one too many is just closed.
+    // The protocol has no unsolicited responses, so an excess connection is simply closed.
     let refusal = Vec::new();
     let mut accepted = Accept::new(listeners, options.connections.clone(), refusal, broker.metrics().clone());
     let (fetch_sessions, told_at) = (FetchSessions::default(), Mutex::new(None));
@@ -96,7 +96,7 @@ pub async fn serve(
             });
         }
     }
-    // Nobody new; the door of the broker is closed, which ends those that are there once they are answered.
+    // Stop accepting. Admission control is draining, so each open connection ends after its last response.
     drop(accepted);
     while connections.join_next().await.is_some() {}
     Ok(())

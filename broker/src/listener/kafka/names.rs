@@ -1,5 +1,5 @@
-//! Topics and partitions as clients name them, found in the cluster's image; and what the image says in the protocol's
-//! numbers.
+//! Resolves the topics and partitions in requests against the metadata image, and converts metadata to the protocol's
+//! representation.
 
 use crate::{
     ids::{BrokerId, LeaderEpoch, PartitionIndex, TopicId, TopicPartition},
@@ -10,7 +10,7 @@ use cairn_proto::kafka::ErrorCode;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// How the protocol writes "none" and "unknown".
+/// The protocol's value for "none" and "unknown".
 pub(super) const NONE: i32 = -1;
 
 /// How a request names a topic.
@@ -30,7 +30,7 @@ impl TopicKey<'_> {
     }
 }
 
-/// One partition of a topic, if it has that one.
+/// Resolves a partition index within a topic.
 pub(super) fn partition(topic: &Topic, index: i32) -> Result<TopicPartition, ErrorCode> {
     let index = u32::try_from(index).ok().map(PartitionIndex);
     let partition = index.filter(|index| topic.partition(*index).is_some());
@@ -38,13 +38,13 @@ pub(super) fn partition(topic: &Topic, index: i32) -> Result<TopicPartition, Err
     Ok(TopicPartition { topic: topic.id, partition })
 }
 
-/// So many partitions of a topic a request names, each of which gets a copy of the name. One that is longer than any topic's
-/// counts as several.
+/// How much a topic's partitions count against request limits. Each partition gets a copy of the name, so a name longer
+/// than any valid one counts several times.
 pub(super) fn weight(name: &str, partitions: usize) -> usize {
     name.len().div_ceil(TOPIC_NAME_LENGTH_MAX).max(1).saturating_mul(partitions)
 }
 
-/// Anything below 0 is unknown.
+/// Converts a leader epoch; negative values mean unknown.
 pub(super) fn known_epoch(epoch: i32) -> Option<LeaderEpoch> {
     (epoch >= 0).then_some(LeaderEpoch(epoch))
 }
@@ -60,8 +60,9 @@ pub(super) fn kafka_brokers(
     kafka_brokers_with(image, &[])
 }
 
-/// The same, and `others` even if they are fenced, unless that was by a controlled shutdown: clients have had time to move then, and
-/// those that read from the broker as a follower keep returning to it while it is listed.
+/// Like `kafka_brokers`, but also lists `others` while they are fenced, except after a controlled shutdown. Clients
+/// have had time to move in that case, and those that read from the broker as a follower keep returning to it while it
+/// is listed.
 pub(super) fn kafka_brokers_with<'a>(
     image: &'a ClusterState,
     others: &'a [BrokerId],
@@ -76,7 +77,7 @@ pub(super) fn kafka_brokers_with<'a>(
     })
 }
 
-/// An IPv6 address is told without its brackets.
+/// Splits an address into host and port, removing the brackets of an IPv6 address.
 pub(super) fn host_and_port(address: &str) -> Option<(String, i32)> {
     let (host, port) = address.rsplit_once(':')?;
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
@@ -100,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_taken_apart() {
+    fn address_is_split_into_host_and_port() {
         assert_eq!(host_and_port("localhost:9092"), Some(("localhost".into(), 9092)));
         assert_eq!(host_and_port("[::1]:9092"), Some(("::1".into(), 9092)));
         assert_eq!(host_and_port("localhost"), None);

@@ -1,4 +1,4 @@
-//! Leaders elected by an operator.
+//! Handles leader elections that an operator requests.
 
 use crate::{
     ids::{BrokerId, PartitionEpoch, PartitionIndex},
@@ -16,7 +16,7 @@ impl Coded for ElectionError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::Topic(error) => error.code(),
-            // It is as was asked.
+            // The requested state already holds.
             Self::NotNeeded => ErrorCode::None,
             Self::PreferredNotAvailable { .. } => ErrorCode::NotEnoughReplicas,
         }

@@ -1,4 +1,4 @@
-//! Partitions that move to other brokers: begun, ended, listed.
+//! Handles requests to start, cancel and list partition reassignments, and to drain brokers.
 
 use crate::{
     ids::{BrokerId, PartitionIndex},

@@ -1,4 +1,4 @@
-//! Who votes on the metadata.
+//! Handles requests to describe the metadata quorum and change its voters.
 
 use crate::{
     ids::BrokerId,

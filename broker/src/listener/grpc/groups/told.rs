@@ -1,4 +1,4 @@
-//! What the coordinator says into messages of the service `Groups`.
+//! Converts the coordinator's results to responses of the `Groups` service.
 
 use super::super::convert::number;
 use crate::{
@@ -74,7 +74,7 @@ pub(super) fn summary(group: String, description: &Description) -> v1::GroupSumm
 
 pub(super) fn members(description: Description) -> Vec<v1::GroupMember> {
     let protocol = description.protocol.unwrap_or_default();
-    // Only clients that call themselves consumers encode what they want and have in a way that is known.
+    // Subscriptions and assignments have a known encoding only for the protocol type "consumer".
     let is_known = description.protocol_type.as_deref() == Some("consumer");
     let member = |DescribedMember { id, member }: DescribedMember| {
         let topics = topics_of(&member.metadata(&protocol)).filter(|_| is_known).unwrap_or_default();

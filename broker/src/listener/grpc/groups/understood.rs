@@ -1,4 +1,5 @@
-//! Messages of the service `Groups` into the broker's words. Every number and name is checked before the coordinator keeps it.
+//! Converts requests of the `Groups` service to the broker's types. Every number and name is validated before the
+//! coordinator stores it.
 
 use super::super::convert::{self, Invalid, invalid};
 use crate::{
@@ -15,7 +16,7 @@ use crate::{
 use cairn_proto::v1;
 use std::time::Duration;
 
-/// Longer names are refused: of members, of instances, and of topics.
+/// The maximum length of member ids, instance ids and topic names.
 const NAME_BYTES_MAX: usize = 249;
 
 fn name(field: &'static str, given: String) -> Result<String, Invalid> {
@@ -25,7 +26,7 @@ fn name(field: &'static str, given: String) -> Result<String, Invalid> {
     }
 }
 
-/// What is known of a member besides what it says.
+/// Member details that come from the call rather than the request message.
 pub(super) struct Origin {
     pub(super) client_id: String,
     pub(super) client_host: String,
@@ -42,7 +43,7 @@ pub(super) fn heartbeat(request: v1::GroupHeartbeatRequest, origin: Origin) -> R
     }
     let milliseconds = |ms: u32| Duration::from_millis(ms.into());
     Ok(Beat {
-        // The coordinator numbers it.
+        // The coordinator assigns the waiter id.
         waiter: Waiter(0),
         member_id: name("member_id", request.member_id)?,
         epoch: request.member_epoch,
@@ -59,7 +60,7 @@ pub(super) fn heartbeat(request: v1::GroupHeartbeatRequest, origin: Origin) -> R
     })
 }
 
-/// What is to be committed, and what cannot be: partitions that there are not (any more).
+/// Returns the offsets to commit, and separately the partitions that do not exist.
 pub(super) fn offsets(
     given: Vec<v1::OffsetToCommit>,
     image: &ClusterState,
@@ -88,7 +89,8 @@ pub(super) fn offsets(
     Ok((offsets, unknown))
 }
 
-/// Each with a name of its own. How many there are is checked before: a short message can name very many.
+/// Expands the topics into partitions, each with a copy of the topic name. The caller must check the count first,
+/// because a short message can name very many.
 pub(super) fn places(topics: Vec<v1::TopicPartitions>) -> Result<Vec<Place>, Invalid> {
     let mut places = Vec::new();
     for v1::TopicPartitions { topic, partitions } in topics {

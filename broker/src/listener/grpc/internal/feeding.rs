@@ -1,5 +1,5 @@
-//! The leader's side of replica links, as they are served: large batches go from the segment's map to the socket, and each link has
-//! one task for all of its partitions.
+//! Serves the leader's side of replication streams. One task per stream handles all its partitions. Large batches go
+//! from the segment's memory map to the socket without a copy.
 
 use super::InternalServices;
 use crate::{
@@ -27,18 +27,18 @@ use tonic::{
     server::NamedService,
 };
 
-/// A report names every partition of a broker once at most.
+/// The size limit of a report, which names each of a broker's partitions at most once.
 const REPORT_BYTES_MAX: usize = 64 << 20;
-/// Of records in one round: then the follower's reports are looked at.
+/// Record bytes sent per round, before the follower's reports are processed.
 const ROUND_BYTES: usize = 1 << 20;
-/// Pushes between a link's task and its socket.
+/// Maximum pushes queued between a stream's task and its socket.
 const QUEUED_MAX: usize = 64;
-/// A log that waits for the disk is looked at again after this.
+/// How often a log that is blocked on disk I/O is polled.
 const HELD_UP_RETRY: Duration = Duration::from_millis(5);
 
 type ToFollower = mpsc::Sender<Result<wire::Push, Status>>;
 
-/// See the module.
+/// The gRPC service that serves replication streams.
 #[derive(Clone, Debug)]
 pub(super) struct ReplicaService {
     services: InternalServices,
@@ -58,10 +58,10 @@ impl ReplicaService {
             let link = Link { to_follower: to_follower.clone(), reports };
             let outcome = tokio::select! {
                 outcome = link.run(&services) => outcome,
-                () = stop.cancelled() => Err(Status::unavailable("this broker stops")),
+                () = stop.cancelled() => Err(Status::unavailable("this broker is shutting down")),
             };
             if let Err(status) = outcome {
-                tracing::debug!("a link to a follower ended: {status}");
+                tracing::debug!("replication stream to a follower ended: {status}");
                 let _ = to_follower.send(Err(status)).await;
             }
         });
@@ -100,7 +100,7 @@ impl WithBatches for wire::Push {
     }
 }
 
-/// One follower. Its reports, what is in memory and what has to come from the disk go on beside each other.
+/// The stream to one follower. Receiving reports, sending from memory and sending from disk run concurrently.
 struct Link {
     to_follower: ToFollower,
     reports: Messages<wire::Report>,
@@ -113,7 +113,7 @@ impl Link {
         let bell = Arc::new(LinkBell::default());
         let replicas = services.partitions()?;
         let feed = replicas.feed(follower, epoch, Arc::clone(&bell) as _).ok_or_else(|| {
-            Status::failed_precondition(format!("another process has registered as broker {follower} since"))
+            Status::failed_precondition(format!("a newer process has registered as broker {follower}"))
         })?;
         let feed = Arc::new(feed);
         take(&feed, first)?;
@@ -126,13 +126,13 @@ impl Link {
     }
 }
 
-/// Who calls, if it is meant for this broker.
+/// Checks that the stream is meant for this broker and cluster. Returns the follower's id and epoch.
 fn check_opening(
     services: &InternalServices,
     opening: Option<&wire::Opening>,
 ) -> Result<(BrokerId, BrokerEpoch), Status> {
     let opening =
-        opening.ok_or_else(|| Status::invalid_argument("the first report does not say who sends it"))?;
+        opening.ok_or_else(|| Status::invalid_argument("the first report does not identify its sender"))?;
     let image = services.metadata.image();
     if image.cluster.is_none_or(|cluster| cluster.as_bytes().as_slice() != opening.cluster_id.as_ref()) {
         return Err(Status::failed_precondition("this broker belongs to another cluster"));
@@ -160,10 +160,10 @@ async fn send_from_memory(feed: &Feed, bell: &LinkBell, to_follower: &ToFollower
         let pushes = feed.next(ROUND_BYTES);
         if pushes.is_empty() {
             if feed.has_ended() {
-                return Err(Status::aborted("the follower has begun another link"));
+                return Err(Status::aborted("the follower has opened another replication stream"));
             }
             if feed.is_held_up() {
-                // Rung or not, it is looked at again.
+                // Poll the blocked log again, even without a wake.
                 let _ = tokio::time::timeout(HELD_UP_RETRY, bell.rung()).await;
             } else {
                 bell.rung().await;
@@ -191,7 +191,7 @@ async fn send_from_disk(feed: &Arc<Feed>, bell: &LinkBell, to_follower: &ToFollo
 async fn send(to_follower: &ToFollower, pushes: Vec<Push>) -> Result<(), Status> {
     for push in pushes {
         let sent = to_follower.send(Ok(peers::push_message(push))).await;
-        sent.map_err(|_gone| Status::cancelled("the follower is gone"))?;
+        sent.map_err(|_gone| Status::cancelled("the follower disconnected"))?;
     }
     Ok(())
 }

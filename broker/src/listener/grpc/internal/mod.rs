@@ -1,7 +1,7 @@
-//! The listener for other brokers: the quorum's messages and heartbeats go to the metadata, replica links to the partitions.
-//! Nothing here looks into a message.
+//! The internal listener. It passes quorum messages and heartbeats to the metadata layer and replication streams to the
+//! partitions, without interpreting them.
 //!
-//! What always holds: no client is served here, and no broker on the listeners for clients.
+//! Invariant: this listener serves no clients, and the client listeners serve no brokers.
 
 mod feeding;
 
@@ -31,31 +31,31 @@ use tokio_stream::StreamExt as _;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{Request, Response, Status, Streaming, transport::Server};
 
-/// One part of a snapshot, or a command.
+/// The size limit of a message, which holds one snapshot chunk or one command.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// A slow line needs seconds for the records behind which a sign of life stands. Nobody learns of a death here: the controller counts
-/// heartbeats, and whoever sends votes or heartbeats closes sooner.
+/// On a slow link a ping can wait seconds behind queued records. Failure detection does not depend on this timeout: the
+/// controller counts heartbeats, and senders of votes and heartbeats close their connections sooner.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// What other brokers reach.
+/// The services that other brokers call.
 #[derive(Clone, Debug)]
 pub struct InternalServices {
-    /// This broker.
+    /// This broker's id.
     pub broker: BrokerId,
-    /// What the cluster has agreed on.
+    /// The handle to the cluster metadata.
     pub metadata: Handle,
-    /// The partitions, once they are recovered: votes do not wait for them.
+    /// The replicas, set once they are recovered. Quorum votes do not wait for recovery.
     pub replicas: Arc<OnceLock<Replicas>>,
-    /// Owns the links' tasks.
+    /// Owns the tasks of the replication streams.
     pub links: TaskTracker,
 }
 
 /// This listener's share of the process's open files.
 #[derive(Clone, Copy, Debug)]
 pub struct PeerLimits {
-    /// Connections at a time.
+    /// Maximum concurrent connections.
     pub connections_max: usize,
     /// See [`ConnectionLimits::open_files_max`].
     pub open_files_max: usize,
@@ -64,7 +64,7 @@ pub struct PeerLimits {
 /// Serves until `stop` is cancelled and the last call has ended.
 ///
 /// # Errors
-/// The protocol stack failed as a whole, in words; a failing connection is its own affair.
+/// The server as a whole failed. The failure of a single connection is not an error.
 pub async fn serve(
     listener: TcpListener,
     services: InternalServices,
@@ -95,7 +95,7 @@ pub async fn serve(
         .await;
     links.close();
     links.wait().await;
-    outcome.map_err(|error| format!("the listener for other brokers failed: {error}"))
+    outcome.map_err(|error| format!("the internal listener failed: {error}"))
 }
 
 impl InternalServices {
@@ -117,7 +117,7 @@ impl Peer for InternalServices {
         &self,
         request: Request<Streaming<Envelope>>,
     ) -> Result<Response<Self::ConverseStream>, Status> {
-        // A broken connection ends the conversation like a closed one.
+        // A broken connection ends the peer stream like a closed one.
         let incoming = request.into_inner().map_while(Result::ok).map(|envelope| envelope.payload);
         let answers = self.metadata.serve_conversation(Box::pin(incoming)).map(|answer| match answer {
             Ok(payload) => Ok(Envelope { payload }),
@@ -130,10 +130,13 @@ impl Peer for InternalServices {
         &self,
         request: Request<wire::RangeRequest>,
     ) -> Result<Response<wire::Range>, Status> {
-        let request = range_request(&request.into_inner())
-            .ok_or_else(|| Status::invalid_argument("a range without a topic, or beyond all offsets"))?;
+        let request = range_request(&request.into_inner()).ok_or_else(|| {
+            Status::invalid_argument(
+                "the range request has no valid topic id, or its offsets are out of range",
+            )
+        })?;
         let replicas = self.partitions()?.clone();
-        // It may read the disk.
+        // This may read from disk.
         let read = tokio::task::spawn_blocking(move || replicas.range(&request)).await;
         let read = read.map_err(|error| Status::internal(error.to_string()))?;
         let range = read.map_err(|error| Status::failed_precondition(error.to_string()))?;

@@ -1,4 +1,4 @@
-//! Sessions as a client drives them.
+//! Tests fetch sessions with the request sequences that clients send.
 
 use super::*;
 use bytes::Bytes;
@@ -25,7 +25,8 @@ fn empty(partition_index: i32, high_watermark: i64) -> PartitionData {
     PartitionData { partition_index, high_watermark, records: Some(Bytes::new()), ..Default::default() }
 }
 
-/// Answers every partition with its high watermark, and records for one of them; what was told, by partition.
+/// Completes a fetch with high watermark `end` and records for one partition. Returns the session id and the partitions
+/// in the response.
 fn answer(sessions: &FetchSessions, fetching: Fetching, end: i64, records: Option<i32>) -> (i32, Vec<i32>) {
     let one = |entry: &Entry| {
         let partition = entry.wanted.partition;
@@ -41,7 +42,7 @@ fn answer(sessions: &FetchSessions, fetching: Fetching, end: i64, records: Optio
 }
 
 #[test]
-fn a_session_remembers_its_partitions_and_tells_what_is_new() {
+fn session_keeps_its_partitions_and_returns_only_changes() {
     let sessions = FetchSessions::default();
     let fetching = sessions.begin(&request(0, FIRST, &[(0, 0), (1, 0), (2, 0)]), false).expect("new");
     let (id, told) = answer(&sessions, fetching, 5, None);
@@ -50,7 +51,7 @@ fn a_session_remembers_its_partitions_and_tells_what_is_new() {
 
     let fetching = sessions.begin(&request(id, 1, &[]), false).expect("known");
     assert_eq!(answer(&sessions, fetching, 5, Some(0)), (id, vec![0]));
-    // Partition 0 got something: its turn is last now.
+    // Partition 0 returned records, so it is now read last.
     let fetching = sessions.begin(&request(id, 2, &[(0, 7)]), false).expect("known");
     let order: Vec<_> =
         fetching.entries.iter().map(|entry| (entry.wanted.partition, entry.wanted.fetch_offset)).collect();
@@ -65,7 +66,7 @@ fn a_session_remembers_its_partitions_and_tells_what_is_new() {
 }
 
 #[test]
-fn who_is_not_where_the_session_is_hears_of_it() {
+fn unknown_or_mismatched_session_is_rejected() {
     let sessions = FetchSessions::default();
     let refused = |request: &FetchRequest, by_id| sessions.begin(request, by_id).expect_err("refused");
     assert_eq!(refused(&request(7, 1, &[]), false), ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
@@ -73,13 +74,13 @@ fn who_is_not_where_the_session_is_hears_of_it() {
     let (id, _) = answer(&sessions, fetching, 0, None);
     assert_eq!(refused(&request(id, 2, &[]), false), ErrorCode::INVALID_FETCH_SESSION_EPOCH);
     assert_eq!(refused(&request(id, 1, &[]), true), ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
-    // Taken out by one request, it is nobody else's; what is not put back is gone.
+    // A session that one request has taken is unavailable to others, and is lost unless it is put back.
     let _taken = sessions.begin(&request(id, 1, &[]), false).expect("known");
     assert_eq!(refused(&request(id, 1, &[]), false), ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
 }
 
 #[test]
-fn an_ended_session_and_a_request_outside_of_any() {
+fn sessionless_request_closes_the_named_session() {
     let sessions = FetchSessions::default();
     let fetching = sessions.begin(&request(0, FIRST, &[(0, 0)]), false).expect("new");
     let (id, _) = answer(&sessions, fetching, 0, None);
@@ -89,7 +90,7 @@ fn an_ended_session_and_a_request_outside_of_any() {
 }
 
 #[test]
-fn beyond_the_limits_there_is_no_session() {
+fn no_session_is_created_beyond_the_limits() {
     let sessions = FetchSessions::default();
     for _ in 0..SESSIONS_MAX {
         let fetching = sessions.begin(&request(0, FIRST, &[(0, 0)]), false).expect("new");
@@ -97,7 +98,7 @@ fn beyond_the_limits_there_is_no_session() {
     }
     let fetching = sessions.begin(&request(0, FIRST, &[(0, 0)]), false).expect("new");
     assert_eq!(answer(&sessions, fetching, 0, None), (NO_SESSION, vec![0]));
-    // One that was not used for long makes room.
+    // A long-unused session is evicted.
     let fetching = sessions.begin(&request(0, FIRST, &[(0, 0)]), false).expect("new");
     let (id, _) = sessions.finish(fetching, vec![empty(0, 0)], false, Monotonic(UNUSED));
     assert!(id > 0);
@@ -110,7 +111,7 @@ fn beyond_the_limits_there_is_no_session() {
 }
 
 #[test]
-fn an_error_is_told_until_something_is_done_about_it() {
+fn partition_error_is_repeated_in_every_response() {
     let sessions = FetchSessions::default();
     let fetching = sessions.begin(&request(0, FIRST, &[(0, 0)]), false).expect("new");
     let (id, _) = answer(&sessions, fetching, 0, None);
@@ -122,7 +123,7 @@ fn an_error_is_told_until_something_is_done_about_it() {
 }
 
 #[test]
-fn a_redirect_is_told_every_time() {
+fn redirect_is_repeated_in_every_response() {
     let sessions = FetchSessions::default();
     let fetching = sessions.begin(&request(0, FIRST, &[(0, 0)]), false).expect("new");
     let sent_away = || PartitionData { preferred_read_replica: 3, ..empty(0, -1) };

@@ -1,4 +1,4 @@
-//! Settings of topics, all of them at once: what the request does not name goes back to its default.
+//! `AlterConfigs`: replaces a topic's settings. Settings that the request omits are reset to their defaults.
 
 use super::Call;
 use crate::{
@@ -43,7 +43,7 @@ async fn alter(call: &Call, resource: AlterConfigsResource, validate_only: bool)
     apply(call, named, ConfigChanges::Replace(values), validate_only).await
 }
 
-/// Changes the settings of what a request names by type and name.
+/// Applies changes to the resource with this type and name.
 pub(super) async fn apply(
     call: &Call,
     (resource_type, name): (i8, &str),
@@ -63,7 +63,7 @@ pub(super) async fn apply(
     }
 }
 
-/// For each resource, why it is refused whatever is to change: the request names too many, or this one more than once.
+/// Returns a result per resource: an error if the request names too many resources, or this one more than once.
 pub(super) fn check_named<'a>(
     call: &Call,
     named: impl Iterator<Item = (i8, &'a str)> + Clone,
@@ -88,7 +88,7 @@ pub(super) fn no_value(name: &str) -> Problem {
     (ErrorCode::INVALID_REQUEST, format!("{shown:?} has no value"))
 }
 
-/// As it stands in the response.
+/// Converts a result to the response's error code and message.
 pub(super) fn told(outcome: Result<(), Problem>) -> (ErrorCode, Option<String>) {
     match outcome {
         Ok(()) => (ErrorCode::NONE, None),

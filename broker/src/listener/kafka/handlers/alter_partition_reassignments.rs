@@ -1,4 +1,4 @@
-//! Partitions that are to move to other brokers, or to stay where they were.
+//! `AlterPartitionReassignments`: starts or cancels reassignments.
 
 use super::Call;
 use crate::{
@@ -41,7 +41,9 @@ pub(super) async fn handle(
     let mut told = |(partition_index, understood): (i32, Result<(), ErrorCode>)| {
         let (error_code, error_message) = match understood {
             Ok(()) => answered(outcomes.next()),
-            Err(code) => (code, Some("name each broker once, and a partition that exists".to_owned())),
+            Err(code) => {
+                (code, Some("specify an existing partition and a list of distinct brokers".to_owned()))
+            }
         };
         ReassignablePartitionResponse { partition_index, error_code, error_message }
     };
@@ -52,7 +54,7 @@ pub(super) async fn handle(
     Ok(AlterPartitionReassignmentsResponse { responses: responses.collect(), ..Default::default() })
 }
 
-/// None of it is done, for one reason, which is told once; clients want to hear of each partition all the same.
+/// Rejects the whole request. The message appears once, but clients still expect a result for each partition.
 fn refused(
     request: AlterPartitionReassignmentsRequest,
     refusal: &Refusal,
@@ -84,7 +86,7 @@ fn wanted(topic: &str, partition: &ReassignablePartition) -> Result<Move, ErrorC
     Ok(Move { topic: topic.to_owned(), partition: PartitionIndex(index), to })
 }
 
-/// At least one, each once.
+/// Converts a replica list. Returns `None` unless it is non-empty and its ids are valid and distinct.
 pub(super) fn brokers(numbers: &[i32]) -> Option<BrokerSet> {
     let brokers: Option<BrokerSet> =
         numbers.iter().map(|number| u32::try_from(*number).ok().map(BrokerId)).collect();
@@ -103,7 +105,7 @@ fn answered(outcome: Option<Outcome>) -> (ErrorCode, Option<String>) {
             };
             (code, Some(error.to_string()))
         }
-        None => (ErrorCode::UNKNOWN_SERVER_ERROR, Some("not answered".into())),
+        None => (ErrorCode::UNKNOWN_SERVER_ERROR, Some("no result for this partition".into())),
     }
 }
 
@@ -112,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn brokers_are_named_once_each() {
+    fn replica_list_must_be_nonempty_and_distinct() {
         assert_eq!(brokers(&[3, 1]).map(|set| set.len()), Some(2));
         for wrong in [&[][..], &[1, 1], &[-1]] {
             assert_eq!(brokers(wrong), None, "{wrong:?}");

@@ -1,4 +1,4 @@
-//! What is served, in which versions.
+//! `ApiVersions`: lists the supported APIs and their versions.
 
 use super::{Call, SERVED};
 use crate::service::Refusal;
@@ -7,7 +7,7 @@ use cairn_proto::kafka::{
     api_versions::{ApiVersionsRequest, ApiVersionsResponse},
 };
 
-/// Since this version clients say what they are.
+/// The first version in which clients send their software name and version.
 const NAMED_SINCE: i16 = 3;
 
 #[expect(clippy::unused_async, reason = "handlers are called alike")]
@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_software() {
+    fn software_names_are_validated() {
         for name in ["apache-kafka-java", "3.9.0", "a"] {
             assert!(is_software_name(name), "{name}");
         }

@@ -1,4 +1,4 @@
-//! More partitions for topics.
+//! `CreatePartitions`: adds partitions to topics.
 
 use super::{Call, alter_partition_reassignments::brokers};
 use crate::{
@@ -33,7 +33,7 @@ pub(super) async fn handle(
             Some(_) => Err((ErrorCode::INVALID_REQUEST, "the request names the topic twice".into())),
             None => continue,
         };
-        // A topic is echoed also when all went well: clients look their topics up in the answer.
+        // Include successful topics too, because clients look up each topic in the response.
         let (error_code, error_message) = match outcome {
             Ok(()) => (ErrorCode::NONE, None),
             Err((error_code, message)) => (error_code, Some(message)),
@@ -50,7 +50,7 @@ async fn create(
     validate_only: bool,
 ) -> Result<(), Problem> {
     let broker = &call.shared.broker;
-    // A wrong number is told before a wrong assignment of it.
+    // Report an invalid count in preference to an invalid assignment.
     let image = broker.cluster(context).map_err(|refusal| (refusal.code(), refusal.to_string()))?;
     let present = image.topic_by_name(&topic.name).map_or(0, |known| known.partitions.len());
     let added = usize::try_from(topic.count).unwrap_or(0).saturating_sub(present);
@@ -59,15 +59,16 @@ async fn create(
         None => Vec::new(),
     };
     let (name, total) = (topic.name.clone(), topic.count.into());
-    let created = broker.add_partitions(context, MorePartitions { name, total, assignment, validate_only }).await;
+    let created =
+        broker.add_partitions(context, MorePartitions { name, total, assignment, validate_only }).await;
     created.map_err(|error| (error.code(), error.to_string()))
 }
 
-/// One assignment for each new partition, each to some brokers.
+/// Checks that each new partition has one valid replica list.
 fn assigned(assignments: &[CreatePartitionsAssignment], added: usize) -> Result<Vec<BrokerSet>, Problem> {
     let sets: Option<Vec<BrokerSet>> = assignments.iter().map(|one| brokers(&one.broker_ids)).collect();
     sets.filter(|sets| sets.len() == added).ok_or_else(|| {
-        let message = format!("assign each of the {added} new partitions to brokers, each once");
+        let message = format!("assign each of the {added} new partitions to a list of distinct brokers");
         (ErrorCode::INVALID_REPLICA_ASSIGNMENT, message)
     })
 }
@@ -84,8 +85,7 @@ mod tests {
             assigned(&rows, added).map(|sets| sets.len()).map_err(|(code, _)| code)
         };
         assert_eq!(check(&[&[7], &[7, 8]], 2), Ok(2));
-        let wrong: [(&[&[i32]], usize); 4] =
-            [(&[&[7]], 2), (&[], 1), (&[&[7, 7]], 1), (&[&[]], 1)];
+        let wrong: [(&[&[i32]], usize); 4] = [(&[&[7]], 2), (&[], 1), (&[&[7, 7]], 1), (&[&[]], 1)];
         for (rows, added) in wrong {
             assert_eq!(check(rows, added), Err(ErrorCode::INVALID_REPLICA_ASSIGNMENT), "{rows:?}");
         }

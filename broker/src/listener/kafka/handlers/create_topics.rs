@@ -1,4 +1,5 @@
-//! Topics to be made, many at a time. -1 for partitions or replicas is the broker's default in every version.
+//! `CreateTopics`: creates topics concurrently. In every version, a partition count or replication factor of -1 selects
+//! the broker's default.
 
 use super::{Call, alter_partition_reassignments::brokers};
 use crate::{
@@ -20,17 +21,20 @@ use cairn_proto::kafka::{
 use futures_util::{StreamExt as _, stream};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Partitions, and replicas of each; `None` is the default.
+/// The partition count and replication factor; `None` selects the default.
 type Counts = (Option<u32>, Option<u32>);
 
-/// So many topics are made or deleted at the same time: their changes share the quorum's syncs, and clients wait for thousands no
-/// longer than their timeout.
+/// Maximum topics created or deleted concurrently. Their commands share the quorum's syncs, so a request for thousands
+/// completes within the client's timeout.
 pub(super) const TOGETHER: usize = 256;
 
-/// How the protocol writes "the default".
+/// The protocol's value for "use the default".
 const DEFAULT: i32 = -1;
 
-pub(super) async fn handle(call: &Call, request: CreateTopicsRequest) -> Result<CreateTopicsResponse, Refusal> {
+pub(super) async fn handle(
+    call: &Call,
+    request: CreateTopicsRequest,
+) -> Result<CreateTopicsResponse, Refusal> {
     call.shared.broker.admission().admit(&call.context)?;
     let too_many = call.shared.broker.check_places(request.topics.len()).err();
     let context = call.until(request.timeout_ms);
@@ -56,7 +60,7 @@ pub(super) async fn handle(call: &Call, request: CreateTopicsRequest) -> Result<
             name,
             error_code,
             error_message: Some(message),
-            // None, and not null, which would say that they are kept secret.
+            // Empty rather than null, which would mean that the settings are withheld.
             configs: Some(Vec::new()),
             ..Default::default()
         })
@@ -85,7 +89,8 @@ async fn create(
     }
     let listed = topic_configs(&configs, false).iter().map(told).collect();
     let name = topic.name.clone();
-    let new = NewTopic { name: topic.name, partitions, replication_factor, assignment, configs, validate_only };
+    let new =
+        NewTopic { name: topic.name, partitions, replication_factor, assignment, configs, validate_only };
     let created = broker.create_topic(context, new).await;
     let created = created.map_err(|error| (error.code(), error.to_string()))?;
     let CreatedTopic { topic: TopicId(id), partitions, replication_factor } = created;
@@ -99,14 +104,15 @@ async fn create(
     })
 }
 
-/// What is wrong with the name is told before anything else is looked at: whoever makes a topic once more hears that it is
-/// there, whatever else the request says. Whether it is so at the end is decided where the topic is made.
+/// Checks the name first, so that creating an existing topic reports that it exists, whatever else is wrong with the
+/// request. The metadata state machine makes the final check.
 fn check_name(call: &Call, name: &str) -> Result<(), Problem> {
     let broker = &call.shared.broker;
     let image = broker.cluster(&call.context).map_err(|refusal| (refusal.code(), refusal.to_string()))?;
     if !is_topic_name(name) {
-        // Without the name, which may be as long as any text of the protocol: more would not fit.
-        let message = "a topic name has 1 to 249 letters a-z A-Z, digits, '.', '_' and '-', and is not '.' or '..'";
+        // Omit the name: it may already have the protocol's maximum string length, and the message would not fit.
+        let message =
+            "a topic name has 1 to 249 letters a-z A-Z, digits, '.', '_' and '-', and is not '.' or '..'";
         return Err((ErrorCode::INVALID_TOPIC_EXCEPTION, message.into()));
     }
     match image.topic_by_name(name) {
@@ -115,13 +121,16 @@ fn check_name(call: &Call, name: &str) -> Result<(), Problem> {
     }
 }
 
-/// Partitions and replicas as counted by the client; `None` is the default.
+/// Validates the requested partition count and replication factor.
 fn numbers(topic: &CreatableTopic) -> Result<Counts, Problem> {
     let partitions = count(topic.num_partitions).map_err(|given| {
         (ErrorCode::INVALID_PARTITIONS, format!("{given} partitions: at least 1, or -1 for the default"))
     })?;
     let replicas = count(topic.replication_factor.into()).map_err(|given| {
-        (ErrorCode::INVALID_REPLICATION_FACTOR, format!("{given} replicas: at least 1, or -1 for the default"))
+        (
+            ErrorCode::INVALID_REPLICATION_FACTOR,
+            format!("{given} replicas: at least 1, or -1 for the default"),
+        )
     })?;
     Ok((partitions, replicas))
 }
@@ -133,13 +142,13 @@ fn count(given: i32) -> Result<Option<u32>, i32> {
     }
 }
 
-/// As many partitions as are assigned, each to as many brokers.
+/// Validates an explicit assignment and derives the counts from it. All partitions need the same number of replicas.
 fn assigned(
     topic: &CreatableTopic,
     assignments: &[CreatableReplicaAssignment],
 ) -> Result<(Vec<BrokerSet>, Counts), Problem> {
     if topic.num_partitions != DEFAULT || i32::from(topic.replication_factor) != DEFAULT {
-        let message = "partitions are assigned: their number and that of the replicas must be -1";
+        let message = "with a replica assignment, the partition count and replication factor must be -1";
         return Err((ErrorCode::INVALID_REQUEST, message.into()));
     }
     let by_index: BTreeMap<i32, Option<BrokerSet>> =
@@ -150,7 +159,8 @@ fn assigned(
     let sets = sets.filter(|sets| in_order && sets.len() == assignments.len());
     let sets = sets.filter(|sets| sets.iter().all(|set| set.len() == replicas));
     let sets = sets.ok_or_else(|| {
-        let message = "assign partitions 0, 1, 2, …, each once, and each to equally many brokers, each once";
+        let message =
+            "assign partitions 0, 1, 2, …, exactly once each, to the same number of distinct brokers";
         (ErrorCode::INVALID_REPLICA_ASSIGNMENT, message.to_owned())
     })?;
     let count = |count: usize| u32::try_from(count).ok();
@@ -178,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn minus_one_is_the_default_and_zero_is_none() {
+    fn minus_one_selects_the_default_and_zero_is_rejected() {
         assert_eq!(numbers(&topic(-1, -1)), Ok((None, None)));
         assert_eq!(numbers(&topic(3, 1)), Ok((Some(3), Some(1))));
         let code = |topic| numbers(&topic).expect_err("refused").0;
@@ -188,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn assignments_name_each_partition_once_and_as_many_brokers() {
+    fn assignment_needs_each_partition_once_with_equal_replica_counts() {
         let assign = |rows: &[(i32, &[i32])]| {
             let row = |(index, brokers): &(i32, &[i32])| CreatableReplicaAssignment {
                 partition_index: *index,

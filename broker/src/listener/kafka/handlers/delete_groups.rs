@@ -1,4 +1,4 @@
-//! Groups to be deleted with what they committed, one after the other.
+//! `DeleteGroups`: deletes groups and their committed offsets, one group at a time.
 
 use super::Call;
 use crate::{listener::kafka::error_code::Coded as _, service::Refusal};
@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 pub(super) async fn handle(call: &Call, request: DeleteGroupsRequest) -> Result<DeleteGroupsResponse, Refusal> {
     let mut results = Vec::with_capacity(request.groups_names.len());
-    // A group that is named twice is deleted, and told, once.
+    // A group that is named twice is deleted and reported once.
     let mut seen = BTreeSet::new();
     for group_id in request.groups_names.into_iter().filter(|group_id| seen.insert(group_id.clone())) {
         let deleted = call.shared.broker.delete_group(&call.context, &group_id).await;

@@ -1,4 +1,4 @@
-//! Records that are to go: everything before an offset, or everything there is.
+//! `DeleteRecords`: deletes the records before an offset or before the high watermark.
 
 use super::Call;
 use crate::{
@@ -14,7 +14,7 @@ use cairn_proto::kafka::{
     },
 };
 
-/// How the protocol writes "the high watermark", and "there is no answer".
+/// The protocol's values for "the high watermark" and "unknown".
 const HIGH_WATERMARK: i64 = -1;
 const UNKNOWN: i64 = -1;
 
@@ -24,7 +24,7 @@ pub(super) async fn handle(call: &Call, request: DeleteRecordsRequest) -> Result
     let places = request.topics.iter().map(|topic| weight(&topic.name, topic.partitions.len())).sum();
     let checked = broker.check_places(places).map_err(|refusal| refusal.code());
     let mut deletions = Vec::new();
-    // Those that cannot be understood are answered in their place; the others are done together.
+    // Invalid partitions get an error at their position. The valid ones are processed together.
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let understood = |wanted: &DeleteRecordsPartition| {

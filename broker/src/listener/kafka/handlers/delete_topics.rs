@@ -1,4 +1,4 @@
-//! Topics to be deleted, by name or by id, many at a time. One that a request names more than once is left alone.
+//! `DeleteTopics`: deletes topics concurrently, by name or id. A topic that is named more than once is not deleted.
 
 use super::{Call, create_topics::TOGETHER};
 use crate::{
@@ -15,10 +15,13 @@ use futures_util::{StreamExt as _, stream};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-/// Since this version topics are named one by one, by name or by id.
+/// The first version in which each topic may be given by name or by id.
 const BY_ID_SINCE: i16 = 6;
 
-pub(super) async fn handle(call: &Call, request: DeleteTopicsRequest) -> Result<DeleteTopicsResponse, Refusal> {
+pub(super) async fn handle(
+    call: &Call,
+    request: DeleteTopicsRequest,
+) -> Result<DeleteTopicsResponse, Refusal> {
     let context = call.until(request.timeout_ms);
     let named = |name| DeleteTopicState { name: Some(name), ..Default::default() };
     let wanted = match call.version >= BY_ID_SINCE {
@@ -49,7 +52,7 @@ pub(super) async fn handle(call: &Call, request: DeleteTopicsRequest) -> Result<
     Ok(DeleteTopicsResponse { responses, ..Default::default() })
 }
 
-/// Those that are named once, and the refusals of the others, one for each topic.
+/// Returns the topics that are named once, and one error for each of the others.
 fn once_each(
     image: &ClusterState,
     wanted: Vec<DeleteTopicState>,
@@ -60,7 +63,7 @@ fn once_each(
         let found = match (&topic.name, topic.topic_id.is_nil()) {
             (Some(name), true) => TopicKey::Name(name).find(image).ok(),
             (None, false) => TopicKey::Id(topic.topic_id).find(image).ok(),
-            // Refused for itself.
+            // `delete` rejects this entry later.
             _ => None,
         };
         let key = match found {
@@ -102,6 +105,6 @@ async fn delete(call: &Call, context: &Context, topic: &DeleteTopicState) -> Res
                 code => (code, error.to_string()),
             })
         }
-        _ => Err((ErrorCode::INVALID_REQUEST, "name the topic either by its name or by its id".into())),
+        _ => Err((ErrorCode::INVALID_REQUEST, "specify either the topic name or the topic id".into())),
     }
 }

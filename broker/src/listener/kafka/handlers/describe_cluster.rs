@@ -1,4 +1,4 @@
-//! The brokers and the cluster's id, for administrators.
+//! `DescribeCluster`: returns the brokers and the cluster id.
 
 use super::Call;
 use crate::{
@@ -10,11 +10,11 @@ use cairn_proto::kafka::{
     describe_cluster::{DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse},
 };
 
-/// What the request calls an endpoint of brokers, and one of controllers.
+/// The protocol's endpoint types.
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
-/// Create, alter, describe, cluster action, describe and alter configs, idempotent write: everything that the cluster
-/// knows, since nobody is refused.
+/// All cluster operations, because there is no authorization: create, alter, describe, cluster action, describe and
+/// alter configs, and idempotent write.
 pub(super) const CLUSTER_OPERATIONS: i32 = 0b1_1111_1010_0000;
 
 #[expect(clippy::unused_async, reason = "handlers are called alike")]
@@ -30,8 +30,8 @@ pub(super) async fn handle(
     };
     match request.endpoint_type {
         BROKERS => {}
-        CONTROLLERS => return refused(ErrorCode::MISMATCHED_ENDPOINT_TYPE, "this is an endpoint of brokers"),
-        _ => return refused(ErrorCode::UNSUPPORTED_ENDPOINT_TYPE, "there are no endpoints of this type"),
+        CONTROLLERS => return refused(ErrorCode::MISMATCHED_ENDPOINT_TYPE, "this is a broker endpoint"),
+        _ => return refused(ErrorCode::UNSUPPORTED_ENDPOINT_TYPE, "unsupported endpoint type"),
     }
     let brokers = kafka_brokers(&image).map(|(broker_id, record, host, port)| {
         let rack = record.rack.clone();
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn operations_are_the_bits_of_their_numbers() {
+    fn operations_mask_matches_the_operation_codes() {
         let [create, alter, describe, cluster_action, describe_configs, alter_configs, idempotent_write] =
             [5, 7, 8, 9, 10, 11, 12];
         let operations =

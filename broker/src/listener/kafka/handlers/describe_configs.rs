@@ -1,4 +1,4 @@
-//! Settings of topics and of this broker, each with its value, where that comes from and what it is for.
+//! `DescribeConfigs`: returns the settings of topics and of this broker, with their values, sources and documentation.
 
 use super::Call;
 use crate::{
@@ -17,7 +17,7 @@ use cairn_proto::kafka::{
 };
 use std::collections::BTreeSet;
 
-/// What is said besides the values.
+/// The optional details that the client requested.
 #[derive(Clone, Copy, Debug)]
 struct Wanted {
     synonyms: bool,
@@ -34,7 +34,7 @@ pub(super) async fn handle(
     let mut seen = BTreeSet::new();
     let mut results = Vec::new();
     for resource in request.resources {
-        // Answered once, however often it is asked for: an answer is so much longer than the question.
+        // Skip duplicates, because a result is much larger than its request.
         if !seen.insert((resource.resource_type, resource.resource_name.clone())) {
             continue;
         }

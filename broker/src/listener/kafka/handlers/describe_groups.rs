@@ -1,4 +1,4 @@
-//! Groups with their members, for administrators. A group that does not exist is told as one that is dead.
+//! `DescribeGroups`: returns groups and their members. A group that does not exist is reported as `Dead`.
 
 use super::Call;
 use crate::{
@@ -11,9 +11,9 @@ use cairn_proto::kafka::describe_groups::{
 };
 use std::collections::BTreeSet;
 
-/// Read, delete, describe, describe and alter configs: everything that a group knows, since nobody is refused.
+/// All group operations, because there is no authorization: read, delete, describe, and describe and alter configs.
 const GROUP_OPERATIONS: i32 = 0b1101_0100_1000;
-/// Only then there is an assignor that was chosen. Shares stay what they were until there are new ones.
+/// The only state in which an assignor is reported. Assignments keep their old values until new ones replace them.
 const STABLE: &str = "Stable";
 
 #[expect(clippy::unused_async, reason = "handlers are called alike")]
@@ -32,7 +32,7 @@ pub(super) async fn handle(
         }
         DescribedGroup { group_id, ..told }
     };
-    // Each of them once: an answer holds a group with all of its members.
+    // Skip duplicates, because each result contains all members of a group.
     let mut seen = BTreeSet::new();
     let names = request.groups.into_iter().filter(|name| seen.insert(name.clone()));
     let groups = names.map(one).collect();
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn operations_are_the_bits_of_their_numbers() {
+    fn operations_mask_matches_the_operation_codes() {
         let [read, delete, describe, describe_configs, alter_configs] = [3, 6, 8, 10, 11];
         let operations = [read, delete, describe, describe_configs, alter_configs];
         assert_eq!(GROUP_OPERATIONS, operations.iter().map(|bit| 1 << bit).sum::<i32>());

@@ -1,4 +1,4 @@
-//! The data directory: its file system, and how many bytes each partition has in it.
+//! `DescribeLogDirs`: returns the data directory's capacity and the size of each partition in it.
 
 use super::Call;
 use crate::{ids::PartitionIndex, service::Refusal};
@@ -33,7 +33,7 @@ pub(super) async fn handle(
         let one = DescribeLogDirsPartition {
             partition_index: i32::try_from(partition.get()).unwrap_or(i32::MAX),
             partition_size: signed(bytes),
-            // The only replica is never behind itself.
+            // The lag is always reported as 0.
             offset_lag: 0,
             is_future_key: false,
         };

@@ -1,4 +1,4 @@
-//! The idempotent producers that partitions remember.
+//! `DescribeProducers`: returns the idempotent producer state of partitions.
 
 use super::Call;
 use crate::{
@@ -19,7 +19,7 @@ use cairn_proto::kafka::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How the protocol writes that there is no offset.
+/// The protocol's value for "no offset".
 const NO_OFFSET: i64 = -1;
 
 pub(super) async fn handle(
@@ -28,7 +28,7 @@ pub(super) async fn handle(
 ) -> Result<DescribeProducersResponse, Refusal> {
     let broker = &call.shared.broker;
     let image = broker.cluster(&call.context)?;
-    // Answered once, however often it is asked for: an answer is so much longer than the question.
+    // Merge duplicates, because a result is much larger than its request.
     let mut wanted: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
     for topic in request.topics {
         wanted.entry(topic.name).or_default().extend(topic.partition_indexes);
@@ -36,7 +36,7 @@ pub(super) async fn handle(
     let mut asked = Vec::new();
     let mut topics = Vec::with_capacity(wanted.len());
     for (name, indexes) in wanted {
-        // A client looks again for a topic that is not known, and gives up on what can be no topic's name.
+        // Clients retry for an unknown topic, but give up on an invalid name.
         let topic = match is_topic_name(&name) {
             true => TopicKey::Name(&name).find(&image),
             false => Err(ErrorCode::INVALID_TOPIC_EXCEPTION),
@@ -76,7 +76,7 @@ fn no_such_partition(error_code: ErrorCode) -> Problem {
 }
 
 fn answered(answer: Option<Result<Vec<ProducerFacts>, FetchError>>) -> Result<Vec<ProducerState>, Problem> {
-    let unanswered = || (ErrorCode::UNKNOWN_SERVER_ERROR, "not answered".to_owned());
+    let unanswered = || (ErrorCode::UNKNOWN_SERVER_ERROR, "no result for this partition".to_owned());
     let producers = answer.ok_or_else(unanswered)?.map_err(|error| (error.code(), error.to_string()))?;
     Ok(producers.iter().map(state).collect())
 }
@@ -87,7 +87,7 @@ fn state(producer: &ProducerFacts) -> ProducerState {
         producer_epoch: producer.epoch.into(),
         last_sequence: producer.last_sequence.unwrap_or(NONE),
         last_timestamp: producer.recorded_ms,
-        // No transaction was ever ended here.
+        // Cairn never writes transaction markers.
         coordinator_epoch: NONE,
         current_txn_start_offset: producer.transaction_start.map_or(NO_OFFSET, |offset| offset.get()),
     }

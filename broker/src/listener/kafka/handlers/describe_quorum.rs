@@ -1,4 +1,4 @@
-//! Who votes on the metadata. Kafka's tools know the quorum as the one partition of a topic of this name.
+//! `DescribeQuorum`: describes the metadata quorum, which Kafka's tools address as partition 0 of `__cluster_metadata`.
 
 use super::Call;
 use crate::{
@@ -15,7 +15,7 @@ use cairn_proto::kafka::{
 };
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
-/// What the voters' listener is called.
+/// The listener name reported for voters.
 const LISTENER: &str = "INTERNAL";
 
 #[expect(clippy::unused_async, reason = "handlers are called alike")]
@@ -47,8 +47,7 @@ pub(super) async fn handle(
 
 fn described(quorum: &QuorumDescription, now_ms: i64) -> PartitionQuorum {
     let end = i64::try_from(quorum.index.get()).unwrap_or(i64::MAX);
-    // The leader has everything at any time. Of the others only the leader knows how far they are, and it does not tell
-    // everybody.
+    // The leader is always caught up. Only the leader knows the progress of the others, and it does not publish it.
     let state = |broker: BrokerId| {
         let (log_end_offset, has_all_ms) = match quorum.view.leader == Some(broker) {
             true => (end, now_ms),

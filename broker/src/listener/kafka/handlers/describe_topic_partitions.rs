@@ -1,5 +1,5 @@
-//! Topics and their partitions, a page at a time: by name, and of each topic by number. A page ends with where the next one
-//! begins.
+//! `DescribeTopicPartitions`: returns partitions in pages, sorted by topic name and partition index. Each page ends
+//! with a cursor to the next.
 
 use super::{
     Call,
@@ -20,7 +20,7 @@ use cairn_proto::kafka::{
 };
 use std::{collections::BTreeSet, ops::Bound};
 
-/// Partitions on one page at most, whatever is asked for.
+/// Maximum partitions per page, regardless of the requested limit.
 const PARTITIONS_MAX: usize = 2000;
 
 #[expect(clippy::unused_async, reason = "handlers are called alike")]
@@ -36,7 +36,7 @@ fn page(image: &ClusterState, request: DescribeTopicPartitionsRequest) -> Descri
     let asked: BTreeSet<String> = request.topics.into_iter().map(|topic| topic.name).collect();
     let begin = request.cursor.unwrap_or_default();
     let Ok(first) = usize::try_from(begin.partition_index) else {
-        // There is no place for an error of the whole.
+        // The response has no top-level error field.
         let named = if asked.is_empty() { BTreeSet::from([begin.topic_name]) } else { asked };
         let topics = named.into_iter().map(|name| failed(name, ErrorCode::INVALID_REQUEST)).collect();
         return DescribeTopicPartitionsResponse { topics, ..Default::default() };
@@ -65,7 +65,7 @@ struct Pages<'a> {
 }
 
 impl Pages<'_> {
-    /// Writes topics until the page is full; where the next one begins, if this is not the last.
+    /// Adds topics until the page is full. Returns the cursor of the next page, if there is one.
     fn fill(
         &mut self,
         names: impl Iterator<Item = String>,

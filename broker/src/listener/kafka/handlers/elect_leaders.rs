@@ -1,10 +1,13 @@
-//! Preferred leaders that are to lead again. A leader that lacks records is not elected here: that takes words that this
-//! protocol does not have (which replica, and that the loss is accepted).
+//! `ElectLeaders`: runs preferred leader elections. It never runs an unclean election, because the request can neither
+//! name the replica nor accept the data loss.
 
 use super::Call;
 use crate::{
     ids::{BrokerId, PartitionIndex},
-    listener::kafka::{error_code::Coded as _, names::{TopicKey, weight}},
+    listener::kafka::{
+        error_code::Coded as _,
+        names::{TopicKey, weight},
+    },
     service::{ElectionError, NamedPartition, Refusal},
 };
 use cairn_proto::kafka::{
@@ -12,19 +15,22 @@ use cairn_proto::kafka::{
     elect_leaders::{ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult},
 };
 
-/// What the request calls the two kinds.
+/// The protocol's election types.
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
 type Outcome = (ErrorCode, Option<String>);
 
-pub(super) async fn handle(call: &Call, request: ElectLeadersRequest) -> Result<ElectLeadersResponse, Refusal> {
+pub(super) async fn handle(
+    call: &Call,
+    request: ElectLeadersRequest,
+) -> Result<ElectLeadersResponse, Refusal> {
     let broker = &call.shared.broker;
     let context = call.until(request.timeout_ms);
     let wants_all = request.topic_partitions.is_none();
     let named = request.topic_partitions.iter().flatten();
     match broker.check_places(named.map(|topic| weight(&topic.topic, topic.partitions.len())).sum()) {
-        // Version 0 has no place for it.
+        // Version 0 has no top-level error field.
         Err(refusal) if call.version > 0 => {
             return Ok(ElectLeadersResponse { error_code: refusal.code(), ..Default::default() });
         }
@@ -52,9 +58,9 @@ pub(super) async fn handle(call: &Call, request: ElectLeadersRequest) -> Result<
             return Ok(ElectLeadersResponse { error_code, ..Default::default() });
         }
     };
-    let known = answered.into_iter().map(|((topic, index), outcome)| {
-        (topic, i32::try_from(index.get()).unwrap_or(i32::MAX), outcome)
-    });
+    let known = answered
+        .into_iter()
+        .map(|((topic, index), outcome)| (topic, i32::try_from(index.get()).unwrap_or(i32::MAX), outcome));
     let nowhere = (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, Some("there is no such partition".to_owned()));
     let unknown = unknown.into_iter().map(|(topic, index)| (topic, index, nowhere.clone()));
     let mut results: Vec<ReplicaElectionResult> = Vec::new();
@@ -94,7 +100,7 @@ fn unclean(call: &Call, (topic, index): &NamedPartition) -> Outcome {
             (ErrorCode::ELECTION_NOT_NEEDED, Some("the partition has a leader".into()))
         }
         Some(_) => {
-            let message = "no complete replica is running. To lose what only they have, use: cairn topic elect-leaders --unclean";
+            let message = "no complete replica is running. To elect another replica and accept data loss, use: cairn topic elect-leaders --unclean";
             (ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, Some(message.into()))
         }
     }

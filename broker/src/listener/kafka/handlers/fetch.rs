@@ -1,5 +1,5 @@
-//! Batches for consumers: what there is, or what comes while the client waits. Which partitions those are, a session may
-//! know.
+//! `Fetch`: returns the available batches, or those that arrive while the client waits. The list of partitions may come
+//! from a fetch session.
 
 use super::Call;
 use crate::{
@@ -22,13 +22,13 @@ use cairn_proto::kafka::{
 };
 use std::time::Duration;
 
-/// Topics are named by their ids since this version.
+/// The first version that names topics by id.
 const BY_ID_SINCE: i16 = 13;
-/// Where the logs part can be told since this version.
+/// The first version that can report log divergence.
 const DIVERGING_SINCE: i16 = 12;
-/// A client says where it stands, and can be sent to a broker near it, since this version (KIP-392).
+/// The first version in which a client sends its rack and can be redirected to a nearby replica (KIP-392).
 const RACKS_SINCE: i16 = 11;
-/// Only committed records are wanted.
+/// The `read_committed` isolation level.
 const COMMITTED: i8 = 1;
 
 pub(super) async fn handle(call: &Call, request: FetchRequest) -> Result<FetchResponse, Refusal> {
@@ -47,7 +47,7 @@ pub(super) async fn handle(call: &Call, request: FetchRequest) -> Result<FetchRe
     Ok(response)
 }
 
-/// An answer for each of the partitions, and where the leaders listen that are named in them.
+/// Returns a result for each partition, and the endpoints of the leaders that the results name.
 async fn read(
     call: &Call,
     request: &FetchRequest,
@@ -79,7 +79,7 @@ async fn read(
     let mut one = |(entry, understood): (&Entry, Result<(TopicPartition, Option<BrokerId>), ErrorCode>)| {
         let index = entry.wanted.partition;
         let data = match understood {
-            // Nothing is read here: the client asks there, at once.
+            // Read nothing here. The client immediately fetches from the preferred replica.
             Ok((_, Some(nearer))) => {
                 let preferred_read_replica = broker_number(nearer);
                 PartitionData { preferred_read_replica, ..failed(index, ErrorCode::NONE) }
@@ -100,7 +100,7 @@ async fn read(
     Ok((answers, elsewhere.endpoints))
 }
 
-/// Neighbours of one topic stand together.
+/// Groups consecutive partitions of the same topic.
 fn by_topic(told: Vec<(Entry, PartitionData)>) -> Vec<FetchableTopicResponse> {
     let mut topics: Vec<FetchableTopicResponse> = Vec::new();
     for (Entry { topic, topic_id, .. }, data) in told {
@@ -127,12 +127,12 @@ fn count(call: &Call, response: &FetchResponse) {
     }
 }
 
-/// Negative numbers are no bytes.
+/// Converts a byte count, treating negative values as 0.
 fn size(bytes: i32) -> usize {
     usize::try_from(bytes).unwrap_or(0)
 }
 
-/// What is refused is told at once. Nobody waits for longer than a silent connection is kept.
+/// The maximum wait: zero if any partition has an error or a redirect, and never more than the idle timeout.
 fn wait<T>(
     call: &Call,
     request: &FetchRequest,
@@ -161,7 +161,7 @@ fn question(image: &ClusterState, entry: &Entry, version: i16) -> Result<ReadReq
         offset: Offset(wanted.fetch_offset),
         leader_epoch: known_epoch(wanted.current_leader_epoch),
         last_epoch: known_epoch(wanted.last_fetched_epoch),
-        // A client that can be sent to a follower may read from one.
+        // A client that supports redirects may read from a follower.
         from_follower: version >= RACKS_SINCE,
         bytes_max: size(wanted.partition_max_bytes).max(1),
     })
@@ -185,7 +185,7 @@ fn answered(partition_index: i32, outcome: Result<Read, FetchError>, version: i1
     }
 }
 
-/// An answer that knows nothing but its error. Its records are none, and not null, which some clients do not expect.
+/// A result with only an error code. Its records are empty rather than null, which some clients do not expect.
 fn failed(partition_index: i32, error_code: ErrorCode) -> PartitionData {
     PartitionData {
         partition_index,

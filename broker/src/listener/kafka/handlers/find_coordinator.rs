@@ -1,5 +1,5 @@
-//! The broker to ask about a group. For a producer with a transactional id it is the one that gives out producer ids: any,
-//! so this one.
+//! `FindCoordinator`: returns a group's coordinator. For a transactional id it returns this broker, because any broker
+//! can issue producer ids.
 
 use super::Call;
 use crate::{
@@ -15,12 +15,12 @@ use cairn_proto::kafka::{
     find_coordinator::{Coordinator, FindCoordinatorRequest, FindCoordinatorResponse},
 };
 
-/// What a key names.
+/// The protocol's key types.
 const GROUP: i8 = 0;
 const TRANSACTIONAL_ID: i8 = 1;
-/// Since this version many are asked for at a time.
+/// The first version that looks up several keys at once.
 const MANY_SINCE: i16 = 4;
-/// An answer takes at most so long, for however many; clients ask again.
+/// The timeout of a whole request, however many keys it has. Clients retry afterwards.
 const READY_MS: i32 = 10_000;
 
 type Problem = (ErrorCode, String);
@@ -29,7 +29,7 @@ pub(super) async fn handle(
     call: &Call,
     request: FindCoordinatorRequest,
 ) -> Result<FindCoordinatorResponse, Refusal> {
-    // One for all of them.
+    // All keys share one deadline.
     let context = call.until(READY_MS);
     if call.version >= MANY_SINCE {
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
@@ -50,7 +50,7 @@ async fn find(call: &Call, context: &Context, key: String, key_type: i8) -> Coor
             found.map_err(|error| (error.code(), error.to_string()))
         }
         TRANSACTIONAL_ID => Ok(call.shared.broker.id()),
-        other => Err((ErrorCode::INVALID_REQUEST, format!("there are no coordinators of type {other}"))),
+        other => Err((ErrorCode::INVALID_REQUEST, format!("unsupported coordinator type {other}"))),
     };
     match found.and_then(|id| address(call, id)) {
         Ok((node_id, host, port)) => Coordinator { key, node_id, host, port, ..Default::default() },
@@ -67,7 +67,8 @@ async fn find(call: &Call, context: &Context, key: String, key_type: i8) -> Coor
 
 fn address(call: &Call, id: BrokerId) -> Result<(i32, String, i32), Problem> {
     let unavailable = |message: String| (ErrorCode::COORDINATOR_NOT_AVAILABLE, message);
-    let image = call.shared.broker.cluster(&call.context).map_err(|refusal| unavailable(refusal.to_string()))?;
+    let image =
+        call.shared.broker.cluster(&call.context).map_err(|refusal| unavailable(refusal.to_string()))?;
     let number = broker_number(id);
     let mut brokers = kafka_brokers(&image);
     let found = brokers.find(|(node_id, ..)| *node_id == number);

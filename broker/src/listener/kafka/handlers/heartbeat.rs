@@ -1,4 +1,4 @@
-//! A member says that it lives, and hears whether its group has changed.
+//! `Heartbeat`: keeps a member's session alive and reports whether its group is rebalancing.
 
 use super::Call;
 use crate::{coordinator::groups::Committer, listener::kafka::error_code::Coded as _, service::Refusal};
@@ -16,7 +16,7 @@ pub(super) async fn handle(call: &Call, request: HeartbeatRequest) -> Result<Hea
     };
     let heard = call.shared.broker.heartbeat(&call.context, &request.group_id, &who);
     let error_code = heard.map_or_else(|error| error.code(), |()| ErrorCode::NONE);
-    // While the group is being read nobody says that the member is dead. Some clients know no such answer, and end.
+    // No member expires while the group is loading, and some clients treat this error as fatal.
     let is_loading = error_code == ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
     let error_code = if is_loading { ErrorCode::NONE } else { error_code };
     Ok(HeartbeatResponse { error_code, ..Default::default() })

@@ -1,4 +1,4 @@
-//! Settings of topics, one by one: set, back to the default, words into a list and out of it. Everything else stays.
+//! `IncrementalAlterConfigs`: sets, resets, appends to or subtracts from individual topic settings.
 
 use super::{
     Call,
@@ -31,12 +31,18 @@ pub(super) async fn handle(
             refused => refused,
         };
         let (error_code, error_message) = told(outcome);
-        responses.push(AlterConfigsResourceResponse { error_code, error_message, resource_type, resource_name });
+        responses.push(AlterConfigsResourceResponse {
+            error_code,
+            error_message,
+            resource_type,
+            resource_name,
+        });
     }
     Ok(IncrementalAlterConfigsResponse { responses, ..Default::default() })
 }
 
-/// What Kafka's tool for reassignments slows moves down with. Moves are not throttled here: producers' batches go before them.
+/// The throttles that Kafka's reassignment tool sets. Cairn does not support them: producer traffic already has
+/// priority over reassignments.
 const THROTTLES: [&str; 5] = [
     "leader.replication.throttled.rate",
     "follower.replication.throttled.rate",
@@ -51,8 +57,8 @@ async fn alter(call: &Call, resource: AlterConfigsResource, validate_only: bool)
     apply(call, named, ConfigChanges::Each(changes), validate_only).await
 }
 
-/// What does not exist is at its default already. Kafka's tool takes its throttles back whenever it looks how far moves are, and
-/// MirrorMaker whatever the source has at its default.
+/// Converts the changes, ignoring resets of unknown settings. Kafka's tool resets its throttles whenever it checks
+/// progress, and MirrorMaker resets every setting that has its default at the source.
 fn changes(configs: Vec<AlterableConfig>) -> Result<Vec<(String, ConfigChange)>, Problem> {
     let mut changes = Vec::with_capacity(configs.len());
     for config in configs {
@@ -62,7 +68,7 @@ fn changes(configs: Vec<AlterableConfig>) -> Result<Vec<(String, ConfigChange)>,
         }
         if THROTTLES.contains(&name.as_str()) {
             let message = format!(
-                "{name}: moves are not throttled, because producers' batches go before them: leave --throttle out"
+                "{name}: this throttle is not supported, because producer traffic already has priority over reassignments: omit --throttle"
             );
             return Err((ErrorCode::INVALID_CONFIG, message));
         }
@@ -92,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_does_not_exist_can_be_taken_back() {
+    fn reset_of_an_unknown_setting_is_ignored() {
         let given = |name: &str, config_operation, value: Option<&str>| {
             let value = value.map(str::to_owned);
             let config = AlterableConfig { name: name.into(), config_operation, value };
@@ -107,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_have_numbers() {
+    fn operation_codes_map_to_changes() {
         let given = |config_operation, value: Option<&str>| {
             let value = value.map(str::to_owned);
             change(AlterableConfig { name: "a".into(), config_operation, value })

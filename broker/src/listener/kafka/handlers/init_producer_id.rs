@@ -1,5 +1,5 @@
-//! Identities for idempotent producers. A producer without a transactional id always gets a new one, as from a Kafka
-//! broker; one with it may ask for the next epoch of the id that it has.
+//! `InitProducerId`: issues ids to idempotent producers. As in Kafka, a producer without a transactional id always gets
+//! a new id. One with a transactional id may request the next epoch of its current id.
 
 use super::Call;
 use crate::{listener::kafka::error_code::Coded as _, service::Refusal};
@@ -8,7 +8,7 @@ use cairn_proto::kafka::{
     init_producer_id::{InitProducerIdRequest, InitProducerIdResponse},
 };
 
-/// What stands for no producer id, and for no epoch.
+/// The protocol's values for "no producer id" and "no epoch".
 const NONE: (i64, i16) = (-1, -1);
 /// The longest transaction that a producer may ask for (Kafka: `transaction.max.timeout.ms`).
 const TRANSACTION_TIMEOUT_MS_MAX: i32 = 900_000;
@@ -19,7 +19,7 @@ pub(super) async fn handle(
 ) -> Result<InitProducerIdResponse, Refusal> {
     let refused = |error_code| InitProducerIdResponse { error_code, producer_epoch: -1, ..Default::default() };
     let identity = (request.producer_id, request.producer_epoch);
-    // Half an identity is none.
+    // The id and the epoch must be both set or both unset.
     if (identity.0 == NONE.0) != (identity.1 == NONE.1) {
         return Ok(refused(ErrorCode::INVALID_REQUEST));
     }

@@ -1,4 +1,4 @@
-//! A member joins its group. The answer comes when the generation begins; a client that is gone by then is not told.
+//! `JoinGroup`: adds a member to its group and responds when the generation begins, if the client is still connected.
 
 use super::Call;
 use crate::{
@@ -14,11 +14,11 @@ use cairn_proto::kafka::join_group::{JoinGroupRequest, JoinGroupResponse, JoinGr
 use std::time::Duration;
 use uuid::Uuid;
 
-/// Since this version a member is told its id before it is one (KIP-394).
+/// The first version in which a new member receives its id and must rejoin with it (KIP-394).
 const COMES_AGAIN_SINCE: i16 = 4;
-/// Since this version the chosen assignor may be missing.
+/// The first version in which the protocol name may be null.
 const NO_PROTOCOL_SINCE: i16 = 7;
-/// Since this version a leader may keep the assignment that stands (KIP-814).
+/// The first version in which the leader may skip computing the assignment (KIP-814).
 const SKIPS_SINCE: i16 = 9;
 
 pub(super) async fn handle(call: &Call, request: JoinGroupRequest) -> Result<JoinGroupResponse, Refusal> {
@@ -42,7 +42,7 @@ fn understood(call: &Call, request: JoinGroupRequest) -> JoinRequest {
     let session_timeout = milliseconds(request.session_timeout_ms).unwrap_or_default();
     let named_after = request.group_instance_id.as_deref().unwrap_or(&call.context.client_id);
     JoinRequest {
-        // The coordinator numbers it.
+        // The coordinator assigns the waiter id.
         waiter: Waiter(0),
         new_member_id: format!("{named_after}-{}", Uuid::new_v4()),
         member_id: request.member_id,
@@ -50,13 +50,13 @@ fn understood(call: &Call, request: JoinGroupRequest) -> JoinRequest {
         client_id: call.context.client_id.to_string(),
         client_host: call.peer.map(|peer| format!("/{}", peer.ip().to_canonical())).unwrap_or_default(),
         session_timeout,
-        // Version 0 does not have it.
+        // Version 0 has no rebalance timeout.
         rebalance_timeout: milliseconds(request.rebalance_timeout_ms).unwrap_or(session_timeout),
         protocol_type: request.protocol_type,
         assignors: request
             .protocols
             .into_iter()
-            // A slice would keep the whole request for as long as the member is there.
+            // Copy, because a slice would keep the whole request alive for the member's lifetime.
             .map(|protocol| Assignor {
                 name: protocol.name,
                 metadata: Bytes::copy_from_slice(&protocol.metadata),

@@ -1,4 +1,4 @@
-//! Members leave their group: one, or since version 3 many, each with an outcome of its own.
+//! `LeaveGroup`: removes one member or, since version 3, several members with one result each.
 
 use super::Call;
 use crate::{coordinator::group::Leaver, listener::kafka::error_code::Coded as _, service::Refusal};
@@ -7,7 +7,7 @@ use cairn_proto::kafka::{
     leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberResponse},
 };
 
-/// Since this version there may be many.
+/// The first version that lists several members.
 const MANY_SINCE: i16 = 3;
 
 #[expect(clippy::unused_async, reason = "handlers are called alike")]

@@ -1,10 +1,10 @@
-//! The groups that this broker coordinates, all of them or those in some states.
+//! `ListGroups`: lists the groups that this broker coordinates, optionally filtered by state and type.
 
 use super::Call;
 use crate::{coordinator::group::GroupKind, listener::kafka::error_code::Coded as _, service::Refusal};
 use cairn_proto::kafka::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 
-/// The type of a group, as Kafka calls it: who decides which member reads what.
+/// Kafka's name for the group type, which indicates whether a member or the coordinator assigns partitions.
 fn group_type(kind: GroupKind) -> &'static str {
     match kind {
         GroupKind::Classic => "classic",

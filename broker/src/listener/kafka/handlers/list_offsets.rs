@@ -1,4 +1,4 @@
-//! Offsets by time, and the ends of partitions.
+//! `ListOffsets`: looks up offsets by timestamp, and the earliest and latest offsets.
 
 use super::Call;
 use crate::{
@@ -18,10 +18,10 @@ use cairn_proto::kafka::{
     },
 };
 
-/// Asks for the last offset that lies in remote storage, since this version. None does.
+/// The timestamp that requests the last offset in remote storage, and its first version. Cairn has no remote storage.
 const LATEST_ELSEWHERE: i64 = -5;
 const ELSEWHERE_SINCE: i16 = 9;
-/// Clients know since this version that offsets may not be available yet.
+/// The first version in which clients understand `OFFSET_NOT_AVAILABLE`.
 const NOT_AVAILABLE_SINCE: i16 = 5;
 
 type Answer = Result<OffsetAnswer, FetchError>;
@@ -29,7 +29,7 @@ type Answer = Result<OffsetAnswer, FetchError>;
 pub(super) async fn handle(call: &Call, request: ListOffsetsRequest) -> Result<ListOffsetsResponse, Refusal> {
     let broker = &call.shared.broker;
     let image = broker.cluster(&call.context)?;
-    // Those that cannot be understood are answered in their place; the others are asked together.
+    // Invalid partitions get an error at their position. The valid ones are looked up together.
     let mut asked = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
@@ -79,14 +79,14 @@ fn question(
     })
 }
 
-/// What a number stands for; below 0 they have meanings of their own, each since a version.
+/// Converts a timestamp to a query. Negative values are sentinels, each valid from a certain version.
 fn query(timestamp: i64, version: i16) -> Option<OffsetQuery> {
     match timestamp {
         0.. => Some(OffsetQuery::Timestamp(timestamp)),
         -1 => Some(OffsetQuery::Latest),
         -2 => Some(OffsetQuery::Earliest),
         -3 if version >= 7 => Some(OffsetQuery::MaxTimestamp),
-        // The first that lies on this broker: all do.
+        // The earliest local offset. All records are local.
         -4 if version >= 8 => Some(OffsetQuery::Earliest),
         _ => None,
     }
@@ -119,14 +119,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_are_told_to_wait_in_words_that_they_know() {
+    fn offset_not_available_maps_to_a_code_that_the_version_knows() {
         let told = |version| answered(0, Err(FetchError::NotAvailable), version).error_code;
         assert_eq!(told(4), ErrorCode::LEADER_NOT_AVAILABLE);
         assert_eq!(told(5), ErrorCode::OFFSET_NOT_AVAILABLE);
     }
 
     #[test]
-    fn numbers_below_zero_have_meanings() {
+    fn negative_timestamps_map_to_queries_by_version() {
         assert_eq!(query(-1, 1), Some(OffsetQuery::Latest));
         assert_eq!(query(-2, 1), Some(OffsetQuery::Earliest));
         assert_eq!((query(-3, 6), query(-3, 7)), (None, Some(OffsetQuery::MaxTimestamp)));

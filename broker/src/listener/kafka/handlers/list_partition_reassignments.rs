@@ -1,4 +1,4 @@
-//! Partitions that are on their way to other brokers.
+//! `ListPartitionReassignments`: lists the reassignments in progress.
 
 use super::{Call, metadata::numbers};
 use crate::{listener::kafka::error_code::Coded as _, service::Refusal};

@@ -1,5 +1,5 @@
-//! Brokers, topics and leaders: what clients route by. A topic that is asked for and does not exist is made, where the
-//! client and the configuration allow it.
+//! `Metadata`: returns the brokers, topics and leaders that clients route by. It creates a requested topic that does
+//! not exist if both the client and the configuration allow it.
 
 use super::{Call, describe_cluster::CLUSTER_OPERATIONS};
 use crate::{
@@ -20,14 +20,14 @@ use cairn_proto::kafka::{
 use futures_util::future::join_all;
 use std::{collections::HashSet, sync::Arc};
 
-/// Read, write, create, delete, alter, describe, describe and alter configs: everything that a topic knows, since nobody
-/// is refused.
+/// All topic operations, because there is no authorization: read, write, create, delete, alter, describe, and describe
+/// and alter configs.
 pub(super) const TOPIC_OPERATIONS: i32 = 0b1101_1111_1000;
-/// A topic can be asked for by its id, and told without a name, since this version.
+/// The first version in which a topic can be requested by id and returned without a name.
 const NAMELESS_SINCE: i16 = 12;
-/// All topics of a request are made within this, or not: clients wait for half a minute, and then ask somebody else.
+/// The timeout for creating all topics of a request. Clients wait 30 s and then try another broker.
 const MADE_WITHIN_MS: i32 = 10_000;
-/// So many are made side by side.
+/// Maximum topics created concurrently.
 const MADE_AT_ONCE: usize = 32;
 
 pub(super) async fn handle(call: &Call, request: MetadataRequest) -> Result<MetadataResponse, Refusal> {
@@ -71,7 +71,7 @@ async fn asked_topics(
     may_create: bool,
 ) -> Result<Vec<MetadataResponseTopic>, Refusal> {
     let broker = &call.shared.broker;
-    // A topic that is asked for twice is told once.
+    // A topic that is requested twice is returned once.
     let mut seen = HashSet::new();
     let asked: Vec<_> = asked.iter().filter(|one| seen.insert((&one.name, one.topic_id))).collect();
     let context = call.until(MADE_WITHIN_MS);
@@ -109,23 +109,23 @@ async fn find(
             Err(_) if !crate::metadata::is_topic_name(name) => Err(ErrorCode::INVALID_TOPIC_EXCEPTION),
             found => found.cloned(),
         },
-        // Nothing is meant; before, an id could not be.
+        // The entry has no name, and either no id or a version that cannot look up ids.
         None => Err(ErrorCode::INVALID_REQUEST),
     }
 }
 
-/// Why a topic is not there that could be made. Clients soon ask again for one without a leader, and not for one that the
-/// quorum refuses for now.
+/// The error code for a failed auto-creation. Transient quorum errors become `LEADER_NOT_AVAILABLE`, because clients
+/// retry soon only on that code.
 fn not_made(error: &TopicError) -> ErrorCode {
     match error.code() {
-        ErrorCode::NOT_CONTROLLER
-        | ErrorCode::REQUEST_TIMED_OUT
-        | ErrorCode::THROTTLING_QUOTA_EXCEEDED => ErrorCode::LEADER_NOT_AVAILABLE,
+        ErrorCode::NOT_CONTROLLER | ErrorCode::REQUEST_TIMED_OUT | ErrorCode::THROTTLING_QUOTA_EXCEEDED => {
+            ErrorCode::LEADER_NOT_AVAILABLE
+        }
         code => code,
     }
 }
 
-/// An id says which topic is meant, whatever name stands beside it.
+/// Whether to look the topic up by id. An id takes precedence over a name.
 fn is_by_id(call: &Call, asked: &MetadataRequestTopic) -> bool {
     call.version >= NAMELESS_SINCE && !asked.topic_id.is_nil()
 }
@@ -167,11 +167,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn operations_are_the_bits_of_their_numbers() {
+    fn operations_mask_matches_the_operation_codes() {
         let [read, write, create, delete, alter, describe] = [3, 4, 5, 6, 7, 8];
         let [describe_configs, alter_configs] = [10, 11];
-        let operations =
-            [read, write, create, delete, alter, describe, describe_configs, alter_configs];
+        let operations = [read, write, create, delete, alter, describe, describe_configs, alter_configs];
         assert_eq!(TOPIC_OPERATIONS, operations.iter().map(|bit| 1 << bit).sum::<i32>());
     }
 }

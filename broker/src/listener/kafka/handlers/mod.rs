@@ -1,5 +1,5 @@
-//! One file for each API: a request of it into calls of the broker, their answers into its response. A new one is a
-//! file with a function `handle`, and a line in the table.
+//! One module per Kafka API, which converts its request to broker calls and their results to its response. To add an
+//! API, write a module with a `handle` function and add a line to the table.
 
 pub(super) mod produce;
 
@@ -7,23 +7,23 @@ use super::answering::Call;
 use crate::service::Refusal;
 use cairn_proto::kafka::{ApiKey, RequestBody, ResponseBody};
 
-/// The APIs that are served, and advertised: `Name => file`. Produce is served besides.
+/// Declares the supported and advertised APIs as `Name => module`. Produce is handled separately.
 macro_rules! handlers {
     ($($api:ident => $module:ident,)*) => {
         $(mod $module;)*
 
-        /// What is served, and advertised.
+        /// The supported and advertised APIs.
         pub(super) const SERVED: &[ApiKey] = &[ApiKey::Produce, $(ApiKey::$api),*];
 
-        /// The response.
+        /// Runs the request's handler and returns its response.
         ///
         /// # Errors
         /// The broker is shutting down: the connection ends.
         pub(super) async fn answer(call: &Call, request: RequestBody) -> Result<ResponseBody, Refusal> {
             match request {
-                // In boxes, so that a connection is not as large as the largest of them.
+                // Boxed, so that a connection's future is not as large as the largest handler's.
                 $(RequestBody::$api(request) => Ok(Box::pin($module::handle(call, request)).await?.into()),)*
-                other => unreachable!("{} was let in and has no handler", other.api()),
+                other => unreachable!("{} was accepted but has no handler", other.api()),
             }
         }
     };
@@ -64,7 +64,7 @@ handlers! {
     SyncGroup => sync_group,
 }
 
-/// Whether requests of this API are let in.
+/// Whether this API is supported.
 pub(super) fn serves(api: ApiKey) -> bool {
     SERVED.contains(&api)
 }

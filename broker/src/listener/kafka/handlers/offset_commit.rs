@@ -1,5 +1,5 @@
-//! How far a group has read. Partitions that do not exist and notes that are too long are refused one by one; the others are
-//! stored together, or none of them.
+//! `OffsetCommit`: stores a group's offsets. Unknown partitions and oversized metadata are rejected individually. The
+//! remaining offsets are stored atomically.
 
 use super::Call;
 use crate::{

@@ -1,5 +1,5 @@
-//! What a group committed for some partitions is forgotten, but for topics that its members read. What is left of a deleted topic
-//! can be forgotten like everything else.
+//! `OffsetDelete`: deletes a group's committed offsets, except those of topics that its members subscribe to. Offsets
+//! of deleted topics can be deleted too.
 
 use super::Call;
 use crate::{

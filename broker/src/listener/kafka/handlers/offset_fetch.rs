@@ -1,5 +1,5 @@
-//! How far groups have read. A partition without an offset is answered with -1; an error stands with the group and with each
-//! partition that was asked for, since some clients look only there.
+//! `OffsetFetch`: returns committed offsets, with -1 for a partition that has none. An error is set on the group and on
+//! each requested partition, because some clients check only the partitions.
 
 use super::Call;
 use crate::{
@@ -17,23 +17,23 @@ use cairn_proto::kafka::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Since this version many groups are asked for at a time.
+/// The first version that fetches several groups at once.
 const MANY_SINCE: i16 = 8;
-/// The groups of a request are waited for at most so long, all together; clients ask again.
+/// The total wait for all groups of a request to load. Clients retry afterwards.
 const READY_MS: i32 = 5_000;
 
 pub(super) async fn handle(call: &Call, request: OffsetFetchRequest) -> Result<OffsetFetchResponse, Refusal> {
     let of_one = request.topics.iter().flatten().map(|topic| weight(&topic.name, topic.partition_indexes.len()));
     let of_many = request.groups.iter().flat_map(|group| group.topics.iter().flatten());
     let of_many = of_many.map(|topic| weight(&topic.name, topic.partition_indexes.len()));
-    // Where a group is all that is named, everything that it has committed is meant.
+    // A group without topics requests all its committed offsets.
     let is_whole = |group: &&OffsetFetchRequestGroup| group.topics.as_ref().is_none_or(Vec::is_empty);
     let whole = request.groups.iter().filter(is_whole).count();
     call.shared.broker.check_consumed(of_one.chain(of_many).chain([whole]).sum())?;
-    // One for all of them.
+    // All groups share one deadline.
     let context = call.until(READY_MS);
     if call.version >= MANY_SINCE {
-        // Each of them once: an answer may hold everything that a group has committed.
+        // Skip duplicates, because a result may contain all of a group's offsets.
         let mut seen = BTreeSet::new();
         let mut groups = Vec::new();
         for group in request.groups {
@@ -58,7 +58,7 @@ pub(super) async fn handle(call: &Call, request: OffsetFetchRequest) -> Result<O
     Ok(OffsetFetchResponse { error_code: group.error_code, topics: topics.collect(), ..Default::default() })
 }
 
-/// The same, as it was told for one group.
+/// Converts a partition's result to the single-group format of older versions.
 fn as_before(partition: OffsetFetchResponsePartitions) -> OffsetFetchResponsePartition {
     OffsetFetchResponsePartition {
         partition_index: partition.partition_index,
@@ -79,12 +79,12 @@ async fn of_group(call: &Call, context: &Context, asked: OffsetFetchRequestGroup
         };
         topics.iter().flat_map(places).collect()
     });
-    // Who is not ready by then says so below.
+    // If the coordinator is still not ready, the next call reports it.
     let _ = call.shared.broker.wait_for_group(context, &group_id).await;
     let found = call.shared.broker.committed_offsets(&call.context, &group_id, wanted.as_deref());
     let (found, error_code) = match found.map_err(|error| error.code()) {
         Ok(found) => (found, ErrorCode::NONE),
-        // Some clients end at this answer, and look for the coordinator again at the other.
+        // Some clients treat the first code as fatal. On the second they look up the coordinator again.
         Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) => (FoundOffsets::new(), ErrorCode::NOT_COORDINATOR),
         Err(error_code) => (FoundOffsets::new(), error_code),
     };
@@ -97,7 +97,7 @@ async fn of_group(call: &Call, context: &Context, asked: OffsetFetchRequestGroup
     OffsetFetchResponseGroup { topics: topics.collect(), group_id, error_code }
 }
 
-/// Leaves each partition once, where it is named first: what is told of one may be much longer than its number.
+/// Keeps only the first occurrence of each partition, because a result can be much larger than its request.
 fn tell_once<'a>(topics: impl Iterator<Item = &'a mut OffsetFetchRequestTopics>) {
     let mut seen = BTreeSet::new();
     for OffsetFetchRequestTopics { name, partition_indexes } in topics {
@@ -105,7 +105,7 @@ fn tell_once<'a>(topics: impl Iterator<Item = &'a mut OffsetFetchRequestTopics>)
     }
 }
 
-/// Everything that was found, as it would be asked for.
+/// Lists the partitions that were found, in the request's format.
 fn topics_of(found: &FoundOffsets) -> Vec<OffsetFetchRequestTopics> {
     let mut topics: BTreeMap<&String, Vec<i32>> = BTreeMap::new();
     for (name, index) in found.keys() {

@@ -1,4 +1,4 @@
-//! Where a leader epoch ends, so that a consumer sees whether what it read was cut off (KIP-101, KIP-320).
+//! `OffsetForLeaderEpoch`: returns an epoch's end offset, so that a consumer can detect truncation (KIP-101, KIP-320).
 
 use super::Call;
 use crate::{
@@ -60,7 +60,7 @@ fn answered(partition: i32, answer: Result<EpochEnd, ErrorCode>) -> EpochEndOffs
             leader_epoch: epoch.get(),
             end_offset: end.get(),
         },
-        // Nobody led in it: the client knows more than this broker, or nothing.
+        // The epoch had no leader: the client's epoch is newer than this broker's, or unset.
         Ok(_) => EpochEndOffset { partition, ..Default::default() },
         Err(error_code) => EpochEndOffset { error_code, partition, ..Default::default() },
     }

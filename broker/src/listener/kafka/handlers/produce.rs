@@ -1,5 +1,5 @@
-//! Batches from producers. They are on their lanes before the next request is looked at, so that the batches of one
-//! connection keep their order; the reply follows when the last of them has its answer, or the client's time is up.
+//! `Produce`: appends batches. They are queued before the next request is processed, so a connection's batches keep
+//! their order. The response is sent when the last batch completes or the client's timeout expires.
 
 use crate::{
     clock::Monotonic,
@@ -28,15 +28,15 @@ use cairn_proto::{
 };
 use std::time::Duration;
 
-/// Producers may send zstd since this version (KIP-110).
+/// The first version that allows zstd (KIP-110).
 const ZSTD_SINCE: i16 = 7;
 
 type Refused = (ErrorCode, String);
 
-/// A request whose batches are on their way.
+/// A produce request whose batches are in flight.
 pub(in crate::listener::kafka) struct PendingProduce {
     replying: Replying,
-    /// The producer wants no reply.
+    /// The producer expects no response (`acks=0`).
     silent: bool,
     deadline: Monotonic,
     batches: PendingBatches,
@@ -45,11 +45,11 @@ pub(in crate::listener::kafka) struct PendingProduce {
 
 struct PendingTopic {
     name: String,
-    /// By number; those that are not refused are answered by the next of the batches.
+    /// Each partition's index and validation result. Accepted partitions take their results from `batches` in order.
     partitions: Vec<(i32, Result<TopicPartition, Refused>)>,
 }
 
-/// Hands the batches over.
+/// Validates the request and passes its batches to their partitions.
 pub(in crate::listener::kafka) fn start(
     broker: &Broker,
     (context, replying): (&Context, Replying),
@@ -89,20 +89,20 @@ pub(in crate::listener::kafka) fn start(
 }
 
 impl PendingProduce {
-    /// Waits for the batches' answers, as long as the client does. Cancel-safe.
+    /// Waits until all batches complete or the client's timeout expires. Cancel-safe.
     pub(in crate::listener::kafka) async fn wait(&mut self, broker: &Broker) {
         self.batches.wait(self.deadline.since(broker.clock().now())).await;
     }
 
-    /// Whether every batch has its answer.
+    /// Whether every batch has completed.
     pub(in crate::listener::kafka) fn is_complete(&self) -> bool {
         self.batches.is_complete()
     }
 
-    /// The reply, if there is to be one. What has no answer yet is answered with that.
+    /// Builds the response, or `None` for `acks=0`. Incomplete batches are reported as timed out.
     ///
     /// # Errors
-    /// A producer that wants no replies hears of an error by the end of its connection.
+    /// An `acks=0` batch failed. Closing the connection is the only way to signal this to the producer.
     pub(in crate::listener::kafka) fn reply(self, broker: &Broker) -> Result<Option<Frame>, AnsweringError> {
         let mut outcomes = self.batches.take().into_iter();
         let mut refused = false;
@@ -147,11 +147,11 @@ fn acks(acks: i16) -> Result<Acks, Refused> {
         -1 => Ok(Acks::All),
         0 => Ok(Acks::None),
         1 => Ok(Acks::Leader),
-        _ => Err((ErrorCode::INVALID_REQUIRED_ACKS, format!("acks is {acks}; allowed is -1, 0 or 1"))),
+        _ => Err((ErrorCode::INVALID_REQUIRED_ACKS, format!("acks is {acks}; expected -1, 0 or 1"))),
     }
 }
 
-/// A client that does not say how long gets the broker's time.
+/// The request's deadline. Without a client timeout, the broker's request timeout applies.
 fn deadline(broker: &Broker, timeout_ms: i32) -> Monotonic {
     let timeout = u64::try_from(timeout_ms).ok().filter(|timeout_ms| *timeout_ms > 0);
     let timeout = timeout.map_or(broker.limits().request_timeout, Duration::from_millis);
@@ -163,7 +163,7 @@ fn place(image: &ClusterState, topic: &str, index: i32) -> Result<TopicPartition
     found.map_err(|code| (code, "there is no such partition: refresh the metadata".into()))
 }
 
-/// What depends on the request around a batch; everything else is checked where it is appended.
+/// The checks that depend on the enclosing request. The append path does all other checks.
 #[derive(Clone, Copy)]
 struct Rules {
     version: i16,
@@ -175,14 +175,14 @@ impl Rules {
         if records.is_empty() {
             return Err((ErrorCode::INVALID_RECORD, "exactly one record batch must be sent".into()));
         }
-        // Bytes without a header are told as what they are by those who look closer.
+        // The append path reports a malformed header with the precise error.
         let Ok(header) = BatchHeader::parse(&records) else { return Ok(records) };
         if self.transactional || header.is_transactional() {
-            let message = "there are no transactions here: produce without a transactional id";
+            let message = "transactions are not supported: produce without a transactional id";
             return Err((ErrorCode::INVALID_TXN_STATE, message.into()));
         }
         if self.version < ZSTD_SINCE && header.compression().is_ok_and(|codec| codec == Compression::Zstd) {
-            let message = format!("zstd is allowed from Produce version {ZSTD_SINCE} on");
+            let message = format!("zstd requires Produce version {ZSTD_SINCE} or later");
             return Err((ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, message));
         }
         Ok(records)
@@ -209,13 +209,14 @@ fn answered(index: i32, outcome: Option<Result<Produced, ProduceError>>) -> Part
 fn not_appended(index: i32, code: ErrorCode, error: &ProduceError) -> PartitionProduceResponse {
     PartitionProduceResponse {
         record_errors: record_errors(error),
-        // Java's client asks again until it is told. With 0 it treats the producer's state as lost and starts again.
+        // The Java client retries until it gets a log start offset. With 0 it treats the producer's state as lost and
+        // starts again.
         log_start_offset: if code == ErrorCode::UNKNOWN_PRODUCER_ID { 0 } else { -1 },
         ..failed(index, code, error.to_string())
     }
 }
 
-/// The records that a batch was refused for, where the others were right.
+/// Lists the individual records that caused a batch to be rejected.
 fn record_errors(error: &ProduceError) -> Vec<BatchIndexAndErrorMessage> {
     let ProduceError::Invalid(BatchError::Keyless { indexes }) = error else { return Vec::new() };
     let one = |batch_index: &i32| BatchIndexAndErrorMessage {
@@ -246,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_has_rules_of_its_own() {
+    fn transactional_empty_and_early_zstd_batches_are_rejected() {
         let plain = batch(BatchOptions::default());
         assert_eq!(check(3, false, plain.clone()), None);
         assert_eq!(check(11, true, plain), Some(ErrorCode::INVALID_TXN_STATE));
@@ -258,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn acks_are_three_numbers() {
+    fn acks_must_be_minus_one_zero_or_one() {
         assert_eq!(acks(-1), Ok(Acks::All));
         assert_eq!(acks(1), Ok(Acks::Leader));
         assert_eq!(acks(0), Ok(Acks::None));

@@ -1,4 +1,4 @@
-//! A member asks for its share; the leader brings everybody's. The answer comes when the shares are durable.
+//! `SyncGroup`: returns a member's assignment once the assignments that the group leader sends are durable.
 
 use super::Call;
 use crate::{
@@ -12,7 +12,7 @@ use cairn_proto::kafka::{
     sync_group::{SyncGroupRequest, SyncGroupResponse},
 };
 
-/// Since this version a client says which protocol it believes in, and has to.
+/// The first version in which a client must send the protocol type and name.
 const PROTOCOL_SINCE: i16 = 5;
 
 pub(super) async fn handle(call: &Call, request: SyncGroupRequest) -> Result<SyncGroupResponse, Refusal> {
@@ -20,13 +20,13 @@ pub(super) async fn handle(call: &Call, request: SyncGroupRequest) -> Result<Syn
         let error_code = ErrorCode::INCONSISTENT_GROUP_PROTOCOL;
         return Ok(SyncGroupResponse { error_code, ..Default::default() });
     }
-    // A slice would keep the whole request for as long as the member is there.
+    // Copy, because a slice would keep the whole request alive for the member's lifetime.
     let shares = request
         .assignments
         .into_iter()
         .map(|share| (share.member_id, Bytes::copy_from_slice(&share.assignment)));
     let asked = SyncRequest {
-        // The coordinator numbers it.
+        // The coordinator assigns the waiter id.
         waiter: Waiter(0),
         member_id: request.member_id,
         instance_id: request.group_instance_id,
@@ -44,7 +44,7 @@ pub(super) async fn handle(call: &Call, request: SyncGroupRequest) -> Result<Syn
             ..Default::default()
         },
         Err(error) => {
-            // Clients know no answer that says "wait" here: who joins again waits.
+            // Clients do not retry this request on a loading error. Make them rejoin, which waits for the load.
             let error_code = match error.code() {
                 ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => ErrorCode::REBALANCE_IN_PROGRESS,
                 code => code,
