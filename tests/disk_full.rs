@@ -28,8 +28,8 @@ use tonic::transport::Channel;
 const TOPIC: &str = "full";
 const OTHER: &str = "other";
 /// What the broker's log says once, however many records there are.
-const REFUSED: &str = "records are refused until there is space again";
-const TAKEN: &str = "records are taken";
+const REFUSED: &str = "rejecting appends until disk space is available";
+const TAKEN: &str = "accepting appends";
 const DISK_BYTES: usize = 64 << 20;
 const BALLAST_BYTES: usize = 16 << 20;
 const VALUE_BYTES: usize = 200_000;

@@ -83,8 +83,8 @@ fn unrelated_variables_are_ignored() {
     ];
     assert_eq!(resolve("", &environment, &[]).expect("valid").config, Config::default());
     assert!(
-        resolve("this is not a service discovery variable", &[("CAIRN_KAFKA_PORT", "9092")], &[]).is_err(),
-        "somebody wants something"
+        resolve("", &[("CAIRN_KAFKA_PORT", "9092")], &[]).is_err(),
+        "this is not a service discovery variable"
     );
 }
 

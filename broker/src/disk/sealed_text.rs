@@ -126,7 +126,7 @@ mod tests {
                 damaged[byte] ^= 1 << bit;
                 decode("sample", &damaged).expect_err("a flipped bit");
             }
-            decode("a truncated file", &sound[..byte]).expect_err("a cut");
+            decode("sample", &sound[..byte]).expect_err("a truncated file");
         }
         let mut longer = sound;
         longer.push(b'\n');

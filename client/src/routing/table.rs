@@ -323,7 +323,7 @@ mod tests {
         assert_eq!(reader(&table, "rack-1"), Some(1));
         assert_eq!(reader(&table, "rack-3"), Some(3));
         assert_eq!(reader(&table, "elsewhere"), Some(1));
-        assert_eq!(table.reader(&route, 1, "the partition has no leader"), None, "nobody leads");
+        assert_eq!(table.reader(&route, 1, "rack-3"), None, "the partition has no leader");
         let gone = BrokerEndpoint { fenced: true, ..broker(3, "c:1") };
         table.apply(image(&[gone], &[]), None);
         assert_eq!(reader(&table, "rack-3"), Some(1));

@@ -326,8 +326,7 @@ async fn try_send_eventually_reports_unknown_topic() {
         }
     };
     assert!(timeout(SOON, decided("t")).await.unwrap().is_ok());
-    let missing =
-        timeout(SOON, decided("the lookup completes")).await.expect("it is known at some time").unwrap_err();
+    let missing = timeout(SOON, decided("later")).await.expect("the lookup completes").unwrap_err();
     assert_eq!(missing, ProduceError::UnknownTopic { topic: "later".to_owned() });
     client.admin().create_topic(cairn_client::NewTopic::named("later")).await.unwrap();
     producer.try_send(Record::to("later")).unwrap().await.unwrap();

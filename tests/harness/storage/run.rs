@@ -307,7 +307,7 @@ fn open_store(
     .context("the store does not open")?;
     ensure!(report.suspect_logs.is_empty(), "recovery reported suspect logs without corruption: {report:?}");
     // If a log's creation was lost, recovery keeps and reports its directory, like any unknown entry.
-    let unknown = |problem: &&String| !problem.ends_with("nothing knows of it");
+    let unknown = |problem: &&String| !problem.ends_with("it belongs to no known log");
     let problems: Vec<_> = report.problems.iter().filter(unknown).collect();
     ensure!(problems.is_empty(), "recovery reported problems without corruption: {problems:?}");
     Ok(store)

@@ -246,6 +246,7 @@ impl Partition {
     }
 
     /// Checks that the leader can send from a position: both its offset and its last epoch must match this log.
+    #[expect(clippy::result_large_err, reason = "the error is the message to send, once per stream start")]
     fn check_start(&self, log: &Log, position: &Position) -> Result<(), Push> {
         let Position { stretch, next_offset, last_epoch, .. } = *position;
         let refused = || Err(Push::Refused { stretch, reason: self.out_of_range(log) });

@@ -143,7 +143,7 @@ fn expiry_keeps_the_highest_forgotten_id_from_level_2_on() {
     assert_eq!(producers.expire(1_500, 500), 0, "exactly as old as allowed");
     assert!(!producers.may_have_forgotten(0));
     assert_eq!(producers.expire(1_501, 500), 1);
-    assert!(producers.len() == 0 && !producers.is_empty(), "the forgotten id must be stored");
+    assert!(!producers.know(8) && !producers.is_empty(), "the forgotten id must be stored");
     for (level, flag, is_bounded) in [(FeatureLevel(2), 2, true), (FeatureLevel::FIRST, 1, false)] {
         producers.limit_to(level);
         let file = producers.encode_snapshot(Offset(1));

@@ -101,7 +101,11 @@ fn crash_leftovers_after_the_log_end_are_not_corruption_after_a_clean_shutdown()
     store.close().expect("closed");
     let report = verified(root.path());
     assert_eq!(report.damage, Vec::new());
-    assert!(report.notes.iter().any(|note| note.contains("it is cut off")), "{:?}", report.notes);
+    assert!(
+        report.notes.iter().any(|note| note.contains("the next append truncates it")),
+        "{:?}",
+        report.notes
+    );
 }
 
 #[test]
@@ -118,7 +122,11 @@ fn unjournaled_append_is_not_corruption_after_any_number_of_restarts() {
         store.close().expect("closed");
         let report = verified(root.path());
         assert_eq!(report.damage, Vec::new());
-        assert!(report.notes.iter().any(|note| note.contains("it is cut off")), "{:?}", report.notes);
+        assert!(
+            report.notes.iter().any(|note| note.contains("the next append truncates it")),
+            "{:?}",
+            report.notes
+        );
     }
 }
 

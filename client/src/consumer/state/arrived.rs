@@ -210,7 +210,7 @@ mod tests {
         let subscription = state.plan(1, clock::now()).unwrap().subscribe[0].subscription_id;
         assert_eq!(state.place(1, subscription), Some(("a".into(), 0)));
         state.remove(0);
-        assert_eq!(state.install(assigned("the index is reused")), 0, "the place is used again");
+        assert_eq!(state.install(assigned("b")), 0, "the index is reused");
         assert_eq!(state.place(1, subscription), None);
     }
 }

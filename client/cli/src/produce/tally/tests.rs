@@ -73,7 +73,7 @@ fn a_record_too_large_for_the_client_gets_the_same_remedy() {
         ProduceError::RecordTooLarge { batch_bytes: 9, limit: ProduceError::TOPIC_LIMIT, limit_bytes: 8 };
     let failure = Tally::default().failure("orders", &Stop::NotSent { number: 1, error }).unwrap();
     let text = failure.text();
-    assert!(text.starts_with("error: line 1: a record that makes a batch of 9 bytes"), "{text}");
+    assert!(text.starts_with("error: line 1: record is too large: a batch of 9 bytes"), "{text}");
     assert!(text.contains("cairn topic alter orders --config max.message.bytes=BYTES"), "{text}");
 }
 
