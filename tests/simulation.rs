@@ -51,6 +51,11 @@ fn no_seed_breaks_an_invariant_while_disks_fail() {
 }
 
 #[test]
+fn deleted_keys_stay_deleted_in_compacted_topics() {
+    run(Scenario { only_compacted: true, ..Scenario::default() }, SEEDS / 20);
+}
+
+#[test]
 fn the_same_seed_gives_the_same_trace() {
     for seed in [1, 77] {
         let run = || simulate(seed, &Scenario::default()).unwrap_or_else(|failure| panic!("{failure}"));

@@ -18,7 +18,11 @@ fn finds(plants: Plants) {
 }
 
 fn finds_in(storm: Storm, plants: Plants) {
-    let scenario = Scenario { storm, plants, ..Scenario::default() };
+    finds_with(Scenario { storm, plants, ..Scenario::default() });
+}
+
+fn finds_with(scenario: Scenario) {
+    let plants = scenario.plants;
     match simulate_all(1..1 + SEEDS_MAX, &scenario, 1) {
         Ok(report) => panic!("{plants:?} was not found with {SEEDS_MAX} seeds: {report:?}"),
         Err(failures) => {
@@ -116,7 +120,9 @@ fn finds_a_compaction_that_drops_the_last_of_a_key() {
 
 #[test]
 fn finds_a_cleaning_floor_taken_over_the_isr() {
-    finds_in_replicas(|options| options.plant = Some(ReplicationPlant::FloorOverIsr));
+    let plant = |options: &mut ReplicasOptions| options.plant = Some(ReplicationPlant::FloorOverIsr);
+    let plants = Plants { replicas: Some(plant), ..Plants::default() };
+    finds_with(Scenario { only_compacted: true, plants, ..Scenario::default() });
 }
 
 #[test]

@@ -122,7 +122,7 @@ impl World {
             ("retention.ms".to_string(), "-1".to_string()),
             ("segment.ms".to_string(), "3000".to_string()),
         ]);
-        if random.random_bool(0.2) {
+        if random.random_bool(self.stage.settings.compacted) {
             configs.insert("cleanup.policy".to_string(), "compact".to_string());
             let ratio = if random.random_bool(0.7) { "0" } else { "0.5" };
             configs.insert("min.cleanable.dirty.ratio".to_string(), ratio.to_string());

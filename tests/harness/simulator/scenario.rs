@@ -31,6 +31,8 @@ pub struct Scenario {
     pub whole_trace: bool,
     /// What breaks.
     pub storm: Storm,
+    /// Every topic is compacted, not one in five.
+    pub only_compacted: bool,
     /// What is wrong on purpose.
     pub plants: Plants,
 }

@@ -21,6 +21,8 @@ pub(super) struct Settings {
     pub(super) batches: u32,
     /// How often a consumer deletes what it has read, instead of reading on.
     pub(super) deletes: f64,
+    /// The share of topics that are compacted.
+    pub(super) compacted: f64,
     pub(super) storm: Storm,
     /// No sync takes longer; less once all is healed.
     pub(super) sync_ms_max: u64,
@@ -63,6 +65,7 @@ impl Settings {
                 Storm::Everything => 0.025,
                 Storm::Disks => 0.2,
             },
+            compacted: if scenario.only_compacted { 1.0 } else { 0.2 },
             storm: *storm,
             sync_ms_max: 250,
             stormy: Duration::from_secs(random.random_range(10..=25)),
