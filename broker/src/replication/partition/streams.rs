@@ -176,6 +176,9 @@ impl Partition {
             return Turn::Nothing;
         }
         let bytes = batches.len();
+        // A follower must not discard its records while this log is corrupt: it may hold their only intact copy.
+        let dropped_below = if log.first_damaged().is_some() { Offset::ZERO } else { cleaning.dropped_below };
+        let cleaning = Cleaning { dropped_below, ..cleaning };
         let push = PushedRecords {
             stretch,
             from,

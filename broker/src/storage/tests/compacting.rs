@@ -375,6 +375,7 @@ fn a_deleted_record_does_not_come_back_where_a_compacted_segment_is_healed() {
         write_others(log, 30);
     };
     let (store, log) = start(&path);
+    set_floor(&log, i64::MAX);
     write_all(&log);
     compact(&store, &log);
     write_others(&log, 30);

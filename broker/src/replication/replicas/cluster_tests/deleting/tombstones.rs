@@ -191,6 +191,36 @@ fn rolled_back_replica_starts_from_empty_also_after_all_brokers_restarted() {
     scenario.assert_gone_everywhere();
 }
 
+#[test]
+#[expect(clippy::disallowed_methods, reason = "a test corrupts a file of a stopped broker")]
+fn follower_keeps_its_records_while_the_leader_is_corrupt() {
+    let mut scenario = Scenario::new(3);
+    let [leader, other, away] = scenario.replicas()[..] else { panic!("three replicas") };
+    scenario.write("kept", Some("only here"));
+    scenario.stop(away);
+    scenario.delete_key();
+    scenario.idle();
+    scenario.stop(other);
+    scenario.cluster.member(leader).replicas.close().expect("closed");
+    scenario.cluster.kill(leader);
+    let log = scenario.cluster.record(scenario.partition).log;
+    let directory = scenario.cluster.directory.path().join(format!("{leader}/logs/{log}"));
+    for entry in std::fs::read_dir(directory).expect("listed") {
+        let path = entry.expect("an entry").path();
+        let mut bytes = std::fs::read(&path).expect("read");
+        if let Some(at) = bytes.windows(9).position(|window| window == b"only here") {
+            bytes[at] ^= 1;
+            std::fs::write(&path, bytes).expect("written");
+        }
+    }
+    scenario.cluster.boot(leader);
+    let log = scenario.cluster.member(leader).replicas.log(scenario.partition).expect("a log");
+    assert!(log.read(Offset(1), log.end(), 1 << 20, Residency::MayBlock).is_err());
+    scenario.cluster.boot(away);
+    scenario.cluster.settle();
+    scenario.assert_holds(&[away], &[Some("value"), None]);
+}
+
 /// Its earlier report must not count for what it copies afterwards.
 #[test]
 fn replica_that_lost_its_disk_holds_the_floor_back_again() {
