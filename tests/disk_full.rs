@@ -4,6 +4,9 @@
 
 #![cfg(test)]
 
+#[path = "disk_full/file_systems.rs"]
+mod file_systems;
+
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use cairn_client::{Client, NewTopic, Record};
@@ -291,7 +294,9 @@ fn fill_up(path: &Path) -> Result<u64> {
     let mut file = fs::File::create(path)?;
     let mut written = 0;
     for size in [1 << 20, 4096] {
-        let block = vec![0; size];
+        // Random bytes: a file system may compress.
+        let mut block = vec![0; size];
+        rand::fill(block.as_mut_slice());
         while std::io::Write::write_all(&mut file, &block).is_ok() {
             written += size as u64;
         }

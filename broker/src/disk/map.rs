@@ -8,7 +8,7 @@
 //! Accepted risk, by design: a page that is evicted after its prefault and cannot be read back raises SIGBUS and ends the
 //! process, as does a file that somebody else cuts below a published range.
 
-#![expect(unsafe_code, reason = "memory maps, mincore and sync_file_range have no safe interface")]
+#![expect(unsafe_code, reason = "memory maps, mincore, sync_file_range and FIEMAP have no safe interface")]
 
 use super::{DiskError, DiskResult};
 use bytes::Bytes;
@@ -104,6 +104,65 @@ pub(super) fn start_writeback(file: &File, path: &Path, position: u64, length: u
     match error.raw_os_error() {
         Some(libc::ENOSYS | libc::EOPNOTSUPP | libc::ESPIPE | libc::EINTR) => Ok(()),
         _ => Err(DiskError::from_io("start the write-back of", path, &error)),
+    }
+}
+
+/// Extents that one FIEMAP call returns.
+const EXTENTS_PER_CALL: u32 = 128;
+
+/// `struct fiemap` of `linux/fiemap.h` without its extents.
+#[repr(C)]
+#[derive(Default)]
+struct ExtentQuery {
+    start: u64,
+    length: u64,
+    _flags: u32,
+    found: u32,
+    capacity: u32,
+    _reserved: u32,
+}
+
+/// `struct fiemap_extent`.
+#[repr(C)]
+#[derive(Clone, Copy, Default)]
+struct Extent {
+    start: u64,
+    _physical: u64,
+    length: u64,
+    _reserved: [u64; 2],
+    flags: u32,
+    _padding: [u32; 3],
+}
+
+#[repr(C)]
+struct ExtentMap {
+    query: ExtentQuery,
+    extents: [Extent; EXTENTS_PER_CALL as usize],
+}
+
+/// Returns whether another file or a snapshot shares an extent of this file (`FS_IOC_FIEMAP`). It is in this file because no
+/// safe interface offers the call. Returns `false` on a file system that does not support it.
+pub(super) fn has_shared_extents(file: &File) -> bool {
+    use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
+    const FIEMAP: Opcode = opcode::read_write::<ExtentQuery>(b'f', 11);
+    const IS_SHARED: u32 = 0x2000;
+    let mut start = 0;
+    loop {
+        let query =
+            ExtentQuery { start, length: u64::MAX, capacity: EXTENTS_PER_CALL, ..ExtentQuery::default() };
+        let mut map = ExtentMap { query, extents: [Extent::default(); EXTENTS_PER_CALL as usize] };
+        // SAFETY: `ExtentMap` has the layout that FS_IOC_FIEMAP expects, and any bytes are a valid value of it.
+        let call = unsafe { Updater::<FIEMAP, ExtentMap>::new(&mut map) };
+        // SAFETY: the kernel writes the query and at most `capacity` extents, for which `map` has room.
+        if unsafe { ioctl(file, call) }.is_err() {
+            return false;
+        }
+        let found = map.extents.get(..map.query.found as usize).unwrap_or_default();
+        if found.iter().any(|extent| extent.flags & IS_SHARED != 0) {
+            return true;
+        }
+        let Some(last) = found.last().filter(|_| map.query.found == EXTENTS_PER_CALL) else { return false };
+        start = last.start.saturating_add(last.length);
     }
 }
 

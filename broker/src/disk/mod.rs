@@ -25,6 +25,7 @@
 
 #[cfg(test)]
 pub(crate) mod asking;
+mod copy_on_write;
 pub mod dir;
 mod error;
 #[doc(hidden)]
@@ -36,6 +37,7 @@ mod os_file;
 pub mod planted;
 mod sealed_text;
 
+pub use copy_on_write::CopyOnWrite;
 pub use dir::{CleanShutdown, DataDirectory, DirectoryError, DirectoryMeta, LastShutdown, LevelFile};
 pub use error::{DiskError, DiskErrorKind, DiskResult};
 pub use map::AlignedBuffer;
@@ -105,6 +107,21 @@ pub trait Disk: Send + Sync + 'static {
     fn lock_dir(&self, path: &Path) -> DiskResult<DirectoryLock>;
     /// Identifies the running kernel's boot; `None` where unknown.
     fn boot_id(&self) -> Option<String>;
+    /// Turns copy-on-write off for what is created in a directory from now on, if the file system has such a switch.
+    fn disable_copy_on_write(&self, _directory: &Path) -> DiskResult<CopyOnWrite> {
+        Ok(CopyOnWrite::Never)
+    }
+    /// Returns whether a file is copy-on-write on a file system that has such a switch; `false` if that cannot be determined.
+    fn is_copy_on_write(&self, _file: &Path) -> bool {
+        false
+    }
+    /// Returns whether a snapshot or a reflink copy holds blocks of a file in this directory; `false` if that cannot be
+    /// determined.
+    fn shares_blocks(&self, _directory: &Path) -> bool {
+        false
+    }
+    /// Makes space that was just freed available, on a file system that holds it back until its next commit.
+    fn reclaim_space(&self, _directory: &Path) {}
     /// Makes calls that wait for this disk: side by side where that is faster, one after the other where it must be the same each
     /// time. All are over when this returns, and after an error some may not have been made.
     fn together(&self, calls: &[DiskCall<'_>]) -> DiskResult<()> {

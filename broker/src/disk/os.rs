@@ -2,8 +2,8 @@
 //! names; a failed one is reported once and never repeated, but for the opening of a directory while too many files are open.
 
 use super::{
-    Caching, DirectoryEntry, DirectoryLock, Disk, DiskCall, DiskError, DiskErrorKind, DiskFile, DiskResult,
-    LOCK_FILE, OpenMode, SharedDisk, os_file::OsFile,
+    Caching, CopyOnWrite, DirectoryEntry, DirectoryLock, Disk, DiskCall, DiskError, DiskErrorKind, DiskFile,
+    DiskResult, LOCK_FILE, OpenMode, SharedDisk, copy_on_write, os_file::OsFile,
 };
 use rustix::{
     fs::{FileType, FlockOperation, Mode, OFlags},
@@ -186,6 +186,23 @@ impl Disk for OsDisk {
         let mut buffer = [0; 64];
         let length = rustix::io::read(&file, &mut buffer).ok()?;
         Some(String::from_utf8_lossy(buffer.get(..length)?).trim().to_string())
+    }
+
+    fn disable_copy_on_write(&self, directory: &Path) -> DiskResult<CopyOnWrite> {
+        copy_on_write::disable(directory)
+    }
+
+    fn is_copy_on_write(&self, file: &Path) -> bool {
+        copy_on_write::is_set(file)
+    }
+
+    fn shares_blocks(&self, directory: &Path) -> bool {
+        let entries = self.read_dir(directory).unwrap_or_default();
+        entries.iter().any(|entry| copy_on_write::shares_blocks(&directory.join(&entry.name)))
+    }
+
+    fn reclaim_space(&self, directory: &Path) {
+        copy_on_write::commit(directory);
     }
 
     fn together(&self, calls: &[DiskCall<'_>]) -> DiskResult<()> {

@@ -3,6 +3,7 @@
 
 use super::{
     Caching, DiskError, DiskErrorKind, DiskFile, DiskResult, check_alignment,
+    copy_on_write::reserve_first_block,
     map::{FileMap, start_writeback},
 };
 use bytes::Bytes;
@@ -204,7 +205,9 @@ impl DiskFile for OsFile {
             return Ok(());
         }
         let before = self.len()?;
-        match retry_on_intr(|| rustix::fs::fallocate(&self.file, FallocateFlags::empty(), position, length)) {
+        let allocated =
+            retry_on_intr(|| rustix::fs::fallocate(&self.file, FallocateFlags::empty(), position, length));
+        match allocated.and_then(|()| reserve_first_block(&self.file, before)) {
             Ok(()) => Ok(()),
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
                 let end = position.saturating_add(length);

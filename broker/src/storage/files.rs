@@ -51,6 +51,8 @@ pub(super) struct SegmentFiles {
     pub(super) allocate_bytes: (u64, u64),
     pub(super) index_interval_bytes: u64,
     pub(super) tails: Tails,
+    /// New files are overwritten in place, but older ones may be copy-on-write.
+    pub(super) may_have_copy_on_write: bool,
     open_max: usize,
     generations: AtomicU32,
     open: Mutex<VecDeque<Arc<OpenSegment>>>,
@@ -67,6 +69,7 @@ impl SegmentFiles {
             allocate_bytes: (step_min, options.allocate_bytes_max.max(step_min)),
             index_interval_bytes: options.index_interval_bytes,
             tails: Tails::new(&options.tail),
+            may_have_copy_on_write: false,
             open_max: options.open_segments_max.max(1),
             generations: AtomicU32::new(0),
             open: Mutex::new(VecDeque::new()),

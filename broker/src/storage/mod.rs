@@ -41,6 +41,7 @@ mod log;
 mod maintain;
 mod missing;
 pub mod options;
+mod overwrites;
 mod pace;
 mod producers;
 mod recovery;

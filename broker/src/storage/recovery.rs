@@ -16,6 +16,7 @@ use super::{
     layout::{JOURNAL_DIRECTORY, LOGS_DIRECTORY, LogFile},
     missing::Missing,
     options::LogOptions,
+    overwrites,
     refusals::Refusals,
     replay::{Replay, rebuild_at_start},
     reserve::Reserve,
@@ -58,8 +59,8 @@ pub(super) struct Recovered {
 pub(super) fn open(setup: StoreSetup) -> Result<(Arc<Engine>, RecoveryReport), OpenError> {
     let StoreSetup { disk, path, options, clock, driver, listener } = setup;
     make_directories(&*disk, &path)?;
-    let files = SegmentFiles::new(disk.clone(), &path, &options);
     let reserve = Reserve::find(&disk, &path, options.reserve_bytes)?;
+    let files = overwrites::prepare(SegmentFiles::new(disk.clone(), &path, &options), &reserve);
     // While there is space: this start or the next one may need it.
     reserve.restore()?;
     let mut recovered = recover(&files, &reserve, &options, clock.wall_ms())?;
@@ -174,6 +175,7 @@ fn install(engine: &Engine, logs: BTreeMap<LogId, LogState>, next_sequence: u64)
     let mut touched = engine.touched.lock();
     let mut any_ahead = false;
     for (log, mut state) in logs {
+        overwrites::roll_if_copy_on_write(&engine.files, log, &mut state);
         if state.covers > next_sequence {
             (state.covers, state.touched, any_ahead) = (next_sequence, true, true);
         }

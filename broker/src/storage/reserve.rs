@@ -52,12 +52,13 @@ impl Reserve {
         match run() {
             Err(error) if error.kind == DiskErrorKind::NoSpace => {
                 let mut held = self.held.lock();
+                let lent_bytes = held.unwrap_or(0);
                 if !self.give_up(&mut held)? {
                     return Err(error);
                 }
                 tracing::warn!(%error, "the disk is full: the reserve is given up");
                 let outcome = run();
-                if let Err(error) = self.take_back(&mut held) {
+                if let Err(error) = self.take_back(&mut held, lent_bytes) {
                     tracing::warn!(%error, "the reserve could not be taken back");
                 }
                 outcome
@@ -78,7 +79,7 @@ impl Reserve {
         let Some(mut held) = self.held.try_lock() else { return Ok(false) };
         let missing = self.bytes.saturating_sub(held.unwrap_or(self.bytes));
         if self.disk.free_bytes(self.directory())? >= missing {
-            self.take_back(&mut held)?;
+            self.take_back(&mut held, 0)?;
         }
         Ok(self.is_whole.load(Ordering::Acquire))
     }
@@ -88,13 +89,13 @@ impl Reserve {
     pub(super) fn restore(&self) -> DiskResult<()> {
         let Some(mut held) = self.held.try_lock() else { return Ok(()) };
         if held.is_some() {
-            return self.take_back(&mut held);
+            return self.take_back(&mut held, 0);
         }
         if self.bytes == 0 || self.disk.free_bytes(self.directory())? < self.bytes.saturating_mul(2) {
             return Ok(());
         }
         *held = Some(0);
-        self.take_back(&mut held)
+        self.take_back(&mut held, 0)
     }
 
     fn directory(&self) -> &Path {
@@ -111,12 +112,14 @@ impl Reserve {
             return Ok(false);
         }
         self.emptied()?;
+        self.disk.reclaim_space(self.directory());
         *held = Some(0);
         self.is_whole.store(false, Ordering::Release);
         Ok(true)
     }
 
-    fn take_back(&self, held: &mut Option<u64>) -> DiskResult<()> {
+    /// `lent_bytes` were just given up. The free space may not show them: ext4 leaves out the blocks that only root may use.
+    fn take_back(&self, held: &mut Option<u64>, lent_bytes: u64) -> DiskResult<()> {
         if held.is_none_or(|held| held >= self.bytes) {
             return Ok(());
         }
@@ -129,23 +132,24 @@ impl Reserve {
             other => other,
         };
         match no_space_is_fine(file.map(Some))? {
-            Some(file) => self.extend(held, &*file),
+            Some(file) => self.extend(held, &*file, lent_bytes),
             None => Ok(()),
         }
     }
 
     /// All that is missing, or the largest part of it that the disk gives.
-    fn extend(&self, held: &mut Option<u64>, file: &dyn DiskFile) -> DiskResult<()> {
-        let from = held.unwrap_or(0);
-        let free = self.disk.free_bytes(self.directory())?;
+    fn extend(&self, held: &mut Option<u64>, file: &dyn DiskFile, lent_bytes: u64) -> DiskResult<()> {
+        let mut from = held.unwrap_or(0);
+        let free = self.disk.free_bytes(self.directory())?.max(lent_bytes);
         let missing = self.bytes.saturating_sub(from);
         let mut piece = if free >= missing { missing } else { free - free % PIECE_BYTES_MIN };
-        while piece >= PIECE_BYTES_MIN.min(missing) && piece > 0 {
+        let end = from + piece;
+        while piece > 0 {
             if no_space_is_fine(file.allocate(from, piece).map(Some))?.is_some() {
-                *held = Some(from + piece);
-                break;
+                from += piece;
+                *held = Some(from);
             }
-            piece = piece / 2 - piece / 2 % PIECE_BYTES_MIN;
+            piece = (piece / 2 - piece / 2 % PIECE_BYTES_MIN).min(end - from);
         }
         self.is_whole.store(held.is_some_and(|held| held >= self.bytes), Ordering::Release);
         Ok(())

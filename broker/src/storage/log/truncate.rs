@@ -187,6 +187,7 @@ impl Log {
             files.remove(log, segment.index_name())?;
             cut_index(files, log, segment)?;
         }
+        crate::storage::overwrites::roll_if_copy_on_write(files, log, state);
         if state.has_directory {
             files.disk.sync_dir(&files.directory(log))?;
         }
