@@ -4,7 +4,7 @@
 use super::{DiskError, DiskResult, map::has_shared_extents};
 use rustix::{
     fs::{IFlags, Mode, OFlags, fstatfs, ioctl_getflags, ioctl_setflags},
-    io::{pread, pwrite, retry_on_intr},
+    io::{Errno, pread, pwrite, retry_on_intr},
 };
 use std::{fs::File, path::Path};
 
@@ -70,7 +70,7 @@ pub(super) fn commit(path: &Path) {
 }
 
 /// Reserves space for the first block of a file that had `length` bytes before `fallocate` extended it. btrfs may store a file
-/// of less than a block inside its metadata, and `fallocate` does not give that part a block. Writing one byte again does.
+/// of less than a block inside its metadata, and `fallocate` does not give that part a block. Rewriting and syncing a byte does.
 pub(super) fn reserve_first_block(file: &File, length: u64) -> rustix::io::Result<()> {
     let is_small = (1..=rustix::param::page_size() as u64).contains(&length);
     if !is_small || file_system(file) != Some(BTRFS) {
@@ -79,6 +79,11 @@ pub(super) fn reserve_first_block(file: &File, length: u64) -> rustix::io::Resul
     let mut byte = [0];
     if retry_on_intr(|| pread(file, &mut byte, 0))? == 1 {
         retry_on_intr(|| pwrite(file, &byte, 0))?;
+        // Until the page is written back, each write to it needs space again. A failed sync is never a mere rejection.
+        rustix::fs::fdatasync(file).map_err(|error| match error {
+            Errno::NOSPC | Errno::DQUOT | Errno::OPNOTSUPP | Errno::NOSYS => Errno::IO,
+            other => other,
+        })?;
     }
     Ok(())
 }
