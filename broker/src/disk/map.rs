@@ -1,12 +1,12 @@
-//! The only file with `unsafe` code and the only one that knows memory maps. A [`FileMap`] is a shared read-only map of a
-//! file; nobody outside ever sees it, only [`Bytes`] that keep it alive. An [`AlignedBuffer`] is anonymous memory whose
-//! address suits direct writes.
+//! Memory maps. This is the only file that uses them and the only one with `unsafe` code. A [`FileMap`] is a shared
+//! read-only map of a file. Callers never see it, only [`Bytes`] that keep it alive. An [`AlignedBuffer`] is anonymous
+//! memory aligned for direct writes.
 //!
-//! A map may reach beyond the file's end. No reference to such a page is ever made: a slice is given only below a file
-//! length that the caller has seen, and the contract of `DiskFile::slice` forbids cutting or changing those bytes.
+//! A map may extend beyond the end of the file, but no reference to such a page is ever created. A slice must lie below
+//! a file length that the caller has observed, and `DiskFile::slice` forbids truncating or changing its bytes.
 //!
-//! Accepted risk, by design: a page that is evicted after its prefault and cannot be read back raises SIGBUS and ends the
-//! process, as does a file that somebody else cuts below a published range.
+//! Accepted risk: if a page is evicted after its prefault and cannot be read back, SIGBUS terminates the process. The
+//! same happens if another process truncates a file below a published range.
 
 #![expect(unsafe_code, reason = "memory maps, mincore, sync_file_range and FIEMAP have no safe interface")]
 
@@ -15,10 +15,10 @@ use bytes::Bytes;
 use memmap2::{Advice, MmapMut, MmapOptions, MmapRaw};
 use std::{fs::File, ops::Range, path::Path, sync::Arc};
 
-/// Pages whose residency is asked with one call: 4 MiB where a page has 4 KiB.
+/// Pages checked for residency per call: 4 MiB with 4 KiB pages.
 const PAGES_PER_CALL: usize = 1024;
 
-/// Buffers from this size on are backed by pages of this size, where the kernel has such.
+/// Buffers of at least this size use huge pages of this size, if the kernel supports them.
 const HUGE_PAGE_BYTES: usize = 2 << 20;
 
 /// A shared read-only map of the first bytes of a file.
@@ -40,8 +40,8 @@ impl FileMap {
         self.map.len()
     }
 
-    /// Bytes of a range that lies within the map, `None` beyond it. The caller has seen that the file is at least as long
-    /// as the range's end, and answers for what the contract of `DiskFile::slice` asks of the range.
+    /// Returns the bytes of a range, or `None` if it extends beyond the map. The caller must have checked that the file
+    /// reaches the range's end, and must uphold the contract of `DiskFile::slice` for the range.
     pub(super) fn slice(self: &Arc<Self>, range: Range<usize>) -> Option<Bytes> {
         if range.start > range.end || range.end > self.map.len() {
             return None;
@@ -73,8 +73,8 @@ impl FileMap {
         Ok(true)
     }
 
-    /// Reads the range into the page cache; a disk error comes back as an error. `false` where the kernel does not know
-    /// how (before Linux 5.14).
+    /// Reads the range into the page cache, returning any I/O error. Returns `false` if the kernel does not support
+    /// this (before Linux 5.14).
     pub(super) fn populate(&self, range: Range<usize>, path: &Path) -> DiskResult<bool> {
         let start = range.start.min(self.map.len());
         let length = range.end.min(self.map.len()).saturating_sub(start);
@@ -89,8 +89,8 @@ impl FileMap {
     }
 }
 
-/// Asks for the write-back of a file's range to begin, without waiting for it (`sync_file_range`). It stands here because
-/// no safe interface offers the call. A file system that does not know it is left alone.
+/// Starts write-back of a file range without waiting for it (`sync_file_range`). It is in this file because no safe
+/// interface offers the call. Does nothing on a file system that does not support it.
 pub(super) fn start_writeback(file: &File, path: &Path, position: u64, length: u64) -> DiskResult<()> {
     use std::os::fd::AsRawFd as _;
     let (Ok(position), Ok(length)) = (i64::try_from(position), i64::try_from(length)) else { return Ok(()) };
@@ -182,34 +182,34 @@ impl AsRef<[u8]> for MapSlice {
     }
 }
 
-/// Anonymous memory that begins on a page: what direct reads and writes need.
+/// Page-aligned anonymous memory, as direct reads and writes require.
 #[derive(Debug)]
 pub struct AlignedBuffer {
     map: MmapMut,
 }
 
 impl AlignedBuffer {
-    /// Zeroed memory of that many bytes, at least one.
+    /// Allocates `bytes` of zeroed memory, at least one byte.
     ///
     /// # Errors
-    /// The system has none to give.
+    /// The system is out of memory.
     pub fn new(bytes: usize) -> DiskResult<Self> {
         let map = MmapMut::map_anon(bytes.max(1));
         let map =
             map.map_err(|error| DiskError::from_io("allocate", Path::new("anonymous memory"), &error))?;
         if bytes >= HUGE_PAGE_BYTES {
-            // A direct write pins each page: few large ones cost a fraction. A kernel without them works as well.
+            // A direct write pins each page, so a few huge pages are much cheaper. Kernels without them still work.
             let _ = map.advise(Advice::HugePage);
         }
         Ok(Self { map })
     }
 
-    /// Its bytes.
+    /// Returns the buffer's contents.
     pub fn as_slice(&self) -> &[u8] {
         &self.map
     }
 
-    /// Its bytes, to be written.
+    /// Returns the buffer's contents for writing.
     pub fn as_mut_slice(&mut self) -> &mut [u8] {
         &mut self.map
     }

@@ -1,4 +1,4 @@
-//! The one door to the file system, and what a crash may do behind it.
+//! The only interface to the file system, and its guarantees after a crash.
 //!
 //! # The crash contract
 //!
@@ -19,9 +19,9 @@
 //!
 //! A process crash (`kill -9`) without a power cut loses nothing that a call reported as done.
 //!
-//! # What always holds
+//! # Invariants
 //!
-//! No call here is made on an async worker. No map ever leaves: readers get [`Bytes`] that keep theirs alive.
+//! No call here runs on an async worker. Maps are never exposed: readers get [`Bytes`] that keep their map alive.
 
 #[cfg(test)]
 pub(crate) mod asking;
@@ -78,7 +78,7 @@ pub struct DirectoryEntry {
     pub is_directory: bool,
 }
 
-/// Something that waits for a disk.
+/// An operation that blocks on disk I/O.
 pub type DiskCall<'a> = Box<dyn Fn() -> DiskResult<()> + Sync + 'a>;
 
 /// A file system, real or simulated. Paths are absolute or relative to the process, as the caller likes.
@@ -97,13 +97,13 @@ pub trait Disk: Send + Sync + 'static {
     fn remove_file(&self, path: &Path) -> DiskResult<()>;
     /// Removes an empty directory.
     fn remove_dir(&self, path: &Path) -> DiskResult<()>;
-    /// Makes the names in a directory durable. Never fails with `NoSpace`: that would be a refusal, after which callers try again.
+    /// Makes the entries of a directory durable. Never fails with `NoSpace`, because callers retry after that error.
     fn sync_dir(&self, path: &Path) -> DiskResult<()>;
     /// Bytes that an unprivileged writer could still allocate on this file system.
     fn free_bytes(&self, path: &Path) -> DiskResult<u64>;
     /// The size of this file system in bytes, free or not.
     fn total_bytes(&self, path: &Path) -> DiskResult<u64>;
-    /// Takes the exclusive lock on a directory (through a lock file in it), or says that another process holds it.
+    /// Locks a directory exclusively through a lock file in it. Fails if another process holds the lock.
     fn lock_dir(&self, path: &Path) -> DiskResult<DirectoryLock>;
     /// Identifies the running kernel's boot; `None` where unknown.
     fn boot_id(&self) -> Option<String>;
@@ -122,8 +122,8 @@ pub trait Disk: Send + Sync + 'static {
     }
     /// Makes space that was just freed available, on a file system that holds it back until its next commit.
     fn reclaim_space(&self, _directory: &Path) {}
-    /// Makes calls that wait for this disk: side by side where that is faster, one after the other where it must be the same each
-    /// time. All are over when this returns, and after an error some may not have been made.
+    /// Runs blocking disk operations: concurrently if that is faster, sequentially if the run must be deterministic.
+    /// None is still running on return. After an error, some may not have run.
     fn together(&self, calls: &[DiskCall<'_>]) -> DiskResult<()> {
         calls.iter().try_for_each(|call| call())
     }
@@ -142,7 +142,7 @@ impl std::fmt::Debug for DirectoryLock {
 
 /// An open file. All calls take positions; there is no cursor. Dropping it closes the file, slices of its map live on.
 pub trait DiskFile: Send + Sync + 'static {
-    /// Where it was opened.
+    /// The path that the file was opened with.
     fn path(&self) -> &Path;
     /// The length in bytes now.
     fn len(&self) -> DiskResult<u64>;
@@ -155,44 +155,45 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Writes all the parts one after the other from `position`, in as few system calls as it takes.
     /// On an error any subset of the pages may have been written.
     fn write_at(&self, position: u64, parts: &[&[u8]]) -> DiskResult<()>;
-    /// As [`DiskFile::write_at`] of a buffered file, past the page cache where that can be done; reads find it all the same. Position,
-    /// length and memory are multiples of [`DiskFile::block_bytes`], and no other write of the file is under way.
+    /// Like [`DiskFile::write_at`] on a buffered file, but bypasses the page cache if possible. Reads still see the
+    /// data. Position, length and address must be multiples of [`DiskFile::block_bytes`], and no other write to the
+    /// file may be in flight.
     fn write_uncached(&self, position: u64, blocks: &[u8]) -> DiskResult<()> {
         check_alignment("write", self.path(), self.block_bytes(), position, blocks)?;
         self.write_at(position, &[blocks])
     }
     /// Allocates `[position, position + length)` and extends the length over it; bytes never written read as zero.
-    /// `NoSpace` here is a refusal and changes nothing. File systems that cannot preallocate extend the length.
+    /// `NoSpace` is a rejection and changes nothing. File systems that cannot preallocate only extend the length.
     fn allocate(&self, position: u64, length: u64) -> DiskResult<()>;
-    /// Cuts or extends (with zeros) the file.
+    /// Truncates the file, or extends it with zeros.
     fn set_len(&self, length: u64) -> DiskResult<()>;
     /// Makes bytes, size and allocation durable (`fdatasync`).
     fn sync_data(&self) -> DiskResult<()>;
-    /// Asks for the write-back of a range to begin, without waiting for it. Promises nothing.
+    /// Starts write-back of a range without waiting for it. Gives no guarantee.
     fn start_writeback(&self, position: u64, length: u64) -> DiskResult<()>;
-    /// The multiple that direct reads and writes need, at least 4096.
+    /// The alignment that direct reads and writes need, at least 4096.
     fn block_bytes(&self) -> usize;
-    /// Bytes of the file, without a copy on a real disk. The range must have been written (or allocated) before, must
-    /// never be written again, and the file never be cut below its end while the slice lives. Touching the slice may
-    /// read the disk: see [`DiskFile::is_resident`].
+    /// Returns bytes of the file, without copying on a real disk. The range must already be written or allocated. While
+    /// the slice lives, the range must not be overwritten and the file must not be truncated below its end. Accessing
+    /// the slice may read the disk: see [`DiskFile::is_resident`].
     fn slice(&self, position: u64, length: usize) -> DiskResult<Bytes>;
     /// Whether every page of the range is in memory, so that touching a slice of it does not read the disk.
     fn is_resident(&self, position: u64, length: usize) -> DiskResult<bool>;
     /// Reads the range into the page cache (blocking), so that a disk error becomes an error and not a signal.
     fn prefault(&self, position: u64, length: usize) -> DiskResult<()>;
-    /// Says that this range of the page cache is not needed any more: what was only read in to be looked at once makes room
-    /// again. Promises nothing, and pages that somebody maps stay.
+    /// Advises that this range can leave the page cache, so that data read only once frees its memory. Gives no
+    /// guarantee, and mapped pages stay.
     fn release(&self, _position: u64, _length: u64) {}
 }
 
 /// The file in a directory through which its lock is taken.
 pub const LOCK_FILE: &str = "lock";
 
-/// Refuses a direct access whose position, length or memory is not a multiple of the block. Every disk does, so that code
-/// which runs on a disk without direct access runs on one with it.
+/// Rejects a direct access whose position, length or address is not block-aligned. Every disk implementation checks
+/// this, so that code that works without direct I/O also works with it.
 ///
 /// # Errors
-/// `Failed`, with what is not aligned.
+/// `Failed`, with a description of the misalignment.
 pub fn check_alignment(
     operation: &'static str,
     path: &Path,
@@ -202,7 +203,7 @@ pub fn check_alignment(
 ) -> DiskResult<()> {
     let address = memory.as_ptr().addr();
     let (block, length) = (block_bytes as u64, memory.len());
-    // No block is larger than a page for memory: what `AlignedBuffer` gives is always good enough.
+    // Memory needs only page alignment, so an `AlignedBuffer` always qualifies.
     if position.is_multiple_of(block) && length.is_multiple_of(block_bytes) && address.is_multiple_of(4096) {
         return Ok(());
     }
@@ -212,7 +213,7 @@ pub fn check_alignment(
     Err(DiskError { kind: DiskErrorKind::Failed, operation, path: path.to_path_buf(), detail })
 }
 
-/// A disk handed around.
+/// A shared handle to a disk.
 pub type SharedDisk = Arc<dyn Disk>;
 
 /// Replaces a small file atomically: temporary file, sync, rename, sync of the directory. After a crash the name leads to
@@ -224,11 +225,11 @@ pub fn replace_file(disk: &dyn Disk, directory: &Path, name: &str, content: &[u8
     replace_files(disk, directory, &[(name, content)])
 }
 
-/// The same for several files of one directory, each for itself: they share the directory's sync. After a crash any of
-/// them may be the old one.
+/// Like [`replace_file`] for several files in one directory, with a single directory sync. Each file is replaced
+/// independently: after a crash, any of them may have its old content.
 ///
 /// # Errors
-/// The disk's; some may be replaced.
+/// An I/O error. Some files may already be replaced.
 pub fn replace_files(disk: &dyn Disk, directory: &Path, files: &[(&str, &[u8])]) -> DiskResult<()> {
     let temporary = |name: &str| directory.join(format!("{name}.tmp"));
     let mut written = Vec::with_capacity(files.len());

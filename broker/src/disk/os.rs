@@ -1,5 +1,5 @@
-//! The real file system of a Linux machine: names, directories and locks. Each method is the system call its contract
-//! names; a failed one is reported once and never repeated, but for the opening of a directory while too many files are open.
+//! The real Linux file system: names, directories and locks. Each method makes the system call that its contract names.
+//! A failed call is reported once and never retried, except for opening a directory while too many files are open.
 
 use super::{
     Caching, CopyOnWrite, DirectoryEntry, DirectoryLock, Disk, DiskCall, DiskError, DiskErrorKind, DiskFile,
@@ -23,10 +23,10 @@ use std::{
     time::Duration,
 };
 
-/// How often a directory is tried to be opened while too many files are open, and the time in between.
+/// Maximum attempts to open a directory while too many files are open, and the delay between them.
 const OPENINGS_MAX: usize = 100;
 const OPENING_RETRY: Duration = Duration::from_millis(50);
-/// Calls that wait for the disk at the same time. The file system makes one commit for all that wait for it.
+/// Maximum concurrent blocking calls. The file system serves all waiting calls with one commit.
 const TOGETHER_MAX: usize = 8;
 
 /// The file system of this machine.
@@ -44,7 +44,8 @@ fn failed(operation: &'static str, path: &Path, error: Errno) -> DiskError {
     DiskError::from_io(operation, path, &error.into())
 }
 
-/// A file that was not opened. That too many are open is a refusal: nothing has happened, and some will be closed.
+/// Converts an error from opening a file. Too many open files is a retryable rejection: nothing has changed, and some
+/// files will be closed.
 fn not_opened(operation: &'static str, path: &Path, error: Errno) -> DiskError {
     let failure = failed(operation, path, error);
     let kind =
@@ -52,7 +53,8 @@ fn not_opened(operation: &'static str, path: &Path, error: Errno) -> DiskError {
     DiskError { kind, ..failure }
 }
 
-/// A failed sync of a directory, whatever the cause: a refusal would be tried again, and the second sync would report success.
+/// Converts any error from a directory sync to a failure. A rejection would be retried, and the second sync would
+/// falsely report success.
 fn names_lost(path: &Path, error: Errno) -> DiskError {
     DiskError { kind: DiskErrorKind::Failed, ..failed("sync directory", path, error) }
 }
@@ -65,8 +67,8 @@ fn open_file(path: &Path, flags: OFlags) -> Result<OwnedFd, Errno> {
     retry_on_intr(|| rustix::fs::open(path, flags | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR))
 }
 
-/// Opens a directory. Where too many files are open it waits for a while until some are closed: nothing has happened yet, and its
-/// callers cannot go on without it.
+/// Opens a directory, retrying for a while if too many files are open. Nothing has changed at that point, and the
+/// callers cannot continue without the directory.
 fn open_directory<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     for _ in 1..OPENINGS_MAX {
         match open() {
@@ -214,7 +216,7 @@ impl Disk for OsDisk {
             Ok(())
         };
         thread::scope(|scope| {
-            // A thread that the system refuses is one that helps less.
+            // If a thread cannot be spawned, the other threads do its share.
             let helper = |_| thread::Builder::new().name("disk".into()).spawn_scoped(scope, take_turns).ok();
             let helpers: Vec<_> = (1..calls.len().min(TOGETHER_MAX)).map_while(helper).collect();
             let own = take_turns();

@@ -1,5 +1,5 @@
-//! An open file of a Linux machine. An interrupted or partial read or write is continued; what failed is reported once and
-//! never repeated, a sync least of all.
+//! An open file on Linux. An interrupted or partial read or write is continued. A failed call, especially a sync, is
+//! reported once and never retried.
 
 use super::{
     Caching, DiskError, DiskErrorKind, DiskFile, DiskResult, check_alignment,
@@ -35,17 +35,17 @@ const PARTS_FEW: usize = 16;
 /// a segment of 256 MiB needs at most three maps in its life.
 const MAP_BYTES_MIN: u64 = 64 << 20;
 
-/// A file, its present map, and how long it is known to be.
+/// A file, its current map, and its known length.
 pub(super) struct OsFile {
     file: File,
     path: PathBuf,
     writable: bool,
     caching: Caching,
-    /// Whether the kernel has taken `O_DIRECT` so far.
+    /// Whether the kernel has accepted `O_DIRECT` so far.
     direct: AtomicBool,
     block_bytes: usize,
     map: Mutex<Option<Arc<FileMap>>>,
-    /// The file is at least this long: raised by asking the system, lowered before a cut.
+    /// A lower bound for the file length. Raised by querying the kernel, and lowered before a truncation.
     length_seen: AtomicU64,
 }
 
@@ -72,8 +72,8 @@ impl OsFile {
         DiskError { kind: DiskErrorKind::Failed, operation, path: self.path.clone(), detail }
     }
 
-    /// A map that covers the range, which lies below the file's length. The system is asked for the length only when the
-    /// range reaches beyond what is known of it.
+    /// Returns a map that covers the range, which must lie within the file. Queries the file length only if the range
+    /// extends beyond the known length.
     fn map_covering(&self, position: u64, length: usize) -> DiskResult<(Arc<FileMap>, Range<usize>)> {
         if self.caching == Caching::Direct {
             return Err(self.refused("map", "it is open for direct access".into()));
@@ -102,8 +102,8 @@ impl OsFile {
         Ok((map, range))
     }
 
-    /// Some file systems take `O_DIRECT` at open and refuse it at the first access. Says whether the access may be made
-    /// once more, through the page cache.
+    /// Some file systems accept `O_DIRECT` at open and reject it at the first access. Returns whether the caller may
+    /// retry through the page cache.
     fn gave_up_direct(&self, error: Errno) -> bool {
         if error != Errno::INVAL || !self.direct.swap(false, Ordering::AcqRel) {
             return false;
@@ -112,8 +112,8 @@ impl OsFile {
         flags.and_then(|flags| rustix::fs::fcntl_setfl(&self.file, flags - OFlags::DIRECT)).is_ok()
     }
 
-    /// The same file once more, for direct writes: by its descriptor, since its name may be another file's by now. `None` where that is
-    /// refused, for whatever reason.
+    /// Reopens the file for direct writes. Uses the descriptor, because the name may now refer to another file. Returns
+    /// `None` on any failure.
     fn direct_twin(&self) -> Option<Self> {
         let own = self.writable.then(|| format!("/proc/self/fd/{}", self.file.as_raw_fd()))?;
         let twin =
@@ -121,7 +121,7 @@ impl OsFile {
         Some(Self::new(twin.into(), &self.path, true, Caching::Direct, true))
     }
 
-    /// Writes all parts; they are consumed as the system takes them.
+    /// Writes all parts, consuming them as the kernel accepts them.
     fn write_all(&self, position: u64, mut rest: &mut [IoSlice<'_>]) -> DiskResult<()> {
         let mut position = position;
         IoSlice::advance_slices(&mut rest, 0);
@@ -214,8 +214,8 @@ impl DiskFile for OsFile {
                 if end > before { self.set_len(end) } else { Ok(()) }
             }
             Err(error) => {
-                // Some file systems extend step by step: a refusal takes back what it got. Where even that fails the
-                // refusal is no less true.
+                // Some file systems extend a file in steps, so undo a partial allocation. The rejection stands even if
+                // the undo fails.
                 if self.len().is_ok_and(|length| length > before)
                     && let Err(error) = self.set_len(before)
                 {
@@ -261,7 +261,7 @@ impl DiskFile for OsFile {
     }
 
     fn release(&self, position: u64, length: u64) {
-        // An advice: that it was not taken changes nothing.
+        // This is only advice, so a failure is harmless.
         let _ =
             rustix::fs::fadvise(&self.file, position, NonZeroU64::new(length), rustix::fs::Advice::DontNeed);
     }
@@ -286,7 +286,7 @@ impl DiskFile for OsFile {
     }
 }
 
-/// How much a new map covers: what the file has, and for one that may grow a power of two above it.
+/// Returns the size of a new map: the file length, or a power of two above it if the file may grow.
 fn map_bytes(length: u64, may_grow: bool) -> u64 {
     if !may_grow {
         return length;
@@ -294,7 +294,7 @@ fn map_bytes(length: u64, may_grow: bool) -> u64 {
     length.saturating_add(1).checked_next_power_of_two().unwrap_or(length).max(MAP_BYTES_MIN)
 }
 
-/// What the device says of direct access (statx), at least 4 KiB.
+/// Returns the device's direct I/O alignment (statx), at least 4 KiB.
 fn direct_block_bytes(file: &File) -> usize {
     use rustix::fs::{AtFlags, StatxFlags, statx};
     let said = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN)

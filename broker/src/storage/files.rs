@@ -1,6 +1,6 @@
-//! Open segment files: at most so many over all logs, whatever the number of logs. A segment keeps a weak reference; the
-//! cache keeps the file open while it is used. Names are made and removed here too, so that there is one place that knows
-//! which directory has to be synced.
+//! A cache of open segment files, with one limit for all logs. A segment holds a weak reference, and the cache keeps
+//! the file open while it is in use. This module also creates and removes the files, so that one place knows which
+//! directory must be synced.
 
 use super::{
     StoreOptions,
@@ -29,14 +29,14 @@ use std::{
 /// An open segment file.
 pub(super) struct OpenSegment {
     pub(super) file: Arc<dyn DiskFile>,
-    /// The same, for appends that go past the page cache.
+    /// The same file, for appends that bypass the page cache.
     pub(super) tailed: Arc<TailedFile>,
-    /// The whole index of a sealed segment, once somebody needed it.
+    /// The full index of a sealed segment, loaded on first use.
     pub(super) index: OnceLock<Arc<Index>>,
     used: AtomicBool,
-    /// Whether its name is known to be durable.
+    /// Whether the file's directory entry is known to be durable.
     is_named: AtomicBool,
-    /// Held during a sync: whether one has failed.
+    /// Whether a sync has failed. Locked during a sync.
     sync_failed: Mutex<bool>,
     #[cfg(feature = "planted-bugs")]
     plant: Option<StorePlant>,
@@ -78,7 +78,7 @@ impl SegmentFiles {
         }
     }
 
-    /// A number that no other file of this process life has: it tells files that had the same name one after the other.
+    /// Returns a number that is unique within this process. It distinguishes successive files with the same name.
     pub(super) fn next_generation(&self) -> u32 {
         self.generations.fetch_add(1, Ordering::Relaxed).wrapping_add(1)
     }
@@ -88,12 +88,12 @@ impl SegmentFiles {
         log_directory(&self.path, log)
     }
 
-    /// Where a file of a log is.
+    /// Returns the path of one of a log's files.
     pub(super) fn file(&self, log: LogId, file: LogFile) -> PathBuf {
         self.directory(log).join(file.name())
     }
 
-    /// Opens a segment for the caller alone. It has all that was appended so far.
+    /// Opens a segment outside the cache, for the caller only. The file contains everything appended so far.
     pub(super) fn open_apart(
         &self,
         log: LogId,
@@ -110,12 +110,12 @@ impl SegmentFiles {
         Ok(self.keep(self.open_apart(log, id, OpenMode::ReadWrite)?))
     }
 
-    /// Creates an empty segment. A file of that name is one that nobody knows of: it is emptied.
+    /// Creates an empty segment. An existing file with that name is an orphan and is emptied.
     pub(super) fn create_segment(&self, log: LogId, id: SegmentId) -> DiskResult<Arc<OpenSegment>> {
         Ok(self.keep(self.open_apart(log, id, OpenMode::CreateOrTruncate)?))
     }
 
-    /// Ends of the producer snapshots that a log has on disk, ascending.
+    /// Returns the end offsets of a log's producer snapshots on disk, in ascending order.
     pub(super) fn snapshots(&self, log: LogId) -> DiskResult<Vec<Offset>> {
         let entries = match self.disk.read_dir(&self.directory(log)) {
             Err(error) if error.kind == DiskErrorKind::NotFound => return Ok(Vec::new()),
@@ -133,7 +133,7 @@ impl SegmentFiles {
         self.disk.create_dir(&self.directory(log))
     }
 
-    /// Before a file is made in a log's directory: it comes with the first one.
+    /// Creates a log's directory unless `is_there` is set. The directory is created together with its first file.
     pub(super) fn make_directory(&self, log: LogId, is_there: &mut bool) -> DiskResult<()> {
         if !*is_there {
             self.create_directory(log)?;
@@ -142,12 +142,12 @@ impl SegmentFiles {
         Ok(())
     }
 
-    /// Removes a file of a log; one that is not there is no error.
+    /// Removes one of a log's files. A missing file is not an error.
     pub(super) fn remove(&self, log: LogId, file: LogFile) -> DiskResult<()> {
         missing_is_fine(self.disk.remove_file(&self.file(log, file)))
     }
 
-    /// Removes everything of a log. The caller has a durable cause, and syncs the directory of all logs.
+    /// Removes all files of a log. The caller must have made the cause durable, and must sync the logs directory.
     pub(super) fn remove_log(&self, log: LogId) -> DiskResult<()> {
         let directory = self.directory(log);
         if !self.disk.exists(&directory)? {
@@ -159,17 +159,17 @@ impl SegmentFiles {
         missing_is_fine(self.disk.remove_dir(&directory))
     }
 
-    /// Closes a segment's file as soon as nobody uses it.
+    /// Evicts a segment from the cache. Its file closes when the last user drops it.
     pub(super) fn forget(&self, segment: &Arc<OpenSegment>) {
         self.open.lock().retain(|open| !Arc::ptr_eq(open, segment));
     }
 
-    /// Files kept open.
+    /// Returns the number of files that the cache keeps open.
     pub(super) fn open_count(&self) -> usize {
         self.open.lock().len()
     }
 
-    /// Second chance: the oldest file that nobody used since it was last looked at goes.
+    /// Adds a file to the cache. Eviction is second-chance: it removes the oldest file not used since its last check.
     fn keep(&self, file: Arc<dyn DiskFile>) -> Arc<OpenSegment> {
         let tailed = TailedFile::new(file);
         #[cfg(feature = "planted-bugs")]
@@ -198,12 +198,12 @@ impl SegmentFiles {
 }
 
 impl OpenSegment {
-    /// Notes a use, so that the file stays open.
+    /// Marks the file as recently used, so that it stays open.
     pub(super) fn touch(&self) {
         self.used.store(true, Ordering::Relaxed);
     }
 
-    /// Writes at the log's end: with a seat to its tail, else to the page cache.
+    /// Writes at the log end: to the direct I/O write buffer if `seat` holds a lease, otherwise to the page cache.
     pub(super) fn append(&self, seat: Option<Arc<Seat>>, position: u64, parts: &[&[u8]]) -> DiskResult<()> {
         match seat {
             Some(seat) => seat.append(position, parts),
@@ -214,8 +214,7 @@ impl OpenSegment {
     /// Makes the file's bytes durable.
     ///
     /// # Errors
-    /// The disk's, also where an earlier sync failed: the system tells of a lost page only once, and not everybody who
-    /// waits for it.
+    /// An I/O error, also if an earlier sync failed. The kernel reports a lost page only once, and not to every waiter.
     pub(super) fn sync(&self) -> DiskResult<()> {
         let mut failed = self.sync_failed.lock();
         if *failed {
@@ -225,7 +224,7 @@ impl OpenSegment {
         self.file.sync_data().inspect_err(|_| *failed = true)
     }
 
-    /// Makes the bytes durable, and the way to them: the file's name in its log's directory, and that directory's name.
+    /// Syncs the file's bytes, its entry in the log's directory, and that directory's own entry.
     ///
     /// # Errors
     /// As [`OpenSegment::sync`].

@@ -4,15 +4,15 @@
 //!  Log::append ─► segment file (positioned write, or through its tail; readers use its map)
 //!        └──────► Journal::enqueue ─► writer thread: gather ─► one aligned write ─► one sync ─► durable ends advance
 //!  Store::maintain ─► checkpoint: segments fdatasync'd ─► checkpoint file ─► journal files recycled; retention; files prepared
-//!  Store::open ─► checkpoint ─► journal tail replayed ─► a higher lap begun
+//!  Store::open ─► checkpoint ─► journal tail replayed ─► new journal file generation started
 //! ```
 //!
-//! What always holds:
-//! * `durable ≤ log end`. Durable is what the journal has synced, and never falls except by truncation.
-//! * A log's segments hold contiguous record batches and, behind the published end, zeros.
+//! Invariants:
+//! * `durable ≤ log end`. The durable offset is what the journal has synced. Only truncation lowers it.
+//! * A log's segments hold contiguous record batches, and zeros after the published end.
 //! * Published bytes never change; a truncation copies the prefix it keeps.
-//! * No segment is scanned at a start; a log's end is checkpoint plus journal.
-//! * After a failed sync, or a failed write into allocated blocks, nothing more is appended or acknowledged here.
+//! * Startup scans no segment. The checkpoint and the journal determine each log's end.
+//! * After a failed sync, or a failed write into allocated blocks, the store appends and acknowledges nothing more.
 
 mod behind;
 mod checkpoint;
@@ -82,7 +82,7 @@ pub use verify::verify;
 use crate::ids::{LeaderEpoch, LogId, Offset};
 use bytes::Bytes;
 
-/// What an append did.
+/// The result of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
     /// Offset of the batch's first record; for a duplicate the original one.
@@ -95,7 +95,7 @@ pub struct Appended {
     pub duplicate: bool,
 }
 
-/// A run of whole batches out of one segment.
+/// Consecutive complete batches from one segment.
 #[derive(Clone, Debug)]
 pub struct ReadRun {
     /// Whole batches, contiguous; the first one contains the wanted offset. Empty when there is nothing below the bound.
@@ -104,7 +104,7 @@ pub struct ReadRun {
     pub next_offset: Offset,
 }
 
-/// Where a timestamp lookup ended.
+/// The result of a timestamp lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimestampedOffset {
     /// The record's offset.
@@ -115,33 +115,34 @@ pub struct TimestampedOffset {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// Why a log start moved or a log vanished; recorded in the journal (I38).
+/// Why a log start advanced or a log was removed. The journal records the cause of every deletion (I38).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeletionCause {
-    /// Size or age.
+    /// The retention limit on size or age was exceeded.
     Retention,
     /// An operator's request.
     DeleteRecords,
     /// The topic was deleted.
     TopicDelete,
-    /// A snapshot covers it (the metadata log).
+    /// A snapshot covers the records (metadata log only).
     Snapshot,
-    /// Its partition has moved to other brokers, or its records are not the partition's any more.
+    /// The partition was reassigned to other brokers, or the records no longer belong to the partition.
     Moved,
 }
 
-/// Told by the journal's writer thread, after a write or a sync: short and non-blocking, it may take partition locks only.
+/// Receives store events. The journal's writer thread calls it after a write or a sync, so methods must be short, must
+/// not block, and may take only partition locks.
 pub trait StoreListener: Send + Sync + 'static {
-    /// These logs' written ends are now at least these. One entry a log; only logs that count what is written
+    /// Reports lower bounds for written offsets, one entry per log. Covers only logs that track them
     /// ([`Log::count_written`]).
     fn written_advanced(&self, _advances: &[(LogId, Offset)]) {}
-    /// These logs' durable ends are now at least these. One entry a log.
+    /// Reports lower bounds for durable offsets, one entry per log.
     fn durable_advanced(&self, advances: &[(LogId, Offset)]);
-    /// A read or the scrubber has found offsets that this copy cannot serve (see [`Log::first_damaged`]). Told by the
-    /// thread that found them: this may take no lock that anybody holds while reading.
+    /// A read or the scrubber found offsets that this replica cannot serve (see [`Log::first_damaged`]). Called by the
+    /// thread that found them, so it must not take a lock that any thread holds while reading.
     fn damage_found(&self, _log: LogId, _range: &DamagedRange) {}
-    /// There is less damage, or none: healed, deleted, cut off, or it can be read again. This may take no lock that anybody holds
-    /// while looking at a log.
+    /// Some or all corruption was repaired, deleted or truncated, or became readable again. Must not take a lock that
+    /// any thread holds while accessing a log.
     fn damage_gone(&self, _log: LogId) {}
     /// [`Log::checkpointed_compacted_to`] or [`Log::floor_wanted`] may have changed. Called by the thread that compacts or
     /// writes a checkpoint, without the log's state locked.

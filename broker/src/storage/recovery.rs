@@ -1,6 +1,6 @@
-//! Opening a store. In order: the checkpoint; the journal behind it, once for final deletes and once for everything; the
-//! directory held against the result; a new lap of the journal. Nothing here removes what a second recovery would need: it
-//! may be cut short anywhere and begin again.
+//! Opens a store and recovers it. Recovery reads the checkpoint, then reads the journal after it twice (for final
+//! deletes, then for all frames), reconciles the directory with the result, and starts a new journal file generation.
+//! It removes nothing that a second recovery would need, so it can be interrupted anywhere and restarted.
 
 use super::{
     OpenError, RecoveryReport, StoreFailure, StoreSetup,
@@ -42,11 +42,11 @@ use std::{
 
 /// A snapshot of a million producers is smaller than this.
 const SNAPSHOT_BYTES_MAX: usize = 1 << 30;
-/// A start that finds more journal files in use than this writes a checkpoint itself. Otherwise the first background work does so; but
-/// each start takes a file, and many in a row may end before that.
+/// If more journal files than this are in use, recovery writes a checkpoint itself. Normally the first maintenance run
+/// does, but each startup takes a file, and many consecutive runs of the broker may end before maintenance.
 const FILES_IN_USE_MAX: usize = 8;
 
-/// The logs as checkpoint and journal tell them.
+/// The logs as reconstructed from the checkpoint and the journal.
 pub(super) struct Recovered {
     pub(super) checkpoint: Checkpoint,
     pub(super) scan: Scan,
@@ -61,11 +61,11 @@ pub(super) fn open(setup: StoreSetup) -> Result<(Arc<Engine>, RecoveryReport), O
     make_directories(&*disk, &path)?;
     let reserve = Reserve::find(&disk, &path, options.reserve_bytes)?;
     let files = overwrites::prepare(SegmentFiles::new(disk.clone(), &path, &options), &reserve);
-    // While there is space: this start or the next one may need it.
+    // Refill the reserve while there is space. This startup or the next may need it.
     reserve.restore()?;
     let mut recovered = recover(&files, &reserve, &options, clock.wall_ms())?;
-    // Files go, and journal files begin anew, only after the frames and the checkpoint that say so are durable: the process
-    // that wrote them may have ended before they were.
+    // Remove files and reuse journal files only after the frames and the checkpoint that allow it are durable. The
+    // process that wrote them may have exited before syncing them.
     recovered.scan.make_durable()?;
     if disk.exists(&path.join(CHECKPOINT_FILE))? {
         disk.sync_dir(&path)?;
@@ -115,14 +115,14 @@ pub(super) fn open(setup: StoreSetup) -> Result<(Arc<Engine>, RecoveryReport), O
     if !engine.journal.has_begun() {
         begin_without_space(&engine, &scan)?;
     }
-    // Nothing behind the checkpoint changed a log: starts in a row do not use up the ring. Only a checkpoint that covers the
-    // frames there, a witness or a deleted log's, lets go of their file.
+    // If no frame after the checkpoint changed a log, consecutive startups do not use up the ring. A file with a sync
+    // marker or a deleted log's frames is released only by a checkpoint that covers those frames.
     let is_damaged = !scan.damage.is_empty();
     let unchanged = report.frames_replayed == 0;
     let many_files = scan.files_in_use() > FILES_IN_USE_MAX;
     if ahead || is_damaged || many_files || (unchanged && !is_new) {
-        // Or a checkpoint knew frames that the journal lost with its tail. Their sequences are given again, so no entry may
-        // claim to have them.
+        // Or a checkpoint covered frames that were lost with the journal's tail. Their sequence numbers will be reused,
+        // so no entry may claim to include them.
         let written = engine.write_covering_checkpoint().map_err(open_error)?;
         if (ahead || is_damaged) && !written {
             return Err(OpenError::Disk(no_space_to_heal(&path)));
@@ -135,19 +135,20 @@ pub(super) fn open(setup: StoreSetup) -> Result<(Arc<Engine>, RecoveryReport), O
     Ok((engine, report))
 }
 
-/// What was found again for missing frames stands in no journal: before anything is appended behind it, a checkpoint does.
+/// The error for a full disk after data for missing frames was recovered. That data is in no journal, so a checkpoint
+/// must record it before any further append.
 fn no_space_to_heal(path: &Path) -> DiskError {
     let detail =
         "the journal has lost frames, and there is no space for the checkpoint that makes that good: free some".into();
     DiskError { kind: DiskErrorKind::NoSpace, operation: "recover", path: path.to_path_buf(), detail }
 }
 
-/// On a full disk without a free journal file the checkpoint comes first: it covers everything that was found, so that the
-/// lap can begin in one of the files.
+/// Starts the journal on a full disk. If no journal file is free, first writes a checkpoint that covers everything
+/// recovered, so that the new generation can reuse one of the files.
 fn begin_without_space(engine: &Engine, scan: &Scan) -> Result<(), OpenError> {
     let begin = || engine.reserve.with_space(|| engine.journal.begin(scan));
     if !scan.damage.is_empty() {
-        // The lap that says what is missing comes before the checkpoint that covers it, wherever there is space for that.
+        // If space allows, start the generation that records what is missing before the checkpoint that covers it.
         match begin() {
             Err(error) if error.kind == DiskErrorKind::NoSpace => {}
             begun => return Ok(begun?),
@@ -161,15 +162,16 @@ fn open_error(failure: StoreFailure) -> OpenError {
     OpenError::Disk(DiskError::clone(&failure.cause))
 }
 
-/// The names are made durable behind the journal's opening, which syncs the store's directory in any case; nothing relies on
-/// them before. Also where they exist: the start that made them may have ended before their names were durable.
+/// Creates the store's directories. Their entries become durable once the journal is opened, which always syncs the
+/// store's directory, and nothing relies on them earlier. Existing entries need that sync too: the process that created
+/// them may have exited before syncing them.
 fn make_directories(disk: &dyn Disk, path: &Path) -> Result<(), OpenError> {
     disk.create_dir(path)?;
     disk.create_dir(&path.join(LOGS_DIRECTORY))?;
     Ok(())
 }
 
-/// Adds the logs to the tables. Whether any of them has frames that the journal does not have.
+/// Adds the logs to the tables. Returns whether any log includes frames that the journal lacks.
 fn install(engine: &Engine, logs: BTreeMap<LogId, LogState>, next_sequence: u64) -> bool {
     let mut table = engine.logs.write();
     let mut touched = engine.touched.lock();
@@ -190,16 +192,16 @@ fn install(engine: &Engine, logs: BTreeMap<LogId, LogState>, next_sequence: u64)
     any_ahead
 }
 
-/// What holds of every log behind a recovery.
+/// Establishes the state that every log must have after recovery.
 fn settle(state: &mut LogState) {
     state.high_watermark = state.high_watermark.clamp(state.start, state.end);
     if let Some(active) = state.segments.last_mut() {
-        // Nobody knows what stands behind the end, whether frames were written again or not.
+        // The bytes after the log end are unknown, whether or not frames were replayed.
         (active.cut_due, active.allocated) = (true, 0);
     }
 }
 
-/// Reads checkpoint and journal. Changes segments only where frames are written again.
+/// Reads the checkpoint and the journal. Modifies segments only to replay frames.
 pub(super) fn recover(
     files: &SegmentFiles,
     reserve: &Reserve,
@@ -228,7 +230,7 @@ pub(super) fn recover(
             FrameBody::Delete { .. } => {
                 deleted.insert(frame.log);
             }
-            // Its partition has come back: what the log was before is none of its business.
+            // The partition was recreated. The log's previous incarnation does not apply to it.
             FrameBody::Create { .. } if deleted.remove(&frame.log) => {
                 cuts.forget(frame.log);
                 reborn.insert(frame.log, sequence);
@@ -279,7 +281,7 @@ fn with_one_copy(path: &Path, (position, detail): &(u64, String)) -> String {
     format!("{} has a damaged copy at byte {position} ({detail}); its other copy is used", file.display())
 }
 
-/// Without a checkpoint the journal must tell everything from the first frame on.
+/// Rejects a store without a checkpoint unless its journal is complete from the first frame.
 fn refuse_without_checkpoint(files: &SegmentFiles, scan: &Scan) -> Result<(), OpenError> {
     if scan.first_sequence.is_none_or(|sequence| sequence == 0) {
         return Ok(());
@@ -316,7 +318,7 @@ fn describe_journal(scan: &Scan, missing: &Missing, report: &mut RecoveryReport)
     }
 }
 
-/// One log of the checkpoint, with its producers.
+/// Loads one log from the checkpoint, with its producer state.
 fn read_entry(
     files: &SegmentFiles,
     (log, entry): (LogId, &[u8]),
@@ -335,7 +337,7 @@ fn read_entry(
     let Some(base) = state.snapshot_base else { return Ok(state) };
     let path = files.file(log, LogFile::Producers(base));
     let file = read_file(&*files.disk, &path, SNAPSHOT_BYTES_MAX);
-    // A truncation since the checkpoint takes the snapshot with it.
+    // A truncation after the checkpoint removes the snapshot.
     let is_gone = matches!(&file, Err(error) if error.kind == DiskErrorKind::NotFound);
     let producers = file
         .map_err(|error| error.to_string())

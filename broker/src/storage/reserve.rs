@@ -1,9 +1,9 @@
-//! Space kept back: on a full disk a checkpoint, a truncation or a start gives it up, tries once more, and takes back what is
-//! left of it in the same breath. So the space that one of them needs for a moment is there for the next one too, and any
-//! number of starts in a row find it.
+//! Reserved disk space. On a full disk, a checkpoint, a truncation or startup releases the reserve, retries once, and
+//! immediately reclaims what is left. Space that one of them needs temporarily is therefore available to the next, and
+//! to any number of consecutive startups.
 //!
-//! What always holds: while the reserve is not whole, no space is given to what grows by itself (appends, the journal's
-//! ring): whatever space returns goes to the reserve first.
+//! Invariant: while the reserve is incomplete, appends and the journal's ring get no new space. Freed space refills the
+//! reserve first.
 
 use super::layout::RESERVE_FILE;
 use crate::disk::{Caching, DiskError, DiskErrorKind, DiskFile, DiskResult, OpenMode, SharedDisk};
@@ -16,7 +16,7 @@ use std::{
     },
 };
 
-/// A smaller piece is not worth a call.
+/// A smaller allocation is not worth a system call.
 const PIECE_BYTES_MIN: u64 = 4096;
 
 /// The reserve of one store.
@@ -24,14 +24,15 @@ pub(super) struct Reserve {
     disk: SharedDisk,
     file: PathBuf,
     bytes: u64,
-    /// Bytes of the file; `None`: there never was one. Locked while the space is lent, so that one at a time has it.
+    /// Size of the file, or `None` if it never existed. Locked while the space is released, so that it has one user at
+    /// a time.
     held: Mutex<Option<u64>>,
-    /// Nothing is missing: the file is whole, or there never was room to make it.
+    /// Whether nothing needs refilling: the file has its full size, or there was never room to create it.
     is_whole: AtomicBool,
 }
 
 impl Reserve {
-    /// Looks how much of it is there.
+    /// Reads the current size of the reserve file.
     pub(super) fn find(disk: &SharedDisk, store: &Path, bytes: u64) -> DiskResult<Self> {
         let file = store.join(RESERVE_FILE);
         let held = match disk.exists(&file)? {
@@ -42,12 +43,12 @@ impl Reserve {
         Ok(Self { disk: disk.clone(), file, bytes, held: Mutex::new(held), is_whole })
     }
 
-    /// Whether all of it is there.
+    /// Returns whether the reserve file has its full size.
     pub(super) fn is_present(&self) -> bool {
         self.held.lock().is_some_and(|held| held >= self.bytes)
     }
 
-    /// Runs something that needs space; on a full disk once more without the reserve. Not to be called within itself.
+    /// Runs an operation that needs space. On a full disk, releases the reserve and retries once. Not reentrant.
     pub(super) fn with_space<T>(&self, mut run: impl FnMut() -> DiskResult<T>) -> DiskResult<T> {
         match run() {
             Err(error) if error.kind == DiskErrorKind::NoSpace => {
@@ -67,15 +68,15 @@ impl Reserve {
         }
     }
 
-    /// Before something that grows by itself takes space: whether it may. A reserve that is not whole comes first.
+    /// Returns whether appends or the journal's ring may allocate space. An incomplete reserve is refilled first.
     ///
     /// # Errors
-    /// The disk's, other than no space.
+    /// An I/O error other than lack of space.
     pub(super) fn leaves_space(&self) -> DiskResult<bool> {
         if self.is_whole.load(Ordering::Acquire) {
             return Ok(true);
         }
-        // While it is lent, the space is spoken for.
+        // While another thread is using the reserve, its space is not available.
         let Some(mut held) = self.held.try_lock() else { return Ok(false) };
         let missing = self.bytes.saturating_sub(held.unwrap_or(self.bytes));
         if self.disk.free_bytes(self.directory())? >= missing {
@@ -84,8 +85,8 @@ impl Reserve {
         Ok(self.is_whole.load(Ordering::Acquire))
     }
 
-    /// Takes the space again as far as there is some; makes the file when there is room for it twice over. A refusal is no
-    /// error.
+    /// Refills the reserve as far as space allows. Creates the file once there is room for twice its size. Lack of
+    /// space is not an error.
     pub(super) fn restore(&self) -> DiskResult<()> {
         let Some(mut held) = self.held.try_lock() else { return Ok(()) };
         if held.is_some() {
@@ -106,7 +107,8 @@ impl Reserve {
         self.disk.open(&self.file, OpenMode::CreateOrTruncate, Caching::Buffered)
     }
 
-    /// Frees the space; `false` if there was none. The file stays, empty: it says that the space is missing.
+    /// Releases the space, or returns `false` if none was held. The empty file remains, to record that the reserve
+    /// needs refilling.
     fn give_up(&self, held: &mut Option<u64>) -> DiskResult<bool> {
         if held.is_none_or(|held| held == 0) {
             return Ok(false);
@@ -118,13 +120,14 @@ impl Reserve {
         Ok(true)
     }
 
-    /// `lent_bytes` were just given up. The free space may not show them: ext4 leaves out the blocks that only root may use.
+    /// Refills the reserve. `lent_bytes` were just released and may not show as free space, because ext4 excludes the
+    /// blocks that only root may use.
     fn take_back(&self, held: &mut Option<u64>, lent_bytes: u64) -> DiskResult<()> {
         if held.is_none_or(|held| held >= self.bytes) {
             return Ok(());
         }
         let file = match self.disk.open(&self.file, OpenMode::ReadWrite, Caching::Buffered) {
-            // Somebody removed it for its space.
+            // The file was removed externally to free its space.
             Err(error) if error.kind == DiskErrorKind::NotFound => {
                 *held = Some(0);
                 self.emptied()
@@ -137,7 +140,7 @@ impl Reserve {
         }
     }
 
-    /// All that is missing, or the largest part of it that the disk gives.
+    /// Allocates all missing bytes, or as many as the disk allows.
     fn extend(&self, held: &mut Option<u64>, file: &dyn DiskFile, lent_bytes: u64) -> DiskResult<()> {
         let mut from = held.unwrap_or(0);
         let free = self.disk.free_bytes(self.directory())?.max(lent_bytes);

@@ -1,5 +1,5 @@
-//! Reads a whole data directory offline and changes nothing: every checksum of every file that a start or a read would
-//! rely on. What is wrong is listed with file and position; what a crash may leave behind and a start repairs is a note.
+//! Read-only offline verification of a data directory. Checks every checksum in every file that startup or a read would
+//! rely on. Problems are listed with file and position. Crash leftovers that startup repairs are listed as notes.
 
 mod in_place;
 mod inventory;
@@ -16,7 +16,7 @@ use crate::disk::{
 };
 use std::path::{Path, PathBuf};
 
-/// What is being verified, and what was found.
+/// The inputs and findings of one verification.
 struct Verification<'a> {
     disk: &'a dyn Disk,
     progress: &'a mut dyn FnMut(VerifyProgress),
@@ -43,11 +43,11 @@ impl Verification<'_> {
     }
 }
 
-/// Reads the small files of a data directory and every file of every store below it, and lists what is wrong. Changes nothing; works on a read-only
-/// copy.
+/// Reads the small files of a data directory and every file of every store in it, and lists the problems. Modifies
+/// nothing, so it works on a read-only copy.
 ///
 /// # Errors
-/// A directory cannot be listed, a file is of a newer version, or the disk fails otherwise than by damage.
+/// A directory cannot be listed, a file has a newer version, or an I/O error other than corruption occurs.
 pub fn verify(
     disk: &dyn Disk,
     data_directory: &Path,
@@ -79,13 +79,14 @@ pub fn verify(
     Ok(verification.report)
 }
 
-/// A start takes a damaged clean-shutdown file for none, and refuses whatever else is wrong with the small files.
+/// Returns whether this error prevents startup. Startup treats a corrupt clean-shutdown file as absent, and fails on
+/// any other problem with the small files.
 fn refuses_start(error: &DirectoryError) -> bool {
     let is_ignored = |file: &Path| file.ends_with(CLEAN_SHUTDOWN_FILE);
     !matches!(error, DirectoryError::Corrupt { file, .. } if is_ignored(file))
 }
 
-/// The directory itself, if it is a store, and those directly below it.
+/// Returns the directory itself if it is a store, and the stores directly below it.
 fn stores_below(disk: &dyn Disk, directory: &Path) -> Result<Vec<PathBuf>, OpenError> {
     let is_store = |path: &Path| -> Result<bool, OpenError> {
         Ok(disk.exists(&path.join(LOGS_DIRECTORY))? && disk.exists(&path.join(JOURNAL_DIRECTORY))?)
@@ -103,7 +104,7 @@ fn stores_below(disk: &dyn Disk, directory: &Path) -> Result<Vec<PathBuf>, OpenE
     Ok(stores)
 }
 
-/// Bytes of all files below, for the progress.
+/// Returns the total size of all files under a directory, for progress reports.
 fn size_of_directory(disk: &dyn Disk, directory: &Path) -> Result<u64, OpenError> {
     use crate::disk::{Caching, OpenMode};
     let mut bytes = 0;

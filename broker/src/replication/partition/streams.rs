@@ -1,5 +1,6 @@
-//! What a leader sends each follower, and from where. A stream is in one queue of its feed at a time; what is sent is decided
-//! when its turn comes, so that records that came meanwhile go along.
+//! The leader's replication streams: what to send each follower, and from which offset. A stream is in one queue of its
+//! feed at a time. Its push is built when it gets a send slot, so that it includes the records appended in the
+//! meantime.
 
 use super::{Effects, Partition, Role, leading::Leading};
 use crate::{
@@ -16,34 +17,35 @@ use std::sync::Arc;
 /// High watermark, log start and cleaning floor.
 type Marks = (Offset, Offset, Cleaning);
 
-/// To one follower.
+/// The replication stream to one follower.
 pub(super) struct Stream {
     follower: BrokerId,
     feed: Arc<FeedQueue>,
     stretch: Stretch,
-    /// What is sent next.
+    /// The next offset to send.
     cursor: Offset,
-    /// What it was told last.
+    /// The marks that were last sent.
     told: Option<Marks>,
-    /// It stands in a queue of its feed, or is to be put in none.
+    /// The stream is already in a queue of its feed, or must not be queued.
     queued: bool,
 }
 
-/// What a partition does with its turn.
+/// The result of a partition's send slot.
 pub(in crate::replication) enum Turn {
-    /// Sends this, with so many bytes of records. `more`: and waits for another turn, because it has more, or because nothing may
-    /// be sent before this is on its way.
+    /// Send `push`, which has `bytes` of records. With `more`, the partition needs another slot: it has more records,
+    /// or nothing else may be sent until this push has been.
     Push { push: Push, bytes: usize, more: Option<Standing> },
-    /// Its records are not in memory.
+    /// The records are not in memory.
     Cold,
-    /// Its log waits for the disk: it keeps its turn.
+    /// The log is blocked on disk I/O. The partition keeps its slot.
     HeldUp,
-    /// Nothing to send, or not to this feed any more.
+    /// There is nothing to send, or the stream is no longer on this feed.
     Nothing,
 }
 
 impl Leading {
-    /// Whether a position belongs to the present stretch; `false` for an older one, `None` for one that begins anew.
+    /// Returns `Some(true)` for a position of the current stream, `Some(false)` for one of an older stream, and `None`
+    /// for one that starts a new stream.
     pub(super) fn is_known(&self, feed: &FeedQueue, position: &Position) -> Option<bool> {
         let stream = self.streams.iter().find(|stream| stream.follower == feed.follower)?;
         let known = (stream.feed.number, stream.stretch.number);
@@ -51,7 +53,7 @@ impl Leading {
         (sent <= known).then_some(sent == known)
     }
 
-    /// Sends to this follower from its position on. The caller puts the stream in its feed's queue, unless nothing is to be sent.
+    /// Starts a stream at the follower's position. The caller queues it on the feed, unless nothing is to be sent.
     pub(super) fn begin(&mut self, feed: &Arc<FeedQueue>, position: &Position) {
         self.streams.retain(|stream| stream.follower != feed.follower);
         self.streams.push(Stream {
@@ -64,7 +66,7 @@ impl Leading {
         });
     }
 
-    /// Whether anybody waits for a follower.
+    /// Returns the follower's replication priority: whether the high watermark waits for it.
     pub(super) fn standing(&self, follower: BrokerId) -> Standing {
         if self.state.waits_for(follower) { Standing::Awaited } else { Standing::Behind }
     }
@@ -75,12 +77,12 @@ impl Leading {
 }
 
 impl Partition {
-    /// For the queue of a feed.
+    /// Returns the partition's entry for a feed's queue.
     pub(super) fn place(self: &Arc<Self>, stretch: &Stretch) -> Place {
         Place { partition: Arc::clone(self), number: stretch.number }
     }
 
-    /// Something was appended: every follower gets it.
+    /// Queues all followers' streams after an append.
     pub(super) fn push_records(self: &Arc<Self>, leading: &mut Leading, effects: &mut Effects) {
         for stream in leading.streams.iter_mut().filter(|stream| !stream.queued) {
             stream.queued = true;
@@ -93,7 +95,8 @@ impl Partition {
         }
     }
 
-    /// Tells followers a high watermark, log start or cleaning floor that no records have carried along. Whether there was anybody.
+    /// Queues the streams whose followers lack a high watermark, log start or cleaning floor that no records have
+    /// carried. Returns whether there were any.
     pub(super) fn push_marks(
         self: &Arc<Self>,
         leading: &mut Leading,
@@ -112,7 +115,8 @@ impl Partition {
         any
     }
 
-    /// What goes to this feed's follower now, about `bytes_max` of records; nothing in another stretch than that of this number.
+    /// Builds the next push for this feed's follower, with about `bytes_max` of records. Sends nothing unless the
+    /// stream still has this number.
     pub(in crate::replication) fn turn(
         &self,
         (feed, number): (&FeedQueue, u64),
@@ -127,10 +131,10 @@ impl Partition {
             },
             _ => return Turn::Nothing,
         };
-        // Without the lock: the bytes are looked at.
+        // Read outside the state lock, because the read checks the bytes.
         match log.read(from, log.end(), bytes_max, residency) {
             Ok(run) => self.push(log, feed, (stretch, from, residency), run),
-            // Also what a refusal says is looked up in the log.
+            // Building a rejection would also need the log's lock.
             Err(_) if residency == Residency::Required && log.is_held_up() => Turn::HeldUp,
             Err(ReadError::WouldBlock) => Turn::Cold,
             Err(error) => self.refuse(log, feed, stretch, &error),
@@ -155,19 +159,19 @@ impl Partition {
         let standing = leading.standing(feed.follower);
         let Some(stream) = leading.stream(feed) else { return Turn::Nothing };
         if stream.stretch != stretch {
-            // It began anew meanwhile, and has another place in the queue.
+            // The stream was restarted in the meantime, and the new one has its own queue entry.
             return Turn::Nothing;
         }
         // After the read: `dropped_below` must cover every tombstone that the batches lack.
         let cleaning = log.cleaning();
         let marks = (high_watermark, log_start, cleaning);
-        // Looked at under the lock: what is appended behind this finds the stream in no queue, and puts it there.
+        // Checked under the lock, so that a later append finds the stream unqueued and queues it.
         let has_more = next_offset < log.end();
         let is_news = has_more || !batches.is_empty() || stream.told != Some(marks);
         let more = if has_more {
             Some(standing)
         } else {
-            // Whoever sends from memory would overtake what comes from the disk.
+            // Stay queued, or an in-memory push could overtake this one from disk.
             (is_news && residency == Residency::MayBlock).then_some(Standing::Awaited)
         };
         (stream.cursor, stream.told, stream.queued) = (next_offset, Some(marks), more.is_some());
@@ -192,7 +196,8 @@ impl Partition {
         Turn::Push { push: Push::Records(push), bytes, more }
     }
 
-    /// The log cannot be read there: the follower begins anew, now or later.
+    /// Rejects the stream because the log cannot be read at its offset. The follower restarts it, immediately or after
+    /// a delay.
     fn refuse(&self, log: &Log, feed: &FeedQueue, stretch: Stretch, error: &ReadError) -> Turn {
         let reason = match error {
             ReadError::OutOfRange { .. } => self.out_of_range(log),
@@ -205,7 +210,7 @@ impl Partition {
         if let Role::Leader(leading) = &mut self.state.lock().role
             && let Some(stream) = leading.stream(feed).filter(|stream| stream.stretch == stretch)
         {
-            // Nothing more of this stretch: `queued` keeps it out of every queue.
+            // Send nothing more on this stream: `queued` keeps it out of every queue.
             stream.queued = true;
         }
         Turn::Push { push: Push::Refused { stretch, reason }, bytes: 0, more: None }
@@ -217,7 +222,7 @@ impl Partition {
     }
 }
 
-/// A start above 0 was recorded with its cause before it moved; which one it was makes no difference to a follower.
+/// A log start above 0 had its cause recorded before it advanced. Which cause it was makes no difference to a follower.
 fn start_cause(log_start: Offset) -> Option<DeletionCause> {
     (log_start > Offset::ZERO).then_some(DeletionCause::Retention)
 }

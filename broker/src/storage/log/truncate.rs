@@ -1,6 +1,7 @@
-//! Truncation by copy. Bytes that a reader may hold are never written again: the kept prefix of the last segment goes to a
-//! new file, which takes the old one's name. In order: the copy and its sync, the frame and its sync, the rename and the
-//! directory's sync, and only then the log's new end; until the frame is queued every failure leaves the log as it was.
+//! Truncation by copying. Bytes that a reader may hold are never overwritten: the retained prefix of the last segment
+//! is copied to a new file, which takes the old file's name. The order is: write and sync the copy, write and sync the
+//! journal frame, rename and sync the directory, and only then lower the log end. Any failure before the frame is
+//! queued leaves the log unchanged.
 
 mod prefix;
 
@@ -69,11 +70,11 @@ impl Log {
         };
         let sequence = engine.enqueue(log, &mut state, body)?;
         self.core.journaled.cut(sequence, end);
-        // A checkpoint may look at the log while the frame is on its way: to it the frame has not happened yet.
+        // A checkpoint may read the log while the frame is in flight. It must see the state before the frame.
         (state.covers, state.truncating) = (covers, Some(sequence));
         drop(state);
         engine.wait_synced(sequence + 1)?;
-        // No checkpoint writes an index or a snapshot of the old end behind the swap.
+        // The lock keeps a checkpoint from writing an index or a snapshot for the old end after the swap.
         let _no_checkpoint = engine.checkpoint.lock();
         let mut state = self.core.state.lock();
         (state.covers, state.truncating) = (sequence + 1, None);
@@ -86,12 +87,12 @@ impl Log {
         Ok(())
     }
 
-    /// A checkpoint knows what compaction has put in place before the log is cut: a start that still found the older files
-    /// would cut them elsewhere, and what was appended behind the cut would not fit.
+    /// Ensures that a checkpoint records the files that compaction installed before the log is truncated. A recovery
+    /// that still found the older files would truncate them at another position, and later appends would not fit.
     fn settle_replaced(&self) -> Result<(), TruncateError> {
         let engine = &*self.engine;
         let is_pending = || {
-            // One that is being written has taken notice of them already, and may still be refused.
+            // A checkpoint in progress has already collected them, and may still be rejected.
             drop(engine.checkpoint.lock());
             !self.core.state.lock().replaced.is_empty()
         };
@@ -105,7 +106,7 @@ impl Log {
         Ok(())
     }
 
-    /// What was known of producers where the log will end; `None`: the present state is right.
+    /// Returns the producer state at the new log end, or `None` if the current state is correct.
     fn producers_at(&self, state: &mut LogState, end: Offset) -> DiskResult<Option<Producers>> {
         if !state.producers.reaches_beyond(end) {
             return Ok(None);
@@ -114,7 +115,7 @@ impl Log {
         rebuild_producers(files, self.core.id, state, (end, now_ms)).map(Some)
     }
 
-    /// Copies the kept prefix of the segment that the new end lies in, if there is one. Refused without space.
+    /// Copies the retained prefix of the segment that contains the new end, if any. Rejected on a full disk.
     fn copy_kept(
         &self,
         state: &mut LogState,
@@ -137,7 +138,7 @@ impl Log {
         match copied {
             Ok(()) => Ok(Some(copy)),
             Err(error) => {
-                // What is left of the copy has a temporary name and goes at the next start at the latest.
+                // A partial copy has a temporary name, so the next startup removes it at the latest.
                 if let Err(error) = engine.files.disk.remove_file(&copy) {
                     tracing::debug!(%error, "a refused copy stays for now");
                 }
@@ -146,7 +147,7 @@ impl Log {
         }
     }
 
-    /// Puts the copy in place and lowers the end. The truncate frame is durable.
+    /// Installs the copy and lowers the log end. The truncate frame must be durable.
     fn swap(
         &self,
         state: &mut LogState,
@@ -157,10 +158,11 @@ impl Log {
         let (files, log) = (&self.engine.files, self.core.id);
         let gone = state.lower_end(end, position);
         if let Some(kept) = state.segments.last_mut() {
-            // None of it counts as written lately: a page of the copy may be lost, and a segment that is active again may
-            // have left the memory since.
+            // Treat nothing as recently written: a page of the copy may be lost, and a reactivated segment may have
+            // been evicted from memory.
             kept.fresh_from = kept.bytes;
-            // A copy has no more space than it needs, nor has a file that a checkpoint has trimmed, though it was refused then.
+            // A copy has no preallocated space. Neither has a file that a checkpoint trimmed, even if that checkpoint
+            // was then rejected.
             kept.allocated = 0;
         }
         for segment in &gone {
@@ -197,7 +199,7 @@ impl Log {
     }
 }
 
-/// What a replay cannot learn from batches, because a log that is cut to its start keeps none.
+/// Encodes the producer state that replay cannot derive from batches, because a log truncated to its start has none.
 fn told(producers: Option<&Producers>, end: Offset, state: &LogState) -> Bytes {
     if end > state.start {
         return Bytes::new();
@@ -206,11 +208,12 @@ fn told(producers: Option<&Producers>, end: Offset, state: &LogState) -> Bytes {
     producers.known_at(end, PRODUCERS_TOLD_MAX).encode_snapshot(end).into()
 }
 
-/// Where a log that ends at `end` ends, and how many bytes stay of its last segment. `end` is lowered to the batch that contains it, or to the damage that
-/// does, or to the beginning of a segment of which nothing stays, but not below the log's start: there nothing stays.
+/// Returns the end offset and the size of the last segment after a truncation to `end`. `end` is lowered to the start
+/// of the batch or corrupt range that contains it, or to the base of a segment that retains nothing. It is never
+/// lowered below the log start, where nothing is retained.
 ///
 /// # Errors
-/// The disk's.
+/// An I/O error.
 pub(in crate::storage) fn position_of(
     files: &SegmentFiles,
     log: LogId,
@@ -222,7 +225,7 @@ pub(in crate::storage) fn position_of(
     if end <= start {
         return Ok((start, 0));
     }
-    // Where nothing stays of the segment that the end lies in, the last one is the one before.
+    // If the segment that contains the end retains nothing, the previous segment becomes the last.
     let before = || state.segments.iter().rfind(|segment| segment.end <= end).map_or(0, |last| last.bytes);
     Ok((end, if position > 0 { position } else { before() }))
 }
@@ -241,7 +244,7 @@ fn position_in_segment(
         return Ok((end, segment.bytes));
     }
     let open = match segment.file(files, log) {
-        // All of it is damaged.
+        // The entire segment counts as corrupt.
         Err(error) if error.kind == DiskErrorKind::NotFound => return Ok((segment.base, 0)),
         other => other?,
     };
@@ -250,7 +253,7 @@ fn position_in_segment(
     loop {
         match walk.peek_whole() {
             Ok(Some(header)) if header.next_offset() <= end.get() => walk.pass(&header),
-            // Compaction has left nothing in front of the end. The segment goes, and its first offsets with it.
+            // Compaction left nothing before the end. The segment is removed, including its first offsets.
             Ok(Some(_)) if walk.position == 0 => return Ok((segment.base, 0)),
             Ok(Some(header)) => return Ok((end.min(Offset(header.base_offset)), walk.position)),
             Ok(None) | Err(WalkError::WouldBlock) => return Ok((end, walk.position)),
@@ -283,7 +286,7 @@ fn stretch_of(segment: &Segment, offset: Offset, position: u64) -> Stretch {
     }
 }
 
-/// Makes the index of a segment fit its lowered end. The index file is gone, or goes.
+/// Trims a segment's index to its lowered end. The index file has been or will be removed.
 pub(in crate::storage) fn cut_index(
     files: &SegmentFiles,
     log: LogId,
@@ -303,7 +306,7 @@ pub(in crate::storage) fn cut_index(
     .map(|_damage| ())
 }
 
-/// Walks from a batch to the end of its segment, over damage. Returns the first damage.
+/// Visits each batch from a given one to the end of its segment, skipping corruption. Returns the first corruption.
 fn for_each_batch(
     segment: &mut Segment,
     open: &OpenSegment,
@@ -327,10 +330,10 @@ fn for_each_batch(
     }
 }
 
-/// Producer state at `end` built again, before the log is cut there: from the newest snapshot that can be read, the batches
-/// behind it, and what the present state knows of batches that are deleted. Batches that are damaged are passed over: their
-/// producers may then repeat one, which is told from the damage being reported. If any batch is unavailable, any producer counts
-/// as possibly forgotten.
+/// Rebuilds the producer state at `end` before the log is truncated there. Uses the newest readable snapshot, the
+/// batches after it, and the current state's entries for deleted batches. Corrupt batches are skipped, so their
+/// producers may duplicate a batch; the corruption report is the sign of that. If any batch is unavailable, every
+/// producer counts as possibly forgotten.
 pub(in crate::storage) fn rebuild_producers(
     files: &SegmentFiles,
     log: LogId,
@@ -369,7 +372,7 @@ pub(in crate::storage) fn rebuild_producers(
 }
 
 fn newest_snapshot(files: &SegmentFiles, log: LogId, state: &LogState, bound: Offset) -> (Producers, Offset) {
-    // One that no checkpoint has written yet is newer than those on disk.
+    // A snapshot that no checkpoint has written yet is newer than those on disk.
     if let Some((end, sealed)) = state.snapshots_due.iter().rev().find(|(end, _)| *end <= bound)
         && let Ok(producers) = Producers::decode_snapshot(sealed, *end)
     {

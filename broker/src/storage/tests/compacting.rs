@@ -1,4 +1,4 @@
-//! Compaction on a real file system: what stays, what a restart finds, who is not disturbed.
+//! Compaction on a real file system: which records remain, what survives a restart, and that readers are undisturbed.
 
 mod floor;
 mod full_disk;
@@ -39,7 +39,7 @@ fn keyed(key: &str, value: Option<&str>) -> Batch {
     Batch::parse(builder.finish().expect("a batch")).expect("parses")
 }
 
-/// One record an append: its key is its number modulo the keys, its value says its number.
+/// Appends one record per batch. The key is its offset modulo `KEYS`, and the value is its offset.
 fn write(log: &Log, count: i64) {
     for _ in 0..count {
         let number = log.end().get();
@@ -48,7 +48,7 @@ fn write(log: &Log, count: i64) {
     }
 }
 
-/// Everything durable is committed, and whatever is due is compacted.
+/// Commits everything durable, and runs all compaction that is due.
 fn compact(store: &Store, log: &Log) {
     store.sync().expect("synced");
     log.note_high_watermark(log.durable());
@@ -63,7 +63,7 @@ fn set_floor(log: &Log, floor: i64) {
     log.set_cleaning(Cleaning { floor: Offset(floor), ..Cleaning::default() });
 }
 
-/// Offset and value of every record there is; batches come in order.
+/// Returns the offset and value of every record, and checks that reads make progress.
 fn read_all(log: &Log) -> BTreeMap<i64, Option<String>> {
     let (mut offset, mut found) = (log.start(), BTreeMap::new());
     while offset < log.end() {
@@ -82,7 +82,7 @@ fn read_all(log: &Log) -> BTreeMap<i64, Option<String>> {
     found
 }
 
-/// Every batch there is.
+/// Returns the bytes of all batches.
 fn read_bytes(log: &Log) -> bytes::Bytes {
     let (mut offset, mut found) = (log.start(), Vec::new());
     while offset < log.end() {
@@ -103,7 +103,7 @@ fn files(path: &Path) -> Vec<String> {
 }
 
 #[test]
-fn the_last_record_of_each_key_stays_where_it_was() {
+fn last_record_of_each_key_keeps_its_offset() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let (store, log) = start(&path);
@@ -121,7 +121,7 @@ fn the_last_record_of_each_key_stays_where_it_was() {
             let value = value.as_ref().expect("a value");
             assert_eq!(value.parse::<i64>().expect("a number"), *offset);
         }
-        // Behind the closed segments everything is there; in front of that, one record of each key.
+        // The active segment keeps every record. The closed segments keep one record per key.
         assert!((150..200).contains(&closed_end), "{found:?}");
         assert_eq!(found.range(closed_end..).count(), usize::try_from(200 - closed_end).expect("some"));
         found
@@ -130,7 +130,7 @@ fn the_last_record_of_each_key_stays_where_it_was() {
     assert_eq!(held.bytes, copy, "a reader keeps what it holds");
     let names = files(&path);
     assert!(names.iter().any(|name| name == "00000000000000000000.1.log"), "{names:?}");
-    // A read at an offset that is gone begins with the next batch that is there.
+    // A read at a removed offset starts at the next remaining batch.
     let run = log.read(Offset(7), log.end(), 1, Residency::MayBlock).expect("readable");
     assert!(!run.bytes.is_empty() && run.next_offset > Offset(7));
     drop((log, store));
@@ -144,9 +144,10 @@ fn the_last_record_of_each_key_stays_where_it_was() {
     assert_eq!(names.iter().filter(|name| name.ends_with(".log")).count(), 2, "{names:?}");
 }
 
-/// A follower that gets the log after its compaction must know the same places where epochs part, or it misleads those that follow it.
+/// A follower that replicates the log after compaction must learn the same epoch boundaries, or it would later mislead
+/// its own followers.
 #[test]
-fn a_copy_of_a_compacted_log_knows_where_each_epoch_began() {
+fn replica_of_a_compacted_log_has_the_same_epoch_boundaries() {
     let (directory, other) =
         (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("another"));
     let (store, log) = start(directory.path());
@@ -173,12 +174,12 @@ fn a_copy_of_a_compacted_log_knows_where_each_epoch_began() {
 }
 
 #[test]
-fn a_cut_in_front_of_what_compaction_left_of_a_segment_takes_the_segment() {
+fn truncation_before_a_compacted_segments_first_record_removes_the_segment() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let (store, log) = start(&path);
     for number in 0..120 {
-        // Of the second segment nearly nothing stays, of the first one much.
+        // Almost nothing of the second segment survives, but much of the first does.
         let key = if (15..45).contains(&number) { "often".to_string() } else { format!("key {number}") };
         log.append(&keyed(&key, Some(&format!("{number:0>100}"))), EPOCH).expect("appended");
     }
@@ -204,7 +205,7 @@ fn a_cut_in_front_of_what_compaction_left_of_a_segment_takes_the_segment() {
 }
 
 #[test]
-fn a_small_map_needs_more_rounds_and_forgets_nothing() {
+fn small_key_map_needs_more_rounds_and_loses_nothing() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let mut options = options();
@@ -231,7 +232,7 @@ fn a_small_map_needs_more_rounds_and_forgets_nothing() {
 }
 
 #[test]
-fn a_tombstone_outlives_what_it_deletes() {
+fn tombstone_outlives_the_value_it_deletes() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let (store, log) = start(&path);
@@ -254,7 +255,7 @@ fn a_tombstone_outlives_what_it_deletes() {
 }
 
 #[test]
-fn a_damaged_segment_is_left_alone_and_tombstones_behind_it_stay() {
+fn corrupt_segment_is_skipped_and_later_tombstones_are_kept() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let (store, log) = start(&path);
@@ -281,7 +282,7 @@ fn a_damaged_segment_is_left_alone_and_tombstones_behind_it_stay() {
     compact(&store, &log);
     let run = log.read(deleted, log.end(), 1, Residency::MayBlock).expect("readable");
     assert_eq!(run.next_offset, deleted.advance(1), "the tombstone is there");
-    // It reads well again: what the tombstone deleted goes before the tombstone does.
+    // The segment is readable again. The deleted value must go before its tombstone does.
     bytes[at] ^= 1;
     std::fs::write(&segment, &bytes).expect("whole");
     for _ in 0..2 {
@@ -292,14 +293,14 @@ fn a_damaged_segment_is_left_alone_and_tombstones_behind_it_stay() {
     assert!(!found.contains_key(&0) && !found.contains_key(&deleted.get()), "{found:?}");
 }
 
-/// Between two pieces of a round, which looks at the settings before it goes on.
+/// The settings change between two steps of a round, which checks them before it continues.
 #[test]
-fn a_round_goes_no_further_once_its_topic_is_not_compacted() {
+fn round_stops_when_compaction_is_disabled() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, log) = start(&directory.path().join("data"));
     log.set_options(LogOptions { segment_bytes: 1 << 20, ..compacted() });
     let value = "x".repeat(100_000);
-    // More than one piece reads.
+    // More than one step reads.
     for number in 0..60 {
         log.append(&keyed(&format!("key {}", number % KEYS), Some(&value)), EPOCH).expect("appended");
     }
@@ -309,7 +310,7 @@ fn a_round_goes_no_further_once_its_topic_is_not_compacted() {
     let begun = store.status().compaction;
     assert!(begun.bytes_read > 0 && begun.rounds == 0, "a round is under way: {begun:?}");
     log.set_options(LogOptions { compaction: None, ..compacted() });
-    // Until it is over, the log may be due.
+    // The log may count as waiting until the round has ended.
     while store.status().compaction.logs_waiting > 0 {
         store.maintain();
     }
@@ -317,15 +318,15 @@ fn a_round_goes_no_further_once_its_topic_is_not_compacted() {
     assert_eq!(read_all(&log).len(), 60);
 }
 
-/// Within a piece, which looked at the settings before: the log itself has to refuse what was written for it.
+/// The settings change within a step, after its check. The log itself must reject the round's output.
 #[test]
-fn what_a_round_has_written_is_not_put_in_place_once_its_topic_is_not_compacted() {
+fn round_output_is_discarded_when_compaction_is_disabled() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let changed: Arc<Mutex<Option<Log>>> = Arc::default();
     let to_change = Arc::clone(&changed);
     let disk = AskingDisk::shared(OsDisk::shared(), move |step, path| {
-        // What is synced here is put in place next.
+        // The file that is synced here is installed next.
         let is_written = step == Step::Sync && path.to_string_lossy().ends_with(".1.log");
         let log = if is_written { to_change.lock().take() } else { None };
         if let Some(log) = log {
@@ -345,7 +346,7 @@ fn what_a_round_has_written_is_not_put_in_place_once_its_topic_is_not_compacted(
 }
 
 #[test]
-fn a_read_up_to_a_bound_ends_there_though_the_next_record_is_behind_it() {
+fn bounded_read_stops_at_the_bound_when_the_next_record_is_beyond_it() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, log) = start(&directory.path().join("data"));
     write(&log, 200);
@@ -357,7 +358,7 @@ fn a_read_up_to_a_bound_ends_there_though_the_next_record_is_behind_it() {
 }
 
 #[test]
-fn a_deleted_record_does_not_come_back_where_a_compacted_segment_is_healed() {
+fn repairing_a_compacted_segment_does_not_resurrect_a_deleted_record() {
     let directory = tempfile::tempdir().expect("a directory");
     let [path, other_path] = ["damaged", "not compacted"].map(|name| directory.path().join(name));
     let write_others = |log: &Log, count: i64| {
@@ -382,7 +383,7 @@ fn a_deleted_record_does_not_come_back_where_a_compacted_segment_is_healed() {
     compact(&store, &log);
     let kept = read_all(&log);
     assert_eq!(kept.range(30..34).map(|(offset, _)| *offset).collect::<Vec<_>>(), [30, 32]);
-    // It is the last one that was compacted.
+    // Make that segment the last compacted one.
     let names: Vec<String> = files(&path).into_iter().filter(|name| name.ends_with(".log")).collect();
     let bases: Vec<i64> = names.iter().map(|name| name[..20].parse().expect("a base")).collect();
     let at = bases.iter().rposition(|base| *base <= 30).expect("there");
@@ -408,7 +409,7 @@ fn a_deleted_record_does_not_come_back_where_a_compacted_segment_is_healed() {
     drop(store);
 }
 
-/// Where the batch that begins at this offset stands in a segment.
+/// Returns the position in a segment of the batch that starts at this offset.
 fn place_of(segment: &[u8], offset: i64) -> usize {
     let mut at = 0;
     while segment[at..at + 8] != offset.to_be_bytes() {
@@ -419,7 +420,7 @@ fn place_of(segment: &[u8], offset: i64) -> usize {
 }
 
 #[test]
-fn idempotent_producers_are_known_behind_compaction_and_a_truncation() {
+fn producer_state_survives_compaction_and_truncation() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let (store, log) = start(&path);
@@ -441,7 +442,7 @@ fn idempotent_producers_are_known_behind_compaction_and_a_truncation() {
 }
 
 #[test]
-fn times_are_found_although_batches_are_empty() {
+fn timestamp_lookups_skip_empty_batches() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, log) = start(&directory.path().join("data"));
     let at = |timestamp_ms: i64, producer: i64| {
@@ -452,7 +453,7 @@ fn times_are_found_although_batches_are_empty() {
             .expect("appended");
     };
     for number in 0..60 {
-        // The greatest time is that of a record that goes; its producer's batch stays.
+        // The largest timestamp belongs to a record that is removed, while its producer's batch remains.
         at(if number == 3 { 9_999 } else { 1_000 + number }, number);
     }
     compact(&store, &log);
@@ -462,7 +463,7 @@ fn times_are_found_although_batches_are_empty() {
 }
 
 #[test]
-fn a_segment_that_ends_in_a_hole_is_read_over_and_compacted() {
+fn segment_that_ends_in_an_offset_gap_is_readable_and_compacted() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, log) = start(&directory.path().join("data"));
     let place = |key: &str, base: i64| {
@@ -486,7 +487,7 @@ fn a_segment_that_ends_in_a_hole_is_read_over_and_compacted() {
 }
 
 #[test]
-fn a_read_in_a_hole_goes_on_in_another_epoch() {
+fn read_in_an_offset_gap_continues_in_a_later_epoch() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, log) = start(&directory.path().join("data"));
     let value = "x".repeat(500);
