@@ -1,5 +1,5 @@
-//! Whatever a client sends: a proper error or a closed connection, in bounded time and memory, nothing appended, and a
-//! well-behaved client on another connection notices nothing.
+//! Bad client input must produce a proper error or a closed connection, in bounded time and memory. Nothing may be
+//! appended, and a well-behaved client on another connection must be unaffected.
 
 #![cfg(test)]
 
@@ -35,7 +35,7 @@ use tonic::transport::Channel;
 
 const TOPIC: &str = "target";
 
-/// A broker with a topic to attack, and somebody who watches.
+/// A broker, a target topic, and a well-behaved client that monitors the broker.
 struct Attack {
     scene: Scene,
     broker: BrokerProcess,

@@ -1,5 +1,5 @@
-//! The power fails at every changing disk call of random workloads, and whatever the disk may then hold is recovered and
-//! compared with what was acknowledged. The checker is itself checked: each planted bug must be found.
+//! Simulates a power failure at every mutating disk call of random workloads. Recovers each possible disk state and
+//! compares it with what was acknowledged. To test the checker itself, it must find each planted bug.
 #![expect(clippy::print_stdout, reason = "it says what it counted, and how a failure is repeated")]
 
 #[path = "crash_enumeration/faults.rs"]
@@ -23,7 +23,7 @@ use std::{
     time::Instant,
 };
 
-/// States that a run of the tests recovers and compares.
+/// Minimum number of states that a test run recovers and compares.
 const STATES_MIN: u64 = 100_000;
 
 fn number(variable: &str) -> Option<u64> {
@@ -34,9 +34,9 @@ fn test(seed: u64) -> CrashTest {
     CrashTest { seed, samples: 3, settings: Settings::default(), plant: None }
 }
 
-/// `TEST_SEED` repeats one seed; `CRASH_STATES` asks for more states. One worker for each core takes the next seed.
+/// `TEST_SEED` repeats one seed, and `CRASH_STATES` raises the number of states. Runs one worker per core.
 #[test]
-fn a_power_cut_at_any_call_leaves_what_was_acknowledged() {
+fn acknowledged_data_survives_a_power_failure_at_any_call() {
     let begin = Instant::now();
     let given = number("TEST_SEED");
     let states_min = if given.is_some() { 1 } else { number("CRASH_STATES").unwrap_or(STATES_MIN) };

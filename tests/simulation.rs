@@ -1,4 +1,4 @@
-//! Whole clusters on virtual time, many seeds; and bugs on purpose, each of which must be found.
+//! Simulates entire clusters on virtual time with many seeds, and checks that the simulator finds each planted bug.
 #![expect(clippy::print_stdout, reason = "it says what it counted, and how a failure is repeated")]
 
 #[path = "simulation/planted.rs"]
@@ -14,8 +14,8 @@ fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
 }
 
-/// `SIMULATION_SEED` repeats one seed and shows the whole trace; `SIMULATION_SEEDS` asks for another number of them, from
-/// `SIMULATION_FIRST` on, and `SIMULATION_FAILURES` goes on until so many have failed.
+/// `SIMULATION_SEED` repeats one seed and prints the full trace. `SIMULATION_SEEDS` sets the number of seeds and
+/// `SIMULATION_FIRST` the first one. `SIMULATION_FAILURES` continues until that many seeds have failed.
 fn run(scenario: Scenario, seeds: u64) {
     let (begin, given) = (Instant::now(), number("SIMULATION_SEED"));
     let scenario = Scenario { whole_trace: given.is_some(), ..scenario };
@@ -44,7 +44,7 @@ fn no_seed_breaks_an_invariant() {
     run(Scenario::default(), SEEDS);
 }
 
-/// Disks fail and lose their power more often than anything else could happen to them: what the bugs on purpose in `planted` need.
+/// Disk and power failures dominate all other faults, as the bugs in `planted` require.
 #[test]
 fn no_seed_breaks_an_invariant_while_disks_fail() {
     run(Scenario { storm: Storm::Disks, ..Scenario::default() }, SEEDS / 10);

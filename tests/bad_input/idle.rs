@@ -1,4 +1,5 @@
-//! Ten thousand connections that do nothing: little memory, and nobody else notices; one too many is told so.
+//! Ten thousand idle connections use little memory and do not affect other clients. A connection over the limit
+//! receives an error.
 
 use super::{Attack, connections::hello};
 use anyhow::{Context as _, Result, ensure};
@@ -13,14 +14,14 @@ use tokio::{
 };
 
 const CONNECTIONS: usize = 10_000;
-/// More than the other connections of this test, and those of its client library.
+/// Headroom for this test's other connections, including those of the client library.
 const SPARE: usize = 200;
-/// What the idle ones may cost, altogether.
+/// Memory limit for all idle connections together.
 const EXTRA_BYTES_MAX: u64 = 200 << 20;
 const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
 
-/// Fewer connections under a low limit of open files. The broker has the same limit, and needs most of a low one for storage and
-/// other brokers.
+/// Returns how many connections to open: fewer under a low open-file limit. The broker has the same limit, and needs
+/// most of a low one for storage and other brokers.
 fn connections() -> usize {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
@@ -29,7 +30,7 @@ fn connections() -> usize {
     if allowed >= 16_384 { CONNECTIONS } else { allowed / 4 }
 }
 
-/// A connection whose handshake is over, and that says nothing more.
+/// Opens a connection that completes its handshake and then sends nothing.
 async fn idle(address: &str) -> Result<TcpStream> {
     let mut connection = TcpStream::connect(address).await?;
     connection.write_all(&hello()).await?;
@@ -39,7 +40,8 @@ async fn idle(address: &str) -> Result<TcpStream> {
     Ok(connection)
 }
 
-/// What a connection too many is told. It says nothing itself, so that nothing can overtake the words.
+/// Returns the message that a connection over the limit receives. Sends nothing, so that nothing can overtake the
+/// message.
 async fn refused(address: &str) -> Result<String> {
     let mut connection = TcpStream::connect(address).await?;
     let mut words = Vec::new();
@@ -54,7 +56,7 @@ async fn ten_thousand_idle_connections() -> Result<()> {
     let connections = connections();
     println!("{connections} connections");
     let connections_max = connections.to_string();
-    // Nobody here answers a sign of life, so that none is asked for.
+    // These connections do not answer keepalive pings, so the broker must not send any.
     let arguments = ["--connections-max", &connections_max, "--keepalive-interval-ms", "3600000"];
     let attack = Attack::begin_with(&arguments).await?;
     let before = anonymous_bytes(attack.broker.id())?;

@@ -1,5 +1,5 @@
-//! Real broker processes: started on ports of their own, asked for their addresses, killed by their id, and never left
-//! behind: whatever a test does, dropping a [`BrokerProcess`] ends the process.
+//! Real broker processes. Each starts on its own ports, reports its addresses, and is killed by process id. Dropping a
+//! [`BrokerProcess`] always terminates the process.
 
 use super::log::Log;
 use anyhow::{Context as _, bail, ensure};
@@ -31,7 +31,7 @@ pub struct BrokerCommand {
 }
 
 impl BrokerCommand {
-    /// The given program on the given data directory.
+    /// Creates a command that runs `program` on `data_directory`.
     pub fn new(program: impl Into<PathBuf>, data_directory: impl Into<PathBuf>) -> Self {
         Self {
             program: program.into(),
@@ -60,62 +60,62 @@ impl BrokerCommand {
         self
     }
 
-    /// One more argument of the broker.
+    /// Adds a broker argument.
     #[must_use]
     pub fn argument(mut self, argument: impl Into<OsString>) -> Self {
         self.arguments.push(argument.into());
         self
     }
 
-    /// One more environment variable.
+    /// Adds an environment variable.
     #[must_use]
     pub fn environment(mut self, name: &str, value: &str) -> Self {
         self.environment.push((name.into(), value.into()));
         self
     }
 
-    /// Another address for the HTTP listener than a free port.
+    /// Sets the HTTP listener's address. The default is a free port.
     #[must_use]
     pub fn http_address(mut self, address: impl Into<String>) -> Self {
         self.http_address = address.into();
         self
     }
 
-    /// Another address for the Kafka listener than a free port; `off` for none.
+    /// Sets the Kafka listener's address, or `off`. The default is a free port.
     #[must_use]
     pub fn kafka_address(mut self, address: impl Into<String>) -> Self {
         self.kafka_address = address.into();
         self
     }
 
-    /// Where other brokers connect; a free port if nothing is said, `off` for nowhere.
+    /// Sets the address that other brokers connect to, or `off`. The default is a free port.
     #[must_use]
     pub fn internal_address(mut self, address: impl Into<String>) -> Self {
         self.internal_address = address.into();
         self
     }
 
-    /// A WARN or ERROR with this text in it is what this scenario is about, and fails no test.
+    /// Allows WARN and ERROR lines that contain this text, so that they do not fail the test.
     #[must_use]
     pub fn expecting_complaint(mut self, text: &str) -> Self {
         self.expected_complaints.push(text.into());
         self
     }
 
-    /// Where its data lies.
+    /// Returns the broker's data directory.
     pub fn data_directory(&self) -> &Path {
         &self.data_directory
     }
 
-    /// Starts it on free ports and waits until it is ready.
+    /// Starts the broker on free ports and waits until it is ready.
     ///
     /// # Errors
-    /// It cannot be started, or ends or says nothing before it is ready; what it printed is in the error.
+    /// The broker cannot be started, exits, or does not become ready in time. The error includes its output.
     pub fn start(&self) -> anyhow::Result<BrokerProcess> {
         self.start_at("127.0.0.1:0")
     }
 
-    /// The same with its gRPC listener at the given address, for a restart that its clients do not notice.
+    /// Like [`Self::start`], with a fixed gRPC address so that clients can reconnect after a restart.
     ///
     /// # Errors
     /// As [`Self::start`].
@@ -163,10 +163,10 @@ impl BrokerCommand {
         Ok(())
     }
 
-    /// Runs a broker that is not expected to become ready: how it ended, and all that it said.
+    /// Runs a broker that is expected to fail at startup. Returns its exit status and output.
     ///
     /// # Errors
-    /// It did not end within the given time.
+    /// The broker did not exit within the given time.
     pub fn refused(&self, grpc_address: &str, within: Duration) -> anyhow::Result<(ExitStatus, String)> {
         let (mut child, mut log) = Log::spawn(self.command(grpc_address)?, mpsc::channel().0)?;
         let deadline = Instant::now() + within;
@@ -214,7 +214,7 @@ impl BrokerCommand {
     }
 }
 
-/// A running broker. Ends with it when dropped; a complaint in its log that nobody expected fails the test then.
+/// A running broker. Dropping it kills the process, and fails the test if it logged an unexpected warning or error.
 #[derive(Debug)]
 pub struct BrokerProcess {
     child: Child,
@@ -242,7 +242,7 @@ impl BrokerProcess {
         &self.http_address
     }
 
-    /// From its start to its readiness message.
+    /// The time from launch to the readiness message.
     pub fn ready_after(&self) -> Duration {
         self.ready_after
     }
@@ -261,10 +261,10 @@ impl BrokerProcess {
         kill_process(id, signal).context("sending a signal")
     }
 
-    /// `kill -9`, and waits for the end.
+    /// Sends SIGKILL and waits for the process to exit.
     ///
     /// # Errors
-    /// It cannot be waited for, or had ended by itself, or complained of something in its log.
+    /// Waiting failed, or the broker had already exited or logged an unexpected warning or error.
     pub fn kill(mut self) -> anyhow::Result<()> {
         let ended = self.child.try_wait()?;
         self.child.kill()?;
@@ -278,7 +278,7 @@ impl BrokerProcess {
     /// Waits for the end of a process that was sent SIGKILL.
     ///
     /// # Errors
-    /// It had ended by itself, or complained of something in its log.
+    /// The broker had already exited, or logged an unexpected warning or error.
     pub fn killed(mut self) -> anyhow::Result<()> {
         let status = self.child.wait()?;
         let by_us = status.signal() == Some(Signal::KILL.as_raw());
@@ -286,10 +286,10 @@ impl BrokerProcess {
         self.no_complaints()
     }
 
-    /// Sends a signal that asks it to end, SIGTERM or SIGINT, and waits for that.
+    /// Sends SIGTERM or SIGINT and waits for the broker to exit.
     ///
     /// # Errors
-    /// It did not end within the given time, or complained of something in its log.
+    /// The broker did not exit within the given time, or logged an unexpected warning or error.
     pub fn stop(mut self, signal: Signal, within: Duration) -> anyhow::Result<ExitStatus> {
         self.signal(signal)?;
         let deadline = Instant::now() + within;
@@ -303,18 +303,18 @@ impl BrokerProcess {
         bail!("the broker did not end within {within:?} after {signal:?}; it said:\n{}", self.said())
     }
 
-    /// Everything that it has printed so far.
+    /// Returns the broker's output so far.
     pub fn said(&self) -> String {
         self.log.text()
     }
 
-    /// What it has printed so far about something being wrong, without what the scenario expects.
+    /// Returns the unexpected warnings and errors logged so far.
     pub fn complaints(&self) -> Vec<String> {
         let expected = |line: &String| self.expected_complaints.iter().any(|text| line.contains(text));
         self.log.complaints().into_iter().filter(|line| !expected(line)).collect()
     }
 
-    /// From now on a complaint with this text in it is expected.
+    /// Allows warnings and errors that contain this text from now on.
     pub fn expect_complaint(&mut self, text: &str) {
         self.expected_complaints.push(text.into());
     }
@@ -333,7 +333,7 @@ impl BrokerProcess {
             let left = READY_WITHIN.saturating_sub(started.elapsed());
             let line = lines.recv_timeout(left);
             let Ok(line) = line else {
-                // Its output ended: so does it.
+                // Closed output means that the process is exiting.
                 let is_over = line == Err(mpsc::RecvTimeoutError::Disconnected);
                 let ended = if is_over { Some(self.child.wait()?) } else { self.child.try_wait()? };
                 self.expected_complaints.push(String::new());
@@ -377,7 +377,7 @@ enum Listener {
     Http,
 }
 
-/// The listener and the address that a line of the broker's readiness message names, if it does.
+/// Parses the listener and address from a line of the broker's readiness message, if it has them.
 fn address_in(line: &str) -> Option<(Listener, &str)> {
     let line = line.trim();
     let (name, rest) = line.split_once(char::is_whitespace)?;

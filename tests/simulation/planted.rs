@@ -1,4 +1,4 @@
-//! Bugs on purpose, one test for each: the simulator that finds nothing in the broker must find every one of them.
+//! One test per planted bug. The simulator must find each of them, or its silence about the real broker means little.
 
 use cairn_broker::{
     metadata::MetadataPlant,
@@ -28,7 +28,7 @@ fn finds_with(scenario: Scenario) {
         Err(failures) => {
             let Some(failure) = failures.first() else { return };
             println!("{plants:?}: seed {}: {}", failure.seed, failure.finding);
-            // It was the bug, and nothing else.
+            // The same seed must pass without the planted bug.
             let honest = Scenario { plants: Plants::default(), ..scenario };
             simulate(failure.seed, &honest).unwrap_or_else(|failure| panic!("{failure}"));
         }

@@ -1,11 +1,13 @@
-//! Follows the cluster's image: which logs must exist here, which are deleted and why, what this broker leads and follows.
+//! The metadata reconciler. Derives from the cluster image which logs must exist on this broker, which are deleted and
+//! why, and which partitions the broker leads or follows.
 //!
-//! How a lost log is told from a new one: the broker's record says below which number all of its logs were durably created
-//! (`logs_created_below`). A log at or above it may be missing after a crash and is created; one below it is damage, and its
-//! partition is offline, unless the metadata does not count on this copy: then it is filled again from the leader, or begins anew
-//! where the metadata knows that it went with its directory. That this is watertight, a partition takes no record before its log is
-//! below that mark. Logs are deleted only by a record that says so: of a deleted topic, or of a partition that names other brokers,
-//! or has lost records (`parted`). A log that the image does not know is left alone and reported.
+//! The broker record distinguishes a lost log from a new one: all logs numbered below `logs_created_below` were durably
+//! created. A log at or above that mark may be missing after a crash, and is created. A missing log below it is
+//! corruption, and its partition goes offline unless the metadata does not rely on this replica. In that case the
+//! replica is refilled from the leader, or starts empty if the metadata records that it was lost with its directory. To
+//! make this sound, a partition accepts no record until its log is below the mark. A log is deleted only when a
+//! metadata record requires it: the topic was deleted, the partition is assigned to other brokers, or it lost records
+//! (`parted`). A log that is not in the image is kept and reported.
 
 mod news;
 mod parted;
@@ -27,7 +29,7 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-/// What was applied, and what waits for the metadata to answer.
+/// The reconciler's state: what has been applied, and what awaits a metadata update.
 pub(super) struct Follower {
     broker: BrokerId,
     /// The registration that this process acts under.
@@ -36,29 +38,29 @@ pub(super) struct Follower {
     table: Arc<ReplicaTable>,
     links: Arc<Links>,
     last: Option<ClusterState>,
-    /// Their logs are there, but not yet known to be in the metadata: not led yet.
+    /// Partitions whose logs exist but are not yet confirmed in the metadata. The broker does not lead them yet.
     unconfirmed: BTreeSet<TopicPartition>,
-    /// Switched to fsync, and not yet known to be synced from before.
+    /// Partitions switched to fsync whose earlier records are not yet known to be synced.
     switched: BTreeSet<TopicPartition>,
-    /// Without a leader: the metadata may want to know how far their logs go.
+    /// Partitions without a leader. The metadata may need their log end offsets.
     leaderless: BTreeSet<TopicPartition>,
-    /// What the metadata says of the fitness of these copies may be wrong.
+    /// Replicas whose fitness may be recorded wrongly in the metadata.
     doubtful: BTreeSet<TopicPartition>,
-    /// Recovery cannot say that nothing is missing in them.
+    /// Logs that recovery could not prove complete.
     suspect: BTreeSet<LogId>,
-    /// A log could not be created: the directory failed, and nothing more is confirmed in this process.
+    /// Creating a log failed. The directory has failed, and this process confirms no more logs.
     creation_failed: bool,
-    /// Logs took the place of lost ones, and are not synced yet.
+    /// New logs have replaced lost ones and are not synced yet.
     begun_anew: bool,
-    /// What is wrong with single logs.
+    /// Problems with individual logs.
     pub(super) problems: Vec<String>,
 }
 
-/// What applying an image came to.
+/// The result of applying an image.
 pub(super) struct Applied {
-    /// To be proposed.
+    /// Commands for the caller to propose.
     pub(super) commands: Vec<Command>,
-    /// Everything that the image says up to here can be used.
+    /// The metadata index up to which the image is applied and usable.
     pub(super) settled: Option<MetadataIndex>,
 }
 
@@ -85,7 +87,7 @@ impl Follower {
     pub(super) fn apply(&mut self, image: &ClusterState) -> Applied {
         let nothing = Applied { commands: Vec::new(), settled: None };
         if self.epoch.is_some_and(|epoch| image.has_ended(self.broker, epoch)) {
-            // What it says of this broker is meant for the process that has registered since, if there is one.
+            // The image's entries for this broker belong to the process that has registered since, if any.
             self.table.all().iter().for_each(|partition| partition.stop(false));
         }
         let own = image.broker(self.broker).filter(|record| Some(record.epoch) == self.epoch);
@@ -108,7 +110,7 @@ impl Follower {
                 DiffItem::Update { old: (_, before), new: (id, topic) } => {
                     self.follow_topic(*id, (Some(before), topic), record);
                 }
-                // Its record among the deleted says what to do; without one nothing is done.
+                // Only the topic's deletion record triggers a deletion.
                 DiffItem::Remove(..) => {}
             }
         }
@@ -137,7 +139,7 @@ impl Follower {
         }
     }
 
-    /// Deletes by recorded cause, and says so once that is durable.
+    /// Deletes logs that have a recorded cause, and reports the deletion once it is durable.
     fn delete_logs(
         &mut self,
         image: &ClusterState,
@@ -162,7 +164,7 @@ impl Follower {
                 }
             }
         }
-        // A failed directory says so itself; the record stays, and the deletion is repeated by the next start.
+        // A failed directory is reported elsewhere. The record remains, so the next startup repeats the deletion.
         self.store.sync().ok()?;
         let topics = mine.iter().map(|topic| topic.id).collect();
         Some(Command::ConfirmDeletion { broker: self.broker, epoch: record.epoch, topics })
@@ -175,14 +177,14 @@ impl Follower {
         self.store.delete_log(log, cause)
     }
 
-    /// Only what changed since `before`, unless the topic's settings did.
+    /// Reconciles the partitions that changed since `before`, or all of them if the topic's settings changed.
     fn follow_topic(
         &mut self,
         id: TopicId,
         (before, topic): (Option<&Arc<Topic>>, &Topic),
         record: &BrokerRecord,
     ) {
-        // Checked when it was set.
+        // The configuration was validated when it was set.
         let config = match TopicConfig::parse(&topic.configs) {
             Ok(config) => config,
             Err(error) => {
@@ -211,7 +213,7 @@ impl Follower {
         }
     }
 
-    /// The partition's record names other brokers: that is the cause to delete what this one may have of it.
+    /// Deletes any local replica of a partition that is now assigned to other brokers.
     fn leave(&mut self, id: TopicPartition, log: LogId) {
         for waiting in [&mut self.unconfirmed, &mut self.switched, &mut self.leaderless, &mut self.doubtful] {
             waiting.remove(&id);
@@ -236,7 +238,7 @@ impl Follower {
             self.remove_parted(id, partition.log);
         }
         if partition.isr.contains(self.broker) && self.suspect.remove(&partition.log) {
-            // It was compared with its leader's log, or leads itself, and the loss is on record.
+            // The replica was compared with the leader's log or is the leader, and the loss is recorded.
             self.store.trust(partition.log);
         }
         let usable = |known: &Arc<Partition>| known.log.is_some() || !self.may_begin_anew(partition);
@@ -271,9 +273,10 @@ impl Follower {
         }
     }
 
-    /// Whether nobody counts on this copy, and another one is there to fill it from, or will be: one that is being added never
-    /// had anything that could be gone. Who was dropped as unclean is not counted on while somebody leads, and it must be filled
-    /// again: with as many replicas as the minimum asks for, it would stay dropped for ever.
+    /// Returns whether this replica may start empty: the metadata does not rely on it, and another replica can refill
+    /// it now or later. A replica that is being added never had anything to lose. One that was dropped as unclean is
+    /// not relied on while there is a leader, and must be refilled: if the replica count equals the minimum ISR, it
+    /// would otherwise stay dropped permanently.
     fn may_begin_anew(&self, partition: &PartitionRecord) -> bool {
         let PartitionRecord { isr, elr, last_elr, adding, .. } = partition;
         let is_counted_on = isr.contains(self.broker) || elr.contains(self.broker);
@@ -282,14 +285,15 @@ impl Follower {
         has_source && !is_counted_on
     }
 
-    /// Whether the metadata knows that this copy went with its directory, and does not count on it. Whoever leads next has the
-    /// records, or is elected in spite of the loss, which stays on record.
+    /// Returns whether the metadata records that this replica was lost with its directory, and does not rely on it. The
+    /// next leader either has the records or is elected despite the loss, which remains recorded.
     fn is_written_off(&self, partition: &PartitionRecord) -> bool {
         let PartitionRecord { isr, elr, suspects, .. } = partition;
         suspects.contains(self.broker) && !isr.contains(self.broker) && !elr.contains(self.broker)
     }
 
-    /// The partition's log as the store has it, or a new one if it never was durably created here or is not counted on.
+    /// Returns the partition's log from the store. Creates one if it was never durably created here or is not relied
+    /// on.
     fn open_log(
         &mut self,
         id: TopicPartition,
@@ -318,7 +322,7 @@ impl Follower {
     fn create(&mut self, log: LogId, options: &LogOptions) -> Option<Log> {
         let mut created = self.store.create_log(log, Offset::ZERO, options.clone());
         if matches!(created, Err(AppendError::Closed(_))) {
-            // It has just moved away from here, and comes back: what is left of it goes first.
+            // The partition was just reassigned away and back. The old log must be removed first.
             let _ = self.store.sync();
             self.store.maintain();
             created = self.store.create_log(log, Offset::ZERO, options.clone());
@@ -333,7 +337,7 @@ impl Follower {
         }
     }
 
-    /// Takes the roles of partitions whose logs the metadata knows by now.
+    /// Assumes the roles for partitions whose logs the metadata has now confirmed.
     fn follow_confirmed(&mut self, image: &ClusterState, record: &BrokerRecord) {
         let confirmed = |partition: Option<&PartitionRecord>| {
             partition.is_none_or(|partition| partition.log < record.logs_created_below)

@@ -1,6 +1,6 @@
-//! Several real broker processes as one cluster, each with the same addresses at every start. On the loopback interface they
-//! can be killed, paused and started anew; in a sandbox (`crate::sandbox`) each has a host of its own, whose cable can be
-//! pulled, and a disk that can be full. Whatever a test does, dropping a [`Cluster`] ends its processes.
+//! A cluster of real broker processes that keep their addresses across restarts. On the loopback interface, brokers can
+//! be killed, paused and restarted. In a sandbox (`crate::sandbox`), each also has its own host, which can be
+//! disconnected, and its own disk, which can be filled. Dropping a [`Cluster`] always terminates its processes.
 
 mod bad_links;
 mod loopback;
@@ -25,27 +25,27 @@ use std::{fs, io::Write as _, net::IpAddr, path::PathBuf, time::Duration};
 /// How long clients may wait for a cluster that is being formed.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
 
-/// What kind of cluster.
+/// The configuration of a test cluster.
 #[derive(Clone, Debug)]
 pub struct ClusterOptions {
-    /// How many brokers, numbered from 1.
+    /// The number of brokers. Ids start at 1.
     pub brokers: u8,
-    /// Whether each has a host of its own; needs a sandbox.
+    /// Whether each broker has its own host. Needs a sandbox.
     pub hosts: bool,
-    /// Where given, each broker's data lies on a disk of its own of so many bytes, in memory; needs a sandbox.
+    /// If set, each broker stores its data on its own in-memory disk of this size. Needs a sandbox.
     pub disk_bytes: Option<u64>,
-    /// Whether each stands in a rack of its own, `rack-1` and so on.
+    /// Whether each broker is in its own rack: `rack-1` and so on.
     pub racks: bool,
     /// If set, brokers reach each other through relays with this round trip. Only on the loopback interface.
     pub round_trip: Option<Duration>,
     /// Flags for every broker: `("--checkpoint-after-bytes", "1048576")`.
     pub arguments: Vec<(String, String)>,
-    /// What a broker may complain of in its log.
+    /// Warnings and errors that brokers may log without failing the test.
     pub complaints: Vec<String>,
 }
 
 impl ClusterOptions {
-    /// So many brokers on the loopback interface, with small files, so that a short test sees them go round.
+    /// Returns options for brokers on the loopback interface, with small files so that a short test rotates them.
     pub fn of(brokers: u8) -> Self {
         Self {
             brokers,
@@ -58,14 +58,14 @@ impl ClusterOptions {
         }
     }
 
-    /// One more flag for every broker.
+    /// Adds a flag for every broker.
     #[must_use]
     pub fn argument(mut self, name: &str, value: &str) -> Self {
         self.arguments.push((name.into(), value.into()));
         self
     }
 
-    /// Brokers may warn of what this scenario does to them; an ERROR still fails the test.
+    /// Allows brokers to log warnings about injected faults. An ERROR still fails the test.
     #[must_use]
     pub fn expecting_warnings(mut self) -> Self {
         self.complaints.push(r#""level":"WARN""#.into());
@@ -99,7 +99,7 @@ struct Member {
 /// A cluster. Brokers are named by their ids, from 1.
 #[derive(Debug)]
 pub struct Cluster {
-    // Before the network: a broker ends before its host.
+    // Declared before the network, so that a broker is dropped before its host.
     members: Vec<Member>,
     place: Place,
     relays: Vec<Relay>,
@@ -109,7 +109,7 @@ impl Cluster {
     /// Starts all brokers at the same time and waits until each is ready.
     ///
     /// # Errors
-    /// One of them is not; what it said is in the error.
+    /// A broker does not become ready. The error includes its output.
     pub fn start(scene: &Scene, options: &ClusterOptions) -> anyhow::Result<Self> {
         let mut cluster = Self::stopped(scene, options)?;
         cluster.start_all()?;
@@ -200,12 +200,12 @@ impl Cluster {
     /// A running broker.
     ///
     /// # Errors
-    /// It is not running.
+    /// The broker is not running.
     pub fn broker(&self, id: u8) -> anyhow::Result<&BrokerProcess> {
         self.member(id)?.process.as_ref().with_context(|| format!("broker {id} is not running"))
     }
 
-    /// Where its data lies.
+    /// Returns a broker's data directory.
     ///
     /// # Errors
     /// There is no such broker.
@@ -218,7 +218,7 @@ impl Cluster {
         self.members.iter().map(|member| format!("{}:9095", member.address)).collect()
     }
 
-    /// The same for Kafka clients.
+    /// The Kafka addresses of all brokers, running or not.
     pub fn kafka_addresses(&self) -> Vec<String> {
         self.members.iter().map(|member| format!("{}:9092", member.address)).collect()
     }
@@ -231,18 +231,18 @@ impl Cluster {
         Ok(Client::builder(self.addresses()).wait_for_broker(ANSWERS_WITHIN).build().await?)
     }
 
-    /// Starts one that is not running.
+    /// Starts a stopped broker.
     ///
     /// # Errors
-    /// It does not become ready; what it said is in the error.
+    /// The broker does not become ready. The error includes its output.
     pub fn start_one(&mut self, id: u8) -> anyhow::Result<()> {
         self.member_mut(id)?.start()
     }
 
-    /// Starts, at the same time, all that are not running.
+    /// Starts all stopped brokers concurrently.
     ///
     /// # Errors
-    /// One of them does not become ready; what it said is in the error.
+    /// A broker does not become ready. The error includes its output.
     pub fn start_all(&mut self) -> anyhow::Result<()> {
         std::thread::scope(|scope| {
             let stopped = self.members.iter_mut().filter(|member| member.process.is_none());
@@ -251,38 +251,38 @@ impl Cluster {
         })
     }
 
-    /// `kill -9`.
+    /// Kills a broker with SIGKILL.
     ///
     /// # Errors
-    /// It was not running, or had complained of something.
+    /// The broker was not running, or logged an unexpected warning or error.
     pub fn kill(&mut self, id: u8) -> anyhow::Result<()> {
         self.take(id)?.kill()
     }
 
-    /// `kill -9` of all, as close together as possible.
+    /// Kills all brokers with SIGKILL, as nearly simultaneously as possible.
     ///
     /// # Errors
-    /// One of them had ended by itself, or complained of something.
+    /// A broker had already exited, or logged an unexpected warning or error.
     pub fn kill_all(&mut self) -> anyhow::Result<()> {
         let running: Vec<_> = self.members.iter_mut().filter_map(|member| member.process.take()).collect();
         running.iter().try_for_each(|process| process.signal(Signal::KILL))?;
         running.into_iter().try_for_each(BrokerProcess::killed)
     }
 
-    /// SIGTERM: it hands over what it has and ends.
+    /// Sends SIGTERM and waits for the broker's controlled shutdown.
     ///
     /// # Errors
-    /// It did not end in time, or not with exit code 0, or had complained of something.
+    /// The broker did not exit in time with code 0, or logged an unexpected warning or error.
     pub fn stop(&mut self, id: u8) -> anyhow::Result<()> {
         let status = self.take(id)?.stop(Signal::TERM, ENDS_WITHIN)?;
         ensure!(status.code() == Some(0), "broker {id} ended with {status}");
         Ok(())
     }
 
-    /// The process stands still (SIGSTOP), or goes on (SIGCONT).
+    /// Pauses (SIGSTOP) or resumes (SIGCONT) a broker.
     ///
     /// # Errors
-    /// It is not running.
+    /// The broker is not running.
     pub fn pause(&self, id: u8, paused: bool) -> anyhow::Result<()> {
         self.broker(id)?.signal(if paused { Signal::STOP } else { Signal::CONT })
     }
@@ -290,14 +290,14 @@ impl Cluster {
     /// Removes everything that a stopped broker has stored.
     ///
     /// # Errors
-    /// It is running.
+    /// The broker is running.
     pub fn wipe(&self, id: u8) -> anyhow::Result<()> {
         let member = self.member(id)?;
         ensure!(member.process.is_none(), "broker {id} is running");
         Ok(fs::remove_dir_all(member.command.data_directory())?)
     }
 
-    /// Pulls the cable of a broker's host, or puts it back: nothing comes or goes, and nobody is told.
+    /// Disconnects or reconnects a broker's host. While it is disconnected, all its traffic is dropped silently.
     ///
     /// # Errors
     /// The brokers have no hosts of their own.
@@ -305,7 +305,7 @@ impl Cluster {
         self.network()?.link(id, up)
     }
 
-    /// Writes beside a broker's data until its disk has no space left; the file to remove.
+    /// Fills a broker's disk with a file next to its data. Returns that file's path.
     ///
     /// # Errors
     /// There is no such broker, or the file cannot be made.
@@ -321,7 +321,7 @@ impl Cluster {
         Ok(path)
     }
 
-    /// How a broker is started, for what [`Self::start_one`] does not do: it waits until the broker is ready.
+    /// Returns a broker's command, for tests that cannot use [`Self::start_one`] because it waits for readiness.
     ///
     /// # Errors
     /// There is no such broker.
@@ -338,7 +338,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// From its next start on, other brokers reach this one at another port.
+    /// Changes a broker's internal port, starting with its next startup.
     ///
     /// # Errors
     /// There is no such broker.
@@ -348,7 +348,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Whether what one host sends to another arrives. The other direction is not touched.
+    /// Allows or drops traffic from one host to another. The opposite direction is unaffected.
     ///
     /// # Errors
     /// The brokers have no hosts of their own.
@@ -357,7 +357,7 @@ impl Cluster {
         if arrives { network.deliver(from, to) } else { network.lose(from, to) }
     }
 
-    /// What brokers send gets lost, late, out of order and doubled from now on, as the seed says.
+    /// Starts dropping, delaying, reordering and duplicating the brokers' packets, as determined by the seed.
     ///
     /// # Errors
     /// The brokers have no hosts of their own, or there is no `/dev/net/tun`.
@@ -365,10 +365,10 @@ impl Cluster {
         BadLinks::begin(self.network()?, self.ids(), seed)
     }
 
-    /// Everything arrives again.
+    /// Restores reliable links.
     ///
     /// # Errors
-    /// The links are not as they were.
+    /// The links cannot be restored.
     pub fn end_bad_links(&self, links: BadLinks) -> anyhow::Result<()> {
         links.end(self.network()?)
     }

@@ -1,4 +1,4 @@
-//! What an operator does: creates the topics, and changes them while everything else goes on.
+//! The simulated operator, which creates topics and changes them while the workload and faults run.
 
 use super::{
     consumer::Consumer,
@@ -20,11 +20,11 @@ use rand::{
 use std::{collections::BTreeMap, time::Duration};
 use uuid::Uuid;
 
-/// How long an operator waits, once everything works again, before accepting a loss.
+/// How long the operator waits after all faults are repaired before accepting data loss.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 impl World {
-    /// Does one thing, through any broker that runs.
+    /// Performs one administrative action through any running broker.
     pub(super) fn administrate(&mut self) -> Result<()> {
         self.stage.between(200, 800, Event::Administration);
         self.delete_first_topic()?;
@@ -75,7 +75,7 @@ impl World {
         Ok(())
     }
 
-    /// Every partition has its clients from the first moment that it is known.
+    /// Adds clients for each partition as soon as it appears.
     fn add_clients(&mut self) {
         let latest = self.stage.quorum.latest();
         let wanted = self.stage.settings.producers + self.stage.settings.consumers;
@@ -105,13 +105,14 @@ impl World {
         let most = u32::try_from(live).ok().filter(|live| *live > 0)?.min(self.stage.settings.replicas_max);
         let lossy = self.lossy();
         let random = &mut self.stage.random;
-        // Mostly the operator waits until everybody is there.
+        // The operator usually waits until all brokers are up.
         if live < self.machines.len() && latest.topics.is_empty() && random.random_bool(0.9) {
             return None;
         }
         let replication_factor = if random.random_bool(0.8) { most } else { random.random_range(1..=most) };
         let min_isr = if random.random_bool(0.8) { 2 } else { random.random_range(1..=3) };
-        // Its ISR may have everybody who has lost something, until the quorum knows; and it may shrink to its minimum.
+        // Until the quorum learns of the losses, the ISR may contain every broker that lost data. It may also shrink to
+        // its minimum.
         if lossy >= usize::try_from(min_isr.min(replication_factor)).ok()? {
             return None;
         }
@@ -141,8 +142,8 @@ impl World {
         })
     }
 
-    /// With `durability=async` nobody is elected by itself when all who were complete have ended unclean: that is the
-    /// operator's to decide, who waits until everybody is back, and takes the best log.
+    /// With `durability=async`, no leader is elected automatically after all complete replicas shut down uncleanly. The
+    /// operator decides: it waits until all brokers are back and picks the best log.
     fn accept_loss(&self, latest: &ClusterState) -> Option<Command> {
         let healed_at = self.nemesis.healed_at?;
         if self.stage.now().saturating_sub(healed_at) < PATIENCE {
@@ -170,7 +171,7 @@ impl World {
         let partition_epoch = record.partition_epoch;
         let mut brokers: Vec<BrokerId> = latest.brokers.keys().copied().collect();
         brokers.shuffle(random);
-        // A damaged copy that nobody has noticed may be one of the few that stay.
+        // A replica with undetected corruption could be among the few that remain.
         let may_shrink = self.nemesis.rot.is_none();
         brokers.truncate(if may_shrink { random.random_range(2..=4) } else { record.replicas.len() });
         Some(match random.random_range(0..5_u8) {

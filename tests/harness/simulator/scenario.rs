@@ -1,9 +1,9 @@
-//! What a world is made of besides its seed: nothing, but for bugs on purpose.
+//! The inputs of a simulation other than its seed, such as planted bugs.
 
 use crate::storage::planted::DiskPlant;
 use cairn_broker::{metadata::ClusterState, replication::ReplicasOptions};
 
-/// Bugs on purpose, each put in place where its kind lives.
+/// Planted bugs, by the layer that they affect.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Plants {
     /// Between the brokers and their disks.
@@ -14,13 +14,13 @@ pub struct Plants {
     pub metadata: Option<fn(&mut ClusterState)>,
 }
 
-/// What breaks in a world.
+/// Which faults a simulation injects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Storm {
-    /// Anything.
+    /// All kinds of faults.
     #[default]
     Everything,
-    /// Disks and their power, again and again, while records are deleted all the time.
+    /// Repeated disk and power failures, while records are deleted continuously.
     Disks,
 }
 
@@ -29,10 +29,10 @@ pub enum Storm {
 pub struct Scenario {
     /// A failure shows the whole trace, not only its last lines.
     pub whole_trace: bool,
-    /// What breaks.
+    /// Which faults to inject.
     pub storm: Storm,
     /// Every topic is compacted, not one in five.
     pub only_compacted: bool,
-    /// What is wrong on purpose.
+    /// The planted bugs.
     pub plants: Plants,
 }

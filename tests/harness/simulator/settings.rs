@@ -1,4 +1,4 @@
-//! How large a world is, and what it is spared: all of it follows from the seed.
+//! The size of a simulation and the faults that it omits, all derived from the seed.
 
 use super::{Scenario, Storm};
 use crate::storage::{planted::DiskPlant, small_store_options};
@@ -7,13 +7,13 @@ use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use std::time::Duration;
 
-/// Of one world.
+/// The settings of one simulation.
 #[derive(Clone, Debug)]
 pub(super) struct Settings {
-    /// Brokers 1 to this, all of them voters.
+    /// The number of brokers. Ids start at 1, and all are voters.
     pub(super) brokers: u32,
     pub(super) topics: u32,
-    /// Of a new partition.
+    /// The maximum replication factor of a new partition.
     pub(super) replicas_max: u32,
     pub(super) producers: usize,
     pub(super) consumers: usize,
@@ -24,11 +24,11 @@ pub(super) struct Settings {
     /// The share of topics that are compacted.
     pub(super) compacted: f64,
     pub(super) storm: Storm,
-    /// No sync takes longer; less once all is healed.
+    /// The maximum duration of a sync. Syncs are faster once all faults are repaired.
     pub(super) sync_ms_max: u64,
     /// How long faults happen.
     pub(super) stormy: Duration,
-    /// How long it may take behind the last fault until all is well.
+    /// How long the cluster may take to recover after the last fault.
     pub(super) healing: Duration,
     /// Brokers hold feature level 1 until then, so that some worlds raise it in the middle of their faults.
     level_held_until: Duration,

@@ -1,5 +1,5 @@
-//! Brokers of one process, joined by the network in memory: formation, proposals everywhere, leaders that die, voters that
-//! come back with everything, with little, and with nothing.
+//! Brokers in one process on an in-memory network. Covers cluster formation, proposals through every broker, leader
+//! failures, and voters that return with all, some or none of their data.
 
 mod full_disk;
 mod recovered;
@@ -26,7 +26,7 @@ struct Cluster {
     network: Arc<Network>,
     voters: Vec<Voter>,
     options: MetadataOptions,
-    /// Of whoever is started next.
+    /// The disk for the next broker that is started.
     disk: SharedDisk,
     directories: BTreeMap<u32, TempDir>,
     running: BTreeMap<u32, Handle>,
@@ -59,7 +59,7 @@ impl Cluster {
         handle
     }
 
-    /// A process by itself: nobody here knows of it.
+    /// Opens a broker's metadata without registering it in this fixture.
     async fn open(&self, me: &Voter, directory: &Path) -> Handle {
         let setup = self.setup(me, directory);
         let handle = tokio::task::spawn_blocking(move || Handle::open(setup)).await.expect("no panic");
@@ -83,7 +83,7 @@ impl Cluster {
         }
     }
 
-    /// Takes its vote; whoever leads is asked again if that changes meanwhile.
+    /// Removes a voter, and retries if the leader changes in the meantime.
     async fn remove(&self, broker: u32) {
         let removed = async {
             while self.running[&self.leader().await].remove_voter(BrokerId(broker)).await.is_err() {
@@ -103,7 +103,7 @@ impl Cluster {
         in_time(added).await;
     }
 
-    /// Every broker, in the quorum or not, gets its proposals through, and has the same state in the end.
+    /// Checks that every broker, voter or not, can commit proposals and that all converge on the same state.
     async fn works_everywhere(&self) {
         for (broker, handle) in &self.running {
             let allocated = allocate(handle).await;
@@ -116,7 +116,7 @@ impl Cluster {
         self.agree().await;
     }
 
-    /// Nobody hears of it.
+    /// Stops a broker without notifying the others.
     async fn kill(&mut self, broker: u32) {
         self.network.close(&voter(broker).address);
         let handle = self.running.remove(&broker).expect("it runs");
@@ -127,7 +127,7 @@ impl Cluster {
         self.directories.remove(&broker);
     }
 
-    /// Three that have formed a cluster.
+    /// Returns a cluster formed by these voters.
     async fn formed(voters: std::ops::RangeInclusive<u32>) -> Self {
         let mut cluster = Self::of(voters.clone());
         for broker in voters {
@@ -148,7 +148,7 @@ impl Cluster {
         view.leader.expect("known").get()
     }
 
-    /// Every image is the same in the end.
+    /// Waits until all images are equal.
     async fn agree(&self) {
         let newest = self.running.values().map(|handle| handle.image().index).max().expect("one");
         for handle in self.running.values() {
@@ -177,7 +177,7 @@ async fn allocate(handle: &Handle) -> Result<i64, ProposeError> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_form_a_quorum_and_take_proposals_everywhere() {
+async fn three_voters_form_a_quorum_and_each_accepts_proposals() {
     let cluster = Cluster::formed(1..=3).await;
     let mut firsts = Vec::new();
     for handle in cluster.running.values() {
@@ -200,7 +200,7 @@ async fn three_form_a_quorum_and_take_proposals_everywhere() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dead_leader_is_replaced_and_nothing_is_done_twice() {
+async fn dead_leader_is_replaced_and_no_command_is_applied_twice() {
     let mut cluster = Cluster::formed(1..=3).await;
     for round in 0..3 {
         let leader = cluster.leader().await;
@@ -236,7 +236,7 @@ async fn a_dead_leader_is_replaced_and_nothing_is_done_twice() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_is_cut_off_from_the_majority_knows_it_and_the_others_do_not_complain() {
+async fn only_the_isolated_broker_reports_the_lost_quorum() {
     let cluster = Cluster::formed(1..=3).await;
     let leader = cluster.leader().await;
     let until = async |broker: u32, hears: bool| {
@@ -257,7 +257,7 @@ async fn who_is_cut_off_from_the_majority_knows_it_and_the_others_do_not_complai
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn everything_is_there_after_all_were_down() {
+async fn state_survives_a_restart_of_all_voters() {
     let mut cluster = Cluster::formed(1..=3).await;
     allocate(&cluster.running[&2]).await.expect("accepted");
     for broker in 1..=3 {
@@ -271,7 +271,7 @@ async fn everything_is_there_after_all_were_down() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_that_was_away_catches_up_by_log_or_by_snapshot() {
+async fn returning_voter_catches_up_by_log_or_snapshot() {
     for kept_entries in [1000, 0] {
         let mut cluster = Cluster::of(1..=3);
         cluster.options.kept_entries = kept_entries;
@@ -308,7 +308,7 @@ async fn a_broker_outside_the_quorum_follows_and_proposes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_voter_with_an_empty_directory_takes_its_old_place() {
+async fn voter_with_an_empty_directory_rejoins_the_quorum() {
     let mut cluster = Cluster::formed(1..=3).await;
     allocate(&cluster.running[&1]).await.expect("accepted");
     cluster.agree().await;
@@ -317,7 +317,7 @@ async fn a_voter_with_an_empty_directory_takes_its_old_place() {
     let second = cluster.start(2).await;
     assert_eq!(allocate(&second).await.expect("accepted"), 10);
     cluster.agree().await;
-    // It counts again: with it and one other there is a quorum.
+    // Its vote counts again: it forms a quorum with one other voter.
     let voted = async {
         while !second.quorum().borrow().voters.contains(&voter(2)) {
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -330,7 +330,7 @@ async fn a_voter_with_an_empty_directory_takes_its_old_place() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lone_voter_gets_company_and_loses_it_again() {
+async fn single_voter_quorum_grows_and_shrinks_again() {
     let mut cluster = Cluster::of([1]);
     let first = cluster.start(1).await;
     form(&first).await;
@@ -353,7 +353,7 @@ async fn a_lone_voter_gets_company_and_loses_it_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_takes_the_place_of_damaged_entries() {
+async fn snapshot_replaces_corrupt_entries() {
     let mut cluster = Cluster::of(1..=3);
     cluster.options.scrub.interval = Duration::from_millis(100);
     for broker in 1..=3 {
@@ -368,14 +368,14 @@ async fn a_snapshot_takes_the_place_of_damaged_entries() {
     let damaged = (1..=3).find(|broker| *broker != leader).expect("one");
     let segment = cluster.directories[&damaged].path().join("metadata/logs/1/00000000000000000000.log");
     let file = std::fs::File::options().read(true).write(true).open(segment).expect("a segment");
-    // In the value of an early entry.
+    // Corrupt the value of an early entry.
     let mut byte = [0];
     file.read_exact_at(&mut byte, 200).expect("read");
     file.write_all_at(&[byte[0] ^ 1], 200).expect("written");
     let log = cluster.running[&damaged].shared().node().log.clone();
     let purged = log.record().purged;
     in_time(async {
-        // What the scrubber reads lies in the log no more.
+        // Wait until the corrupt entries are purged from the log.
         while log.record().purged == purged || log.last_damaged().is_some() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

@@ -1,5 +1,5 @@
-//! A network in memory: brokers by their addresses, and links that can be cut. A cut link swallows messages, as a lost host
-//! does; an address where nobody listens refuses at once, as a closed port does.
+//! An in-memory network of brokers, keyed by address. A disconnected link drops messages silently, like an unreachable
+//! host. An address without a listener refuses immediately, like a closed port.
 
 use crate::metadata::{BoxFuture, BoxStream, Handle, PeerTransport, TransportError};
 use bytes::Bytes;
@@ -37,7 +37,7 @@ impl Network {
         }
     }
 
-    /// Nobody gets through to this address any more; its own calls are answered as before.
+    /// Blocks all calls to this address. Its outgoing calls still get responses.
     pub(in crate::metadata) fn wall_in(&self, address: &str) {
         self.walled_in.lock().insert(address.into());
     }
@@ -52,7 +52,7 @@ impl Network {
     }
 }
 
-/// One broker's way out.
+/// One broker's outgoing transport.
 pub(in crate::metadata) struct Wire {
     pub(in crate::metadata) from: String,
     pub(in crate::metadata) network: Arc<Network>,

@@ -1,4 +1,4 @@
-//! Processes that do not belong where they are started: nothing changes for those that do.
+//! Processes with a duplicate broker id or from another cluster must not affect the cluster's members.
 
 use super::{super::super::members, *};
 use crate::{
@@ -7,7 +7,7 @@ use crate::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_process_with_a_voters_number_does_not_take_its_vote() {
+async fn second_process_with_a_voters_id_does_not_take_its_vote() {
     let cluster = Cluster::formed(1..=3).await;
     cluster.works_everywhere().await;
     let leader = cluster.leader().await;
@@ -32,7 +32,7 @@ async fn a_second_process_with_a_voters_number_does_not_take_its_vote() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_voter_that_lost_its_disk_takes_its_place_at_another_address() {
+async fn voter_that_lost_its_disk_rejoins_at_another_address() {
     let mut cluster = Cluster::formed(1..=3).await;
     cluster.works_everywhere().await;
     cluster.kill(2).await;
@@ -79,14 +79,14 @@ async fn a_broker_of_another_cluster_is_not_registered() {
     assert!(matches!(refused, Err(JoinError::OtherCluster { .. })), "{refused:?}");
     cluster.works_everywhere().await;
     assert!(cluster.running[&1].image().brokers.is_empty(), "nothing is known of it");
-    // One that has no image yet when it asks.
+    // This broker has no image yet when it tries to join.
     let known = cluster.start(5).await;
     let joined = rejoin(&known, 5, 1).await.expect("it belongs here");
     assert_eq!(joined.cluster, ClusterId(Uuid::from_u128(1)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_whose_cluster_was_forgotten_hears_of_it() {
+async fn broker_of_a_forgotten_cluster_gets_an_error() {
     let mut cluster = Cluster::of(1..=3);
     for broker in 1..=3 {
         cluster.start(broker).await;
