@@ -1,6 +1,6 @@
-//! The client library against the real broker: consumers that go on over a restart, seek and pause, and producers whose
-//! broker stands still, or goes and comes back, with batches in flight. (What the library does when a broker misbehaves is
-//! tested beside it, against a fake one.)
+//! Tests the client library against the real broker: consumers that seek, pause and continue across restarts, and
+//! producers whose broker pauses or restarts with batches in flight. The library's own tests cover misbehaving brokers,
+//! with a fake one.
 
 #![cfg(test)]
 
@@ -21,9 +21,9 @@ use std::time::{Duration, Instant};
 
 const TOPIC: &str = "library";
 const WITHIN: Duration = Duration::from_secs(30);
-/// No record comes for so long where none may come.
+/// How long to wait when checking that no record arrives.
 const QUIET: Duration = Duration::from_millis(300);
-/// Records carry times of today: retention by age is on by default.
+/// Records carry current timestamps, because time-based retention is on by default.
 const SECOND_MS: i64 = 1000;
 
 fn scene() -> Result<Scene> {
@@ -38,7 +38,7 @@ async fn next(consumer: &mut Consumer) -> Result<(u32, i64, String)> {
     Ok((record.partition, record.offset, value))
 }
 
-/// The records `from..to` of partition 0, one after the other.
+/// Expects the records `from..to` of partition 0, in order.
 async fn expect(consumer: &mut Consumer, from: i64, to: i64) -> Result<()> {
     for number in from..to {
         let (partition, offset, value) = next(consumer).await?;
@@ -57,7 +57,7 @@ async fn expect_silence(consumer: &mut Consumer) -> Result<()> {
     }
 }
 
-/// Sends the numbers to partition 0, each with its time, and waits for none of them.
+/// Sends the numbers to partition 0, each with its timestamp, without waiting for acknowledgements.
 async fn send(producer: &Producer, from: i64, to: i64, base_ms: i64) -> Result<Vec<cairn_client::Delivery>> {
     let mut deliveries = Vec::new();
     for number in from..to {
@@ -73,14 +73,14 @@ fn hours_ago_ms() -> Result<i64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_consumer_seeks_pauses_and_goes_on_over_restarts() -> Result<()> {
+async fn consumer_seeks_pauses_and_continues_across_restarts() -> Result<()> {
     let scene = scene()?;
     let command = scene.small_broker();
     let mut broker = tokio::task::block_in_place(|| command.start())?;
     let address = broker.grpc_address().to_owned();
     let client = Client::connect(&address).await?;
     client.admin().create_topic(NewTopic::named(TOPIC).partitions(2)).await?;
-    // Small batches without a wait: several are in flight at any time, also when the broker goes.
+    // Small batches without linger keep several in flight at all times, including when the broker stops.
     let producer = client.producer().linger(Duration::ZERO).batch_bytes(256).build().await?;
     let base_ms = hours_ago_ms()?;
     let sent = send(&producer, 0, 100, base_ms).await?;
@@ -88,7 +88,7 @@ async fn a_consumer_seeks_pauses_and_goes_on_over_restarts() -> Result<()> {
     expect(&mut consumer, 0, 40).await?;
 
     for round in 0..2 {
-        // Once as a crash, once in order; both in the middle of a stream, with records in flight.
+        // One crash and one clean shutdown, both with records in flight.
         let in_flight = send(&producer, 100 + round * 100, 200 + round * 100, base_ms).await?;
         broker = tokio::task::block_in_place(|| {
             if round == 0 {
@@ -121,7 +121,7 @@ async fn a_consumer_seeks_pauses_and_goes_on_over_restarts() -> Result<()> {
         delivery.await?;
     }
     expect_silence(&mut consumer).await?;
-    // The other partition goes on.
+    // The other partition continues.
     producer.send(Record::to(TOPIC).partition(1).value("other")).await?.await?;
     ensure!(next(&mut consumer).await? == (1, 0, "other".into()), "the other partition");
     broker = tokio::task::block_in_place(|| {
@@ -136,7 +136,7 @@ async fn a_consumer_seeks_pauses_and_goes_on_over_restarts() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_producer_whose_broker_stands_still_ends_in_time_and_says_what_it_does_not_know() -> Result<()> {
+async fn producer_with_a_paused_broker_ends_in_time_and_reports_unknown_outcomes() -> Result<()> {
     let scene = scene()?;
     let broker = tokio::task::block_in_place(|| scene.small_broker().start())?;
     let client = Client::connect(broker.grpc_address()).await?;
@@ -150,7 +150,7 @@ async fn a_producer_whose_broker_stands_still_ends_in_time_and_says_what_it_does
         }
     }
     broker.signal(Signal::STOP)?;
-    // Its threads stop one by one.
+    // The broker's threads stop one by one.
     tokio::time::sleep(Duration::from_millis(200)).await;
     let pending = send(&dropped, 2, 3, base_ms).await?;
     let waiting = send(&closed, 3, 4, base_ms).await?;
@@ -159,7 +159,7 @@ async fn a_producer_whose_broker_stands_still_ends_in_time_and_says_what_it_does
 
     let begun = Instant::now();
     drop(dropped);
-    // It would wait for the broker, which stands still, until its delivery timeout.
+    // A blocking drop would wait for the paused broker until the delivery timeout.
     ensure!(begun.elapsed() < Duration::from_secs(2), "the drop took {:?}", begun.elapsed());
     for delivery in pending {
         let outcome = tokio::time::timeout(Duration::from_secs(10), delivery).await.context("no outcome")?;
@@ -178,7 +178,7 @@ async fn a_producer_whose_broker_stands_still_ends_in_time_and_says_what_it_does
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_seek_goes_on_in_a_topic_that_was_made_anew() -> Result<()> {
+async fn seek_continues_in_a_recreated_topic() -> Result<()> {
     let scene = scene()?;
     let broker = tokio::task::block_in_place(|| scene.small_broker().start())?;
     let client = Client::connect(broker.grpc_address()).await?;

@@ -1,5 +1,5 @@
-//! The harness of clusters itself: addresses stay over a restart, a pulled cable and a one-way loss are what they say, a small
-//! disk is small, and nothing is left behind.
+//! Tests the cluster harness itself: addresses survive a restart, disconnection and one-way loss work, disk limits
+//! apply, and nothing is left behind.
 
 #![cfg(test)]
 

@@ -1,5 +1,6 @@
-//! Records that have left the page cache: a read that may not wait says so and touches nothing, one that may wait brings
-//! them back whole. On a real disk, because memory has no cold pages.
+//! Reads of records that are not in the page cache. A non-blocking read reports that it would block and touches no
+//! page. A blocking read returns the records intact. Needs a real disk, because an in-memory file system has no cold
+//! pages.
 
 #![cfg(test)]
 
@@ -41,8 +42,8 @@ const RECORDS: usize = 640;
 const SEGMENT_BYTES: u64 = 16 << 20;
 const EPOCH: LeaderEpoch = LeaderEpoch(1);
 
-/// A directory on the disk that holds the build. Memory has no cold pages: there the tests fail and say so, rather than pass
-/// without having tested anything.
+/// Returns a directory on the build's disk. On an in-memory file system the tests fail with an explanation, rather than
+/// pass without testing anything.
 fn directory() -> Result<tempfile::TempDir> {
     let directory = tempfile::Builder::new().prefix("cairn-cold-").tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
     const TMPFS: rustix::fs::FsWord = 0x0102_1994;
@@ -51,7 +52,7 @@ fn directory() -> Result<tempfile::TempDir> {
     Ok(directory)
 }
 
-/// Takes every segment out of the page cache. Nobody has them mapped.
+/// Evicts every segment from the page cache. The segments must not be mapped.
 fn evict(directory: &Path) -> Result<Vec<PathBuf>> {
     let mut segments = Vec::new();
     for path in tree::files(directory)? {
@@ -122,7 +123,7 @@ fn fill(store: &Store, log: &Log, values: &[Bytes]) -> Result<()> {
     })
 }
 
-/// The values of the records from an offset on, as far as one read goes.
+/// Returns the record values from one read at an offset.
 fn read(log: &Log, offset: usize, residency: Residency) -> Result<Vec<Bytes>, ReadError> {
     let run =
         log.read(Offset(i64::try_from(offset).unwrap_or(i64::MAX)), log.end(), VALUE_BYTES, residency)?;
@@ -136,7 +137,7 @@ fn read(log: &Log, offset: usize, residency: Residency) -> Result<Vec<Bytes>, Re
 }
 
 #[test]
-fn a_read_that_may_not_wait_touches_no_cold_page() -> Result<()> {
+fn non_blocking_read_touches_no_cold_page() -> Result<()> {
     let directory = directory()?;
     let path = directory.path().join("store");
     let values = values();
@@ -156,7 +157,7 @@ fn a_read_that_may_not_wait_touches_no_cold_page() -> Result<()> {
     ensure!(read(&log, 0, Residency::MayBlock)? == values[..1], "the first record");
     ensure!(read(&log, 0, Residency::Required)? == values[..1], "it is in memory now");
 
-    // The file is open and mapped and its index known; what is missing is the page.
+    // The file is open and mapped and its index is loaded. Only the page is missing.
     let far = 150;
     let position = far as u64 * VALUE_BYTES as u64;
     ensure!(!is_resident(first, position, VALUE_BYTES)?, "the kernel reads too far ahead for this test");
@@ -218,7 +219,7 @@ async fn a_consumer_of_cold_segments_gets_every_byte() -> Result<()> {
     tokio::task::block_in_place(|| stop_cleanly(broker))
 }
 
-/// Such a write falls back to the page cache without a word, so nothing else would show that it always does.
+/// An uncached write falls back to the page cache silently, so no other test would notice if it always did.
 #[test]
 fn an_uncached_write_leaves_its_pages_cold() -> Result<()> {
     const BYTES: usize = 1 << 20;

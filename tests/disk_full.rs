@@ -1,6 +1,6 @@
-//! A file system that fills up, on a tmpfs in a user and mount namespace of its own: produce is refused with a clear
-//! error, reads go on, nothing acknowledged is lost, writes resume by themselves when space returns, and a broker
-//! starts on a full disk and can be given space by deleting records.
+//! Fills a tmpfs in a private user and mount namespace. Produce requests are rejected with a clear error, reads
+//! continue, nothing acknowledged is lost, and writes resume automatically when space is freed. A broker can also start
+//! on a full disk and regain space by deleting records.
 
 #![cfg(test)]
 
@@ -30,7 +30,7 @@ use tonic::transport::Channel;
 
 const TOPIC: &str = "full";
 const OTHER: &str = "other";
-/// What the broker's log says once, however many records there are.
+/// The message that the broker logs once, however many records it rejects.
 const REFUSED: &str = "rejecting appends until disk space is available";
 const TAKEN: &str = "accepting appends";
 const DISK_BYTES: usize = 64 << 20;
@@ -40,7 +40,7 @@ const VALUE_BYTES: usize = 200_000;
 const STARTS_IN_A_ROW: usize = 6;
 const RESUMES_WITHIN: Duration = Duration::from_secs(30);
 
-/// A small tmpfs that only processes of its namespace see, kept alive by one that sleeps there.
+/// A small tmpfs that is visible only in its namespace, which a sleeping process keeps alive.
 struct SmallDisk {
     holder: Child,
     mount: PathBuf,
@@ -71,7 +71,7 @@ impl SmallDisk {
         Ok(disk)
     }
 
-    /// A broker inside.
+    /// Returns a command that runs a broker in the namespace.
     fn broker(&self, scene: &Scene) -> BrokerCommand {
         let id = self.holder.id().to_string();
         let enter = ["nsenter", "--preserve-credentials", "-U", "-m", "-t", &id, "--"];
@@ -100,7 +100,7 @@ impl Drop for SmallDisk {
     }
 }
 
-/// One producer without sequences, so that a refusal is seen as it is.
+/// A non-idempotent producer, so that rejections are reported unchanged.
 struct Writer {
     channel: Channel,
     topic_id: Bytes,
@@ -134,7 +134,7 @@ impl Writer {
         Ok(reply)
     }
 
-    /// Writes until there is no more space; how many were accepted.
+    /// Writes until the disk is full. Returns the number of accepted records.
     async fn fill(&mut self) -> Result<usize> {
         for count in 0..(4 * DISK_BYTES / VALUE_BYTES) {
             let reply = self.write().await?;
@@ -202,7 +202,7 @@ impl Writer {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_that_fills_up_refuses_and_loses_nothing() -> Result<()> {
+async fn full_disk_rejects_writes_and_loses_nothing() -> Result<()> {
     let scene = Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
     let disk = SmallDisk::mount_at(&scene.path().join("small-disk"))?;
     let ballast = disk.seen_from_outside().join("ballast");
@@ -232,7 +232,7 @@ async fn a_disk_that_fills_up_refuses_and_loses_nothing() -> Result<()> {
     let address = broker.grpc_address().to_owned();
     let mut broker = broker;
     for start in 0..STARTS_IN_A_ROW {
-        // The rest of the space is taken too, so that the next start finds not a byte.
+        // Take the remaining space too, so that the next startup finds none.
         let filled = fill_up(&ballast.with_extension(start.to_string()))?;
         println!("{filled} bytes of ballast fill the disk to the brim");
         broker = tokio::task::block_in_place(|| {
@@ -247,7 +247,7 @@ async fn a_disk_that_fills_up_refuses_and_loses_nothing() -> Result<()> {
     }
     writer.reads_back(0).await?;
 
-    // Space comes back through the broker itself.
+    // Free space through the broker itself.
     let before = writer.acknowledged.len() / 2;
     let start = client.admin().delete_records(TOPIC, 0, Some(i64::try_from(before)?)).await?;
     ensure!(start == i64::try_from(before)?, "the log begins at {start}");
@@ -259,7 +259,7 @@ async fn a_disk_that_fills_up_refuses_and_loses_nothing() -> Result<()> {
     Ok(())
 }
 
-/// A producer with many batches on their way hears what stands in the way, not what follows from it.
+/// Checks that a producer with many batches in flight gets the disk-full error, not a secondary one.
 async fn says_that_it_is_full(client: &Client) -> Result<()> {
     let options = client.producer().linger(Duration::ZERO).delivery_timeout(Duration::from_secs(3));
     let producer = options.build().await?;
@@ -278,7 +278,7 @@ async fn says_that_it_is_full(client: &Client) -> Result<()> {
     Ok(())
 }
 
-/// The broker's log says it, however many records were refused; it may do so after it has answered.
+/// Checks that the broker logs this text once, however many records it rejected. It may log after it has responded.
 async fn is_told_once(broker: &BrokerProcess, text: &str) -> Result<()> {
     let told = || broker.said().matches(text).count();
     let began = Instant::now();

@@ -1,5 +1,5 @@
-//! A data directory that fails under a running broker: the broker says so, by the file's name, wherever it is asked; it takes
-//! no more batches, and serves what it has. Started again, it does everything.
+//! When a data directory fails under a running broker, the broker reports the failure with the file's name on every
+//! interface. It rejects new batches and still serves reads. After a restart, it works fully again.
 
 #![cfg(test)]
 
@@ -45,7 +45,7 @@ async fn get(address: SocketAddr, path: &str) -> Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_failed_directory_is_told_by_its_file_and_goes_on_serving_reads() -> Result<()> {
+async fn failed_directory_is_reported_with_its_file_and_still_serves_reads() -> Result<()> {
     let disk = FaultyDisk::new(1);
     let node = node_on(&disk).await?;
     let address = node.grpc_address().context("it listens")?.to_string();
@@ -61,7 +61,7 @@ async fn a_failed_directory_is_told_by_its_file_and_goes_on_serving_reads() -> R
     let topic_id = wire::topic_id(&channel, TOPIC).await?;
     let batch = wire::batch(BatchOptions::default(), &[b"after"])?;
     let mut refused = None;
-    // Which call is which depends on what the background does: until the fault was met where it is final.
+    // Background work determines which call hits the fault, so repeat until it hits one where failure is fatal.
     for _ in 0..100 {
         disk.set_fault(Some(Fault { call: disk.calls() + 2, kind: FaultKind::Eio, from_then_on: false }));
         let request = wire::produce_request(1, topic_id.clone(), batch.clone().into());
@@ -92,7 +92,7 @@ async fn a_failed_directory_is_told_by_its_file_and_goes_on_serving_reads() -> R
     serves_everything_after_a_restart(&disk).await
 }
 
-/// As the advice says: the directory that failed is started again, not emptied.
+/// Follows the broker's advice: restarts on the failed directory without emptying it.
 async fn serves_everything_after_a_restart(disk: &FaultyDisk) -> Result<()> {
     let node = node_on(disk).await?;
     let client = Client::connect(node.grpc_address().context("it listens")?.to_string()).await?;

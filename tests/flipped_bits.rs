@@ -1,6 +1,6 @@
-//! One wrong bit in any file of a stopped broker's directory: `verify` names the file and the place, and the broker
-//! refuses to start and names the file, or heals, or serves everything but the damaged offsets, with an error that names
-//! these. Never wrong bytes, never silence.
+//! Flips one bit in each file of a stopped broker's directory. `verify` must name the file and the position. The broker
+//! must refuse to start and name the file, repair it, or serve everything except the corrupt offsets and name those in
+//! its error. It must never return wrong bytes or hide the corruption.
 
 #![cfg(test)]
 
@@ -30,17 +30,17 @@ const VERIFIED_PER_FILE: usize = 12;
 const STARTED_PER_FILE: usize = 3;
 /// No frame or batch of this test is longer.
 const NEAR_BYTES: u64 = 8192;
-/// Wider damage than this says that more is withheld than a few batches.
+/// A larger corrupt range would mean that the broker withholds more than a few batches.
 const DAMAGED_OFFSETS_MAX: i64 = 200;
 
-/// By partition and offset, what was acknowledged.
+/// The acknowledged values, by partition and offset.
 type Content = BTreeMap<(u32, i64), Vec<u8>>;
 
 fn scene() -> Result<Scene> {
     Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
 }
 
-/// A directory with every kind of file, and what it holds. `end` ends the broker.
+/// Creates a directory with every kind of file, and returns its content. `end` stops the broker.
 async fn populated(scene: &Scene, end: fn(BrokerProcess) -> Result<()>) -> Result<Content> {
     let broker = tokio::task::block_in_place(|| scene.small_broker().start())?;
     let client = Client::connect(broker.grpc_address()).await?;
@@ -66,7 +66,7 @@ async fn populated(scene: &Scene, end: fn(BrokerProcess) -> Result<()>) -> Resul
     Ok(content)
 }
 
-/// Files whose every byte means something.
+/// Returns the files in which every byte is significant.
 fn files_with_content(directory: &Path) -> Result<Vec<PathBuf>> {
     let mut files = tree::files(directory)?;
     files.retain(|file| !matches!(file.file_name().and_then(|name| name.to_str()), Some("lock" | "reserve")));
@@ -90,7 +90,7 @@ fn position_in(random: &mut ChaCha8Rng, live: u64, sample: usize) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn verify_names_the_file_and_the_place_of_a_wrong_bit() -> Result<()> {
+async fn verify_names_the_file_and_position_of_a_flipped_bit() -> Result<()> {
     let mut random = seed::random("flipped_bits");
     let scene = scene()?;
     populated(&scene, stop_cleanly).await?;
@@ -129,8 +129,8 @@ async fn verify_names_the_file_and_the_place_of_a_wrong_bit() -> Result<()> {
     Ok(())
 }
 
-/// Whether a report names the damage, or the torn tail, in that file. Where a file has many checksums, the place is that
-/// of the frame or batch; where it has one, any place in it.
+/// Returns whether a report names the corruption, or a torn tail, in that file. In a file with many checksums, the
+/// position must be that of the frame or batch. In a file with one, any position counts.
 fn names(report: &VerifyReport, file: &Path, position: u64) -> bool {
     let has_many = file.extension().is_some_and(|extension| extension == "journal" || extension == "log");
     let is_near = |at: u64| at <= position && position - at < NEAR_BYTES;
@@ -150,7 +150,7 @@ async fn verify_finds_padding_that_is_not_zero() -> Result<()> {
         let path = directory.join(&file);
         let (live, mut length) = (tree::live_bytes(&path)?, path.metadata()?.len());
         if path.extension().is_some_and(|extension| extension == "journal") {
-            // Behind the last group lies what the next lap overwrites: what stands there means nothing.
+            // Bytes after the last commit group are meaningless: the next file generation overwrites them.
             length = live.next_multiple_of(4096);
         }
         for _ in 0..10 {
@@ -193,9 +193,9 @@ async fn starts_on_wrong_bits(end: fn(BrokerProcess) -> Result<()>) -> Result<()
     Ok(())
 }
 
-/// What a broker makes of a directory in which `file` is damaged.
+/// Starts a broker on a directory in which `file` is corrupt, and checks its behaviour.
 async fn start_on(scene: &Scene, directory: &Path, file: &Path, content: &Content) -> Result<&'static str> {
-    // Complaints are what is wanted here.
+    // Warnings and errors are expected here.
     let command = scene.broker_on(directory).expecting_complaint("");
     let started = tokio::task::block_in_place(|| command.start());
     let broker = match started {
@@ -229,7 +229,7 @@ async fn start_on(scene: &Scene, directory: &Path, file: &Path, content: &Conten
     Ok(if damaged > 0 { "served around the damage" } else { "served everything" })
 }
 
-/// Reads every partition; how many offsets were answered with an error that names them. All others must be right.
+/// Reads every partition and returns how many offsets failed with an error that names them. All others must be correct.
 async fn read_around_damage(client: &Client, content: &Content) -> Result<i64> {
     let mut damaged = 0;
     for partition in 0..PARTITIONS {
@@ -274,7 +274,7 @@ async fn a_broker_starts_on_wrong_bits_after_a_clean_end() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_starts_on_wrong_bits_after_a_kill() -> Result<()> {
     starts_on_wrong_bits(|broker| {
-        // Until the journal's witness stands behind the last group, a wrong bit there is a torn tail.
+        // Until the journal's sync marker follows the last commit group, a flipped bit there counts as a torn tail.
         std::thread::sleep(Duration::from_millis(300));
         broker.kill()
     })

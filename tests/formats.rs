@@ -1,8 +1,8 @@
 //! A data directory that an earlier build of this version wrote must still open, verify and read back, byte for byte.
 //!
-//! `fixtures/data-v1` holds its files without the zeros at their ends; `lengths.txt` says how long each was. The same
-//! function that this test runs against today's build made it: with `WRITE_FIXTURE=DIRECTORY` in the environment it
-//! leaves the directory there.
+//! `fixtures/data-v1` holds its files without trailing zeros, and `lengths.txt` has their original lengths. The fixture
+//! was written by the same function that this test runs against the current build. Set `WRITE_FIXTURE=DIRECTORY` to
+//! save its output there.
 //!
 //! The modules test feature levels, with the directories of the level-1 release in `fixtures/level-1` (`docs/upgrades.md`).
 
@@ -76,7 +76,7 @@ fn write_directory(scene: &Scene) -> Result<()> {
     running.kill()
 }
 
-/// What [`write_directory`] put there, and nothing else.
+/// Checks that the broker holds exactly what [`write_directory`] wrote.
 fn read_back(cairn: &CommandLine) -> Result<()> {
     let read = |words: &str| -> Result<Vec<u8>> {
         Ok(cairn.run(words.split(' ').chain(["--exit-at-end"]))?.expect_code(0)?.output)

@@ -1,5 +1,5 @@
-//! The bodies of the fuzz targets in `tests/fuzz`, bounded: any bytes, and valid bytes with some of them changed. A body
-//! asserts what must hold of its answers; here it must also stay within its time and its memory.
+//! Runs the fuzz targets in `tests/fuzz` on a bounded number of inputs: arbitrary bytes and mutated valid bytes. Each
+//! target asserts its own invariants. These tests also limit its time and memory.
 
 #![cfg(test)]
 
@@ -67,7 +67,7 @@ const ALLOCATED_BYTES_MAX: usize = 16 << 20;
 const BODY_TIME_MAX: Duration = Duration::from_secs(2);
 const CASES: u32 = 3000;
 
-/// The choices behind a Kafka message: its API, its version, and the bytes that make it.
+/// Generates the inputs for a Kafka message: its API, its version, and the bytes that determine its content.
 fn kafka_choices() -> impl Strategy<Value = (ApiKey, prop::sample::Index, Vec<u8>)> {
     (prop::sample::select(ApiKey::ALL.to_vec()), any::<prop::sample::Index>(), vec(any::<u8>(), 0..200))
 }
@@ -82,7 +82,7 @@ fn kafka_request_frame() -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
-/// The same of a response, behind the two bytes that choose its API and version.
+/// Generates a response frame in the same way, preceded by two bytes that select its API and version.
 fn kafka_response_frame() -> impl Strategy<Value = Vec<u8>> {
     (kafka_choices(), changes()).prop_map(|((api, version, entropy), changes)| {
         let versions = api.served().collect::<Vec<_>>();
@@ -96,10 +96,10 @@ fn kafka_response_frame() -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
-/// Held while cases run, so that nothing else allocates while one counts.
+/// Held while cases run, so that no other test allocates while allocations are counted.
 static ALONE: Mutex<()> = Mutex::new(());
 
-/// The same for a body that answers whether anything decoded: often enough it must, or the body is not tried at all.
+/// Checks a target that returns whether its input decoded. Enough inputs must decode, or the target is not exercised.
 fn hold_decoding<S: Strategy>(inputs: S, body: impl Fn(S::Value) -> bool) {
     let decoded = Cell::new(0);
     hold(inputs, |input| decoded.set(decoded.get() + u32::from(body(input))));
@@ -122,8 +122,8 @@ fn hold<S: Strategy>(inputs: S, body: impl Fn(S::Value)) {
     }
 }
 
-/// A file of a data directory that an earlier build wrote, at most its first 20,000 bytes. The fixture is without the zeros at
-/// files' ends, and says how long each was.
+/// Returns up to the first 20,000 bytes of a data file that an earlier build wrote. The fixture omits trailing zeros
+/// and records each file's length.
 fn file(name: &str) -> Vec<u8> {
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/data-v1");
     let read = |path: &Path| fs::read(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
@@ -192,7 +192,7 @@ fn kafka_sampled() {
 #[test]
 fn journal_frame() {
     let mut head = file("data/journal/0001.journal");
-    // The first groups begin behind the two pages of the head.
+    // The first commit groups start after the two header pages.
     let groups = head.split_off(8192);
     head.truncate(4096);
     let bytes = prop_oneof![any_bytes_or(head), any_bytes_or(groups)];

@@ -1,5 +1,5 @@
-//! Real clients, unchanged, against the real broker: see `interop/README.md`. The expectations all stand here, and
-//! `docs/kafka-clients.md` is what comes out.
+//! Runs unmodified Kafka clients against the real broker (see `interop/README.md`). This test holds all expectations
+//! and generates `docs/kafka-clients.md`.
 
 #![cfg(test)]
 
@@ -31,13 +31,13 @@ use std::{
     time::Instant,
 };
 
-/// Clients at work at a time, in the part that is mostly work, and in the part that is mostly waiting.
+/// Maximum concurrent clients in the CPU-bound phase, and in the phase that mostly waits.
 const WORKING_MAX: usize = 3;
 const WAITING_MAX: usize = 5;
-/// Set, it makes the test write the page instead of comparing it.
+/// If this variable is set, the test writes the page instead of comparing it.
 const WRITE_PAGE: &str = "INTEROP_WRITE_PAGE";
 
-/// Gives each item to `work`, some at a time.
+/// Runs `work` on each item, with at most `at_a_time` running concurrently.
 fn side_by_side<T: Send, R: Send>(items: Vec<T>, at_a_time: usize, work: impl Fn(T) -> R + Sync) -> Vec<R> {
     let count = items.len();
     let queue = Mutex::new(items.into_iter().enumerate());

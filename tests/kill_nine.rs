@@ -1,5 +1,5 @@
-//! `kill -9` again and again under load by the real client: every acknowledged record is there exactly once and in
-//! order, and the application has seen no error. Some kills hit a broker that is still recovering.
+//! Repeats `kill -9` under load from the real client. Every acknowledged record must be present exactly once and in
+//! order, and the application must see no error. Some kills hit a broker that is still recovering.
 
 #![cfg(test)]
 

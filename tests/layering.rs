@@ -1,6 +1,6 @@
-//! Holds the source tree to its architecture: a layer of the broker imports only layers to its right, dangerous or
-//! replaceable things have one home each, and every file says why it exists. The rules are one table; each rule is
-//! shown failing on a planted file.
+//! Enforces the architecture: a broker layer imports only layers to its right, dangerous or replaceable APIs are
+//! confined to specific files, and every file has a header comment. The rules are in one table, and each is tested with
+//! a planted violation.
 
 #![cfg(test)]
 
@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Layers of the broker from left to right; each may import itself and what stands behind it.
+/// The broker's layers from left to right. Each may import itself and later layers.
 const LAYERS: &[&[&str]] = &[
     &["main"],
     &["command_line"],
@@ -24,13 +24,13 @@ const LAYERS: &[&[&str]] = &[
     &["disk"],
 ];
 
-/// Every layer may use these; they use nothing of ours but each other.
+/// Modules that every layer may use. They import no Cairn module except each other.
 const FOR_ALL: &[&str] = &["ids", "levels", "clock", "telemetry"];
 
-/// The node and the command line read it; it knows no layer.
+/// Modules that the node and the command line use. They import no layer.
 const FOR_NODE: &[&str] = &["config"];
 
-/// A word of code that may stand only in files whose path begins with one of the homes.
+/// A token that may appear only in files whose path starts with one of the allowed prefixes.
 struct Home {
     word: &'static str,
     homes: &'static [&'static str],
@@ -290,7 +290,7 @@ fn all_violations(sources: &[Source]) -> Vec<String> {
 }
 
 #[test]
-fn the_tree_keeps_its_layers_homes_and_headers() {
+fn source_tree_follows_layer_location_and_header_rules() {
     let root = project_root();
     let mut sources = Vec::new();
     for top in ["broker", "client", "proto", "tests", "benches"] {
@@ -306,7 +306,7 @@ fn planted(path: &str, text: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_layer_that_looks_to_its_left_is_found() {
+fn import_from_a_higher_layer_is_found() {
     let upward = "//! A planted file.\nuse crate::{ids::Offset, replication::{Replicas, leader}};\n";
     assert_eq!(planted("broker/src/storage/log.rs", upward).len(), 1);
     let split = "//! A planted file.\nuse crate::{\n    ids::Offset,\n    service::Broker,\n};\n";
@@ -319,7 +319,7 @@ fn a_layer_that_looks_to_its_left_is_found() {
 }
 
 #[test]
-fn a_thing_outside_its_home_is_found() {
+fn token_outside_its_allowed_files_is_found() {
     let text = "//! A planted file.\nfn f() { unsafe { g() } }\n";
     assert_eq!(planted("broker/src/storage/log.rs", text).len(), 1);
     assert_eq!(planted("broker/src/disk/map.rs", text).len(), 0);
@@ -330,7 +330,7 @@ fn a_thing_outside_its_home_is_found() {
 }
 
 #[test]
-fn a_file_without_a_reason_is_found() {
+fn file_without_a_header_is_found() {
     assert_eq!(planted("broker/src/disk/os.rs", "use std::fmt;\n").len(), 1);
     assert_eq!(planted("broker/src/disk/util.rs", "//! A planted file.\n").len(), 1);
 }

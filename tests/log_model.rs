@@ -11,7 +11,7 @@ use cairn_tests::{
 use rand::Rng;
 use std::path::{Path, PathBuf};
 
-/// `medium`: the disk, where it may be damaged.
+/// `medium` is the faulty disk, if the test may corrupt it.
 fn work((disk, medium): (SharedDisk, Option<FaultyDisk>), path: PathBuf, seed: u64, actions: usize) {
     let (model, settings) = (SharedModel::default(), Settings::default());
     let mut run =
@@ -30,7 +30,7 @@ fn work((disk, medium): (SharedDisk, Option<FaultyDisk>), path: PathBuf, seed: u
 }
 
 #[test]
-fn a_store_on_the_real_disk_does_what_the_model_says() {
+fn store_on_the_real_disk_matches_the_model() {
     let mut random = seed::random("--test log_model a_store_on_the_real_disk");
     for _ in 0..3 {
         let directory = tempfile::tempdir().expect("a temporary directory");
@@ -39,7 +39,7 @@ fn a_store_on_the_real_disk_does_what_the_model_says() {
 }
 
 #[test]
-fn a_store_on_the_faulty_disk_does_what_the_model_says() {
+fn store_on_the_faulty_disk_matches_the_model() {
     let mut random = seed::random("--test log_model a_store_on_the_faulty_disk");
     for _ in 0..20 {
         let disk = FaultyDisk::new(random.random());

@@ -1,6 +1,6 @@
-//! Real brokers on hosts of their own, killed, paused, cut off, out of space and emptied, while clients of both protocols go on:
-//! nothing acknowledged is lost, repeated or out of order, and the cluster is whole again afterwards. One scene at a time: each
-//! wants the machine for itself.
+//! Real brokers on separate hosts are killed, paused, disconnected, run out of space and wiped while clients of both
+//! protocols keep running. Nothing acknowledged may be lost, duplicated or reordered, and the cluster must recover
+//! fully. Scenarios run one at a time, because each needs the whole machine.
 
 #![cfg(test)]
 

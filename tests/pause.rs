@@ -1,5 +1,5 @@
-//! A broker that stands still for a while (SIGSTOP) is late, not wrong: the application waits, sees no error, and every
-//! record is there once. Readers that stand still for ever are wrong.
+//! A broker that is paused (SIGSTOP) causes only a delay: the application sees no error, and every record is present
+//! exactly once. A consumer that stalls permanently is a failure.
 
 #![cfg(test)]
 
@@ -17,7 +17,7 @@ const TOPIC: &str = "paused";
 const PAUSE: Duration = Duration::from_secs(4);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_that_stands_still_is_late_and_not_wrong() -> Result<()> {
+async fn paused_broker_causes_only_a_delay() -> Result<()> {
     let scene = Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
     let broker = scene.broker().start()?;
     let client = Client::connect(broker.grpc_address()).await?;
@@ -41,9 +41,9 @@ async fn a_broker_that_stands_still_is_late_and_not_wrong() -> Result<()> {
     tokio::task::block_in_place(|| stop_cleanly(broker))
 }
 
-/// Nobody tells them that anything is wrong.
+/// The consumers receive no error, so the checker must detect the stall.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn readers_that_are_given_nothing_more_before_the_end_have_failed() -> Result<()> {
+async fn consumers_that_stall_before_the_end_fail_the_check() -> Result<()> {
     let scene = Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
     let broker = scene.broker().start()?;
     let client = Client::connect(broker.grpc_address()).await?;
@@ -52,7 +52,7 @@ async fn readers_that_are_given_nothing_more_before_the_end_have_failed() -> Res
     let recorder = Recorder::default();
     let load = Workload::start(&client, options, &recorder).await?;
     tokio::time::sleep(Duration::from_millis(500)).await;
-    // As if there were records that nobody ever gets.
+    // Pretend that there are records that no consumer ever receives.
     recorder.end_told(0, 0, i64::MAX / 2);
     let report = load.finish().await?;
     let failed: u64 = report.consume_errors.values().sum();

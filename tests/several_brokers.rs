@@ -1,5 +1,5 @@
-//! Three real brokers as their clients see them: leaders die and move, coordinators too, and whatever an operator asks for, any
-//! broker does it. Both protocols, the client library and the command line.
+//! End-to-end tests of three real brokers, through both protocols, the client library and the command line. They cover
+//! leader and coordinator failover, leadership changes, and administration through any broker.
 
 #![cfg(test)]
 
@@ -40,32 +40,32 @@ use cairn_tests::{
 };
 use std::time::{Duration, Instant};
 
-/// Everything that is waited for comes within this, or never.
+/// The timeout for every wait.
 const WITHIN: Duration = Duration::from_secs(60);
 
 fn scene() -> Result<Scene> {
     Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
 }
 
-/// Three brokers, which may complain of each other's deaths.
+/// Starts three brokers, which may log warnings about each other's failures.
 fn three(scene: &Scene) -> Result<Cluster> {
     Cluster::start(scene, &ClusterOptions::of(3).expecting_warnings())
 }
 
-/// The command line, talking to one of them.
+/// Returns a command line connected to one broker.
 fn cairn(cluster: &Cluster, broker: usize) -> Result<CommandLine> {
     let address = cluster.addresses().get(broker - 1).cloned().context("there is such a broker")?;
     Ok(CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), address))
 }
 
-/// A topic whose partitions are on all three.
+/// Creates a topic with replicas on all three brokers.
 async fn replicated(client: &Client, name: &str, partitions: u32) -> Result<()> {
     let topic = NewTopic::named(name).partitions(partitions).replication_factor(3);
     client.admin().create_topic(topic).await?;
     Ok(())
 }
 
-/// Asks until the answer is what is wanted.
+/// Polls until `ask` returns a value.
 async fn eventually<T>(what: &str, ask: impl AsyncFn() -> Result<Option<T>>) -> Result<T> {
     let begun = Instant::now();
     loop {

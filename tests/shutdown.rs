@@ -1,5 +1,5 @@
-//! How a broker ends and how it refuses to begin: signals under load lose nothing and leave exit code 0; whatever makes
-//! a start impossible is named, with its own exit code; and a broker with nothing to do does nothing.
+//! Broker shutdown and startup failures. A signal under load loses nothing and gives exit code 0. Each cause of a
+//! failed startup is named and has its own exit code. An idle broker does no work.
 
 #![cfg(test)]
 
@@ -61,7 +61,7 @@ async fn sigint_under_load_loses_nothing() -> Result<()> {
     stops_under_load(Signal::INT).await
 }
 
-/// Runs a broker that must refuse: with this exit code, and these texts in what it says.
+/// Runs a broker that must fail to start, with this exit code and these texts in its output.
 fn refuses(command: &BrokerCommand, address: &str, code: i32, texts: &[&str]) -> Result<()> {
     let (status, said) = command.refused(address, REFUSES_WITHIN)?;
     ensure!(status.code() == Some(code), "ended with {status} instead of {code}; it said:\n{said}");
@@ -148,7 +148,7 @@ fn a_directory_without_its_metadata_is_refused() -> Result<()> {
 }
 
 #[test]
-fn a_log_that_nobody_watches_has_no_colours() -> Result<()> {
+fn log_output_without_a_terminal_has_no_colours() -> Result<()> {
     let scene = scene()?;
     fs::write(scene.path().join("thesis.txt"), "forty pages")?;
     let mut broker = std::process::Command::new(env!("CARGO_BIN_EXE_test-cairn-broker"));
@@ -158,7 +158,7 @@ fn a_log_that_nobody_watches_has_no_colours() -> Result<()> {
     Ok(())
 }
 
-/// Every name below a directory, with the file's size and time of change.
+/// Lists every file under a directory, with its size and modification time.
 fn listing(directory: &Path) -> Result<Vec<String>> {
     let mut names = Vec::new();
     let mut directories = vec![directory.to_owned()];

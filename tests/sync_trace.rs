@@ -1,6 +1,6 @@
-//! A `kill -9` cannot show a missing sync, because the kernel keeps what was written. So the system calls of the real
-//! broker are traced under load: no acknowledgement leaves before the completed sync that covers it. The same test is
-//! shown failing on a broker that skips its syncs.
+//! A `kill -9` cannot reveal a missing sync, because the kernel keeps the written data. This test therefore traces the
+//! real broker's system calls under load, and checks that no acknowledgement is sent before the sync that covers it has
+//! completed. It also checks that a broker that skips its syncs is detected.
 
 #![cfg(test)]
 
@@ -22,14 +22,14 @@ use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 
 const REQUESTS: u64 = 400;
 const PARTITIONS: u32 = 4;
-/// Requests in flight, so that groups form and replies come while further syncs run.
+/// Requests in flight, so that commit groups form and responses are sent while later syncs run.
 const IN_FLIGHT: usize = 8;
 
 fn scene() -> Result<Scene> {
     Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
 }
 
-/// The finding for each acknowledgement of a traced broker.
+/// Traces a broker and returns the result of the check for each acknowledgement.
 async fn trace(scene: &Scene, command: BrokerCommand) -> Result<BTreeMap<u64, Finding>> {
     let output = scene.path().join("trace");
     let command = command.wrapped_in(strace(&output));
@@ -43,7 +43,7 @@ async fn trace(scene: &Scene, command: BrokerCommand) -> Result<BTreeMap<u64, Fi
     Ok(judge(&parse(&text)))
 }
 
-/// The tracer ends after the broker does; its last line tells of that.
+/// Waits for the trace's last line, which the tracer writes after the broker exits, and returns the trace.
 fn finished_trace(path: &std::path::Path) -> Result<String> {
     for _ in 0..200 {
         let text = fs::read_to_string(path)?;
@@ -68,7 +68,7 @@ async fn send_marked(address: &str) -> Result<()> {
             let partition = u32::try_from(number)? % PARTITIONS;
             sender.send(ProduceRequest { partition, ..request }).await?;
             if number % 50 == 49 {
-                // Now and then the journal is idle, so that single groups are seen too.
+                // Let the journal go idle occasionally, so that isolated commit groups are covered too.
                 tokio::time::sleep(std::time::Duration::from_millis(30)).await;
             }
         }

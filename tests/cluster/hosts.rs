@@ -1,4 +1,4 @@
-//! Brokers on hosts of their own, in a sandbox: what is cut off is cut off silently, and comes back.
+//! Brokers on separate hosts in a sandbox. Disconnection is silent and reversible.
 
 use super::scene;
 use anyhow::{Context as _, Result, ensure};
@@ -41,7 +41,8 @@ async fn a_broker_on_a_host_of_its_own_can_be_cut_off() -> Result<()> {
     Ok(())
 }
 
-/// The controller hears everybody and fences nobody: the leader has to give up by itself, with the settings that it has by default.
+/// The controller still reaches every broker and fences none. The leader must step down by itself, with default
+/// settings.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_cut_off_from_its_followers_alone_is_replaced_in_time() -> Result<()> {
     if !sandbox::enter("hosts::a_leader_cut_off_from_its_followers_alone_is_replaced_in_time")? {

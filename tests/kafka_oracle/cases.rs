@@ -1,5 +1,5 @@
-//! What is asked: each scene a few requests that belong together, in every version that Cairn serves. Scenes have topics
-//! and groups of their own, and do not depend on each other.
+//! The test scenarios. Each is a few related requests, sent in every version that Cairn supports. Scenarios have their
+//! own topics and groups and are independent of each other.
 
 mod administration;
 mod batches;
@@ -24,7 +24,7 @@ use crate::side::Side;
 use anyhow::Result;
 use cairn_proto::kafka::ApiKey;
 
-/// The note of a scene that could not go on.
+/// The note recorded for a scenario that could not continue.
 pub(crate) const STOPPED: &str = "stopped";
 
 macro_rules! scenes {
@@ -39,7 +39,7 @@ macro_rules! scenes {
     )*};
 }
 
-/// While scenes are being written: `KAFKA_ORACLE_ONLY` names a part of the names of those that are played.
+/// Returns `KAFKA_ORACLE_ONLY`, a development aid that runs only the scenarios whose names contain it.
 pub(crate) fn only() -> Option<String> {
     std::env::var("KAFKA_ORACLE_ONLY").ok()
 }
@@ -48,7 +48,7 @@ fn is_left_out(scene: &str) -> bool {
     only().is_some_and(|only| !only.split(',').any(|part| scene.contains(part)))
 }
 
-/// Everything, in an order in which the internal topics of groups and transactions come late.
+/// Runs all scenarios, ordered so that the internal group and transaction topics are created late.
 pub(crate) async fn ask_all(side: &mut Side) -> Result<()> {
     scenes! { side:
         versions::advertised_versions,
@@ -92,7 +92,7 @@ pub(crate) async fn ask_all(side: &mut Side) -> Result<()> {
     Ok(())
 }
 
-/// The nearest version of an API that is served.
+/// Returns the nearest supported version of an API.
 fn nearest(api: ApiKey, version: i16) -> i16 {
     version.clamp(*api.served().start(), *api.served().end())
 }

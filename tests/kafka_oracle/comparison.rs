@@ -1,4 +1,4 @@
-//! What differs between two transcripts, field by field.
+//! Compares two transcripts field by field.
 
 use crate::{reply::Fields, side::Entry};
 use cairn_proto::kafka::ApiKey;
@@ -24,7 +24,7 @@ impl fmt::Display for Difference {
     }
 }
 
-/// All of them, in the order of the questions.
+/// Returns all differences, in request order.
 pub(crate) fn differences(apache: &[Entry], cairn: &[Entry]) -> Vec<Difference> {
     let ours: BTreeMap<&str, &Fields> =
         cairn.iter().map(|entry| (entry.asked.as_str(), &entry.answered)).collect();
@@ -67,7 +67,7 @@ fn repeated(transcript: &[Entry]) -> Vec<&str> {
     transcript.iter().map(|entry| entry.asked.as_str()).filter(|asked| !seen.insert(*asked)).collect()
 }
 
-/// What is served and was not asked for, as `API version`.
+/// Returns the supported API versions that no request used, as `API version`.
 pub(crate) fn never_asked(transcript: &[Entry]) -> Vec<String> {
     let asked: BTreeSet<&str> =
         transcript.iter().filter_map(|entry| entry.asked.split_once(" / ").map(|(asked, _)| asked)).collect();
@@ -76,7 +76,7 @@ pub(crate) fn never_asked(transcript: &[Entry]) -> Vec<String> {
     served.filter(|served| !asked.contains(served.as_str())).collect()
 }
 
-/// Differences for people: those that are alike in several versions stand in one line.
+/// Formats differences for reading. Identical differences in several versions share one line.
 pub(crate) fn summary(found: &[Difference]) -> String {
     let mut alike: Vec<(String, Vec<&str>)> = Vec::new();
     for difference in found {
@@ -125,7 +125,7 @@ mod tests {
         assert_eq!(found, expected);
     }
     #[test]
-    fn what_nobody_asked_for_is_found() {
+    fn untested_api_versions_are_found() {
         let asked = [entry("Metadata 12 / s / case", &[]), entry("- - / s / Metadata 11", &[])];
         let missing = never_asked(&asked);
         let has = |what: &str| missing.iter().any(|one| one == what);

@@ -1,6 +1,6 @@
-//! Apache Kafka as an oracle: the same requests, good and bad, go to a real Apache Kafka and to a real Cairn broker, and
-//! what comes back must be the same, field by field, but for a list of differences that are wanted, each with its reason.
-//! A difference that is not in the list fails the test; so does one in the list that no longer occurs.
+//! Uses Apache Kafka as an oracle. The same valid and invalid requests go to a real Apache Kafka and a real Cairn
+//! broker. The responses must match field by field, except for a list of intended differences, each with its reason. An
+//! unlisted difference fails the test, and so does a listed one that no longer occurs.
 //!
 //! ```text
 //! cases/*.rs ─► Side (Apache Kafka) ─► replies, normalised ─┐
@@ -9,8 +9,8 @@
 //!
 //! `docs/kafka-differences.md` describes the differences that a user can meet: update it together with `wanted.txt`.
 //!
-//! Not compared: texts of errors, addresses, times, and ids that a broker makes up; ids are compared in so far as the same
-//! one must come back in the same places.
+//! Error messages, addresses, times and broker-generated ids are not compared, except that the same id must recur in
+//! the same places.
 //!
 //! `CAIRN_KAFKA` names a program that runs Apache Kafka: `$CAIRN_KAFKA start --port P --set KEY=VALUE` prints the address
 //! that it listens on, and keeps everything under the directory that `KAFKA_PEER_DIR` names.
@@ -31,7 +31,7 @@ use comparison::{differences, never_asked, summary};
 use peer::ApacheKafka;
 use side::Side;
 
-/// As the Apache Kafka here is set up: a group's first round is not held up, and the groups' topic is small.
+/// Matches the Apache Kafka configuration: no initial rebalance delay, and a small offsets topic.
 const CAIRN_ARGUMENTS: [&str; 4] =
     ["--group-initial-rebalance-delay-ms", "0", "--offsets-topic-partitions", "8"];
 

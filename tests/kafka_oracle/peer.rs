@@ -1,5 +1,5 @@
-//! A real Apache Kafka for one test: in a directory of its own, on ports that were free a moment ago, and ended by its
-//! process id whatever happens to the test.
+//! Runs a real Apache Kafka for one test, in its own directory and on free ports. It is killed by process id however
+//! the test ends.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use std::{
@@ -9,18 +9,18 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// A port can be taken between looking for it and using it.
+/// Another process can take a port between the check and its use.
 const ATTEMPTS: usize = 3;
 
 pub(crate) struct ApacheKafka {
     address: String,
-    /// Ends the broker when its input ends, that is also when this process is killed.
+    /// Stops the broker when its input closes, which also happens if this process is killed.
     watchdog: Child,
     directory: TempDir,
 }
 
 impl ApacheKafka {
-    /// Starts it and waits until it answers.
+    /// Starts Kafka and waits until it responds.
     pub(crate) fn start() -> Result<Self> {
         let program = std::env::var_os("CAIRN_KAFKA").map(PathBuf::from).context(
             "CAIRN_KAFKA is not set: it must name the script that runs Apache Kafka (this test compares Cairn with it)",
@@ -53,7 +53,7 @@ impl Drop for ApacheKafka {
     }
 }
 
-/// The jars are fetched once for all; data is this test's own.
+/// Shares the downloaded jars among all tests. Each test has its own data.
 fn share_jars(program: &Path, directory: &Path) -> Result<()> {
     let status = Command::new(program).arg("install").stdin(Stdio::null()).status()?;
     ensure!(status.success(), "{} install: {status}", program.display());
@@ -63,7 +63,7 @@ fn share_jars(program: &Path, directory: &Path) -> Result<()> {
     Ok(std::os::unix::fs::symlink(usual.join("jars"), directory.join("jars"))?)
 }
 
-/// Its address, or none where it ended before it was ready.
+/// Returns Kafka's address, or `None` if it exited before it was ready.
 fn start_at(program: &Path, directory: &Path, port: u16) -> Result<Option<String>> {
     let run = directory.join("run");
     if run.exists() {
@@ -79,7 +79,7 @@ fn start_at(program: &Path, directory: &Path, port: u16) -> Result<Option<String
     Ok((started.status.success() && !address.is_empty()).then_some(address))
 }
 
-/// The first of two ports, one after the other, for clients and for the controller.
+/// Returns the first of two consecutive free ports, for clients and for the controller.
 fn two_free_ports() -> Result<u16> {
     for _ in 0..100 {
         let first = TcpListener::bind("127.0.0.1:0")?;
@@ -93,7 +93,7 @@ fn two_free_ports() -> Result<u16> {
     bail!("no two free ports")
 }
 
-/// A process that outlives this one for as long as it takes to end the broker.
+/// Spawns a watchdog that outlives this process long enough to stop the broker.
 fn watch(directory: &Path) -> Result<Child> {
     let id = std::fs::read_to_string(directory.join("run/1/pid"))?.trim().parse::<u32>()?;
     let watchdog = Command::new("sh")

@@ -1,6 +1,6 @@
-//! A reply as flat fields that can be compared: `topics[orders].partitions[0].error_code` is `NONE (0)`. What a broker
-//! makes up (ids, times, addresses, texts) is replaced by what it means. Elements of lists are known by what they are
-//! about, not by their place.
+//! Flattens a response into comparable fields: `topics[orders].partitions[0].error_code` is `NONE (0)`.
+//! Broker-generated values (ids, times, addresses, messages) are replaced by placeholders. List elements are keyed by
+//! their identity, not their position.
 //!
 //! The fields come from the message's pretty `Debug` form, so that every field of every API is compared without a line of
 //! code for any of them.
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, HashMap};
 /// Path to value.
 pub(crate) type Fields = BTreeMap<String, String>;
 
-/// By these an element of a list is known: the first that it has, and that says something.
+/// Fields that identify a list element. The first one that is present and has a meaningful value is used.
 const IDENTITIES: [&str; 19] = [
     "name",
     "topic",
@@ -33,7 +33,7 @@ const IDENTITIES: [&str; 19] = [
     "replica_id",
     "first_offset",
 ];
-/// Made up by the broker; the same one must come back in the same places. Those in one row share their names.
+/// Broker-generated ids, which must recur in the same places. Fields in one row share their placeholders.
 const MADE_UP: [(&str, &[&str]); 5] = [
     ("topic", &["topic_id"]),
     ("producer", &["producer_id"]),
@@ -41,7 +41,7 @@ const MADE_UP: [(&str, &[&str]); 5] = [
     ("session", &["session_id"]),
     ("cluster", &["cluster_id"]),
 ];
-/// Only whether there is one is compared.
+/// Fields for which only presence is compared.
 const MASKED: [&str; 8] = [
     "host",
     "port",
@@ -54,10 +54,10 @@ const MASKED: [&str; 8] = [
 ];
 /// Not compared at all.
 const DROPPED: [&str; 2] = ["error_message", "batch_index_error_message"];
-/// Later than any number that is not a time in ms.
+/// Numbers from this value up are taken to be timestamps in milliseconds.
 const TIME_MS_MIN: i64 = 1_000_000_000_000;
 
-/// The names given so far to what a broker made up, by kind and value.
+/// The placeholders assigned so far to broker-generated values, by kind and value.
 #[derive(Debug, Default)]
 pub(crate) struct Names(HashMap<(&'static str, String), String>);
 
@@ -79,7 +79,7 @@ pub(crate) fn fields(reply: &impl std::fmt::Debug, names: &mut Names) -> Fields 
     fields
 }
 
-/// A value whose first line is given; the lines behind it are taken.
+/// Parses a value from its first line, consuming the following lines that belong to it.
 fn parse<'a>(first: &str, lines: &mut impl Iterator<Item = &'a str>) -> Tree {
     match first {
         opens if opens.ends_with('{') => {
@@ -135,7 +135,7 @@ fn list(path: &str, elements: &[Tree], names: &mut Names, out: &mut Fields) {
     }
     let mut keyed: Vec<(String, &Tree)> =
         elements.iter().map(|element| (key(element, names), element)).collect();
-    // What has a name of its own is put in order, so that ids are met in the same order on both sides.
+    // Sort elements that have an identity, so that both sides encounter ids in the same order.
     keyed.sort_by(|(one, _), (other, _)| one.cmp(other));
     let mut seen: BTreeMap<String, usize> = BTreeMap::new();
     for (key, element) in keyed {
@@ -143,7 +143,7 @@ fn list(path: &str, elements: &[Tree], names: &mut Names, out: &mut Fields) {
         *count += 1;
         let mut fields = Fields::new();
         flatten(&format!("{path}[{key}]"), "", element, names, &mut fields);
-        // One topic in two elements, each with other partitions, is one topic. The same once more is another element.
+        // Merge two elements of one topic that have different partitions. An exact repeat stays a separate element.
         let adds = fields.keys().any(|field| !out.contains_key(field));
         if *count > 1
             && (!adds || fields.iter().any(|(field, value)| out.get(field).is_some_and(|it| it != value)))
@@ -171,12 +171,12 @@ fn is_nil(value: &str) -> bool {
     value == "00000000-0000-0000-0000-000000000000"
 }
 
-/// Those that the cases make up.
+/// Returns whether a test case generated this value.
 fn is_of_a_case(value: &str) -> bool {
     value.starts_with("00000000-0000-0000-0000-")
 }
 
-/// What a field says; none if it is not compared.
+/// Returns a field's normalised value, or `None` if the field is not compared.
 fn said(name: &str, value: &str, names: &mut Names) -> Option<String> {
     if DROPPED.contains(&name) {
         return None;
@@ -207,7 +207,7 @@ fn said(name: &str, value: &str, names: &mut Names) -> Option<String> {
 }
 
 impl Names {
-    /// A topic's id is known by the topic's name.
+    /// Uses a topic's name as the placeholder for its id.
     pub(crate) fn topic(&mut self, id: uuid::Uuid, name: &str) {
         self.0.insert(("topic", id.to_string()), format!("(id of {name})"));
     }
@@ -230,7 +230,7 @@ mod tests {
     use uuid::Uuid;
 
     #[test]
-    fn fields_are_found_by_what_they_are_about() {
+    fn list_elements_are_keyed_by_identity() {
         let topic = |name: &str, error_code| MetadataResponseTopic {
             error_code,
             name: Some(name.into()),
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_made_up_keeps_its_name() {
+    fn generated_value_keeps_its_placeholder() {
         let mut names = Names::default();
         let topic_id = Uuid::new_v4();
         let partitions =

@@ -1,4 +1,4 @@
-//! One of the two brokers that are asked, and all that it answered.
+//! One of the two brokers under comparison, and the transcript of its responses.
 
 use crate::reply::{Fields, Names, fields};
 use anyhow::{Context as _, Result, bail};
@@ -15,10 +15,10 @@ use cairn_tests::kafka::{KafkaConnection, metadata_request};
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
-/// What a broker makes known a moment after it was done is awaited for so long.
+/// How long to wait for a completed change to become visible.
 const KNOWN_WITHIN: Duration = Duration::from_secs(20);
 
-/// One answer, and what was asked.
+/// One response and the label of its request.
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     /// `Metadata 12 / topics / a bad name`: API, version, scene, case.
@@ -53,17 +53,18 @@ impl Side {
         self.transcript
     }
 
-    /// What follows belongs together: the ids met so far are forgotten.
+    /// Starts a scenario and forgets the ids seen so far.
     pub(crate) fn begin(&mut self, scene: &str) {
         (self.scene, self.names) = (scene.to_owned(), Names::default());
     }
 
-    /// The ids met so far are forgotten: what differs in one answer would make others look different.
+    /// Forgets the ids seen so far, so that a difference in one response does not affect later ones.
     pub(crate) fn forget_ids(&mut self) {
         self.names = Names::default();
     }
 
-    /// Sends a request and keeps the answer; none if the connection was closed instead, which is an answer as well.
+    /// Sends a request and records the response. Returns `None` if the broker closed the connection, which is also
+    /// recorded.
     pub(crate) async fn ask<R: Request>(
         &mut self,
         case: &str,
@@ -73,7 +74,7 @@ impl Side {
         self.ask_with(case, version, request, |_| {}).await
     }
 
-    /// The same where not everything in an answer can be compared: `prepare` takes out what cannot.
+    /// Like `ask`, but `prepare` first removes the parts of the response that cannot be compared.
     pub(crate) async fn ask_with<R: Request>(
         &mut self,
         case: &str,
@@ -89,7 +90,7 @@ impl Side {
         self.keep(asked, answered).await
     }
 
-    /// The same for the answer to a request that was sent earlier on another connection.
+    /// Records the response to a request that was sent earlier on another connection.
     pub(crate) async fn receive<R: Request>(
         &mut self,
         case: &str,
@@ -118,13 +119,13 @@ impl Side {
         }
     }
 
-    /// Something else to compare than an answer.
+    /// Records values to compare that are not a response.
     pub(crate) fn note(&mut self, case: &str, rows: impl IntoIterator<Item = (String, String)>) {
         let asked = format!("- - / {} / {case}", self.scene);
         self.transcript.push(Entry { asked, answered: rows.into_iter().collect() });
     }
 
-    /// Sends bytes that are a frame or not: what comes on a new connection, the length of an answer or its end.
+    /// Sends arbitrary bytes on a new connection, and records the response's length or that the connection closed.
     pub(crate) async fn send_bytes(&mut self, case: &str, bytes: &[u8]) -> Result<Option<Bytes>> {
         let mut connection = self.another().await?;
         connection.send_bytes(bytes).await?;
@@ -158,12 +159,12 @@ impl Side {
         self.send_bytes(&format!("{api} {version}: {case}"), &frame).await
     }
 
-    /// One more connection.
+    /// Opens another connection.
     pub(crate) async fn another(&self) -> Result<KafkaConnection> {
         KafkaConnection::open(&self.address).await
     }
 
-    /// A topic that can be used at once; its id.
+    /// Creates a topic, waits until it is usable, and returns its id.
     pub(crate) async fn topic(
         &mut self,
         name: &str,
@@ -214,7 +215,7 @@ impl Side {
         }
     }
 
-    /// Waits until nobody knows a topic any more.
+    /// Waits until a deleted topic is no longer visible.
     pub(crate) async fn gone(&mut self, name: &str) -> Result<()> {
         let deadline = Instant::now() + KNOWN_WITHIN;
         loop {
@@ -229,7 +230,7 @@ impl Side {
         }
     }
 
-    /// Compares batches: what they say of themselves, and whether it is true.
+    /// Records batch headers for comparison, and whether they match the batches' contents.
     pub(crate) fn note_batches(&mut self, case: &str, records: Option<&Bytes>) {
         let mut rest = records.cloned().unwrap_or_default();
         let mut rows = Vec::new();
@@ -260,7 +261,7 @@ fn connection_field(what: String) -> Fields {
     [("connection".to_owned(), what)].into()
 }
 
-/// A transcript for people.
+/// Formats a transcript for reading.
 pub(crate) fn as_text(transcript: &[Entry]) -> String {
     let mut text = String::new();
     for entry in transcript {

@@ -1,19 +1,19 @@
-//! How differences are held against the list of those that are wanted, `wanted.txt`.
+//! Checks differences against the list of intended ones, `wanted.txt`.
 
 use crate::comparison::Difference;
 use anyhow::{Context as _, Result, bail, ensure};
 
-/// Some differences of one API with one reason.
+/// Intended differences of one API that share a reason.
 #[derive(Debug, Default)]
 pub(crate) struct Wanted {
     /// The API's name, or `-` for what concerns connections.
     pub(crate) api: String,
-    /// Why.
+    /// The reason for the differences.
     pub(crate) because: String,
     pub(crate) rows: Vec<Row>,
 }
 
-/// What differs. In each column `*` stands for anything.
+/// A pattern for one difference. In each column, `*` is a wildcard.
 #[derive(Debug)]
 pub(crate) struct Row {
     /// `*`, one version, or `3-11`: then it must occur in the first and in the last of them.
@@ -31,7 +31,7 @@ pub(crate) fn list() -> Result<Vec<Wanted>> {
     parse(&std::fs::read_to_string(path).context(path)?)
 }
 
-/// Its form is told at its head.
+/// Parses the list. The file's header describes the format.
 fn parse(text: &str) -> Result<Vec<Wanted>> {
     let mut wanted: Vec<Wanted> = Vec::new();
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with("# ") && *line != "#") {
@@ -54,7 +54,7 @@ fn parse(text: &str) -> Result<Vec<Wanted>> {
     Ok(wanted)
 }
 
-/// What became of the differences.
+/// The result of checking differences against the list.
 #[derive(Debug)]
 pub(crate) struct Judged {
     pub(crate) unwanted: Vec<Difference>,
@@ -62,7 +62,7 @@ pub(crate) struct Judged {
     pub(crate) stale: Vec<String>,
 }
 
-/// Holds what was found against the list. The first row that matches has a difference.
+/// Checks the differences found against the list. Each difference counts for the first row that matches it.
 pub(crate) fn judge(found: &[Difference], wanted: &[Wanted]) -> Judged {
     let rows: Vec<(&str, &Row)> =
         wanted.iter().flat_map(|one| one.rows.iter().map(|row| (one.api.as_str(), row))).collect();
@@ -108,7 +108,7 @@ fn within(versions: &str, version: i16) -> bool {
     versions == "*" || bounds(versions).is_some_and(|(first, last)| (first..=last).contains(&version))
 }
 
-/// Whether a text is what a pattern says.
+/// Returns whether a text matches a pattern.
 fn matches(pattern: &str, text: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == text,
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_the_list_is_wanted_and_nothing_else() {
+    fn only_listed_differences_are_accepted() {
         let all = [1, 2, 3].map(|version| difference(&format!("A {version} / s / case"), "1", "2"));
         let judged = judge(&all, &list());
         assert!(judged.unwanted.is_empty() && judged.stale.is_empty(), "{judged:?}");
@@ -153,21 +153,21 @@ mod tests {
     }
 
     #[test]
-    fn what_no_longer_occurs_is_found() {
+    fn stale_rows_are_found() {
         assert_eq!(judge(&[], &list()).stale.len(), 1);
         let some = [1, 2].map(|version| difference(&format!("A {version} / s / case"), "1", "2"));
         assert_eq!(judge(&some, &list()).stale.len(), 1, "not in version 3");
     }
 
     #[test]
-    fn what_is_no_list_is_refused() {
+    fn malformed_list_is_rejected() {
         for text in ["1 | s | f | a | c", "## A\nwhy\n1 | s | f | a", "## A\nwhy\nx | s | f | a | c"] {
             assert!(parse(text).is_err(), "{text}");
         }
     }
 
     #[test]
-    fn a_star_is_anything() {
+    fn star_matches_anything() {
         assert!(
             matches("*", "") && matches("a*c", "abc") && matches("a*", "a") && matches("*[*].x", "t[1].x")
         );

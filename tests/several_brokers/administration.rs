@@ -1,4 +1,4 @@
-//! What an operator does, through whichever broker, with the command line.
+//! Administration with the command line, through any broker.
 
 use super::{WITHIN, cairn, scene, three};
 use anyhow::{Context as _, Result, bail, ensure};
@@ -15,7 +15,7 @@ fn partition(cairn: &CommandLine, topic: &str, number: usize) -> Result<Value> {
     described["partition_details"].get(number).cloned().context("the partition")
 }
 
-/// Until the partition is as wanted.
+/// Waits until the partition satisfies `is_wanted`.
 fn wait(cairn: &CommandLine, topic: &str, is_wanted: impl Fn(&Value) -> bool) -> Result<Value> {
     let begun = Instant::now();
     loop {
@@ -35,7 +35,7 @@ fn numbers(value: &Value) -> Vec<u64> {
 }
 
 #[test]
-fn a_topic_is_made_moved_and_drained_through_any_broker() -> Result<()> {
+fn topic_is_created_reassigned_and_drained_through_any_broker() -> Result<()> {
     let scene = scene()?;
     let cluster = three(&scene)?;
     let [one, two, three] = [cairn(&cluster, 1)?, cairn(&cluster, 2)?, cairn(&cluster, 3)?];
@@ -54,7 +54,7 @@ fn a_topic_is_made_moved_and_drained_through_any_broker() -> Result<()> {
     let read = one.run(["consume", "t", "--partition", "0", "--exit-at-end"])?.expect_code(0)?;
     ensure!(read.text()? == "b\n", "{:?}", read.text());
 
-    // Two replicas each fit on the two that stay.
+    // With a replication factor of 2, the replicas fit on the two remaining brokers.
     json(&one, "topic reassign t --replication-factor 2")?;
     let drained = json(&two, "cluster drain 3")?;
     ensure!(drained["state"] == "drained" && drained["partitions"] == 0, "{drained}");
@@ -95,7 +95,7 @@ fn a_broker_is_drained_stopped_and_forgotten() -> Result<()> {
 }
 
 #[test]
-fn what_only_a_dead_broker_had_is_named_and_begins_anew_elsewhere() -> Result<()> {
+fn partition_held_only_by_a_dead_broker_is_reported_and_restarts_empty_elsewhere() -> Result<()> {
     let scene = scene()?;
     let mut cluster = three(&scene)?;
     let one = cairn(&cluster, 1)?;
@@ -117,7 +117,7 @@ fn what_only_a_dead_broker_had_is_named_and_begins_anew_elsewhere() -> Result<()
 }
 
 #[test]
-fn the_status_says_what_is_wrong_and_what_to_do() -> Result<()> {
+fn status_reports_problems_and_advice() -> Result<()> {
     let scene = scene()?;
     let mut cluster = three(&scene)?;
     let one = cairn(&cluster, 1)?;
@@ -125,7 +125,7 @@ fn the_status_says_what_is_wrong_and_what_to_do() -> Result<()> {
     let status = json(&one, "cluster status")?;
     ensure!(status["brokers"].as_array().map(Vec::len) == Some(3), "{status}");
     ensure!(status["quorum"]["voters"].as_array().map(Vec::len) == Some(3), "{status}");
-    // Every broker's own disk, whichever was asked.
+    // The status includes every broker's disk, whichever broker served it.
     ensure!(status["brokers"][2]["directories"][0]["healthy"] == true, "{status}");
     cluster.kill(3)?;
     let begun = Instant::now();
@@ -149,7 +149,7 @@ fn the_status_says_what_is_wrong_and_what_to_do() -> Result<()> {
 }
 
 #[test]
-fn a_lost_majority_is_told_before_everything_else() -> Result<()> {
+fn lost_majority_is_reported_first() -> Result<()> {
     let scene = scene()?;
     let mut cluster = three(&scene)?;
     let one = cairn(&cluster, 1)?;
@@ -179,7 +179,7 @@ fn a_lost_majority_is_told_before_everything_else() -> Result<()> {
 }
 
 #[test]
-fn a_start_without_a_majority_says_whom_it_waits_for() -> Result<()> {
+fn startup_without_a_majority_names_the_missing_voters() -> Result<()> {
     let scene = scene()?;
     let mut cluster = three(&scene)?;
     let one = cairn(&cluster, 1)?;
@@ -208,7 +208,7 @@ fn a_start_without_a_majority_says_whom_it_waits_for() -> Result<()> {
 }
 
 #[test]
-fn a_controller_at_a_new_internal_address_hears_the_others() -> Result<()> {
+fn controller_at_a_new_internal_address_receives_heartbeats() -> Result<()> {
     let scene = scene()?;
     let mut cluster = three(&scene)?;
     let one = cairn(&cluster, 1)?;
@@ -243,7 +243,7 @@ fn a_controller_at_a_new_internal_address_hears_the_others() -> Result<()> {
 }
 
 #[test]
-fn votes_are_given_and_taken_through_any_broker() -> Result<()> {
+fn voters_are_added_and_removed_through_any_broker() -> Result<()> {
     let scene = scene()?;
     let cluster = three(&scene)?;
     let voters = |quorum: &Value| quorum["voters"].as_array().map_or(0, Vec::len);

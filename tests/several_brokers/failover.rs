@@ -1,11 +1,11 @@
-//! What a client notices when a broker dies: a moment, and no error.
+//! When a broker dies, clients see a short delay and no error.
 
 use super::{WITHIN, eventually, replicated, scene, three};
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Client, Producer, Record, StartAt};
 use std::time::{Duration, Instant};
 
-/// Kills of leaders in one run; `CAIRN_FAILOVERS` says how many else.
+/// The number of leader kills per run, unless `CAIRN_FAILOVERS` overrides it.
 const FAILOVERS: usize = 5;
 
 pub(super) async fn leader(client: &Client, topic: &str) -> Result<u8> {
@@ -24,7 +24,7 @@ async fn send(producer: &Producer, topic: &str, number: usize) -> Result<i64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_next_acknowledgement_comes_soon_after_a_leader_is_killed() -> Result<()> {
+async fn acknowledgements_resume_soon_after_a_leader_is_killed() -> Result<()> {
     let scene = scene()?;
     let mut cluster = three(&scene)?;
     let client = cluster.client().await?;
@@ -49,7 +49,7 @@ async fn the_next_acknowledgement_comes_soon_after_a_leader_is_killed() -> Resul
     gaps.sort();
     println!("from the kill to the next acknowledgement: {gaps:?}");
     let (median, worst) = (gaps.get(gaps.len() / 2).context("gaps")?, gaps.last().context("gaps")?);
-    // Generous, since tests share the machine: what is reached stands in the benchmarks.
+    // The limits are generous because tests share the machine. The benchmarks have the measured times.
     ensure!(*median < Duration::from_secs(2) && *worst < Duration::from_secs(10), "{gaps:?}");
 
     let mut consumer = client.consumer().assign("t", [0]).from(StartAt::Beginning).build().await?;
@@ -101,7 +101,7 @@ async fn a_stream_of_records_survives_each_broker_in_turn() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_goes_on_when_its_coordinator_is_killed() -> Result<()> {
+async fn group_continues_after_its_coordinator_is_killed() -> Result<()> {
     let scene = scene()?;
     let mut cluster = three(&scene)?;
     let client = cluster.client().await?;
@@ -131,7 +131,8 @@ async fn a_group_goes_on_when_its_coordinator_is_killed() -> Result<()> {
     Ok(())
 }
 
-/// So much that followers write it past the page cache. One of them is killed in the middle of it, the leader behind it.
+/// The load is large enough that followers bypass the page cache. One follower is killed during the load, and the
+/// leader after it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn followers_have_all_of_a_bulk_load_that_nobody_read_from_them() -> Result<()> {
     const RECORDS: usize = 2000;

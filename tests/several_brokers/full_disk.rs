@@ -1,4 +1,5 @@
-//! One of three disks is full: others lead what its broker led, clients notice nothing, and it leads again when there is space.
+//! When one of three disks is full, other brokers take over its broker's leadership and clients are unaffected. The
+//! broker leads again once it has space.
 
 use super::{cairn, eventually, replicated, scene};
 use anyhow::{Context as _, Result, ensure};
@@ -14,10 +15,11 @@ const PARTITIONS: u32 = 6;
 const VICTIM: u32 = 3;
 const DISK_BYTES: u64 = 192 << 20;
 const VALUE_BYTES: usize = 5_000;
-/// Of a broker whose disk is full, however long that lasts: each partition said several a second.
+/// The most warnings that a broker may log while its disk is full, for any duration. Guards against several warnings
+/// per partition and second.
 const WARNINGS_MAX: usize = 20;
 
-/// One record to each partition, all of them acknowledged.
+/// Sends one record to each partition and waits for all acknowledgements.
 async fn send(producer: &Producer) -> Result<()> {
     let mut deliveries = Vec::new();
     for partition in 0..PARTITIONS {

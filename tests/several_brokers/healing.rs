@@ -1,4 +1,4 @@
-//! What a disk has damaged is found and comes back from another broker, while clients read everything.
+//! Corruption on disk is detected and repaired from another broker, while clients can still read every record.
 
 use super::{WITHIN, eventually, scene};
 use anyhow::{Context as _, Result, ensure};
@@ -15,8 +15,8 @@ use std::{
 
 const RECORDS: usize = 2000;
 
-/// The segments of the topic's one partition that are full. The last one is not: a byte that is damaged behind its end costs
-/// no record, and nothing is healed for it.
+/// Returns the full segments of the topic's only partition. Excludes the last segment: a corrupt byte after its end
+/// affects no record and triggers no repair.
 fn full_segments(directory: &Path) -> Result<Vec<PathBuf>> {
     let records = directory.join("data");
     let is_segment = |file: &PathBuf| file.extension().is_some_and(|kind| kind == "log");
@@ -58,7 +58,7 @@ async fn fill(client: &Client) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn readers_hear_nothing_of_damage_that_others_can_make_good() -> Result<()> {
+async fn consumers_are_unaffected_by_corruption_that_replicas_can_repair() -> Result<()> {
     let scene = scene()?;
     let mut options = ClusterOptions::of(3).expecting_warnings();
     options.complaints.push("damaged batches are quarantined".into());
@@ -71,7 +71,7 @@ async fn readers_hear_nothing_of_damage_that_others_can_make_good() -> Result<()
     let segment = segments.get(segments.len() / 2).context("a full segment")?;
     tree::flip(segment, fs::metadata(segment)?.len() / 2, 3)?;
     cluster.start_one(leader)?;
-    // Nobody has looked at that segment yet, so it leads again.
+    // The corruption has not been detected yet, so the broker becomes leader again.
     super::failover::leader(&client, "t").await?;
     client.admin().elect_preferred_leaders(&[("t".into(), 0)]).await?;
     eventually("the damaged replica leads", async || {
@@ -86,7 +86,7 @@ async fn readers_hear_nothing_of_damage_that_others_can_make_good() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damaged_records_come_back_from_another_broker() -> Result<()> {
+async fn corrupt_records_are_repaired_from_another_broker() -> Result<()> {
     let mut random = seed::random("--test several_brokers damaged_records");
     let scene = scene()?;
     let mut options = ClusterOptions::of(3).expecting_warnings().argument("--scrub-interval-ms", "200");
@@ -115,7 +115,7 @@ async fn damaged_records_come_back_from_another_broker() -> Result<()> {
             segment.display()
         );
         cluster.start_one(broker)?;
-        // The healed segment is another file.
+        // The repaired segment is a new file.
         eventually("a healed segment", async || Ok((!segment.exists()).then_some(()))).await?;
         read_all(&client).await?;
         cluster.stop(broker)?;

@@ -1,4 +1,4 @@
-//! The same cluster as Kafka clients see it.
+//! The three-broker cluster as Kafka clients see it.
 
 use super::{eventually, replicated, scene, three};
 use anyhow::{Context as _, Result, ensure};
@@ -42,7 +42,7 @@ fn batch() -> Result<ProduceRequest> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_broker_tells_the_same_and_sends_clients_to_the_leader() -> Result<()> {
+async fn all_brokers_return_the_same_metadata_and_redirect_to_the_leader() -> Result<()> {
     let scene = scene()?;
     let cluster = three(&scene)?;
     let client = cluster.client().await?;
@@ -85,16 +85,16 @@ async fn every_broker_tells_the_same_and_sends_clients_to_the_leader() -> Result
     Ok(())
 }
 
-/// Many clients ask once when they lose a leader, and not again for a second.
+/// Many clients refresh metadata once when they lose a leader, and then not for another second.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_asks_just_after_a_leader_died_hears_of_its_successor() -> Result<()> {
+async fn metadata_request_right_after_a_leader_dies_returns_the_new_leader() -> Result<()> {
     let scene = scene()?;
     let mut cluster = three(&scene)?;
     let client = cluster.client().await?;
     replicated(&client, "t", 3).await?;
     super::failover::leader(&client, "t").await?;
     let metadata = connect(&cluster, 1).await?.call(12, &about("t")).await?;
-    // An election among the voters would come first.
+    // Avoid the controller, whose death would first require a quorum election.
     let partitions = metadata.topics[0].partitions.iter();
     let mut led = partitions.map(|partition| (partition.partition_index, partition.leader_id));
     let (partition, leader) =
@@ -106,7 +106,7 @@ async fn who_asks_just_after_a_leader_died_hears_of_its_successor() -> Result<()
     let told = metadata.topics[0].partitions.iter().find(|told| told.partition_index == partition);
     let told = told.context("the partition")?;
     ensure!(told.leader_id > 0 && told.leader_id != leader, "{leader} was killed: {told:?}");
-    // librdkafka would drop the partition together with a broker that is not named any more.
+    // librdkafka would drop the partition if its broker were no longer listed.
     ensure!(metadata.brokers.iter().any(|broker| broker.node_id == leader), "{metadata:?}");
     client.close().await;
     Ok(())
@@ -147,10 +147,9 @@ async fn partitions_move_and_preferred_leaders_lead_again() -> Result<()> {
     Ok(())
 }
 
-/// KIP-392. A client forgets now and then where it was sent, and asks the leader again.
+/// KIP-392. A client periodically forgets its preferred read replica and fetches from the leader again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_sends_consumers_to_their_rack_as_often_as_they_ask_and_only_for_what_is_there() -> Result<()>
-{
+async fn leader_always_redirects_consumers_to_their_rack_but_only_for_valid_offsets() -> Result<()> {
     let scene = scene()?;
     let options = ClusterOptions { racks: true, ..ClusterOptions::of(3).expecting_warnings() };
     let cluster = Cluster::start(&scene, &options)?;
@@ -204,7 +203,7 @@ async fn a_leader_sends_consumers_to_their_rack_as_often_as_they_ask_and_only_fo
         ensure!(found == (code, replica), "offset {offset}: {told:?}");
     }
 
-    // A follower may only be behind. Java's client asks again as soon as it is told so.
+    // A follower may merely be lagging. The Java client retries as soon as it gets this response.
     let mut follower = connect(&cluster, usize::try_from(near)?).await?;
     let begun = Instant::now();
     let response = follower.call(11, &from(4)).await?;
@@ -215,9 +214,9 @@ async fn a_leader_sends_consumers_to_their_rack_as_often_as_they_ask_and_only_fo
     Ok(())
 }
 
-/// A client does not ask again soon for what cannot be, and gives up an answer that takes long.
+/// A client does not retry a permanent error soon, and times out on a slow response.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn topics_that_cannot_be_made_now_are_told_so_together_and_are_asked_for_again() -> Result<()> {
+async fn topics_that_cannot_be_created_yet_get_retriable_errors_in_one_response() -> Result<()> {
     let scene = scene()?;
     let mut cluster = three(&scene)?;
     let mut connection = connect(&cluster, 1).await?;
@@ -227,7 +226,7 @@ async fn topics_that_cannot_be_made_now_are_told_so_together_and_are_asked_for_a
     let named = |number| MetadataRequestTopic { name: Some(format!("new-{number}")), ..Default::default() };
     let topics = Some((0..4).map(named).collect());
     let request = MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() };
-    // The connection gives an answer as much time as Java's client.
+    // The connection has the same request timeout as the Java client.
     let response = connection.call(12, &request).await?;
     ensure!(response.topics.len() == 4, "{response:?}");
     for topic in &response.topics {

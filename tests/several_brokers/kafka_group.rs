@@ -1,4 +1,5 @@
-//! A group of Kafka clients whose coordinator dies: the next one knows its members, their shares and what they have committed.
+//! When the coordinator of a Kafka consumer group dies, the next one knows the members, their assignments and their
+//! committed offsets.
 
 use super::{eventually, kafka::connect, replicated, scene, three};
 use anyhow::{Result, ensure};
@@ -16,12 +17,12 @@ use cairn_tests::{cluster::Cluster, kafka::KafkaConnection};
 
 const GROUP: &str = "g";
 const TOPIC: &str = "t";
-/// The topic, and nothing else to say.
+/// A subscription to the topic, without user data.
 const SUBSCRIPTION: &[u8] = b"\0\0\0\0\0\x01\0\x01t\xff\xff\xff\xff";
-/// Longer than any coordinator is away.
+/// Longer than any coordinator outage.
 const SESSION_TIMEOUT_MS: i32 = 120_000;
 
-/// Who coordinates the group, as one broker says, once that is not `dead`.
+/// Polls one broker until it names a group coordinator other than `dead`.
 async fn coordinator(cluster: &Cluster, asked: usize, dead: Option<usize>) -> Result<usize> {
     eventually("a coordinator", async || {
         let request = FindCoordinatorRequest { key: GROUP.into(), ..Default::default() };
@@ -39,7 +40,7 @@ struct Member {
 }
 
 impl Member {
-    /// Joins, and syncs: whoever leads gives everybody their own id as share.
+    /// Joins and syncs. The group leader gives each member its own id as its assignment.
     async fn join(cluster: &Cluster, coordinator: usize) -> Result<Self> {
         let metadata = Bytes::from_static(SUBSCRIPTION);
         let request = JoinGroupRequest {
@@ -66,7 +67,7 @@ impl Member {
         Ok(member)
     }
 
-    /// Takes its share, which is its own id.
+    /// Fetches the member's assignment, which is its own id.
     async fn sync(&mut self, assignments: Vec<SyncGroupRequestAssignment>) -> Result<()> {
         let request = SyncGroupRequest {
             group_id: GROUP.into(),
@@ -80,7 +81,7 @@ impl Member {
         Ok(())
     }
 
-    /// Goes on at another coordinator, in the generation that it is in.
+    /// Continues at another coordinator in the same generation.
     async fn go_on(&mut self, cluster: &Cluster, coordinator: usize) -> Result<()> {
         let request = HeartbeatRequest {
             group_id: GROUP.into(),
@@ -112,7 +113,7 @@ impl Member {
         Ok(())
     }
 
-    /// Everything that the group has committed: partitions with their offsets.
+    /// Returns all of the group's committed offsets, by partition.
     async fn committed(&mut self) -> Result<Vec<(i32, i64)>> {
         let request = OffsetFetchRequest { group_id: GROUP.into(), topics: None, ..Default::default() };
         let found = self.kafka.call(5, &request).await?;
@@ -123,7 +124,7 @@ impl Member {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_of_kafka_clients_goes_on_when_its_coordinator_is_killed() -> Result<()> {
+async fn kafka_group_continues_after_its_coordinator_is_killed() -> Result<()> {
     let scene = scene()?;
     let mut cluster = three(&scene)?;
     let client = cluster.client().await?;

@@ -1,4 +1,4 @@
-//! A partition whose replicas are gone acknowledges nothing. Others on the same broker do not notice.
+//! A partition that has lost its replicas acknowledges nothing. Other partitions on the same broker are unaffected.
 
 use super::{WITHIN, failover::leader, replicated, scene};
 use anyhow::{Context as _, Result};
@@ -6,11 +6,11 @@ use cairn_client::{NewTopic, Record};
 use cairn_tests::cluster::{Cluster, ClusterOptions};
 
 const MEMORY_BYTES: usize = 1 << 20;
-/// A producer sends five batches of a partition before the first is acknowledged: more than there is memory for.
+/// A producer has five batches in flight per partition. At this size they exceed the available memory.
 const VALUE_BYTES: usize = 300_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_cannot_commit_holds_nobody_else_up() -> Result<()> {
+async fn stalled_partition_does_not_block_other_partitions() -> Result<()> {
     let scene = scene()?;
     let memory = MEMORY_BYTES.to_string();
     let options = ClusterOptions::of(3)
@@ -38,7 +38,7 @@ async fn who_cannot_commit_holds_nobody_else_up() -> Result<()> {
         let record = Record::to("stuck").partition(0).value(vec![7; VALUE_BYTES]);
         unanswered.push(stuck.send(record).await?);
     }
-    // Until they have filled what there is to fill.
+    // Wait until the stalled batches have filled all available memory.
     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
     let delivery = producer.send(Record::to("alone").partition(here).value("after")).await?;
     tokio::time::timeout(WITHIN / 4, delivery).await.context("held up by the others")??;

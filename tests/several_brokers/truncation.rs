@@ -1,5 +1,5 @@
-//! An operator accepts that acknowledged records are lost: whoever had read them goes on where the log was cut off, and sees what
-//! was written there since.
+//! After an operator accepts the loss of acknowledged records, consumers that had read them resume at the truncation
+//! offset and see the records written there since.
 
 use super::{WITHIN, eventually, scene, three};
 use anyhow::{Context as _, Result, ensure};
@@ -33,7 +33,7 @@ async fn reads(
     Ok(())
 }
 
-/// The partition is cut back to what the replica had when it died.
+/// Truncates the partition to the records that the replica had when it died.
 async fn lose(client: &Client, cluster: &mut Cluster, leader: u8, replica: u8) -> Result<()> {
     cluster.kill(leader)?;
     cluster.start_one(replica)?;
@@ -51,7 +51,7 @@ async fn lose(client: &Client, cluster: &mut Cluster, leader: u8, replica: u8) -
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn readers_go_on_where_a_log_was_cut_off() -> Result<()> {
+async fn consumers_resume_at_the_truncation_offset() -> Result<()> {
     let scene = scene()?;
     let mut cluster = three(&scene)?;
     let client = cluster.client().await?;
@@ -68,7 +68,8 @@ async fn readers_go_on_where_a_log_was_cut_off() -> Result<()> {
     cluster.kill(other)?;
     write(&client, "lost", 100).await?;
 
-    // The coordinator may be killed before it has written down that the first member left: then that one's session has to end.
+    // The coordinator may be killed before it records that the first member left. That member's session must then
+    // expire.
     let session = Duration::from_secs(6);
     let group =
         || client.consumer().group("g").topics(["t"]).manual_commit().session_timeout(session).build();
@@ -85,7 +86,7 @@ async fn readers_go_on_where_a_log_was_cut_off() -> Result<()> {
     member.close().await?;
 
     lose(&client, &mut cluster, leader, other).await?;
-    // More than there was: the committed offset exists again, with another record.
+    // Write more than was lost, so that the committed offset exists again with a different record.
     write(&client, "new", 210).await?;
     let lag = eventually("the group's lag", async || {
         let description = client.admin().describe_group("g").await?;

@@ -1,5 +1,5 @@
-//! Runs the adapters: each in a process group of its own, so that what an adapter has started ends with it, and none
-//! longer than its time. What it says are JSON lines.
+//! Runs the adapters with a timeout. Each has its own process group, so that its child processes are killed with it.
+//! Adapters print JSON lines.
 
 use super::records::Record;
 use anyhow::{Context as _, Result, bail, ensure};
@@ -18,28 +18,28 @@ use std::{
 
 /// Longer than any command takes on a busy machine.
 const ENDS_WITHIN: Duration = Duration::from_secs(90);
-/// How much of what an adapter complained is shown.
+/// How much of an adapter's error output is shown.
 const COMPLAINT_BYTES_MAX: usize = 3000;
 
-/// What an adapter says of itself.
+/// An adapter's self-description.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct About {
-    /// As people call it.
+    /// The client's common name.
     pub(crate) client: String,
     pub(crate) version: String,
     pub(crate) language: String,
     /// Capabilities that the client does not have, and why.
     pub(crate) cannot: BTreeMap<String, String>,
-    /// Programs that are run for what they are (Kafka's own tools).
+    /// Standalone programs to run (Kafka's own tools).
     #[serde(default)]
     pub(crate) tools: Vec<String>,
 }
 
-/// One client: how its adapter is started, and what it says of itself.
+/// One client: its adapter's command line and self-description.
 #[derive(Clone, Debug)]
 pub(crate) struct Adapter {
-    /// In names of topics and groups.
+    /// Used in topic and group names.
     pub(crate) id: &'static str,
     words: Vec<String>,
     home: String,
@@ -47,7 +47,7 @@ pub(crate) struct Adapter {
 }
 
 impl Adapter {
-    /// Asks it what it is.
+    /// Queries the adapter for its self-description.
     pub(crate) fn new(id: &'static str, words: Vec<String>, home: &Path) -> Result<Self> {
         let about = About {
             client: id.into(),
@@ -104,11 +104,11 @@ impl Adapter {
         })
     }
 
-    /// Runs a command to its end; what it said.
+    /// Runs a command to completion and returns its output.
     pub(crate) fn run(&self, arguments: &[&str], input: Vec<u8>) -> Result<Vec<String>> {
         let mut running = self.start(arguments)?;
         let mut to = running.input.take().context("its input")?;
-        // It may say much before it has read everything.
+        // Write on another thread, because the adapter may print a lot before it has read all input.
         let writing = std::thread::spawn(move || to.write_all(&input));
         let said = running.finish();
         let written = writing.join().expect("no panic");
@@ -117,7 +117,7 @@ impl Adapter {
         Ok(said)
     }
 
-    /// Runs a command that says records, at its end exactly `count`. Its input stays open meanwhile.
+    /// Runs a command that must print exactly `count` records. Its input stays open meanwhile.
     pub(crate) fn records(&self, arguments: &[&str], count: usize) -> Result<Vec<Record>> {
         let count_text = count.to_string();
         let arguments = [arguments, &["--count", &count_text]].concat();
@@ -131,13 +131,13 @@ impl Adapter {
     }
 }
 
-/// An adapter at work. Dropped, it and all that it has started are killed.
+/// A running adapter. Dropping it kills the adapter and its child processes.
 pub(crate) struct Running {
     what: String,
     child: Child,
     input: Option<ChildStdin>,
     lines: Receiver<String>,
-    /// Until it has ended.
+    /// Collects error output. `None` once the adapter has ended.
     complaints: Option<JoinHandle<String>>,
     deadline: Instant,
 }
@@ -146,7 +146,7 @@ impl Running {
     /// The next record, if one comes in this time.
     ///
     /// # Errors
-    /// It has ended, or says something else.
+    /// The adapter exited or printed something other than a record.
     pub(crate) fn record_within(&mut self, within: Duration) -> Result<Option<Record>> {
         match self.lines.recv_timeout(within) {
             Ok(line) => Record::parse(&line).map(Some),
@@ -158,7 +158,7 @@ impl Running {
         }
     }
 
-    /// The records that it had said.
+    /// Kills the adapter and returns the records that it had printed.
     pub(crate) fn kill(mut self) -> Result<Vec<Record>> {
         let ended = self.child.try_wait()?;
         let said = self.end();
@@ -166,16 +166,16 @@ impl Running {
         self.lines.iter().filter_map(|line| Record::parse(&line).ok()).map(Ok).collect()
     }
 
-    /// Tells it that there is no more input.
+    /// Closes the adapter's standard input.
     pub(crate) fn close_input(&mut self) {
         drop(self.input.take());
         self.deadline = Instant::now() + ENDS_WITHIN;
     }
 
-    /// Waits for its end; what it still said.
+    /// Waits for the adapter to exit and returns its remaining output.
     ///
     /// # Errors
-    /// It failed, or did not end in time.
+    /// The adapter failed or did not exit in time.
     pub(crate) fn finish(mut self) -> Result<Vec<String>> {
         loop {
             if let Some(status) = self.child.try_wait()? {
@@ -193,7 +193,7 @@ impl Running {
         }
     }
 
-    /// Ends the process group; what it had complained of.
+    /// Kills the process group and returns its error output.
     fn end(&mut self) -> String {
         let Some(complaints) = self.complaints.take() else { return String::new() };
         if let Some(group) = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw) {

@@ -1,13 +1,13 @@
-//! Which clients there are, and where `tests/interop/install` leaves their adapters.
+//! The list of clients, and where `tests/interop/install` puts their adapters.
 
 use super::adapter::Adapter;
 use anyhow::{Context as _, Result};
 use std::path::{Path, PathBuf};
 
-/// Names a subset of the clients, with commas between, for work on an adapter. Such a run compares no page.
+/// Selects a comma-separated subset of the clients, for work on an adapter. Such a run does not compare the page.
 const ONLY: &str = "INTEROP_CLIENTS";
 
-/// `target/interop`: the tests' programs lie two levels below `target`.
+/// Returns `target/interop`. Test binaries are two levels below `target`.
 fn home() -> Result<PathBuf> {
     let broker = Path::new(env!("CARGO_BIN_EXE_test-cairn-broker"));
     Ok(broker.parent().and_then(Path::parent).context("a target directory")?.join("interop"))
@@ -48,7 +48,7 @@ fn commands(home: &Path) -> Vec<(&'static str, Vec<String>)> {
     ]
 }
 
-/// The clients, and whether they are all of them.
+/// Returns the selected clients, and whether all clients are selected.
 pub(crate) fn clients() -> Result<(Vec<Adapter>, bool)> {
     let home = home()?;
     let only = std::env::var(ONLY).ok();

@@ -1,5 +1,5 @@
-//! Three members share a topic while records come in; one is killed (SIGKILL, no goodbye); the others take over what it
-//! had, and together they see every record.
+//! Three group members consume a topic while records arrive, and one is killed with SIGKILL. The others take over its
+//! partitions, and together they see every record.
 
 use super::{
     adapter::{Adapter, Running},
@@ -14,14 +14,14 @@ use std::{
 
 const PARTITIONS: usize = 6;
 const MEMBERS: usize = 3;
-/// A record to each partition this often.
+/// The interval at which each partition gets a record.
 const FEED_EVERY: Duration = Duration::from_millis(100);
 /// Much longer than anything here takes.
 const LATE: Duration = Duration::from_secs(90);
 /// Longer than a session (6 s).
 const EMPTY_WITHIN: Duration = Duration::from_secs(20);
 
-/// What each member does, seen from outside.
+/// The observed state of the group's members.
 struct Group<'a> {
     observer: &'a mut Observer,
     topic: &'a str,
@@ -29,11 +29,11 @@ struct Group<'a> {
     /// Records in each partition.
     fed: i64,
     seen: Vec<BTreeSet<i64>>,
-    /// The last record that came from each partition: whom it came to, and its offset.
+    /// For each partition, the member that received its latest record, and that record's offset.
     latest: Vec<Option<(usize, i64)>>,
 }
 
-/// The scenario; the topic's name is the group's as well.
+/// Runs the scenario. The group has the same name as the topic.
 pub(crate) fn one_of_three_is_killed(
     adapter: &Adapter,
     bootstrap: &str,
@@ -65,7 +65,7 @@ impl Group<'_> {
         format!("{offset} of partition {partition}")
     }
 
-    /// Whether each member has been the last to be given records of some partition, and lags behind nowhere.
+    /// Returns whether each member is the latest reader of some partition and lags on none.
     fn is_shared(&self) -> bool {
         let owners: BTreeSet<_> = self.latest.iter().flatten().map(|(member, _)| member).collect();
         let keeps_up = |last: &Option<(usize, i64)>| last.is_some_and(|(_, offset)| self.fed - offset <= 10);
@@ -80,7 +80,7 @@ impl Group<'_> {
         Ok(())
     }
 
-    /// Takes what the members have said.
+    /// Collects the records that the members have printed.
     fn take(&mut self) -> Result<()> {
         for index in 0..self.members.len() {
             while let Some(member) = &mut self.members[index]
@@ -101,7 +101,7 @@ impl Group<'_> {
             "{record:?} was not written"
         );
         self.seen[partition].insert(record.offset);
-        // What comes a second time was given out before its commit; it says nothing of who has the partition now.
+        // A duplicate was delivered before its commit. It does not show which member owns the partition now.
         if self.latest[partition].is_none_or(|(_, offset)| record.offset > offset) {
             self.latest[partition] = Some((member, record.offset));
         }
@@ -142,14 +142,14 @@ impl Group<'_> {
         Ok(())
     }
 
-    /// The survivors leave: the group is empty, and everything is committed.
+    /// Stops the survivors, and checks that the group is empty and all offsets are committed.
     fn end(mut self) -> Result<()> {
         let mut survivors: Vec<_> = std::mem::take(&mut self.members).into_iter().flatten().collect();
         survivors.iter_mut().for_each(Running::close_input);
         for survivor in survivors {
             survivor.finish()?;
         }
-        // Who leaves while the group rebalances may leave a member behind, which lives as long as a session.
+        // Leaving during a rebalance may leave a stale member until its session expires.
         let begun = Instant::now();
         loop {
             let described = self.observer.group(self.topic)?;

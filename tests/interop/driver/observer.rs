@@ -1,4 +1,4 @@
-//! Sees from the side what the clients have done: the raw client asks the broker, and decodes what it stores.
+//! Checks the clients' work independently: a raw client queries the broker and decodes the stored batches.
 
 use super::records::Record;
 use anyhow::{Context as _, Result, ensure};
@@ -20,14 +20,14 @@ use tokio::runtime::Runtime;
 use uuid::Uuid;
 
 const BYTES_MAX: usize = 64 << 20;
-/// Asks for the end.
+/// The `ListOffsets` timestamp that requests the end offset.
 const LATEST: i64 = -1;
 
-/// What a batch says of itself, beside its records.
+/// A batch's header fields.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stored {
     pub(crate) compression: Compression,
-    /// -1 if its producer does not number its batches.
+    /// -1 if the producer is not idempotent.
     pub(crate) producer_id: i64,
 }
 
@@ -42,7 +42,7 @@ impl Observer {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let kafka = runtime.block_on(KafkaConnection::open(address))?;
         let mut observer = Self { runtime, kafka };
-        // Who says nothing at first is not kept.
+        // The broker closes a connection that sends no first request.
         observer.call(0, &ApiVersionsRequest::default())?;
         Ok(observer)
     }
@@ -63,7 +63,7 @@ impl Observer {
         Ok(found.error_code.is_none().then_some(found.partitions.len()))
     }
 
-    /// One record each for these partitions, acknowledged.
+    /// Produces one record to each of these partitions and waits for the acknowledgement.
     pub(crate) fn produce(&mut self, topic: &str, values: &[(i32, String)]) -> Result<()> {
         let batch = |(index, value): &(i32, String)| {
             let mut builder = BatchBuilder::new(BatchOptions::default());
@@ -80,7 +80,7 @@ impl Observer {
         Ok(())
     }
 
-    /// The offset behind the last record.
+    /// Returns the offset after the last record.
     pub(crate) fn end(&mut self, topic: &str, partition: i32) -> Result<i64> {
         let partitions = vec![ListOffsetsPartition {
             partition_index: partition,

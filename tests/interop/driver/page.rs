@@ -1,4 +1,4 @@
-//! Makes the page for people out of the reports, and nothing else.
+//! Renders the client compatibility page from the reports alone.
 
 use super::report::{Outcome, Report, capabilities};
 use std::fmt::Write as _;
@@ -45,7 +45,7 @@ impl Reasons {
     }
 }
 
-/// The page.
+/// Renders the page.
 pub(crate) fn page(reports: &[Report]) -> String {
     let mut page = String::from(HEAD);
     page += "\n## The clients\n\n| client | version | language |\n|---|---|---|\n";
@@ -79,7 +79,7 @@ pub(crate) fn page(reports: &[Report]) -> String {
     page
 }
 
-/// A column for each client.
+/// Renders a table with one column per client.
 fn table(
     reports: &[Report],
     corner: &str,

@@ -1,4 +1,4 @@
-//! The records that every client writes and reads: one of each kind, with the capability that it takes.
+//! The records that every client writes and reads: one of each kind, with the capability that it requires.
 
 use anyhow::{Context as _, Result};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -8,7 +8,7 @@ use std::fmt;
 /// The name of a header, and its value or null.
 pub(crate) type Header = (String, Option<Vec<u8>>);
 
-/// A record as an adapter says it; `None` is null.
+/// A record as an adapter prints it. `None` is null.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Record {
     pub(crate) partition: i32,
@@ -58,7 +58,8 @@ impl Record {
             + "\n"
     }
 
-    /// The same for a client that gives null and empty alike, a header's name once, or less than a header's value.
+    /// Returns the record as a limited client reports it: one that conflates null and empty, drops repeated header
+    /// names, or loses part of a header's value.
     pub(crate) fn as_seen_by_a_client_that_cannot(&self, kind: Kind) -> Self {
         let without_empty = |data: &Option<Vec<u8>>| data.clone().filter(|data| !data.is_empty());
         let headers = match kind {
@@ -77,7 +78,7 @@ fn decoded(text: &Value) -> Result<Option<Vec<u8>>> {
     Ok(Some(STANDARD.decode(text.as_str().context("bytes or null")?)?))
 }
 
-/// What is peculiar about a record.
+/// The special case that a record covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     Text,
@@ -110,7 +111,7 @@ impl Kind {
         Self::RepeatedHeaderNames,
     ];
 
-    /// As it stands in the names of capabilities.
+    /// The name used in capability names.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Text => "text",
@@ -152,7 +153,7 @@ impl Kind {
         let every_byte = || (0..=u8::MAX).chain((0..=u8::MAX).rev()).collect::<Vec<_>>();
         match self {
             Self::Text => plain,
-            // Large enough for a second size of varint, and to be worth compressing.
+            // Large enough to need a longer varint and to be worth compressing.
             Self::Large => Record { value: text(format!("{mark}, again and again. ").repeat(1000)), ..plain },
             Self::Binary => Record { key: Some(every_byte()), value: Some(every_byte()), ..plain },
             Self::NullKey => Record { key: None, ..plain },

@@ -1,4 +1,4 @@
-//! What came out for one client: an outcome for every capability, without exception.
+//! One client's results: an outcome for every capability.
 
 use super::{adapter::About, records::Kind};
 use anyhow::Result;
@@ -21,7 +21,7 @@ pub(crate) const LIST_GROUPS: &str = "list groups";
 pub(crate) const DELETE_GROUP: &str = "delete a group";
 pub(crate) const DELETE_TOPIC: &str = "delete a topic";
 
-/// How much of a failure is told.
+/// The maximum length of a failure message.
 const CHARACTERS_MAX: usize = 2000;
 
 /// All capabilities, in the order of the page.
@@ -38,11 +38,11 @@ pub(crate) fn capabilities() -> Vec<String> {
     .concat()
 }
 
-/// How it went.
+/// The result of testing one capability.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Yes,
-    /// The client has no such thing; why.
+    /// The client lacks this capability, for the given reason.
     Cannot(String),
     Failed(String),
 }
@@ -61,7 +61,7 @@ impl Outcome {
 pub(crate) struct Report {
     pub(crate) about: About,
     pub(crate) capabilities: BTreeMap<String, Outcome>,
-    /// For each client that wrote, whether this one read the same.
+    /// For each writing client, whether this client read its records correctly.
     pub(crate) reads: BTreeMap<String, Outcome>,
     pub(crate) tools: BTreeMap<String, Outcome>,
 }
@@ -77,7 +77,7 @@ impl Report {
         self.about.cannot.contains_key(capability)
     }
 
-    /// Notes how it went; the first failure stays.
+    /// Records a result. The first failure is kept.
     pub(crate) fn note(&mut self, capability: &str, result: Result<()>) {
         let outcome = Outcome::of(result);
         let known = self.capabilities.entry(capability.to_owned()).or_insert_with(|| outcome.clone());
@@ -86,7 +86,7 @@ impl Report {
         }
     }
 
-    /// All that is not as it should be, the capabilities among it that nobody has tried.
+    /// Returns all failures, including capabilities that were never tested.
     pub(crate) fn failures(&self) -> Vec<String> {
         let all = capabilities();
         let client = &self.about.client;

@@ -1,4 +1,4 @@
-//! What each client has to do, and what has to come out. The broker is asked from the side, not the client.
+//! The steps that each client performs and their expected results, which are checked against the broker directly.
 
 use super::{
     adapter::Adapter,
@@ -15,9 +15,9 @@ use cairn_proto::record::Compression;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Where every client writes, each to a partition of its own.
+/// The topic that all clients write to, each to its own partition.
 pub(crate) const SHARED: &str = "shared";
-/// The same for records with null header values: some clients refuse a whole batch that has one.
+/// A separate topic for records with null header values, because some clients reject any batch that has one.
 pub(crate) const SHARED_NULL_HEADERS: &str = "shared-null-headers";
 
 /// Records that a topic for consuming is filled with.
@@ -25,10 +25,10 @@ const FILLED: i64 = 20;
 /// How many of them are read before the restart.
 const BEFORE_RESTART: usize = 8;
 
-/// A record as it is stored, and what is peculiar about it.
+/// Stored records and their kinds, by topic and partition.
 pub(crate) type Written = BTreeMap<(&'static str, i32), Vec<(Kind, Record)>>;
 
-/// One client at work.
+/// The test run of one client.
 pub(crate) struct Scenario<'a> {
     adapter: &'a Adapter,
     bootstrap: &'a str,
@@ -73,14 +73,14 @@ impl<'a> Scenario<'a> {
         self.adapter.run(&[&[command, "--bootstrap", self.bootstrap], arguments].concat(), Vec::new())
     }
 
-    /// The one line of a command.
+    /// Runs a command and parses its single line of output.
     fn answer(&self, command: &str) -> Result<Value> {
         let lines = self.run(command, &[])?;
         ensure!(lines.len() == 1, "{lines:?}");
         Ok(serde_json::from_str(&lines[0])?)
     }
 
-    /// Everything that does not depend on the other clients; what it has written.
+    /// Runs the steps that do not depend on other clients. Returns the records written.
     pub(crate) fn alone(&mut self) -> Written {
         self.attempt(METADATA, Self::metadata);
         self.attempt(CREATE, Self::create);
@@ -93,7 +93,7 @@ impl<'a> Scenario<'a> {
         written
     }
 
-    /// Reading what all have written, and the group.
+    /// Reads all clients' records and runs the group scenario.
     pub(crate) fn together(&mut self, written: &Written, writers: &[&str]) {
         self.read(written, writers);
         self.attempt(GROUP, |this| {
@@ -110,7 +110,7 @@ impl<'a> Scenario<'a> {
         let answer = self.answer("metadata")?;
         let partitions = &answer["topics"][SHARED];
         ensure!(partitions.as_i64() == Some(self.partitions.into()), "{SHARED} with {partitions} partitions");
-        // Some do not tell.
+        // Some clients do not report the number of brokers.
         ensure!(answer["brokers"].is_null() || answer["brokers"] == 1, "{answer}");
         Ok(())
     }
@@ -148,7 +148,7 @@ impl<'a> Scenario<'a> {
         written
     }
 
-    /// Writes a record of each kind. The broker must hold just those, behind what it held before.
+    /// Writes a record of each kind, and checks that the broker appended exactly those.
     fn produce_with(
         &mut self,
         topic: &'static str,
@@ -172,7 +172,7 @@ impl<'a> Scenario<'a> {
             let same = found == Record { offset, ..wanted };
             self.report
                 .note(&kind.write(), same.then_some(()).with_context(|| format!("stored is {found:?}")));
-            // What is stored is what the others have to read, whether it was meant or not.
+            // The other clients must read what was stored, even if the writer intended something else.
             to.push((*kind, found));
         }
         Ok(())
@@ -246,7 +246,7 @@ impl<'a> Scenario<'a> {
         Ok(())
     }
 
-    /// Reads all that was written; notes how each kind and each writer came out.
+    /// Reads all written records, and records an outcome for each kind and each writer.
     fn read(&mut self, written: &Written, writers: &[&str]) {
         let mut by_writer: BTreeMap<&str, Result<()>> =
             writers.iter().map(|writer| (*writer, Ok(()))).collect();
@@ -305,10 +305,10 @@ impl<'a> Scenario<'a> {
         Ok(())
     }
 
-    /// One of Kafka's tools, which says how many records it has moved.
+    /// Runs one of Kafka's tools, which reports how many records it transferred.
     fn tool(&mut self, name: &str) -> Result<()> {
         const COUNT: i64 = 1000;
-        // Who measures the way from end to end reads what it writes.
+        // The end-to-end latency tool reads what it writes.
         let topic = if name == "end-to-end latency" { "tools-end-to-end" } else { "tools" };
         if self.observer.partitions(topic)?.is_none() {
             self.observer.create_topic(topic, 1)?;
@@ -336,7 +336,8 @@ impl<'a> Scenario<'a> {
     }
 }
 
-/// The codec that was asked for, at least where compressing is worth it; numbered if and only if idempotent.
+/// Checks that batches use the requested codec, at least where compression pays off, and have sequence numbers if and
+/// only if the producer is idempotent.
 fn check_batches(stored: &[(Record, Stored)], codec: &str, idempotent: bool) -> Result<()> {
     let wanted: Compression = codec.parse()?;
     let compressed = stored.iter().any(|(_, batch)| batch.compression == wanted);
