@@ -198,7 +198,7 @@ async fn broker_settings_are_described_under_cairn_and_kafka_names() -> Result<(
     for (name, expected, said) in [
         ("num.partitions", ErrorCode::INVALID_REQUEST, "default-partitions"),
         ("data-dir", ErrorCode::INVALID_REQUEST, "restart"),
-        ("log.retention.ms", ErrorCode::INVALID_REQUEST, "retention.ms of the topics"),
+        ("log.retention.ms", ErrorCode::INVALID_REQUEST, "retention.ms on each topic"),
         ("num.partition", ErrorCode::INVALID_CONFIG, "did you mean \"num.partitions\""),
     ] {
         for broker in ["1", ""] {
