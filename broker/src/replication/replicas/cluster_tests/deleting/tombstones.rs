@@ -231,7 +231,6 @@ fn replica_that_lost_its_disk_holds_the_floor_back_again() {
     let log = scenario.cluster.member(leader).replicas.log(scenario.partition).expect("a log");
     assert!(log.cleaning().floor > Offset::ZERO);
     scenario.stop(wiped);
-    #[expect(clippy::disallowed_methods, reason = "a test removes the directory of a stopped broker")]
     std::fs::remove_dir_all(scenario.cluster.directory.path().join(wiped.to_string())).expect("removed");
     scenario.cluster.boot(wiped);
     scenario.cluster.settle();
