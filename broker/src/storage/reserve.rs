@@ -1,6 +1,7 @@
-//! Reserved disk space. On a full disk, a checkpoint, a truncation or startup releases the reserve, retries once, and
+//! Reserved disk space. On a full disk, a checkpoint, a truncation or startup releases reserved space, retries, and
 //! immediately reclaims what is left. Space that one of them needs temporarily is therefore available to the next, and
-//! to any number of consecutive startups.
+//! to any number of consecutive startups. Another program can take whatever is released, especially if the broker is
+//! killed at that moment, so a small write releases only a sixteenth of the reserve.
 //!
 //! Invariant: while the reserve is incomplete, appends and the journal's ring get no new space. Freed space refills the
 //! reserve first.
@@ -18,6 +19,9 @@ use std::{
 
 /// A smaller allocation is not worth a system call.
 const PIECE_BYTES_MIN: u64 = 4096;
+/// The reserve is allocated in this many parts, unless they would be smaller than [`EXTENT_BYTES_MIN`].
+const EXTENTS: u64 = 16;
+const EXTENT_BYTES_MIN: u64 = 64 << 10;
 
 /// The reserve of one store.
 pub(super) struct Reserve {
@@ -48,24 +52,29 @@ impl Reserve {
         self.held.lock().is_some_and(|held| held >= self.bytes)
     }
 
-    /// Runs an operation that needs space. On a full disk, releases the reserve and retries once. Not reentrant.
+    /// Runs an operation that needs space. On a full disk, releases one extent of the reserve and retries; if that is
+    /// not enough, releases the rest and retries again. Not reentrant.
     pub(super) fn with_space<T>(&self, mut run: impl FnMut() -> DiskResult<T>) -> DiskResult<T> {
-        match run() {
-            Err(error) if error.kind == DiskErrorKind::NoSpace => {
-                let mut held = self.held.lock();
-                let lent_bytes = held.unwrap_or(0);
-                if !self.give_up(&mut held)? {
-                    return Err(error);
-                }
-                tracing::warn!(%error, "the disk is full: the reserve is given up");
-                let outcome = run();
-                if let Err(error) = self.take_back(&mut held, lent_bytes) {
-                    tracing::warn!(%error, "the reserve could not be taken back");
-                }
-                outcome
-            }
-            other => other,
+        let mut outcome = run();
+        if !lacks_space(&outcome) {
+            return outcome;
         }
+        let mut held = self.held.lock();
+        let before = held.unwrap_or(0);
+        let extent = self.extent_bytes();
+        for keep in [before.saturating_sub(extent) / extent * extent, 0] {
+            if lacks_space(&outcome) && self.give_up(&mut held, keep)? {
+                tracing::warn!(bytes = before - keep, "the disk is full: using reserved space");
+                outcome = run();
+            }
+        }
+        let lent_bytes = before - held.unwrap_or(0);
+        if lent_bytes > 0
+            && let Err(error) = self.take_back(&mut held, lent_bytes)
+        {
+            tracing::warn!(%error, "cannot refill the reserved space");
+        }
+        outcome
     }
 
     /// Returns whether appends or the journal's ring may allocate space. An incomplete reserve is refilled first.
@@ -107,15 +116,28 @@ impl Reserve {
         self.disk.open(&self.file, OpenMode::CreateOrTruncate, Caching::Buffered)
     }
 
-    /// Releases the space, or returns `false` if none was held. The empty file remains, to record that the reserve
-    /// needs refilling.
-    fn give_up(&self, held: &mut Option<u64>) -> DiskResult<bool> {
-        if held.is_none_or(|held| held == 0) {
+    /// No allocation crosses a multiple of this size, because btrfs frees an extent only when all of it is truncated.
+    fn extent_bytes(&self) -> u64 {
+        (self.bytes / EXTENTS).next_multiple_of(PIECE_BYTES_MIN).max(EXTENT_BYTES_MIN)
+    }
+
+    /// Releases all space after the first `keep` bytes, or returns `false` if there is none. An empty file remains, to
+    /// record that the reserve needs refilling.
+    fn give_up(&self, held: &mut Option<u64>, keep: u64) -> DiskResult<bool> {
+        if held.is_none_or(|held| held <= keep) {
             return Ok(false);
         }
-        self.emptied()?;
+        if keep == 0 {
+            self.emptied()?;
+        } else {
+            let file = self.disk.open(&self.file, OpenMode::ReadWrite, Caching::Buffered);
+            // If the file was removed externally or cannot be shortened, the caller's next step empties it.
+            if file.and_then(|file| file.set_len(keep)).is_err() {
+                return Ok(false);
+            }
+        }
         self.disk.reclaim_space(self.directory());
-        *held = Some(0);
+        *held = Some(keep);
         self.is_whole.store(false, Ordering::Release);
         Ok(true)
     }
@@ -145,23 +167,69 @@ impl Reserve {
         let mut from = held.unwrap_or(0);
         let free = self.disk.free_bytes(self.directory())?.max(lent_bytes);
         let missing = self.bytes.saturating_sub(from);
-        let mut piece = if free >= missing { missing } else { free - free % PIECE_BYTES_MIN };
-        let end = from + piece;
-        while piece > 0 {
+        let end = from + if free >= missing { missing } else { free - free % PIECE_BYTES_MIN };
+        let extent = self.extent_bytes();
+        let mut piece_max = extent;
+        while piece_max > 0 && from < end {
+            let piece = piece_max.min(end - from).min(extent - from % extent);
             if no_space_is_fine(file.allocate(from, piece).map(Some))?.is_some() {
                 from += piece;
                 *held = Some(from);
+            } else {
+                piece_max = piece / 2 - piece / 2 % PIECE_BYTES_MIN;
             }
-            piece = (piece / 2 - piece / 2 % PIECE_BYTES_MIN).min(end - from);
         }
         self.is_whole.store(held.is_some_and(|held| held >= self.bytes), Ordering::Release);
         Ok(())
     }
 }
 
+fn lacks_space<T>(result: &DiskResult<T>) -> bool {
+    matches!(result, Err(DiskError { kind: DiskErrorKind::NoSpace, .. }))
+}
+
 fn no_space_is_fine<T>(result: DiskResult<Option<T>>) -> DiskResult<Option<T>> {
     match result {
         Err(DiskError { kind: DiskErrorKind::NoSpace, .. }) => Ok(None),
         other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::OsDisk;
+
+    const BYTES: u64 = 4 << 20;
+
+    /// Returns the size of the reserve file during each attempt of an operation that needs `needed` released bytes.
+    fn sizes_during_attempts(needed: u64) -> anyhow::Result<Vec<u64>> {
+        let directory = tempfile::tempdir()?;
+        let disk = OsDisk::shared();
+        let reserve = Reserve::find(&disk, directory.path(), BYTES)?;
+        reserve.restore()?;
+        let size = || disk.open(&reserve.file, OpenMode::ReadWrite, Caching::Buffered)?.len();
+        let mut sizes = Vec::new();
+        reserve.with_space(|| {
+            sizes.push(size()?);
+            if BYTES - size()? >= needed {
+                return Ok(());
+            }
+            Err(DiskError::from_io("write", &reserve.file, &rustix::io::Errno::NOSPC.into()))
+        })?;
+        assert_eq!(size()?, BYTES);
+        Ok(sizes)
+    }
+
+    #[test]
+    fn small_write_releases_only_one_extent() -> anyhow::Result<()> {
+        assert_eq!(sizes_during_attempts(4096)?, [BYTES, BYTES - BYTES / 16]);
+        Ok(())
+    }
+
+    #[test]
+    fn large_write_releases_the_whole_reserve() -> anyhow::Result<()> {
+        assert_eq!(sizes_during_attempts(BYTES / 2)?, [BYTES, BYTES - BYTES / 16, 0]);
+        Ok(())
     }
 }
