@@ -1,24 +1,27 @@
 //! The Cairn broker as a library. `main` parses the command line and calls [`node`]. The other modules form layers, and
 //! each imports only the layers to its right:
 //!
-//! `node → {listener, http} → peers → service → replication → metadata → storage → disk`. Any layer may use `ids`,
-//! `levels`, `clock` and `telemetry`.
+//! `node → {listener, http} → peers → service`. Any layer may use `telemetry`. The layers below `service` are crates of
+//! their own, which this crate re-exports as modules.
 
-pub mod clock;
 pub mod command_line;
 pub mod config;
-pub mod coordinator;
-pub mod disk;
 pub mod http;
-pub mod ids;
-pub mod levels;
 pub mod listener;
-pub mod metadata;
 pub mod node;
 pub mod peers;
-pub mod replication;
 pub mod service;
-pub mod storage;
 pub mod telemetry;
 
+pub use cairn_base::{clock, ids, levels};
+pub use cairn_coordinator as coordinator;
+pub use cairn_disk as disk;
+pub use cairn_replication as replication;
+pub use cairn_storage as storage;
 pub use command_line::run;
+
+/// The cluster metadata and the quorum that replicates it.
+pub mod metadata {
+    pub use cairn_metadata::*;
+    pub use cairn_quorum::*;
+}

@@ -7,7 +7,8 @@ pub mod framing;
 pub mod fuzz;
 pub mod kafka;
 pub mod keepalive;
-pub mod record;
+
+pub use cairn_record as record;
 
 /// The public protobuf API, version 1: services `Log`, `Admin`, `Cluster`, `Groups`.
 #[allow(

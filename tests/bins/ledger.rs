@@ -4,12 +4,12 @@
 //! `cargo run -p cairn-tests --bin ledger -- nemesis --scene kill-all --cycles N [--brokers 3] [--from SEED]`
 
 use anyhow::{Context, Result, bail};
+use cairn_sim::simulator::{Scenario, simulate_all};
 use cairn_tests::{
     ledger::{self, Entry},
     nemesis::{self, FAULTS, Fault},
     sandbox,
     scene::Scene,
-    simulator::{Scenario, simulate_all},
 };
 use rand::SeedableRng as _;
 use std::{path::Path, process::ExitCode, time::Instant};

@@ -3,7 +3,6 @@
 
 pub mod cluster;
 pub mod command_line;
-pub mod faulty_disk;
 pub mod kafka;
 pub mod kafka_load;
 pub mod ledger;
@@ -15,10 +14,8 @@ pub mod reading;
 pub mod relay;
 pub mod sandbox;
 pub mod scene;
-pub mod seed;
-pub mod simulator;
-pub mod storage;
 pub mod system_calls;
 pub mod tree;
+pub mod waiting;
 pub mod wire;
 pub mod witness;

@@ -21,15 +21,17 @@ pub fn is_inside() -> anyhow::Result<bool> {
     Ok(witness.is_some())
 }
 
-/// Reruns one test of this binary in the sandbox. `test` is the test's full path, including modules. Returns `true`
+/// Reruns the current test in the sandbox. Call it on the test's own thread, which has the test's name. Returns `true`
 /// inside the sandbox, where the test should continue, and `false` outside, after the sandboxed run has passed.
 ///
 /// # Errors
 /// The sandboxed test failed or did not run, or the machine does not allow these namespaces.
-pub fn enter(test: &str) -> anyhow::Result<bool> {
+pub fn enter() -> anyhow::Result<bool> {
     if is_inside()? {
         return Ok(true);
     }
+    let thread = std::thread::current();
+    let test = thread.name().context("only a test's own thread can enter the sandbox")?;
     enter_with([test, "--exact", "--nocapture", "--include-ignored"])?;
     Ok(false)
 }

@@ -63,10 +63,9 @@ impl From<Exit> for ExitCode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        ids::BrokerId,
-        metadata::{MetadataFailure, ProposeError, Rejection},
-    };
+    use cairn_base::ids::BrokerId;
+    use cairn_metadata::Rejection;
+    use cairn_metadata::{MetadataFailure, ProposeError};
 
     #[test]
     fn duplicate_broker_id_is_not_reported_as_a_metadata_failure() {

@@ -11,10 +11,10 @@ pub use exit_code::Exit;
 
 use crate::{
     config::{Config, ConfigError, LogFormat, Resolved, Sources},
-    disk::{OsDisk, SharedDisk, read_file},
     node::{Node, NodeFailure},
     telemetry,
 };
+use cairn_disk::{OsDisk, SharedDisk, read_file};
 use signals::Signals;
 use std::{ffi::OsString, path::Path, process::ExitCode};
 
@@ -143,7 +143,7 @@ fn disk() -> Result<SharedDisk, String> {
 
 #[cfg(feature = "planted-bugs")]
 fn disk() -> Result<SharedDisk, String> {
-    use crate::disk::planted::{Plant, PlantedDisk};
+    use cairn_disk::planted::{Plant, PlantedDisk};
     let disk = OsDisk::shared();
     let Ok(name) = std::env::var("CAIRN_PLANTED_BUG") else { return Ok(disk) };
     let plant = Plant::named(&name).ok_or_else(|| format!("CAIRN_PLANTED_BUG: there is no bug {name:?}"))?;

@@ -1,13 +1,13 @@
 //! Admits a small, fixed number of HTTP connections. When all slots are taken, a new connection evicts the one that has been idle
 //! longest, so idle or stalled clients cannot keep a probe waiting. A connection whose request is being handled is never evicted.
 
-use crate::clock::{Monotonic, SharedClock};
 use axum::{
     extract::{ConnectInfo, Request, connect_info::Connected},
     middleware::Next,
     response::Response,
     serve::IncomingStream,
 };
+use cairn_base::clock::{Monotonic, SharedClock};
 use parking_lot::Mutex;
 use std::{
     io,

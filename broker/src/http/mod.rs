@@ -3,10 +3,7 @@
 
 mod connection;
 
-use crate::{
-    clock::SystemClock,
-    service::{Broker, Readiness},
-};
+use crate::service::{Broker, Readiness};
 use axum::{
     Router,
     extract::{Query, State},
@@ -15,6 +12,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::get,
 };
+use cairn_base::clock::SystemClock;
 use connection::{Activity, CONNECTIONS_MAX, LimitedListener, track_request};
 use serde::Deserialize;
 use std::sync::{Arc, OnceLock};

@@ -1,21 +1,21 @@
 //! Starts the cluster tasks of a broker: the internal listener, the replication streams to other brokers, and the ISR
 //! changes that its leaders request. A single broker runs the same tasks, which stay idle.
 
-use super::descriptors::Budget;
-use super::registration::SAY_EVERY;
+use super::{descriptors::Budget, registration::SAY_EVERY};
 use crate::{
-    clock::SharedClock,
     config::{Config, Listen},
-    ids::{BrokerEpoch, BrokerId},
     listener::grpc::internal::{self, InternalServices},
-    metadata::{
-        ClusterState, Controller, Handle, Heartbeats, HeartbeatsSetup, LivenessOptions, PeerTransport,
-    },
     peers::{GrpcTransport, Links, Ranges},
-    replication::Replicas,
     service::{AppliedImages, DiskReports, Healing, IsrChanges},
     telemetry::metrics::Metrics,
 };
+use cairn_base::{
+    clock::SharedClock,
+    ids::{BrokerEpoch, BrokerId},
+};
+use cairn_metadata::{ClusterState, LivenessOptions};
+use cairn_quorum::{Controller, Handle, Heartbeats, HeartbeatsSetup, PeerTransport};
+use cairn_replication::Replicas;
 use std::{
     future::Future,
     sync::{Arc, OnceLock},

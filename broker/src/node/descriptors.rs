@@ -2,10 +2,8 @@
 //! upper bounds: a low limit reduces them.
 
 use super::StartError;
-use crate::{
-    config::{Config, Listen},
-    replication::TailOptions,
-};
+use crate::config::{Config, Listen};
+use cairn_replication::TailOptions;
 use rustix::process::{Resource, getrlimit};
 
 /// Standard streams, event queues, listening sockets, locks and reserve files.

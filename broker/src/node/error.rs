@@ -1,10 +1,9 @@
 //! Startup and shutdown errors. Each message tells the operator what to do.
 
-use crate::{
-    disk::{DirectoryError, DiskError, DiskErrorKind},
-    metadata::{MetadataError, MetadataFailure, ProposeError},
-    replication::ReplicationError,
-};
+use cairn_disk::{DirectoryError, DiskError, DiskErrorKind};
+use cairn_metadata::{MetadataFailure, ProposeError};
+use cairn_quorum::MetadataError;
+use cairn_replication::ReplicationError;
 use std::path::PathBuf;
 
 /// Why a broker failed to start.

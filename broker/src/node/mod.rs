@@ -19,17 +19,17 @@ mod stores;
 pub use error::{ShutdownError, StartError};
 
 use crate::{
-    clock::SystemClock,
     config::Config,
-    disk::{CleanShutdown, DataDirectory, OsDisk, SharedDisk},
     http::{self, HttpState},
-    ids::BrokerEpoch,
     listener::{grpc, kafka},
-    metadata::{self, Handle, Heartbeats, MetadataFailure},
-    replication::Replicas,
     service::{Applier, Broker, LevelFollower, MaintenanceThread, Phase, WaitingBroker},
     telemetry::metrics::Metrics,
 };
+use cairn_base::{clock::SystemClock, ids::BrokerEpoch};
+use cairn_disk::{CleanShutdown, DataDirectory, OsDisk, SharedDisk};
+use cairn_metadata::MetadataFailure;
+use cairn_quorum::{Handle, Heartbeats};
+use cairn_replication::Replicas;
 use company::{Company, Member};
 use descriptors::Budget;
 use registration::{Arrival, Registered};
@@ -236,7 +236,7 @@ impl Node {
         let Self { broker, metadata, replicas, directory, disk, mut listeners, mut followers, .. } = self;
         broker.readiness().set(Phase::ShuttingDown);
         let left =
-            metadata::drain(&metadata, &self.heartbeats, broker.id(), self.epoch, self.shutdown_timeout);
+            cairn_quorum::drain(&metadata, &self.heartbeats, broker.id(), self.epoch, self.shutdown_timeout);
         match left.await {
             Ok(()) => linger::for_consumers(&broker, &metadata, self.shutdown_timeout).await,
             Err(error) => tracing::warn!("shutting down without handing over leadership: {error}"),

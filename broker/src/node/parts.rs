@@ -2,19 +2,19 @@
 
 use super::{StartError, broker_settings, descriptors::Budget, stores::Opened};
 use crate::{
-    clock::SharedClock,
     config::Config,
-    coordinator::{Coordinator, CoordinatorParts, GroupOptions, Worker},
-    disk::{DataDirectory, SharedDisk},
     listener::{ConnectionLimits, grpc::GrpcOptions, kafka::KafkaOptions},
-    metadata::Handle,
-    replication::Replicas,
     service::{
         Admission, AppliedImages, Broker, BrokerParts, DirectoryFacts, Limits, Maintenance,
         MaintenanceThread, Readiness, WaitingBroker,
     },
     telemetry::metrics::Metrics,
 };
+use cairn_base::clock::SharedClock;
+use cairn_coordinator::{Coordinator, CoordinatorParts, GroupOptions, Worker};
+use cairn_disk::{DataDirectory, SharedDisk};
+use cairn_quorum::Handle;
+use cairn_replication::Replicas;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 
@@ -162,7 +162,7 @@ mod tests {
 
     #[tokio::test]
     async fn large_requests_wait_only_for_each_other() {
-        let admission = Admission::new(limits(&Config::default()), crate::clock::SystemClock::shared());
+        let admission = Admission::new(limits(&Config::default()), cairn_base::clock::SystemClock::shared());
         let batches = |bytes| admission.memory(MemoryFor::Batches, bytes);
         let (small, large) = (batches(16 << 20).await, batches(100 << 20).await);
         assert!(small.is_ok() && large.is_ok(), "what Kafka's clients send at most");

@@ -3,14 +3,12 @@
 //! quorum and logs why.
 
 use super::{StartError, stores::Opened};
-use crate::{
-    disk::{DataDirectory, DirectoryError, LastShutdown},
-    ids::{BrokerEpoch, BrokerId, ClusterId, IncarnationId, LogId},
-    metadata::{
-        self, ClusterState, Endpoints, Handle, JoinError, Joined, ProposeError, Registration, Rejection,
-    },
-    service::{Phase, Readiness},
-};
+use crate::service::{Phase, Readiness};
+use cairn_base::ids::{BrokerEpoch, BrokerId, ClusterId, IncarnationId, LogId};
+use cairn_disk::{DataDirectory, DirectoryError, LastShutdown};
+use cairn_metadata::ProposeError;
+use cairn_metadata::{ClusterState, Endpoints, Registration, Rejection};
+use cairn_quorum::{Handle, JoinError, Joined};
 use std::{sync::Arc, time::Duration};
 use uuid::Uuid;
 
@@ -76,7 +74,7 @@ pub(super) async fn register(
         .map_err(StartError::Directory)?;
     opened.replicas.set_epoch(epoch);
     loop {
-        match metadata::enter(&opened.metadata, broker, epoch, SAY_EVERY).await {
+        match cairn_quorum::enter(&opened.metadata, broker, epoch, SAY_EVERY).await {
             Err(error) if may_succeed_later(&error) => {
                 tell_wait(&opened.metadata, readiness, &error).await;
             }
@@ -135,7 +133,7 @@ async fn join(
     // One call takes this long if another process holds the broker id.
     let mut waited = SAY_EVERY * 2;
     loop {
-        match metadata::join(metadata, registration.clone(), known, new, SAY_EVERY).await {
+        match cairn_quorum::join(metadata, registration.clone(), known, new, SAY_EVERY).await {
             Ok(joined) => return Ok(joined),
             Err(JoinError::Propose(error)) if may_succeed_later(&error) => {
                 tell_wait(metadata, readiness, &error).await;

@@ -2,10 +2,8 @@
 //! last.
 
 use super::{Addresses, StartError};
-use crate::{
-    config::{Config, Listen},
-    metadata::Endpoints,
-};
+use crate::config::{Config, Listen};
+use cairn_metadata::Endpoints;
 use std::{io, net::SocketAddr};
 use tokio::net::{TcpListener, lookup_host};
 

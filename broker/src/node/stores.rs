@@ -1,19 +1,18 @@
 //! Opens the data directory, the metadata store and the partitions at startup.
 
 use super::{StartError, descriptors::Budget};
-use crate::{
+use crate::config::{CacheBypass, Config};
+use cairn_base::{
     clock::SharedClock,
-    config::{CacheBypass, Config},
-    disk::{DataDirectory, LastShutdown, SharedDisk},
     ids::{BrokerId, DirectoryId, LogId},
     levels::FeatureLevel,
-    metadata::{Handle, METADATA_DIRECTORY, MetadataOptions, MetadataSetup, PeerTransport, Voter},
-    replication::{
-        CommitDriver, Lanes, RecoveryReport, Replicas, ReplicasOptions, ReplicasSetup, StoreOptions,
-        TailOptions,
-    },
-    storage::{CompactorOptions, JournalOptions, ScrubOptions},
 };
+use cairn_disk::{DataDirectory, LastShutdown, SharedDisk};
+use cairn_quorum::{Handle, METADATA_DIRECTORY, MetadataOptions, MetadataSetup, PeerTransport, Voter};
+use cairn_replication::{
+    CommitDriver, Lanes, RecoveryReport, Replicas, ReplicasOptions, ReplicasSetup, StoreOptions, TailOptions,
+};
+use cairn_storage::{CompactorOptions, JournalOptions, ScrubOptions};
 use std::{sync::Arc, time::Duration};
 use uuid::Uuid;
 

@@ -4,10 +4,8 @@
 //! Invariants: a partition's pushes are applied one at a time, in order. Each push runs on the thread of its kind, so a
 //! partition that has caught up leaves the backlog thread however busy both are.
 
-use crate::{
-    ids::{BrokerId, TopicPartition},
-    replication::link::Push,
-};
+use cairn_base::ids::{BrokerId, TopicPartition};
+use cairn_replication::stream::Push;
 use parking_lot::{Condvar, Mutex};
 use std::{
     collections::{BTreeMap, VecDeque, btree_map::Entry},

@@ -1,6 +1,6 @@
 //! Wakes a link's tasks. The broker's inner layers call it, so it only records the wake-up.
 
-use crate::replication::link::LinkWaker;
+use cairn_replication::stream::LinkWaker;
 use tokio::sync::Notify;
 
 /// The two wakers of a link: one for records in memory, and one for records that must be read from disk.

@@ -1,12 +1,10 @@
 //! Converts replication messages to and from protobuf. Incoming values are range checked before use, so a peer's
 //! mistake fails that link and never produces a wrong offset.
 
-use crate::{
-    ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition},
-    replication::link::{Position, Push, PushedRecords, Refusal, Report, Stretch},
-    storage::{Cleaning, DeletionCause},
-};
+use cairn_base::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use cairn_proto::internal_v1::{self as wire, StartCause};
+use cairn_replication::stream::{Position, Push, PushedRecords, Refusal, Report, Stretch};
+use cairn_storage::{Cleaning, DeletionCause};
 
 /// A message that no peer of this version sends.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -13,13 +13,11 @@ use super::{
     channels::{Channels, Purpose},
     convert,
 };
-use crate::{
-    ids::{BrokerEpoch, BrokerId, ClusterId},
-    metadata::ClusterState,
-    replication::{Replicas, link::Following},
-};
 use bytes::Bytes;
+use cairn_base::ids::{BrokerEpoch, BrokerId, ClusterId};
+use cairn_metadata::ClusterState;
 use cairn_proto::internal_v1 as wire;
+use cairn_replication::{Replicas, stream::Following};
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::poll_fn,
@@ -114,7 +112,7 @@ impl Links {
     /// Returns every other broker that may be a leader.
     fn wanted(&self, image: &ClusterState) -> BTreeSet<Peer> {
         let others = image.brokers.iter().filter(|(id, record)| **id != self.broker && !record.fenced);
-        let peer = |(id, record): (&BrokerId, &crate::metadata::BrokerRecord)| {
+        let peer = |(id, record): (&BrokerId, &cairn_metadata::BrokerRecord)| {
             let address = record.endpoints.internal.clone()?;
             Some(Peer { broker: *id, epoch: record.epoch, address })
         };

@@ -2,9 +2,9 @@
 //! been, because the outcome that a proposal reports to its client depends on that.
 
 use super::channels::{CONNECT_TIMEOUT, Channels, Purpose};
-use crate::metadata::{BoxFuture, BoxStream, PeerTransport, TransportError};
 use bytes::Bytes;
 use cairn_proto::internal_v1::{Envelope, peer_client::PeerClient};
+use cairn_quorum::{BoxFuture, BoxStream, PeerTransport, TransportError};
 use futures_util::{TryStreamExt as _, stream};
 use std::{error::Error as _, io::ErrorKind, time::Duration};
 use tokio::{net::TcpStream, sync::mpsc};

@@ -2,8 +2,8 @@
 //! shutdown. An admitted request holds a memory permit, and the permits never add up to more than the limit (I43).
 //! Large requests have a separate limit, so that large and small requests do not block each other.
 
-use crate::clock::{Monotonic, SharedClock};
 use bytes::Bytes;
+use cairn_base::clock::{Monotonic, SharedClock};
 use std::{fmt, sync::Arc, time::Duration};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError, watch};
 use tokio_util::sync::CancellationToken;

@@ -5,17 +5,16 @@
 //! then the group holds its data, under the group's own limit.
 
 use super::{Broker, Context, MemoryPermit, NewTopic, Refusal, TopicError, offsets_topic, within};
-use crate::{
-    coordinator::{
-        CoordinatorError, ForgottenOffsets, FoundOffsets, OFFSETS_TOPIC,
-        group::{Description, GroupError, JoinRequest, Joined, Leaver, SyncRequest, Synced},
-        groups::{Committer, NativeCommit, Place},
-        native::{Beat, Directive},
-        record::CommittedOffset,
-    },
-    ids::BrokerId,
-    metadata::{ProposeError, Rejection},
+use cairn_base::ids::BrokerId;
+use cairn_coordinator::{
+    CoordinatorError, ForgottenOffsets, FoundOffsets, OFFSETS_TOPIC,
+    group::{Description, GroupError, JoinRequest, Joined, Leaver, SyncRequest, Synced},
+    groups::{Committer, NativeCommit, Place},
+    native::{Beat, Directive},
+    record::CommittedOffset,
 };
+use cairn_metadata::ProposeError;
+use cairn_metadata::Rejection;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,

@@ -1,77 +1,56 @@
 //! The protocol-independent service layer. Listeners call a single type, `Broker`. Every call takes a [`Context`] and
 //! passes [`Admission`] first. Nothing here depends on a wire format.
 
+pub(super) mod admin;
 mod admission;
-mod applier;
-mod broker_configs;
-mod config_changes;
-mod configs;
-mod disk_reports;
-mod elections;
-mod feature_level;
 mod fetch;
-mod fetch_once;
-mod groups;
-mod healing;
-mod isr_changes;
-mod leadership;
-mod maintenance;
-mod moves;
-mod offsets;
-mod offsets_topic;
-mod partitions;
-mod produce;
-mod produce_once;
-mod producer_ids;
-mod quorum;
-mod readiness;
-mod ready_queue;
 #[cfg(test)]
-mod scene;
+mod fixture;
+mod groups;
+mod offsets_topic;
+mod produce;
 mod status;
-mod topics;
-mod waiting;
-mod watch;
+pub(super) mod tasks;
 
-pub use admission::{Admission, Context, Limits, ListenerKind, MemoryFor, MemoryPermit, Principal, Refusal};
-pub use applier::{AppliedImages, Applier};
-pub use broker_configs::{BrokerConfigError, BrokerSetting, KAFKA_NAMES};
-pub use config_changes::{ConfigChange, ConfigChangeError, ConfigChanges};
-pub use configs::{
+pub use admin::broker_configs::{BrokerConfigError, BrokerSetting, KAFKA_NAMES};
+pub use admin::config_changes::{ConfigChange, ConfigChangeError, ConfigChanges};
+pub use admin::configs::{
     ConfigSource, ConfigSynonym, ConfigType, DescribedConfig, is_topic_setting, topic_configs,
 };
-pub use disk_reports::DiskReports;
-pub use elections::{ElectionError, LossyElection, NamedPartition};
-pub use feature_level::{LevelFollower, record_level};
+pub use admin::elections::{ElectionError, LossyElection, NamedPartition};
+pub use admin::partitions::{DeleteError, Deletion, DirectorySize, MorePartitions};
+pub use admin::quorum::{QuorumDescription, VoterError};
+pub use admin::reassignments::{DrainProgress, Move, Placement};
+pub use admin::topics::{CreatedTopic, DescribedTopic, NewTopic, TopicChange, TopicError};
+pub use admission::{Admission, Context, Limits, ListenerKind, MemoryFor, MemoryPermit, Principal, Refusal};
+pub use fetch::offsets::{EpochEnd, EpochRequest, ListOffsetsError, OffsetRequest};
+pub use fetch::once::FetchOnce;
 pub use fetch::{FetchSession, Push, Subscription};
-pub use fetch_once::FetchOnce;
 pub use groups::GroupCallError;
-pub use healing::Healing;
-pub use isr_changes::IsrChanges;
-pub use leadership::{CurrentLeader, Misdirected};
-pub use maintenance::{Maintenance, MaintenanceThread};
-pub use moves::{DrainProgress, Move, Placement};
-pub use offsets::{EpochEnd, EpochRequest, ListOffsetsError, OffsetRequest};
-pub use partitions::{DeleteError, Deletion, DirectorySize, MorePartitions};
+pub use produce::once::PendingBatches;
+pub use produce::producer_ids::{InitProducerError, ProducerIdentity};
 pub use produce::{ProduceSession, ReplyPlace};
-pub use produce_once::PendingBatches;
-pub use producer_ids::{InitProducerError, ProducerIdentity};
-pub use quorum::{QuorumDescription, VoterError};
-pub use readiness::{Phase, Readiness};
+pub use status::leadership::{CurrentLeader, Misdirected};
+pub use status::readiness::{Phase, Readiness};
+pub use status::waiting::WaitingBroker;
+pub use status::watch::{News, WatchSession};
 pub use status::{ClusterStatus, Degraded, DirectoryFacts};
-pub use topics::{CreatedTopic, DescribedTopic, NewTopic, TopicChange, TopicError};
-pub use waiting::WaitingBroker;
-pub use watch::{News, WatchSession};
+pub use tasks::applier::{AppliedImages, Applier};
+pub use tasks::disk_reports::DiskReports;
+pub use tasks::feature_level::LevelFollower;
+pub use tasks::isr_changes::IsrChanges;
+pub use tasks::maintenance::{Maintenance, MaintenanceThread};
+pub use tasks::repair::Healing;
 
-use crate::{
+use crate::telemetry::metrics::Metrics;
+use cairn_base::{
     clock::{Monotonic, SharedClock},
-    coordinator::Coordinator,
     ids::BrokerId,
-    metadata::Handle,
-    replication::Replicas,
-    telemetry::metrics::Metrics,
 };
-use producer_ids::ProducerIds;
+use cairn_coordinator::Coordinator;
+use cairn_quorum::Handle;
+use cairn_replication::Replicas;
+use produce::producer_ids::ProducerIds;
 use std::{fmt, future::Future, sync::Arc, time::Duration};
 use tokio::sync::RwLock;
 

@@ -1,10 +1,8 @@
 //! Settings of the internal offsets topic. It is compacted, so it keeps only the latest state of each group and offset.
 //! An existing offsets topic without compaction is converted.
 
-use crate::{
-    coordinator::OFFSETS_TOPIC,
-    metadata::{ClusterState, Command, TopicConfig, topic_config::CLEANUP_POLICY},
-};
+use cairn_coordinator::OFFSETS_TOPIC;
+use cairn_metadata::{ClusterState, Command, TopicConfig, topic_config::CLEANUP_POLICY};
 use std::collections::BTreeMap;
 
 const COMPACT: &str = "compact";
@@ -38,7 +36,7 @@ pub(super) fn correction(image: &ClusterState) -> Option<Command> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::CleanupPolicy;
+    use cairn_metadata::CleanupPolicy;
 
     #[test]
     fn offsets_topic_is_compacted_without_retention() {

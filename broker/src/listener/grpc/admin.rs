@@ -9,16 +9,14 @@ use super::{
     convert::{self, Invalid, number},
     error_code::{Coded, Parts, success},
 };
-use crate::{
-    ids::{BrokerId, PartitionIndex},
-    metadata::{LossEvent, PartitionRecord, Reason, Topic},
-    replication::PartitionStatus,
-    service::{
-        ConfigSource, Context, CreatedTopic, Deletion, DescribedConfig, DescribedTopic, NewTopic, Refusal,
-        TopicChange, TopicError, topic_configs,
-    },
+use crate::service::{
+    ConfigSource, Context, CreatedTopic, Deletion, DescribedConfig, DescribedTopic, NewTopic, Refusal,
+    TopicChange, TopicError, topic_configs,
 };
+use cairn_base::ids::{BrokerId, PartitionIndex};
+use cairn_metadata::{LossEvent, PartitionRecord, Reason, Topic};
 use cairn_proto::v1::{self, ErrorCode, admin_server::Admin};
+use cairn_replication::PartitionStatus;
 use tonic::{Request, Response, Status};
 
 #[tonic::async_trait]
@@ -290,7 +288,7 @@ fn partition(
     let mut problems: Vec<String> =
         reasons.iter().map(|reason| format!("{reason}. {}", reason.advice())).collect();
     problems.extend(status.into_iter().flat_map(|status| status.problems.iter().cloned()));
-    let numbers = |set: &crate::metadata::BrokerSet| set.iter().map(BrokerId::get).collect();
+    let numbers = |set: &cairn_metadata::BrokerSet| set.iter().map(BrokerId::get).collect();
     v1::PartitionDescription {
         partition: index.get(),
         leader: leader(record),

@@ -21,7 +21,7 @@ impl Services {
         let mut context = self.stream(metadata);
         context.deadline = header(metadata, TIMEOUT_HEADER)
             .and_then(timeout)
-            .map(|timeout| crate::clock::Monotonic(now.0.saturating_add(timeout)));
+            .map(|timeout| cairn_base::clock::Monotonic(now.0.saturating_add(timeout)));
         context
     }
 

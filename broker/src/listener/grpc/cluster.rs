@@ -6,13 +6,14 @@ use super::{
     convert::number,
     error_code::Coded,
 };
-use crate::{
+use crate::service::{ClusterStatus, News, WatchSession};
+use cairn_base::{
     ids::{BrokerId, MetadataIndex, PartitionIndex},
     levels::FeatureLevel,
-    metadata::{BrokerRecord, ClusterState, QuorumLoss, QuorumView, Reason, Topic, TopicConfig, Voter},
-    service::{ClusterStatus, News, WatchSession},
 };
+use cairn_metadata::{BrokerRecord, ClusterState, Reason, Topic, TopicConfig};
 use cairn_proto::v1::{self, cluster_server::Cluster};
+use cairn_quorum::{QuorumLoss, QuorumView, Voter};
 use std::collections::BTreeMap;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -113,7 +114,7 @@ fn endpoint(id: BrokerId, record: &BrokerRecord) -> v1::BrokerEndpoint {
 }
 
 fn routing(topic: &Topic) -> v1::TopicRouting {
-    let partition = |(index, record): (crate::ids::PartitionIndex, &crate::metadata::PartitionRecord)| {
+    let partition = |(index, record): (cairn_base::ids::PartitionIndex, &cairn_metadata::PartitionRecord)| {
         v1::PartitionRouting {
             partition: index.get(),
             leader: admin::leader(record),

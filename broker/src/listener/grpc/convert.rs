@@ -1,7 +1,7 @@
 //! Converts protobuf fields to the broker's types. Every number is range-checked, and the error states the valid range.
 
 use super::error_code::Coded;
-use crate::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
+use cairn_base::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use cairn_proto::v1::ErrorCode;
 
 /// A request field with an invalid value.

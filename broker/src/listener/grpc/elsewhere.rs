@@ -1,10 +1,8 @@
 //! Adds a leader hint to errors that may mean that the client contacted the wrong broker.
 
 use super::error_code::Coded;
-use crate::{
-    ids::{BrokerId, TopicPartition},
-    service::{Broker, CurrentLeader, Misdirected},
-};
+use crate::service::{Broker, CurrentLeader, Misdirected};
+use cairn_base::ids::{BrokerId, TopicPartition};
 use cairn_proto::v1::{self, ErrorCode};
 
 /// The error code, message and leader hint of a partition's response.

@@ -1,11 +1,12 @@
 //! Maps the broker's errors to the error codes of the gRPC API.
 
-use crate::{
-    metadata::{ProposeError, Rejection},
-    replication::{DeleteRecordsError, FetchError, ProduceError},
-    service::{ConfigChangeError, DeleteError, InitProducerError, ListOffsetsError, Refusal, TopicError},
+use crate::service::{
+    ConfigChangeError, DeleteError, InitProducerError, ListOffsetsError, Refusal, TopicError,
 };
+use cairn_metadata::ProposeError;
+use cairn_metadata::Rejection;
 use cairn_proto::{record::BatchError, v1::ErrorCode};
+use cairn_replication::{DeleteRecordsError, FetchError, ProduceError};
 
 /// An error code and message.
 pub(super) type Parts = (i32, String);

@@ -9,10 +9,10 @@ use super::{
 };
 use crate::{
     peers::Messages,
-    replication::{FetchError, ReadRequest},
     service::{FetchSession, Push, Subscription},
 };
 use cairn_proto::v1;
+use cairn_replication::{FetchError, ReadRequest};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, metadata::MetadataMap};

@@ -8,14 +8,12 @@ use super::{
     convert::{Invalid, number},
     error_code::{Coded, Parts, success},
 };
-use crate::{
-    coordinator::{
-        CoordinatorError, FoundOffsets, OFFSETS_TOPIC,
-        group::{Description, GroupError},
-        groups::{DeleteGroupError, NativeCommit, Place},
-        native::{Directive, NativeError},
-    },
-    service::{Context, GroupCallError, Refusal},
+use crate::service::{Context, GroupCallError, Refusal};
+use cairn_coordinator::{
+    CoordinatorError, FoundOffsets, OFFSETS_TOPIC,
+    group::{Description, GroupError},
+    groups::{DeleteGroupError, NativeCommit, Place},
+    native::{Directive, NativeError},
 };
 use cairn_proto::v1::{self, ErrorCode, groups_server::Groups};
 use tonic::{Request, Response, Status};
@@ -349,7 +347,7 @@ impl Coded for GroupError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replication::ProduceError;
+    use cairn_replication::ProduceError;
 
     #[test]
     fn possibly_written_record_maps_to_outcome_unknown() {

@@ -5,12 +5,10 @@ use super::{
     elsewhere::{Directed, directed},
     error_code::Coded,
 };
-use crate::{
-    ids::LeaderEpoch,
-    replication::{FetchError, OffsetAnswer, OffsetQuery},
-    service::OffsetRequest,
-};
+use crate::service::OffsetRequest;
+use cairn_base::ids::LeaderEpoch;
 use cairn_proto::v1::{self, log_server::Log, offset_query::At};
+use cairn_replication::{FetchError, OffsetAnswer, OffsetQuery};
 use tokio_stream::Empty;
 use tonic::{Request, Response, Status, Streaming};
 

@@ -4,18 +4,17 @@
 use super::{
     Services,
     call::{keepalive_interval, refused, shutting_down},
-    convert,
-    convert::Invalid,
+    convert::{self, Invalid},
     elsewhere::{Directed, directed},
     error_code::Coded,
 };
 use crate::{
-    ids::TopicPartition,
     peers::Messages,
-    replication::{Acks, ProduceError, ProduceRequest, Produced},
     service::{Broker, ProduceSession, Refusal, ReplyPlace},
 };
+use cairn_base::ids::TopicPartition;
 use cairn_proto::{keepalive, v1};
+use cairn_replication::{Acks, ProduceError, ProduceRequest, Produced};
 use std::{
     pin::Pin,
     sync::{Arc, OnceLock},

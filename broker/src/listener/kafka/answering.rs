@@ -5,13 +5,14 @@
 use super::{
     Shared,
     frame_reader::ReceivedFrame,
-    handlers::{self, produce, produce::PendingProduce},
+    handlers::{
+        self,
+        produce::{self, PendingProduce},
+    },
 };
-use crate::{
-    clock::Monotonic,
-    service::{Context, ListenerKind, MemoryPermit, Principal, Refusal},
-};
+use crate::service::{Context, ListenerKind, MemoryPermit, Principal, Refusal};
 use bytes::Bytes;
+use cairn_base::clock::Monotonic;
 use cairn_proto::kafka::{
     ApiKey, DecodeError, EncodeError, Frame, Reader, RequestBody, RequestHeader, ResponseBody,
     api_versions::ApiVersionsResponse, response_frame,

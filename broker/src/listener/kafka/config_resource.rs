@@ -1,11 +1,11 @@
 //! Parses config resources and maps settings to the protocol's codes, for the handlers that describe or alter settings.
 
 use crate::{
-    ids::BrokerId,
     listener::kafka::names::broker_number,
-    metadata::is_topic_name,
     service::{ConfigSource, ConfigType},
 };
+use cairn_base::ids::BrokerId;
+use cairn_metadata::is_topic_name;
 use cairn_proto::kafka::ErrorCode;
 
 /// The protocol's resource types.

@@ -5,10 +5,8 @@ use super::{
     error_code::Coded,
     names::{NONE, broker_number, host_and_port},
 };
-use crate::{
-    ids::TopicPartition,
-    service::{Broker, CurrentLeader, Misdirected},
-};
+use crate::service::{Broker, CurrentLeader, Misdirected};
+use cairn_base::ids::TopicPartition;
 use cairn_proto::kafka::{
     ErrorCode,
     leader::{LeaderIdAndEpoch, NodeEndpoint},

@@ -1,16 +1,15 @@
 //! Maps the broker's errors to Kafka error codes. Where Kafka has no exact code, the mapping uses the closest one that
 //! makes clients retry if and only if a retry can help.
 
-use crate::{
-    coordinator::{CoordinatorError, group::GroupError, groups::DeleteGroupError, native::NativeError},
-    metadata::{ProposeError, Rejection},
-    replication::{DeleteRecordsError, FetchError, ProduceError},
-    service::{
-        BrokerConfigError, ConfigChangeError, DeleteError, GroupCallError, InitProducerError,
-        ListOffsetsError, Refusal, TopicError,
-    },
+use crate::service::{
+    BrokerConfigError, ConfigChangeError, DeleteError, GroupCallError, InitProducerError, ListOffsetsError,
+    Refusal, TopicError,
 };
+use cairn_coordinator::{CoordinatorError, group::GroupError, groups::DeleteGroupError, native::NativeError};
+use cairn_metadata::ProposeError;
+use cairn_metadata::Rejection;
 use cairn_proto::{kafka::ErrorCode, record::BatchError};
+use cairn_replication::{DeleteRecordsError, FetchError, ProduceError};
 
 /// An error that has a Kafka error code.
 pub(super) trait Coded {

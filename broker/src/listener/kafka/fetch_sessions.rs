@@ -5,7 +5,8 @@
 //! not put back costs its client one full request. The numbers of sessions and partitions never exceed the limits;
 //! beyond them a client is served without a session.
 
-use crate::{clock::Monotonic, metadata::TOPIC_NAME_LENGTH_MAX};
+use cairn_base::clock::Monotonic;
+use cairn_metadata::TOPIC_NAME_LENGTH_MAX;
 use cairn_proto::kafka::{
     ErrorCode,
     fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData},

@@ -20,7 +20,8 @@ mod handlers;
 mod names;
 
 use super::{Accept, ConnectionLimits};
-use crate::{clock::Monotonic, service::Broker};
+use crate::service::Broker;
+use cairn_base::clock::Monotonic;
 use connection::Connection;
 use fetch_sessions::FetchSessions;
 use parking_lot::Mutex;

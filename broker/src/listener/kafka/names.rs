@@ -1,11 +1,9 @@
 //! Resolves the topics and partitions in requests against the metadata image, and converts metadata to the protocol's
 //! representation.
 
-use crate::{
-    ids::{BrokerId, LeaderEpoch, PartitionIndex, TopicId, TopicPartition},
-    metadata::{BrokerRecord, ClusterState, TOPIC_NAME_LENGTH_MAX, Topic},
-    service::Broker,
-};
+use crate::service::Broker;
+use cairn_base::ids::{BrokerId, LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
+use cairn_metadata::{BrokerRecord, ClusterState, TOPIC_NAME_LENGTH_MAX, Topic};
 use cairn_proto::kafka::ErrorCode;
 use std::sync::Arc;
 use uuid::Uuid;

@@ -6,15 +6,13 @@ use super::{
     config, runtime,
 };
 use crate::{
-    disk::{
-        OsDisk,
-        asking::{Stall, Step},
-    },
-    ids::{Offset, PartitionIndex, TopicId, TopicPartition},
     node::Node,
-    replication::{Acks, ProduceRequest, ReadRequest},
     service::{Context, FetchOnce, ListenerKind, Principal},
 };
+use cairn_base::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
+use cairn_disk::OsDisk;
+use cairn_disk::testing::{Stall, Step};
+use cairn_replication::{Acks, ProduceRequest, ReadRequest};
 use std::{sync::Arc, time::Duration};
 
 /// A fetch from offset 0 with a minimum of one byte.

@@ -2,12 +2,10 @@
 //! end.
 
 use super::{client::PATIENCE, runtime, start};
-use crate::{
-    ids::{BrokerEpoch, DirectoryId, IncarnationId},
-    metadata::{Command, Endpoints, Registration},
-    node::{Node, NodeFailure},
-};
+use crate::node::{Node, NodeFailure};
 use bytes::Bytes;
+use cairn_base::ids::{BrokerEpoch, DirectoryId, IncarnationId};
+use cairn_metadata::{Command, Endpoints, Registration};
 use cairn_proto::internal_v1::{self as wire, replica_client::ReplicaClient};
 use std::time::Duration;
 use tokio::{sync::mpsc, time::timeout};
@@ -34,7 +32,7 @@ fn process_fails_when_another_registers_with_its_broker_id() {
             disk_epoch: None,
             boot_id: None,
             suspect_logs: Vec::new(),
-            level_max: Some(crate::levels::FeatureLevel::LATEST),
+            level_max: Some(cairn_base::levels::FeatureLevel::LATEST),
         };
         let registration = Command::RegisterBroker(registration);
         node.metadata.propose(registration).await.expect("another one is this broker now");

@@ -4,12 +4,10 @@ use super::{
     client::{batch, request},
     runtime, start,
 };
-use crate::{
-    ids::{Offset, PartitionIndex, TopicId, TopicPartition},
-    metadata::ClusterState,
-    peers::Ranges,
-    replication::{RangeRequest, RangeSource as _},
-};
+use crate::peers::Ranges;
+use cairn_base::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
+use cairn_metadata::ClusterState;
+use cairn_replication::{RangeRequest, RangeSource as _};
 use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},

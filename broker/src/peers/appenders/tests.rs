@@ -1,11 +1,9 @@
 //! Tests which pushes may overtake each other while one thread is blocked on disk I/O.
 
 use super::*;
-use crate::{
-    ids::{LeaderEpoch, Offset, PartitionIndex, TopicId},
-    replication::link::{PushedRecords, Stretch},
-};
 use bytes::Bytes;
+use cairn_base::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use cairn_replication::stream::{PushedRecords, Stretch};
 use std::time::Duration;
 use tokio::{sync::mpsc, time::timeout};
 
@@ -21,7 +19,7 @@ fn push(number: u64, partition: u32, is_backlog: bool) -> Push {
         high_watermark: Offset(is_backlog.into()),
         log_start: Offset(0),
         start_cause: None,
-        cleaning: crate::storage::Cleaning::default(),
+        cleaning: cairn_storage::Cleaning::default(),
     })
 }
 

@@ -4,11 +4,9 @@
 //! check is never made again, so later lag or a new replica does not make it unready.
 
 use super::partition_list;
-use crate::{
-    ids::{BrokerId, TopicPartition},
-    metadata::ClusterState,
-    service::Broker,
-};
+use crate::service::Broker;
+use cairn_base::ids::{BrokerId, TopicPartition};
+use cairn_metadata::ClusterState;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -81,7 +79,7 @@ impl Broker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::scene::{PARTITION, fence, three_brokers};
+    use crate::service::fixture::{PARTITION, fence, three_brokers};
 
     #[test]
     fn only_replicas_of_partitions_with_a_leader_are_awaited() {

@@ -5,11 +5,10 @@
 //! is still in the ISR, and then commits a command that changes nothing, which brings its image up to date.
 
 use super::partition_list;
-use crate::{
-    ids::{BrokerId, LogId, TopicPartition},
-    metadata::{Attendance, BrokerRecord, ClusterState, Command, DiskCondition, PartitionRecord, RollCall},
-    service::{Broker, within},
-};
+use crate::service::{Broker, within};
+use cairn_base::ids::{BrokerId, LogId, TopicPartition};
+use cairn_metadata::{BrokerRecord, ClusterState, Command, DiskCondition, PartitionRecord};
+use cairn_quorum::{Attendance, RollCall};
 use std::{collections::BTreeSet, time::Duration};
 
 /// How long the quorum has to confirm that the image is current.
@@ -144,7 +143,7 @@ impl Facts<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::scene::{apply, epoch, fence, three_brokers};
+    use crate::service::fixture::{apply, epoch, fence, three_brokers};
 
     fn roll(voters: &[Attendance]) -> RollCall {
         let voters = (1..).map(BrokerId).zip(voters.iter().copied()).collect();

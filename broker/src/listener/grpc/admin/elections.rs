@@ -1,7 +1,6 @@
 //! Handles leader elections that an operator requests.
 
 use crate::{
-    ids::{BrokerId, PartitionEpoch, PartitionIndex},
     listener::grpc::{
         Services,
         cluster::known,
@@ -10,6 +9,7 @@ use crate::{
     },
     service::{Context, ElectionError, LossyElection, NamedPartition},
 };
+use cairn_base::ids::{BrokerId, PartitionEpoch, PartitionIndex};
 use cairn_proto::v1::{self, ErrorCode};
 
 impl Coded for ElectionError {

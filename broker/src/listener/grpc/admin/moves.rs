@@ -1,14 +1,14 @@
 //! Handles requests to start, cancel and list partition reassignments, and to drain brokers.
 
 use crate::{
-    ids::{BrokerId, PartitionIndex},
     listener::grpc::{
         Services,
         error_code::{Coded as _, success},
     },
-    metadata::{BrokerSet, Reason},
     service::{Context, Move, Placement, TopicError},
 };
+use cairn_base::ids::{BrokerId, PartitionIndex};
+use cairn_metadata::{BrokerSet, Reason};
 use cairn_proto::v1::{self, ErrorCode};
 use std::sync::Arc;
 

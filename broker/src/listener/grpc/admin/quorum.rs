@@ -1,13 +1,13 @@
 //! Handles requests to describe the metadata quorum and change its voters.
 
 use crate::{
-    ids::BrokerId,
     listener::grpc::{
         Services, cluster,
         error_code::{Coded, success},
     },
     service::{Context, VoterError},
 };
+use cairn_base::ids::BrokerId;
 use cairn_proto::v1::{self, ErrorCode};
 
 impl Coded for VoterError {

@@ -1,15 +1,13 @@
 //! Converts the coordinator's results to responses of the `Groups` service.
 
 use super::super::convert::number;
-use crate::{
-    coordinator::{
-        FoundOffsets,
-        group::{DescribedMember, Description, GroupKind},
-        groups::Place,
-        native::Directive,
-        subscription::{places_of, topics_of},
-    },
-    ids::TopicId,
+use cairn_base::ids::TopicId;
+use cairn_coordinator::{
+    FoundOffsets,
+    group::{DescribedMember, Description, GroupKind},
+    groups::Place,
+    native::Directive,
+    subscription::{places_of, topics_of},
 };
 use cairn_proto::v1;
 use std::collections::BTreeMap;
@@ -34,7 +32,7 @@ pub(super) fn directive(directive: Directive) -> v1::GroupHeartbeatResponse {
 }
 
 pub(super) fn offsets(found: FoundOffsets) -> Vec<v1::FetchedOffset> {
-    let one = |((topic, partition), committed): (Place, crate::coordinator::record::CommittedOffset)| {
+    let one = |((topic, partition), committed): (Place, cairn_coordinator::record::CommittedOffset)| {
         Some(v1::FetchedOffset {
             topic,
             topic_id: committed.topic.as_bytes().to_vec().into(),

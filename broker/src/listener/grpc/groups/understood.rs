@@ -2,17 +2,15 @@
 //! coordinator stores it.
 
 use super::super::convert::{self, Invalid, invalid};
-use crate::{
-    coordinator::{
-        FoundOffsets,
-        group::Waiter,
-        groups::Place,
-        native::{Beat, Profile},
-        record::CommittedOffset,
-    },
-    ids::TopicId,
-    metadata::ClusterState,
+use cairn_base::ids::TopicId;
+use cairn_coordinator::{
+    FoundOffsets,
+    group::Waiter,
+    groups::Place,
+    native::{Beat, Profile},
+    record::CommittedOffset,
 };
+use cairn_metadata::ClusterState;
 use cairn_proto::v1;
 use std::time::Duration;
 
@@ -71,7 +69,7 @@ pub(super) fn offsets(
         let place = (one.topic, place_number(one.partition)?);
         let known = image.topic_by_name(&place.0).filter(|topic| {
             let is_meant = one.topic_id.is_empty() || one.topic_id[..] == topic.id.as_bytes()[..];
-            is_meant && topic.partition(crate::ids::PartitionIndex(one.partition)).is_some()
+            is_meant && topic.partition(cairn_base::ids::PartitionIndex(one.partition)).is_some()
         });
         let Some(id) = known.map(|topic| topic.id) else {
             unknown.push(place);

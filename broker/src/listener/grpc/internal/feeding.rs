@@ -3,13 +3,13 @@
 
 use super::InternalServices;
 use crate::{
-    ids::{BrokerEpoch, BrokerId},
     listener::grpc::pushes::{Pushes, WithBatches},
     peers::{self, LinkBell, Messages},
-    replication::link::{Feed, Push},
 };
 use bytes::Bytes;
+use cairn_base::ids::{BrokerEpoch, BrokerId};
 use cairn_proto::internal_v1::{self as wire, replica_server::ReplicaServer};
+use cairn_replication::stream::{Feed, Push};
 use std::{
     convert::Infallible,
     future::ready,

@@ -10,17 +10,17 @@ use super::{
     connection::{self, Connection},
 };
 use crate::{
-    ids::BrokerId,
     listener::{Accept, ConnectionLimits},
-    metadata::{BoxStream, Handle},
     peers::range_request,
-    replication::Replicas,
     telemetry::metrics::Metrics,
 };
+use cairn_base::ids::BrokerId;
 use cairn_proto::internal_v1::{
     self as wire, Envelope,
     peer_server::{Peer, PeerServer},
 };
+use cairn_quorum::{BoxStream, Handle};
+use cairn_replication::Replicas;
 use feeding::ReplicaService;
 use std::{
     sync::{Arc, OnceLock},

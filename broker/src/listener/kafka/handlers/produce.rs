@@ -2,19 +2,17 @@
 //! their order. The response is sent when the last batch completes or the client's timeout expires.
 
 use crate::{
-    clock::Monotonic,
-    ids::TopicPartition,
     listener::kafka::{
         answering::{AnsweringError, Replying},
         elsewhere::Elsewhere,
         error_code::Coded,
         names::{TopicKey, partition},
     },
-    metadata::ClusterState,
-    replication::{Acks, ProduceError, ProduceRequest, Produced},
     service::{Broker, Context, PendingBatches},
 };
 use bytes::Bytes;
+use cairn_base::{clock::Monotonic, ids::TopicPartition};
+use cairn_metadata::ClusterState;
 use cairn_proto::{
     kafka::{
         ErrorCode, Frame,
@@ -26,6 +24,7 @@ use cairn_proto::{
     },
     record::{BatchError, BatchHeader, Compression},
 };
+use cairn_replication::{Acks, ProduceError, ProduceRequest, Produced};
 use std::time::Duration;
 
 /// The first version that allows zstd (KIP-110).

@@ -1,0 +1,46 @@
+//! Builds the record batch for a coordinator write. A group's state is one record that holds the metadata of all its
+//! members. With many members and many topics it would exceed the batch size limit, but it repeats the same topic
+//! names, so large batches are compressed.
+
+use crate::groups::Record;
+use bytes::Bytes;
+use cairn_record::{BatchBuilder, BatchError, BatchOptions, Compression};
+
+/// Smaller writes are not compressed, because offset commits are frequent.
+const COMPRESSED_FROM_BYTES: usize = 64 << 10;
+
+/// Builds one batch from all the records.
+///
+/// # Errors
+/// The records are too many or too large for one batch.
+pub(crate) fn batch_of(records: &[Record], now_ms: i64) -> Result<Bytes, BatchError> {
+    let bytes_of = |record: &Record| record.key.len() + record.value.as_ref().map_or(0, Bytes::len);
+    let is_large = records.iter().map(bytes_of).sum::<usize>() >= COMPRESSED_FROM_BYTES;
+    // Only zstd has a window large enough to match the previous member's metadata.
+    let compression = if is_large { Compression::Zstd } else { Compression::None };
+    let mut builder = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
+    for Record { key, value } in records {
+        builder.append(now_ms, Some(key), value.as_deref(), &[])?;
+    }
+    builder.finish_smallest()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::subscription::encode_subscription;
+    use cairn_record::{Batch, DecompressLimit};
+
+    #[test]
+    fn metadata_of_15_members_with_2000_topics_fits_one_batch() {
+        let topics = (0..2000).map(|topic| format!("team-{topic:04}.orders-of-the-day.events.v1")).collect();
+        let said = Bytes::from(encode_subscription(&topics).repeat(15));
+        assert!(said.len() > 1 << 20, "{} bytes", said.len());
+        let record = Record { key: Bytes::from_static(b"group"), value: Some(said.clone()) };
+        let bytes = batch_of(&[record], 1000).expect("a batch");
+        assert!(bytes.len() < 1 << 18, "{} bytes", bytes.len());
+        let batch = Batch::parse(bytes).expect("intact");
+        let mut records = batch.records(DecompressLimit { bytes_max: 2 << 20 }).expect("readable");
+        assert_eq!(records.next().expect("a record").expect("intact").value, Some(said));
+    }
+}

@@ -1,0 +1,61 @@
+//! Errors that the group coordinator returns.
+
+use crate::{group::GroupError, groups::DeleteGroupError, native::NativeError};
+use cairn_replication::ProduceError;
+use thiserror::Error;
+
+/// Why the coordinator rejected a group request.
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+pub enum CoordinatorError {
+    /// Another broker coordinates the group.
+    #[error("this broker is not the group's coordinator: look up the coordinator again")]
+    NotCoordinator,
+    /// The coordinator is still loading its groups from the offsets topic.
+    #[error("the coordinator is loading its groups: retry")]
+    Loading,
+    /// No broker can coordinate the group now, for example because the offsets topic is missing or has no leader.
+    #[error("the group's coordinator is not available ({0}): retry")]
+    NotAvailable(String),
+    /// The record was appended, but it may or may not be committed.
+    #[error("outcome unknown, the group may have changed ({0}): retry")]
+    OutcomeUnknown(String),
+    /// The group name is empty or too long.
+    #[error("a group name must be 1 to {max} bytes long, got {given}")]
+    InvalidName {
+        /// Length of the name in bytes.
+        given: usize,
+        /// Maximum length in bytes.
+        max: usize,
+    },
+    /// The metadata string of a committed offset is too long.
+    #[error("offset metadata of {given} bytes exceeds the limit of {max} bytes (offset.metadata.max.bytes)")]
+    MetadataTooLong {
+        /// Length of the metadata in bytes.
+        given: usize,
+        /// Maximum length in bytes.
+        max: usize,
+    },
+    /// The request's records do not fit in one batch.
+    #[error("the request exceeds the batch size limit of the offsets topic: split it into smaller requests")]
+    TooLarge,
+    /// A classic group rejected the request.
+    #[error(transparent)]
+    Group(#[from] GroupError),
+    /// A native (gRPC) group rejected the request.
+    #[error(transparent)]
+    Native(#[from] NativeError),
+    /// The group or its offsets cannot be deleted or reset.
+    #[error(transparent)]
+    Delete(#[from] DeleteGroupError),
+}
+
+impl From<ProduceError> for CoordinatorError {
+    fn from(error: ProduceError) -> Self {
+        match error {
+            ProduceError::NotLeader | ProduceError::FencedLeaderEpoch { .. } => Self::NotCoordinator,
+            ProduceError::TooLarge { .. } | ProduceError::BeyondJournal { .. } => Self::TooLarge,
+            other if other.nothing_appended() => Self::NotAvailable(other.to_string()),
+            other => Self::OutcomeUnknown(other.to_string()),
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Describes a classic group, for admin requests and for storage, and restores it from a stored description.
+
+use super::{Group, GroupOptions, Member, Phase, after};
+use bytes::Bytes;
+use cairn_base::clock::Monotonic;
+use std::collections::BTreeMap;
+
+/// The protocol that a group's members use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GroupKind {
+    /// Kafka protocol clients. The group leader assigns partitions.
+    Classic,
+    /// gRPC clients. The coordinator assigns partitions.
+    Native,
+}
+
+/// A snapshot of a group, used in admin responses and in the group's record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Description {
+    /// The protocol of the current members, or of the last ones if the group is empty.
+    pub kind: GroupKind,
+    /// `Empty` or `Stable`. A classic group can also be `PreparingRebalance` or `CompletingRebalance`, and a native
+    /// group `Reconciling`.
+    pub state: &'static str,
+    /// The generation of a classic group, or the epoch of a native group.
+    pub generation: i32,
+    /// For example `consumer` or `connect`. An empty group keeps its last value.
+    pub protocol_type: Option<String>,
+    /// The chosen assignor.
+    pub protocol: Option<String>,
+    /// Member id of the group leader, which computes the assignment.
+    pub leader: Option<String>,
+    /// All members, ordered by member id.
+    pub members: Vec<DescribedMember>,
+}
+
+/// One member in a [`Description`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DescribedMember {
+    /// The member id.
+    pub id: String,
+    /// The member's settings, metadata and assignment.
+    pub member: Member,
+}
+
+impl Group {
+    /// Returns a snapshot of the group.
+    pub fn describe(&self) -> Description {
+        let state = match self.phase {
+            Phase::Empty => "Empty",
+            Phase::Preparing { .. } => "PreparingRebalance",
+            Phase::Completing { .. } => "CompletingRebalance",
+            Phase::Stable => "Stable",
+        };
+        let described = |(id, member): (&String, &Member)| {
+            let member = Member { joining: None, syncing: None, ..member.clone() };
+            DescribedMember { id: id.clone(), member }
+        };
+        Description {
+            kind: GroupKind::Classic,
+            state,
+            generation: self.generation,
+            protocol_type: self.protocol_type.clone(),
+            protocol: self.protocol.clone(),
+            leader: self.leader.clone(),
+            members: self.members.iter().map(described).collect(),
+        }
+    }
+
+    /// Returns each member's metadata for the chosen assignor, or else for the member's preferred assignor.
+    pub fn subscriptions(&self) -> impl Iterator<Item = Bytes> + '_ {
+        self.members.values().map(|member| match &self.protocol {
+            Some(protocol) if member.supports(protocol) => member.metadata(protocol),
+            _ => member.assignors.first().map(|assignor| assignor.metadata.clone()).unwrap_or_default(),
+        })
+    }
+
+    /// Restarts every member's session timer.
+    pub fn begin_sessions(&mut self, now: Monotonic) {
+        self.members.values_mut().for_each(|member| member.refresh(now));
+    }
+
+    /// Restores a group from its stored description. Each member gets a full session timeout to send a heartbeat.
+    pub fn restore(options: GroupOptions, written: Description, now: Monotonic) -> Self {
+        let mut members = BTreeMap::new();
+        for DescribedMember { id, mut member } in written.members {
+            member.expires = after(now, member.session_timeout);
+            (member.joining, member.syncing) = (None, None);
+            (member.is_new, member.has_synced) = (false, true);
+            members.insert(id, member);
+        }
+        let phase = if members.is_empty() { Phase::Empty } else { Phase::Stable };
+        let Description { generation, protocol_type, protocol, leader, .. } = written;
+        let (pending, replaced) = (BTreeMap::new(), BTreeMap::new());
+        Self { options, phase, generation, protocol_type, protocol, leader, members, pending, replaced }
+    }
+}

@@ -1,0 +1,360 @@
+//! All groups of one coordinator shard, with their committed offsets. Takes requests, the time and replayed records;
+//! returns responses and records to write. Uses no clock, lock or disk.
+//!
+//! Invariants:
+//! * An offset is visible only after its record is durable, and only a tombstone removes it.
+//! * Replaying all records with [`Groups::replay`] restores the groups as they were at the last write. Replay tolerates
+//!   any order, duplicates, and records that compaction removed.
+
+mod administration;
+mod of_natives;
+mod replay;
+
+pub use administration::DeleteGroupError;
+pub use of_natives::{CheckedCommit, NativeCommit};
+
+use crate::{
+    group::{
+        Description, Effect, Group, GroupError, GroupKind, GroupOptions, JoinRequest, Leaver, SyncRequest,
+        Waiter,
+    },
+    native::{NativeEffect, NativeGroup},
+    record::{CommittedOffset, Key, encode_group, encode_key, encode_offset},
+};
+use bytes::Bytes;
+use cairn_base::clock::Monotonic;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+/// A topic name and a partition index.
+pub type Place = (String, i32);
+
+/// A record to append to the offsets topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Record {
+    /// The encoded [`Key`].
+    pub key: Bytes,
+    /// The key's new value, or `None` for a tombstone.
+    pub value: Option<Bytes>,
+}
+
+/// Identifies the sender of an offset commit or a heartbeat.
+#[derive(Clone, Debug)]
+pub struct Committer {
+    /// The member id. Empty if the client is not a group member.
+    pub member_id: String,
+    /// The group instance id of a static member.
+    pub instance_id: Option<String>,
+    /// The member's generation. Negative if the client is not a group member.
+    pub generation: i32,
+}
+
+/// Effects for the caller to perform, each with the name of its group.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Effects {
+    /// Effects of classic groups.
+    pub classic: Vec<(String, Effect)>,
+    /// Effects of native (gRPC) groups.
+    pub native: Vec<(String, NativeEffect)>,
+}
+
+/// All state for one group name. At most one of `group` and `native` has members.
+struct Entry {
+    group: Group,
+    native: NativeGroup,
+    /// The protocol of the current members, or of the last ones if the group is empty.
+    kind: GroupKind,
+    offsets: BTreeMap<Place, CommittedOffset>,
+    /// The deadline under which this group is stored in `Groups::deadlines`.
+    deadline: Option<Monotonic>,
+    /// Wall-clock time at which the group became empty, in ms.
+    empty_since_ms: Option<i64>,
+}
+
+/// The groups of one shard, indexed by name and by next deadline.
+pub struct Groups {
+    options: GroupOptions,
+    groups: BTreeMap<String, Entry>,
+    deadlines: BTreeSet<(Monotonic, String)>,
+}
+
+impl Groups {
+    /// Creates an empty set of groups.
+    pub fn new(options: GroupOptions) -> Self {
+        Self { options, groups: BTreeMap::new(), deadlines: BTreeSet::new() }
+    }
+
+    /// Handles a join request. Creates the group if it does not exist.
+    pub fn join(&mut self, group: &str, request: JoinRequest, now: Monotonic) -> Vec<Effect> {
+        let options = &self.options;
+        self.groups.entry(group.to_string()).or_insert_with(|| Entry::new(options));
+        let joined = self.with(group, |entry| {
+            if !entry.native.is_empty() {
+                return vec![Effect::Joined(request.waiter, Err(GroupError::OtherKind))];
+            }
+            let effects = entry.group.join(request, now);
+            if !entry.group.is_empty() {
+                entry.kind = GroupKind::Classic;
+            }
+            effects
+        });
+        joined.unwrap_or_default()
+    }
+
+    /// Handles a sync request.
+    pub fn sync(&mut self, group: &str, request: SyncRequest, now: Monotonic) -> Vec<Effect> {
+        let waiter = request.waiter;
+        let effects = self.with(group, |entry| entry.group.sync(request, now));
+        effects.unwrap_or_else(|| vec![Effect::Synced(waiter, Err(GroupError::UnknownMember))])
+    }
+
+    /// Handles a heartbeat.
+    ///
+    /// # Errors
+    /// See [`Group::heartbeat`].
+    pub fn heartbeat(&mut self, group: &str, who: &Committer, now: Monotonic) -> Result<(), GroupError> {
+        let instance = who.instance_id.as_deref();
+        self.with(group, |entry| entry.group.heartbeat(&who.member_id, instance, who.generation, now))
+            .unwrap_or(Err(GroupError::UnknownMember))
+    }
+
+    /// Removes members from a group. Returns one result per member, and the effects.
+    pub fn leave(
+        &mut self,
+        group: &str,
+        leavers: &[Leaver],
+        now: Monotonic,
+    ) -> (Vec<Result<(), GroupError>>, Vec<Effect>) {
+        let unknown = || (vec![Err(GroupError::UnknownMember); leavers.len()], Vec::new());
+        self.with(group, |entry| entry.group.leave(leavers, now)).unwrap_or_else(unknown)
+    }
+
+    /// Encodes the group's current state, for [`Effect::Write`] and [`Effect::WriteReplaced`].
+    pub fn record_of(&self, group: &str, now_ms: i64) -> Option<Record> {
+        let entry = self.groups.get(group)?;
+        let key = encode_key(&Key::Group(group.to_string()));
+        Some(Record { key, value: Some(encode_group(&entry.group.describe(), now_ms)) })
+    }
+
+    /// Reports the result of an [`Effect::Write`].
+    pub fn written(
+        &mut self,
+        group: &str,
+        (generation, is_durable): (i32, bool),
+        (now, now_ms): (Monotonic, i64),
+    ) -> Vec<Effect> {
+        let effects = self.with(group, |entry| {
+            entry.note_members(now_ms);
+            entry.group.written(generation, is_durable, now)
+        });
+        effects.unwrap_or_default()
+    }
+
+    /// Reports the result of an [`Effect::WriteReplaced`].
+    pub fn replaced(&mut self, group: &str, waiter: Waiter, is_durable: bool) -> Option<Effect> {
+        self.with(group, |entry| entry.group.replaced(waiter, is_durable)).flatten()
+    }
+
+    /// Validates an offset commit and returns the records to write. Once they are durable, the caller makes the offsets
+    /// visible with [`Groups::committed`], which also creates a group that has never had members.
+    ///
+    /// # Errors
+    /// See [`Group::check_commit`].
+    pub fn commit(
+        &mut self,
+        group: &str,
+        who: &Committer,
+        offsets: &BTreeMap<Place, CommittedOffset>,
+        now: Monotonic,
+    ) -> Result<Vec<Record>, GroupError> {
+        let instance = who.instance_id.as_deref();
+        let checked = self.with(group, |entry| match entry.native.is_empty() {
+            true => entry.group.check_commit(&who.member_id, instance, who.generation, now),
+            // Only its own members may commit for a native group.
+            false => Err(GroupError::UnknownMember),
+        });
+        match checked {
+            Some(result) => result?,
+            // The client has a generation but the group does not exist, so the group was deleted.
+            None if who.generation >= 0 => return Err(GroupError::IllegalGeneration { current: -1 }),
+            None => {}
+        }
+        Ok(offset_records(group, offsets))
+    }
+
+    /// Makes offsets visible after their records became durable.
+    pub fn committed(&mut self, group: &str, offsets: BTreeMap<Place, CommittedOffset>, now_ms: i64) {
+        let options = &self.options;
+        let entry = self.groups.entry(group.to_string()).or_insert_with(|| Entry::new(options));
+        if entry.has_no_member() {
+            entry.empty_since_ms.get_or_insert(now_ms);
+        }
+        entry.offsets.extend(offsets);
+    }
+
+    /// Returns the group's committed offset for one partition.
+    pub fn offset(&self, group: &str, place: &Place) -> Option<&CommittedOffset> {
+        self.groups.get(group)?.offsets.get(place)
+    }
+
+    /// Returns all committed offsets of the group.
+    pub fn offsets(&self, group: &str) -> impl Iterator<Item = (&Place, &CommittedOffset)> {
+        self.groups.get(group).into_iter().flat_map(|entry| &entry.offsets)
+    }
+
+    /// Applies a group deletion after its tombstones became durable. Removes the given offsets, and the group too
+    /// unless a member has joined since. An offset whose commit was in flight during the deletion stays, as it does in
+    /// the log.
+    pub fn forget(&mut self, group: &str, places: &[Place]) {
+        self.forget_offsets(group, places.iter());
+        let options = self.options.clone();
+        self.with(group, |entry| {
+            if entry.has_no_member() {
+                entry.group = Group::new(options.clone());
+                entry.native = NativeGroup::new(options);
+            }
+        });
+    }
+
+    fn remove(&mut self, group: &str) {
+        if let Some(entry) = self.groups.remove(group)
+            && let Some(deadline) = entry.deadline
+        {
+            self.deadlines.remove(&(deadline, group.to_string()));
+        }
+    }
+
+    /// Returns tombstones for these offsets. Once they are durable, the caller calls [`Groups::forget_offsets`].
+    pub fn delete_offsets<'a>(&self, group: &str, places: impl Iterator<Item = &'a Place>) -> Vec<Record> {
+        let known = |place: &&Place| self.offset(group, place).is_some();
+        tombstones(group, places.filter(known))
+    }
+
+    /// Removes offsets after their tombstones became durable.
+    pub fn forget_offsets<'a>(&mut self, group: &str, places: impl Iterator<Item = &'a Place>) {
+        if let Some(entry) = self.groups.get_mut(group) {
+            for place in places {
+                entry.offsets.remove(place);
+            }
+        }
+    }
+
+    /// Returns the groups that have had no member and no commit for `retention`. `age_ms` converts a wall-clock
+    /// timestamp to an age.
+    pub fn expired(&self, retention: Duration, age_ms: impl Fn(i64) -> i64) -> Vec<String> {
+        let retention_ms = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
+        let is_old = |stamp_ms: i64| age_ms(stamp_ms) >= retention_ms;
+        let is_expired = |entry: &Entry| {
+            let since_ms = entry.empty_since_ms.filter(|_| entry.has_no_member());
+            since_ms.is_some_and(is_old) && entry.offsets.values().all(|offset| is_old(offset.committed_ms))
+        };
+        let expired = self.groups.iter().filter(|(_, entry)| is_expired(entry));
+        expired.map(|(group, _)| group.clone()).collect()
+    }
+
+    /// Returns, per group, the partitions with committed offsets whose topic no longer exists.
+    pub fn offsets_without_topic(&self, is_there: impl Fn(&str) -> bool) -> Vec<(String, Vec<Place>)> {
+        let of_group = |(group, entry): (&String, &Entry)| {
+            let places = entry.offsets.keys().filter(|(topic, _)| !is_there(topic));
+            let places: Vec<Place> = places.cloned().collect();
+            (!places.is_empty()).then(|| (group.clone(), places))
+        };
+        self.groups.iter().filter_map(of_group).collect()
+    }
+
+    /// Returns when [`Groups::tick`] must be called next, unless another event comes first.
+    pub fn next_deadline(&self) -> Option<Monotonic> {
+        self.deadlines.first().map(|(deadline, _)| *deadline)
+    }
+
+    /// Processes all deadlines that are due at `now`.
+    pub fn tick(&mut self, now: Monotonic) -> Effects {
+        let mut effects = Effects::default();
+        while let Some((deadline, group)) = self.deadlines.first().cloned().filter(|(at, _)| *at <= now) {
+            // Remove the deadline first. `with` inserts the group's next one, which may be this same instant.
+            self.deadlines.remove(&(deadline, group.clone()));
+            if let Some(entry) = self.groups.get_mut(&group) {
+                entry.deadline = None;
+            }
+            let ticked = self.with(&group, |entry| (entry.group.tick(now), entry.native.tick(now)));
+            let (classic, native) = ticked.unwrap_or_default();
+            effects.classic.extend(classic.into_iter().map(|effect| (group.clone(), effect)));
+            effects.native.extend(native.into_iter().map(|effect| (group.clone(), effect)));
+        }
+        effects
+    }
+
+    /// Runs `act` on a group and updates the deadline index. Removes the group if it has no state left, so that a
+    /// rejected request does not create one.
+    fn with<T>(&mut self, group: &str, act: impl FnOnce(&mut Entry) -> T) -> Option<T> {
+        let entry = self.groups.get_mut(group)?;
+        let outcome = act(entry);
+        let next = entry.next_deadline();
+        if next != entry.deadline {
+            if let Some(earlier) = std::mem::replace(&mut entry.deadline, next) {
+                self.deadlines.remove(&(earlier, group.to_string()));
+            }
+            self.deadlines.extend(next.map(|deadline| (deadline, group.to_string())));
+        }
+        if entry.is_blank() {
+            self.remove(group);
+        }
+        Some(outcome)
+    }
+}
+
+impl Entry {
+    fn new(options: &GroupOptions) -> Self {
+        let (group, native) = (Group::new(options.clone()), NativeGroup::new(options.clone()));
+        let kind = GroupKind::Classic;
+        Self { group, native, kind, offsets: BTreeMap::new(), deadline: None, empty_since_ms: None }
+    }
+
+    fn has_no_member(&self) -> bool {
+        self.group.is_empty() && self.native.is_empty()
+    }
+
+    /// Records when the group became empty, or clears that time if it has members.
+    fn note_members(&mut self, now_ms: i64) {
+        let is_empty = self.has_no_member();
+        self.empty_since_ms = is_empty.then(|| self.empty_since_ms.unwrap_or(now_ms));
+    }
+
+    fn describe(&self) -> Description {
+        match self.kind {
+            GroupKind::Classic => self.group.describe(),
+            GroupKind::Native => self.native.describe(),
+        }
+    }
+
+    fn next_deadline(&self) -> Option<Monotonic> {
+        self.group.next_deadline().into_iter().chain(self.native.next_deadline()).min()
+    }
+
+    /// Whether the entry is indistinguishable from a group that never existed.
+    fn is_blank(&self) -> bool {
+        let is_new = self.group.generation() == 0 && self.native.epoch() == 0;
+        self.offsets.is_empty() && self.has_no_member() && is_new
+    }
+}
+
+fn offset_records(group: &str, offsets: &BTreeMap<Place, CommittedOffset>) -> Vec<Record> {
+    let record = |((topic, partition), committed): (&Place, &CommittedOffset)| {
+        let key = Key::Offset { group: group.into(), topic: topic.clone(), partition: *partition };
+        Record { key: encode_key(&key), value: Some(encode_offset(committed)) }
+    };
+    offsets.iter().map(record).collect()
+}
+
+fn tombstones<'a>(group: &str, places: impl Iterator<Item = &'a Place>) -> Vec<Record> {
+    let tombstone = |(topic, partition): &Place| {
+        let key = Key::Offset { group: group.into(), topic: topic.clone(), partition: *partition };
+        Record { key: encode_key(&key), value: None }
+    };
+    places.map(tombstone).collect()
+}
+
+#[cfg(test)]
+mod tests;

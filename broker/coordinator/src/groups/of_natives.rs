@@ -1,0 +1,123 @@
+//! Operations on native (gRPC) groups. Offsets belong to the group name, so a Kafka client resumes where a native group
+//! stopped, and vice versa.
+
+use super::{Entry, Groups, Place, Record, offset_records};
+use crate::{
+    group::GroupKind,
+    native::{Beat, Lookup, NativeEffect, NativeError},
+    native_record::encode_native,
+    record::{CommittedOffset, Key, encode_key},
+};
+use cairn_base::{
+    clock::Monotonic,
+    ids::{PartitionIndex, TopicPartition},
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// An offset commit from a native member.
+#[derive(Clone, Debug)]
+pub struct NativeCommit {
+    /// The sender's member id.
+    pub member_id: String,
+    /// The member epoch in which the commit was sent.
+    pub epoch: i32,
+    /// A sequence number that increases with each of the member's commits.
+    pub number: u64,
+    /// The offsets to commit.
+    pub offsets: BTreeMap<Place, CommittedOffset>,
+}
+
+/// A validated commit, split into accepted and rejected partitions.
+#[derive(Debug)]
+pub struct CheckedCommit {
+    /// The records to write.
+    pub records: Vec<Record>,
+    /// The accepted offsets, which `records` encode.
+    pub offsets: BTreeMap<Place, CommittedOffset>,
+    /// Partitions that the member does not own, or no longer owns.
+    pub refused: BTreeSet<Place>,
+}
+
+impl Groups {
+    /// Handles a native member's heartbeat. Creates the group if it does not exist.
+    pub fn native_heartbeat(
+        &mut self,
+        group: &str,
+        beat: Beat,
+        lookup: Lookup<'_>,
+        now: Monotonic,
+    ) -> Vec<NativeEffect> {
+        let options = &self.options;
+        self.groups.entry(group.to_string()).or_insert_with(|| Entry::new(options));
+        let effects = self.with(group, |entry| {
+            if !entry.group.is_empty() {
+                return vec![NativeEffect::Answer(beat.waiter, Err(NativeError::OtherKind))];
+            }
+            let effects = entry.native.heartbeat(beat, lookup, now);
+            if !entry.native.is_empty() {
+                (entry.kind, entry.empty_since_ms) = (GroupKind::Native, None);
+            }
+            effects
+        });
+        effects.unwrap_or_default()
+    }
+
+    /// Removes a member from a native group.
+    ///
+    /// # Errors
+    /// The member is unknown.
+    pub fn native_leave(
+        &mut self,
+        group: &str,
+        member_id: &str,
+        now: Monotonic,
+    ) -> Result<Vec<NativeEffect>, NativeError> {
+        self.with(group, |entry| entry.native.leave(member_id, now))
+            .unwrap_or(Err(NativeError::UnknownMember))
+    }
+
+    /// Encodes the group's current state, for [`NativeEffect::Write`].
+    pub fn native_record_of(&self, group: &str, now_ms: i64) -> Option<Record> {
+        let entry = self.groups.get(group)?;
+        let key = encode_key(&Key::Native(group.to_string()));
+        Some(Record { key, value: Some(encode_native(&entry.native.to_written(), now_ms)) })
+    }
+
+    /// Reports the result of a [`NativeEffect::Write`].
+    pub fn native_written(
+        &mut self,
+        group: &str,
+        version: u64,
+        outcome: Result<(), String>,
+        now_ms: i64,
+    ) -> Vec<NativeEffect> {
+        let effects = self.with(group, |entry| {
+            entry.note_members(now_ms);
+            entry.native.written(version, outcome)
+        });
+        effects.unwrap_or_default()
+    }
+
+    /// Validates a native member's commit and returns records for the partitions that it may commit. Once they are
+    /// durable, the caller makes the offsets visible with [`Groups::committed`].
+    ///
+    /// # Errors
+    /// The whole commit is rejected: the member is unknown, or its epoch or sequence number is invalid.
+    pub fn native_commit(&mut self, group: &str, commit: NativeCommit) -> Result<CheckedCommit, NativeError> {
+        let NativeCommit { member_id, epoch, number, mut offsets } = commit;
+        let held = |((_, index), committed): (&Place, &CommittedOffset)| TopicPartition {
+            topic: committed.topic,
+            // Map a negative index to `u32::MAX`, which no member owns.
+            partition: PartitionIndex(u32::try_from(*index).unwrap_or(u32::MAX)),
+        };
+        let who = (member_id.as_str(), epoch);
+        let checked =
+            self.with(group, |entry| entry.native.check_commit(who, number, offsets.iter().map(held)));
+        let places = checked.unwrap_or(Err(NativeError::UnknownMember))?;
+        let verdicts = offsets.keys().cloned().zip(places);
+        let refused: BTreeSet<Place> =
+            verdicts.filter(|(_, verdict)| !verdict.is_allowed).map(|(place, _)| place).collect();
+        offsets.retain(|place, _| !refused.contains(place));
+        Ok(CheckedCommit { records: offset_records(group, &offsets), offsets, refused })
+    }
+}

@@ -1,0 +1,357 @@
+//! The coordinator's API for the rest of the broker. Each call finds the group's shard, runs the state machine under
+//! the shard's lock, and waits for the response after releasing the lock.
+
+use crate::{
+    error::CoordinatorError,
+    group::{Description, Effect, GroupError, JoinRequest, Joined, Leaver, SyncRequest, Synced},
+    groups::{Committer, Groups, Place, Record},
+    record::CommittedOffset,
+    shard::{Answered, Shard, ShardState, Then, Tools},
+};
+use cairn_base::{clock::Monotonic, ids::PartitionIndex};
+use parking_lot::RwLock;
+use std::{collections::BTreeMap, sync::Arc};
+use tokio::sync::{Notify, oneshot, watch};
+
+/// Maximum length of a group name in bytes.
+const GROUP_BYTES_MAX: usize = 249;
+/// Maximum length of an offset's metadata string in bytes (Kafka's `offset.metadata.max.bytes`).
+pub const METADATA_BYTES_MAX: usize = 4096;
+
+/// The shards that this broker leads, by partition of the offsets topic. `partitions` is that topic's partition count,
+/// or 0 until the topic exists.
+#[derive(Default)]
+pub(crate) struct Shards {
+    pub(crate) partitions: u32,
+    pub(crate) led: BTreeMap<PartitionIndex, Arc<Shard>>,
+}
+
+/// A handle to the group coordinator. Cheap to clone.
+#[derive(Clone)]
+pub struct Coordinator {
+    pub(crate) inner: Arc<Inner>,
+}
+
+pub(crate) struct Inner {
+    pub(crate) tools: Tools,
+    pub(crate) shards: RwLock<Shards>,
+    /// Wakes the worker when the next deadline has moved earlier.
+    pub(crate) hurry: Notify,
+    /// Signals that the set of shards changed or that a shard finished loading.
+    pub(crate) news: watch::Sender<()>,
+}
+
+impl std::fmt::Debug for Coordinator {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Coordinator").finish_non_exhaustive()
+    }
+}
+
+mod of_natives;
+
+/// Committed offsets by topic and partition.
+pub type FoundOffsets = BTreeMap<Place, CommittedOffset>;
+
+/// The result of an offset deletion. Omits partitions that had no committed offset and are not in use.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ForgottenOffsets {
+    /// Partitions whose offsets were deleted.
+    pub gone: Vec<Place>,
+    /// Partitions that were skipped because members subscribe to their topic.
+    pub in_use: Vec<Place>,
+}
+
+impl Coordinator {
+    /// Waits until this broker has loaded the group's shard.
+    ///
+    /// # Errors
+    /// The name is invalid or this broker is not the group's coordinator. See [`CoordinatorError`].
+    pub async fn ready(&self, group: &str) -> Result<(), CoordinatorError> {
+        let mut news = self.inner.news.subscribe();
+        loop {
+            news.borrow_and_update();
+            match self.shard(group) {
+                Ok(shard) if shard.state.lock().is_loaded => return Ok(()),
+                Ok(_) | Err(CoordinatorError::NotAvailable(_)) => {}
+                Err(error) => return Err(error),
+            }
+            if news.changed().await.is_err() {
+                return Err(CoordinatorError::NotCoordinator);
+            }
+        }
+    }
+
+    /// Submits a join request and sets its `waiter`. The group has received the request when this returns; the returned
+    /// future yields the response.
+    ///
+    /// # Errors
+    /// See [`CoordinatorError`].
+    pub fn join(
+        &self,
+        group: &str,
+        mut request: JoinRequest,
+    ) -> Result<impl Future<Output = Result<Joined, CoordinatorError>> + use<>, CoordinatorError> {
+        let answered = self.decide(group, |groups, state_waiter, now| {
+            let (waiter, answered) = state_waiter.await_join();
+            request.waiter = waiter;
+            (answered, groups(state_waiter).join(group, request, now))
+        })?;
+        Ok(answer_of(answered))
+    }
+
+    /// Submits a sync request and sets its `waiter`. The group has received the request when this returns; the returned
+    /// future yields the member's assignment.
+    ///
+    /// # Errors
+    /// See [`CoordinatorError`].
+    pub fn sync(
+        &self,
+        group: &str,
+        mut request: SyncRequest,
+    ) -> Result<impl Future<Output = Result<Synced, CoordinatorError>> + use<>, CoordinatorError> {
+        let answered = self.decide(group, |groups, state, now| {
+            let (waiter, answered) = state.await_sync();
+            request.waiter = waiter;
+            (answered, groups(state).sync(group, request, now))
+        })?;
+        Ok(answer_of(answered))
+    }
+
+    /// Handles a classic member's heartbeat.
+    ///
+    /// # Errors
+    /// See [`CoordinatorError`].
+    pub fn heartbeat(&self, group: &str, who: &Committer) -> Result<(), CoordinatorError> {
+        let beat =
+            self.decide(group, |groups, state, now| (groups(state).heartbeat(group, who, now), Vec::new()))?;
+        Ok(beat?)
+    }
+
+    /// Removes members from a classic group. Returns one result per member.
+    ///
+    /// # Errors
+    /// See [`CoordinatorError`].
+    pub fn leave(
+        &self,
+        group: &str,
+        leavers: &[Leaver],
+    ) -> Result<Vec<Result<(), GroupError>>, CoordinatorError> {
+        self.decide(group, |groups, state, now| groups(state).leave(group, leavers, now))
+    }
+
+    /// Commits offsets; they are durable when this returns.
+    ///
+    /// # Errors
+    /// See [`CoordinatorError`].
+    pub async fn commit(
+        &self,
+        group: &str,
+        who: &Committer,
+        offsets: FoundOffsets,
+    ) -> Result<(), CoordinatorError> {
+        let now = self.inner.tools.clock.now();
+        self.store(group, offsets, |groups, offsets| Ok(groups.commit(group, who, offsets, now)?)).await
+    }
+
+    /// Resets the offsets of an empty group. They are durable when this returns.
+    ///
+    /// # Errors
+    /// See [`CoordinatorError`].
+    pub async fn set_offsets(&self, group: &str, offsets: FoundOffsets) -> Result<(), CoordinatorError> {
+        self.store(group, offsets, |groups, offsets| Ok(groups.set_offsets(group, offsets)?)).await
+    }
+
+    async fn store(
+        &self,
+        group: &str,
+        offsets: FoundOffsets,
+        check: impl FnOnce(&mut Groups, &FoundOffsets) -> Result<Vec<Record>, CoordinatorError>,
+    ) -> Result<(), CoordinatorError> {
+        check_metadata(&offsets)?;
+        let shard = self.shard(group)?;
+        let (answer, answered) = oneshot::channel();
+        {
+            let mut state = shard.state.lock();
+            state.check_loaded()?;
+            let records = check(&mut state.groups, &offsets)?;
+            if records.is_empty() {
+                return Ok(());
+            }
+            let then = Then::Commit { group: group.to_string(), offsets, answer };
+            shard.write(&self.inner.tools, &records, then);
+        }
+        answer_of(answered).await
+    }
+
+    /// Returns a group's committed offsets for the `wanted` partitions, or all of them if `wanted` is `None`.
+    ///
+    /// # Errors
+    /// See [`CoordinatorError`].
+    pub fn offsets(&self, group: &str, wanted: Option<&[Place]>) -> Result<FoundOffsets, CoordinatorError> {
+        let shard = self.shard(group)?;
+        let state = shard.state.lock();
+        state.check_loaded()?;
+        let owned = |(place, committed): (&Place, &CommittedOffset)| (place.clone(), committed.clone());
+        Ok(match wanted {
+            None => state.groups.offsets(group).map(owned).collect(),
+            Some(places) => {
+                let found = |place| Some((place, state.groups.offset(group, place)?));
+                places.iter().filter_map(found).map(owned).collect()
+            }
+        })
+    }
+
+    /// Deletes an empty group and all its committed offsets.
+    ///
+    /// # Errors
+    /// See [`CoordinatorError`].
+    pub async fn delete(&self, group: &str) -> Result<(), CoordinatorError> {
+        let shard = self.shard(group)?;
+        let answers = {
+            let mut state = shard.state.lock();
+            state.check_loaded()?;
+            let deletion = state.groups.delete(group)?;
+            shard.forget(&self.inner.tools, group, deletion)
+        };
+        all_of(answers).await
+    }
+
+    /// Deletes a group's committed offsets for these partitions, except in topics that its members subscribe to. A
+    /// subscription to a deleted topic does not count.
+    ///
+    /// # Errors
+    /// See [`CoordinatorError`].
+    pub async fn delete_offsets(
+        &self,
+        group: &str,
+        places: Vec<Place>,
+    ) -> Result<ForgottenOffsets, CoordinatorError> {
+        let shard = self.shard(group)?;
+        let tools = &self.inner.tools;
+        let (forgotten, answers) = {
+            let state = shard.state.lock();
+            state.check_loaded()?;
+            let image = Arc::clone(&tools.images.borrow());
+            let read = state.groups.topics_in_use(group)?;
+            let is_read = |topic: &String| read.contains(topic) && image.topic_by_name(topic).is_some();
+            let (in_use, mut gone): (Vec<Place>, Vec<Place>) =
+                places.into_iter().partition(|(topic, _)| is_read(topic));
+            gone.retain(|place| state.groups.offset(group, place).is_some());
+            let answers = shard.forget_offsets(&state, tools, (group, &gone));
+            (ForgottenOffsets { gone, in_use }, answers)
+        };
+        all_of(answers).await?;
+        Ok(forgotten)
+    }
+
+    /// Describes a group. Returns `None` if it does not exist.
+    ///
+    /// # Errors
+    /// See [`CoordinatorError`].
+    pub fn describe(&self, group: &str) -> Result<Option<Description>, CoordinatorError> {
+        let shard = self.shard(group)?;
+        let state = shard.state.lock();
+        state.check_loaded()?;
+        Ok(state.groups.describe(group))
+    }
+
+    /// All groups that this broker coordinates, by name.
+    ///
+    /// # Errors
+    /// A shard is still loading.
+    pub fn list(&self) -> Result<BTreeMap<String, Description>, CoordinatorError> {
+        let shards: Vec<_> = self.inner.shards.read().led.values().cloned().collect();
+        let mut all = BTreeMap::new();
+        for shard in shards {
+            let state = shard.state.lock();
+            state.check_loaded()?;
+            all.extend(state.groups.list().map(|(group, description)| (group.to_string(), description)));
+        }
+        Ok(all)
+    }
+
+    /// Returns the partition of the offsets topic that stores the group, or `None` until that topic exists.
+    ///
+    /// # Errors
+    /// The group name is empty or too long.
+    pub fn partition_of(&self, group: &str) -> Result<Option<PartitionIndex>, CoordinatorError> {
+        let (given, max) = (group.len(), GROUP_BYTES_MAX);
+        if given == 0 || given > max {
+            return Err(CoordinatorError::InvalidName { given, max });
+        }
+        Ok(partition_of(group, self.inner.shards.read().partitions))
+    }
+
+    fn shard(&self, group: &str) -> Result<Arc<Shard>, CoordinatorError> {
+        let Some(partition) = self.partition_of(group)? else {
+            return Err(CoordinatorError::NotAvailable("the offsets topic does not exist yet".into()));
+        };
+        self.inner.shards.read().led.get(&partition).cloned().ok_or(CoordinatorError::NotCoordinator)
+    }
+
+    /// Runs `act` under the shard's lock and performs the effects that it returns.
+    fn decide<T>(
+        &self,
+        group: &str,
+        act: impl FnOnce(fn(&mut ShardState) -> &mut Groups, &mut ShardState, Monotonic) -> (T, Vec<Effect>),
+    ) -> Result<T, CoordinatorError> {
+        let shard = self.shard(group)?;
+        let tools = &self.inner.tools;
+        let mut state = shard.state.lock();
+        state.check_loaded()?;
+        let before = state.groups.next_deadline();
+        let (outcome, effects) = act(|state| &mut state.groups, &mut state, tools.clock.now());
+        shard.perform(&mut state, tools, effects.into_iter().map(|effect| (group.to_string(), effect)));
+        self.hurry_if_nearer(before, state.groups.next_deadline());
+        Ok(outcome)
+    }
+
+    /// Wakes the worker if the next deadline has moved earlier.
+    fn hurry_if_nearer(&self, before: Option<Monotonic>, after: Option<Monotonic>) {
+        if after.is_some_and(|after| before.is_none_or(|before| after < before)) {
+            self.inner.hurry.notify_one();
+        }
+    }
+}
+
+fn check_metadata(offsets: &FoundOffsets) -> Result<(), CoordinatorError> {
+    let longest = offsets.values().map(|committed| committed.metadata.len()).max().unwrap_or(0);
+    if longest > METADATA_BYTES_MAX {
+        return Err(CoordinatorError::MetadataTooLong { given: longest, max: METADATA_BYTES_MAX });
+    }
+    Ok(())
+}
+
+/// Maps a group to a partition as Kafka does, by Java's `String.hashCode` of the name.
+fn partition_of(group: &str, partitions: u32) -> Option<PartitionIndex> {
+    let hash =
+        group.encode_utf16().fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
+    let positive = hash.cast_unsigned() & 0x7fff_ffff;
+    Some(PartitionIndex(positive.checked_rem(partitions)?))
+}
+
+/// Waits for all responses. Returns the first error.
+async fn all_of(answers: Vec<Answered<()>>) -> Result<(), CoordinatorError> {
+    for answered in answers {
+        answer_of(answered).await?;
+    }
+    Ok(())
+}
+
+async fn answer_of<T>(answered: Answered<T>) -> Result<T, CoordinatorError> {
+    // A dropped sender means that this broker has unloaded the shard.
+    answered.await.unwrap_or(Err(CoordinatorError::NotCoordinator))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn group_partition_matches_kafka_hash() {
+        // In Java, "abc".hashCode() is 96354 and "polygenelubricants".hashCode() is Integer.MIN_VALUE.
+        assert_eq!(partition_of("abc", 50), Some(PartitionIndex(96_354 % 50)));
+        assert_eq!(partition_of("polygenelubricants", 50), Some(PartitionIndex(0)));
+        assert_eq!(partition_of("abc", 0), None);
+    }
+}

@@ -1,0 +1,40 @@
+//! Commit validation: a member may commit for a partition that it owns, in the epoch in which it received the partition
+//! or a later one.
+
+use super::{NativeError, NativeGroup};
+use cairn_base::ids::TopicPartition;
+
+/// The result of commit validation for one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CommitPlace {
+    /// The partition that was checked.
+    pub partition: TopicPartition,
+    /// Whether the member has owned the partition since the commit's epoch or earlier.
+    pub is_allowed: bool,
+}
+
+impl NativeGroup {
+    /// Checks for each partition whether the member may commit. `number` increases with each of the member's commits; a
+    /// commit that arrives after a later one is stale.
+    ///
+    /// # Errors
+    /// The whole commit is rejected: the member is unknown, the epoch is ahead of the member's, or `number` is stale.
+    pub fn check_commit(
+        &mut self,
+        (member_id, epoch): (&str, i32),
+        number: u64,
+        partitions: impl Iterator<Item = TopicPartition>,
+    ) -> Result<Vec<CommitPlace>, NativeError> {
+        let member = self.members.get_mut(member_id).ok_or(NativeError::UnknownMember)?;
+        let current = member.epoch;
+        if epoch > current || number <= member.commit_number {
+            return Err(NativeError::StaleEpoch { current });
+        }
+        member.commit_number = number;
+        let place = |partition| {
+            let since = member.holds_since(partition);
+            CommitPlace { partition, is_allowed: since.is_some_and(|since| since <= epoch) }
+        };
+        Ok(partitions.map(place).collect())
+    }
+}

@@ -1,0 +1,123 @@
+//! Describes a native group in the classic protocol's terms for admin requests, and converts it to and from its stored
+//! form.
+
+use super::{GroupOptions, Held, NativeGroup, NativeMember, Profile};
+use crate::{
+    group::{Assignor, DescribedMember, Description, GroupKind, Member},
+    subscription::{encode_assignment, encode_subscription},
+};
+use cairn_base::ids::{TopicId, TopicPartition};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The assignor name that descriptions report for `assign`.
+const ASSIGNOR: &str = "cairn-balanced";
+
+/// The stored form of a native group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WrittenGroup {
+    /// The group's epoch.
+    pub epoch: i32,
+    /// Names of the topics in which a member owns a partition.
+    pub names: BTreeMap<TopicId, String>,
+    /// The group's members.
+    pub members: Vec<WrittenMember>,
+}
+
+/// The stored form of a native member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WrittenMember {
+    /// The member id.
+    pub id: String,
+    /// The member's identity, timeouts and subscription.
+    pub profile: Profile,
+    /// The member epoch.
+    pub epoch: i32,
+    /// Partitions assigned to the member.
+    pub assigned: Held,
+    /// Partitions that the member must release.
+    pub releasing: Held,
+}
+
+impl NativeGroup {
+    /// Returns a snapshot of the group. Subscriptions and assignments use the Kafka consumer encoding, so that Kafka's
+    /// tools can display them.
+    pub fn describe(&self) -> Description {
+        let state = match () {
+            () if self.members.is_empty() => "Empty",
+            () if self.is_settled() => "Stable",
+            () => "Reconciling",
+        };
+        Description {
+            state,
+            kind: GroupKind::Native,
+            generation: self.epoch,
+            protocol_type: Some("consumer".to_owned()),
+            protocol: Some(ASSIGNOR.to_owned()).filter(|_| !self.members.is_empty()),
+            leader: None,
+            members: self.members.iter().map(|(id, member)| self.described(id, member)).collect(),
+        }
+    }
+
+    /// Whether every member has confirmed its target assignment.
+    fn is_settled(&self) -> bool {
+        let reads = |(partition, id): (&TopicPartition, &String)| {
+            self.members.get(id).is_some_and(|member| member.assigned.contains_key(partition))
+        };
+        let assigned: usize = self.members.values().map(|member| member.assigned.len()).sum();
+        let all_confirmed = self.members.values().all(|member| member.is_confirmed);
+        all_confirmed && assigned == self.target.len() && self.target.iter().all(reads)
+    }
+
+    fn described(&self, id: &str, member: &NativeMember) -> DescribedMember {
+        let mut topics: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
+        for partition in member.held() {
+            if let Some(name) = self.names.get(&partition.topic) {
+                topics.entry(name).or_default().push(partition.partition.get());
+            }
+        }
+        let profile = member.profile.clone();
+        let metadata = encode_subscription(&profile.topics);
+        let assignors = vec![Assignor { name: ASSIGNOR.to_owned(), metadata }];
+        let member = Member::restored(
+            (profile.instance_id, profile.client_id, profile.client_host),
+            (profile.session_timeout, profile.rebalance_timeout),
+            (assignors, encode_assignment(&topics)),
+            member.expires,
+        );
+        DescribedMember { id: id.to_owned(), member }
+    }
+
+    /// Returns the group's stored form.
+    pub fn to_written(&self) -> WrittenGroup {
+        let written = |(id, member): (&String, &NativeMember)| WrittenMember {
+            id: id.clone(),
+            profile: member.profile.clone(),
+            epoch: member.epoch,
+            assigned: member.assigned.clone(),
+            releasing: member.releasing.clone(),
+        };
+        let members = self.members.iter().map(written).collect();
+        WrittenGroup { epoch: self.epoch, names: self.names.clone(), members }
+    }
+
+    /// Restores a group from its stored form. [`NativeGroup::begin_sessions`] starts the session timers.
+    pub fn restore(options: GroupOptions, written: WrittenGroup) -> Self {
+        let mut group = Self::new(options);
+        (group.epoch, group.names) = (written.epoch, written.names);
+        for WrittenMember { id, profile, epoch, assigned, releasing } in written.members {
+            group.members.insert(id, NativeMember::restored(profile, epoch, (assigned, releasing)));
+        }
+        group
+    }
+}
+
+impl WrittenGroup {
+    /// Whether every member id is unique and no partition is owned twice.
+    pub fn is_consistent(&self) -> bool {
+        let (mut held, mut ids): (BTreeSet<TopicPartition>, BTreeSet<&str>) = Default::default();
+        self.members.iter().all(|member| {
+            let mut partitions = member.assigned.keys().chain(member.releasing.keys());
+            ids.insert(&member.id) && partitions.all(|partition| held.insert(*partition))
+        })
+    }
+}

@@ -1,0 +1,218 @@
+//! Applies broker lifecycle commands. A registration atomically removes the broker from every ISR, taking into account
+//! how it stopped; unfencing lets it lead again. An (offset, leader epoch) pair therefore never identifies two records,
+//! even on a single broker.
+
+use super::{
+    reconcile::{Change, settle},
+    unclean_stop::Stop,
+};
+use crate::{
+    BrokerRecord, BrokerSet, ClusterState, DiskCondition, Generation, LossCause, Outcome, Registration,
+    Rejection,
+};
+use cairn_base::ids::{BrokerEpoch, BrokerId, LogId};
+
+impl ClusterState {
+    pub(crate) fn register_broker(&mut self, registration: &Registration) -> Result<Outcome, Rejection> {
+        let broker = registration.broker;
+        let known = self.brokers.get(&broker).cloned();
+        if let Some(known) = known.as_ref().filter(|known| known.incarnation == registration.incarnation) {
+            return Ok(Outcome::Registered { epoch: known.epoch });
+        }
+        if let Some(known) = &known {
+            if self.brokers.len() > 1 && is_elsewhere(known, registration) {
+                return Err(Rejection::SessionActive { broker });
+            }
+            // The registration may have been delayed, and its sender may have exited since.
+            if registration.follows.is_some_and(|epoch| epoch != known.epoch) {
+                return Err(Rejection::RegisteredMeanwhile { broker, epoch: known.epoch });
+            }
+        }
+        let epoch = BrokerEpoch(self.index.get());
+        assert!(known.as_ref().is_none_or(|known| epoch > known.epoch), "I10: the broker epoch must rise");
+        self.brokers.insert(broker, registered_anew(known.as_ref(), registration, epoch));
+        if let Some(known) = known {
+            self.judge_replicas(registration, &Stop::judge(&known, registration));
+        }
+        Ok(Outcome::Registered { epoch })
+    }
+
+    /// Removes the broker from every ISR, and from the ELR where it stopped uncleanly.
+    fn judge_replicas(&mut self, registration: &Registration, stop: &Stop) {
+        let broker = registration.broker;
+        self.change_partitions_of(broker, |partition, around| {
+            let mut changed = partition.clone();
+            let mut unclean = stop.cause(partition, registration);
+            if unclean == Some(LossCause::DamagedLog) {
+                // For a sole replica, already known damage is not a new loss.
+                let is_known = partition.replicas.len() == 1 && partition.unfit.contains(broker);
+                unclean = unclean.filter(|_| !is_known);
+                changed.unfit = changed.unfit.union(&BrokerSet::one(broker));
+            }
+            if let Some(leaderless) = &mut changed.leaderless {
+                leaderless.log_ends.retain(|end| end.broker != broker);
+            }
+            let change = Change {
+                isr: partition.isr.without(broker),
+                unclean: unclean.map(|cause| (broker, cause)),
+                new_leadership: partition.leader == Some(broker),
+                ..Change::default()
+            };
+            settle(partition, changed, &change, around)
+        });
+    }
+
+    pub(crate) fn unfence_broker(
+        &mut self,
+        broker: BrokerId,
+        epoch: BrokerEpoch,
+    ) -> Result<Outcome, Rejection> {
+        self.change_broker(broker, epoch, |record| {
+            record.fenced = false;
+            record.disk_epoch = Some(epoch);
+        })
+    }
+
+    pub(crate) fn fence_broker(
+        &mut self,
+        broker: BrokerId,
+        epoch: BrokerEpoch,
+    ) -> Result<Outcome, Rejection> {
+        self.change_broker(broker, epoch, |record| record.fenced = true)
+    }
+
+    pub(crate) fn begin_shutdown(
+        &mut self,
+        broker: BrokerId,
+        epoch: BrokerEpoch,
+    ) -> Result<Outcome, Rejection> {
+        self.change_broker(broker, epoch, |record| record.shutting_down = true)
+    }
+
+    pub(crate) fn report_disk(
+        &mut self,
+        broker: BrokerId,
+        epoch: BrokerEpoch,
+        disk: DiskCondition,
+    ) -> Result<Outcome, Rejection> {
+        self.change_broker(broker, epoch, |record| record.disk = disk)
+    }
+
+    /// Changes the broker's eligibility and reapplies the rules to its partitions.
+    fn change_broker(
+        &mut self,
+        broker: BrokerId,
+        epoch: BrokerEpoch,
+        change: impl FnOnce(&mut BrokerRecord),
+    ) -> Result<Outcome, Rejection> {
+        let mut record = self.registered(broker, epoch)?.clone();
+        change(&mut record);
+        self.brokers.insert(broker, record);
+        self.settle_partitions_of(broker);
+        Ok(Outcome::Done)
+    }
+
+    pub(crate) fn retire_broker(&mut self, broker: BrokerId, retiring: bool) -> Result<Outcome, Rejection> {
+        let epoch = self.brokers.get(&broker).ok_or(Rejection::UnknownBroker { broker })?.epoch;
+        self.change_broker(broker, epoch, |record| record.retiring = retiring)
+    }
+
+    pub(crate) fn remove_broker(&mut self, broker: BrokerId) -> Result<Outcome, Rejection> {
+        let record = self.brokers.get(&broker).ok_or(Rejection::UnknownBroker { broker })?;
+        if !record.fenced {
+            return Err(Rejection::Invalid(format!(
+                "broker {broker} is running: stop it first, and do not restart it"
+            )));
+        }
+        let records = self.topics.values().flat_map(|topic| topic.partitions.iter());
+        let held = records.filter(|partition| partition.replicas.contains(broker)).count();
+        if held > 0 {
+            return Err(Rejection::Invalid(format!(
+                "broker {broker} holds replicas of {held} partitions: move them first (cairn cluster drain {broker})"
+            )));
+        }
+        self.brokers.remove(&broker);
+        let waiting: Vec<_> =
+            self.deleted.values().filter(|topic| topic.remaining.contains(broker)).cloned().collect();
+        for topic in waiting {
+            self.confirm_one_deletion(broker, &topic);
+        }
+        Ok(Outcome::Done)
+    }
+
+    pub(crate) fn confirm_logs(
+        &mut self,
+        broker: BrokerId,
+        epoch: BrokerEpoch,
+        below: LogId,
+    ) -> Result<Outcome, Rejection> {
+        let record = self.registered(broker, epoch)?;
+        if below > self.next_log {
+            let next = self.next_log;
+            return Err(Rejection::Invalid(format!(
+                "logs below {below} are confirmed, the next one is {next}"
+            )));
+        }
+        let logs_created_below = record.logs_created_below.max(below);
+        let changed = BrokerRecord { logs_created_below, ..record.clone() };
+        self.brokers.insert(broker, changed);
+        Ok(Outcome::Done)
+    }
+
+    /// Whether the cluster considers this incarnation ended: a later one has registered, the broker was removed, or the
+    /// cluster was recovered. False for a registration that this state has not reached yet.
+    pub fn has_ended(&self, broker: BrokerId, epoch: BrokerEpoch) -> bool {
+        if self.was_recovered_after(epoch) {
+            return true;
+        }
+        match self.broker(broker) {
+            Some(record) => record.epoch > epoch,
+            None => self.index.get() >= epoch.get(),
+        }
+    }
+
+    /// Whether the cluster was recovered after this registration.
+    pub fn was_recovered_after(&self, epoch: BrokerEpoch) -> bool {
+        Generation::of(self.index.get()) > Generation::of(epoch.get())
+    }
+
+    /// Returns the broker's record if the command comes from its current incarnation.
+    pub(crate) fn registered(&self, broker: BrokerId, sent: BrokerEpoch) -> Result<&BrokerRecord, Rejection> {
+        let record = self.brokers.get(&broker).ok_or(Rejection::UnknownBroker { broker })?;
+        if record.epoch != sent {
+            return Err(Rejection::StaleBrokerEpoch { broker, sent, current: record.epoch });
+        }
+        Ok(record)
+    }
+}
+
+/// Whether another process with this id may be running: the registered one is not fenced, and the new one has none of
+/// its directories. Holding a directory's lock proves that the previous process exited. However, a disk epoch older
+/// than that of the registered process marks a delayed registration from an earlier incarnation.
+fn is_elsewhere(known: &BrokerRecord, registration: &Registration) -> bool {
+    let has_directory =
+        registration.directories.iter().any(|directory| known.directories.contains(directory));
+    known.is_live() && (!has_directory || registration.disk_epoch < known.disk_epoch)
+}
+
+fn registered_anew(
+    known: Option<&BrokerRecord>,
+    registration: &Registration,
+    epoch: BrokerEpoch,
+) -> BrokerRecord {
+    BrokerRecord {
+        epoch,
+        incarnation: registration.incarnation,
+        endpoints: registration.endpoints.clone(),
+        rack: registration.rack.clone(),
+        fenced: true,
+        shutting_down: false,
+        directories: registration.directories.clone(),
+        // The epoch on disk now. The new epoch may or may not reach the disk before this process exits.
+        disk_epoch: registration.disk_epoch,
+        boot_id: registration.boot_id.clone(),
+        logs_created_below: known.map_or(LogId(0), |known| known.logs_created_below),
+        disk: DiskCondition::Healthy,
+        retiring: known.is_some_and(|known| known.retiring),
+    }
+}

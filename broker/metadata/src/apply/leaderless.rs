@@ -1,0 +1,88 @@
+//! Applies the commands for a partition with no complete replica: brokers report their log ends, or an operator accepts
+//! a loss. Either kind of election is recorded permanently.
+
+use super::reconcile::Change;
+use crate::{
+    ClusterState, KnownLogEnd, LogEnd, Outcome, PartitionRecord, RecoveryState, Rejection,
+    model::eligibility::Standing,
+};
+use cairn_base::ids::{BrokerEpoch, BrokerId, PartitionEpoch, TopicPartition};
+
+impl ClusterState {
+    /// Returns this broker's partitions that need an election by log end and still lack its report. The broker sends
+    /// them with [`Command::ReportLogEnds`](crate::Command::ReportLogEnds).
+    pub fn log_ends_wanted(&self, broker: BrokerId) -> Vec<TopicPartition> {
+        let Some(epoch) = self.broker(broker).filter(|record| record.is_live()).map(|record| record.epoch)
+        else {
+            return Vec::new();
+        };
+        let wanted = |record: &PartitionRecord| {
+            let said = record.leaderless.iter().flat_map(|leaderless| &leaderless.log_ends);
+            is_hopeless(record)
+                && record.replicas.contains(broker)
+                && !said.into_iter().any(|end| end.broker == broker && end.broker_epoch == epoch)
+        };
+        let all = self.topics.iter().flat_map(|(topic, records)| {
+            records
+                .numbered()
+                .map(|(partition, record)| (TopicPartition { topic: *topic, partition }, record))
+        });
+        all.filter(|(_, record)| wanted(record)).map(|(id, _)| id).collect()
+    }
+
+    pub(crate) fn report_log_ends(
+        &mut self,
+        broker: BrokerId,
+        epoch: BrokerEpoch,
+        ends: &[LogEnd],
+    ) -> Result<Outcome, Rejection> {
+        self.registered(broker, epoch)?;
+        for end in ends {
+            let LogEnd { partition, leader_epoch, last_epoch, end, suspect } = *end;
+            let is_current = |record: &&PartitionRecord| {
+                is_hopeless(record) && record.leader_epoch == leader_epoch && record.replicas.contains(broker)
+            };
+            let Some(record) = self.partition(partition).filter(is_current) else { continue };
+            let change = Change::isr(&record.isr);
+            let known = KnownLogEnd { broker, broker_epoch: epoch, last_epoch, end, suspect };
+            self.change_one(partition, &change, |record| {
+                if let Some(leaderless) = &mut record.leaderless {
+                    leaderless.log_ends.retain(|end| end.broker != broker);
+                    leaderless.log_ends.push(known);
+                }
+            })?;
+        }
+        Ok(Outcome::Done)
+    }
+
+    pub(crate) fn elect_unclean(
+        &mut self,
+        id: TopicPartition,
+        sent: PartitionEpoch,
+        replica: BrokerId,
+        accept_data_loss: bool,
+    ) -> Result<Outcome, Rejection> {
+        let before = self.seen(id, sent)?;
+        if !accept_data_loss {
+            return Err(Rejection::LossNotAccepted { partition: id });
+        }
+        if let Some(leader) = before.leader {
+            return Err(Rejection::Invalid(format!("{id} has a leader, broker {leader}")));
+        }
+        if !before.replicas.contains(replica) || self.standing(replica) == Standing::Gone {
+            return Err(Rejection::Invalid(format!(
+                "broker {replica} has no replica of {id}, or is not running"
+            )));
+        }
+        let change = Change { forced_leader: Some(replica), ..Change::default() };
+        self.change_one(id, &change, |_| {})
+    }
+}
+
+/// Whether every formerly complete replica may have lost records.
+fn is_hopeless(record: &PartitionRecord) -> bool {
+    record.leader.is_none()
+        && record.isr.is_empty()
+        && record.elr.is_empty()
+        && record.recovery_state != RecoveryState::Recovered
+}

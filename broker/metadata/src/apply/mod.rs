@@ -1,0 +1,13 @@
+//! The cluster state and the rules that apply each command to it.
+
+pub(crate) mod broker;
+pub(crate) mod election;
+pub(crate) mod leaderless;
+pub(crate) mod partition;
+pub(crate) mod partition_changes;
+pub(crate) mod placement;
+pub(crate) mod reassignment;
+pub(crate) mod reconcile;
+pub(crate) mod state;
+pub(crate) mod topic;
+pub(crate) mod unclean_stop;

@@ -1,0 +1,276 @@
+//! The cluster state as a value. Only [`ClusterState::apply`] changes it, and the same commands always produce the same
+//! state. Clones share unchanged data.
+
+pub(crate) mod feature_level;
+
+use crate::{
+    BrokerRecord, Command, DeletedTopic, Outcome, PartitionRecord, Rejection, Topic,
+    model::{command::Rules, topic_name},
+};
+use cairn_base::{
+    ids::{BrokerId, ClusterId, LogId, MetadataIndex, ProducerId, TopicId, TopicPartition},
+    levels::FeatureLevel,
+};
+use imbl::OrdMap;
+use std::sync::Arc;
+
+/// The maximum number of partitions in a topic.
+pub(crate) const TOPIC_PARTITIONS_MAX: u32 = 100_000;
+/// The maximum number of partitions in the cluster.
+pub(crate) const CLUSTER_PARTITIONS_MAX: usize = 200_000;
+
+/// The committed cluster metadata.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ClusterState {
+    /// The cluster's identity, once formed.
+    pub cluster: Option<ClusterId>,
+    /// The last command applied; 0 before the first.
+    pub index: MetadataIndex,
+    /// Every broker that ever registered.
+    pub brokers: OrdMap<BrokerId, BrokerRecord>,
+    /// Topics by id.
+    pub topics: OrdMap<TopicId, Arc<Topic>>,
+    /// Topics by name.
+    pub names: OrdMap<String, TopicId>,
+    /// Deleted topics whose logs are not removed everywhere yet.
+    pub deleted: OrdMap<TopicId, Arc<DeletedTopic>>,
+    /// The next log id to assign.
+    pub next_log: LogId,
+    /// The next producer id to assign.
+    pub next_producer: ProducerId,
+    /// Which features every broker supports. Test one with [`FeatureLevel::allows`].
+    pub feature_level: FeatureLevel,
+    /// The number of partitions in all topics.
+    pub partition_count: usize,
+    /// Topics by their name as it appears in metrics, which must be unique.
+    pub(crate) collisions: OrdMap<String, TopicId>,
+    /// The rules for the command being applied; not part of any snapshot.
+    pub(crate) rules: Rules,
+    /// A deliberately planted bug; not part of any snapshot.
+    #[cfg(feature = "planted-bugs")]
+    pub plant: Option<MetadataPlant>,
+}
+
+impl Default for ClusterState {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl ClusterState {
+    /// Returns the state before the first command.
+    pub fn new() -> Self {
+        Self {
+            cluster: None,
+            index: MetadataIndex(0),
+            brokers: OrdMap::new(),
+            topics: OrdMap::new(),
+            names: OrdMap::new(),
+            deleted: OrdMap::new(),
+            next_log: LogId(1),
+            next_producer: ProducerId(0),
+            feature_level: FeatureLevel::FIRST,
+            partition_count: 0,
+            collisions: OrdMap::new(),
+            rules: Rules::default(),
+            #[cfg(feature = "planted-bugs")]
+            plant: None,
+        }
+    }
+
+    /// Looks up a topic by id.
+    pub fn topic(&self, id: TopicId) -> Option<&Arc<Topic>> {
+        self.topics.get(&id)
+    }
+
+    /// A topic, by its name.
+    pub fn topic_by_name(&self, name: &str) -> Option<&Arc<Topic>> {
+        self.topics.get(self.names.get(name)?)
+    }
+
+    /// A partition's record.
+    pub fn partition(&self, partition: TopicPartition) -> Option<&PartitionRecord> {
+        self.topic(partition.topic)?.partition(partition.partition)
+    }
+
+    /// A broker's record.
+    pub fn broker(&self, broker: BrokerId) -> Option<&BrokerRecord> {
+        self.brokers.get(&broker)
+    }
+
+    /// Applies the command at `index`. Pure, deterministic and atomic.
+    ///
+    /// # Errors
+    /// The command is rejected; the state is unchanged.
+    pub fn apply(&mut self, index: MetadataIndex, command: &Command) -> Result<Outcome, Rejection> {
+        self.apply_by(Rules::default(), index, command)
+    }
+
+    /// Like [`ClusterState::apply`], with the rules that the command was logged under.
+    pub fn apply_by(
+        &mut self,
+        rules: Rules,
+        index: MetadataIndex,
+        command: &Command,
+    ) -> Result<Outcome, Rejection> {
+        assert!(index > self.index, "command {index:?} after {:?}", self.index);
+        let mut next = self.clone();
+        (next.index, next.rules) = (index, rules);
+        let outcome = next.change(command)?;
+        next.rules = Rules::default();
+        *self = next;
+        Ok(outcome)
+    }
+
+    /// Returns what [`ClusterState::apply`] would return now, without changing the state.
+    ///
+    /// # Errors
+    /// The command would be rejected.
+    pub fn check(&self, command: &Command) -> Result<Outcome, Rejection> {
+        let mut trial = self.clone();
+        trial.index = self.index.next();
+        trial.change(command)
+    }
+
+    fn change(&mut self, command: &Command) -> Result<Outcome, Rejection> {
+        if let Command::FormCluster { cluster } = command {
+            return self.form(*cluster);
+        }
+        if self.cluster.is_none() {
+            return Err(Rejection::NotFormed);
+        }
+        self.check_level(command)?;
+        match command {
+            Command::FormCluster { .. } => Err(Rejection::AlreadyFormed),
+            Command::RegisterBroker(registration) => self.register_broker(registration),
+            Command::UnfenceBroker { broker, epoch } => self.unfence_broker(*broker, *epoch),
+            Command::FenceBroker { broker, epoch } => self.fence_broker(*broker, *epoch),
+            Command::ConfirmLogs { broker, epoch, below } => self.confirm_logs(*broker, *epoch, *below),
+            Command::CreateTopic { .. } => self.create_topic(command),
+            Command::AlterTopic { .. } => self.alter_topic(command),
+            Command::DeleteTopic { topic } => self.delete_topic(*topic),
+            Command::ConfirmDeletion { broker, epoch, topics } => {
+                self.confirm_deletion(*broker, *epoch, topics)
+            }
+            Command::AllocateProducerIds { count } => self.allocate_producer_ids(*count),
+            Command::ChangePartition { .. } => self.change_partition(command),
+            Command::ConfirmDurability { .. } => self.confirm_durability(command),
+            Command::RaiseLevel { level, brokers } => self.raise_level(*level, brokers),
+            _ => self.change_more(command),
+        }
+    }
+
+    /// Applies the commands that only multi-broker clusters need.
+    fn change_more(&mut self, command: &Command) -> Result<Outcome, Rejection> {
+        match command {
+            Command::BeginShutdown { broker, epoch } => self.begin_shutdown(*broker, *epoch),
+            Command::ReportDisk { broker, epoch, disk } => self.report_disk(*broker, *epoch, *disk),
+            Command::RetireBroker { broker, retiring } => self.retire_broker(*broker, *retiring),
+            Command::RemoveBroker { broker } => self.remove_broker(*broker),
+            Command::ResignLeadership { .. } => self.resign_leadership(command),
+            Command::ReportFitness { .. } => self.report_fitness(command),
+            Command::MoveLeader { partition, partition_epoch, to } => {
+                self.move_leader(*partition, *partition_epoch, *to)
+            }
+            Command::ReassignPartition { partition, partition_epoch, replicas } => {
+                self.reassign_partition(*partition, *partition_epoch, replicas)
+            }
+            Command::CancelReassignment { partition, partition_epoch } => {
+                self.cancel_reassignment(*partition, *partition_epoch)
+            }
+            Command::ReportLogEnds { broker, epoch, ends } => self.report_log_ends(*broker, *epoch, ends),
+            Command::ElectUnclean { partition, partition_epoch, replica, accept_data_loss } => {
+                self.elect_unclean(*partition, *partition_epoch, *replica, *accept_data_loss)
+            }
+            _ => Err(Rejection::Invalid("not a command of a cluster".into())),
+        }
+    }
+
+    fn form(&mut self, cluster: ClusterId) -> Result<Outcome, Rejection> {
+        if self.cluster.is_some() {
+            return Err(Rejection::AlreadyFormed);
+        }
+        self.cluster = Some(cluster);
+        Ok(Outcome::Formed { cluster })
+    }
+
+    fn allocate_producer_ids(&mut self, count: u32) -> Result<Outcome, Rejection> {
+        let first = self.next_producer;
+        match first.get().checked_add(i64::from(count)) {
+            Some(next) => self.next_producer = ProducerId(next),
+            None => return Err(Rejection::LimitReached("all producer ids are used up".into())),
+        }
+        Ok(Outcome::ProducerIds { first, count })
+    }
+
+    /// Returns the topic whose name equals or collides with `name`.
+    pub(crate) fn colliding(&self, name: &str) -> Option<&Arc<Topic>> {
+        self.topics.get(self.collisions.get(&topic_name::collision_key(name))?)
+    }
+
+    /// Inserts or replaces a topic in all maps.
+    pub fn put_topic(&mut self, topic: Arc<Topic>) {
+        let before = self.topics.get(&topic.id).map_or(0, |before| before.partitions.len());
+        self.partition_count = self.partition_count.saturating_sub(before) + topic.partitions.len();
+        self.names.insert(topic.name.clone(), topic.id);
+        self.collisions.insert(topic_name::collision_key(&topic.name), topic.id);
+        self.topics.insert(topic.id, topic);
+    }
+
+    /// Removes a topic from all maps.
+    pub(crate) fn take_topic(&mut self, id: TopicId) -> Option<Arc<Topic>> {
+        let topic = self.topics.remove(&id)?;
+        self.names.remove(&topic.name);
+        self.collisions.remove(&topic_name::collision_key(&topic.name));
+        self.partition_count = self.partition_count.saturating_sub(topic.partitions.len());
+        Some(topic)
+    }
+}
+
+/// Deliberate bugs that prove the checkers detect them. Never in a release build.
+#[cfg(feature = "planted-bugs")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MetadataPlant {
+    /// The ELR is not cleared when the ISR reaches its minimum again.
+    EligibleKept,
+    /// A replica joins the ISR regardless of the broker epoch in which it caught up.
+    BrokerEpochUnchecked,
+    /// The feature level rises without a report from a fenced broker.
+    FencedNotCounted,
+    /// Commands get the newest format, whatever the cluster's level.
+    NewestFormatStamped,
+    /// A topic setting is accepted below its feature level.
+    SettingNotGated,
+    /// The store may write a level's formats before `cairn.meta` records that level.
+    DirectoryMarkedLate,
+}
+
+impl ClusterState {
+    #[cfg(feature = "planted-bugs")]
+    pub(crate) fn keeps_elr(&self) -> bool {
+        self.plant == Some(MetadataPlant::EligibleKept)
+    }
+    #[cfg(feature = "planted-bugs")]
+    pub(crate) fn skips_broker_epochs(&self) -> bool {
+        self.plant == Some(MetadataPlant::BrokerEpochUnchecked)
+    }
+    #[cfg(not(feature = "planted-bugs"))]
+    #[expect(clippy::unused_self, reason = "a build for checkers has bugs to choose from")]
+    pub(crate) fn keeps_elr(&self) -> bool {
+        false
+    }
+    #[cfg(not(feature = "planted-bugs"))]
+    #[expect(clippy::unused_self, reason = "a build for checkers has bugs to choose from")]
+    pub(crate) fn skips_broker_epochs(&self) -> bool {
+        false
+    }
+}
+
+#[cfg(test)]
+mod cluster_tests;
+#[cfg(test)]
+mod model_tests;
+#[cfg(test)]
+mod random_tests;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,151 @@
+//! The cluster's feature level in the metadata: when the controller raises it, and which commands it allows. Pure.
+//!
+//! * The level rises only to what every registered broker has reported under its current registration.
+//! * From then on, only brokers that support the level can register.
+//! * A command that needs a higher level is rejected both before it is proposed and when it is applied.
+
+#[cfg(feature = "planted-bugs")]
+use crate::MetadataPlant;
+use crate::{
+    ClusterState, Command, Liveness, Outcome, Presence, Registration, Rejection, model::topic_config,
+};
+use cairn_base::{
+    clock::Monotonic,
+    ids::{BrokerEpoch, BrokerId},
+    levels::{Feature, FeatureLevel},
+};
+
+/// The command that raises the level, if every broker is connected to the controller and has reported a higher one.
+///
+/// A broker that reported and then stopped holds the level too: its operator may be about to roll it back.
+pub fn plan_level(
+    state: &ClusterState,
+    voters: &[BrokerId],
+    liveness: &Liveness,
+    now: Monotonic,
+) -> Option<Command> {
+    plan_raise(state, voters, |broker, epoch| {
+        let is_leaving = state.broker(broker)?.shutting_down;
+        let is_running = !is_leaving && liveness.presence(broker, epoch, now) == Presence::Here;
+        liveness.last_heartbeat(broker, epoch).filter(|_| is_running).map(|last| last.level_max)
+    })
+}
+
+/// The equivalent of [`plan_level`] for a single broker. It sends no heartbeats, so it proposes the command itself.
+pub fn plan_level_alone(
+    state: &ClusterState,
+    voters: &[BrokerId],
+    own: (BrokerId, BrokerEpoch),
+    level_max: FeatureLevel,
+) -> Option<Command> {
+    plan_raise(state, voters, |broker, epoch| ((broker, epoch) == own).then_some(level_max))
+}
+
+fn plan_raise(
+    state: &ClusterState,
+    voters: &[BrokerId],
+    reported: impl Fn(BrokerId, BrokerEpoch) -> Option<FeatureLevel>,
+) -> Option<Command> {
+    // A voter that has not registered yet applies every command, but has reported no level.
+    if voters.is_empty() || voters.iter().any(|voter| state.broker(*voter).is_none()) {
+        return None;
+    }
+    let levels = state.registrations().map(|(broker, epoch)| reported(broker, epoch));
+    // `None` is the smallest `Option`, so one missing report is enough.
+    let level = levels.min()??.min(FeatureLevel::LATEST);
+    (level > state.feature_level)
+        .then(|| Command::RaiseLevel { level, brokers: state.registrations().collect() })
+}
+
+impl ClusterState {
+    /// The level that a broker reports whose configuration limits it to `limit`: never less than the cluster's.
+    pub fn level_to_report(&self, limit: FeatureLevel) -> FeatureLevel {
+        limit.min(FeatureLevel::LATEST).max(self.feature_level)
+    }
+
+    /// The `level_max` of that broker's registration. `None` at level 1, whose builds reject unknown fields.
+    pub fn level_to_register(&self, limit: FeatureLevel) -> Option<FeatureLevel> {
+        self.feature_level.allows(Feature::MetadataFormat3).then(|| self.level_to_report(limit))
+    }
+
+    /// Encodes a command that is to be proposed, in the format of this state's level.
+    ///
+    /// # Errors
+    /// The level does not allow the command.
+    pub fn encode_proposal(&self, command: &Command) -> Result<Vec<u8>, Rejection> {
+        self.check_level(command)?;
+        #[cfg(feature = "planted-bugs")]
+        if self.plant == Some(MetadataPlant::NewestFormatStamped) {
+            return Ok(command.encode(FeatureLevel::LATEST));
+        }
+        Ok(command.encode(self.feature_level))
+    }
+
+    /// Rejects a command that uses a feature above the cluster's level. Every gated command or field is listed here.
+    pub(super) fn check_level(&self, command: &Command) -> Result<(), Rejection> {
+        match command {
+            Command::RegisterBroker(registration) => self.check_registered_level(registration),
+            Command::CreateTopic { configs, .. } => self.check_settings(configs.keys()),
+            Command::AlterTopic { set, reset, .. } => self.check_settings(set.keys().chain(reset)),
+            _ => Ok(()),
+        }
+    }
+
+    fn check_registered_level(&self, registration: &Registration) -> Result<(), Rejection> {
+        let (broker, level) = (registration.broker, self.feature_level);
+        if registration.level_max.is_some() && !level.allows(Feature::MetadataFormat3) {
+            return Err(Rejection::Invalid(format!(
+                "a registration has no level_max at feature level {level}"
+            )));
+        }
+        match registration.level_max.unwrap_or(FeatureLevel::FIRST) {
+            level_max if level_max < level => Err(Rejection::Invalid(format!(
+                "broker {broker} supports feature level {level_max}, but the cluster is at level {level}: start a newer version"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    fn check_settings<'a>(&self, mut names: impl Iterator<Item = &'a String>) -> Result<(), Rejection> {
+        #[cfg(feature = "planted-bugs")]
+        if self.plant == Some(MetadataPlant::SettingNotGated) {
+            return Ok(());
+        }
+        Ok(names.try_for_each(|name| topic_config::check_level(name, self.feature_level))?)
+    }
+
+    pub(super) fn raise_level(
+        &mut self,
+        level: FeatureLevel,
+        brokers: &[(BrokerId, BrokerEpoch)],
+    ) -> Result<Outcome, Rejection> {
+        let current = self.feature_level;
+        if level <= current || level > FeatureLevel::LATEST {
+            return Err(Rejection::Invalid(format!("feature level {current} cannot be raised to {level}")));
+        }
+        if !self.registrations().eq(brokers.iter().copied()) {
+            return Err(Rejection::Invalid(format!(
+                "the registered brokers have changed since they reported feature level {level}"
+            )));
+        }
+        self.feature_level = level;
+        if !current.allows(Feature::RecreatedTopics) {
+            self.record_earlier_producers();
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// Every registered broker, fenced or not, in ascending order.
+    fn registrations(&self) -> impl Iterator<Item = (BrokerId, BrokerEpoch)> {
+        let brokers = self.brokers.iter();
+        #[cfg(feature = "planted-bugs")]
+        let brokers = brokers
+            .filter(|(_, record)| !record.fenced || self.plant != Some(MetadataPlant::FencedNotCounted));
+        brokers.map(|(broker, record)| (*broker, record.epoch))
+    }
+}
+
+#[cfg(test)]
+mod model_tests;
+#[cfg(test)]
+mod tests;

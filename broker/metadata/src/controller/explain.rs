@@ -1,0 +1,256 @@
+//! Explains to operators why a partition is unhealthy and what to do about it. Uses only committed metadata, so every
+//! broker gives the same explanation.
+
+use crate::{
+    BrokerRecord, BrokerSet, ClusterState, DiskCondition, Durability, LossCause, PartitionRecord,
+    RecoveryState, apply::reconcile::has_minimum,
+};
+use cairn_base::ids::{BrokerId, TopicPartition};
+use std::fmt;
+
+/// Where an intact copy of a damaged replica's records exists.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Whole {
+    /// On a running broker.
+    Running,
+    /// Only on these brokers, none of which is running. Empty if no intact copy exists.
+    Away(BrokerSet),
+}
+
+/// One problem with a partition. `Display` describes it, and [`Reason::advice`] gives the remedy.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Reason {
+    /// The partition has no leader because all complete replicas are on brokers that are down.
+    #[error(
+        "no leader: everything acknowledged is on {}, which {} not running",
+        list(waiting_for),
+        are(waiting_for)
+    )]
+    WaitingFor {
+        /// The brokers with a complete replica. Starting any one of them is enough.
+        waiting_for: BrokerSet,
+    },
+    /// No replica is known to be complete.
+    #[error("no leader: no replica is known to be complete ({cause})")]
+    NoCompleteReplica {
+        /// What happened to the last complete one.
+        cause: LossCause,
+        /// The replica with the highest reported log end.
+        best: Option<BrokerId>,
+        /// Whether a leader is elected automatically once enough replicas have reported their log ends.
+        by_itself: bool,
+    },
+    /// The ISR is below its minimum, so writes with `acks=all` are rejected.
+    #[error("{in_sync} of at least {min_isr} replicas in sync: writes with acks=all are refused")]
+    BelowMinimum {
+        /// The current ISR size.
+        in_sync: usize,
+        /// The effective `min.insync.replicas`.
+        min_isr: u32,
+    },
+    /// A replica's broker is down.
+    #[error("the replica on broker {broker} is behind: the broker is not running")]
+    BrokerAway {
+        /// The affected broker.
+        broker: BrokerId,
+    },
+    /// A replica's broker is stopping.
+    #[error("the replica on broker {broker} is behind: the broker is shutting down")]
+    BrokerLeaving {
+        /// The affected broker.
+        broker: BrokerId,
+    },
+    /// A replica is copying what it lacks.
+    #[error("the replica on broker {broker} is catching up")]
+    CatchingUp {
+        /// The affected broker.
+        broker: BrokerId,
+    },
+    /// A replica has unreadable records.
+    #[error("the replica on broker {broker} is damaged")]
+    Damaged {
+        /// The affected broker.
+        broker: BrokerId,
+        /// Where an intact copy exists.
+        whole: Whole,
+    },
+    /// A broker cannot write.
+    #[error("the data directory of broker {broker} {}", match disk { DiskCondition::Full => "is full", _ => "has failed" })]
+    Disk {
+        /// The affected broker.
+        broker: BrokerId,
+        /// The condition of its disk.
+        disk: DiskCondition,
+    },
+    /// A reassignment is in progress.
+    #[error("moving to {}", list(to))]
+    Moving {
+        /// The target replicas.
+        to: BrokerSet,
+    },
+    /// A broker is being drained, and no other broker can take its replica.
+    #[error("broker {broker} is being emptied, and no other broker can take its replica")]
+    NowhereToGo {
+        /// The affected broker.
+        broker: BrokerId,
+    },
+    /// The topic was created while too few brokers were available.
+    #[error("{replicas} of {wanted} replicas: there were no other brokers when the topic was made")]
+    TooFewReplicas {
+        /// The current number of replicas.
+        replicas: usize,
+        /// The topic's replication factor.
+        wanted: u32,
+    },
+}
+
+impl Reason {
+    /// Returns brief advice for the operator.
+    pub fn advice(&self) -> String {
+        match self {
+            Self::WaitingFor { waiting_for } => format!(
+                "Start {}. If that is no longer possible, see \"A partition without a leader\" in docs/operations.md.",
+                one_of(waiting_for)
+            ),
+            Self::NoCompleteReplica { by_itself: true, .. } => {
+                "Start its other brokers: a leader is elected once enough of them have reported.".into()
+            }
+            Self::NoCompleteReplica { best, .. } => {
+                let best = best
+                    .map_or("one of its brokers".into(), |best| format!("broker {best}, which has the most data"));
+                format!("Start all of its brokers, then elect {best}, and accept the possible data loss.")
+            }
+            Self::BelowMinimum { .. } => {
+                "Start the missing brokers, or wait until they have caught up.".into()
+            }
+            Self::BrokerAway { broker } => {
+                format!(
+                    "Start broker {broker}; if it is permanently lost, drain it to move its replicas to other brokers."
+                )
+            }
+            Self::BrokerLeaving { broker } => format!("Start broker {broker} again after its maintenance."),
+            Self::CatchingUp { .. } | Self::Moving { .. } => "Wait: this completes automatically.".into(),
+            Self::Damaged { whole: Whole::Running, .. } => {
+                "Wait: it is repaired from another replica. If it happens again, check the disk.".into()
+            }
+            Self::Damaged { whole: Whole::Away(others), .. } if !others.is_empty() => {
+                format!("Start {}: the missing records are repaired from there.", one_of(others))
+            }
+            Self::Damaged { .. } => {
+                "No other replica has these records: check the disk, and restore from a backup if there is one."
+                    .into()
+            }
+            Self::Disk { disk: DiskCondition::Full, broker } => {
+                format!("Free space on broker {broker}, or lower the retention of large topics.")
+            }
+            Self::Disk { broker, .. } => format!("Check the disk of broker {broker}, then restart it."),
+            Self::NowhereToGo { .. } => {
+                "Add a broker, free space on the others, or cancel the drain.".into()
+            }
+            Self::TooFewReplicas { wanted, .. } => format!(
+                "Once there are {wanted} brokers that are not being drained: cairn topic reassign TOPIC --replication-factor {wanted}"
+            ),
+        }
+    }
+}
+
+/// Returns the partition's problems, worst first. Empty for a healthy or unknown partition.
+pub fn explain(state: &ClusterState, id: TopicPartition) -> Vec<Reason> {
+    let Some(record) = state.partition(id) else { return Vec::new() };
+    let mut reasons = Vec::new();
+    if record.leader.is_none() {
+        reasons.push(no_leader(record));
+    } else if !has_minimum(record) {
+        reasons.push(Reason::BelowMinimum { in_sync: record.isr.len(), min_isr: record.min_isr });
+    }
+    for broker in record.replicas.iter() {
+        reasons.extend(of_replica(state, record, broker));
+    }
+    if !record.target.is_empty() {
+        reasons.push(Reason::Moving { to: record.target.clone() });
+    }
+    if let Some(broker) = record.destination().iter().find(|broker| is_retiring(state, *broker))
+        && !state.can_leave(record)
+    {
+        reasons.push(Reason::NowhereToGo { broker });
+    }
+    reasons.extend(too_few_replicas(state, id, record));
+    reasons
+}
+
+fn too_few_replicas(state: &ClusterState, id: TopicPartition, record: &PartitionRecord) -> Option<Reason> {
+    let (replicas, topic) = (record.replicas.len(), state.topic(id.topic)?);
+    let wanted = topic.replication_factor;
+    let has_fewer = u32::try_from(replicas).is_ok_and(|replicas| replicas < wanted);
+    (has_fewer && topic.lacks_replicas()).then_some(Reason::TooFewReplicas { replicas, wanted })
+}
+
+fn is_retiring(state: &ClusterState, broker: BrokerId) -> bool {
+    state.broker(broker).is_some_and(|record| record.retiring)
+}
+
+fn no_leader(record: &PartitionRecord) -> Reason {
+    let RecoveryState::Suspect(cause) = record.recovery_state else {
+        return Reason::WaitingFor { waiting_for: record.elr.clone() };
+    };
+    if !record.elr.is_empty() {
+        return Reason::WaitingFor { waiting_for: record.elr.clone() };
+    }
+    let ends = record.leaderless.iter().flat_map(|leaderless| &leaderless.log_ends);
+    // A broker that lost its disk has a log again, but its log end is meaningless.
+    let sure = ends.filter(|end| !end.suspect && !record.suspects.contains(end.broker));
+    let best = sure.max_by_key(|end| (end.last_epoch, end.end));
+    let by_itself = record.election_durability() == Durability::Fsync && cause != LossCause::LostDirectory;
+    Reason::NoCompleteReplica { cause, best: best.map(|end| end.broker), by_itself }
+}
+
+fn of_replica(state: &ClusterState, record: &PartitionRecord, broker: BrokerId) -> Option<Reason> {
+    if record.unfit.contains(broker) {
+        let mut others = record.isr.union(&record.elr).without(broker);
+        others = others.filter(|other| !record.unfit.contains(other));
+        let is_there = |other| state.broker(other).is_some_and(BrokerRecord::is_live);
+        let whole = if others.iter().any(is_there) { Whole::Running } else { Whole::Away(others) };
+        return Some(Reason::Damaged { broker, whole });
+    }
+    match state.broker(broker) {
+        Some(known) if known.shutting_down && !known.fenced => Some(Reason::BrokerLeaving { broker }),
+        Some(known) if known.is_live() && known.disk != DiskCondition::Healthy => {
+            Some(Reason::Disk { broker, disk: known.disk })
+        }
+        Some(known) if known.is_live() && record.isr.contains(broker) => None,
+        // A replica being added is not a problem: the original replicas still exist.
+        Some(known) if known.is_live() && record.adding.contains(broker) => None,
+        Some(known) if known.is_live() => Some(Reason::CatchingUp { broker }),
+        _ => Some(Reason::BrokerAway { broker }),
+    }
+}
+
+impl fmt::Display for LossCause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::UncleanShutdown => "durability=async, and the last complete replica lost power",
+            Self::DamagedLog => "the last complete replica is damaged",
+            Self::LostDirectory => "the last complete replica lost its data directory",
+            Self::Accepted => "a loss was accepted",
+        })
+    }
+}
+
+fn numbers(brokers: &BrokerSet) -> String {
+    brokers.iter().map(|broker| broker.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+fn list(brokers: &BrokerSet) -> String {
+    format!("broker{} {}", if brokers.len() == 1 { "" } else { "s" }, numbers(brokers))
+}
+
+fn one_of(brokers: &BrokerSet) -> String {
+    if brokers.len() == 1 { list(brokers) } else { format!("one of the {}", list(brokers)) }
+}
+
+fn are(brokers: &BrokerSet) -> &'static str {
+    if brokers.len() == 1 { "is" } else { "are" }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,7 @@
+//! The controller's decisions: failure detection, planning, and explanations for operators.
+
+pub(crate) mod explain;
+pub(crate) mod liveness;
+#[doc(hidden)]
+pub mod plan;
+pub(crate) mod preferred_backoff;

@@ -1,0 +1,47 @@
+//! Backs off preferred leader elections that do not last. A broker that others cannot connect to resigns its
+//! leaderships, because no follower reaches it. Its outgoing connections work, so it is soon in sync again and would
+//! regain leadership indefinitely: its partitions would accept writes for one second in thirty.
+
+use crate::{ClusterState, Command};
+use cairn_base::{
+    clock::Monotonic,
+    ids::{BrokerId, LeaderEpoch, TopicPartition},
+};
+use std::{collections::BTreeMap, time::Duration};
+
+/// The minimum time before a failed preferred leader election is repeated.
+const REST: Duration = Duration::from_secs(600);
+
+/// Recent preferred leader elections: the elected broker, the previous leader epoch and the time.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Returns(BTreeMap<TopicPartition, (BrokerId, LeaderEpoch, Monotonic)>);
+
+impl Returns {
+    /// Records the preferred leader elections among the commands about to be proposed.
+    pub(crate) fn note(&mut self, state: &ClusterState, commands: &[Command], now: Monotonic) {
+        self.0.retain(|_, (_, _, at)| now.since(*at) < REST);
+        for command in commands {
+            if let Command::MoveLeader { partition, to: None, .. } = command
+                && let Some(record) = state.partition(*partition)
+                && let Some(preferred) = record.replicas.iter().next()
+            {
+                self.0.insert(*partition, (preferred, record.leader_epoch, now));
+            }
+        }
+    }
+
+    /// Whether this broker recently regained leadership and lost it again although it stayed connected. `steady_for` is
+    /// how long it has been connected.
+    pub(crate) fn was_in_vain(
+        &self,
+        partition: TopicPartition,
+        leader_epoch: LeaderEpoch,
+        (preferred, steady_for): (BrokerId, Duration),
+        now: Monotonic,
+    ) -> bool {
+        let Some((broker, before, at)) = self.0.get(&partition) else { return false };
+        let age = now.since(*at);
+        // Gaining and losing leadership takes two epochs. With fewer, the election never happened.
+        *broker == preferred && age < REST && steady_for >= age && leader_epoch > before.next()
+    }
+}

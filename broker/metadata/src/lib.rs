@@ -1,0 +1,36 @@
+//! The cluster metadata as a value: brokers, topics, partitions and settings, the commands that change them, and the
+//! controller's decisions. This crate does no I/O; `cairn-quorum` replicates the commands.
+//!
+//! Invariants:
+//! * [`ClusterState::apply`] is pure and deterministic; a rejected command changes nothing.
+//! * Successive images of the state share unchanged data.
+//! * Every change to a partition increments its partition epoch, and applies only if the proposer saw the current
+//!   epochs.
+
+mod apply;
+mod controller;
+mod model;
+pub mod snapshot;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+
+pub use apply::state::ClusterState;
+#[cfg(feature = "planted-bugs")]
+pub use apply::state::MetadataPlant;
+pub use controller::explain::{Reason, explain};
+pub use controller::liveness::{Heartbeat, Liveness, LivenessOptions, Presence};
+pub use controller::plan;
+pub use model::broker_set::BrokerSet;
+pub use model::command::{Command, CommandProblem, Rules};
+pub use model::leaderless::{Fitness, KnownLogEnd, Leaderless, LogEnd};
+pub use model::outcome::Outcome;
+pub use model::proposal::{Committed, MetadataFailure, ProposeError};
+pub use model::record::{
+    BrokerRecord, DeletedTopic, DiskCondition, Durability, Endpoints, FsyncUnconfirmed, LossCause, LossEvent,
+    PartitionRecord, RecoveryState, Topic,
+};
+pub use model::registration::Registration;
+pub use model::rejection::Rejection;
+pub use model::topic_config::{CleanupPolicy, ConfigError, TimestampType, TopicConfig};
+pub use model::topic_name::{NAME_LENGTH_MAX as TOPIC_NAME_LENGTH_MAX, TopicNameError, is_topic_name};
+pub use model::{generation::Generation, topic_config};

@@ -1,0 +1,328 @@
+//! The commands that change the cluster state, and their log encoding: JSON with a format number. Formats written by
+//! earlier versions stay readable permanently. An unknown format or command prevents startup.
+
+use crate::{BrokerSet, DiskCondition, Durability, Fitness, LogEnd, Registration};
+use cairn_base::{
+    ids::{BrokerEpoch, BrokerId, ClusterId, LeaderEpoch, LogId, PartitionEpoch, TopicId, TopicPartition},
+    levels::{Feature, FeatureLevel},
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The newest format that this build reads.
+const COMMAND_FORMAT: u32 = format_at(FeatureLevel::LATEST);
+
+/// The format of commands and snapshots at a level. Each level has its own, so that builds of lower levels stop at it.
+pub(crate) const fn format_at(level: FeatureLevel) -> u32 {
+    if level.allows(Feature::MetadataFormat3) { 3 } else { 2 }
+}
+
+/// The state machine rules for a logged command: those of the build that wrote it. Replaying under other rules would
+/// produce a different state from the one that brokers acted on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Rules {
+    /// Format 1. A reassignment checks only the ISR, and sets the replication factor for partitions added later.
+    First,
+    /// Formats 2 and 3.
+    #[default]
+    Second,
+}
+
+/// One change of the cluster's state.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub enum Command {
+    /// The first command: assigns the cluster id.
+    FormCluster {
+        /// The cluster id, generated at random by the proposer.
+        cluster: ClusterId,
+    },
+    /// A broker started. Its epoch is this command's index; it stays fenced until [`Command::UnfenceBroker`].
+    RegisterBroker(Registration),
+    /// Unfences a broker that has made its epoch durable and applied its own registration. It may lead from then on.
+    UnfenceBroker {
+        /// The affected broker.
+        broker: BrokerId,
+        /// The broker epoch of its current registration.
+        epoch: BrokerEpoch,
+    },
+    /// Fences a broker that has failed or is shutting down.
+    FenceBroker {
+        /// The affected broker.
+        broker: BrokerId,
+        /// The broker epoch of its current registration.
+        epoch: BrokerEpoch,
+    },
+    /// The broker has durably created all of its logs with smaller numbers.
+    ConfirmLogs {
+        /// The affected broker.
+        broker: BrokerId,
+        /// The broker epoch of its current registration.
+        epoch: BrokerEpoch,
+        /// All of the broker's logs with an id below this exist.
+        below: LogId,
+    },
+    /// Creates a topic.
+    CreateTopic {
+        /// The topic id, generated at random by the proposer.
+        topic: TopicId,
+        /// A valid, unused name.
+        name: String,
+        /// The number of partitions.
+        partitions: u32,
+        /// The number of replicas per partition; 0 for the cluster's default
+        /// ([`ClusterState::default_replication_factor`](crate::ClusterState::default_replication_factor)).
+        replication_factor: u32,
+        /// The replicas of each partition, preferred leader first, all of the same length. Empty for automatic
+        /// placement.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        assignment: Vec<BrokerSet>,
+        /// Topic settings, by their Kafka names.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        configs: BTreeMap<String, String>,
+        /// Whether this is an internal topic.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        internal: bool,
+    },
+    /// Adds partitions, changes settings, or both, atomically.
+    AlterTopic {
+        /// The affected topic.
+        topic: TopicId,
+        /// The new total number of partitions.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        partitions: Option<u32>,
+        /// The replicas of each new partition. Empty for automatic placement.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        assignment: Vec<BrokerSet>,
+        /// Values to set.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        set: BTreeMap<String, String>,
+        /// Settings to reset to their defaults.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        reset: Vec<String>,
+    },
+    /// Deletes a topic. A record of it remains until all its logs are removed.
+    DeleteTopic {
+        /// The affected topic.
+        topic: TopicId,
+    },
+    /// The broker has durably deleted the logs of these deleted topics.
+    ConfirmDeletion {
+        /// The affected broker.
+        broker: BrokerId,
+        /// The broker epoch of its current registration.
+        epoch: BrokerEpoch,
+        /// Deleted topics.
+        topics: Vec<TopicId>,
+    },
+    /// Allocates a unique range of producer ids.
+    AllocateProducerIds {
+        /// The number of ids.
+        count: u32,
+    },
+    /// Changes the ISR at the leader's request: compare-and-set on both epochs.
+    ChangePartition {
+        /// The affected partition.
+        partition: TopicPartition,
+        /// The requesting leader.
+        broker: BrokerId,
+        /// The broker epoch of its current registration.
+        broker_epoch: BrokerEpoch,
+        /// The leader epoch known to the leader.
+        leader_epoch: LeaderEpoch,
+        /// The partition epoch known to the leader.
+        partition_epoch: PartitionEpoch,
+        /// The proposed ISR, each member with the broker epoch in which it caught up.
+        isr: Vec<(BrokerId, BrokerEpoch)>,
+    },
+    /// A replica has synced everything that it had reported as replicated before `durability` was switched.
+    ConfirmDurability {
+        /// The affected partition.
+        partition: TopicPartition,
+        /// The confirming replica; `None` in logs of earlier builds, where the leader confirmed for all replicas.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        replica: Option<BrokerId>,
+        /// The leader epoch known to the leader.
+        leader_epoch: LeaderEpoch,
+        /// The partition epoch known to the leader.
+        partition_epoch: PartitionEpoch,
+        /// The durability mode that the replica now uses.
+        durability: Durability,
+    },
+    /// Begins a controlled shutdown: the broker gives up its leaderships and leaves every ISR until it registers again.
+    BeginShutdown {
+        /// The affected broker.
+        broker: BrokerId,
+        /// The broker epoch of its current registration.
+        epoch: BrokerEpoch,
+    },
+    /// Reports a change in the condition of the broker's data directory.
+    ReportDisk {
+        /// The affected broker.
+        broker: BrokerId,
+        /// The broker epoch of its current registration.
+        epoch: BrokerEpoch,
+        /// The new condition.
+        disk: DiskCondition,
+    },
+    /// Starts or cancels draining a broker so that it can be removed.
+    RetireBroker {
+        /// The affected broker.
+        broker: BrokerId,
+        /// Whether to move its replicas to other brokers.
+        retiring: bool,
+    },
+    /// Removes a broker permanently. It must be fenced and hold no replicas.
+    RemoveBroker {
+        /// The affected broker.
+        broker: BrokerId,
+    },
+    /// A leader resigns: it leaves the ISR and is elected last.
+    ResignLeadership {
+        /// The affected partition.
+        partition: TopicPartition,
+        /// The leader.
+        broker: BrokerId,
+        /// The broker epoch of its current registration.
+        broker_epoch: BrokerEpoch,
+        /// The leader epoch known to the leader.
+        leader_epoch: LeaderEpoch,
+        /// The partition epoch known to the leader.
+        partition_epoch: PartitionEpoch,
+    },
+    /// Reports that a replica is damaged or has been repaired.
+    ReportFitness {
+        /// The affected partition.
+        partition: TopicPartition,
+        /// The broker that holds the replica.
+        broker: BrokerId,
+        /// The broker epoch of its current registration.
+        broker_epoch: BrokerEpoch,
+        /// The partition epoch known to the broker.
+        partition_epoch: PartitionEpoch,
+        /// The replica's new condition.
+        fitness: Fitness,
+    },
+    /// Transfers leadership to another in-sync replica.
+    MoveLeader {
+        /// The affected partition.
+        partition: TopicPartition,
+        /// The partition epoch known to the proposer.
+        partition_epoch: PartitionEpoch,
+        /// The new leader; `None` for the preferred leader, which is the first replica.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        to: Option<BrokerId>,
+    },
+    /// Starts a reassignment. The ISR change that adds the last new replica completes it.
+    ReassignPartition {
+        /// The affected partition.
+        partition: TopicPartition,
+        /// The partition epoch known to the proposer.
+        partition_epoch: PartitionEpoch,
+        /// The target replicas, preferred leader first.
+        replicas: BrokerSet,
+    },
+    /// Cancels a reassignment and restores the original replicas.
+    CancelReassignment {
+        /// The affected partition.
+        partition: TopicPartition,
+        /// The partition epoch known to the proposer.
+        partition_epoch: PartitionEpoch,
+    },
+    /// Reports a broker's log ends for partitions that have no complete replica to elect
+    /// ([`ClusterState::log_ends_wanted`](crate::ClusterState::log_ends_wanted)). Stale entries are ignored.
+    ReportLogEnds {
+        /// The reporting broker.
+        broker: BrokerId,
+        /// The broker epoch of its current registration.
+        epoch: BrokerEpoch,
+        /// One log end per partition.
+        ends: Vec<LogEnd>,
+    },
+    /// An operator's last resort for a leaderless partition: elects a replica even if it lacks records.
+    ElectUnclean {
+        /// The affected partition.
+        partition: TopicPartition,
+        /// The partition epoch known to the operator.
+        partition_epoch: PartitionEpoch,
+        /// The replica to elect.
+        replica: BrokerId,
+        /// Must be true. Acknowledged records may be lost, and the loss is recorded permanently.
+        accept_data_loss: bool,
+    },
+    /// Raises the cluster's feature level.
+    RaiseLevel {
+        /// The new level.
+        level: FeatureLevel,
+        /// The registrations that reported it, ascending. Rejected unless they are exactly the current ones.
+        brokers: Vec<(BrokerId, BrokerEpoch)>,
+    },
+}
+
+/// The log encoding of a command.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Envelope<C> {
+    format: u32,
+    command: C,
+}
+
+/// Why a logged command cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum CommandProblem {
+    /// Written by a newer version.
+    #[error(
+        "command format {found}, this build reads up to {COMMAND_FORMAT}: start the newer version on this directory"
+    )]
+    NewerFormat {
+        /// The command's format version.
+        found: u32,
+    },
+    /// Not a command that this build knows.
+    #[error("not a command that this build knows: {0}")]
+    Unknown(String),
+}
+
+impl Command {
+    /// Encodes the command for a cluster at `level`. [`Command::RaiseLevel`] uses the format of its target level.
+    pub fn encode(&self, level: FeatureLevel) -> Vec<u8> {
+        let level = match self {
+            Self::RaiseLevel { level: raised, .. } => *raised,
+            _ => level,
+        };
+        let envelope = Envelope { format: format_at(level), command: self };
+        match serde_json::to_vec(&envelope) {
+            Ok(bytes) => bytes,
+            Err(error) => panic!("a command always has a JSON form: {error}"),
+        }
+    }
+
+    /// Decodes a proposed command.
+    pub fn decode(bytes: &[u8]) -> Result<Self, CommandProblem> {
+        Self::decode_logged(bytes).map(|(command, _)| command)
+    }
+
+    /// Decodes a logged command, and returns the rules to apply it with.
+    pub fn decode_logged(bytes: &[u8]) -> Result<(Self, Rules), CommandProblem> {
+        #[derive(Deserialize)]
+        struct FormatOnly {
+            format: u32,
+        }
+        let unknown = |error: serde_json::Error| CommandProblem::Unknown(error.to_string());
+        // Avoid an intermediate `serde_json::Value`: the body may be large.
+        match serde_json::from_slice::<Envelope<Command>>(bytes) {
+            Ok(Envelope { format: 1, command }) => Ok((command, Rules::First)),
+            Ok(Envelope { format: 2..=COMMAND_FORMAT, command }) => Ok((command, Rules::Second)),
+            Ok(envelope) => Err(CommandProblem::NewerFormat { found: envelope.format }),
+            Err(error) => match serde_json::from_slice::<FormatOnly>(bytes) {
+                Ok(FormatOnly { format: found }) if found > COMMAND_FORMAT => {
+                    Err(CommandProblem::NewerFormat { found })
+                }
+                _ => Err(unknown(error)),
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

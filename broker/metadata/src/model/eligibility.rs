@@ -1,0 +1,30 @@
+//! A broker's eligibility for ISR membership and leadership. Each level includes the abilities of the levels below it.
+
+use crate::{BrokerRecord, DiskCondition};
+
+/// Broker eligibility, ordered from worst to best.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Standing {
+    /// Fenced, shutting down or unregistered: cannot be in an ISR or lead.
+    Gone,
+    /// Its disk failed: it keeps leading only partitions that no other replica can take over.
+    Failing,
+    /// Its disk is full or it is being drained: it can be in an ISR but is elected last.
+    Reluctant,
+    /// Fully eligible.
+    Able,
+}
+
+impl Standing {
+    pub(crate) fn of(record: Option<&BrokerRecord>) -> Self {
+        match record {
+            Some(record) if record.is_live() => match record.disk {
+                DiskCondition::Failed => Self::Failing,
+                DiskCondition::Full => Self::Reluctant,
+                DiskCondition::Healthy if record.retiring => Self::Reluctant,
+                DiskCondition::Healthy => Self::Able,
+            },
+            _ => Self::Gone,
+        }
+    }
+}

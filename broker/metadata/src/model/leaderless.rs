@@ -1,0 +1,59 @@
+//! State of a leaderless partition: which replicas had all acknowledged records when the last leader was lost, and
+//! their log ends. Once enough of them have reported, the replica with the highest log end can be elected.
+
+use crate::BrokerSet;
+use cairn_base::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicPartition};
+use serde::{Deserialize, Serialize};
+
+/// Whether a replica may be in sync and lead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Fitness {
+    /// Intact or repaired.
+    Fit,
+    /// Records that it had are unreadable.
+    Damaged,
+}
+
+/// A replica's log end, as reported by its broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LogEnd {
+    /// The affected partition.
+    pub partition: TopicPartition,
+    /// The partition's leader epoch at the time of the report. A report from an earlier epoch is ignored.
+    pub leader_epoch: LeaderEpoch,
+    /// The epoch of the last batch; -1 for an empty log.
+    pub last_epoch: LeaderEpoch,
+    /// The exclusive end offset: durable or written, depending on the partition's durability.
+    pub end: Offset,
+    /// Recovery found damage, or cannot tell what is missing. A torn tail is not damage.
+    pub suspect: bool,
+}
+
+/// A reported log end, as stored in the metadata.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct KnownLogEnd {
+    /// The reporting broker.
+    pub broker: BrokerId,
+    /// The broker epoch of the incarnation that reported it.
+    pub broker_epoch: BrokerEpoch,
+    /// See [`LogEnd::last_epoch`].
+    pub last_epoch: LeaderEpoch,
+    /// See [`LogEnd::end`].
+    pub end: Offset,
+    /// See [`LogEnd::suspect`].
+    pub suspect: bool,
+}
+
+/// Election state of a partition without a leader.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Leaderless {
+    /// The replicas that had all acknowledged records when the last leader was lost. Frozen since then.
+    pub candidates: BrokerSet,
+    /// The reported log ends, at most one per candidate.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub log_ends: Vec<KnownLogEnd>,
+}

@@ -1,0 +1,14 @@
+//! The metadata's value types: records, commands, outcomes and topic settings.
+
+pub(crate) mod broker_set;
+pub(crate) mod command;
+pub(crate) mod eligibility;
+pub(crate) mod generation;
+pub(crate) mod leaderless;
+pub(crate) mod outcome;
+pub(crate) mod proposal;
+pub(crate) mod record;
+pub(crate) mod registration;
+pub(crate) mod rejection;
+pub mod topic_config;
+pub(crate) mod topic_name;

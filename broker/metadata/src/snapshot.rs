@@ -1,0 +1,225 @@
+//! The format of a metadata snapshot: the cluster state as checksummed JSON.
+//!
+//! ```text
+//! bytes 0..8    "CAIRNSNP"
+//!       8..12   format (u32)
+//!       12..20  length of the JSON (u64)
+//!       20..24  CRC-32 of bytes 8..20 and the JSON (u32)
+//!       24..    the JSON, to the end of the file
+//! ```
+//! Numbers are big-endian. Format 1 belongs to a log whose indexes equal the command indexes. Format 2 adds the
+//! position in the quorum's log and the membership at that position. Format 3 is written from feature level 2 on.
+
+use crate::{
+    BrokerRecord, ClusterState, DeletedTopic, PartitionRecord, Topic, TopicConfig,
+    model::{command::format_at, topic_name},
+};
+use cairn_base::{
+    ids::{BrokerId, ClusterId, LogId, MetadataIndex, ProducerId},
+    levels::FeatureLevel,
+};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use std::{collections::BTreeMap, sync::Arc};
+
+/// The newest format that this build reads.
+pub const SNAPSHOT_FORMAT: u32 = format_at(FeatureLevel::LATEST);
+/// The first version's format, which has no position in the quorum's log.
+const FORMAT_WITHOUT_POINT: u32 = 1;
+
+const MAGIC: &[u8; 8] = b"CAIRNSNP";
+/// The size of the header before the JSON.
+pub const HEADER_BYTES: usize = 24;
+/// Upper bounds for the epochs and counters in a snapshot, far below overflow.
+const EPOCH_MAX: i32 = i32::MAX / 2;
+const NUMBER_MAX: u64 = 1 << 62;
+
+#[derive(Serialize)]
+struct Outgoing<'a, P> {
+    cluster: Option<ClusterId>,
+    index: MetadataIndex,
+    feature_level: FeatureLevel,
+    next_log: LogId,
+    next_producer: ProducerId,
+    brokers: BTreeMap<BrokerId, &'a BrokerRecord>,
+    topics: Vec<&'a Topic>,
+    deleted: Vec<&'a DeletedTopic>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    log: Option<&'a P>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Incoming<P> {
+    cluster: Option<ClusterId>,
+    index: MetadataIndex,
+    feature_level: FeatureLevel,
+    next_log: LogId,
+    next_producer: ProducerId,
+    brokers: BTreeMap<BrokerId, BrokerRecord>,
+    topics: Vec<Topic>,
+    deleted: Vec<DeletedTopic>,
+    log: Option<P>,
+}
+
+/// Why a snapshot cannot be decoded.
+#[derive(Debug, PartialEq, Eq)]
+pub enum SnapshotProblem {
+    /// The checksum is valid, but a newer version wrote the file.
+    NewerFormat(u32),
+    /// Any other problem, with a description.
+    Damaged(String),
+}
+
+/// Returns the snapshot format for this level, with or without a position in the quorum's log.
+fn format_of(level: FeatureLevel, has_point: bool) -> u32 {
+    if has_point || level > FeatureLevel::FIRST { format_at(level) } else { FORMAT_WITHOUT_POINT }
+}
+
+/// Encodes a complete snapshot file.
+pub fn encode<P: LogPosition>(state: &ClusterState, log: Option<&P>) -> Vec<u8> {
+    let outgoing = Outgoing {
+        cluster: state.cluster,
+        index: state.index,
+        feature_level: state.feature_level,
+        next_log: state.next_log,
+        next_producer: state.next_producer,
+        brokers: state.brokers.iter().map(|(id, record)| (*id, record)).collect(),
+        topics: state.topics.values().map(|topic| &**topic).collect(),
+        deleted: state.deleted.values().map(|topic| &**topic).collect(),
+        log,
+    };
+    let mut json = Vec::new();
+    if let Err(error) = serde_json::to_writer(&mut json, &outgoing) {
+        panic!("a state always has a JSON form: {error}");
+    }
+    file_of(format_of(state.feature_level, log.is_some()), &json)
+}
+
+/// Prepends the file header to the JSON.
+pub fn file_of(format: u32, json: &[u8]) -> Vec<u8> {
+    let mut file = Vec::with_capacity(HEADER_BYTES + json.len());
+    file.extend_from_slice(MAGIC);
+    file.extend_from_slice(&format.to_be_bytes());
+    file.extend_from_slice(&(json.len() as u64).to_be_bytes());
+    let crc = checksum(file.get(8..).unwrap_or_default(), json);
+    file.extend_from_slice(&crc.to_be_bytes());
+    file.extend_from_slice(json);
+    file
+}
+
+fn checksum(head: &[u8], json: &[u8]) -> u32 {
+    let mut crc = crc32fast::Hasher::new();
+    crc.update(head);
+    crc.update(json);
+    crc.finalize()
+}
+
+/// A position in the quorum's log, which a snapshot stores next to the state.
+pub trait LogPosition: Serialize + DeserializeOwned {
+    /// Whether the decoded values are consistent and in range.
+    fn is_possible(&self) -> bool;
+}
+
+/// Decodes a snapshot file. Safe on arbitrary bytes.
+///
+/// # Errors
+/// The file is damaged, or a newer version wrote it.
+pub fn decode<P: LogPosition>(file: &[u8]) -> Result<(ClusterState, Option<P>), SnapshotProblem> {
+    let damaged = |detail: &str| SnapshotProblem::Damaged(detail.to_string());
+    let (magic, rest) =
+        file.split_first_chunk::<8>().ok_or_else(|| damaged("it is shorter than its header"))?;
+    let (format, after) =
+        rest.split_first_chunk::<4>().ok_or_else(|| damaged("it is shorter than its header"))?;
+    let (length, after) =
+        after.split_first_chunk::<8>().ok_or_else(|| damaged("it is shorter than its header"))?;
+    let (crc, json) =
+        after.split_first_chunk::<4>().ok_or_else(|| damaged("it is shorter than its header"))?;
+    if magic != MAGIC {
+        return Err(damaged("byte 0: it does not begin as a snapshot does"));
+    }
+    let (format, length) = (u32::from_be_bytes(*format), u64::from_be_bytes(*length));
+    if length != json.len() as u64 {
+        return Err(SnapshotProblem::Damaged(format!(
+            "byte 12: it says {length} bytes and has {}",
+            json.len()
+        )));
+    }
+    if checksum(rest.get(..12).unwrap_or_default(), json) != u32::from_be_bytes(*crc) {
+        return Err(damaged("byte 20: its checksum does not match its bytes"));
+    }
+    if !(FORMAT_WITHOUT_POINT..=SNAPSHOT_FORMAT).contains(&format) {
+        return Err(SnapshotProblem::NewerFormat(format));
+    }
+    let mut incoming: Incoming<P> =
+        serde_json::from_slice(json).map_err(|error| SnapshotProblem::Damaged(error.to_string()))?;
+    let log = incoming.log.take();
+    let level = incoming.feature_level;
+    if !(FeatureLevel::FIRST..=FeatureLevel::LATEST).contains(&level)
+        || format != format_of(level, log.is_some())
+    {
+        return Err(damaged("its format does not match its feature level and its place in the log"));
+    }
+    if log.as_ref().is_some_and(|log| !log.is_possible()) {
+        return Err(damaged("its log position is invalid"));
+    }
+    Ok((build(incoming).map_err(SnapshotProblem::Damaged)?, log))
+}
+
+/// Builds the state, and validates everything that the state machine would otherwise assert.
+fn build<P>(incoming: Incoming<P>) -> Result<ClusterState, String> {
+    let Incoming { cluster, index, feature_level, next_log, next_producer, brokers, topics, deleted, log: _ } =
+        incoming;
+    if next_log.get() > NUMBER_MAX || index.get() > NUMBER_MAX || next_producer.get() < 0 {
+        return Err("a number is out of range".into());
+    }
+    let brokers = brokers.into_iter().collect();
+    let mut state = ClusterState {
+        cluster,
+        index,
+        brokers,
+        next_log,
+        next_producer,
+        feature_level,
+        ..ClusterState::new()
+    };
+    for topic in topics {
+        check_topic(&topic, &state)?;
+        state.put_topic(Arc::new(topic));
+    }
+    state.deleted = deleted.into_iter().map(|topic| (topic.id, Arc::new(topic))).collect();
+    Ok(state)
+}
+
+fn check_topic(topic: &Topic, state: &ClusterState) -> Result<(), String> {
+    topic_name::check(&topic.name).map_err(|error| error.to_string())?;
+    TopicConfig::parse(&topic.configs).map_err(|error| format!("topic {}: {error}", topic.name))?;
+    if state.topics.contains_key(&topic.id) || state.colliding(&topic.name).is_some() {
+        return Err(format!("topic {:?} appears twice", topic.name));
+    }
+    match topic.partitions.iter().find(|partition| !is_possible(partition, state)) {
+        None => Ok(()),
+        Some(partition) => Err(format!("a partition of topic {:?} is invalid: {partition:?}", topic.name)),
+    }
+}
+
+fn is_possible(partition: &PartitionRecord, state: &ClusterState) -> bool {
+    let PartitionRecord { replicas, isr, elr, leader, leader_epoch, partition_epoch, .. } = partition;
+    let epochs =
+        (0..EPOCH_MAX).contains(&leader_epoch.get()) && (0..EPOCH_MAX).contains(&partition_epoch.get());
+    let full = u32::try_from(isr.len()).is_ok_and(|members| members >= partition.min_isr);
+    epochs
+        && partition.log < state.next_log
+        && isr.is_subset(replicas)
+        && elr.is_subset(replicas)
+        && isr.iter().all(|broker| !elr.contains(broker) && state.is_live(broker))
+        && (!full || elr.is_empty())
+        && leader.is_none_or(|leader| isr.contains(leader))
+}
+
+/// For unit tests, whose snapshots have no position.
+#[cfg(test)]
+impl LogPosition for () {
+    fn is_possible(&self) -> bool {
+        true
+    }
+}

@@ -1,0 +1,209 @@
+//! The controller loop. It runs on every broker but acts only on the quorum leader, where it compares broker liveness
+//! with the state and proposes the commands from [`plan`](cairn_metadata::plan). It makes no decisions itself and never trusts
+//! its local view of leadership: a majority confirms the term before each step, and commands are rejected in any other
+//! term.
+
+use crate::{ConversationKind, Handle, PeerTransport, heartbeat::Receiver};
+use cairn_base::{
+    clock::{Monotonic, SharedClock},
+    ids::{BrokerEpoch, BrokerId},
+};
+use cairn_metadata::ProposeError;
+use cairn_metadata::{
+    ClusterState, Command, Liveness, LivenessOptions,
+    plan::{plan_brokers, plan_level, plan_partitions},
+};
+use futures_util::future::select_all;
+use parking_lot::Mutex;
+use std::{
+    sync::{Arc, atomic::AtomicU64},
+    time::Duration,
+};
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+/// The interval between partition reviews while no broker changes.
+const REVIEW_EVERY: Duration = Duration::from_secs(1);
+/// The delay after a failed step.
+const RETRY_AFTER: Duration = Duration::from_millis(50);
+/// The interval between probes of a suspect broker's port. An exiting process still listens briefly.
+const KNOCK_EVERY: Duration = Duration::from_millis(10);
+
+/// The controller's loop. It needs a runtime with timers.
+pub struct Controller {
+    metadata: Handle,
+    transport: Option<Arc<dyn PeerTransport>>,
+    options: LivenessOptions,
+    clock: SharedClock,
+    receiver: Arc<Receiver>,
+    reviewed: Monotonic,
+}
+
+impl Controller {
+    /// Starts serving heartbeats; [`Controller::run`] does the rest. `transport` is `None` for a single broker.
+    pub fn new(
+        metadata: Handle,
+        transport: Option<Arc<dyn PeerTransport>>,
+        options: LivenessOptions,
+        clock: SharedClock,
+    ) -> Self {
+        let receiver = Arc::new(Receiver {
+            images: metadata.watch(),
+            quorum: metadata.quorum(),
+            clock: Arc::clone(&clock),
+            liveness: Mutex::new(None),
+            news: Notify::new(),
+            links: AtomicU64::new(0),
+        });
+        metadata.answer_conversations(ConversationKind::Heartbeats, Arc::new(Arc::clone(&receiver)));
+        Self { metadata, transport, options, clock, receiver, reviewed: Monotonic::default() }
+    }
+
+    /// Runs until `stop` is cancelled or the metadata is closed.
+    pub async fn run(mut self, stop: CancellationToken) {
+        let _ = stop.run_until_cancelled(self.lead_when_elected()).await;
+    }
+
+    async fn lead_when_elected(&mut self) {
+        let mut quorum = self.metadata.quorum();
+        let mut images = self.metadata.watch();
+        loop {
+            // A single broker needs no controller: wait until a second one registers.
+            let is_closed = images.wait_for(|image| image.brokers.len() > 1).await.is_err();
+            if is_closed {
+                return;
+            }
+            let is_closed = quorum.wait_for(|view| view.is_leader).await.is_err();
+            if is_closed {
+                return;
+            }
+            let Ok(term) = self.metadata.confirm_leadership().await else {
+                tokio::time::sleep(RETRY_AFTER).await;
+                continue;
+            };
+            *self.receiver.liveness.lock() = Some(Liveness::new(self.options, self.clock.now()));
+            tracing::info!(term, "this broker is the controller");
+            tokio::select! {
+                () = self.lead(term) => {}
+                _ = quorum.wait_for(|view| !view.is_leader || view.term != term) => {}
+            }
+            *self.receiver.liveness.lock() = None;
+            tracing::info!(term, "this broker is no longer the controller");
+        }
+    }
+
+    /// Runs steps until one reports that the term has ended.
+    async fn lead(&mut self, term: u64) {
+        while let Ok(pause) = self.step(term).await {
+            tokio::select! {
+                () = tokio::time::sleep(pause) => {}
+                () = self.receiver.news.notified() => {}
+                (broker, epoch) = self.closed() => {
+                    if let Some(liveness) = self.receiver.liveness.lock().as_mut() {
+                        liveness.closed(broker, epoch);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Resolves with the first suspect broker whose port refuses connections.
+    async fn closed(&self) -> (BrokerId, BrokerEpoch) {
+        let image = self.metadata.image();
+        // Never probe this broker: its advertised address may not be reachable from here.
+        let own = self.metadata.quorum().borrow().leader;
+        let doubtful = {
+            let liveness = self.receiver.liveness.lock();
+            liveness.as_ref().map_or_else(Vec::new, |liveness| liveness.doubtful(&image, self.clock.now()))
+        };
+        let others = doubtful.into_iter().filter(|(broker, _)| Some(*broker) != own);
+        let knocks = others.filter_map(|(broker, epoch)| {
+            let transport = self.transport.as_ref()?;
+            let address = image.broker(broker)?.endpoints.internal.as_ref()?;
+            Some(Box::pin(async move {
+                while !transport.is_closed(address).await {
+                    tokio::time::sleep(KNOCK_EVERY).await;
+                }
+                (broker, epoch)
+            }))
+        });
+        let knocks: Vec<_> = knocks.collect();
+        if knocks.is_empty() {
+            return std::future::pending().await;
+        }
+        select_all(knocks).await.0
+    }
+
+    /// Proposes the commands that are due, and returns the delay until the next step. Fails if another broker may be
+    /// the controller.
+    async fn step(&mut self, term: u64) -> Result<Duration, ()> {
+        let image = self.metadata.image();
+        let (commands, pause) = self.plan(&image);
+        if commands.is_empty() {
+            return Ok(pause);
+        }
+        // The image may be stale. Commands planned from a stale image are rejected by their epoch checks.
+        if self.metadata.confirm_leadership().await.ok() != Some(term) {
+            return Err(());
+        }
+        // Missing heartbeats may mean that this broker is the unreachable one.
+        let fences = commands.iter().any(|command| matches!(command, Command::FenceBroker { .. }));
+        if fences && self.metadata.step_aside_if_unreachable(term).await {
+            return Err(());
+        }
+        commands.iter().for_each(tell);
+        // Propose all at once, so that a broker failure in the meantime is not detected late.
+        let outcomes = self.metadata.propose_in_term(term, &commands).await;
+        let mut pause = Duration::ZERO;
+        for error in outcomes.into_iter().filter_map(Result::err) {
+            match error {
+                ProposeError::Deposed => return Err(()),
+                // Harmless: the next plan uses the newer state.
+                ProposeError::Rejected(rejection) => {
+                    tracing::debug!("the controller's command is out of date: {rejection}");
+                }
+                error => tracing::warn!("a controller command failed, retrying: {error}"),
+            }
+            pause = RETRY_AFTER;
+        }
+        Ok(pause)
+    }
+
+    /// Returns the commands that are due, and how long to wait if there are none.
+    fn plan(&mut self, image: &ClusterState) -> (Vec<Command>, Duration) {
+        let (now, voters) = (self.clock.now(), self.metadata.voter_ids());
+        let mut guard = self.receiver.liveness.lock();
+        let Some(liveness) = guard.as_mut() else { return (Vec::new(), RETRY_AFTER) };
+        liveness.look(image, now);
+        let mut commands = plan_brokers(image, liveness, now);
+        if commands.is_empty() && now.since(self.reviewed) >= REVIEW_EVERY {
+            self.reviewed = now;
+            commands = plan_partitions(image, liveness, now);
+            liveness.record_planned(image, &commands, now);
+        }
+        if let Some(raise) = plan_level(image, &voters, liveness, now) {
+            // First, so that a new cluster is at its level by the time its last broker is unfenced.
+            commands.insert(0, raise);
+        }
+        let look_every = liveness.look_every();
+        let until = liveness.next_expiry(image).map_or(look_every, |expiry| expiry.since(now));
+        (commands, until.clamp(Duration::from_millis(1), look_every))
+    }
+}
+
+/// Logs the commands that matter to operators.
+fn tell(command: &Command) {
+    match command {
+        Command::FenceBroker { broker, epoch } => {
+            tracing::warn!(%broker, %epoch, "fencing an unresponsive broker; its leaderships move to other brokers");
+        }
+        Command::UnfenceBroker { broker, epoch } => tracing::info!(%broker, %epoch, "unfencing the broker"),
+        Command::RaiseLevel { level, .. } => {
+            tracing::info!("every broker supports feature level {level}: raising the cluster to it");
+        }
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests;

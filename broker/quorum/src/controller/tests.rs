@@ -1,0 +1,412 @@
+//! Tests with brokers in one process, without partition data: joining, controlled shutdown, broker and controller
+//! failure, and a full restart. Timings are printed but not asserted, because the machine may be busy.
+
+use super::*;
+use crate::{
+    Heartbeats, HeartbeatsSetup, MetadataOptions, MetadataSetup, Voter, drain, enter, join,
+    raft::tests::network::{Network, Wire},
+};
+use cairn_base::{
+    clock::{Clock, SystemClock},
+    ids::{BrokerEpoch, BrokerId, ClusterId, DirectoryId, IncarnationId},
+};
+use cairn_disk::OsDisk;
+use cairn_metadata::testing::{partition, topic_id};
+use cairn_metadata::{DiskCondition, Endpoints, Heartbeat, Registration};
+use cairn_storage::CommitDriver;
+use std::collections::BTreeMap;
+use tempfile::TempDir;
+use tokio::{task::JoinSet, time::timeout};
+use uuid::Uuid;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+struct Process {
+    metadata: Handle,
+    heartbeats: Heartbeats,
+    epoch: BrokerEpoch,
+    tasks: JoinSet<()>,
+}
+
+struct Cluster {
+    network: Arc<Network>,
+    directories: BTreeMap<u32, TempDir>,
+    running: BTreeMap<u32, Process>,
+    /// The broker epochs on disk. An image may be stale until the broker reaches the quorum.
+    epochs: BTreeMap<u32, BrokerEpoch>,
+    /// The address of a broker's next incarnation, if it differs from [`address`].
+    moved: BTreeMap<u32, String>,
+    clock: SharedClock,
+    options: LivenessOptions,
+}
+
+fn address(broker: u32) -> String {
+    format!("host-{broker}")
+}
+
+impl Cluster {
+    fn new(options: LivenessOptions) -> Self {
+        let directories = (1..=3).map(|broker| (broker, tempfile::tempdir().expect("a directory"))).collect();
+        let clock = SystemClock::shared();
+        Self {
+            network: Arc::default(),
+            directories,
+            running: BTreeMap::new(),
+            epochs: BTreeMap::new(),
+            moved: BTreeMap::new(),
+            clock,
+            options,
+        }
+    }
+
+    fn address_of(&self, broker: u32) -> String {
+        self.moved.get(&broker).cloned().unwrap_or_else(|| address(broker))
+    }
+
+    async fn open(&self, broker: u32) -> (Handle, Arc<Wire>) {
+        let own = self.address_of(broker);
+        let wire = Arc::new(Wire { from: own.clone(), network: Arc::clone(&self.network) });
+        let setup = MetadataSetup {
+            disk: OsDisk::shared(),
+            path: self.directories[&broker].path().join("metadata"),
+            options: MetadataOptions::default(),
+            clock: Arc::clone(&self.clock),
+            driver: CommitDriver::Thread,
+            broker: BrokerId(broker),
+            address: own.clone(),
+            voters: (1..=3).map(|one| Voter { broker: BrokerId(one), address: address(one) }).collect(),
+            transport: Some(wire.clone()),
+        };
+        let handle = tokio::task::spawn_blocking(move || Handle::open(setup)).await.expect("no panic");
+        let handle = handle.expect("it opens");
+        self.network.listen(&own, handle.clone());
+        (handle, wire)
+    }
+
+    /// Starts the brokers concurrently, because none can join until a majority is up.
+    async fn start(&mut self, brokers: &[u32]) {
+        let mut joining = JoinSet::new();
+        for broker in brokers.iter().copied() {
+            let (metadata, wire) = self.open(broker).await;
+            let (clock, epoch, options) =
+                (Arc::clone(&self.clock), self.epochs.get(&broker).copied(), self.options);
+            let controller = Controller::new(metadata.clone(), Some(wire.clone()), options, clock);
+            joining.spawn(async move {
+                (broker, enter_cluster((broker, epoch), metadata, wire, controller).await)
+            });
+        }
+        while let Some(joined) = joining.join_next().await {
+            let (broker, process) = joined.expect("no panic");
+            self.epochs.insert(broker, process.epoch);
+            self.running.insert(broker, process);
+        }
+    }
+
+    async fn kill(&mut self, broker: u32) {
+        let mut process = self.running.remove(&broker).expect("it runs");
+        self.network.close(&self.address_of(broker));
+        process.tasks.shutdown().await;
+        let metadata = process.metadata;
+        tokio::task::spawn_blocking(move || metadata.close()).await.expect("no panic").expect("closed");
+    }
+
+    async fn create_topic(&self) {
+        let create = Command::CreateTopic {
+            topic: topic_id(1),
+            name: "one".into(),
+            partitions: 3,
+            replication_factor: 0,
+            assignment: Vec::new(),
+            configs: BTreeMap::new(),
+            internal: false,
+        };
+        self.any().metadata.propose(create).await.expect("valid");
+    }
+
+    fn any(&self) -> &Process {
+        self.running.values().next().expect("one runs")
+    }
+
+    /// Waits until the condition holds on every broker, since any one image may lag.
+    async fn until(&self, what: &str, is_so: impl Fn(&Arc<ClusterState>) -> bool) {
+        let begun = self.clock.now();
+        for process in self.running.values() {
+            let mut images = process.metadata.watch();
+            timeout(PATIENCE, images.wait_for(&is_so)).await.expect(what).expect("it runs");
+        }
+        println!("{what}: {:?}", self.clock.now().since(begun));
+    }
+
+    async fn controller(&self) -> u32 {
+        let mut view = self.any().metadata.quorum();
+        let is_there = |view: &crate::QuorumView| {
+            view.leader.is_some_and(|leader| self.running.contains_key(&leader.get()))
+        };
+        let view =
+            timeout(PATIENCE, view.wait_for(is_there)).await.expect("elected").expect("it runs").clone();
+        view.leader.expect("known").get()
+    }
+}
+
+async fn enter_cluster(
+    (broker, disk_epoch): (u32, Option<BrokerEpoch>),
+    metadata: Handle,
+    wire: Arc<Wire>,
+    controller: Controller,
+) -> Process {
+    let (options, stop) = (controller.options, CancellationToken::new());
+    let mut tasks = JoinSet::new();
+    tasks.spawn(controller.run(stop.clone()));
+    let known = metadata.image();
+    let registration = registration(broker, disk_epoch, Some(wire.from.clone()));
+    let new = ClusterId(Uuid::new_v4());
+    let joined = join(&metadata, registration, known.cluster, new, PATIENCE).await.expect("the broker joins");
+    enter(&metadata, BrokerId(broker), joined.epoch, PATIENCE).await.expect("the broker joins");
+    let setup = HeartbeatsSetup {
+        metadata: metadata.clone(),
+        transport: Some(wire),
+        broker: BrokerId(broker),
+        epoch: joined.epoch,
+        applied: metadata.watch(),
+        options,
+    };
+    let (heartbeats, beat) = Heartbeats::new(setup, stop);
+    tasks.spawn(beat);
+    Process { metadata, heartbeats, epoch: joined.epoch, tasks }
+}
+
+fn registration(broker: u32, disk_epoch: Option<BrokerEpoch>, internal: Option<String>) -> Registration {
+    Registration {
+        broker: BrokerId(broker),
+        follows: None,
+        incarnation: IncarnationId(Uuid::new_v4()),
+        endpoints: Endpoints { internal, ..Endpoints::default() },
+        rack: None,
+        directories: vec![DirectoryId(Uuid::from_u128(u128::from(broker)))],
+        clean_epoch: None,
+        disk_epoch,
+        boot_id: None,
+        suspect_logs: Vec::new(),
+        level_max: None,
+    }
+}
+
+/// Whether any partition is led by `broker` or has no leader.
+fn leads(state: &ClusterState, broker: u32) -> bool {
+    let topic = state.topic(topic_id(1)).expect("there");
+    topic.partitions.iter().any(|record| record.leader.is_none_or(|leader| leader.get() == broker))
+}
+
+fn live(state: &ClusterState) -> usize {
+    state.brokers.values().filter(|record| record.is_live()).count()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_survives_shutdowns_crashes_and_restarts() {
+    let mut cluster = Cluster::new(LivenessOptions::default());
+    cluster.start(&[1, 2, 3]).await;
+    cluster.until("all brokers are unfenced", |state| live(state) == 3).await;
+    cluster.create_topic().await;
+
+    let controller = cluster.controller().await;
+    let other = (1..=3).find(|broker| *broker != controller).expect("two others");
+    let process = &cluster.running[&other];
+    drain(&process.metadata, &process.heartbeats, BrokerId(other), process.epoch, PATIENCE)
+        .await
+        .expect("others take over");
+    let images: Vec<_> = cluster.running.values().map(|process| process.metadata.image()).collect();
+    assert!(images.iter().all(|image| !leads(image, other)), "every broker knows the new leaders");
+    cluster.kill(other).await;
+    cluster.start(&[other]).await;
+    cluster.until("restarted after a controlled shutdown", |state| live(state) == 3).await;
+
+    let dead = (1..=3).find(|broker| *broker != controller && *broker != other).expect("the last");
+    cluster.kill(dead).await;
+    cluster.until("a dead broker leads nothing", |state| !leads(state, dead)).await;
+    cluster.start(&[dead]).await;
+    cluster.until("restarted after a crash", |state| live(state) == 3).await;
+
+    let controller = cluster.controller().await;
+    cluster.kill(controller).await;
+    cluster.until("a dead controller leads nothing", |state| !leads(state, controller)).await;
+    cluster.start(&[controller]).await;
+    cluster.until("all are there again", |state| live(state) == 3).await;
+
+    for broker in 1..=3 {
+        cluster.kill(broker).await;
+    }
+    cluster.start(&[1, 2, 3]).await;
+    cluster.until("after all were down", |state| live(state) == 3).await;
+    let state = cluster.any().metadata.image();
+    assert!(state.partition(partition(1, 0)).expect("there").leader.is_some());
+    for broker in 1..=3 {
+        cluster.kill(broker).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn closed_port_fences_broker_without_timeout() {
+    let never = Duration::from_secs(3_600);
+    let options = LivenessOptions { session_timeout: never, reconnect_grace: never, takeover_grace: never };
+    let mut cluster = Cluster::new(options);
+    cluster.start(&[1, 2, 3]).await;
+    cluster.until("all brokers are unfenced", |state| live(state) == 3).await;
+    cluster.create_topic().await;
+    let controller = cluster.controller().await;
+    let other = (1..=3).find(|broker| *broker != controller).expect("two others");
+    for dead in [other, controller] {
+        cluster.kill(dead).await;
+        cluster.until("a dead broker leads nothing", |state| !leads(state, dead)).await;
+        cluster.start(&[dead]).await;
+        cluster.until("restarted after a crash", |state| live(state) == 3).await;
+    }
+    for broker in 1..=3 {
+        cluster.kill(broker).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn controller_removed_from_quorum_stays_unfenced() {
+    let mut cluster = Cluster::new(LivenessOptions::default());
+    cluster.start(&[1, 2, 3]).await;
+    cluster.until("all brokers are unfenced", |state| live(state) == 3).await;
+    let controller = cluster.controller().await;
+    let metadata = cluster.running[&controller].metadata.clone();
+    let mut images = metadata.watch();
+    metadata.remove_voter(BrokerId(controller)).await.expect("two are left");
+    let mut quorum = metadata.quorum();
+    let led = quorum.wait_for(|view| view.leader.is_some_and(|next| next.get() != controller));
+    assert!(timeout(Duration::from_secs(20), led).await.is_ok(), "a new leader is elected");
+    let fenced = timeout(Duration::from_secs(5), images.wait_for(|state| live(state) < 3)).await;
+    assert!(fenced.is_err(), "the former controller is never fenced");
+    for broker in 1..=3 {
+        cluster.kill(broker).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn controller_at_new_address_receives_heartbeats() {
+    let mut cluster = Cluster::new(LivenessOptions::default());
+    cluster.start(&[1, 2, 3]).await;
+    cluster.until("all brokers are unfenced", |state| live(state) == 3).await;
+    cluster.kill(3).await;
+    cluster.moved.insert(3, "another-host".into());
+    cluster.start(&[3]).await;
+    cluster.until("back at another address", |state| live(state) == 3).await;
+    // Restart controllers until broker 3 leads the quorum. The others still list its original address.
+    while cluster.controller().await != 3 {
+        let controller = cluster.controller().await;
+        cluster.kill(controller).await;
+        cluster.controller().await;
+        cluster.start(&[controller]).await;
+        cluster.until("the last controller is back", |state| live(state) == 3).await;
+    }
+    let mut images = cluster.running[&3].metadata.watch();
+    let fenced = timeout(Duration::from_secs(5), images.wait_for(|state| live(state) < 3)).await;
+    assert!(fenced.is_err(), "no broker is fenced");
+    for broker in 1..=3 {
+        cluster.kill(broker).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unreachable_controller_steps_down_without_fencing() {
+    // A long grace period keeps the next controller from fencing a broker on a busy machine.
+    let mut cluster =
+        Cluster::new(LivenessOptions { takeover_grace: PATIENCE, ..LivenessOptions::default() });
+    cluster.start(&[1, 2, 3]).await;
+    cluster.until("all brokers are unfenced", |state| live(state) == 3).await;
+    let controller = cluster.controller().await;
+    let index = cluster.running[&controller].metadata.image().index;
+    for process in cluster.running.values() {
+        let mut applied = process.heartbeats.applied_everywhere();
+        assert!(
+            timeout(PATIENCE, applied.wait_for(|applied| *applied >= index)).await.is_ok(),
+            "the controller has heartbeats from all brokers"
+        );
+    }
+    cluster.network.wall_in(&address(controller));
+    for process in cluster.running.values() {
+        let mut quorum = process.metadata.quorum();
+        let led = quorum.wait_for(|view| view.leader.is_some_and(|next| next.get() != controller));
+        assert!(timeout(Duration::from_secs(30), led).await.is_ok(), "another one leads");
+    }
+    cluster.create_topic().await;
+    cluster.until("all hear of the topic", |state| state.topic(topic_id(1)).is_some()).await;
+    assert_eq!(cluster.any().metadata.image().index.get(), index.get() + 1, "nothing else has happened");
+    for broker in 1..=3 {
+        cluster.kill(broker).await;
+    }
+}
+
+/// A clock that makes the partition review overdue.
+struct AnHourLater;
+
+impl Clock for AnHourLater {
+    fn wall_ms(&self) -> i64 {
+        0
+    }
+    fn now(&self) -> Monotonic {
+        Monotonic(Duration::from_secs(3_600))
+    }
+    fn sleep(&self, _duration: Duration) {}
+}
+
+/// Otherwise a broker failure in the meantime would be detected late.
+#[tokio::test]
+async fn commands_of_one_plan_are_batched() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let setup = MetadataSetup {
+        disk: OsDisk::shared(),
+        path: directory.path().join("metadata"),
+        options: MetadataOptions::default(),
+        clock: SystemClock::shared(),
+        driver: CommitDriver::Thread,
+        broker: BrokerId(1),
+        address: String::new(),
+        voters: Vec::new(),
+        transport: None,
+    };
+    let metadata = Handle::open(setup).expect("it opens");
+    metadata.propose(Command::FormCluster { cluster: ClusterId(Uuid::nil()) }).await.expect("formed");
+    let clock: SharedClock = Arc::new(AnHourLater);
+    let never = Duration::from_secs(3_600);
+    let options = LivenessOptions { session_timeout: never, reconnect_grace: never, takeover_grace: never };
+    let mut liveness = Liveness::new(options, clock.now());
+    for broker in (1..=3).map(BrokerId) {
+        let registered = Command::RegisterBroker(registration(broker.get(), None, None));
+        let index = metadata.propose(registered).await.expect("registered").index;
+        let epoch = BrokerEpoch(index.get());
+        metadata.propose(Command::UnfenceBroker { broker, epoch }).await.expect("registered");
+        let heartbeat = Heartbeat {
+            broker,
+            epoch,
+            applied: index,
+            disk: DiskCondition::Healthy,
+            level_max: cairn_base::levels::FeatureLevel::FIRST,
+        };
+        liveness.heard(u64::from(broker.get()), heartbeat, clock.now());
+    }
+    let create = Command::CreateTopic {
+        topic: topic_id(1),
+        name: "one".into(),
+        partitions: 30,
+        replication_factor: 0,
+        assignment: vec![[1, 2].into_iter().map(BrokerId).collect(); 30],
+        configs: BTreeMap::new(),
+        internal: false,
+    };
+    metadata.propose(create).await.expect("valid");
+    metadata.propose(Command::RetireBroker { broker: BrokerId(1), retiring: true }).await.expect("known");
+    let mut controller = Controller::new(metadata.clone(), None, options, clock);
+    *controller.receiver.liveness.lock() = Some(liveness);
+    let term = metadata.quorum().borrow().term;
+    let last = || metadata.shared().node.borrow().log.last().map_or(0, |last| last.index);
+    let before = last();
+    controller.step(term).await.expect("it leads");
+    let moving =
+        metadata.image().topics[&topic_id(1)].partitions.iter().filter(|one| !one.target.is_empty()).count();
+    assert_eq!(moving, 30);
+    assert!(last() - before < 5, "{} entries", last() - before);
+    tokio::task::spawn_blocking(move || metadata.close()).await.expect("no panic").expect("closed");
+}

@@ -1,0 +1,404 @@
+//! The entry point to the metadata: propose a command on any broker, read the image, and serve other brokers. Consensus
+//! is implemented in `quorum/`.
+
+use crate::{
+    BoxStream, ConversationKind, ConversationServer, LeadershipError, MembershipError, MetadataError,
+    PeerTransport, QuorumLoss, QuorumView, Voter,
+    peer_stream::{Conversation, Servers},
+    raft::{self, Proposal, RollCall, Shared, Started, Taken},
+};
+use bytes::Bytes;
+use cairn_base::{
+    clock::{Monotonic, SharedClock},
+    ids::BrokerId,
+    levels::FeatureLevel,
+};
+use cairn_disk::SharedDisk;
+use cairn_metadata::{ClusterState, Command, Committed};
+use cairn_metadata::{MetadataFailure, ProposeError};
+use cairn_storage::{CommitDriver, ScrubOptions};
+use parking_lot::Mutex;
+use std::{
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread::JoinHandle,
+    time::Duration,
+};
+use tokio::sync::{oneshot, watch};
+
+/// The maximum size of an encoded command.
+const COMMAND_BYTES_MAX: usize = 2 << 20;
+
+/// Limits and timeouts of the metadata.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MetadataOptions {
+    /// The maximum number of queued proposals. Further ones are rejected as busy.
+    pub proposals_max: usize,
+    /// A snapshot is written after this many commands.
+    pub snapshot_after_commands: u64,
+    /// A snapshot is also written once the log reaches this size.
+    pub snapshot_after_bytes: u64,
+    /// With several voters, the number of entries kept from before a snapshot, for followers that lag slightly.
+    pub kept_entries: u64,
+    /// Voters start an election after one to two times this long without contact with a leader. Should be several times
+    /// the worst sync latency of the metadata disk.
+    pub election_timeout: Duration,
+    /// The controller fences a broker that is silent for this long. A replacement process with its id must wait for
+    /// that.
+    pub session_timeout: Duration,
+    /// A proposal fails if it is not accepted or answered within this time.
+    pub proposal_timeout: Duration,
+    /// How the log is scrubbed for damage. A snapshot replaces damaged entries.
+    pub scrub: ScrubOptions,
+    /// The highest feature level that this broker reports, unless the cluster's is higher already.
+    pub level_limit: FeatureLevel,
+}
+
+impl Default for MetadataOptions {
+    fn default() -> Self {
+        Self {
+            proposals_max: 16_384,
+            snapshot_after_commands: 10_000,
+            snapshot_after_bytes: 16 << 20,
+            kept_entries: 1000,
+            election_timeout: Duration::from_secs(1),
+            session_timeout: Duration::from_secs(2),
+            proposal_timeout: Duration::from_secs(10),
+            scrub: ScrubOptions::default(),
+            level_limit: FeatureLevel::LATEST,
+        }
+    }
+}
+
+/// The parameters of [`Handle::open`].
+pub struct MetadataSetup {
+    /// The file system.
+    pub disk: SharedDisk,
+    /// The metadata directory (`<data-dir>/metadata`), created if missing. Its parent must exist.
+    pub path: PathBuf,
+    /// Limits and timeouts.
+    pub options: MetadataOptions,
+    /// The clock, used only for timestamps.
+    pub clock: SharedClock,
+    /// What drives the journal's syncs.
+    pub driver: CommitDriver,
+    /// This broker.
+    pub broker: BrokerId,
+    /// This broker's internal address as others reach it; empty without a transport.
+    pub address: String,
+    /// The initial voters: the same list on every broker, whether or not it includes this one. Empty for a single
+    /// broker. Ignored once the cluster is formed, when the metadata defines the membership.
+    pub voters: Vec<Voter>,
+    /// The transport to other brokers; `None` for a single broker.
+    pub transport: Option<Arc<dyn PeerTransport>>,
+}
+
+/// A handle to the metadata. Cheap to clone; dropping the last clone stops the metadata thread.
+#[derive(Clone)]
+pub struct Handle {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    shared: Arc<Shared>,
+    taken: Taken,
+    failures: watch::Receiver<Option<MetadataFailure>>,
+    closed: AtomicBool,
+    /// Sending on this, or dropping it, stops the thread.
+    closing: Mutex<Option<oneshot::Sender<()>>>,
+    thread: Mutex<Option<JoinHandle<()>>>,
+    servers: Servers,
+}
+
+#[cfg(test)]
+impl Handle {
+    /// The state shared by the metadata's tasks.
+    pub(crate) fn shared(&self) -> &Arc<Shared> {
+        &self.inner.shared
+    }
+}
+
+impl std::fmt::Debug for Handle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Handle").field("index", &self.image().index).finish_non_exhaustive()
+    }
+}
+
+type Answered = oneshot::Receiver<Result<Committed, ProposeError>>;
+
+impl Handle {
+    /// Opens the metadata. Blocking. A single broker then has its complete state. In a cluster, the broker has its last
+    /// snapshot and gets the rest once the other voters are up, which requires [`Handle::serve`] to be reachable. If
+    /// the state is empty, the first proposal must be [`Command::FormCluster`].
+    ///
+    /// # Errors
+    /// Damage, a newer format or a disk failure. Each names the file, and nothing was changed.
+    pub fn open(setup: MetadataSetup) -> Result<Self, MetadataError> {
+        let (failures, failures_seen) = watch::channel(None);
+        let Started { shared, closing, thread } = raft::start(setup, failures)?;
+        let inner = Inner {
+            shared,
+            taken: Taken::default(),
+            failures: failures_seen,
+            closed: AtomicBool::new(false),
+            closing: Mutex::new(Some(closing)),
+            thread: Mutex::new(Some(thread)),
+            servers: Servers::default(),
+        };
+        Ok(Self { inner: Arc::new(inner) })
+    }
+
+    /// Returns the current state. Everything in it is committed.
+    pub fn image(&self) -> Arc<ClusterState> {
+        self.inner.shared.audience.images.borrow().clone()
+    }
+
+    /// Watches the state.
+    pub fn watch(&self) -> watch::Receiver<Arc<ClusterState>> {
+        self.inner.shared.audience.images.subscribe()
+    }
+
+    /// Watches this broker's view of the quorum. The view may be stale, so never act on it alone: see [`QuorumView`].
+    pub fn quorum(&self) -> watch::Receiver<QuorumView> {
+        self.inner.shared.view.subscribe()
+    }
+
+    /// The voters in the current view, ascending. Empty until the quorum is known.
+    pub fn voter_ids(&self) -> Vec<BrokerId> {
+        self.inner.shared.view.borrow().voters.iter().map(|voter| voter.broker).collect()
+    }
+
+    /// See [`MetadataOptions::level_limit`].
+    pub fn level_limit(&self) -> FeatureLevel {
+        self.inner.shared.options.level_limit
+    }
+
+    /// Returns a voter's candidate addresses, most likely first.
+    pub(crate) fn addresses_of(&self, voter: &Voter) -> Vec<String> {
+        self.inner.shared.network.addresses_of(voter)
+    }
+
+    /// Records that the voter did not respond at this address.
+    pub(crate) fn pass_over(&self, voter: &Voter, address: &str) {
+        self.inner.shared.network.pass_over(voter, address);
+    }
+
+    /// Returns `Some` if this broker has lost contact with the quorum. Its image and view are then the last known ones.
+    pub async fn quorum_loss(&self) -> Option<QuorumLoss> {
+        raft::loss(&self.inner.shared).await
+    }
+
+    /// Contacts every voter to find out whether the quorum works right now. Takes about one election timeout at most.
+    pub async fn roll_call(&self) -> RollCall {
+        raft::roll_call(&self.inner.shared).await
+    }
+
+    /// Contacts `brokers` and returns those that do not respond within the election timeout.
+    pub async fn unresponsive(&self, brokers: &[BrokerId]) -> Vec<BrokerId> {
+        raft::unresponsive(&self.inner.shared, brokers).await
+    }
+
+    /// Whether this broker is a voter that started with an empty directory and has not regained its vote yet.
+    pub fn awaits_vote(&self) -> bool {
+        raft::awaits_vote(&self.inner.shared)
+    }
+
+    /// Whether this broker is in contact with a working quorum, judged from local state only.
+    pub fn hears_quorum(&self) -> bool {
+        raft::silence(&self.inner.shared).is_none()
+    }
+
+    /// Confirms with a majority of voters that this broker still leads, and returns the term. The image then contains
+    /// everything committed before this call.
+    ///
+    /// # Errors
+    /// Another broker leads, or may lead.
+    pub async fn confirm_leadership(&self) -> Result<u64, LeadershipError> {
+        raft::confirm_leadership(&self.inner.shared).await
+    }
+
+    /// Gives up this term's leadership if a majority of voters cannot connect to this broker. Returns whether it did.
+    pub(crate) async fn step_aside_if_unreachable(&self, term: u64) -> bool {
+        raft::step_aside_if_unreachable(&self.inner.shared, term).await
+    }
+
+    /// Adds a voter, replacing any voter with the same id. Only on the leader.
+    ///
+    /// # Errors
+    /// See [`MembershipError`].
+    pub async fn add_voter(&self, voter: Voter) -> Result<(), MembershipError> {
+        raft::add_voter(&self.inner.shared, voter).await
+    }
+
+    /// Removes a voter, which continues as a non-voting follower. Only on the leader.
+    ///
+    /// # Errors
+    /// See [`MembershipError`].
+    pub async fn remove_voter(&self, broker: BrokerId) -> Result<(), MembershipError> {
+        raft::remove_voter(&self.inner.shared, broker).await
+    }
+
+    /// Serves a request from another broker's [`PeerTransport::call`]. Request and response are at most about 3 MiB
+    /// each.
+    ///
+    /// # Errors
+    /// This broker cannot serve the request. The text is returned to the sender.
+    pub async fn serve(&self, message: Bytes) -> Result<Bytes, String> {
+        if self.inner.closed.load(Ordering::Acquire) {
+            return Err("this broker is shutting down".into());
+        }
+        raft::answer(&self.inner.shared, &self.inner.taken, message).await
+    }
+
+    /// Serves a stream opened by another broker's [`PeerTransport::converse`]. The first message selects its kind.
+    pub fn serve_conversation(&self, incoming: BoxStream<Bytes>) -> BoxStream<Result<Bytes, String>> {
+        let (shared, servers) = (Arc::clone(&self.inner.shared), Arc::clone(&self.inner.servers));
+        let begin = move |first: Bytes, incoming| match ConversationKind::split(first) {
+            Some((ConversationKind::Follow, opening)) => raft::feed(&shared, opening),
+            Some((kind, opening)) => {
+                let server = servers
+                    .lock()
+                    .iter()
+                    .find(|(known, _)| *known == kind)
+                    .map(|(_, server)| Arc::clone(server));
+                match server {
+                    Some(server) => server.converse(opening, incoming),
+                    None => refused("this broker does not serve this stream kind yet"),
+                }
+            }
+            None => refused("this build does not know this stream kind"),
+        };
+        Box::pin(Conversation::Silent(Some((incoming, Box::new(begin)))))
+    }
+
+    /// Registers the server for a stream kind that the metadata log does not serve itself (heartbeats to the
+    /// controller). Replaces any earlier server for that kind.
+    pub fn answer_conversations(&self, kind: ConversationKind, server: Arc<dyn ConversationServer>) {
+        let mut servers = self.inner.servers.lock();
+        servers.retain(|(known, _)| *known != kind);
+        servers.push((kind, server));
+    }
+
+    /// Becomes `Some` on a fatal failure. The process must then exit with the documented exit code.
+    pub fn fatal(&self) -> watch::Receiver<Option<MetadataFailure>> {
+        self.inner.failures.clone()
+    }
+
+    /// Proposes a command on any broker, and resolves once it is committed and in this broker's image. Concurrent
+    /// proposals share one sync. A command is applied at most once, even if the quorum's leader changes.
+    ///
+    /// # Errors
+    /// The proposal was rejected or failed; each variant says whether the state may have changed. Dropping the future
+    /// does not withdraw the proposal.
+    pub async fn propose(&self, command: Command) -> Result<Committed, ProposeError> {
+        let answered = self.send(&command, None)?;
+        answered.await.unwrap_or_else(|_| Err(self.unanswered()))
+    }
+
+    /// The blocking version of [`Handle::propose`].
+    ///
+    /// # Errors
+    /// As for `propose`.
+    pub fn propose_blocking(&self, command: Command) -> Result<Committed, ProposeError> {
+        let answered = self.send(&command, None)?;
+        answered.blocking_recv().unwrap_or_else(|_| Err(self.unanswered()))
+    }
+
+    /// Proposes several commands in order, as [`Handle::propose`] does. They share syncs.
+    ///
+    /// # Errors
+    /// As for `propose`, per command.
+    pub async fn propose_all(&self, commands: &[Command]) -> Vec<Result<Committed, ProposeError>> {
+        self.propose_together(None, commands).await
+    }
+
+    /// Like [`Handle::propose_all`], for the controller: a command applies only if this broker leads the quorum in
+    /// `term` when it is committed. Each command sees the effects of those before it.
+    ///
+    /// # Errors
+    /// As for `propose`, per command; [`ProposeError::Deposed`] if the term has ended.
+    pub async fn propose_in_term(
+        &self,
+        term: u64,
+        commands: &[Command],
+    ) -> Vec<Result<Committed, ProposeError>> {
+        self.propose_together(Some(term), commands).await
+    }
+
+    async fn propose_together(
+        &self,
+        only_in: Option<u64>,
+        commands: &[Command],
+    ) -> Vec<Result<Committed, ProposeError>> {
+        let sent: Vec<_> = commands.iter().map(|command| self.send(command, only_in)).collect();
+        let mut outcomes = Vec::with_capacity(sent.len());
+        for one in sent {
+            outcomes.push(match one {
+                Ok(answered) => answered.await.unwrap_or_else(|_| Err(self.unanswered())),
+                Err(error) => Err(error),
+            });
+        }
+        outcomes
+    }
+
+    fn send(&self, command: &Command, only_in: Option<u64>) -> Result<Answered, ProposeError> {
+        let Inner { shared, failures, closed, .. } = &*self.inner;
+        if closed.load(Ordering::Acquire) {
+            return Err(ProposeError::Closed);
+        }
+        if let Some(failure) = failures.borrow().clone() {
+            return Err(ProposeError::Failed(failure));
+        }
+        let bytes = self.image().encode_proposal(command)?;
+        if bytes.len() > COMMAND_BYTES_MAX {
+            return Err(ProposeError::TooLarge { bytes: bytes.len(), bytes_max: COMMAND_BYTES_MAX });
+        }
+        let deadline = Monotonic(shared.clock.now().0.saturating_add(shared.options.proposal_timeout));
+        let (answer, answered) = oneshot::channel();
+        shared
+            .audience
+            .proposals
+            .lock()
+            .add(Proposal { command: bytes.into(), only_in, deadline }, answer)?;
+        shared.audience.errands.notify_one();
+        Ok(answered)
+    }
+
+    /// The error for a proposal that was pending when the thread exited, or that arrived after `close`.
+    fn unanswered(&self) -> ProposeError {
+        let failure = self.inner.failures.borrow().clone();
+        match failure {
+            Some(failure) => ProposeError::OutcomeUnknown(failure),
+            None if self.inner.closed.load(Ordering::Acquire) => ProposeError::Closed,
+            None => ProposeError::OutcomeUnknown(MetadataFailure::Log("the metadata thread ended".into())),
+        }
+    }
+
+    /// Rejects new proposals, completes pending ones, makes everything durable and stops the thread. Blocking and
+    /// idempotent.
+    ///
+    /// # Errors
+    /// The metadata failed, now or earlier, so the shutdown was not clean.
+    pub fn close(&self) -> Result<(), MetadataFailure> {
+        self.inner.closed.store(true, Ordering::Release);
+        drop(self.inner.closing.lock().take());
+        let thread = self.inner.thread.lock().take();
+        if thread.is_some_and(|thread| thread.join().is_err()) {
+            return Err(MetadataFailure::Log("the metadata thread ended".into()));
+        }
+        match self.inner.failures.borrow().clone() {
+            Some(failure) => Err(failure),
+            None => Ok(()),
+        }
+    }
+}
+
+fn refused(why: &str) -> BoxStream<Result<Bytes, String>> {
+    Box::pin(tokio_stream::once(Err(why.to_string())))
+}
+
+#[cfg(test)]
+mod tests;

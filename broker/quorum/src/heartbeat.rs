@@ -1,0 +1,35 @@
+//! Broker heartbeats. Every broker keeps one stream to the controller, which responds to each heartbeat with the
+//! metadata index that all brokers have applied. A dropped connection is the fastest sign that a process has exited. A
+//! single broker sends no heartbeats.
+
+mod receiver;
+mod sender;
+
+pub(crate) use receiver::Receiver;
+pub use sender::{Heartbeats, HeartbeatsSetup};
+
+use bytes::Bytes;
+use cairn_base::ids::MetadataIndex;
+use cairn_metadata::Heartbeat;
+use serde::{Deserialize, Serialize};
+
+/// The controller's response to a heartbeat.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HeartbeatAnswer {
+    /// All live brokers have applied the metadata up to this index.
+    pub(crate) applied_everywhere: MetadataIndex,
+}
+
+fn encode<T: Serialize>(message: &T) -> Bytes {
+    match serde_json::to_vec(message) {
+        Ok(bytes) => bytes.into(),
+        Err(error) => panic!("a heartbeat always has a JSON form: {error}"),
+    }
+}
+
+fn decode_heartbeat(message: &[u8]) -> Result<Heartbeat, String> {
+    serde_json::from_slice(message).map_err(|error| format!("not a heartbeat: {error}"))
+}
+
+#[cfg(test)]
+mod tests;

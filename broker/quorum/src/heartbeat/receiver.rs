@@ -1,0 +1,99 @@
+//! The controller side of heartbeats: validates the sender, records its liveness and responds. A broker that does not
+//! lead the quorum rejects heartbeats, so that the sender looks for the leader.
+
+use super::{HeartbeatAnswer, decode_heartbeat, encode};
+use crate::{BoxStream, ConversationServer, QuorumView};
+use bytes::Bytes;
+use cairn_base::{clock::SharedClock, ids::BrokerId};
+use cairn_metadata::{ClusterState, Heartbeat, Liveness, Presence};
+use parking_lot::Mutex;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
+use tokio::sync::{Notify, watch};
+use tokio_stream::StreamExt;
+
+/// State shared by all heartbeat streams and the controller loop.
+pub(crate) struct Receiver {
+    pub(crate) images: watch::Receiver<Arc<ClusterState>>,
+    pub(crate) quorum: watch::Receiver<QuorumView>,
+    pub(crate) clock: SharedClock,
+    /// The current term's liveness state; `None` while this broker is not the controller.
+    pub(crate) liveness: Mutex<Option<Liveness>>,
+    /// Wakes the controller loop after a change that may need a new plan.
+    pub(crate) news: Notify,
+    pub(crate) links: AtomicU64,
+}
+
+/// One heartbeat stream. Dropping it records the connection as lost.
+struct Link {
+    receiver: Arc<Receiver>,
+    number: u64,
+    broker: Option<BrokerId>,
+}
+
+impl ConversationServer for Arc<Receiver> {
+    fn converse(&self, opening: Bytes, incoming: BoxStream<Bytes>) -> BoxStream<Result<Bytes, String>> {
+        let number = self.links.fetch_add(1, Ordering::Relaxed);
+        let mut link = Link { receiver: Arc::clone(self), number, broker: None };
+        let messages = tokio_stream::once(opening).chain(incoming);
+        let mut is_over = false;
+        let answers = messages.map_while(move |message| {
+            // An error ends the stream.
+            let answer = (!is_over).then(|| link.hear(&message));
+            is_over = matches!(answer, Some(Err(_)) | None);
+            answer
+        });
+        Box::pin(answers)
+    }
+}
+
+impl Link {
+    fn hear(&mut self, message: &[u8]) -> Result<Bytes, String> {
+        let heartbeat = decode_heartbeat(message)?;
+        let receiver = &self.receiver;
+        if !receiver.quorum.borrow().is_leader {
+            return Err("this broker is not the controller".into());
+        }
+        let state = receiver.images.borrow().clone();
+        check_epoch(&state, &heartbeat)?;
+        let now = receiver.clock.now();
+        let mut liveness = receiver.liveness.lock();
+        let Some(liveness) = liveness.as_mut() else {
+            return Err("this broker is not yet the controller".into());
+        };
+        let (broker, epoch) = (heartbeat.broker, heartbeat.epoch);
+        let disk_before = liveness.last_heartbeat(broker, epoch).map(|last| last.disk);
+        let is_new =
+            liveness.presence(broker, epoch, now) != Presence::Here || disk_before != Some(heartbeat.disk);
+        liveness.heard(self.number, heartbeat, now);
+        self.broker = Some(broker);
+        if is_new || state.broker(broker).is_some_and(|record| record.fenced) {
+            receiver.news.notify_one();
+        }
+        Ok(encode(&HeartbeatAnswer { applied_everywhere: liveness.applied_everywhere(&state, now) }))
+    }
+}
+
+/// Rejects a heartbeat that does not match the registration. An unknown sender may be ahead of this controller's image;
+/// a sender with an older epoch is a different process.
+fn check_epoch(state: &ClusterState, heartbeat: &Heartbeat) -> Result<(), String> {
+    let Heartbeat { broker, epoch, .. } = heartbeat;
+    match state.broker(*broker) {
+        Some(record) if record.epoch == *epoch => Ok(()),
+        Some(record) => Err(format!("broker {broker} epoch {epoch} is stale, it is {}", record.epoch)),
+        None => Err(format!("broker {broker} is not registered")),
+    }
+}
+
+impl Drop for Link {
+    fn drop(&mut self) {
+        let Some(broker) = self.broker else { return };
+        let now = self.receiver.clock.now();
+        if let Some(liveness) = self.receiver.liveness.lock().as_mut() {
+            liveness.dropped(self.number, broker, now);
+        }
+        self.receiver.news.notify_one();
+    }
+}

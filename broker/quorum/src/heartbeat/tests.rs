@@ -1,0 +1,122 @@
+//! Tests the controller loop and both sides of the heartbeats in real time, across a disconnect and a reconnect.
+
+use super::*;
+use crate::{Controller, ConversationKind, Handle, MetadataOptions, MetadataSetup};
+use cairn_base::{
+    clock::SystemClock,
+    ids::{BrokerEpoch, BrokerId, ClusterId, DirectoryId, IncarnationId},
+};
+use cairn_disk::OsDisk;
+use cairn_metadata::{Command, DiskCondition, LivenessOptions, Outcome, Registration};
+use cairn_storage::CommitDriver;
+use std::time::Duration;
+use tokio::{sync::mpsc, time::timeout};
+use tokio_stream::{StreamExt, wrappers::ReceiverStream};
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+fn open(path: &std::path::Path) -> Handle {
+    Handle::open(MetadataSetup {
+        disk: OsDisk::shared(),
+        path: path.join("metadata"),
+        options: MetadataOptions::default(),
+        clock: SystemClock::shared(),
+        driver: CommitDriver::Thread,
+        broker: BrokerId(1),
+        address: String::new(),
+        voters: Vec::new(),
+        transport: None,
+    })
+    .expect("it opens")
+}
+
+async fn register(metadata: &Handle, broker: u32) -> BrokerEpoch {
+    let id = Uuid::from_u128(u128::from(broker));
+    let registration = Registration {
+        broker: BrokerId(broker),
+        follows: None,
+        incarnation: IncarnationId(id),
+        endpoints: cairn_metadata::Endpoints::default(),
+        rack: None,
+        directories: vec![DirectoryId(id)],
+        clean_epoch: None,
+        disk_epoch: None,
+        boot_id: None,
+        suspect_logs: Vec::new(),
+        level_max: None,
+    };
+    let committed = metadata.propose(Command::RegisterBroker(registration)).await.expect("accepted");
+    let Outcome::Registered { epoch } = committed.outcome else { panic!("{committed:?}") };
+    epoch
+}
+
+async fn fenced(metadata: &Handle, broker: u32, fenced: bool) {
+    let mut images = metadata.watch();
+    let is_so =
+        images.wait_for(|image| image.broker(BrokerId(broker)).is_some_and(|one| one.fenced == fenced));
+    timeout(Duration::from_secs(10), is_so).await.expect("in time").expect("open");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn disconnect_fences_and_reconnect_unfences() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let metadata = open(directory.path());
+    let options = LivenessOptions::default();
+    let stop = CancellationToken::new();
+    let controller = Controller::new(metadata.clone(), None, options, SystemClock::shared());
+    let mut tasks = tokio::task::JoinSet::new();
+    tasks.spawn(controller.run(stop.clone()));
+    metadata
+        .propose(Command::FormCluster { cluster: ClusterId(Uuid::from_u128(9)) })
+        .await
+        .expect("the first");
+    let (one, two) = (register(&metadata, 1).await, register(&metadata, 2).await);
+    let setup = HeartbeatsSetup {
+        metadata: metadata.clone(),
+        transport: None,
+        broker: BrokerId(1),
+        epoch: one,
+        applied: metadata.watch(),
+        options,
+    };
+    let (heartbeats, task) = Heartbeats::new(setup, stop.clone());
+    tasks.spawn(task);
+    fenced(&metadata, 1, false).await;
+
+    let applied = metadata.image().index;
+    let heartbeat = Heartbeat {
+        broker: BrokerId(2),
+        epoch: two,
+        applied,
+        disk: DiskCondition::Healthy,
+        level_max: cairn_base::levels::FeatureLevel::FIRST,
+    };
+    let connect = || {
+        let (outgoing, incoming) = mpsc::channel(4);
+        outgoing.try_send(ConversationKind::Heartbeats.opening(&encode(&heartbeat))).expect("room");
+        (outgoing, metadata.serve_conversation(Box::pin(ReceiverStream::new(incoming))))
+    };
+    let (outgoing, mut answers) = connect();
+    answers.next().await.expect("an answer").expect("accepted");
+    fenced(&metadata, 2, false).await;
+    drop((outgoing, answers));
+    fenced(&metadata, 2, true).await;
+    let (outgoing, mut answers) = connect();
+    answers.next().await.expect("an answer").expect("accepted");
+    fenced(&metadata, 2, false).await;
+    let stale = Heartbeat { epoch: BrokerEpoch(two.get() - 1), ..heartbeat };
+    outgoing.send(encode(&stale)).await.expect("connected");
+    let refused = answers.next().await.expect("an answer").expect_err("a stale broker epoch");
+    assert!(refused.contains("stale"), "{refused}");
+
+    heartbeats.set_disk(DiskCondition::Full);
+    let mut images = metadata.watch();
+    let is_full =
+        images.wait_for(|image| image.broker(BrokerId(1)).is_some_and(|one| one.disk == DiskCondition::Full));
+    timeout(Duration::from_secs(10), is_full).await.expect("in time").expect("open");
+    stop.cancel();
+    while let Some(ended) = tasks.join_next().await {
+        ended.expect("it ends");
+    }
+    tokio::task::spawn_blocking(move || metadata.close()).await.expect("it ends").expect("closed");
+}

@@ -1,0 +1,37 @@
+//! Replicates the cluster metadata. A quorum of one, three or five voters commits each change; consensus is private to
+//! `raft/`.
+//!
+//! ```text
+//!  Handle::propose ─► quorum leader ─► log of every voter, synced ─► image of every broker ─► response
+//!  Handle::open    ─► snapshot (the better of two copies) ─► later commands ─► image
+//! ```
+//!
+//! Invariants:
+//! * Commands are numbered identically on every broker. An image's index is that of the last command applied to it.
+//! * Every visible image is committed.
+
+mod controller;
+mod error;
+#[doc(hidden)]
+pub mod fuzz;
+mod handle;
+mod heartbeat;
+mod lifecycle;
+mod peer_stream;
+mod raft;
+pub mod recovery;
+mod snapshot;
+mod transport;
+mod verify;
+mod view;
+
+pub use controller::Controller;
+pub use error::{LeadershipError, MembershipError, MetadataError};
+pub use handle::{Handle, MetadataOptions, MetadataSetup};
+pub use heartbeat::{Heartbeats, HeartbeatsSetup};
+pub use lifecycle::{DrainError, JoinError, Joined, drain, enter, join};
+pub use peer_stream::{Answers, ConversationKind, ConversationServer};
+pub use raft::{Attendance, RollCall};
+pub use transport::{BoxFuture, BoxStream, PeerTransport, TransportError};
+pub use verify::{DamagedFile, METADATA_DIRECTORY, MetadataDamage, verify};
+pub use view::{QuorumLoss, QuorumView, Voter};

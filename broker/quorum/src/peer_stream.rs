@@ -1,0 +1,88 @@
+//! Long-lived peer streams ("conversations") between two brokers. The first byte of the first message selects the
+//! stream's kind; everything after it is that kind's payload.
+
+use crate::{BoxStream, transport::TransportError};
+use bytes::{BufMut, Bytes, BytesMut};
+use parking_lot::Mutex;
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+};
+use tokio_stream::Stream;
+
+/// The kind of a peer stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum ConversationKind {
+    /// A broker outside the quorum follows the committed metadata.
+    Follow = 1,
+    /// A broker sends heartbeats to the controller.
+    Heartbeats = 2,
+}
+
+impl ConversationKind {
+    /// Builds the first message of a stream of this kind.
+    pub fn opening(self, body: &[u8]) -> Bytes {
+        let mut message = BytesMut::with_capacity(1 + body.len());
+        message.put_u8(self as u8);
+        message.put_slice(body);
+        message.freeze()
+    }
+
+    /// Splits a first message into its kind and its body.
+    pub fn split(mut message: Bytes) -> Option<(Self, Bytes)> {
+        let kind = match message.first()? {
+            1 => Self::Follow,
+            2 => Self::Heartbeats,
+            _ => return None,
+        };
+        Some((kind, message.split_off(1)))
+    }
+}
+
+/// Serves peer streams of one kind.
+pub trait ConversationServer: Send + Sync + 'static {
+    /// `opening` is the first message without its kind byte, and `incoming` yields the later messages. The peer stream
+    /// ends when either direction does; an `Err` ends it and sends the reason to the peer.
+    fn converse(&self, opening: Bytes, incoming: BoxStream<Bytes>) -> BoxStream<Result<Bytes, String>>;
+}
+
+/// The registered server for each kind.
+pub(crate) type Servers = Arc<Mutex<Vec<(ConversationKind, Arc<dyn ConversationServer>)>>>;
+/// Creates the response stream once the first message has arrived.
+type Begin = Box<dyn FnOnce(Bytes, BoxStream<Bytes>) -> BoxStream<Result<Bytes, String>> + Send>;
+
+/// The server side of a peer stream: waits for the first message, then delegates to the server for its kind.
+pub(crate) enum Conversation {
+    /// No message has arrived yet.
+    Silent(Option<(BoxStream<Bytes>, Begin)>),
+    /// A server is responding.
+    Answered(BoxStream<Result<Bytes, String>>),
+}
+
+impl Stream for Conversation {
+    type Item = Result<Bytes, String>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        loop {
+            match &mut *self {
+                Self::Answered(answers) => return answers.as_mut().poll_next(context),
+                Self::Silent(waiting) => {
+                    let Some((mut incoming, begin)) = waiting.take() else { return Poll::Ready(None) };
+                    match incoming.as_mut().poll_next(context) {
+                        Poll::Pending => {
+                            *waiting = Some((incoming, begin));
+                            return Poll::Pending;
+                        }
+                        Poll::Ready(None) => return Poll::Ready(None),
+                        Poll::Ready(Some(first)) => *self = Self::Answered(begin(first, incoming)),
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// The responses on a peer stream, as seen by the side that opened it.
+pub type Answers = BoxStream<Result<Bytes, TransportError>>;

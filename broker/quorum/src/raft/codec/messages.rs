@@ -1,0 +1,399 @@
+//! Requests and responses between voters and observers. The first byte of a request is its type. Decoding arbitrary
+//! bytes returns a message or an error and never panics.
+
+use super::{
+    entry,
+    types::{Entry, LogId, NodeId, ProposalId, Proposed, Types, Vote, log_id},
+    wire::{Malformed, Reader, Writer},
+};
+use crate::{
+    Voter,
+    raft::store::voter_file::{read_index, read_log_id, read_term, read_vote, write_log_id, write_vote},
+};
+use bytes::Bytes;
+use cairn_base::ids::BrokerId;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+
+/// Target size of a message that carries entries, proposals or part of a snapshot. It occupies a 10 Mbit/s link for 0.2 s. Only a
+/// single larger command exceeds it.
+pub(in crate::raft) const BATCH_BYTES: usize = 256 << 10;
+
+/// A request from another broker.
+#[derive(Debug)]
+pub(in crate::raft) enum Request {
+    /// A candidate's vote request to a node.
+    Vote(NodeId, VoteRequest<NodeId>),
+    /// The leader's AppendEntries request to a node.
+    Append(NodeId, AppendEntriesRequest<Types>),
+    /// A part of the leader's snapshot for a node.
+    Snapshot(NodeId, SnapshotPart),
+    /// Requests a broker's [`Identity`].
+    Identify,
+    /// Forwards proposals to the leader.
+    Propose(Forwarded),
+    /// Asks the leader to restore the vote of a voter that has a new directory.
+    Join(NodeId, Voter),
+    /// The leader asks a voter whether it can connect to this node.
+    CallBack(NodeId, Voter),
+}
+
+/// A part of a snapshot file.
+#[derive(Debug)]
+pub(in crate::raft) struct SnapshotPart {
+    pub(in crate::raft) vote: Vote,
+    /// Identifies the transfer. A new id restarts it.
+    pub(in crate::raft) transfer: u64,
+    pub(in crate::raft) offset: u64,
+    pub(in crate::raft) total: u64,
+    pub(in crate::raft) bytes: Bytes,
+}
+
+/// Proposals of one broker for one term.
+#[derive(Debug, Clone)]
+pub(in crate::raft) struct Forwarded {
+    pub(in crate::raft) term: u64,
+    pub(in crate::raft) life: u64,
+    /// Increases with each message of this incarnation, so that the leader accepts a resent message only once.
+    pub(in crate::raft) message: u64,
+    pub(in crate::raft) proposed: Vec<Proposed>,
+}
+
+/// A broker's identity and quorum state.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::raft) struct Identity {
+    pub(in crate::raft) broker: BrokerId,
+    pub(in crate::raft) node: NodeId,
+    /// The broker has a log entry of some cluster.
+    pub(in crate::raft) knows_cluster: bool,
+    /// The broker believes that it leads the quorum.
+    pub(in crate::raft) leads: bool,
+    /// The broker has a live leader and wants no election.
+    pub(in crate::raft) content: bool,
+    /// The voters in the broker's `--quorum` setting.
+    pub(in crate::raft) listed: Vec<BrokerId>,
+}
+
+/// The response to a request that only the leader can handle.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::raft) enum LeaderReply {
+    /// Accepted. The proposals will be written after this index.
+    Done(u64),
+    /// The broker is not the leader, or not in that term. The request had no effect.
+    NotLeader(Option<Voter>),
+    /// The queue or the disk is full; a retry may succeed. The request had no effect.
+    Later(String),
+    /// Permanently rejected. The request had no effect.
+    Refused(String),
+}
+
+impl Request {
+    pub(in crate::raft) fn encode(&self) -> Bytes {
+        let mut writer = Writer::default();
+        match self {
+            Self::Vote(to, request) => {
+                writer.u8(1).u64(*to);
+                write_vote(&mut writer, Some(&request.vote));
+                write_log_id(&mut writer, request.last_log_id.as_ref());
+            }
+            Self::Append(to, request) => {
+                writer.u8(2).u64(*to);
+                write_vote(&mut writer, Some(&request.vote));
+                write_log_id(&mut writer, request.prev_log_id.as_ref());
+                write_log_id(&mut writer, request.leader_commit.as_ref());
+                request.entries.iter().for_each(|entry| write_entry(&mut writer, entry));
+            }
+            Self::Snapshot(to, part) => {
+                writer.u8(3).u64(*to);
+                write_vote(&mut writer, Some(&part.vote));
+                writer.u64(part.transfer).u64(part.offset).u64(part.total).bytes(&part.bytes);
+            }
+            Self::Identify => {
+                writer.u8(4);
+            }
+            Self::Propose(forwarded) => {
+                writer.u8(5).u64(forwarded.term).u64(forwarded.life).u64(forwarded.message);
+                for one in &forwarded.proposed {
+                    writer.u64(one.id.number).bytes(&one.command);
+                }
+            }
+            Self::Join(node, voter) => {
+                writer.u8(6).u64(*node);
+                write_voter(&mut writer, voter);
+            }
+            Self::CallBack(node, voter) => {
+                writer.u8(7).u64(*node);
+                write_voter(&mut writer, voter);
+            }
+        }
+        writer.finish()
+    }
+
+    pub(in crate::raft) fn decode(message: Bytes) -> Result<Self, Malformed> {
+        let mut reader = Reader(message);
+        let request = match reader.u8()? {
+            1 => {
+                let (to, vote) = (reader.u64()?, needed_vote(&mut reader)?);
+                Self::Vote(to, VoteRequest { vote, last_log_id: read_log_id(&mut reader)? })
+            }
+            2 => Self::Append(reader.u64()?, read_append(&mut reader)?),
+            3 => {
+                let (to, vote) = (reader.u64()?, needed_vote(&mut reader)?);
+                let (transfer, offset, total) = (reader.u64()?, reader.u64()?, reader.u64()?);
+                Self::Snapshot(to, SnapshotPart { vote, transfer, offset, total, bytes: reader.bytes()? })
+            }
+            4 => Self::Identify,
+            5 => Self::Propose(read_forwarded(&mut reader)?),
+            6 => Self::Join(reader.u64()?, read_voter(&mut reader)?),
+            7 => Self::CallBack(reader.u64()?, read_voter(&mut reader)?),
+            _ => return Err(Malformed("unknown request type")),
+        };
+        reader.end()?;
+        Ok(request)
+    }
+}
+
+fn needed_vote(reader: &mut Reader) -> Result<Vote, Malformed> {
+    let vote = read_vote(reader)?.ok_or(Malformed("a vote is missing"))?;
+    if vote.leader_id.voted_for.is_none() {
+        return Err(Malformed("a vote without a candidate"));
+    }
+    Ok(vote)
+}
+
+fn read_append(reader: &mut Reader) -> Result<AppendEntriesRequest<Types>, Malformed> {
+    let vote = needed_vote(reader)?;
+    if !vote.committed {
+        return Err(Malformed("an append request with an uncommitted vote"));
+    }
+    let (prev_log_id, leader_commit) = (read_log_id(reader)?, read_log_id(reader)?);
+    let mut entries = Vec::new();
+    let mut next = super::types::next_index(prev_log_id.as_ref());
+    while !reader.is_empty() {
+        let entry = read_entry(reader)?;
+        if entry.log_id.index != next {
+            return Err(Malformed("entries are not consecutive"));
+        }
+        next += 1;
+        entries.push(entry);
+    }
+    Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
+}
+
+fn read_forwarded(reader: &mut Reader) -> Result<Forwarded, Malformed> {
+    let (term, life, message) = (read_term(reader)?, reader.u64()?, reader.u64()?);
+    let mut proposed = Vec::new();
+    while !reader.is_empty() {
+        let id = ProposalId { life, number: reader.u64()? };
+        proposed.push(Proposed { id, command: reader.bytes()? });
+    }
+    Ok(Forwarded { term, life, message, proposed })
+}
+
+pub(in crate::raft) fn write_entry(writer: &mut Writer, entry: &Entry) {
+    let LogId { leader_id, index } = &entry.log_id;
+    writer.u64(leader_id.term).u64(*index).bytes(&entry::encode(&entry.payload));
+}
+
+pub(in crate::raft) fn read_entry(reader: &mut Reader) -> Result<Entry, Malformed> {
+    let id = log_id(read_term(reader)?, read_index(reader)?);
+    entry::decode(id, reader.bytes()?)
+}
+
+pub(in crate::raft) fn write_voter(writer: &mut Writer, voter: &Voter) {
+    writer.u32(voter.broker.get()).bytes(voter.address.as_bytes());
+}
+
+pub(in crate::raft) fn read_voter(reader: &mut Reader) -> Result<Voter, Malformed> {
+    Ok(Voter { broker: BrokerId(reader.u32()?), address: reader.text()? })
+}
+
+pub(in crate::raft) fn encode_call_back_reply(has_reached: bool) -> Bytes {
+    let mut writer = Writer::default();
+    writer.flag(has_reached);
+    writer.finish()
+}
+
+pub(in crate::raft) fn decode_call_back_reply(reply: Bytes) -> Result<bool, Malformed> {
+    Reader(reply).flag()
+}
+
+pub(in crate::raft) fn encode_vote_reply(reply: &VoteResponse<NodeId>) -> Bytes {
+    let mut writer = Writer::default();
+    write_vote(&mut writer, Some(&reply.vote));
+    writer.flag(reply.vote_granted);
+    write_log_id(&mut writer, reply.last_log_id.as_ref());
+    writer.finish()
+}
+
+pub(in crate::raft) fn decode_vote_reply(reply: Bytes) -> Result<VoteResponse<NodeId>, Malformed> {
+    let mut reader = Reader(reply);
+    let vote = read_vote(&mut reader)?.ok_or(Malformed("a vote is missing"))?;
+    let vote_granted = reader.flag()?;
+    Ok(VoteResponse { vote, vote_granted, last_log_id: read_log_id(&mut reader)? })
+}
+
+pub(in crate::raft) fn encode_append_reply(reply: &AppendEntriesResponse<NodeId>) -> Bytes {
+    let mut writer = Writer::default();
+    match reply {
+        AppendEntriesResponse::Success => {
+            writer.u8(0);
+        }
+        AppendEntriesResponse::PartialSuccess(matching) => {
+            write_log_id(writer.u8(1), matching.as_ref());
+        }
+        AppendEntriesResponse::Conflict => {
+            writer.u8(2);
+        }
+        AppendEntriesResponse::HigherVote(vote) => write_vote(writer.u8(3), Some(vote)),
+    }
+    writer.finish()
+}
+
+pub(in crate::raft) fn decode_append_reply(reply: Bytes) -> Result<AppendEntriesResponse<NodeId>, Malformed> {
+    let mut reader = Reader(reply);
+    Ok(match reader.u8()? {
+        0 => AppendEntriesResponse::Success,
+        1 => AppendEntriesResponse::PartialSuccess(read_log_id(&mut reader)?),
+        2 => AppendEntriesResponse::Conflict,
+        3 => {
+            AppendEntriesResponse::HigherVote(read_vote(&mut reader)?.ok_or(Malformed("a vote is missing"))?)
+        }
+        _ => return Err(Malformed("unknown response type")),
+    })
+}
+
+impl Identity {
+    pub(in crate::raft) fn encode(&self) -> Bytes {
+        let mut writer = Writer::default();
+        writer
+            .u32(self.broker.get())
+            .u64(self.node)
+            .flag(self.knows_cluster)
+            .flag(self.leads)
+            .flag(self.content);
+        for broker in &self.listed {
+            writer.u32(broker.get());
+        }
+        writer.finish()
+    }
+
+    pub(in crate::raft) fn decode(reply: Bytes) -> Result<Self, Malformed> {
+        let mut reader = Reader(reply);
+        let (broker, node) = (BrokerId(reader.u32()?), reader.u64()?);
+        let (knows_cluster, leads, content) = (reader.flag()?, reader.flag()?, reader.flag()?);
+        let mut listed = Vec::new();
+        while !reader.is_empty() {
+            listed.push(BrokerId(reader.u32()?));
+        }
+        Ok(Self { broker, node, knows_cluster, leads, content, listed })
+    }
+}
+
+impl LeaderReply {
+    pub(in crate::raft) fn encode(&self) -> Bytes {
+        let mut writer = Writer::default();
+        match self {
+            Self::Done(after) => {
+                writer.u8(0).u64(*after);
+            }
+            Self::NotLeader(leader) => {
+                writer.u8(1).flag(leader.is_some());
+                if let Some(leader) = leader {
+                    write_voter(&mut writer, leader);
+                }
+            }
+            Self::Later(why) => {
+                writer.u8(2).bytes(why.as_bytes());
+            }
+            Self::Refused(why) => {
+                writer.u8(3).bytes(why.as_bytes());
+            }
+        }
+        writer.finish()
+    }
+
+    pub(in crate::raft) fn decode(reply: Bytes) -> Result<Self, Malformed> {
+        let mut reader = Reader(reply);
+        Ok(match reader.u8()? {
+            0 => Self::Done(reader.u64()?),
+            1 if reader.flag()? => Self::NotLeader(Some(read_voter(&mut reader)?)),
+            1 => Self::NotLeader(None),
+            2 => Self::Later(reader.text()?),
+            3 => Self::Refused(reader.text()?),
+            _ => return Err(Malformed("unknown response type")),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::types::Group, *};
+    use openraft::{EntryPayload, Membership};
+    use proptest::prelude::*;
+    use std::collections::{BTreeMap, BTreeSet};
+
+    fn samples() -> Vec<Request> {
+        let vote = Vote::new_committed(3, 9);
+        let voter = Voter { broker: BrokerId(4), address: "host:1".into() };
+        let id = ProposalId { life: 8, number: 1 };
+        let proposed = vec![Proposed { id, command: Bytes::from_static(b"{}") }];
+        let members = Membership::new(vec![BTreeSet::from([9])], BTreeMap::from([(9, voter.clone())]));
+        let payloads = [
+            EntryPayload::Blank,
+            EntryPayload::Membership(members),
+            EntryPayload::Normal(Group { term: 3, commands: proposed.clone() }),
+        ];
+        let entries = (6..).zip(payloads).map(|(index, payload)| Entry { log_id: log_id(3, index), payload });
+        let part = SnapshotPart { vote, transfer: 1, offset: 2, total: 9, bytes: Bytes::from_static(b"abc") };
+        vec![
+            Request::Vote(7, VoteRequest { vote: Vote::new(4, 9), last_log_id: Some(log_id(3, 5)) }),
+            Request::Append(
+                7,
+                AppendEntriesRequest {
+                    vote,
+                    prev_log_id: Some(log_id(2, 5)),
+                    entries: entries.collect(),
+                    leader_commit: None,
+                },
+            ),
+            Request::Snapshot(7, part),
+            Request::Identify,
+            Request::Propose(Forwarded { term: 3, life: 8, message: 2, proposed }),
+            Request::Join(7, voter),
+        ]
+    }
+
+    #[test]
+    fn messages_round_trip_and_truncation_is_detected() {
+        for request in samples() {
+            let sent = request.encode();
+            let read = Request::decode(sent.clone()).expect("a message");
+            assert_eq!(read.encode(), sent, "{request:?}");
+            assert_eq!(format!("{read:?}"), format!("{request:?}"));
+        }
+        let append = samples().swap_remove(1).encode();
+        assert!(Request::decode(append.slice(..append.len() - 1)).is_err());
+    }
+
+    proptest! {
+        #[test]
+        fn any_bytes_end_in_a_message_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..200), kind in 0..8_u8) {
+            let mut message = vec![kind];
+            message.extend(bytes);
+            let message = Bytes::from(message);
+            let _ = Request::decode(message.clone());
+            let _ = Identity::decode(message.clone());
+            let _ = LeaderReply::decode(message.clone());
+            let _ = crate::raft::codec::observer_frames::Frame::decode(message.clone());
+            let _ = (decode_vote_reply(message.clone()), decode_append_reply(message));
+        }
+
+        #[test]
+        fn a_flipped_bit_ends_in_a_message_or_an_error(which in 0..6_usize, at: prop::sample::Index, bit in 0..8_u32) {
+            let mut message = samples().swap_remove(which).encode().to_vec();
+            let at = at.index(message.len());
+            message[at] ^= 1_u8 << bit;
+            let _ = Request::decode(message.into());
+        }
+    }
+}

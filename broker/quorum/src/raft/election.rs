@@ -1,0 +1,156 @@
+//! Decides when a voter starts an election. It does so after the leader has been silent for the election timeout plus a
+//! random delay. If a closed port or a restarted process shows that the leader is gone, it waits only for the leader's
+//! lease to expire.
+//!
+//! A pre-vote blocks the election while a majority still has a leader, so a partitioned broker does not disrupt the
+//! quorum when it returns. Delays are redrawn for every attempt, so two candidates do not collide repeatedly. The
+//! random delay grows with the measured round trip, so that split votes stay rare on a slow link.
+
+use super::{
+    codec::{
+        messages::{Identity, Request},
+        types::NodeId,
+    },
+    membership,
+    node::{Node, lease},
+    reachability::step_aside_if_unreachable,
+    shared::{Shared, random_part},
+};
+use crate::{TransportError, Voter};
+use cairn_base::clock::Monotonic;
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use std::{sync::Arc, time::Duration};
+
+/// After the pre-vote, a candidate waits for a random time of up to this many round trips.
+const JITTER_ROUND_TRIPS: u32 = 3;
+/// A candidate that met a newer log stays out of elections for this many election timeouts, or until there is a leader. Otherwise
+/// it can keep its term ahead of the only voter that is able to win.
+const ABSTAIN_TIMEOUTS: u32 = 4;
+
+/// The election task. Runs for the lifetime of the quorum.
+pub(crate) async fn run(shared: Arc<Shared>) {
+    let timeout = shared.options.election_timeout;
+    let mut view = shared.view.subscribe();
+    let mut patience = Patience::new(timeout);
+    let mut last_led = None;
+    let mut abstains_since = None;
+    loop {
+        let node = shared.node();
+        let saw_newer_log = shared.network.take_saw_newer_log().then(|| shared.now());
+        abstains_since = saw_newer_log.or(abstains_since).filter(|since| {
+            node.leader().is_none() && shared.now().since(*since) < timeout * ABSTAIN_TIMEOUTS
+        });
+        if node.is_leader() || !node.votes() {
+            if let Some(term) = node.leads() {
+                // If this leader is deposed, its election timer starts at that point.
+                node.hear_leader(shared.now());
+                membership::finish_what_was_begun(&shared);
+                // Outgoing connections were enough to win, so check that incoming ones work too.
+                if last_led.replace(term) != Some(term) {
+                    step_aside_if_unreachable(&shared, term).await;
+                }
+            }
+            // This task has nothing to do until the view changes.
+            tokio::select! {
+                changed = view.changed() => if changed.is_err() { return },
+                () = tokio::time::sleep(lease(timeout)), if !node.alone => {}
+            }
+            continue;
+        }
+        let silence = shared.now().since(*node.heard.lock());
+        let wait = if node.leader().is_some() { patience.with_leader } else { patience.without };
+        if silence < wait.min(lease(timeout)) {
+            tokio::time::sleep(wait.min(lease(timeout)) - silence).await;
+            continue;
+        }
+        if silence < wait && !is_gone(&shared, &node, wait - silence).await {
+            let silence = shared.now().since(*node.heard.lock());
+            tokio::time::sleep(wait.saturating_sub(silence).min(timeout / 5)).await;
+            continue;
+        }
+        // Avoid starting at the same moment as other voters that noticed the silence.
+        tokio::time::sleep(random_part(timeout / 5)).await;
+        let began = *node.heard.lock();
+        let is_due = abstains_since.is_none() && shared.now().since(began) >= patience.without;
+        let wanted = if is_due { pre_vote(&shared, &node).await } else { None };
+        let Some(round_trip) = wanted else {
+            tokio::time::sleep(timeout / 10).await;
+            continue;
+        };
+        let jitter = (round_trip * JITTER_ROUND_TRIPS).min(timeout * 3 / 2);
+        tokio::time::sleep(random_part(jitter)).await;
+        ask(&shared, &node, began).await;
+        patience = Patience::new(timeout);
+    }
+}
+
+/// The randomized election timeouts of one attempt.
+struct Patience {
+    with_leader: Duration,
+    /// The timeout without a leader. It is short, because there is no lease and an election takes only a few syncs.
+    without: Duration,
+}
+
+impl Patience {
+    fn new(timeout: Duration) -> Self {
+        Self { with_leader: timeout + random_part(timeout), without: timeout / 4 + random_part(timeout / 4) }
+    }
+}
+
+async fn ask(shared: &Shared, node: &Node, began: Monotonic) {
+    {
+        let mut heard = node.heard.lock();
+        if *heard != began || node.is_leader() || shared.fencing.is_checking() {
+            return;
+        }
+        *heard = shared.now();
+    }
+    tracing::info!("metadata: no contact with a quorum leader, starting an election");
+    // This fails only if the Raft core has stopped.
+    let _ = node.raft.trigger().elect().await;
+}
+
+/// Whether the leader's port is closed, or its process reports that it does not lead. Leadership never survives a
+/// restart.
+async fn is_gone(shared: &Shared, node: &Node, within: Duration) -> bool {
+    let Some(leader) = node.leader() else { return false };
+    let asked = shared.ask(&leader, &Request::Identify, within).await;
+    match asked.map(Identity::decode) {
+        Ok(identity) => identity.is_ok_and(|identity| !identity.leads),
+        Err(error) => matches!(error, TransportError::Unreachable { .. }),
+    }
+}
+
+/// Checks that a majority of the voters, including this one, is reachable and has no leader. Returns the round trip to the voter
+/// that completed the majority, or `None` if there is no such majority within one election timeout.
+async fn pre_vote(shared: &Shared, node: &Node) -> Option<Duration> {
+    let members = node.members();
+    let others = members.voter_ids().filter(|id| *id != node.id);
+    let others = others.filter_map(|id| Some((id, members.membership().get_node(&id)?)));
+    let mut polls: FuturesUnordered<_> =
+        others.map(|(id, voter)| until_leaderless(shared, id, voter)).collect();
+    let needed = members.voter_ids().count() / 2;
+    let majority = async {
+        let mut round_trip = Duration::ZERO;
+        for _ in 0..needed {
+            round_trip = polls.next().await?;
+        }
+        Some(round_trip)
+    };
+    tokio::time::timeout(shared.options.election_timeout, majority).await.ok()?
+}
+
+/// Polls a voter until it reports that it has no leader, and returns the round trip of that poll. A broker with a new directory is
+/// another node and cannot vote, so its response does not count.
+async fn until_leaderless(shared: &Shared, id: NodeId, voter: &Voter) -> Duration {
+    let timeout = shared.options.election_timeout;
+    loop {
+        let sent = shared.now();
+        // Expires before the pre-vote does, so that the next poll tries the voter's next address.
+        let identity = shared.identify(voter, timeout * 9 / 10).await;
+        if identity.is_some_and(|identity| identity.node == id && !identity.content) {
+            return shared.now().since(sent);
+        }
+        tokio::time::sleep(timeout / 10).await;
+    }
+}

@@ -1,0 +1,53 @@
+//! The metadata quorum: one, three or five Raft voters, and the observers that follow them. No other module uses
+//! openraft directly.
+//!
+//! ```text
+//!  proposals ─► courier ─► (another broker's serve) ─► commit ─► the library's core ─► log_store ─► journal, synced
+//!                                                                      │ network ─► the other voters' serve
+//!  image, answers ◄─ machine ◄─ state_machine ◄── committed ───────────┘
+//!                        ▲───── follow ◄─ a voter's feed               (brokers outside the quorum)
+//! ```
+//!
+//! Invariants:
+//! * One entry holds the commands that were proposed together. Commands and entries have separate indexes.
+//! * A term belongs to one incarnation of one leader. A proposal is valid in one term only, and its outcome comes from
+//!   the log.
+//! * A vote is on disk before it is sent. An entry is acknowledged only after the journal has synced it.
+
+pub(super) mod codec;
+mod commit;
+mod contact;
+mod election;
+mod fencing;
+mod formation;
+mod forwarder;
+mod membership;
+mod network;
+mod node;
+mod observer;
+mod observer_sender;
+mod proposals;
+mod reachability;
+mod roll_call;
+mod runtime;
+mod serve;
+mod shared;
+pub(super) mod store;
+mod view;
+
+pub(crate) use codec::point::LogPoint;
+pub(crate) use contact::{loss, silence};
+pub(crate) use membership::{add as add_voter, confirm_leadership, remove as remove_voter};
+pub(crate) use observer_sender::begin as feed;
+pub(crate) use proposals::Proposal;
+pub(crate) use reachability::step_aside_if_unreachable;
+pub use roll_call::{Attendance, RollCall};
+pub(crate) use roll_call::{awaits_vote, take as roll_call, unresponsive};
+pub(crate) use runtime::{Started, start};
+pub(crate) use serve::{Taken, answer};
+pub(crate) use shared::Shared;
+pub(crate) use store::reset::{StoredQuorum, read as read_stored, reset};
+pub(crate) use store::voter_file::VoterRecord;
+
+#[cfg(test)]
+pub(crate) mod tests;

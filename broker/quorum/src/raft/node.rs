@@ -1,0 +1,245 @@
+//! This broker's Raft node: the openraft core on Cairn's log store and state machine. Every broker has one. On an
+//! observer it is idle until the broker is added as a voter.
+
+use super::{
+    codec::{
+        messages::SnapshotPart,
+        types::{NodeId, Raft, StoredMembership},
+    },
+    network::Network,
+    store::{log_store::LogStore, reset::seat_of, state_machine::StateMachine},
+};
+use crate::{MetadataError, MetadataOptions, Voter};
+use cairn_base::{clock::Monotonic, ids::BrokerId};
+use openraft::{Config, LogId, SnapshotPolicy};
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
+
+/// The timeout of a single voter, which sends no heartbeats, so its core need not wake up.
+const NEVER: Duration = Duration::from_secs(365 * 24 * 3600);
+/// Maximum size of a snapshot.
+const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
+
+/// A running Raft node.
+pub(crate) struct Node {
+    pub(crate) id: NodeId,
+    pub(crate) raft: Raft,
+    pub(crate) log: LogStore,
+    pub(crate) machine: StateMachine,
+    /// The node was started as the only voter, without heartbeats.
+    pub(crate) alone: bool,
+    /// When this node last heard from a leader or granted a vote.
+    pub(super) heard: Mutex<Monotonic>,
+    /// When this incarnation last heard from a leader.
+    led: Mutex<Option<Monotonic>>,
+    started: Monotonic,
+    /// The committed membership as reported by other voters. This is the only way a removed voter learns of its
+    /// removal.
+    told: Mutex<StoredMembership>,
+    /// The snapshot that is being received.
+    incoming: Mutex<Option<Incoming>>,
+}
+
+struct Incoming {
+    transfer: u64,
+    total: u64,
+    bytes: Vec<u8>,
+}
+
+/// The inputs for starting a node.
+pub(crate) struct NodeParts {
+    pub(crate) id: NodeId,
+    pub(crate) log: LogStore,
+    pub(crate) machine: StateMachine,
+    pub(crate) alone: bool,
+}
+
+/// The leader's lease, half the election timeout. Its voters elect no other node during that time.
+pub(super) fn lease(election_timeout: Duration) -> Duration {
+    election_timeout / 2
+}
+
+fn config(alone: bool, options: &MetadataOptions) -> Config {
+    let timeout = if alone { NEVER } else { options.election_timeout };
+    let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX).max(1);
+    Config {
+        cluster_name: "metadata".into(),
+        heartbeat_interval: ms(timeout / 5),
+        // The maximum is the leader's lease. None of these three is an RPC deadline: `network.rs` sets those.
+        election_timeout_min: ms(lease(timeout)),
+        election_timeout_max: ms(lease(timeout)) + 1,
+        install_snapshot_timeout: 60_000,
+        max_payload_entries: 1000,
+        snapshot_policy: SnapshotPolicy::Never,
+        max_in_snapshot_log_to_keep: if alone { 0 } else { options.kept_entries },
+        enable_tick: !alone,
+        // `election.rs` triggers elections, with timeouts that are redrawn for each attempt.
+        enable_elect: false,
+        ..Config::default()
+    }
+}
+
+impl Node {
+    pub(crate) async fn start(
+        parts: NodeParts,
+        network: Network,
+        options: &MetadataOptions,
+        now: Monotonic,
+    ) -> Result<Self, MetadataError> {
+        let NodeParts { id, log, machine, alone } = parts;
+        let config = Arc::new(config(alone, options));
+        let raft = Raft::new(id, config, network, log.clone(), machine.clone())
+            .await
+            .map_err(|error| MetadataError::Quorum(error.to_string()))?;
+        let (heard, led, told, incoming) =
+            (Mutex::new(now), Mutex::default(), Mutex::default(), Mutex::default());
+        Ok(Self { id, raft, log, machine, alone, heard, led, started: now, told, incoming })
+    }
+
+    pub(super) fn members(&self) -> Arc<StoredMembership> {
+        Arc::clone(&self.raft.metrics().borrow().membership_config)
+    }
+
+    /// Whether some node of the broker has a vote.
+    pub(super) fn has_voter(&self, broker: BrokerId) -> bool {
+        let members = self.members();
+        let of_broker = |id| members.membership().get_node(&id).is_some_and(|known| known.broker == broker);
+        members.voter_ids().any(of_broker)
+    }
+
+    /// Whether a recovery reserved a vote for the broker, which has not taken it yet.
+    pub(super) fn has_seat(&self, broker: BrokerId) -> bool {
+        self.members().membership().get_node(&seat_of(broker)).is_some_and(|known| known.broker == broker)
+    }
+
+    /// Whether the broker may take a vote when it starts with an empty directory.
+    pub(super) fn may_rejoin(&self, broker: BrokerId) -> bool {
+        self.has_voter(broker) || self.has_seat(broker)
+    }
+
+    pub(super) fn votes(&self) -> bool {
+        !self.is_out() && self.members().voter_ids().any(|id| id == self.id)
+    }
+
+    /// Records a message from a leader. Returns `true` for the first one.
+    pub(super) fn hear_leader(&self, now: Monotonic) -> bool {
+        *self.heard.lock() = now;
+        self.led.lock().replace(now).is_none()
+    }
+
+    /// Whether a leader has contacted this incarnation. A leader known only from disk may have removed this node since.
+    pub(super) fn was_led(&self) -> bool {
+        self.led.lock().is_some()
+    }
+
+    /// Records the membership that another voter reported.
+    pub(super) fn hear_members(&self, members: &StoredMembership) {
+        let mut told = self.told.lock();
+        if told.log_id() < members.log_id() {
+            *told = members.clone();
+        }
+    }
+
+    /// Whether other voters report that this node was removed, although its own log does not have that change.
+    pub(super) fn is_out(&self) -> bool {
+        let told = self.told.lock();
+        told.log_id() > self.members().log_id() && !told.voter_ids().any(|id| id == self.id)
+    }
+
+    /// Whether a candidate's log includes this node's removal. If it still requests a vote, it knows a later
+    /// membership.
+    pub(super) fn may_be_in_again(&self, known: Option<LogId<NodeId>>) -> bool {
+        known >= *self.told.lock().log_id()
+    }
+
+    /// Whether this node's removal is in progress. The leader stops contacting it once the change completes.
+    fn is_leaving(&self) -> bool {
+        let members = self.members();
+        let next = members.membership().get_joint_config().last();
+        members.voter_ids().any(|id| id == self.id) && next.is_some_and(|next| !next.contains(&self.id))
+    }
+
+    /// Whether this node opposes an election: it leads with a responsive majority, or it recently heard from the
+    /// leader, or even more recently from a candidate.
+    pub(super) fn is_content(&self, now: Monotonic, election_timeout: Duration) -> bool {
+        match self.is_leader() {
+            true => self.is_fed(now, election_timeout),
+            false => {
+                let patience = lease(election_timeout) / if self.leader().is_some() { 1 } else { 2 };
+                now.since(*self.heard.lock()) < patience
+            }
+        }
+    }
+
+    /// Whether the log has an entry, which means that a cluster exists.
+    pub(super) fn knows_cluster(&self) -> bool {
+        self.log.last().is_some()
+    }
+
+    pub(super) fn is_leader(&self) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow();
+        metrics.state == openraft::ServerState::Leader && metrics.current_leader == Some(self.id)
+    }
+
+    /// The term, if this node leads in it.
+    pub(super) fn leads(&self) -> Option<u64> {
+        self.is_leader().then(|| self.raft.metrics().borrow().current_term)
+    }
+
+    /// The leader, as this node knows it.
+    pub(super) fn leader(&self) -> Option<Voter> {
+        let leader = self.raft.metrics().borrow().current_leader?;
+        self.members().membership().get_node(&leader).cloned()
+    }
+
+    /// Whether committed entries reach this node: it leads with a responsive majority, or recently heard from a leader.
+    pub(super) fn is_fed(&self, now: Monotonic, election_timeout: Duration) -> bool {
+        let is_steady = self.was_led() && !self.is_leaving();
+        let patience = if is_steady { election_timeout * 2 } else { lease(election_timeout) };
+        let led = now.since(self.led.lock().unwrap_or(self.started)) < patience;
+        let heard = now.since(*self.heard.lock()) < election_timeout * 2;
+        let member = self.members().membership().get_node(&self.id).is_some();
+        member && (led && !self.is_leader() || self.is_followed(heard, election_timeout))
+    }
+
+    /// When this node last heard from a leader or, on the leader, from a majority.
+    pub(super) fn last_contact(&self, now: Monotonic) -> Monotonic {
+        let answered = self.raft.metrics().borrow().millis_since_quorum_ack.filter(|_| self.is_leader());
+        let since = |ago| Monotonic(now.0.saturating_sub(Duration::from_millis(ago)));
+        answered.map_or_else(|| self.led.lock().unwrap_or(self.started), since)
+    }
+
+    /// Whether this node leads and a majority responded recently. An isolated leader learns of its successor only
+    /// later.
+    fn is_followed(&self, heard: bool, election_timeout: Duration) -> bool {
+        let answered = self.raft.metrics().borrow().millis_since_quorum_ack;
+        let answered = answered.map_or(heard, |ago| Duration::from_millis(ago) < election_timeout * 2);
+        self.is_leader() && (self.alone || answered)
+    }
+
+    /// Whether this node leads and a majority acknowledges it.
+    pub(super) fn leads_many(&self, now: Monotonic, election_timeout: Duration) -> bool {
+        self.is_leader() && self.is_fed(now, election_timeout)
+    }
+
+    /// Adds a snapshot part. Returns the complete file after the last one.
+    pub(super) fn receive(&self, part: &SnapshotPart) -> Result<Option<Vec<u8>>, String> {
+        let mut incoming = self.incoming.lock();
+        if part.offset == 0 && part.total <= SNAPSHOT_BYTES_MAX {
+            *incoming = Some(Incoming { transfer: part.transfer, total: part.total, bytes: Vec::new() });
+        }
+        let Some(current) = incoming.as_mut().filter(|current| current.transfer == part.transfer) else {
+            return Err("received a part of an unknown snapshot transfer".into());
+        };
+        let have = current.bytes.len() as u64;
+        if part.offset != have || have + part.bytes.len() as u64 > current.total {
+            return Err(format!("received a snapshot part at offset {}, expected {have}", part.offset));
+        }
+        current.bytes.extend_from_slice(&part.bytes);
+        if current.bytes.len() as u64 == current.total {
+            return Ok(incoming.take().map(|whole| whole.bytes));
+        }
+        Ok(None)
+    }
+}

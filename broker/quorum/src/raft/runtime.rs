@@ -1,0 +1,180 @@
+//! The quorum's thread. It has its own small runtime, so that a burst of data traffic cannot delay a vote or a
+//! heartbeat. Calls to the metadata store are short on this thread; work that blocks on the disk runs elsewhere.
+
+use super::{
+    commit::{self, Submissions},
+    election,
+    fencing::{self, Fencing},
+    formation, forwarder,
+    network::Network,
+    node::{Node, NodeParts},
+    observer,
+    proposals::{Limits, Proposals},
+    shared::Shared,
+    store::{applier::Audience, flushes::Flushes, open},
+    view,
+};
+use crate::{MetadataError, MetadataSetup, QuorumView, Voter};
+use cairn_metadata::ClusterState;
+use cairn_metadata::{MetadataFailure, ProposeError};
+use parking_lot::Mutex;
+use std::{
+    sync::{Arc, mpsc},
+    thread::{self, JoinHandle},
+    time::Duration,
+};
+use tokio::sync::{Notify, oneshot, watch};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use uuid::Uuid;
+
+/// Maximum bytes of pending proposals on one broker.
+const PROPOSAL_BYTES_MAX: usize = 64 << 20;
+
+/// This broker's running part of the quorum.
+pub(crate) struct Started {
+    pub(crate) shared: Arc<Shared>,
+    /// Stops the quorum thread when signalled or dropped.
+    pub(crate) closing: oneshot::Sender<()>,
+    pub(crate) thread: JoinHandle<()>,
+}
+
+/// Opens the directory on the new thread and returns when it is open.
+pub(crate) fn start(
+    setup: MetadataSetup,
+    failures: watch::Sender<Option<MetadataFailure>>,
+) -> Result<Started, MetadataError> {
+    let (opened, result) = mpsc::sync_channel(1);
+    let (closing, closed) = oneshot::channel();
+    let thread_error = |error: std::io::Error| MetadataError::Thread(error.to_string());
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .thread_name("metadata-disk")
+        .build()
+        .map_err(thread_error)?;
+    let thread = thread::Builder::new()
+        .name("metadata".into())
+        .spawn(move || {
+            let handle = runtime.handle().clone();
+            runtime.block_on(async move {
+                match open(setup, failures, handle).await {
+                    Ok(shared) => {
+                        if opened.send(Ok(Arc::clone(&shared))).is_ok() {
+                            // A dropped sender also means stop: its owner is gone.
+                            let _ = closed.await;
+                        }
+                        close(&shared).await;
+                    }
+                    Err(error) => {
+                        // `start` is waiting for this result.
+                        let _ = opened.send(Err(error));
+                    }
+                }
+            });
+        })
+        .map_err(thread_error)?;
+    let ended = || MetadataError::Thread("the thread exited during startup".into());
+    let shared = result.recv().map_err(|_ended| ended())??;
+    Ok(Started { shared, closing, thread })
+}
+
+async fn open(
+    setup: MetadataSetup,
+    failures: watch::Sender<Option<MetadataFailure>>,
+    runtime: tokio::runtime::Handle,
+) -> Result<Arc<Shared>, MetadataError> {
+    let life = Uuid::new_v4().as_u64_pair().0;
+    let limits = Limits { proposals_max: setup.options.proposals_max, bytes_max: PROPOSAL_BYTES_MAX };
+    let audience = Arc::new(Audience {
+        images: watch::Sender::new(Arc::new(ClusterState::new())),
+        proposals: Mutex::new(Proposals::new(life, limits)),
+        errands: Notify::new(),
+    });
+    let flushes = Arc::new(Flushes::new(failures));
+    let opened = open::open(&setup, &flushes, &audience)?;
+    let (alone, now) = (opened.alone, setup.clock.now());
+    let fencing = Fencing::new(&setup, opened.cluster);
+    let parts = NodeParts { id: opened.id, log: opened.log, machine: opened.machine, alone };
+    let me = Voter { broker: setup.broker, address: setup.address };
+    let (queue, submissions) = commit::queue();
+    // The network resolves addresses through `Shared`, which can be built only after the Raft core has started.
+    let shared_later: Arc<std::sync::OnceLock<std::sync::Weak<Shared>>> = Arc::default();
+    let network = network(setup.transport, Arc::clone(&shared_later), setup.options.election_timeout);
+    let node = Node::start(parts, network.clone(), &setup.options, now).await?;
+    let shared = Arc::new(Shared {
+        me,
+        listed: setup.voters,
+        network,
+        options: setup.options,
+        clock: setup.clock,
+        audience,
+        flushes,
+        fencing,
+        view: watch::Sender::new(QuorumView::default()),
+        told: Mutex::new(now),
+        node: watch::Sender::new(Arc::new(node)),
+        queue,
+        writing: tokio::sync::Mutex::new(()),
+        changing: tokio::sync::Mutex::new(()),
+        runtime,
+        tasks: TaskTracker::new(),
+        stop: CancellationToken::new(),
+    });
+    // This is the only place that sets it.
+    let _ = shared_later.set(Arc::downgrade(&shared));
+    if alone {
+        let leads =
+            |metrics: &openraft::RaftMetrics<u64, Voter>| metrics.state == openraft::ServerState::Leader;
+        let mut metrics = shared.node().raft.metrics();
+        let led = metrics.wait_for(leads).await.map(|_| ());
+        led.map_err(|_ended| MetadataError::Quorum("the Raft core stopped".into()))?;
+    }
+    view::refresh(&shared, &shared.node());
+    begin(&shared, submissions, life);
+    Ok(shared)
+}
+
+fn begin(shared: &Arc<Shared>, submissions: Submissions, life: u64) {
+    shared.spawn(commit::run(Arc::clone(shared), submissions));
+    shared.spawn(forwarder::run(Arc::clone(shared), life));
+    shared.spawn(view::run(Arc::clone(shared)));
+    if shared.network.transport.is_none() {
+        return;
+    }
+    shared.spawn(fencing::run(Arc::clone(shared)));
+    shared.spawn(election::run(Arc::clone(shared)));
+    shared.spawn(observer::run(Arc::clone(shared)));
+    // Runs on unlisted brokers too: the metadata determines the voters, and any voter may have lost its disk.
+    shared.spawn(formation::run(Arc::clone(shared)));
+}
+
+fn network(
+    transport: Option<Arc<dyn crate::PeerTransport>>,
+    shared: Arc<std::sync::OnceLock<std::sync::Weak<Shared>>>,
+    election_timeout: Duration,
+) -> Network {
+    let addresses = move |voter: &Voter| match shared.get().and_then(std::sync::Weak::upgrade) {
+        Some(shared) => shared.addresses_of(voter),
+        None => vec![voter.address.clone()],
+    };
+    Network::new(transport, Arc::new(addresses), election_timeout)
+}
+
+/// Completes the proposals in flight and makes everything durable.
+async fn close(shared: &Arc<Shared>) {
+    let began = shared.now();
+    let patience =
+        if shared.node().alone { Duration::from_secs(10) } else { shared.options.election_timeout };
+    while shared.audience.proposals.lock().len() > 0 && shared.now().since(began) < patience {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    shared.stop.cancel();
+    shared.tasks.close();
+    shared.tasks.wait().await;
+    shared.audience.proposals.lock().end(&ProposeError::Closed, &ProposeError::Unanswered);
+    let node = shared.node();
+    // The result only says whether the core's task was joined. A core that waits for disk space cannot be joined.
+    let _ = tokio::time::timeout(patience, node.raft.shutdown()).await;
+    if let Err(failure) = node.log.close() {
+        shared.flushes.fail(failure.into());
+    }
+}

@@ -1,0 +1,134 @@
+//! The state that the quorum's tasks on one broker share.
+
+use super::{
+    codec::messages::{Identity, LeaderReply, Request},
+    commit::Queue,
+    fencing::Fencing,
+    network::Network,
+    node::Node,
+    store::{applier::Audience, flushes::Flushes},
+};
+use crate::{MetadataOptions, QuorumView, TransportError, Voter};
+use bytes::Bytes;
+use cairn_base::clock::{Monotonic, SharedClock};
+use std::{sync::Arc, time::Duration};
+use tokio::sync::{Mutex, oneshot, watch};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+/// Everything that more than one task needs.
+pub(crate) struct Shared {
+    /// This broker.
+    pub(crate) me: Voter,
+    /// The configured voters, used to form a new cluster.
+    pub(crate) listed: Vec<Voter>,
+    pub(crate) network: Network,
+    pub(crate) options: MetadataOptions,
+    pub(crate) clock: SharedClock,
+    pub(crate) audience: Arc<Audience>,
+    pub(crate) flushes: Arc<Flushes>,
+    pub(crate) fencing: Fencing,
+    pub(crate) view: watch::Sender<QuorumView>,
+    /// When this broker last received a frame from a voter that is in contact with the leader.
+    pub(crate) told: parking_lot::Mutex<Monotonic>,
+    /// This broker's Raft node. It is replaced when a single voter gets its first peer.
+    pub(crate) node: watch::Sender<Arc<Node>>,
+    pub(crate) queue: Queue,
+    /// Held while an entry is in flight, so that the node is replaced only between entries.
+    pub(crate) writing: Mutex<()>,
+    /// Serializes membership changes.
+    pub(crate) changing: Mutex<()>,
+    /// The runtime on which the quorum's tasks run.
+    pub(crate) runtime: tokio::runtime::Handle,
+    pub(crate) tasks: TaskTracker,
+    pub(crate) stop: CancellationToken,
+}
+
+impl Shared {
+    pub(super) fn node(&self) -> Arc<Node> {
+        Arc::clone(&self.node.borrow())
+    }
+
+    /// A broker's addresses, in this order: configured here, last registered, and recorded in the membership.
+    pub(super) fn addresses_of(&self, voter: &Voter) -> Vec<String> {
+        let listed = self.listed.iter().find(|listed| listed.broker == voter.broker);
+        let mut addresses: Vec<String> = listed.map(|listed| listed.address.clone()).into_iter().collect();
+        let registered = self.audience.images.borrow().broker(voter.broker).cloned();
+        addresses.extend(registered.and_then(|record| record.endpoints.internal));
+        addresses.push(voter.address.clone());
+        let mut known = std::collections::BTreeSet::new();
+        addresses.retain(|address| !address.is_empty() && known.insert(address.clone()));
+        addresses
+    }
+
+    /// Other brokers that may know the quorum.
+    pub(super) fn others(&self) -> Vec<Voter> {
+        let mut others = self.view.borrow().voters.clone();
+        others.extend(self.listed.iter().cloned());
+        others.retain(|voter| voter.broker != self.me.broker);
+        others.sort_by_key(|voter| voter.broker);
+        others.dedup_by_key(|voter| voter.broker);
+        others
+    }
+
+    pub(super) async fn ask(
+        &self,
+        voter: &Voter,
+        request: &Request,
+        patience: Duration,
+    ) -> Result<Bytes, TransportError> {
+        self.network.ask(voter, request, patience).await
+    }
+
+    /// Requests the identity of the broker at a voter's address. Returns `None` if no valid response arrives in time.
+    pub(super) async fn identify(&self, voter: &Voter, timeout: Duration) -> Option<Identity> {
+        Identity::decode(self.ask(voter, &Request::Identify, timeout).await.ok()?).ok()
+    }
+
+    /// Sends a request that only the leader can handle.
+    pub(super) async fn ask_leader(
+        &self,
+        voter: &Voter,
+        request: &Request,
+        patience: Duration,
+    ) -> Result<LeaderReply, TransportError> {
+        let reply = self.ask(voter, request, patience).await?;
+        LeaderReply::decode(reply).map_err(|problem| TransportError::Refused(problem.to_string()))
+    }
+
+    pub(super) fn now(&self) -> Monotonic {
+        self.clock.now()
+    }
+
+    /// Spawns a task that runs until it finishes or the quorum stops.
+    pub(super) fn spawn(self: &Arc<Self>, task: impl Future<Output = ()> + Send + 'static) {
+        let stop = self.stop.clone();
+        let until_stopped = async move {
+            tokio::select! {
+                () = stop.cancelled() => {}
+                () = task => {}
+            }
+        };
+        self.tasks.spawn_on(until_stopped, &self.runtime);
+    }
+
+    /// Runs a task to completion even if the caller stops waiting, and returns its result. Returns `None` if the quorum
+    /// stopped first.
+    pub(super) async fn see_through<T: Send + 'static>(
+        self: &Arc<Self>,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        let (done, outcome) = oneshot::channel();
+        self.spawn(async move {
+            // The caller may have stopped waiting.
+            let _ = done.send(task.await);
+        });
+        outcome.await.ok()
+    }
+}
+
+/// A random duration between zero and `span`.
+pub(super) fn random_part(span: Duration) -> Duration {
+    let (random, _) = uuid::Uuid::new_v4().as_u64_pair();
+    let random = u32::try_from(random >> 32).unwrap_or(u32::MAX);
+    span.mul_f64(f64::from(random) / f64::from(u32::MAX))
+}

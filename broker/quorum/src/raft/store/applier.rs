@@ -1,0 +1,166 @@
+//! Applies log entries to the cluster state, on voters and observers alike. The same entries always produce the same
+//! state, and the published image only moves forward.
+
+use crate::raft::{
+    codec::{
+        point::LogPoint,
+        types::{Entry, Group, LogId, ProposalId, StoredMembership},
+    },
+    proposals::Proposals,
+};
+use cairn_metadata::{ClusterState, Command, Committed, Rejection};
+use openraft::EntryPayload;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use tokio::sync::{Notify, watch};
+
+type Outcome = (ProposalId, Result<Committed, Rejection>);
+
+/// The content of a snapshot: the state, its log position and the membership.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Machine {
+    pub(crate) state: ClusterState,
+    pub(crate) last: Option<LogId>,
+    pub(crate) members: StoredMembership,
+}
+
+impl Machine {
+    /// Restores a snapshot. A snapshot of the first version has no log position; there every command was one entry of
+    /// term 1.
+    pub(crate) fn of(state: ClusterState, point: Option<&LogPoint>) -> Self {
+        let old = (state.index.get() > 0).then(|| crate::raft::codec::types::log_id(1, state.index.get()));
+        Self {
+            last: point.map_or(old, |point| Some(point.last())),
+            members: point.map(LogPoint::members).unwrap_or_default(),
+            state,
+        }
+    }
+
+    pub(crate) fn point(&self) -> Option<LogPoint> {
+        self.last.map(|last| LogPoint::new(last, &self.members))
+    }
+
+    /// Applies the next entry. An unknown command is an error, because skipping it would make the state diverge.
+    pub(crate) fn apply(&mut self, entry: &Entry, outcomes: &mut Vec<Outcome>) -> Result<(), String> {
+        let term = entry.log_id.leader_id.term;
+        match &entry.payload {
+            EntryPayload::Blank => {}
+            EntryPayload::Membership(members) => {
+                self.members = StoredMembership::new(Some(entry.log_id), members.clone());
+            }
+            // Proposed for another term. Its proposers have learned, or will learn, that it was not applied.
+            EntryPayload::Normal(group) if group.term != term => {}
+            EntryPayload::Normal(group) => self.apply_group(group, outcomes).map_err(|problem| {
+                format!("entry {} of the metadata log cannot be applied: {problem}", entry.log_id.index)
+            })?,
+        }
+        self.last = Some(entry.log_id);
+        Ok(())
+    }
+
+    /// Removes the commands that would be rejected from `group` and returns their rejections. Valid only if this state
+    /// is current: on the leader, between two entries.
+    pub(crate) fn refusals(&self, group: &mut Group) -> Vec<Outcome> {
+        let (mut trial, mut refusals) = (self.state.clone(), Vec::new());
+        group.commands.retain(|proposed| {
+            let index = trial.index.next();
+            let Ok((command, rules)) = Command::decode_logged(&proposed.command) else { return true };
+            let Err(rejection) = trial.apply_by(rules, index, &command) else { return true };
+            refusals.push((proposed.id, Err(rejection)));
+            false
+        });
+        refusals
+    }
+
+    fn apply_group(&mut self, group: &Group, outcomes: &mut Vec<Outcome>) -> Result<(), String> {
+        for proposed in &group.commands {
+            let (command, rules) =
+                Command::decode_logged(&proposed.command).map_err(|problem| problem.to_string())?;
+            let index = self.state.index.next();
+            let outcome =
+                self.state.apply_by(rules, index, &command).map(|outcome| Committed { index, outcome });
+            outcomes.push((proposed.id, outcome));
+        }
+        Ok(())
+    }
+}
+
+/// The consumers of state changes: image watchers and this broker's proposers.
+pub(crate) struct Audience {
+    pub(crate) images: watch::Sender<Arc<ClusterState>>,
+    pub(crate) proposals: Mutex<Proposals>,
+    /// Wakes the forwarding task when there are proposals to send.
+    pub(crate) errands: Notify,
+}
+
+impl Audience {
+    /// Publishes a committed state, unless another source has already published a newer one.
+    pub(crate) fn publish(&self, state: &ClusterState) {
+        self.images.send_if_modified(|image| {
+            let newer = image.index < state.index;
+            if newer {
+                *image = Arc::new(state.clone());
+            }
+            newer
+        });
+    }
+
+    /// Completes proposals after entries up to one of `term` have been applied and published.
+    pub(crate) fn answer(&self, outcomes: Vec<Outcome>, term: u64) {
+        let mut proposals = self.proposals.lock();
+        for (id, outcome) in outcomes {
+            proposals.applied(id, outcome);
+        }
+        if proposals.passed(term) {
+            self.errands.notify_one();
+        }
+    }
+
+    /// Publishes a snapshot, which skips over individual commands.
+    pub(crate) fn jump(&self, machine: &Machine) {
+        if self.images.borrow().index < machine.state.index {
+            self.proposals.lock().jumped(machine.last.map_or(0, |last| last.index));
+            self.publish(&machine.state);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::codec::types::{Proposed, log_id};
+    use cairn_base::{ids::ClusterId, levels::FeatureLevel};
+    use uuid::Uuid;
+
+    fn entry(index: u64, term: u64, said: u64) -> Entry {
+        let command = Command::FormCluster { cluster: ClusterId(Uuid::from_u128(index.into())) };
+        let command = Proposed {
+            id: ProposalId { life: 1, number: index },
+            command: command.encode(FeatureLevel::FIRST).into(),
+        };
+        let group = Group { term: said, commands: vec![command.clone(), command] };
+        Entry { log_id: log_id(term, index), payload: EntryPayload::Normal(group) }
+    }
+
+    #[test]
+    fn group_applies_only_in_its_term_and_rejections_use_no_index() {
+        let (mut machine, mut outcomes) = (Machine::default(), Vec::new());
+        machine.apply(&entry(1, 5, 4), &mut outcomes).expect("readable");
+        assert_eq!((machine.state.clone(), outcomes.len()), (ClusterState::new(), 0), "it came too late");
+        machine.apply(&entry(2, 5, 5), &mut outcomes).expect("readable");
+        assert_eq!(machine.state.index.get(), 1);
+        let results: Vec<bool> = outcomes.iter().map(|(_, outcome)| outcome.is_ok()).collect();
+        assert_eq!(results, [true, false]);
+        assert_eq!(machine.last, Some(log_id(5, 2)));
+    }
+
+    #[test]
+    fn unreadable_entry_is_an_error_and_is_not_skipped() {
+        let mut unknown = entry(1, 5, 5);
+        if let EntryPayload::Normal(group) = &mut unknown.payload {
+            group.commands[0].command = r#"{"format":99,"command":"x"}"#.into();
+        }
+        let problem = Machine::default().apply(&unknown, &mut Vec::new()).expect_err("unknown");
+        assert!(problem.contains("entry 1") && problem.contains("99"), "{problem}");
+    }
+}

@@ -1,0 +1,81 @@
+//! Tracks the appends that wait for the metadata journal. An append completes only after the journal has synced it. The
+//! journal thread reports syncs and failures here, and readers report damaged entries.
+
+use crate::raft::codec::types::Types;
+use cairn_base::ids::{LogId, Offset};
+use cairn_metadata::MetadataFailure;
+use cairn_storage::{DamagedRange, Log, StoreFailure, StoreListener};
+use openraft::storage::LogFlushed;
+use parking_lot::Mutex;
+use std::{collections::VecDeque, io};
+use tokio::sync::{Notify, watch};
+
+/// Flush callbacks, in ascending order of the exclusive end offset that each waits for.
+pub(crate) struct Flushes {
+    waiting: Mutex<VecDeque<(Offset, LogFlushed<Types>)>>,
+    failures: watch::Sender<Option<MetadataFailure>>,
+    damage: Notify,
+}
+
+impl Flushes {
+    pub(crate) fn new(failures: watch::Sender<Option<MetadataFailure>>) -> Self {
+        Self { waiting: Mutex::default(), failures, damage: Notify::new() }
+    }
+
+    /// Waits until damaged entries are reported, whether new or already known.
+    pub(in crate::raft) async fn damage(&self) {
+        self.damage.notified().await;
+    }
+
+    /// Calls back once the log is durable up to `end`.
+    pub(in crate::raft) fn when_durable(&self, log: &Log, end: Offset, callback: LogFlushed<Types>) {
+        self.waiting.lock().push_back((end, callback));
+        // The sync may have completed already.
+        self.advance(log.durable());
+    }
+
+    fn advance(&self, durable: Offset) {
+        let mut waiting = self.waiting.lock();
+        while waiting.front().is_some_and(|(end, _)| *end <= durable) {
+            if let Some((_, callback)) = waiting.pop_front() {
+                callback.log_io_completed(Ok(()));
+            }
+        }
+    }
+
+    /// The failure, if there was one.
+    pub(in crate::raft) fn failure(&self) -> Option<MetadataFailure> {
+        self.failures.borrow().clone()
+    }
+
+    /// Records a fatal failure. Only the first one is kept, because the process is about to exit.
+    pub(crate) fn fail(&self, failure: MetadataFailure) {
+        self.failures.send_if_modified(|known| {
+            let first = known.is_none();
+            if first {
+                tracing::error!("{failure}");
+                *known = Some(failure);
+            }
+            first
+        });
+    }
+}
+
+impl StoreListener for Flushes {
+    fn durable_advanced(&self, advances: &[(LogId, Offset)]) {
+        for (_, durable) in advances {
+            self.advance(*durable);
+        }
+    }
+
+    fn damage_found(&self, _log: LogId, _range: &DamagedRange) {
+        self.damage.notify_one();
+    }
+
+    fn store_failed(&self, failure: &StoreFailure) {
+        self.fail(failure.clone().into());
+        for (_, callback) in self.waiting.lock().drain(..) {
+            callback.log_io_completed(Err(io::Error::other(failure.to_string())));
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! A voter's persistent state: its log, vote and state machine.
+
+pub(super) mod applier;
+pub(super) mod flushes;
+pub(super) mod log_store;
+pub(super) mod maintenance;
+pub(super) mod open;
+pub(super) mod reset;
+pub(super) mod state_machine;
+pub(super) mod voter_file;

@@ -1,0 +1,208 @@
+//! A voter's state machine. It applies committed entries, writes snapshots and installs the leader's snapshots. Both
+//! copies of a snapshot are durable before the entries that it covers are purged.
+
+#![expect(clippy::result_large_err, reason = "the library's storage traits return this error")]
+
+use super::{
+    applier::{Audience, Machine},
+    log_store::{LogStore, failed},
+};
+use crate::{
+    raft::codec::types::{
+        Entry, LogId, Snapshot, SnapshotMeta, StorageError, StoredMembership, Types, next_index,
+    },
+    snapshot,
+};
+use cairn_disk::{DiskErrorKind, SharedDisk};
+use cairn_metadata::ClusterState;
+use openraft::{ErrorSubject, ErrorVerb, OptionalSend, RaftSnapshotBuilder, storage::RaftStateMachine};
+use parking_lot::Mutex;
+use std::{path::PathBuf, sync::Arc};
+use tokio::sync::watch;
+
+/// The state machine. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct StateMachine {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    machine: Mutex<Machine>,
+    /// The newest snapshot on disk.
+    kept: Mutex<Option<Machine>>,
+    /// Held while a snapshot is written, so that an older one never overwrites a newer one.
+    writing: Mutex<()>,
+    /// The index after the last applied entry.
+    applied: watch::Sender<u64>,
+    audience: Arc<Audience>,
+    log: LogStore,
+    disk: SharedDisk,
+    path: PathBuf,
+}
+
+impl StateMachine {
+    /// `kept` is the snapshot on disk, and `machine` is that snapshot plus the entries applied so far.
+    pub(crate) fn new(
+        machine: Machine,
+        kept: Option<Machine>,
+        audience: Arc<Audience>,
+        log: LogStore,
+        (disk, path): (SharedDisk, PathBuf),
+    ) -> Self {
+        audience.publish(&machine.state);
+        let applied = watch::Sender::new(next_index(machine.last.as_ref()));
+        let (machine, kept, writing) = (Mutex::new(machine), Mutex::new(kept), Mutex::new(()));
+        Self { inner: Arc::new(Inner { machine, kept, writing, applied, audience, log, disk, path }) }
+    }
+
+    /// Watches the index after the last applied entry.
+    pub(crate) fn applied(&self) -> watch::Receiver<u64> {
+        self.inner.applied.subscribe()
+    }
+
+    /// Returns a copy of the current state.
+    pub(crate) fn machine(&self) -> Machine {
+        self.inner.machine.lock().clone()
+    }
+
+    /// Returns once everything up to `last` is applied.
+    pub(crate) async fn settled(&self, last: Option<LogId>) {
+        let end = next_index(last.as_ref());
+        // This cannot fail, because `self` owns the sender.
+        let _ = self.applied().wait_for(|applied| *applied >= end).await;
+    }
+
+    /// Whether the snapshot on disk covers this entry.
+    pub(crate) fn is_kept(&self, index: u64) -> bool {
+        self.inner.kept.lock().as_ref().is_some_and(|kept| index < next_index(kept.last.as_ref()))
+    }
+
+    /// Entries that no snapshot covers.
+    pub(crate) fn entries_since_snapshot(&self) -> u64 {
+        let kept = self.inner.kept.lock().as_ref().map_or(0, |kept| next_index(kept.last.as_ref()));
+        self.inner.applied.borrow().saturating_sub(kept)
+    }
+
+    fn apply_all(&self, entries: Vec<Entry>) -> Result<usize, StorageError> {
+        let mut outcomes = Vec::new();
+        let mut machine = self.inner.machine.lock();
+        for entry in &entries {
+            machine.apply(entry, &mut outcomes).map_err(unappliable)?;
+        }
+        self.inner.audience.publish(&machine.state);
+        let (last, next) = (machine.last, next_index(machine.last.as_ref()));
+        drop(machine);
+        self.inner.applied.send_replace(next);
+        self.inner.audience.answer(outcomes, last.map_or(0, |last| last.leader_id.term));
+        Ok(entries.len())
+    }
+
+    /// Writes a snapshot durably. Returns `false` if the disk is full.
+    async fn write(&self, machine: Machine) -> Result<bool, StorageError> {
+        let (this, last) = (self.clone(), machine.last);
+        let written = tokio::task::spawn_blocking(move || {
+            let Inner { log, disk, path, writing, kept, .. } = &*this.inner;
+            let _one_at_a_time = writing.lock();
+            if kept.lock().as_ref().is_some_and(|kept| kept.last >= machine.last) {
+                return Ok(());
+            }
+            let point = machine.point();
+            let write = || snapshot::write(&**disk, path, &machine.state, point.as_ref());
+            let written = log.store().with_reserve(write);
+            if written.is_ok() {
+                *kept.lock() = Some(machine);
+            }
+            written
+        });
+        match written.await.map_err(unwritten)? {
+            Ok(()) => self.inner.log.note_snapshot(last).map(|()| true),
+            Err(error) if error.kind == DiskErrorKind::NoSpace => {
+                tracing::warn!("metadata: no space for a snapshot, the log grows meanwhile: {error}");
+                Ok(false)
+            }
+            Err(error) => Err(unwritten(error)),
+        }
+    }
+
+    fn kept_snapshot(&self) -> Option<Snapshot> {
+        self.inner.kept.lock().as_ref().map(snapshot_of)
+    }
+}
+
+fn unappliable(problem: String) -> StorageError {
+    failed(ErrorSubject::StateMachine, ErrorVerb::Write, problem)
+}
+
+fn unwritten(error: impl std::fmt::Display) -> StorageError {
+    failed(ErrorSubject::Snapshot(None), ErrorVerb::Write, error)
+}
+
+fn snapshot_of(machine: &Machine) -> Snapshot {
+    let snapshot_id = machine.last.map(|last| last.to_string()).unwrap_or_default();
+    Snapshot {
+        meta: SnapshotMeta {
+            last_log_id: machine.last,
+            last_membership: machine.members.clone(),
+            snapshot_id,
+        },
+        snapshot: Box::new(machine.state.clone()),
+    }
+}
+
+impl RaftSnapshotBuilder<Types> for StateMachine {
+    async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
+        let machine = self.machine();
+        if self.write(machine.clone()).await? {
+            return Ok(snapshot_of(&machine));
+        }
+        // Return the previous snapshot, so that no newer entry is purged.
+        Ok(self.kept_snapshot().unwrap_or_else(|| snapshot_of(&Machine::default())))
+    }
+}
+
+impl RaftStateMachine<Types> for StateMachine {
+    type SnapshotBuilder = Self;
+
+    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
+        let machine = self.inner.machine.lock();
+        Ok((machine.last, machine.members.clone()))
+    }
+
+    async fn apply<I>(&mut self, entries: I) -> Result<Vec<()>, StorageError>
+    where
+        I: IntoIterator<Item = Entry> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        let count = self.apply_all(entries.into_iter().collect())?;
+        Ok(vec![(); count])
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Self {
+        self.clone()
+    }
+
+    async fn begin_receiving_snapshot(&mut self) -> Result<Box<ClusterState>, StorageError> {
+        Ok(Box::default())
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        snapshot: Box<ClusterState>,
+    ) -> Result<(), StorageError> {
+        let installed =
+            Machine { state: *snapshot, last: meta.last_log_id, members: meta.last_membership.clone() };
+        while !self.write(installed.clone()).await? {
+            tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+        }
+        let next = next_index(installed.last.as_ref());
+        *self.inner.machine.lock() = installed.clone();
+        self.inner.audience.jump(&installed);
+        self.inner.applied.send_replace(next);
+        Ok(())
+    }
+
+    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
+        Ok(self.kept_snapshot())
+    }
+}

@@ -1,0 +1,387 @@
+//! Brokers in one process on an in-memory network. Covers cluster formation, proposals through every broker, leader
+//! failures, and voters that return with all, some or none of their data.
+
+mod full_disk;
+mod recovered;
+mod strangers;
+mod voters;
+
+use super::network::{Network, Wire};
+use crate::{Handle, MembershipError, MetadataOptions, MetadataSetup, Voter};
+use cairn_base::{
+    clock::SystemClock,
+    ids::{BrokerId, ClusterId, TopicId},
+};
+use cairn_disk::{OsDisk, SharedDisk};
+use cairn_metadata::ProposeError;
+use cairn_metadata::{Command, Outcome, Rejection};
+use cairn_storage::CommitDriver;
+use std::{collections::BTreeMap, os::unix::fs::FileExt as _, path::Path, sync::Arc, time::Duration};
+use tempfile::TempDir;
+use tokio::task::JoinSet;
+use uuid::Uuid;
+
+struct Cluster {
+    network: Arc<Network>,
+    voters: Vec<Voter>,
+    options: MetadataOptions,
+    /// The disk for the next broker that is started.
+    disk: SharedDisk,
+    directories: BTreeMap<u32, TempDir>,
+    running: BTreeMap<u32, Handle>,
+}
+
+fn voter(broker: u32) -> Voter {
+    Voter { broker: BrokerId(broker), address: format!("host-{broker}") }
+}
+
+impl Cluster {
+    fn of(voters: impl IntoIterator<Item = u32>) -> Self {
+        let options =
+            MetadataOptions { election_timeout: Duration::from_millis(500), ..MetadataOptions::default() };
+        Self {
+            network: Arc::default(),
+            voters: voters.into_iter().map(voter).collect(),
+            options,
+            disk: OsDisk::shared(),
+            directories: BTreeMap::new(),
+            running: BTreeMap::new(),
+        }
+    }
+
+    async fn start(&mut self, broker: u32) -> Handle {
+        let directory =
+            self.directories.entry(broker).or_insert_with(|| tempfile::tempdir().expect("a directory"));
+        let path = directory.path().to_path_buf();
+        let handle = self.open(&voter(broker), &path).await;
+        self.running.insert(broker, handle.clone());
+        handle
+    }
+
+    /// Opens a broker's metadata without registering it in this fixture.
+    async fn open(&self, me: &Voter, directory: &Path) -> Handle {
+        let setup = self.setup(me, directory);
+        let handle = tokio::task::spawn_blocking(move || Handle::open(setup)).await.expect("no panic");
+        let handle = handle.expect("it opens");
+        self.network.listen(&me.address, handle.clone());
+        handle
+    }
+
+    fn setup(&self, me: &Voter, directory: &Path) -> MetadataSetup {
+        let wire = Wire { from: me.address.clone(), network: Arc::clone(&self.network) };
+        MetadataSetup {
+            disk: Arc::clone(&self.disk),
+            path: directory.join("metadata"),
+            options: self.options.clone(),
+            clock: SystemClock::shared(),
+            driver: CommitDriver::Thread,
+            broker: me.broker,
+            address: me.address.clone(),
+            voters: self.voters.clone(),
+            transport: Some(Arc::new(wire)),
+        }
+    }
+
+    /// Removes a voter, and retries if the leader changes in the meantime.
+    async fn remove(&self, broker: u32) {
+        let removed = async {
+            while self.running[&self.leader().await].remove_voter(BrokerId(broker)).await.is_err() {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        in_time(removed).await;
+    }
+
+    async fn add(&self, broker: u32) {
+        let added = async {
+            while let Err(error) = self.running[&self.leader().await].add_voter(voter(broker)).await {
+                assert_eq!(error, MembershipError::NotLeader, "nothing else is to be tried again");
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        in_time(added).await;
+    }
+
+    /// Checks that every broker, voter or not, can commit proposals and that all converge on the same state.
+    async fn works_everywhere(&self) {
+        for (broker, handle) in &self.running {
+            let allocated = allocate(handle).await;
+            assert!(
+                allocated.is_ok(),
+                "through broker {broker}: {allocated:?}, {:?}",
+                *handle.quorum().borrow()
+            );
+        }
+        self.agree().await;
+    }
+
+    /// Stops a broker without notifying the others.
+    async fn kill(&mut self, broker: u32) {
+        self.network.close(&voter(broker).address);
+        let handle = self.running.remove(&broker).expect("it runs");
+        tokio::task::spawn_blocking(move || handle.close()).await.expect("no panic").expect("closed");
+    }
+
+    fn wipe(&mut self, broker: u32) {
+        self.directories.remove(&broker);
+    }
+
+    /// Returns a cluster formed by these voters.
+    async fn formed(voters: std::ops::RangeInclusive<u32>) -> Self {
+        let mut cluster = Self::of(voters.clone());
+        for broker in voters {
+            cluster.start(broker).await;
+        }
+        let first = cluster.running.values().next().expect("one").clone();
+        form(&first).await;
+        cluster
+    }
+
+    async fn leader(&self) -> u32 {
+        let (_, any) = self.running.iter().next().expect("one");
+        let mut view = any.quorum();
+        let known = |view: &crate::QuorumView| {
+            view.leader.is_some_and(|leader| self.running.contains_key(&leader.get()))
+        };
+        let view = in_time(view.wait_for(known)).await.expect("it runs").clone();
+        view.leader.expect("known").get()
+    }
+
+    /// Waits until all images are equal.
+    async fn agree(&self) {
+        let newest = self.running.values().map(|handle| handle.image().index).max().expect("one");
+        for handle in self.running.values() {
+            let mut images = handle.watch();
+            in_time(images.wait_for(|image| image.index >= newest)).await.expect("it runs");
+        }
+        let images: Vec<_> = self.running.values().map(Handle::image).collect();
+        assert!(images.windows(2).all(|pair| pair[0] == pair[1]), "the same state everywhere");
+    }
+}
+
+async fn in_time<T>(future: impl Future<Output = T>) -> T {
+    tokio::time::timeout(Duration::from_secs(20), future).await.expect("in time")
+}
+
+async fn form(handle: &Handle) {
+    let command = Command::FormCluster { cluster: ClusterId(Uuid::from_u128(1)) };
+    in_time(handle.propose(command)).await.expect("formed");
+}
+
+async fn allocate(handle: &Handle) -> Result<i64, ProposeError> {
+    let committed = in_time(handle.propose(Command::AllocateProducerIds { count: 10 })).await?;
+    let Outcome::ProducerIds { first, .. } = committed.outcome else { panic!("{committed:?}") };
+    assert!(handle.image().index >= committed.index, "the image is there before the answer");
+    Ok(first.get())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn three_voters_form_a_quorum_and_each_accepts_proposals() {
+    let cluster = Cluster::formed(1..=3).await;
+    let mut firsts = Vec::new();
+    for handle in cluster.running.values() {
+        firsts.push(allocate(handle).await.expect("accepted"));
+    }
+    assert_eq!(firsts, [0, 10, 20]);
+    let refused = in_time(cluster.running[&3].propose(Command::DeleteTopic { topic: TopicId(Uuid::nil()) }));
+    let refused = refused.await.expect_err("there is none");
+    assert!(matches!(refused, ProposeError::Rejected(Rejection::UnknownTopic { .. })), "{refused}");
+    cluster.agree().await;
+    let leader = cluster.leader().await;
+    for (broker, handle) in &cluster.running {
+        let view = handle.quorum().borrow().clone();
+        assert_eq!(view.voters, [voter(1), voter(2), voter(3)]);
+        assert_eq!(handle.confirm_leadership().await.ok(), (*broker == leader).then_some(view.term));
+        let two = [Command::AllocateProducerIds { count: 10 }, Command::AllocateProducerIds { count: 10 }];
+        let mine = handle.propose_in_term(view.term, &two).await;
+        assert!(mine.iter().all(|one| one.is_ok() == (*broker == leader)), "{mine:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dead_leader_is_replaced_and_no_command_is_applied_twice() {
+    let mut cluster = Cluster::formed(1..=3).await;
+    for round in 0..3 {
+        let leader = cluster.leader().await;
+        let survivors: Vec<Handle> = cluster
+            .running
+            .iter()
+            .filter(|(id, _)| **id != leader)
+            .map(|(_, handle)| handle.clone())
+            .collect();
+        let before = survivors[0].image().next_producer.get();
+        let mut proposals = JoinSet::new();
+        for (number, handle) in survivors.iter().cycle().take(40).cloned().enumerate() {
+            proposals.spawn(async move {
+                tokio::time::sleep(Duration::from_millis(number as u64 * 10)).await;
+                allocate(&handle).await
+            });
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        let killed = SystemClock::shared();
+        let since = killed.now();
+        cluster.kill(leader).await;
+        let mut firsts = Vec::new();
+        while let Some(answered) = proposals.join_next().await {
+            firsts.push(answered.expect("no panic").expect("accepted in the end"));
+        }
+        println!("round {round}: the last one was answered {:?} after the kill", killed.now().since(since));
+        firsts.sort_unstable();
+        let expected: Vec<i64> = (0..40).map(|number| before + number * 10).collect();
+        assert_eq!(firsts, expected, "each once");
+        cluster.start(leader).await;
+        cluster.agree().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_isolated_broker_reports_the_lost_quorum() {
+    let cluster = Cluster::formed(1..=3).await;
+    let leader = cluster.leader().await;
+    let until = async |broker: u32, hears: bool| {
+        while cluster.running[&broker].hears_quorum() != hears {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    for broker in 1..=3 {
+        in_time(until(broker, true)).await;
+    }
+    cluster.network.isolate(&voter(leader).address, true);
+    in_time(until(leader, false)).await;
+    let other = (1..=3).find(|broker| *broker != leader).expect("two others");
+    allocate(&cluster.running[&other]).await.expect("two are enough");
+    assert!(cluster.running[&other].hears_quorum());
+    cluster.network.isolate(&voter(leader).address, false);
+    in_time(until(leader, true)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn state_survives_a_restart_of_all_voters() {
+    let mut cluster = Cluster::formed(1..=3).await;
+    allocate(&cluster.running[&2]).await.expect("accepted");
+    for broker in 1..=3 {
+        cluster.kill(broker).await;
+    }
+    for broker in 1..=3 {
+        cluster.start(broker).await;
+    }
+    assert_eq!(allocate(&cluster.running[&3]).await.expect("accepted"), 10);
+    cluster.agree().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn returning_voter_catches_up_by_log_or_snapshot() {
+    for kept_entries in [1000, 0] {
+        let mut cluster = Cluster::of(1..=3);
+        cluster.options.kept_entries = kept_entries;
+        cluster.options.snapshot_after_commands = 10;
+        for broker in 1..=3 {
+            cluster.start(broker).await;
+        }
+        form(&cluster.running[&1]).await;
+        cluster.agree().await;
+        let away = (1..=3).find(|broker| *broker != 1).expect("one");
+        cluster.network.isolate(&voter(away).address, true);
+        for _ in 0..50 {
+            allocate(&cluster.running[&1]).await.expect("two are enough");
+        }
+        assert!(cluster.running[&away].image().next_producer.get() < 500);
+        cluster.network.isolate(&voter(away).address, false);
+        cluster.agree().await;
+        allocate(&cluster.running[&away]).await.expect("accepted");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_outside_the_quorum_follows_and_proposes() {
+    let mut cluster = Cluster::formed(1..=3).await;
+    allocate(&cluster.running[&1]).await.expect("accepted");
+    let fourth = cluster.start(4).await;
+    assert_eq!(allocate(&fourth).await.expect("accepted"), 10);
+    cluster.agree().await;
+    let leader = cluster.leader().await;
+    cluster.kill(leader).await;
+    assert_eq!(allocate(&fourth).await.expect("accepted"), 20);
+    assert!(!fourth.quorum().borrow().is_leader);
+    cluster.agree().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn voter_with_an_empty_directory_rejoins_the_quorum() {
+    let mut cluster = Cluster::formed(1..=3).await;
+    allocate(&cluster.running[&1]).await.expect("accepted");
+    cluster.agree().await;
+    cluster.kill(2).await;
+    cluster.wipe(2);
+    let second = cluster.start(2).await;
+    assert_eq!(allocate(&second).await.expect("accepted"), 10);
+    cluster.agree().await;
+    // Its vote counts again: it forms a quorum with one other voter.
+    let voted = async {
+        while !second.quorum().borrow().voters.contains(&voter(2)) {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        tokio::time::sleep(Duration::from_secs(2)).await;
+    };
+    in_time(voted).await;
+    cluster.kill(3).await;
+    assert_eq!(allocate(&second).await.expect("accepted"), 20);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn single_voter_quorum_grows_and_shrinks_again() {
+    let mut cluster = Cluster::of([1]);
+    let first = cluster.start(1).await;
+    form(&first).await;
+    for broker in 2..=3 {
+        cluster.start(broker).await;
+        in_time(first.add_voter(voter(broker))).await.expect("it votes");
+    }
+    assert_eq!(first.quorum().borrow().voters.len(), 3);
+    assert_eq!(allocate(&cluster.running[&3]).await.expect("accepted"), 0);
+    cluster.agree().await;
+    cluster.kill(1).await;
+    assert_eq!(allocate(&cluster.running[&3]).await.expect("two of three go on"), 10);
+    cluster.start(1).await;
+    cluster.agree().await;
+    let leader = cluster.leader().await;
+    let other = (1..=3).find(|broker| *broker != leader).expect("one");
+    in_time(cluster.running[&leader].remove_voter(BrokerId(other))).await.expect("it follows");
+    assert_eq!(allocate(&cluster.running[&other]).await.expect("accepted"), 20);
+    cluster.agree().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn snapshot_replaces_corrupt_entries() {
+    let mut cluster = Cluster::of(1..=3);
+    cluster.options.scrub.interval = Duration::from_millis(100);
+    for broker in 1..=3 {
+        cluster.start(broker).await;
+    }
+    form(&cluster.running[&1]).await;
+    for _ in 0..20 {
+        allocate(&cluster.running[&1]).await.expect("accepted");
+    }
+    cluster.agree().await;
+    let leader = cluster.leader().await;
+    let damaged = (1..=3).find(|broker| *broker != leader).expect("one");
+    let segment = cluster.directories[&damaged].path().join("metadata/logs/1/00000000000000000000.log");
+    let file = std::fs::File::options().read(true).write(true).open(segment).expect("a segment");
+    // Corrupt the value of an early entry.
+    let mut byte = [0];
+    file.read_exact_at(&mut byte, 200).expect("read");
+    file.write_all_at(&[byte[0] ^ 1], 200).expect("written");
+    let log = cluster.running[&damaged].shared().node().log.clone();
+    let purged = log.record().purged;
+    in_time(async {
+        // Wait until the corrupt entries are purged from the log.
+        while log.record().purged == purged || log.last_damaged().is_some() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+    cluster.kill(damaged).await;
+    cluster.start(damaged).await;
+    allocate(&cluster.running[&damaged]).await.expect("accepted");
+    cluster.agree().await;
+}

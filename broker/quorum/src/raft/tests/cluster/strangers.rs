@@ -1,0 +1,95 @@
+//! Processes with a duplicate broker id or from another cluster must not affect the cluster's members.
+
+use super::*;
+use crate::{JoinError, Joined, join, raft::membership};
+use cairn_base::ids::{DirectoryId, IncarnationId};
+use cairn_metadata::{Endpoints, Registration};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn second_process_with_a_voters_id_does_not_take_its_vote() {
+    let cluster = Cluster::formed(1..=3).await;
+    cluster.works_everywhere().await;
+    let leader = cluster.leader().await;
+    let follower = (1..=3).find(|broker| *broker != leader).expect("two others");
+    for doubled in [follower, leader] {
+        let directory = tempfile::tempdir().expect("a directory");
+        let me = Voter { broker: BrokerId(doubled), address: format!("second-{doubled}") };
+        let second = cluster.open(&me, directory.path()).await;
+        let node = second.shared().node().id;
+        let taken = in_time(membership::replace(cluster.running[&leader].shared(), node, me, true)).await;
+        assert!(matches!(taken, Err(MembershipError::Refused(_))), "{taken:?}");
+        let mut fatal = second.fatal();
+        let told = in_time(fatal.wait_for(Option::is_some)).await.expect("it runs").clone();
+        assert!(told.is_some_and(|told| told.to_string().contains("--broker-id")), "it ends, and says why");
+        for handle in cluster.running.values() {
+            assert!(handle.shared().node().votes());
+        }
+        let closed = tokio::task::spawn_blocking(move || second.close()).await.expect("no panic");
+        assert!(closed.is_err(), "it had failed");
+    }
+    cluster.works_everywhere().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn voter_that_lost_its_disk_rejoins_at_another_address() {
+    let mut cluster = Cluster::formed(1..=3).await;
+    cluster.works_everywhere().await;
+    cluster.kill(2).await;
+    let directory = tempfile::tempdir().expect("a directory");
+    let moved = Voter { broker: BrokerId(2), address: "elsewhere".into() };
+    let second = cluster.open(&moved, directory.path()).await;
+    in_time(async {
+        while !second.shared().node().votes() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await;
+    cluster.running.insert(2, second);
+    cluster.works_everywhere().await;
+}
+
+pub(super) fn registration(broker: u32) -> Registration {
+    Registration {
+        broker: BrokerId(broker),
+        incarnation: IncarnationId(Uuid::from_u128(1)),
+        follows: None,
+        endpoints: Endpoints::default(),
+        rack: None,
+        directories: vec![DirectoryId(Uuid::from_u128(broker.into()))],
+        clean_epoch: None,
+        disk_epoch: None,
+        boot_id: None,
+        suspect_logs: Vec::new(),
+        level_max: None,
+    }
+}
+
+/// Joins with a directory that belongs to a cluster already.
+async fn rejoin(metadata: &Handle, broker: u32, known: u128) -> Result<Joined, JoinError> {
+    let (known, new) = (ClusterId(Uuid::from_u128(known)), ClusterId(Uuid::from_u128(9)));
+    in_time(join(metadata, registration(broker), Some(known), new, Duration::from_secs(15))).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_of_another_cluster_is_not_registered() {
+    let mut cluster = Cluster::formed(1..=3).await;
+    let stranger = cluster.start(4).await;
+    let refused = rejoin(&stranger, 4, 2).await;
+    assert!(matches!(refused, Err(JoinError::OtherCluster { .. })), "{refused:?}");
+    cluster.works_everywhere().await;
+    assert!(cluster.running[&1].image().brokers.is_empty(), "nothing is known of it");
+    // This broker has no image yet when it tries to join.
+    let known = cluster.start(5).await;
+    let joined = rejoin(&known, 5, 1).await.expect("it belongs here");
+    assert_eq!(joined.cluster, ClusterId(Uuid::from_u128(1)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn broker_of_a_forgotten_cluster_gets_an_error() {
+    let mut cluster = Cluster::of(1..=3);
+    for broker in 1..=3 {
+        cluster.start(broker).await;
+    }
+    let refused = rejoin(&cluster.running[&2], 2, 1).await;
+    assert!(matches!(refused, Err(JoinError::MetadataLost { .. })), "{refused:?}");
+}

@@ -1,0 +1,163 @@
+//! Tests removing, restoring and replacing voters while brokers crash and return.
+
+use super::*;
+use crate::raft::store::voter_file::VoterRecord;
+use std::{collections::BTreeSet, future::poll_fn, task::Poll};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removed_voters_do_not_block_a_returning_majority() {
+    let mut cluster = Cluster::formed(1..=5).await;
+    let leader = cluster.leader().await;
+    let others: Vec<u32> = (1..=5).filter(|broker| *broker != leader).collect();
+    cluster.remove(others[0]).await;
+    cluster.remove(others[1]).await;
+    cluster.kill(others[2]).await;
+    cluster.kill(others[3]).await;
+    // Long enough for a node that still considers itself a voter to start several elections.
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    cluster.start(others[2]).await;
+    cluster.start(others[3]).await;
+    cluster.works_everywhere().await;
+    for broker in 1..=5 {
+        cluster.kill(broker).await;
+    }
+    for broker in 1..=5 {
+        cluster.start(broker).await;
+    }
+    cluster.works_everywhere().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removed_voter_with_a_higher_term_follows_and_can_be_added_again() {
+    let mut cluster = Cluster::formed(1..=3).await;
+    let leader = cluster.leader().await;
+    let removed = (1..=3).find(|broker| *broker != leader).expect("two others");
+    // The removed voter does not learn of the change.
+    cluster.network.isolate(&voter(removed).address, true);
+    cluster.remove(removed).await;
+    let node = cluster.running[&removed].shared().node();
+    for _ in 0..20 {
+        node.raft.trigger().elect().await.expect("it runs");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    cluster.network.isolate(&voter(removed).address, false);
+    let term = cluster.running[&leader].quorum().borrow().term;
+    cluster.works_everywhere().await;
+    cluster.kill(removed).await;
+    let restarted = cluster.start(removed).await;
+    let allocated = tokio::time::timeout(Duration::from_secs(4), allocate(&restarted)).await;
+    assert!(
+        allocated.is_ok_and(|allocated| allocated.is_ok()),
+        "the restarted broker finds the leader quickly and gets the outcome"
+    );
+    cluster.works_everywhere().await;
+    assert_eq!(cluster.running[&leader].quorum().borrow().term, term, "the term did not change");
+    cluster.add(removed).await;
+    cluster.works_everywhere().await;
+    cluster.kill(leader).await;
+    cluster.works_everywhere().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn live_voter_cannot_be_removed_if_the_rest_has_no_majority() {
+    let mut cluster = Cluster::formed(1..=3).await;
+    let leader = cluster.leader().await;
+    let others: Vec<u32> = (1..=3).filter(|broker| *broker != leader).collect();
+    cluster.kill(others[0]).await;
+    let refused = in_time(async {
+        loop {
+            match cluster.running[&cluster.leader().await].remove_voter(BrokerId(others[1])).await {
+                Err(MembershipError::NotLeader) => tokio::time::sleep(Duration::from_millis(50)).await,
+                decided => return decided,
+            }
+        }
+    });
+    let Err(MembershipError::Refused(why)) = refused.await else { panic!("nothing could be decided") };
+    assert!(why.contains(&format!("remove-voter {})", others[0])), "{why}");
+    cluster.works_everywhere().await;
+    cluster.remove(others[0]).await;
+    cluster.works_everywhere().await;
+    let mut quorum = cluster.running[&leader].quorum();
+    in_time(quorum.wait_for(|view| view.voters.len() == 2)).await.expect("it runs");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leader_completes_an_interrupted_voter_change() {
+    let cluster = Cluster::formed(1..=3).await;
+    cluster.works_everywhere().await;
+    let leader = cluster.leader().await;
+    let removed = (1..=3).find(|broker| *broker != leader).expect("two others");
+    let gone = cluster.running[&removed].shared().node().id;
+    let node = cluster.running[&leader].shared().node();
+    let next: BTreeSet<_> = node.members().voter_ids().filter(|id| *id != gone).collect();
+    // The caller of a change also drives its second step. Dropping the future leaves that step undone.
+    let mut change = Box::pin(node.raft.change_membership(next.clone(), false));
+    assert!(poll_fn(|context| Poll::Ready(change.as_mut().poll(context).is_pending())).await);
+    drop(change);
+    let mut metrics = node.raft.metrics();
+    let finished = metrics
+        .wait_for(|metrics| *metrics.membership_config.membership().get_joint_config() == [next.clone()]);
+    in_time(finished).await.expect("it runs");
+    cluster.works_everywhere().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unlisted_voter_regains_its_vote_with_an_empty_directory() {
+    let mut cluster = Cluster::formed(1..=3).await;
+    cluster.start(4).await;
+    cluster.add(4).await;
+    cluster.remove(3).await;
+    cluster.kill(3).await;
+    cluster.kill(4).await;
+    cluster.wipe(4);
+    let fourth = cluster.start(4).await;
+    in_time(async {
+        while !fourth.shared().node().votes() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await;
+    cluster.works_everywhere().await;
+    cluster.kill(1).await;
+    cluster.works_everywhere().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn voter_killed_while_joining_a_single_voter_does_not_lead() {
+    let mut cluster = Cluster::of([1]);
+    let first = cluster.start(1).await;
+    form(&first).await;
+    let founder = first.shared().node().id;
+    cluster.kill(1).await;
+    // The second broker has the initial entries, except the one that adds it.
+    let (first, second) = (cluster.directories.remove(&1).expect("there"), founder / 2 + 1);
+    let record = VoterRecord { node: second, ..VoterRecord::default() };
+    record.write(&*cluster.disk, &first.path().join("metadata")).expect("written");
+    cluster.directories.insert(2, first);
+    let node = cluster.start(2).await.shared().node();
+    assert_eq!((node.id, node.alone, node.is_leader()), (second, false, false));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn single_voter_survives_add_voter_cancelled_at_any_point() {
+    let (mut polls, mut is_done) = (0, false);
+    while !is_done {
+        polls += 1;
+        let mut cluster = Cluster::of([1]);
+        let first = cluster.start(1).await;
+        form(&first).await;
+        cluster.start(2).await;
+        let (mut adding, mut polled) = (Box::pin(first.add_voter(voter(2))), 0);
+        is_done = in_time(poll_fn(|context| {
+            polled += 1;
+            match adding.as_mut().poll(context) {
+                Poll::Pending if polled < polls => Poll::Pending,
+                answer => Poll::Ready(answer.is_ready()),
+            }
+        }))
+        .await;
+        drop(adding);
+        let allocated = allocate(&first).await;
+        assert!(allocated.is_ok(), "cancelled after {polls} polls: {allocated:?}");
+    }
+}

@@ -1,0 +1,133 @@
+//! Rebuilds the metadata quorum from the data directory of one stopped voter, after the majority was lost permanently. This is
+//! what `cairn cluster recover` runs.
+//!
+//! [`Recovery::prepare`] reads the directory and computes the new state (`plan.rs`). [`Recovery::apply`] stores that state
+//! atomically (`quorum/reset.rs`). Neither writes to the partitions' store. The new state starts a new [`Generation`], which keeps
+//! its numbers apart from those of the lost majority and fences old voters (`quorum/fencing.rs`).
+
+mod plan;
+#[cfg(test)]
+mod tests;
+
+pub use cairn_metadata::Generation;
+pub use plan::{PartitionOutcome, PartitionPlan, RecoveryOptions, RecoveryPlan};
+
+use crate::{
+    METADATA_DIRECTORY, MetadataError, MetadataOptions, MetadataSetup,
+    raft::{self, StoredQuorum},
+};
+use cairn_base::{
+    clock::SharedClock,
+    ids::{BrokerId, DirectoryId},
+};
+use cairn_disk::{DataDirectory, DirectoryError, SharedDisk, dir::META_FILE};
+use cairn_metadata::ClusterState;
+use cairn_storage::{CommitDriver, OpenError, Store};
+use plan::Survivor;
+use std::path::Path;
+
+/// Where a data directory has the partitions' store.
+const PARTITIONS_DIRECTORY: &str = "data";
+
+/// Why a recovery failed.
+#[derive(Debug, thiserror::Error)]
+pub enum RecoveryError {
+    /// The data directory cannot be opened, or a broker is using it.
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
+    /// The metadata cannot be read or written.
+    #[error(transparent)]
+    Metadata(#[from] MetadataError),
+    /// The partitions' store cannot be read.
+    #[error(transparent)]
+    Partitions(#[from] OpenError),
+    /// The directory does not belong to a voter of a formed cluster.
+    #[error("broker {0} has no metadata to recover from: use the directory of a voter that kept its data")]
+    NotAVoter(BrokerId),
+    /// The options do not fit the cluster.
+    #[error("{0}")]
+    Invalid(String),
+}
+
+/// A recovery that is planned but not applied. Holds the lock of the data directory.
+pub struct Recovery {
+    _directory: DataDirectory,
+    setup: MetadataSetup,
+    stored: StoredQuorum,
+    state: ClusterState,
+    plan: RecoveryPlan,
+}
+
+impl Recovery {
+    /// Locks and reads a stopped voter's data directory. Changes no record and no metadata, except that it completes an
+    /// interrupted recovery. Blocks.
+    ///
+    /// # Errors
+    /// See [`RecoveryError`].
+    pub fn prepare(
+        disk: SharedDisk,
+        clock: SharedClock,
+        path: &Path,
+        options: &RecoveryOptions,
+    ) -> Result<Self, RecoveryError> {
+        let directory = lock_directory(&disk, path)?;
+        let meta = directory.meta();
+        let setup = MetadataSetup {
+            disk: disk.clone(),
+            path: path.join(METADATA_DIRECTORY),
+            options: MetadataOptions::default(),
+            clock,
+            driver: CommitDriver::Thread,
+            broker: meta.broker,
+            address: String::new(),
+            voters: Vec::new(),
+            transport: None,
+        };
+        if meta.cluster.is_none() || !disk.exists(&setup.path).map_err(MetadataError::from)? {
+            return Err(RecoveryError::NotAVoter(meta.broker));
+        }
+        let stored = raft::read_stored(&setup)?;
+        let voters = stored.voters.iter().map(|voter| voter.broker).collect();
+        let survivor = Survivor {
+            broker: meta.broker,
+            directory: meta.directory,
+            disk_epoch: directory.broker_epoch()?,
+            boot_id: disk.boot_id(),
+            fenced_by: stored.fenced_by,
+            voters,
+            logs: Store::inventory(&*disk, &path.join(PARTITIONS_DIRECTORY))?,
+        };
+        if stored.state.cluster != meta.cluster {
+            return Err(RecoveryError::NotAVoter(meta.broker));
+        }
+        let (state, plan) = plan::recover(&stored.state, &survivor, options)?;
+        Ok(Self { _directory: directory, setup, stored, state, plan })
+    }
+
+    /// What the recovery will do, and what it may lose.
+    pub fn plan(&self) -> &RecoveryPlan {
+        &self.plan
+    }
+
+    /// Makes the survivor the only voter of the recovered cluster. Blocks.
+    ///
+    /// # Errors
+    /// A disk operation failed. The directory then opens with either the old or the recovered metadata.
+    pub fn apply(self) -> Result<RecoveryPlan, RecoveryError> {
+        raft::reset(&self.setup, &self.stored, &self.state)?;
+        Ok(self.plan)
+    }
+}
+
+/// Locks an existing data directory, whichever broker it belongs to.
+fn lock_directory(disk: &SharedDisk, path: &Path) -> Result<DataDirectory, RecoveryError> {
+    if !disk.exists(&path.join(META_FILE)).map_err(DirectoryError::from)? {
+        return Err(RecoveryError::Invalid(format!("{} is not a data directory", path.display())));
+    }
+    let open =
+        |broker| DataDirectory::open_or_create(disk.clone(), path, broker, DirectoryId(uuid::Uuid::nil()));
+    Ok(match open(BrokerId::default()) {
+        Err(DirectoryError::OtherBroker { found, .. }) => open(found),
+        opened => opened,
+    }?)
+}

@@ -1,0 +1,270 @@
+//! Computes the recovered state from the survivor's metadata and logs. Does no I/O.
+//!
+//! The lost majority may have committed changes that the survivor never saw, so no ISR can be trusted. Every broker is fenced, every
+//! partition loses its leader, and every partition gets a loss event no later than its next election. The loss event allows
+//! replicas to truncate below their high watermark.
+
+use super::RecoveryError;
+use cairn_base::ids::{
+    BrokerEpoch, BrokerId, ClusterId, DirectoryId, LeaderEpoch, LogId, MetadataIndex, Offset, PartitionEpoch,
+    PartitionIndex, ProducerId, TopicId,
+};
+use cairn_metadata::{
+    BrokerRecord, BrokerSet, ClusterState, Command, DiskCondition, Generation, Leaderless, LossCause,
+    LossEvent, PartitionRecord, RecoveryState, Topic,
+};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
+use uuid::Uuid;
+
+/// What the operator knows. By default the other voters are lost and all brokers without a vote are intact.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RecoveryOptions {
+    /// Other voters that still have their partitions' data.
+    pub intact: Vec<BrokerId>,
+    /// Brokers without a vote that lost their data.
+    pub lost: Vec<BrokerId>,
+    /// The generation to start, if the cluster has reached a later one than the survivor knows.
+    pub generation: Option<Generation>,
+}
+
+/// What a recovery does.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecoveryPlan {
+    /// The cluster, which keeps its id.
+    pub cluster: ClusterId,
+    /// The broker whose directory is used.
+    pub survivor: BrokerId,
+    /// The generation that the recovery starts.
+    pub generation: Generation,
+    /// The last metadata change that the survivor has. Later ones are lost.
+    pub metadata_index: MetadataIndex,
+    /// The brokers that will vote once they have rejoined, including the survivor.
+    pub voters: BrokerSet,
+    /// The brokers whose replicas are considered lost.
+    pub lost: BrokerSet,
+    /// Every partition, ordered by topic name and index.
+    pub partitions: Vec<PartitionPlan>,
+}
+
+/// What a recovery does to one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PartitionPlan {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: PartitionIndex,
+    /// The offsets that the survivor has, if it has a log.
+    pub offsets: Option<Range<Offset>>,
+    /// Which replica leads next.
+    pub outcome: PartitionOutcome,
+}
+
+/// Which replica leads a partition after a recovery.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PartitionOutcome {
+    /// The survivor leads. According to its metadata, it has every acknowledged record.
+    InSync,
+    /// The survivor leads although it was out of sync. Records after the end of its log are lost.
+    Behind,
+    /// The survivor's metadata does not know this log, so it becomes the only partition of a new topic.
+    Adopted,
+    /// These brokers were in sync and are considered intact. The one with the longest log leads once enough of them run.
+    Waits(BrokerSet),
+    /// The survivor has no log, and every replica that was in sync is lost.
+    Lost,
+}
+
+/// What the survivor's directory holds besides the cluster state.
+pub(super) struct Survivor {
+    pub(super) broker: BrokerId,
+    pub(super) directory: DirectoryId,
+    pub(super) disk_epoch: Option<BrokerEpoch>,
+    pub(super) boot_id: Option<String>,
+    /// The later generation that fenced this directory, if any.
+    pub(super) fenced_by: Option<Generation>,
+    pub(super) voters: BrokerSet,
+    pub(super) logs: BTreeMap<LogId, Range<Offset>>,
+}
+
+/// Returns the recovered state and its description.
+pub(super) fn recover(
+    known: &ClusterState,
+    survivor: &Survivor,
+    options: &RecoveryOptions,
+) -> Result<(ClusterState, RecoveryPlan), RecoveryError> {
+    let is_voter = survivor.voters.contains(survivor.broker) && known.broker(survivor.broker).is_some();
+    let cluster = known.cluster.filter(|_| is_voter).ok_or(RecoveryError::NotAVoter(survivor.broker))?;
+    let generation = next_generation(known, survivor, options.generation)?;
+    let lost = lost_brokers(known, survivor, options)?;
+    let mut state = known.clone();
+    adopt_unknown_logs(&mut state, survivor)?;
+    state.index = MetadataIndex(generation.first());
+    state.next_log = LogId(generation.first());
+    state.next_producer = ProducerId(generation.first().cast_signed());
+    state.brokers =
+        known.brokers.iter().map(|(id, record)| (*id, fenced(*id, record, survivor, &lost))).collect();
+    let mut partitions = Vec::new();
+    for topic in state.topics.clone().values() {
+        let mut recovered = Topic::clone(topic);
+        let is_adopted = known.topic(topic.id).is_none();
+        // An adopted log's epochs are unknown, so they count from the first generation.
+        let known_in = if is_adopted { Generation(0) } else { Generation::of(known.index.get()) };
+        for (partition, record) in (0..).map(PartitionIndex).zip(recovered.partitions.iter_mut()) {
+            let record = Arc::make_mut(record);
+            let offsets = survivor.logs.get(&record.log).cloned();
+            skip_epochs(record, generation.epoch_gap_since(known_in));
+            let outcome = choose_leader(record, survivor, &lost, state.index);
+            let outcome = if is_adopted { PartitionOutcome::Adopted } else { outcome };
+            partitions.push(PartitionPlan { topic: topic.name.clone(), partition, offsets, outcome });
+        }
+        state.put_topic(Arc::new(recovered));
+    }
+    partitions.sort_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));
+    let plan = RecoveryPlan {
+        cluster,
+        survivor: survivor.broker,
+        generation,
+        metadata_index: known.index,
+        voters: survivor.voters.clone(),
+        lost,
+        partitions,
+    };
+    Ok((state, plan))
+}
+
+/// A generation after every one that has left a trace in the survivor's directory.
+fn next_generation(
+    known: &ClusterState,
+    survivor: &Survivor,
+    wanted: Option<Generation>,
+) -> Result<Generation, RecoveryError> {
+    let counters = survivor.logs.keys().map(|log| log.get()).chain(survivor.disk_epoch.map(BrokerEpoch::get));
+    let seen = counters.chain([known.index.get()]).map(Generation::of).chain(survivor.fenced_by).max();
+    let least = Generation(seen.unwrap_or_default().0.saturating_add(1));
+    let generation = wanted.unwrap_or(least);
+    if !(least..=Generation::MAX).contains(&generation) {
+        let max = Generation::MAX;
+        return Err(RecoveryError::Invalid(format!(
+            "cannot start generation {generation}: use {least} to {max}"
+        )));
+    }
+    Ok(generation)
+}
+
+fn lost_brokers(
+    known: &ClusterState,
+    survivor: &Survivor,
+    options: &RecoveryOptions,
+) -> Result<BrokerSet, RecoveryError> {
+    for broker in options.intact.iter().chain(&options.lost) {
+        let problem = if known.broker(*broker).is_none() {
+            "is not a broker of this cluster"
+        } else if *broker == survivor.broker {
+            "is the survivor: name only other brokers as intact or lost"
+        } else if options.intact.contains(broker) && options.lost.contains(broker) {
+            "cannot be both intact and lost"
+        } else {
+            continue;
+        };
+        return Err(RecoveryError::Invalid(format!("broker {broker} {problem}")));
+    }
+    let is_lost = |broker: &BrokerId| {
+        let is_other_voter = *broker != survivor.broker && survivor.voters.contains(*broker);
+        options.lost.contains(broker) || (is_other_voter && !options.intact.contains(broker))
+    };
+    Ok(known.brokers.keys().copied().filter(is_lost).collect())
+}
+
+/// Creates a topic for each log that is newer than the survivor's metadata, so that its records can be read.
+fn adopt_unknown_logs(state: &mut ClusterState, survivor: &Survivor) -> Result<(), RecoveryError> {
+    // Topic creation requires a running broker. The caller replaces all broker records afterwards.
+    if let Some(record) = state.brokers.get_mut(&survivor.broker) {
+        (record.fenced, record.shutting_down, record.disk) = (false, false, DiskCondition::Healthy);
+    }
+    for (log, _) in survivor.logs.range(state.next_log..) {
+        state.next_log = *log;
+        let create = Command::CreateTopic {
+            topic: TopicId(Uuid::from_u64_pair(survivor.directory.0.as_u64_pair().0, log.get())),
+            name: format!("recovered-log-{log}"),
+            partitions: 1,
+            replication_factor: 1,
+            assignment: vec![BrokerSet::one(survivor.broker)],
+            configs: BTreeMap::from([("retention.ms".to_owned(), "-1".to_owned())]),
+            internal: false,
+        };
+        state.create_topic(&create).map_err(|rejection| {
+            RecoveryError::Invalid(format!("cannot create a topic for log {log}: {rejection}"))
+        })?;
+    }
+    Ok(())
+}
+
+fn fenced(broker: BrokerId, record: &BrokerRecord, survivor: &Survivor, lost: &BrokerSet) -> BrokerRecord {
+    let mut record = BrokerRecord { fenced: true, ..record.clone() };
+    if broker == survivor.broker {
+        // The operator accepts the directory as it is now, so the next registration must not judge it stale or unclean.
+        record.directories = vec![survivor.directory];
+        record.disk_epoch = survivor.disk_epoch;
+        record.boot_id.clone_from(&survivor.boot_id);
+    } else if lost.contains(broker) {
+        record.logs_created_below = LogId(0);
+    }
+    record
+}
+
+fn skip_epochs(record: &mut PartitionRecord, gap: i32) {
+    record.leader_epoch = LeaderEpoch(record.leader_epoch.get().saturating_add(gap));
+    record.partition_epoch = PartitionEpoch(record.partition_epoch.get().saturating_add(gap));
+}
+
+/// Removes the leader and the ISR, and leaves the record in a state from which the usual rules elect the next leader.
+fn choose_leader(
+    record: &mut PartitionRecord,
+    survivor: &Survivor,
+    lost: &BrokerSet,
+    index: MetadataIndex,
+) -> PartitionOutcome {
+    let (me, complete) = (BrokerSet::one(survivor.broker), complete_replicas(record));
+    let offsets = survivor.logs.get(&record.log);
+    if !record.replicas.contains(survivor.broker) && offsets.is_some_and(|offsets| !offsets.is_empty()) {
+        // The partition may have been reassigned to the survivor. A broker deletes a log that is not assigned to it.
+        record.replicas = record.replicas.union(&me);
+        if !record.target.is_empty() {
+            record.removing = record.removing.union(&me);
+        }
+    }
+    let intact = complete.filter(|broker| !lost.contains(broker));
+    let has_log = offsets.is_some() && record.replicas.contains(survivor.broker);
+    let (candidates, outcome) = match (intact == me, intact.is_empty(), has_log) {
+        (true, ..) => (me, PartitionOutcome::InSync),
+        (false, false, _) => (intact.clone(), PartitionOutcome::Waits(intact)),
+        (false, true, true) => (me, PartitionOutcome::Behind),
+        (false, true, false) => (complete, PartitionOutcome::Lost),
+    };
+    (record.leader, record.isr, record.suspects) = (None, BrokerSet::default(), BrokerSet::default());
+    record.leaderless = Some(Box::new(Leaderless { candidates: candidates.clone(), log_ends: Vec::new() }));
+    if matches!(outcome, PartitionOutcome::InSync | PartitionOutcome::Behind) {
+        // The survivor is the only eligible replica, so it leads as soon as it is unfenced.
+        (record.elr, record.last_elr) = (candidates, BrokerSet::default());
+        record.recovery_state = RecoveryState::Recovered;
+        let (leader_epoch, replica) = (record.leader_epoch, survivor.broker);
+        record.loss_events.push(LossEvent { leader_epoch, index, replica, cause: LossCause::Accepted });
+    } else {
+        // The election by log ends records the loss event.
+        (record.elr, record.last_elr) = (BrokerSet::default(), candidates);
+        record.recovery_state = RecoveryState::Suspect(LossCause::Accepted);
+    }
+    outcome
+}
+
+/// The replicas that had every acknowledged record, as far as this record knows.
+fn complete_replicas(record: &PartitionRecord) -> BrokerSet {
+    let complete = record.isr.union(&record.elr);
+    match &record.leaderless {
+        Some(leaderless) if complete.is_empty() => {
+            let candidates = leaderless.candidates.union(&record.last_elr);
+            candidates.filter(|broker| record.replicas.contains(broker) && !record.suspects.contains(broker))
+        }
+        _ => complete,
+    }
+}

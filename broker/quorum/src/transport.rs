@@ -1,0 +1,70 @@
+//! The transport for metadata messages between brokers. The metadata module encodes and decodes every payload. A
+//! [`PeerTransport`] only carries bytes between internal addresses, and delivers each message completely or not at all.
+
+use bytes::Bytes;
+use std::{future::Future, pin::Pin, time::Duration};
+use tokio::sync::mpsc;
+use tokio_stream::Stream;
+
+/// A boxed `Send + 'static` future.
+pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send + 'static>>;
+/// A boxed `Send + 'static` stream.
+pub type BoxStream<T> = Pin<Box<dyn Stream<Item = T> + Send + 'static>>;
+
+/// Carries messages to another broker's internal address. Its futures may be polled on the metadata's own runtime,
+/// which drives timers and sockets.
+pub trait PeerTransport: Send + Sync + 'static {
+    /// Sends a request and returns the response from the peer's [`Handle::serve`](crate::Handle::serve). Fails if that
+    /// takes longer than `patience`.
+    fn call(
+        &self,
+        address: &str,
+        message: Bytes,
+        patience: Duration,
+    ) -> BoxFuture<Result<Bytes, TransportError>>;
+
+    /// Opens a stream to the peer's [`Handle::serve_conversation`](crate::Handle::serve_conversation). It ends when
+    /// `outgoing` is closed or the returned stream is dropped, and with an error when the connection is lost.
+    fn converse(
+        &self,
+        address: &str,
+        outgoing: mpsc::Receiver<Bytes>,
+    ) -> BoxStream<Result<Bytes, TransportError>>;
+
+    /// Like [`PeerTransport::converse`], for bulk data that must not delay heartbeats and votes.
+    fn converse_bulk(
+        &self,
+        address: &str,
+        outgoing: mpsc::Receiver<Bytes>,
+    ) -> BoxStream<Result<Bytes, TransportError>> {
+        self.converse(address, outgoing)
+    }
+
+    /// Whether the host refuses connections to this address, which proves that the listening process has exited. No
+    /// response counts as `false`.
+    fn is_closed(&self, address: &str) -> BoxFuture<bool>;
+}
+
+/// Why a request failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TransportError {
+    /// No connection: the message was certainly not delivered.
+    #[error("cannot reach {address}: {detail}")]
+    Unreachable {
+        /// The peer's address.
+        address: String,
+        /// The connection error.
+        detail: String,
+    },
+    /// The connection was lost or the response timed out: the message may have been delivered.
+    #[error("no answer from {address}: {detail}")]
+    Unanswered {
+        /// The peer's address.
+        address: String,
+        /// The connection error.
+        detail: String,
+    },
+    /// The peer rejected the request, with this reason.
+    #[error("refused: {0}")]
+    Refused(String),
+}

@@ -1,0 +1,370 @@
+//! One error enum per operation. Each variant is a case that a client must distinguish, and its message says what to
+//! do.
+
+use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
+use cairn_record::BatchError;
+use cairn_storage::{OpenError, StoreFailure};
+use std::sync::Arc;
+
+/// Why a batch was not acknowledged.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum ProduceError {
+    /// This broker has no replica of the partition.
+    #[error("this broker has no such partition: refresh the metadata")]
+    UnknownPartition,
+    /// The topic is internal.
+    #[error("clients cannot write to internal topics")]
+    InternalTopic,
+    /// Another broker is the leader, or there is no leader.
+    #[error("this broker does not lead the partition: refresh the metadata")]
+    NotLeader,
+    /// The client's leader epoch is stale.
+    #[error("leader epoch {sent} is older than {current}: refresh the metadata")]
+    FencedLeaderEpoch {
+        /// The leader epoch in the request.
+        sent: LeaderEpoch,
+        /// This broker's leader epoch.
+        current: LeaderEpoch,
+    },
+    /// The client's leader epoch is newer than this broker's.
+    #[error("leader epoch {sent} is newer than this broker's epoch {current}: retry")]
+    UnknownLeaderEpoch {
+        /// The leader epoch in the request.
+        sent: LeaderEpoch,
+        /// This broker's leader epoch.
+        current: LeaderEpoch,
+    },
+    /// The bytes are not a batch, or were corrupted in transit.
+    #[error(transparent)]
+    Corrupt(BatchError),
+    /// The batch is well formed but not allowed.
+    #[error(transparent)]
+    Invalid(BatchError),
+    /// The batch exceeds the topic's size limit.
+    #[error("batch of {bytes} bytes exceeds the topic's limit of {bytes_max} (max.message.bytes)")]
+    TooLarge {
+        /// Batch size in bytes.
+        bytes: usize,
+        /// The topic's limit in bytes.
+        bytes_max: usize,
+    },
+    /// The batch does not fit in this broker's journal.
+    #[error(
+        "batch of {bytes} bytes exceeds this broker's journal limit of {bytes_max}: send smaller batches, or raise journal-file-bytes-max and journal-ring-bytes-max"
+    )]
+    BeyondJournal {
+        /// Batch size in bytes.
+        bytes: usize,
+        /// The journal's limit in bytes.
+        bytes_max: usize,
+    },
+    /// A timestamp is too far ahead of the broker's clock.
+    #[error(
+        "timestamp {timestamp_ms} is more than {ahead_max_ms} ms ahead of the broker's clock ({now_ms}): check the clocks, or set message.timestamp.after.max.ms"
+    )]
+    InvalidTimestamp {
+        /// The largest timestamp in the batch.
+        timestamp_ms: i64,
+        /// The broker's time.
+        now_ms: i64,
+        /// How far ahead a timestamp may be.
+        ahead_max_ms: i64,
+        /// Indexes of the offending records.
+        records: Vec<i32>,
+    },
+    /// A timestamp is older than the topic allows. The second field has the indexes of the offending records.
+    #[error("{0}: check the clocks, or set message.timestamp.before.max.ms")]
+    TimestampTooOld(BatchError, Vec<i32>),
+    /// An earlier batch of this producer is missing.
+    #[error("producer {producer_id} epoch {producer_epoch} sent sequence {sequence}, expected {expected}")]
+    OutOfOrderSequence {
+        /// The producer's id.
+        producer_id: i64,
+        /// The producer's epoch.
+        producer_epoch: i16,
+        /// The first sequence of the batch.
+        sequence: i32,
+        /// The sequence that the log expected.
+        expected: i32,
+        /// Whether the log knows this producer, or this broker has rejected an earlier batch of it.
+        is_known: bool,
+    },
+    /// The log has no state for a producer that continues in mid-sequence. Nothing was appended; the retry is accepted.
+    #[error(
+        "the partition has no state for producer {producer_id} and cannot check sequence {sequence}: retry, starting with the oldest unacknowledged batch"
+    )]
+    SequenceUnconfirmed {
+        /// The producer's id.
+        producer_id: i64,
+        /// The first sequence of the batch.
+        sequence: i32,
+    },
+    /// The batch is part of a transaction.
+    #[error("transactions are not supported: send the batch without the transactional attribute")]
+    Transactional,
+    /// A newer epoch of the producer has fenced this one.
+    #[error("producer {producer_id} epoch {producer_epoch} is fenced by epoch {current_epoch}")]
+    ProducerFenced {
+        /// The producer's id.
+        producer_id: i64,
+        /// The producer epoch in the batch.
+        producer_epoch: i16,
+        /// The newer epoch that the log has seen.
+        current_epoch: i16,
+    },
+    /// The ISR is below its minimum. Nothing was appended.
+    #[error(
+        "{in_sync} replicas are in sync, acks=all needs {min_isr} (min.insync.replicas): retry when more are in sync"
+    )]
+    NotEnoughReplicas {
+        /// Size of the ISR.
+        in_sync: usize,
+        /// The minimum ISR size.
+        min_isr: u32,
+    },
+    /// The ISR fell below its minimum after the batch was appended.
+    #[error(
+        "outcome unknown: the batch was appended, and then too few replicas were in sync. Retry with the same sequence"
+    )]
+    NotEnoughReplicasAfterAppend,
+    /// The batch may have been appended.
+    #[error("outcome unknown ({0}): retry with the same sequence")]
+    OutcomeUnknown(String),
+    /// The disk is full. Nothing was appended.
+    #[error("write rejected, no space left: {0}. Writes resume when space is available")]
+    StorageFull(String),
+    /// The data directory has failed and is fenced. Nothing was appended.
+    #[error("{0}")]
+    StorageFailed(String),
+    /// The local replica is offline. Nothing was appended.
+    #[error("the partition is offline: {0}")]
+    Offline(String),
+    /// The append queue is full. Nothing was appended.
+    #[error("append queue is full ({waiting} requests); the batch was not written, retry later")]
+    Overloaded {
+        /// Number of queued requests.
+        waiting: usize,
+    },
+    /// The broker is shutting down. Nothing was appended.
+    #[error("the broker is shutting down: reconnect")]
+    ShuttingDown,
+}
+
+impl ProduceError {
+    /// Whether the same batch, with the same sequence, may succeed later.
+    pub fn retryable(&self) -> bool {
+        match self {
+            Self::Corrupt(error) => error.retryable(),
+            Self::UnknownPartition
+            | Self::NotLeader
+            | Self::FencedLeaderEpoch { .. }
+            | Self::UnknownLeaderEpoch { .. }
+            | Self::NotEnoughReplicas { .. }
+            | Self::NotEnoughReplicasAfterAppend
+            | Self::OutcomeUnknown(_)
+            | Self::StorageFull(_)
+            | Self::StorageFailed(_)
+            | Self::Offline(_)
+            | Self::Overloaded { .. }
+            | Self::SequenceUnconfirmed { .. }
+            | Self::ShuttingDown => true,
+            Self::Invalid(_)
+            | Self::InternalTopic
+            | Self::Transactional
+            | Self::TooLarge { .. }
+            | Self::BeyondJournal { .. }
+            | Self::InvalidTimestamp { .. }
+            | Self::TimestampTooOld(..)
+            | Self::OutOfOrderSequence { .. }
+            | Self::ProducerFenced { .. } => false,
+        }
+    }
+
+    /// Returns the indexes of the records that caused the rejection, if individual records did. The indexes are
+    /// zero-based and ascending, and the list may be incomplete.
+    pub fn records(&self) -> &[i32] {
+        match self {
+            Self::Invalid(BatchError::Keyless { indexes }) => indexes,
+            Self::InvalidTimestamp { records, .. } | Self::TimestampTooOld(_, records) => records,
+            _ => &[],
+        }
+    }
+
+    /// Whether the batch is certainly not in the log, and this request will never add it (I26).
+    pub fn nothing_appended(&self) -> bool {
+        !matches!(self, Self::OutcomeUnknown(_) | Self::NotEnoughReplicasAfterAppend)
+    }
+}
+
+/// Why a read failed.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum FetchError {
+    /// This broker has no replica of the partition.
+    #[error("this broker has no such partition: refresh the metadata")]
+    UnknownPartition,
+    /// Another broker is the leader, or there is no leader.
+    #[error("this broker does not lead the partition: refresh the metadata")]
+    NotLeader,
+    /// The client's leader epoch is stale.
+    #[error("leader epoch {sent} is older than {current}: refresh the metadata")]
+    FencedLeaderEpoch {
+        /// The leader epoch in the request.
+        sent: LeaderEpoch,
+        /// This broker's leader epoch.
+        current: LeaderEpoch,
+    },
+    /// The client's leader epoch is newer than this broker's.
+    #[error("leader epoch {sent} is newer than this broker's epoch {current}: retry")]
+    UnknownLeaderEpoch {
+        /// The leader epoch in the request.
+        sent: LeaderEpoch,
+        /// This broker's leader epoch.
+        current: LeaderEpoch,
+    },
+    /// The offset is outside the log.
+    #[error("offset {offset} is out of range: the partition has {start} to {end}")]
+    OutOfRange {
+        /// The requested offset.
+        offset: Offset,
+        /// The log start.
+        start: Offset,
+        /// The offset after the last record.
+        end: Offset,
+    },
+    /// The leader is new and does not yet know what is committed.
+    #[error(
+        "not available yet: the new leader's high watermark has not reached the start of its epoch, retry"
+    )]
+    NotAvailable,
+    /// The record before the requested offset is no longer in the log.
+    #[error(
+        "the log was truncated: epoch {epoch} now ends at {end}. Records from that offset on were never acknowledged by all replicas"
+    )]
+    Truncated {
+        /// The largest epoch that the client and this log may share.
+        epoch: LeaderEpoch,
+        /// The end offset of that epoch in this log.
+        end: Offset,
+    },
+    /// These offsets are corrupt on this replica.
+    #[error("offsets {from} to {to} (exclusive) are corrupt: {detail}")]
+    Damaged {
+        /// The first corrupt offset.
+        from: Offset,
+        /// The first readable offset after the corrupt range.
+        to: Offset,
+        /// The file and position of the corruption.
+        detail: String,
+    },
+    /// These offsets are corrupt on this replica, and another in-sync replica has them.
+    #[error(
+        "offsets {from} to {to} (exclusive) are corrupt on this replica, and another replica has them: retry"
+    )]
+    Healing {
+        /// The first corrupt offset.
+        from: Offset,
+        /// The first readable offset after the corrupt range.
+        to: Offset,
+    },
+    /// The records are not in memory, or the log is blocked on disk I/O. Repeat the read with
+    /// [`Residency::MayBlock`](crate::Residency) on a thread that may block.
+    #[error("the range is not in memory")]
+    WouldBlock,
+    /// A file could not be opened.
+    #[error("{0}")]
+    Storage(String),
+    /// The local replica is offline.
+    #[error("the partition is offline: {0}")]
+    Offline(String),
+}
+
+impl FetchError {
+    /// Whether the same read may succeed later.
+    pub fn retryable(&self) -> bool {
+        !matches!(self, Self::OutOfRange { .. } | Self::Truncated { .. } | Self::Damaged { .. })
+    }
+}
+
+/// Why a request to delete records failed.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum DeleteRecordsError {
+    /// This broker has no replica of the partition.
+    #[error("this broker has no such partition: refresh the metadata")]
+    UnknownPartition,
+    /// Another broker is the leader, or there is no leader.
+    #[error("this broker does not lead the partition: refresh the metadata")]
+    NotLeader,
+    /// The offset is above the high watermark.
+    #[error("offset {offset} is out of range: the allowed range is {start} to {high_watermark}")]
+    OutOfRange {
+        /// The requested offset.
+        offset: Offset,
+        /// The log start.
+        start: Offset,
+        /// The high watermark: the greatest offset allowed.
+        high_watermark: Offset,
+    },
+    /// The leader has deleted the records, but the ISR is below its minimum. A replica that still has them may become
+    /// the next leader.
+    #[error(
+        "{in_sync} replicas are in sync, but {min_isr} must delete the records (min.insync.replicas) or they may reappear after a leader change: retry when more are in sync"
+    )]
+    NotEnoughReplicas {
+        /// Size of the ISR.
+        in_sync: usize,
+        /// The minimum ISR size.
+        min_isr: u32,
+    },
+    /// The topic is only compacted, so it keeps the newest value of each key at any offset.
+    #[error(
+        "the topic keeps the newest record of each key (cleanup.policy=compact): send records without a value to delete keys, or set cleanup.policy=compact,delete"
+    )]
+    KeepsNewest,
+    /// The data directory has failed and is fenced. It is unknown whether the log start will have moved after a
+    /// restart.
+    #[error("{0}")]
+    StorageFailed(String),
+    /// There is no disk space to record the deletion.
+    #[error("deletion rejected, no space left: {0}")]
+    StorageFull(String),
+    /// The local replica is offline.
+    #[error("the partition is offline: {0}")]
+    Offline(String),
+    /// The append queue is full.
+    #[error("append queue is full ({waiting} requests); retry later")]
+    Overloaded {
+        /// Number of queued requests.
+        waiting: usize,
+    },
+    /// The broker is shutting down.
+    #[error("the broker is shutting down: reconnect")]
+    ShuttingDown,
+}
+
+impl DeleteRecordsError {
+    /// Whether the same request may succeed later.
+    pub fn retryable(&self) -> bool {
+        !matches!(self, Self::OutOfRange { .. } | Self::KeepsNewest)
+    }
+}
+
+/// Why opening or closing the replicas failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ReplicationError {
+    /// The store could not be opened.
+    #[error("cannot open the partition store: {0}")]
+    Open(#[from] OpenError),
+    /// The data directory failed.
+    #[error(transparent)]
+    Failed(#[from] StoreFailure),
+    /// The operating system could not create a thread.
+    #[error("cannot start an append worker thread: {0}")]
+    Thread(Arc<std::io::Error>),
+}
+
+/// Returns the operator message for a partition whose log is missing.
+pub(crate) fn missing_log(partition: TopicPartition) -> String {
+    format!(
+        "the log of {partition} was created on this broker and is missing. Restore the data directory from a backup. Without one its records are lost: delete the topic and create it again, or move the broker's other partitions away (cairn topic reassign) and start it with an empty directory, which restarts this partition with no records"
+    )
+}

@@ -1,0 +1,395 @@
+//! The partitions of several brokers, with one metadata state and one clock. The test moves the link messages itself,
+//! so it controls what each broker receives and when.
+
+mod copying;
+mod deleting;
+mod failover;
+mod full_disk;
+mod healing;
+mod in_sync;
+mod losing;
+mod moving;
+mod replacing;
+mod sequences;
+mod stalling;
+
+use super::*;
+use crate::{
+    Acks, CommitDriver, Produced, ReplicasOptions,
+    stream::{Feed, Following, LinkWaker, Push},
+};
+use bytes::Bytes;
+use cairn_base::{
+    clock::Clock,
+    ids::{BrokerEpoch, BrokerId, ClusterId, DirectoryId, IncarnationId, PartitionIndex, TopicId},
+};
+use cairn_disk::{OsDisk, SharedDisk};
+use cairn_metadata::ProposeError;
+use cairn_metadata::{Committed, Endpoints, PartitionRecord, Registration};
+use cairn_record::{BatchBuilder, BatchOptions};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::atomic::AtomicU64,
+};
+use uuid::Uuid;
+
+/// Advances only through [`Cluster::pass_time`].
+#[derive(Default)]
+struct TestClock(AtomicU64);
+
+impl Clock for TestClock {
+    fn wall_ms(&self) -> i64 {
+        1_700_000_000_000 + i64::try_from(self.0.load(Ordering::Relaxed)).expect("a short test")
+    }
+    fn now(&self) -> Monotonic {
+        Monotonic(Duration::from_millis(self.0.load(Ordering::Relaxed)))
+    }
+    fn sleep(&self, duration: Duration) {
+        let ms = u64::try_from(duration.as_millis()).expect("short");
+        self.0.fetch_add(ms.max(1), Ordering::Relaxed);
+    }
+}
+
+/// A no-op waker: the test polls every link.
+struct Ignored;
+
+impl LinkWaker for Ignored {
+    fn wake(&self) {}
+}
+
+struct Member {
+    replicas: Replicas,
+    /// By follower.
+    feeds: BTreeMap<u32, Feed>,
+    /// By leader.
+    followings: BTreeMap<u32, Following>,
+}
+
+struct Cluster {
+    state: ClusterState,
+    members: BTreeMap<u32, Member>,
+    /// Pairs between which no message is delivered.
+    cut: BTreeSet<(u32, u32)>,
+    /// Brokers whose journal does not sync.
+    hung: BTreeSet<u32>,
+    /// The disk for brokers that start from now on.
+    disk: SharedDisk,
+    clock: Arc<TestClock>,
+    directory: tempfile::TempDir,
+    options: ReplicasOptions,
+    lives: u128,
+    /// Logs that a starting broker reports as suspect.
+    suspect: Vec<cairn_base::ids::LogId>,
+}
+
+type Answers = Arc<Mutex<Vec<Result<Produced, ProduceError>>>>;
+
+impl Cluster {
+    fn start(brokers: u32) -> Self {
+        Self::start_with(brokers, ReplicasOptions::default())
+    }
+
+    fn start_with(brokers: u32, options: ReplicasOptions) -> Self {
+        let mut cluster = Self {
+            state: ClusterState::new(),
+            members: BTreeMap::new(),
+            cut: BTreeSet::new(),
+            hung: BTreeSet::new(),
+            disk: OsDisk::shared(),
+            clock: Arc::default(),
+            directory: tempfile::tempdir().expect("a directory"),
+            options,
+            lives: 0,
+            suspect: Vec::new(),
+        };
+        cluster.propose(Command::FormCluster { cluster: ClusterId(Uuid::from_u128(1)) }).expect("formed");
+        (1..=brokers).for_each(|broker| cluster.boot(broker));
+        cluster
+    }
+
+    fn propose(&mut self, command: Command) -> Result<Committed, ProposeError> {
+        let index = self.state.index.next();
+        let outcome = self.state.apply(index, &command)?;
+        Ok(Committed { index, outcome })
+    }
+
+    /// Starts a broker on its existing directory, registers it and unfences it.
+    fn boot(&mut self, broker: u32) {
+        let epoch = self.arrive(broker);
+        self.propose(Command::UnfenceBroker { broker: BrokerId(broker), epoch }).expect("unfenced");
+        self.follow_images();
+        let others: Vec<u32> = self.members.keys().copied().filter(|other| *other != broker).collect();
+        for other in others {
+            self.join(other, broker);
+            self.join(broker, other);
+        }
+    }
+
+    /// Starts a broker and registers it.
+    fn arrive(&mut self, broker: u32) -> BrokerEpoch {
+        let path = self.directory.path().join(broker.to_string());
+        let is_lost = !path.exists();
+        let (replicas, _) = Replicas::open(ReplicasSetup {
+            disk: Arc::clone(&self.disk),
+            path,
+            broker: BrokerId(broker),
+            options: self.options.clone(),
+            clock: Arc::clone(&self.clock) as SharedClock,
+            driver: CommitDriver::Stepped,
+            lanes: Lanes::Inline,
+        })
+        .expect("it opens");
+        self.members.insert(broker, Member { replicas, feeds: BTreeMap::new(), followings: BTreeMap::new() });
+        let epoch = self.register(broker, is_lost);
+        self.member(broker).replicas.set_epoch(epoch);
+        epoch
+    }
+
+    /// Registers a new incarnation of a broker in the metadata.
+    fn register(&mut self, broker: u32, is_lost: bool) -> BrokerEpoch {
+        self.lives += 1;
+        if let Some(epoch) =
+            self.state.broker(BrokerId(broker)).filter(|known| !known.fenced).map(|known| known.epoch)
+        {
+            self.propose(Command::FenceBroker { broker: BrokerId(broker), epoch }).expect("fenced");
+        }
+        let known = self.state.broker(BrokerId(broker));
+        let disk_epoch = known.and_then(|known| known.disk_epoch).filter(|_| !is_lost);
+        self.propose(Command::RegisterBroker(Registration {
+            broker: BrokerId(broker),
+            follows: None,
+            incarnation: IncarnationId(Uuid::from_u128(self.lives)),
+            endpoints: Endpoints::default(),
+            rack: None,
+            directories: vec![DirectoryId(Uuid::from_u128(u128::from(broker)))],
+            clean_epoch: None,
+            disk_epoch,
+            boot_id: None,
+            suspect_logs: self.suspect.clone(),
+            level_max: None,
+        }))
+        .expect("registered");
+        BrokerEpoch(self.state.index.get())
+    }
+
+    /// Opens a new link.
+    fn join(&mut self, leader: u32, follower: u32) {
+        let epoch = self.state.broker(BrokerId(follower)).expect("registered").epoch;
+        let feed = self.member(leader).replicas.feed(BrokerId(follower), epoch, Arc::new(Ignored));
+        let feed = feed.expect("no later registration");
+        let following = self.member(follower).replicas.follow(BrokerId(leader), Arc::new(Ignored));
+        self.members.get_mut(&leader).expect("there").feeds.insert(follower, feed);
+        self.members.get_mut(&follower).expect("there").followings.insert(leader, following);
+    }
+
+    /// Kills a broker. Whatever its journal has not synced may or may not survive.
+    fn kill(&mut self, broker: u32) {
+        self.members.remove(&broker).expect("it runs");
+        for member in self.members.values_mut() {
+            member.feeds.remove(&broker);
+            member.followings.remove(&broker);
+        }
+    }
+
+    fn fence(&mut self, broker: u32) {
+        let epoch = self.state.broker(BrokerId(broker)).expect("registered").epoch;
+        self.propose(Command::FenceBroker { broker: BrokerId(broker), epoch }).expect("fenced");
+        self.follow_images();
+    }
+
+    fn unfence(&mut self, broker: u32) {
+        let epoch = self.state.broker(BrokerId(broker)).expect("registered").epoch;
+        self.propose(Command::UnfenceBroker { broker: BrokerId(broker), epoch }).expect("unfenced");
+        self.follow_images();
+    }
+
+    fn member(&self, broker: u32) -> &Member {
+        self.members.get(&broker).expect("it runs")
+    }
+
+    /// Applies the newest image on all brokers until none returns a command.
+    fn follow_images(&mut self) {
+        for _ in 0..20 {
+            let told: Vec<Command> =
+                self.members.values().flat_map(|member| member.replicas.apply_image(&self.state)).collect();
+            if told.is_empty() {
+                return;
+            }
+            for command in told {
+                self.propose(command).expect("accepted");
+            }
+        }
+        panic!("the image never settles");
+    }
+
+    /// Delivers every link's pending messages once. Returns whether there were any.
+    fn exchange(&self) -> bool {
+        let mut moved = false;
+        for (leader, member) in &self.members {
+            for (follower, feed) in &member.feeds {
+                let following = self.member(*follower).followings.get(leader).expect("joined");
+                if self.cut.contains(&(*leader, *follower)) {
+                    continue;
+                }
+                if let Some(report) = following.report() {
+                    feed.receive(report);
+                    moved = true;
+                }
+                for pushes in [feed.next(1 << 20), feed.next_cold(1 << 20)] {
+                    moved |= !pushes.is_empty();
+                    following.receive(pushes);
+                }
+            }
+        }
+        moved
+    }
+
+    /// Steps every journal that is not hung. Returns whether any had work.
+    fn sync(&self) -> bool {
+        let running = self.members.iter().filter(|(broker, _)| !self.hung.contains(broker));
+        running.fold(false, |any, (_, member)| member.replicas.step() || any)
+    }
+
+    /// Proposes the leaders' ISR changes. Returns whether there were any.
+    fn change_isr(&mut self) -> bool {
+        let changes: Vec<_> = self
+            .members
+            .iter()
+            .flat_map(|(broker, member)| {
+                member.replicas.isr_changes().into_iter().map(|change| (*broker, change))
+            })
+            .collect();
+        for (broker, change) in &changes {
+            let answer = self.propose(change.command());
+            self.member(*broker).replicas.isr_answered(change, answer);
+        }
+        if !changes.is_empty() {
+            self.follow_images();
+        }
+        !changes.is_empty()
+    }
+
+    /// Runs the cluster until it is idle.
+    fn settle(&mut self) {
+        for _ in 0..1000 {
+            let moved = self.exchange();
+            let synced = self.sync();
+            if !self.change_isr() && !moved && !synced {
+                return;
+            }
+        }
+        panic!("it never settles");
+    }
+
+    /// Lets time pass, with a tick every 50 ms.
+    fn pass_time(&mut self, duration: Duration) {
+        let steps = duration.as_millis() / 50;
+        for _ in 0..steps {
+            self.clock.0.fetch_add(50, Ordering::Relaxed);
+            self.members.values().for_each(|member| member.replicas.tick());
+            self.settle();
+        }
+    }
+
+    fn create(&mut self, number: u128, replicas: u32, configs: &[(&str, &str)]) -> TopicPartition {
+        let configs = configs.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
+        let topic = TopicId(Uuid::from_u128(number));
+        self.propose(Command::CreateTopic {
+            assignment: Vec::new(),
+            topic,
+            name: format!("topic-{number}"),
+            partitions: 1,
+            replication_factor: replicas,
+            configs,
+            internal: false,
+        })
+        .expect("created");
+        self.follow_images();
+        self.settle();
+        TopicPartition { topic, partition: PartitionIndex(0) }
+    }
+
+    fn record(&self, partition: TopicPartition) -> &PartitionRecord {
+        self.state.partition(partition).expect("there")
+    }
+
+    fn leader(&self, partition: TopicPartition) -> u32 {
+        self.record(partition).leader.expect("a leader").get()
+    }
+
+    /// Returns the running brokers other than the leader.
+    fn followers(&self, partition: TopicPartition) -> Vec<u32> {
+        let leader = self.leader(partition);
+        self.members.keys().copied().filter(|broker| *broker != leader).collect()
+    }
+
+    fn produce(&self, partition: TopicPartition, acks: Acks, batch: Bytes) -> Answers {
+        self.produce_to(self.leader(partition), partition, acks, batch)
+    }
+
+    fn produce_to(&self, broker: u32, partition: TopicPartition, acks: Acks, batch: Bytes) -> Answers {
+        let answers = Answers::default();
+        let into = Arc::clone(&answers);
+        let request = ProduceRequest { partition, leader_epoch: None, acks, batch };
+        self.member(broker).replicas.produce(request, Box::new(move |answer| into.lock().push(answer)));
+        answers
+    }
+
+    fn status(&self, broker: u32, partition: TopicPartition) -> PartitionStatus {
+        self.member(broker).replicas.describe(partition).expect("a replica")
+    }
+
+    /// End, durable end and high watermark.
+    fn ends(&self, broker: u32, partition: TopicPartition) -> [i64; 3] {
+        let status = self.status(broker, partition);
+        [status.log_end, status.durable_end, status.high_watermark].map(Offset::get)
+    }
+
+    fn read(&self, broker: u32, partition: TopicPartition, offset: i64) -> Result<Read, FetchError> {
+        let request = ReadRequest {
+            partition,
+            offset: Offset(offset),
+            leader_epoch: None,
+            last_epoch: None,
+            bytes_max: 1 << 20,
+            from_follower: true,
+        };
+        self.member(broker).replicas.read(&request, Residency::MayBlock)
+    }
+
+    /// Returns the raw bytes of the broker's log.
+    fn bytes(&self, broker: u32, partition: TopicPartition) -> Vec<u8> {
+        let partition = self.member(broker).replicas.inner.table.get(partition).expect("there");
+        let log = partition.log.as_ref().expect("a log");
+        let (mut offset, mut bytes) = (log.start(), Vec::new());
+        while offset < log.end() {
+            let run = log.read(offset, log.end(), 1 << 20, Residency::MayBlock).expect("readable");
+            bytes.extend_from_slice(&run.bytes);
+            offset = run.next_offset;
+        }
+        bytes
+    }
+}
+
+fn sequenced(values: &[&str], producer: Option<(i64, i16, i32)>) -> Bytes {
+    let mut options = BatchOptions::default();
+    if let Some((producer_id, producer_epoch, base_sequence)) = producer {
+        options = BatchOptions { producer_id, producer_epoch, base_sequence, ..options };
+    }
+    let mut builder = BatchBuilder::new(options);
+    for value in values {
+        builder.append(1000, None, Some(value.as_bytes()), &[]).expect("it fits");
+    }
+    builder.finish().expect("a batch")
+}
+
+fn batch(values: &[&str]) -> Bytes {
+    sequenced(values, None)
+}
+
+fn base(answers: &Answers) -> i64 {
+    match answers.lock().as_slice() {
+        [Ok(produced)] => produced.base_offset.get(),
+        other => panic!("{other:?}"),
+    }
+}

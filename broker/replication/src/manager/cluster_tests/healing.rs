@@ -1,0 +1,125 @@
+//! A corrupt replica does not count until it is repaired from another one, and no records are lost.
+
+use super::*;
+use crate::{Range, RangeRequest, RangeSource};
+
+/// Calls the other brokers directly.
+struct Others<'a>(&'a Cluster);
+
+impl RangeSource for Others<'_> {
+    fn range(&self, broker: BrokerId, request: RangeRequest) -> Result<Range, String> {
+        let member = self.0.members.get(&broker.get()).ok_or("the broker is not running")?;
+        member.replicas.range(&request).map_err(|error| error.to_string())
+    }
+}
+
+impl Cluster {
+    #[expect(clippy::disallowed_methods, reason = "a test damages files behind the broker's back")]
+    /// Shuts a broker down cleanly, flips a bit in each of its segments of the partition, and restarts it.
+    fn damage(&mut self, broker: u32, partition: TopicPartition) {
+        self.member(broker).replicas.close().expect("closed");
+        self.kill(broker);
+        let log = self.record(partition).log;
+        let directory = self.directory.path().join(format!("{broker}/logs/{log}"));
+        for entry in std::fs::read_dir(directory).expect("listed") {
+            let path = entry.expect("an entry").path();
+            if path.extension().is_some_and(|extension| extension == "log") {
+                let mut bytes = std::fs::read(&path).expect("read");
+                bytes[70] ^= 1;
+                std::fs::write(&path, bytes).expect("written");
+            }
+        }
+        self.fence(broker);
+        self.boot(broker);
+        self.settle();
+    }
+}
+
+#[test]
+fn corrupt_follower_leaves_the_isr_is_repaired_and_rejoins() {
+    let mut cluster = Cluster::start(3);
+    let partition = cluster.create(9, 3, &[("min.insync.replicas", "2")]);
+    for number in 0..20 {
+        let answer = cluster.produce(partition, Acks::All, batch(&[&format!("record {number}")]));
+        cluster.settle();
+        assert_eq!(base(&answer), number);
+    }
+    let (leader, follower) = (cluster.leader(partition), cluster.followers(partition)[0]);
+    cluster.damage(follower, partition);
+    cluster.pass_time(Duration::from_millis(200));
+    assert!(matches!(cluster.read(follower, partition, 0), Err(FetchError::Healing { .. })));
+    cluster.follow_images();
+    cluster.settle();
+    let record = cluster.record(partition);
+    assert!(record.unfit.contains(BrokerId(follower)) && !record.isr.contains(BrokerId(follower)));
+    cluster.pass_time(Duration::from_millis(200));
+    assert!(!cluster.record(partition).isr.contains(BrokerId(follower)), "a corrupt replica does not rejoin");
+
+    // Replication continues, also to the corrupt follower.
+    let answer = cluster.produce(partition, Acks::All, batch(&["one more"]));
+    cluster.settle();
+    assert_eq!(base(&answer), 20);
+    assert!(!cluster.member(follower).replicas.heal(&cluster.state, &Others(&cluster)));
+    assert_eq!(cluster.bytes(follower, partition), cluster.bytes(leader, partition));
+    cluster.follow_images();
+    cluster.settle();
+    cluster.pass_time(Duration::from_millis(200));
+    let record = cluster.record(partition);
+    assert!(!record.unfit.contains(BrokerId(follower)));
+    assert!(record.isr.contains(BrokerId(follower)), "{record:?}");
+}
+
+#[test]
+fn corrupt_leader_hands_over_and_is_repaired_from_its_successor() {
+    let mut cluster = Cluster::start(3);
+    let partition = cluster.create(9, 3, &[("min.insync.replicas", "2")]);
+    for number in 0..5 {
+        cluster.produce(partition, Acks::All, batch(&[&format!("record {number}")]));
+        cluster.settle();
+    }
+    let old = cluster.leader(partition);
+    // It can become the leader again only while the corruption is undetected.
+    cluster.damage(old, partition);
+    cluster.pass_time(Duration::from_millis(200));
+    let wanted = BrokerId(old);
+    if cluster.leader(partition) != old {
+        let partition_epoch = cluster.record(partition).partition_epoch;
+        let back = Command::MoveLeader { partition, partition_epoch, to: Some(wanted) };
+        cluster.propose(back).expect("it is in sync");
+        cluster.follow_images();
+        cluster.settle();
+    }
+    assert_eq!(cluster.leader(partition), old);
+    let damaged = cluster.read(old, partition, 0);
+    assert!(matches!(damaged, Err(FetchError::Healing { .. })), "the others are intact: {damaged:?}");
+    cluster.follow_images();
+    cluster.settle();
+    assert_ne!(cluster.leader(partition), old, "another one can lead");
+    assert!(cluster.read(cluster.leader(partition), partition, 0).is_ok());
+    assert!(!cluster.member(old).replicas.heal(&cluster.state, &Others(&cluster)));
+    assert!(cluster.read(old, partition, 0).is_err(), "it is not in sync yet");
+    cluster.follow_images();
+    cluster.settle();
+    cluster.pass_time(Duration::from_millis(200));
+    assert!(cluster.record(partition).isr.contains(wanted));
+    assert!(cluster.read(old, partition, 0).is_ok());
+}
+
+#[test]
+fn follower_repaired_before_the_metadata_knows_counts_again() {
+    let mut cluster = Cluster::start(3);
+    let partition = cluster.create(9, 3, &[("min.insync.replicas", "2")]);
+    cluster.produce(partition, Acks::All, batch(&["to be damaged"]));
+    cluster.settle();
+    let follower = cluster.followers(partition)[0];
+    cluster.damage(follower, partition);
+    cluster.pass_time(Duration::from_millis(200));
+    assert!(matches!(cluster.read(follower, partition, 0), Err(FetchError::Healing { .. })));
+    let answer = cluster.produce(partition, Acks::All, batch(&["the last one"]));
+    while cluster.exchange() | cluster.sync() {}
+    assert_eq!(cluster.status(cluster.leader(partition), partition).high_watermark, Offset(1));
+    assert!(!cluster.member(follower).replicas.heal(&cluster.state, &Others(&cluster)));
+    cluster.follow_images();
+    cluster.settle();
+    assert_eq!(base(&answer), 1);
+}

@@ -1,0 +1,48 @@
+//! When a leader's disk stalls, the threads that move its link messages do not block.
+
+use super::*;
+use cairn_disk::testing::{Stall, Step};
+use std::thread::{self, JoinHandle};
+
+/// Makes the leader append more than its segment has space for, on a thread that blocks in the allocation.
+fn hang(cluster: &Cluster, stall: &Stall, partition: TopicPartition) -> JoinHandle<()> {
+    let leader = cluster.leader(partition);
+    stall.begin(Step::Allocate, &cluster.directory.path().join(format!("{leader}/logs")));
+    let replicas = cluster.member(leader).replicas.clone();
+    let batch = batch(&["b".repeat(100_000).as_str()]);
+    let request = ProduceRequest { partition, leader_epoch: None, acks: Acks::All, batch };
+    let writer = thread::spawn(move || replicas.produce(request, Box::new(|_| {})));
+    stall.wait_until_met();
+    writer
+}
+
+#[test]
+fn log_blocked_on_disk_does_not_block_its_link() {
+    let (mut cluster, stall) = (Cluster::start(0), Arc::new(Stall::default()));
+    cluster.disk = stall.disk(OsDisk::shared());
+    (1..=2).for_each(|broker| cluster.boot(broker));
+    let partition = cluster.create(5, 2, &[]);
+    let (leader, follower) = (cluster.leader(partition), cluster.followers(partition)[0]);
+
+    // The first record is queued for a send slot.
+    cluster.produce(partition, Acks::All, batch(&["a"]));
+    let writer = hang(&cluster, &stall, partition);
+    let feed = &cluster.member(leader).feeds[&follower];
+    assert!(feed.next(1 << 20).is_empty() && feed.is_held_up());
+    assert!(stall.end(), "the link waited for the disk");
+    writer.join().expect("it ends");
+    cluster.settle();
+    assert_eq!(cluster.ends(follower, partition)[..2], [2, 2]);
+
+    // The point of divergence cannot be looked up while the log is blocked.
+    let writer = hang(&cluster, &stall, partition);
+    cluster.join(leader, follower);
+    let (feed, following) =
+        (&cluster.member(leader).feeds[&follower], &cluster.member(follower).followings[&leader]);
+    feed.receive(following.report().expect("the stream restarts"));
+    assert!(feed.next(1 << 20).is_empty() && feed.is_held_up());
+    assert!(stall.end(), "the link waited for the disk");
+    writer.join().expect("it ends");
+    cluster.settle();
+    assert_eq!(cluster.ends(follower, partition)[..2], [3, 3]);
+}

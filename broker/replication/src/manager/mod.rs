@@ -1,0 +1,463 @@
+//! [`Replicas`], the handle to all partitions of this broker.
+
+pub(crate) mod append_workers;
+pub(crate) mod feature_level;
+pub(crate) mod isr_changes;
+pub(crate) mod produce;
+pub(crate) mod reconciler;
+pub(crate) mod repair;
+pub(crate) mod table;
+
+use crate::{
+    DeleteRecordsError, FetchError, FetchWaker, Lanes, OffsetAnswer, OffsetQuery, OnDeleted, OnProduced,
+    PartitionStatus, ProduceError, ProduceRequest, Read, ReadRequest, ReplicasSetup, ReplicasStatus,
+    ReplicationError, partition::Partition, stream::registry::Links,
+};
+use append_workers::{LaneSet, Refused};
+use cairn_base::{
+    clock::{Monotonic, SharedClock},
+    ids::{BrokerEpoch, BrokerId, LeaderEpoch, MetadataIndex, Offset, TopicPartition},
+    levels::FeatureLevel,
+};
+use cairn_disk::DiskResult;
+use cairn_metadata::{ClusterState, Command};
+use cairn_record::{BatchHeader, DecompressLimit};
+use cairn_storage::{
+    ClockErrors, Log, ProducerFacts, RecoveryReport, Residency, Store, StoreListener, StoreSetup,
+};
+use parking_lot::Mutex;
+use produce::{Job, LaneWork};
+use reconciler::Follower;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+use table::ReplicaTable;
+use tokio::sync::watch;
+
+/// All partitions of this broker. Cheap to clone.
+#[derive(Clone)]
+pub struct Replicas {
+    pub(crate) inner: Arc<Inner>,
+}
+
+pub(crate) struct Inner {
+    pub(crate) store: Store,
+    pub(crate) table: Arc<ReplicaTable>,
+    pub(crate) links: Arc<Links>,
+    work: Arc<LaneWork>,
+    /// `None` if callers run the jobs inline.
+    lanes: Option<LaneSet<Job>>,
+    follower: Mutex<Follower>,
+    applied: watch::Sender<MetadataIndex>,
+    /// Only the background thread takes this lock, and holds it for a whole retention pass.
+    retention_due: Mutex<Monotonic>,
+    clock: SharedClock,
+    retention_interval: Duration,
+    stopping: AtomicBool,
+}
+
+impl std::fmt::Debug for Replicas {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Replicas").field("partitions", &self.inner.table.len()).finish_non_exhaustive()
+    }
+}
+
+impl Replicas {
+    /// Opens and recovers the store. Until [`Replicas::apply_image`] runs, no partition is led and every request fails
+    /// with `UnknownPartition`. The caller must include the report's suspect logs in the broker's registration.
+    /// Blocking.
+    ///
+    /// # Errors
+    /// The store cannot be opened.
+    pub fn open(setup: ReplicasSetup) -> Result<(Self, RecoveryReport), ReplicationError> {
+        let ReplicasSetup { disk, path, broker, options, clock, driver, lanes } = setup;
+        let links = Links::new(broker, Arc::clone(&clock), &options);
+        #[cfg(feature = "planted-bugs")]
+        let links = links.planted(options.plant);
+        let links = Arc::new(links);
+        let table = Arc::new(ReplicaTable::new(Arc::clone(&links)));
+        let listener: Arc<dyn StoreListener> = Arc::clone(&table) as _;
+        let store_clock = Arc::clone(&clock);
+        let (store, report) = Store::open(StoreSetup {
+            disk,
+            path,
+            options: options.store,
+            clock: store_clock,
+            driver,
+            listener,
+        })?;
+        let limit = DecompressLimit { bytes_max: options.decompressed_bytes_max };
+        let work = Arc::new(LaneWork {
+            table: Arc::clone(&table),
+            store: store.clone(),
+            clock: Arc::clone(&clock),
+            limit,
+        });
+        let lanes = match lanes {
+            Lanes::Inline => None,
+            Lanes::Threads(count) => {
+                let work = Arc::clone(&work);
+                let started =
+                    LaneSet::start(count.max(1), options.lane_requests_max, move |job| work.run(job));
+                Some(started.map_err(|error| ReplicationError::Thread(Arc::new(error)))?)
+            }
+        };
+        let inner = Inner {
+            follower: Mutex::new(Follower::new(
+                store.clone(),
+                Arc::clone(&table),
+                Arc::clone(&links),
+                &report.suspect_logs,
+            )),
+            applied: watch::Sender::new(MetadataIndex(0)),
+            retention_due: Mutex::new(clock.now()),
+            retention_interval: options.retention_interval,
+            stopping: AtomicBool::new(false),
+            store,
+            table,
+            links,
+            work,
+            lanes,
+            clock,
+        };
+        Ok((Self { inner: Arc::new(inner) }, report))
+    }
+
+    /// Sets the broker epoch of this process. An image with a later epoch belongs to another process, and this one then
+    /// leads nothing any more.
+    pub fn set_epoch(&self, epoch: BrokerEpoch) {
+        self.inner.follower.lock().epoch = Some(epoch);
+    }
+
+    /// The level whose formats this broker may store. It lags the cluster's level until `cairn.meta` records that one.
+    pub fn level(&self) -> FeatureLevel {
+        self.inner.store.level()
+    }
+
+    /// Allows the stored formats of `level`. The caller must first have recorded that level durably in `cairn.meta`.
+    pub fn raise_level(&self, level: FeatureLevel) {
+        self.inner.store.raise_level(level);
+    }
+
+    /// Applies an image: creates logs that were never created here, deletes those of topics recorded as deleted, takes
+    /// the leaderships that the image assigns, and applies new settings. Blocking (it may sync) and idempotent, for one
+    /// caller at a time. Ignores images that are older than the last one or lack the broker epoch of
+    /// [`Replicas::set_epoch`].
+    ///
+    /// Returns commands to propose to the metadata, in order. The next image has their results. While it returns
+    /// commands, apply the newest image again: some commands are repeated until an image reflects them.
+    pub fn apply_image(&self, image: &ClusterState) -> Vec<Command> {
+        let applied = self.inner.follower.lock().apply(image);
+        if let Some(index) = applied.settled {
+            self.inner.applied.send_if_modified(|known| {
+                let newer = index > *known;
+                *known = index.max(*known);
+                newer
+            });
+        }
+        applied.commands
+    }
+
+    /// The index of the latest image that is applied and fully usable. Topic creation waits on it. New topics need a
+    /// second image, which reflects the commands that [`Replicas::apply_image`] returned.
+    pub fn applied(&self) -> watch::Receiver<MetadataIndex> {
+        self.inner.applied.subscribe()
+    }
+
+    /// A counter that increases when [`Replicas::apply_image`] has commands that no new image triggered. The caller
+    /// then applies the same image again.
+    pub fn news(&self) -> watch::Receiver<u64> {
+        self.inner.links.news.subscribe()
+    }
+
+    /// Queues a batch on its partition's append worker. Never blocks, except with [`Lanes::Inline`]. Reports errors
+    /// only through `done`.
+    pub fn produce(&self, request: ProduceRequest, done: OnProduced) {
+        if self.inner.stopping.load(Ordering::Acquire) {
+            return done(Err(ProduceError::ShuttingDown));
+        }
+        match self.inner.table.get(request.partition) {
+            Some(partition) => self.submit(&partition.clone(), Job::Produce { partition, request, done }),
+            None => {
+                self.record_rejection(&request.batch);
+                done(Err(ProduceError::UnknownPartition));
+            }
+        }
+    }
+
+    /// Records that a batch was rejected before it reached a partition, so that no later batch of its producer is appended first.
+    pub fn record_rejection(&self, batch: &[u8]) {
+        if let Ok(header) = BatchHeader::parse(batch) {
+            self.inner.links.record_rejection(None, &header);
+        }
+    }
+
+    fn submit(&self, partition: &Partition, job: Job) {
+        let Some(lanes) = &self.inner.lanes else { return self.inner.work.run(job) };
+        match lanes.submit(partition.log_id.get(), job) {
+            Ok(()) => {}
+            Err(Refused::Full(job)) => job.refuse(Some(lanes.jobs_max())),
+            Err(Refused::Closed(job)) => job.refuse(None),
+        }
+    }
+
+    fn partition(&self, id: TopicPartition) -> Result<Arc<Partition>, FetchError> {
+        self.inner.table.get(id).ok_or(FetchError::UnknownPartition)
+    }
+
+    /// Reads below the high watermark. With [`Residency::MayBlock`] it may block.
+    ///
+    /// # Errors
+    /// See [`FetchError`].
+    pub fn read(&self, request: &ReadRequest, residency: Residency) -> Result<Read, FetchError> {
+        self.partition(request.partition)?.read(request, residency)
+    }
+
+    /// Whether the partition's log is blocked on disk I/O, so that a blocking read would wait too.
+    pub fn is_held_up(&self, partition: TopicPartition) -> bool {
+        let partition = self.inner.table.get(partition);
+        partition.is_some_and(|partition| partition.log.as_ref().is_some_and(Log::is_held_up))
+    }
+
+    /// Whether a consumer can continue at this offset on a follower. Works only for a partition that this broker leads.
+    pub fn follower_has(&self, partition: TopicPartition, follower: BrokerId, offset: Offset) -> bool {
+        self.inner.table.get(partition).is_some_and(|partition| partition.follower_has(follower, offset))
+    }
+
+    /// Registers `waker` to be called once with `token` when `offset` becomes readable, or when the partition changes
+    /// leadership or is deleted. Returns `false`, and registers nothing, if a read would already return something.
+    pub fn wait_readable(
+        &self,
+        partition: TopicPartition,
+        offset: Offset,
+        waker: &Arc<dyn FetchWaker>,
+        token: u64,
+    ) -> bool {
+        self.inner.table.get(partition).is_some_and(|partition| partition.park_fetch(offset, waker, token))
+    }
+
+    /// Cancels a [`Replicas::wait_readable`]. A wake-up that is in flight may still arrive.
+    pub fn cancel_wait(&self, partition: TopicPartition, waker: &Arc<dyn FetchWaker>, token: u64) {
+        if let Some(partition) = self.inner.table.get(partition) {
+            partition.cancel_fetch(waker, token);
+        }
+    }
+
+    /// Finds an offset. The two timestamp queries may block.
+    ///
+    /// # Errors
+    /// See [`FetchError`].
+    pub fn list_offset(
+        &self,
+        partition: TopicPartition,
+        query: OffsetQuery,
+        leader_epoch: Option<LeaderEpoch>,
+    ) -> Result<OffsetAnswer, FetchError> {
+        self.partition(partition)?.list_offset(query, leader_epoch)
+    }
+
+    /// Looks up the end of a leader epoch (KIP-101). Returns that epoch, or the largest one below it, and the offset
+    /// after its last record. Returns `None` for an epoch above the current one. May block with
+    /// [`Residency::MayBlock`].
+    ///
+    /// # Errors
+    /// See [`FetchError`].
+    pub fn epoch_end(
+        &self,
+        partition: TopicPartition,
+        epoch: LeaderEpoch,
+        leader_epoch: Option<LeaderEpoch>,
+        residency: Residency,
+    ) -> Result<Option<(LeaderEpoch, Offset)>, FetchError> {
+        self.partition(partition)?.epoch_end(epoch, leader_epoch, residency)
+    }
+
+    /// Advances the log start to `before`, or to the high watermark. Never blocks. Calls `done` once the deletion is
+    /// durable. A log start that is already beyond `before` is a success.
+    pub fn delete_records(&self, partition: TopicPartition, before: Option<Offset>, done: OnDeleted) {
+        if self.inner.stopping.load(Ordering::Acquire) {
+            return done(Err(DeleteRecordsError::ShuttingDown));
+        }
+        match self.inner.table.get(partition) {
+            Some(partition) => {
+                self.submit(&partition.clone(), Job::DeleteRecords { partition, before, done })
+            }
+            None => done(Err(DeleteRecordsError::UnknownPartition)),
+        }
+    }
+
+    /// Returns a partition's status, or `None` if it has no replica here. May block.
+    pub fn describe(&self, partition: TopicPartition) -> Option<PartitionStatus> {
+        Some(self.inner.table.get(partition)?.status())
+    }
+
+    /// Returns a partition's log, for test checkers that must see what consumers cannot.
+    #[doc(hidden)]
+    pub fn log(&self, partition: TopicPartition) -> Option<Log> {
+        self.inner.table.get(partition)?.log.clone()
+    }
+
+    /// The producers that a partition remembers. May block.
+    ///
+    /// # Errors
+    /// This broker is not the leader, so its state may be stale. See [`FetchError`].
+    pub fn producers(&self, partition: TopicPartition) -> Result<Vec<ProducerFacts>, FetchError> {
+        let partition = self.partition(partition)?;
+        let (log, _) = partition.reading(None, false)?;
+        Ok(log.producers())
+    }
+
+    /// Runs a write that startup or shutdown needs even on a full disk, using the store's reserved space.
+    ///
+    /// # Errors
+    /// Those of `run`.
+    pub fn with_reserve<T>(&self, run: impl FnMut() -> DiskResult<T>) -> DiskResult<T> {
+        self.inner.store.with_reserve(run)
+    }
+
+    /// Returns the journal's batch size limit if a batch of `bytes` exceeds it.
+    pub fn beyond_journal(&self, bytes: usize) -> Option<usize> {
+        self.inner.store.beyond_journal(bytes)
+    }
+
+    /// Runs one round of background work: retention and store maintenance. Blocking. Returns the longest delay before
+    /// the next call, or `None` if none is needed until something is appended.
+    pub fn maintain(&self) -> Option<Duration> {
+        let retention = self.retain();
+        self.inner.table.note_high_watermarks();
+        let store = self.inner.store.maintain();
+        match (retention, store) {
+            (Some(one), Some(other)) => Some(one.min(other)),
+            (one, other) => one.or(other),
+        }
+    }
+
+    /// Applies retention to every log with records, once per interval.
+    fn retain(&self) -> Option<Duration> {
+        let inner = &*self.inner;
+        let logs = inner.table.logs_with_records();
+        if logs.is_empty() {
+            return None;
+        }
+        let mut retention_due = inner.retention_due.lock();
+        let now = inner.clock.now();
+        if now < *retention_due {
+            return Some(retention_due.since(now));
+        }
+        // Compare the clocks even if no topic has time-based retention, so that the time of a jump is known.
+        self.trusts_age();
+        for partition in logs.into_iter().filter_map(|log| inner.table.by_log(log)) {
+            partition.apply_retention();
+        }
+        *retention_due = Monotonic(now.0.saturating_add(inner.retention_interval));
+        Some(inner.retention_interval)
+    }
+
+    /// Whether time-based deletion is allowed now. It is suspended for a while after the wall clock jumps.
+    pub fn trusts_age(&self) -> bool {
+        self.inner.store.trusts_age()
+    }
+
+    /// Returns the wall clock's errors before its jumps, for callers that compute an age from a timestamp.
+    pub fn clock_errors(&self) -> ClockErrors {
+        self.inner.store.clock_errors()
+    }
+
+    /// Returns the leaders whose links broke within this duration and are still down. They are dead or about to return.
+    pub fn lost_leaders(&self, within: Duration) -> Vec<BrokerId> {
+        self.inner.links.lost_leaders(within)
+    }
+
+    /// Whether the directory has failed and accepts no more writes.
+    pub fn has_failed(&self) -> bool {
+        self.inner.links.failure.get().is_some()
+    }
+
+    /// Whether an append was rejected for lack of disk space within this duration.
+    pub fn refused_appends(&self, within: Duration) -> bool {
+        let refused_at = self.inner.store.refused_at();
+        refused_at.is_some_and(|at| self.inner.clock.now().since(at) < within)
+    }
+
+    /// Whether there is space for more than the next append. Queries the file system.
+    pub fn has_space(&self) -> bool {
+        self.inner.store.has_space()
+    }
+
+    /// Returns a summary of all partitions and the store.
+    pub fn status(&self) -> ReplicasStatus {
+        let inner = &*self.inner;
+        let partitions = inner.table.all();
+        let mut problems = inner.follower.lock().problems.clone();
+        problems.extend(inner.store.clock_problem());
+        ReplicasStatus {
+            partitions: partitions.len(),
+            leading: partitions.iter().filter(|partition| partition.is_leading()).count(),
+            lane_requests: inner.lanes.as_ref().map_or(0, LaneSet::waiting),
+            parked_acks: partitions.iter().map(|partition| partition.waiting()).sum(),
+            failure: inner.links.failure.get().map(ToString::to_string),
+            problems,
+            store: inner.store.status(),
+        }
+    }
+
+    /// Commits one group; `false` when there was nothing to do. Only with [`CommitDriver::Stepped`](cairn_storage::CommitDriver::Stepped).
+    pub fn step(&self) -> bool {
+        self.inner.store.step()
+    }
+
+    /// Rejects new batches from now on. Queued and parked batches still complete.
+    pub fn begin_shutdown(&self) {
+        self.inner.stopping.store(true, Ordering::Release);
+    }
+
+    /// Stops accepting batches, appends the queued ones and waits until they are durable. The caller must keep calling
+    /// [`Self::maintain`] meanwhile, because only a checkpoint frees space in a full journal ring.
+    ///
+    /// # Errors
+    /// The directory failed.
+    pub fn finish_appends(&self) -> Result<(), ReplicationError> {
+        self.begin_shutdown();
+        if let Some(lanes) = &self.inner.lanes {
+            lanes.close();
+        }
+        Ok(self.inner.store.sync()?)
+    }
+
+    /// Completes a shutdown after [`Replicas::begin_shutdown`]: drains the append workers, syncs and responds to
+    /// everything, writes the checkpoint and snapshots, and stops the threads. Reads work until then and fail with
+    /// `UnknownPartition` afterwards. Blocking and idempotent.
+    ///
+    /// # Errors
+    /// The directory failed, so the shutdown was not clean.
+    pub fn close(&self) -> Result<(), ReplicationError> {
+        // This sync completes the parked requests, so the high watermarks stored next are final.
+        let synced = self.finish_appends();
+        self.inner.table.note_high_watermarks();
+        let closed = self.inner.store.close();
+        self.inner.table.clear();
+        synced?;
+        Ok(closed?)
+    }
+}
+
+impl Drop for Inner {
+    /// Breaks a reference cycle: the store holds the table as its listener, and the table's partitions hold the store's
+    /// logs.
+    fn drop(&mut self) {
+        if let Some(lanes) = &self.lanes {
+            lanes.close();
+        }
+        self.table.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests;
+
+#[cfg(test)]
+mod cluster_tests;

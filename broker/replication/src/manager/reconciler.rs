@@ -1,0 +1,354 @@
+//! The metadata reconciler. Derives from the cluster image which logs must exist on this broker, which are deleted and
+//! why, and which partitions the broker leads or follows.
+//!
+//! The broker record distinguishes a lost log from a new one: all logs numbered below `logs_created_below` were durably
+//! created. A log at or above that mark may be missing after a crash, and is created. A missing log below it is
+//! corruption, and its partition goes offline unless the metadata does not rely on this replica. In that case the
+//! replica is refilled from the leader, or starts empty if the metadata records that it was lost with its directory. To
+//! make this sound, a partition accepts no record until its log is below the mark. A log is deleted only when a
+//! metadata record requires it: the topic was deleted, the partition is assigned to other brokers, or it lost records
+//! (`parted`). A log that is not in the image is kept and reported.
+
+mod news;
+mod parted;
+
+use super::table::ReplicaTable;
+use crate::{
+    error::missing_log,
+    partition::{Partition, Settings},
+    stream::registry::Links,
+};
+use cairn_base::ids::{
+    BrokerEpoch, BrokerId, LogId, MetadataIndex, Offset, ProducerId, TopicId, TopicPartition,
+};
+use cairn_metadata::{BrokerRecord, ClusterState, Command, PartitionRecord, Topic, TopicConfig};
+use cairn_storage::{AppendError, DeletionCause, Log, LogOptions, Store};
+use imbl::ordmap::DiffItem;
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, atomic::Ordering},
+};
+
+/// The reconciler's state: what has been applied, and what awaits a metadata update.
+pub(crate) struct Follower {
+    broker: BrokerId,
+    /// The registration that this process acts under.
+    pub(crate) epoch: Option<BrokerEpoch>,
+    store: Store,
+    table: Arc<ReplicaTable>,
+    links: Arc<Links>,
+    last: Option<ClusterState>,
+    /// Partitions whose logs exist but are not yet confirmed in the metadata. The broker does not lead them yet.
+    unconfirmed: BTreeSet<TopicPartition>,
+    /// Partitions switched to fsync whose earlier records are not yet known to be synced.
+    switched: BTreeSet<TopicPartition>,
+    /// Partitions without a leader. The metadata may need their log end offsets.
+    leaderless: BTreeSet<TopicPartition>,
+    /// Replicas whose fitness may be recorded wrongly in the metadata.
+    doubtful: BTreeSet<TopicPartition>,
+    /// Logs that recovery could not prove complete.
+    suspect: BTreeSet<LogId>,
+    /// Creating a log failed. The directory has failed, and this process confirms no more logs.
+    creation_failed: bool,
+    /// New logs have replaced lost ones and are not synced yet.
+    begun_anew: bool,
+    /// Problems with individual logs.
+    pub(crate) problems: Vec<String>,
+}
+
+/// The result of applying an image.
+pub(crate) struct Applied {
+    /// Commands for the caller to propose.
+    pub(crate) commands: Vec<Command>,
+    /// The metadata index up to which the image is applied and usable.
+    pub(crate) settled: Option<MetadataIndex>,
+}
+
+impl Follower {
+    pub(crate) fn new(store: Store, table: Arc<ReplicaTable>, links: Arc<Links>, suspect: &[LogId]) -> Self {
+        Self {
+            broker: links.broker,
+            epoch: None,
+            store,
+            table,
+            links,
+            last: None,
+            unconfirmed: BTreeSet::new(),
+            switched: BTreeSet::new(),
+            leaderless: BTreeSet::new(),
+            doubtful: BTreeSet::new(),
+            suspect: suspect.iter().copied().collect(),
+            creation_failed: false,
+            begun_anew: false,
+            problems: Vec::new(),
+        }
+    }
+
+    pub(crate) fn apply(&mut self, image: &ClusterState) -> Applied {
+        let nothing = Applied { commands: Vec::new(), settled: None };
+        if self.epoch.is_some_and(|epoch| image.has_ended(self.broker, epoch)) {
+            // The image's entries for this broker belong to the process that has registered since, if any.
+            self.table.all().iter().for_each(|partition| partition.stop(false));
+        }
+        let own = image.broker(self.broker).filter(|record| Some(record.epoch) == self.epoch);
+        let Some(record) = own else { return nothing };
+        if self.last.as_ref().is_some_and(|last| image.index < last.index) {
+            return nothing;
+        }
+        let last = self.last.take().unwrap_or_else(|| {
+            self.report_unknown_logs(image);
+            ClusterState::new()
+        });
+        if last.brokers != image.brokers {
+            self.links.set_brokers(&image.brokers);
+            self.table.all().iter().for_each(Partition::on_brokers);
+        }
+        let deletion = self.delete_logs(image, &last, record);
+        for change in last.topics.diff(&image.topics) {
+            match change {
+                DiffItem::Add(id, topic) => self.follow_topic(*id, (None, topic), record),
+                DiffItem::Update { old: (_, before), new: (id, topic) } => {
+                    self.follow_topic(*id, (Some(before), topic), record);
+                }
+                // Only the topic's deletion record triggers a deletion.
+                DiffItem::Remove(..) => {}
+            }
+        }
+        // After the topics: when the flag is cleared, their settings have already taken its place.
+        self.links.any_topic_may_be_recreated.store(image.any_topic_may_be_recreated(), Ordering::Relaxed);
+        self.follow_confirmed(image, record);
+        self.replace_parted(image, record);
+        let mut commands = self.news(image, record);
+        commands.extend(deletion);
+        self.last = Some(image.clone());
+        Applied {
+            settled: (self.unconfirmed.is_empty() && !self.creation_failed).then_some(image.index),
+            commands,
+        }
+    }
+
+    fn report_unknown_logs(&mut self, image: &ClusterState) {
+        let mut known: BTreeSet<LogId> =
+            image.deleted.values().flat_map(|topic| topic.logs.iter().copied()).collect();
+        known.extend(
+            image.topics.values().flat_map(|topic| topic.partitions.iter().map(|partition| partition.log)),
+        );
+        for log in self.store.log_ids().into_iter().filter(|log| !known.contains(log)) {
+            self.problems
+                .push(format!("log {log} belongs to no topic that the metadata knows: it is left as it is"));
+        }
+    }
+
+    /// Deletes logs that have a recorded cause, and reports the deletion once it is durable.
+    fn delete_logs(
+        &mut self,
+        image: &ClusterState,
+        last: &ClusterState,
+        record: &BrokerRecord,
+    ) -> Option<Command> {
+        let mine: Vec<_> =
+            image.deleted.values().filter(|topic| topic.remaining.contains(self.broker)).collect();
+        if mine.is_empty() {
+            return None;
+        }
+        for topic in mine.iter().filter(|topic| !last.deleted.contains_key(&topic.id)) {
+            for waiting in
+                [&mut self.unconfirmed, &mut self.switched, &mut self.leaderless, &mut self.doubtful]
+            {
+                waiting.retain(|partition| partition.topic != topic.id);
+            }
+            for log in &topic.logs {
+                if let Err(error) = self.delete(*log, DeletionCause::TopicDelete) {
+                    tracing::warn!("log {log} of deleted topic {:?} stays for now: {error}", topic.name);
+                    return None;
+                }
+            }
+        }
+        // A failed directory is reported elsewhere. The record remains, so the next startup repeats the deletion.
+        self.store.sync().ok()?;
+        let topics = mine.iter().map(|topic| topic.id).collect();
+        Some(Command::ConfirmDeletion { broker: self.broker, epoch: record.epoch, topics })
+    }
+
+    fn delete(&self, log: LogId, cause: DeletionCause) -> Result<(), cairn_storage::TruncateError> {
+        if let Some(partition) = self.table.remove_log(log) {
+            partition.stop(true);
+        }
+        self.store.delete_log(log, cause)
+    }
+
+    /// Reconciles the partitions that changed since `before`, or all of them if the topic's settings changed.
+    fn follow_topic(
+        &mut self,
+        id: TopicId,
+        (before, topic): (Option<&Arc<Topic>>, &Topic),
+        record: &BrokerRecord,
+    ) {
+        // The configuration was validated when it was set.
+        let config = match TopicConfig::parse(&topic.configs) {
+            Ok(config) => config,
+            Err(error) => {
+                self.problems.push(format!("topic {:?}: {error}", topic.name));
+                return;
+            }
+        };
+        let settings = Arc::new(Settings::of(&config, topic.earlier_producers_below));
+        // A partition that has lost records may have lost any producer's state with them.
+        let after_loss = Arc::new(Settings::of(&config, ProducerId(i64::MAX)));
+        let has_same_settings = |before: &&Arc<Topic>| {
+            before.configs == topic.configs && before.earlier_producers_below == topic.earlier_producers_below
+        };
+        let changed: Vec<_> = match before.filter(has_same_settings) {
+            Some(before) => topic.changed_since(before).collect(),
+            None => topic.numbered().collect(),
+        };
+        for (index, partition) in changed {
+            let id = TopicPartition { topic: id, partition: index };
+            if partition.replicas.contains(self.broker) {
+                let settings = if partition.loss_events.is_empty() { &settings } else { &after_loss };
+                self.follow(id, partition, settings, record);
+            } else {
+                self.leave(id, partition.log);
+            }
+        }
+    }
+
+    /// Deletes any local replica of a partition that is now assigned to other brokers.
+    fn leave(&mut self, id: TopicPartition, log: LogId) {
+        for waiting in [&mut self.unconfirmed, &mut self.switched, &mut self.leaderless, &mut self.doubtful] {
+            waiting.remove(&id);
+        }
+        if self.store.log(log).is_none() && self.table.by_log(log).is_none() {
+            return;
+        }
+        tracing::info!("{id} has moved to other brokers: its log {log} is deleted here");
+        if let Err(error) = self.delete(log, DeletionCause::Moved) {
+            tracing::warn!("log {log} of {id} stays for now: {error}");
+        }
+    }
+
+    fn follow(
+        &mut self,
+        id: TopicPartition,
+        partition: &PartitionRecord,
+        settings: &Arc<Settings>,
+        record: &BrokerRecord,
+    ) {
+        if self.may_have_parted(partition) {
+            self.remove_parted(id, partition.log);
+        }
+        if partition.isr.contains(self.broker) && self.suspect.remove(&partition.log) {
+            // The replica was compared with the leader's log or is the leader, and the loss is recorded.
+            self.store.trust(partition.log);
+        }
+        let usable = |known: &Arc<Partition>| known.log.is_some() || !self.may_begin_anew(partition);
+        let known = self.table.by_log(partition.log).filter(usable);
+        let Some(known) = known.or_else(|| self.open_log(id, partition, settings, record)) else { return };
+        known.configure(settings);
+        if partition.log >= record.logs_created_below {
+            self.unconfirmed.insert(id);
+        } else {
+            self.unconfirmed.remove(&id);
+            self.take_role(&known, partition);
+        }
+        let is_doubtful = partition.unfit.contains(self.broker) != known.is_damaged();
+        for (waiting, is_waiting) in [
+            (&mut self.switched, news::is_switched(partition, self.broker)),
+            (&mut self.leaderless, partition.leader.is_none()),
+            (&mut self.doubtful, is_doubtful),
+        ] {
+            if is_waiting {
+                waiting.insert(id);
+            } else {
+                waiting.remove(&id);
+            }
+        }
+    }
+
+    fn take_role(&self, known: &Arc<Partition>, partition: &PartitionRecord) {
+        match partition.leader {
+            Some(leader) if leader == self.broker => known.lead(partition),
+            Some(_) => known.follow(partition),
+            None => known.stop(false),
+        }
+    }
+
+    /// Returns whether this replica may start empty: the metadata does not rely on it, and another replica can refill
+    /// it now or later. A replica that is being added never had anything to lose. One that was dropped as unclean is
+    /// not relied on while there is a leader, and must be refilled: if the replica count equals the minimum ISR, it
+    /// would otherwise stay dropped permanently.
+    fn may_begin_anew(&self, partition: &PartitionRecord) -> bool {
+        let PartitionRecord { isr, elr, last_elr, adding, .. } = partition;
+        let is_counted_on = isr.contains(self.broker) || elr.contains(self.broker);
+        let is_new = adding.contains(self.broker) && !last_elr.contains(self.broker);
+        let has_source = partition.leader.map_or(is_new, |leader| leader != self.broker);
+        has_source && !is_counted_on
+    }
+
+    /// Returns whether the metadata records that this replica was lost with its directory, and does not rely on it. The
+    /// next leader either has the records or is elected despite the loss, which remains recorded.
+    fn is_written_off(&self, partition: &PartitionRecord) -> bool {
+        let PartitionRecord { isr, elr, suspects, .. } = partition;
+        suspects.contains(self.broker) && !isr.contains(self.broker) && !elr.contains(self.broker)
+    }
+
+    /// Returns the partition's log from the store. Creates one if it was never durably created here or is not relied
+    /// on.
+    fn open_log(
+        &mut self,
+        id: TopicPartition,
+        partition: &PartitionRecord,
+        settings: &Arc<Settings>,
+        record: &BrokerRecord,
+    ) -> Option<Arc<Partition>> {
+        let links = Arc::clone(&self.links);
+        let is_lost = partition.log < record.logs_created_below && !self.may_begin_anew(partition);
+        let opened = match self.store.log(partition.log) {
+            Some(log) => Partition::new(id, log, Arc::clone(settings), links),
+            None if is_lost && !self.is_written_off(partition) => {
+                tracing::error!("{}", missing_log(id));
+                Partition::offline(id, partition.log, missing_log(id), links)
+            }
+            None => {
+                self.begun_anew |= is_lost;
+                Partition::new(id, self.create(partition.log, &settings.log)?, Arc::clone(settings), links)
+            }
+        };
+        let opened = Arc::new(opened);
+        self.table.insert(Arc::clone(&opened));
+        Some(opened)
+    }
+
+    fn create(&mut self, log: LogId, options: &LogOptions) -> Option<Log> {
+        let mut created = self.store.create_log(log, Offset::ZERO, options.clone());
+        if matches!(created, Err(AppendError::Closed(_))) {
+            // The partition was just reassigned away and back. The old log must be removed first.
+            let _ = self.store.sync();
+            self.store.maintain();
+            created = self.store.create_log(log, Offset::ZERO, options.clone());
+        }
+        match created {
+            Ok(log) => Some(log),
+            Err(error) => {
+                self.creation_failed = true;
+                self.problems.push(format!("log {log} cannot be created: {error}"));
+                None
+            }
+        }
+    }
+
+    /// Assumes the roles for partitions whose logs the metadata has now confirmed.
+    fn follow_confirmed(&mut self, image: &ClusterState, record: &BrokerRecord) {
+        let confirmed = |partition: Option<&PartitionRecord>| {
+            partition.is_none_or(|partition| partition.log < record.logs_created_below)
+        };
+        let ready: Vec<TopicPartition> =
+            self.unconfirmed.iter().copied().filter(|id| confirmed(image.partition(*id))).collect();
+        for id in ready {
+            self.unconfirmed.remove(&id);
+            if let (Some(known), Some(partition)) = (self.table.get(id), image.partition(id)) {
+                self.take_role(&known, partition);
+            }
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Builds the commands that report this broker's replicas to the metadata: created logs, completed durability switches,
+//! corruption, and the log ends of leaderless partitions. Each command is repeated until an image reflects it.
+
+use super::Follower;
+use cairn_base::ids::{BrokerId, LeaderEpoch, TopicPartition};
+use cairn_metadata::{BrokerRecord, ClusterState, Command, Durability, Fitness, LogEnd, PartitionRecord};
+
+/// Durability switches to confirm before checking for a newer image.
+const CONFIRMED_AT_ONCE: usize = 64;
+/// Log ends per command. Each takes about 140 bytes, and a command is limited to 2 MiB.
+const LOG_ENDS_MAX: usize = 5_000;
+
+/// Whether this replica now counts only synced records, but has not yet confirmed that the records it counted earlier
+/// are synced.
+pub(super) fn is_switched(partition: &PartitionRecord, replica: BrokerId) -> bool {
+    partition.durability_of(replica) != partition.durability
+}
+
+impl Follower {
+    pub(super) fn news(&mut self, image: &ClusterState, record: &BrokerRecord) -> Vec<Command> {
+        let mut commands = self.confirmations(image, record);
+        commands.extend(self.fitness(image, record));
+        commands.extend(self.log_ends(image, record));
+        commands
+    }
+
+    /// Syncs the store, then returns the commands that confirm created logs and durability switches.
+    fn confirmations(&mut self, image: &ClusterState, record: &BrokerRecord) -> Vec<Command> {
+        let mut commands = Vec::new();
+        // Sync before this broker is admitted: once it leads, a missing log counts as corruption again.
+        if self.unconfirmed.is_empty() && self.switched.is_empty() && !self.begun_anew {
+            return commands;
+        }
+        if self.creation_failed || self.store.sync().is_err() {
+            return commands;
+        }
+        self.begun_anew = false;
+        if !self.unconfirmed.is_empty() {
+            let (broker, epoch, below) = (self.broker, record.epoch, image.next_log);
+            commands.push(Command::ConfirmLogs { broker, epoch, below });
+        }
+        // The rest go in the next round, because no newer image is applied until these commands have been proposed.
+        for id in self.switched.iter().take(CONFIRMED_AT_ONCE) {
+            if let Some(partition) = image.partition(*id).filter(|one| is_switched(one, self.broker)) {
+                commands.push(Command::ConfirmDurability {
+                    partition: *id,
+                    replica: Some(self.broker),
+                    leader_epoch: partition.leader_epoch,
+                    partition_epoch: partition.partition_epoch,
+                    durability: partition.durability,
+                });
+            }
+        }
+        commands
+    }
+
+    /// Reports each replica whose corruption state differs from the one in the metadata.
+    fn fitness(&mut self, image: &ClusterState, record: &BrokerRecord) -> Vec<Command> {
+        for partition in self.links.take_doubtful().into_iter().filter_map(|log| self.table.by_log(log)) {
+            partition.on_log_changed();
+            self.doubtful.insert(partition.id);
+        }
+        let (broker, broker_epoch) = (self.broker, record.epoch);
+        let mut commands = Vec::new();
+        self.doubtful.retain(|id| {
+            let Some((known, partition)) = self.table.get(*id).zip(image.partition(*id)) else {
+                return false;
+            };
+            let is_damaged = known.is_damaged();
+            if is_damaged == partition.unfit.contains(broker) {
+                return false;
+            }
+            commands.push(Command::ReportFitness {
+                partition: *id,
+                broker,
+                broker_epoch,
+                partition_epoch: partition.partition_epoch,
+                fitness: if is_damaged { Fitness::Damaged } else { Fitness::Fit },
+            });
+            true
+        });
+        commands
+    }
+
+    /// Reports the log ends that the metadata has requested from this broker.
+    fn log_ends(&self, image: &ClusterState, record: &BrokerRecord) -> Vec<Command> {
+        if self.leaderless.is_empty() {
+            return Vec::new();
+        }
+        let wanted = image.log_ends_wanted(self.broker);
+        let ends: Vec<LogEnd> = wanted.into_iter().filter_map(|id| self.log_end(image, id)).collect();
+        let report = |ends: &[LogEnd]| Command::ReportLogEnds {
+            broker: self.broker,
+            epoch: record.epoch,
+            ends: ends.to_vec(),
+        };
+        ends.chunks(LOG_ENDS_MAX).map(report).collect()
+    }
+
+    fn log_end(&self, image: &ClusterState, id: TopicPartition) -> Option<LogEnd> {
+        let (known, partition) = self.table.get(id).zip(image.partition(id))?;
+        let log = known.log.as_ref()?;
+        let end = match partition.election_durability() {
+            Durability::Fsync => log.durable(),
+            // Without a leader nothing is appended, so everything in the log was written or recovered.
+            Durability::Async => log.end(),
+        };
+        Some(LogEnd {
+            partition: id,
+            leader_epoch: partition.leader_epoch,
+            last_epoch: log.trim_epochs().unwrap_or(LeaderEpoch(-1)),
+            end,
+            suspect: known.is_damaged() || self.suspect.contains(&partition.log),
+        })
+    }
+}

@@ -1,0 +1,42 @@
+//! Handles replicas that may have diverged completely from their leader after a recorded loss. Logs cannot be compared
+//! at deleted offsets, so such a replica is removed and replicated again from the leader's log start. This applies only
+//! to replicas that the cluster does not rely on.
+
+use super::Follower;
+use cairn_base::ids::{LogId, Offset, TopicPartition};
+use cairn_metadata::{BrokerRecord, ClusterState, PartitionRecord};
+use cairn_storage::{DeletionCause, Log};
+
+impl Follower {
+    /// Recreates the logs that their links have found to be completely diverged.
+    pub(super) fn replace_parted(&mut self, image: &ClusterState, record: &BrokerRecord) {
+        for log in self.links.take_parted() {
+            let Some(known) = self.table.by_log(log) else { continue };
+            // If the log cannot be recreated now, its link detects the divergence again.
+            if let Some(partition) = image.partition(known.id).filter(|one| self.may_begin_anew(one)) {
+                self.remove_parted(known.id, log);
+                self.follow(known.id, partition, &known.settings(), record);
+            }
+        }
+    }
+
+    /// Whether a replica that is about to follow a new leader may have diverged undetectably: the partition has a
+    /// recorded loss, and the replica has no record left to compare.
+    pub(super) fn may_have_parted(&self, partition: &PartitionRecord) -> bool {
+        let is_emptied = |log: Log| log.start() == log.end() && log.start() > Offset::ZERO;
+        let known = self.table.by_log(partition.log);
+        !partition.loss_events.is_empty()
+            && self.may_begin_anew(partition)
+            && !known.is_some_and(|known| known.follows_in(partition.leader_epoch))
+            && self.store.log(partition.log).is_some_and(is_emptied)
+    }
+
+    pub(super) fn remove_parted(&self, id: TopicPartition, log: LogId) {
+        tracing::info!(
+            "{id}: log {log} may have diverged from the leader's after a recorded loss, replicating it again"
+        );
+        if let Err(error) = self.delete(log, DeletionCause::Moved) {
+            tracing::warn!("cannot delete log {log} of {id} yet: {error}");
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Repairs corrupt replicas from other replicas.
+//!
+//! Invariants: committed offsets may come from any in-sync replica, and uncommitted ones only from the leader. Every
+//! request carries the image's leader epoch. The log accepts only the exact offsets that it lacks.
+
+use crate::{FetchError, Replicas, protocol::floor::RepairSources};
+use bytes::Bytes;
+use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
+use cairn_metadata::{ClusterState, PartitionRecord};
+use cairn_storage::{HealError, Lacking, Log};
+use tokio::sync::watch;
+
+/// Bytes per range request.
+const RANGE_BYTES: usize = 4 << 20;
+/// Limit on the segments of one partition repaired in one pass, because corruption may appear faster than it is
+/// repaired.
+const PARTS_MAX: usize = 10_000;
+
+/// A request from one replica to another for a range of batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RangeRequest {
+    /// The partition to read.
+    pub partition: TopicPartition,
+    /// Both replicas must be in this epoch.
+    pub leader_epoch: LeaderEpoch,
+    /// The first offset.
+    pub from: Offset,
+    /// The exclusive end offset.
+    pub to: Offset,
+    /// Approximate size limit. The response has at least one batch.
+    pub bytes_max: usize,
+}
+
+/// Everything that a replica has from the first requested offset up to `next_offset`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Range {
+    /// Whole batches.
+    pub batches: Bytes,
+    /// The first offset of the next request.
+    pub next_offset: Offset,
+    /// How far the replica's log was compacted when it was read.
+    pub compacted_to: Offset,
+}
+
+/// Sends range requests to other brokers. Blocking.
+pub trait RangeSource {
+    /// Requests a range from `broker`.
+    ///
+    /// # Errors
+    /// A description of the failure, if the broker did not respond or rejected the request.
+    fn range(&self, broker: BrokerId, request: RangeRequest) -> Result<Range, String>;
+}
+
+impl Replicas {
+    /// A counter that increases when corruption is found in a local replica.
+    pub fn damage_news(&self) -> watch::Receiver<u64> {
+        self.inner.table.damage_news.subscribe()
+    }
+
+    /// Serves another replica's [`RangeRequest`]. Blocking.
+    ///
+    /// # Errors
+    /// This replica is in another leader epoch, is itself corrupt in the range, or does not know that the offsets are
+    /// committed.
+    pub fn range(&self, request: &RangeRequest) -> Result<Range, FetchError> {
+        let RangeRequest { partition, leader_epoch, from, to, bytes_max } = *request;
+        let partition = self.inner.table.get(partition).ok_or(FetchError::UnknownPartition)?;
+        partition.range(leader_epoch, (from, to), bytes_max)
+    }
+
+    /// Repairs every corrupt replica whose missing records another replica has. Returns whether any corruption remains.
+    /// Blocking.
+    pub fn heal(&self, image: &ClusterState, source: &dyn RangeSource) -> bool {
+        let mut is_left = false;
+        for partition in self.inner.table.all() {
+            let log = partition.log.as_ref().filter(|log| log.first_damaged().is_some());
+            let (Some(log), Some(record)) = (log, image.partition(partition.id)) else { continue };
+            let asked = Asked { partition: partition.id, record, broker: self.inner.links.broker, source };
+            if let Err(error) = asked.heal(log) {
+                tracing::warn!("{}: cannot repair the corrupt replica yet: {error}", partition.id);
+                is_left = true;
+            }
+        }
+        is_left
+    }
+
+    /// Whether a repair that found no source under the `earlier` image may succeed now, because a replica has joined
+    /// the ISR or the leader epoch has changed.
+    pub fn may_heal(&self, earlier: &ClusterState, image: &ClusterState) -> bool {
+        let may = |id: TopicPartition| {
+            let Some((before, now)) = earlier.partition(id).zip(image.partition(id)) else { return false };
+            now.leader_epoch != before.leader_epoch || !now.isr.is_subset(&before.isr)
+        };
+        self.inner.table.all().iter().any(|partition| partition.is_damaged() && may(partition.id))
+    }
+}
+
+/// Why a replica could not be repaired yet.
+#[derive(Debug, thiserror::Error)]
+enum Unhealed {
+    #[error(transparent)]
+    Log(#[from] HealError),
+    #[error("no replica has offsets {from} to {to}: {answers}", from = .lacking.from, to = .lacking.to)]
+    Nowhere { lacking: Lacking, answers: String },
+}
+
+/// One corrupt replica and the possible sources for its repair.
+struct Asked<'a> {
+    partition: TopicPartition,
+    record: &'a PartitionRecord,
+    broker: BrokerId,
+    source: &'a dyn RangeSource,
+}
+
+impl Asked<'_> {
+    fn heal(&self, log: &Log) -> Result<(), Unhealed> {
+        for _ in 0..PARTS_MAX {
+            let Some(mut healing) = log.heal()? else { return Ok(()) };
+            let mut sources = RepairSources::default();
+            while let Some(lacking) = healing.lacks() {
+                self.ask(lacking, &mut |range| {
+                    if !sources.admit((lacking.from, lacking.to), range.compacted_to) {
+                        let detail = "its log is compacted further than the offsets copied so far".into();
+                        return Err(HealError::Refused { offset: lacking.from, detail });
+                    }
+                    healing.give(range.batches, range.next_offset)
+                })?;
+            }
+            match healing.finish() {
+                // If the repair was overtaken, the loop starts it again.
+                Ok(()) | Err(HealError::Overtaken) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks each source in turn, the leader first, until one supplies the range.
+    fn ask(
+        &self,
+        lacking: Lacking,
+        take: &mut dyn FnMut(Range) -> Result<(), HealError>,
+    ) -> Result<(), Unhealed> {
+        let leader_epoch = self.record.leader_epoch;
+        let Lacking { from, to } = lacking;
+        let request =
+            RangeRequest { partition: self.partition, leader_epoch, from, to, bytes_max: RANGE_BYTES };
+        let mut answers = Vec::new();
+        for broker in self.sources() {
+            let refusal = match self.source.range(broker, request) {
+                Ok(range) => match take(range) {
+                    Ok(()) => return Ok(()),
+                    Err(HealError::Refused { offset, detail }) => format!("{detail} (at {offset})"),
+                    Err(error) => return Err(error.into()),
+                },
+                Err(refusal) => refusal,
+            };
+            answers.push(format!("broker {broker}: {refusal}"));
+        }
+        if answers.is_empty() {
+            answers.push("there is no other replica in sync".into());
+        }
+        Err(Unhealed::Nowhere { lacking, answers: answers.join("; ") })
+    }
+
+    fn sources(&self) -> Vec<BrokerId> {
+        let others = self.record.isr.iter().filter(|member| Some(*member) != self.record.leader);
+        let may_have_it = |member: &BrokerId| *member != self.broker && !self.record.unfit.contains(*member);
+        self.record.leader.into_iter().chain(others).filter(may_have_it).collect()
+    }
+}

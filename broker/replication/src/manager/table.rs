@@ -1,0 +1,151 @@
+//! The table of this broker's partitions, by name and by log id. It is also the store's listener. The journal thread
+//! takes the table's read lock and one partition's state lock at a time.
+
+use crate::{
+    partition::{Effects, Partition},
+    stream::registry::Links,
+};
+use cairn_base::ids::{LogId, Offset, TopicPartition};
+use cairn_storage::{DamagedRange, StoreFailure, StoreListener};
+use parking_lot::{Mutex, RwLock};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, OnceLock},
+};
+use tokio::sync::watch;
+
+/// The partitions.
+pub(crate) struct ReplicaTable {
+    maps: RwLock<Maps>,
+    links: Arc<Links>,
+    /// Logs that have records. Retention checks only these.
+    with_records: Mutex<BTreeSet<LogId>>,
+    /// A counter that increases when corruption is found.
+    pub(crate) damage_news: watch::Sender<u64>,
+    /// See [`Replicas::wake_on_pushes`](crate::Replicas::wake_on_pushes).
+    pub(crate) on_pushes: OnceLock<Box<dyn Fn() + Send + Sync>>,
+}
+
+#[derive(Default)]
+struct Maps {
+    by_name: BTreeMap<TopicPartition, Arc<Partition>>,
+    by_log: BTreeMap<LogId, Arc<Partition>>,
+}
+
+impl ReplicaTable {
+    pub(crate) fn new(links: Arc<Links>) -> Self {
+        let damage_news = watch::Sender::new(0);
+        Self {
+            maps: RwLock::default(),
+            links,
+            with_records: Mutex::default(),
+            damage_news,
+            on_pushes: OnceLock::new(),
+        }
+    }
+
+    pub(crate) fn get(&self, id: TopicPartition) -> Option<Arc<Partition>> {
+        self.maps.read().by_name.get(&id).cloned()
+    }
+
+    pub(crate) fn by_log(&self, log: LogId) -> Option<Arc<Partition>> {
+        self.maps.read().by_log.get(&log).cloned()
+    }
+
+    pub(crate) fn insert(&self, partition: Arc<Partition>) {
+        self.note_records_of(&partition);
+        let mut maps = self.maps.write();
+        maps.by_log.insert(partition.log_id, Arc::clone(&partition));
+        maps.by_name.insert(partition.id, partition);
+    }
+
+    pub(crate) fn remove_log(&self, log: LogId) -> Option<Arc<Partition>> {
+        let mut maps = self.maps.write();
+        let partition = maps.by_log.remove(&log)?;
+        maps.by_name.remove(&partition.id);
+        drop(maps);
+        self.with_records.lock().remove(&log);
+        Some(partition)
+    }
+
+    /// Returns all partitions, ordered by log id.
+    pub(crate) fn all(&self) -> Vec<Arc<Partition>> {
+        self.maps.read().by_log.values().cloned().collect()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.maps.read().by_log.len()
+    }
+
+    /// Registers the partition for retention if it now has its first record.
+    pub(crate) fn note_records_of(&self, partition: &Partition) {
+        if partition.has_news_for_retention() {
+            self.with_records.lock().insert(partition.log_id);
+        }
+    }
+
+    pub(crate) fn logs_with_records(&self) -> Vec<LogId> {
+        self.with_records.lock().iter().copied().collect()
+    }
+
+    /// Passes the new high watermarks to the logs, so that the next checkpoint stores them.
+    pub(crate) fn note_high_watermarks(&self) {
+        self.links.take_advanced().iter().for_each(|partition| partition.note_high_watermark());
+    }
+
+    /// Notifies the partitions whose offsets advanced in the journal.
+    fn advance(&self, advances: &[(LogId, Offset)], tell: impl Fn(&Arc<Partition>, Offset, &mut Effects)) {
+        let mut effects = Effects::default();
+        let maps = self.maps.read();
+        for (log, end) in advances {
+            // A log has no partition if its topic was just deleted, or during recovery.
+            if let Some(partition) = maps.by_log.get(log) {
+                tell(partition, *end, &mut effects);
+            }
+        }
+        drop(maps);
+        effects.run();
+    }
+
+    /// Drops all partitions. This breaks a reference cycle: partitions hold logs, and the store holds this table.
+    pub(crate) fn clear(&self) {
+        let maps = std::mem::take(&mut *self.maps.write());
+        self.links.clear();
+        let mut effects = Effects::default();
+        maps.by_log.values().for_each(|partition| partition.abandon(&mut effects));
+        effects.run();
+    }
+}
+
+impl StoreListener for ReplicaTable {
+    fn written_advanced(&self, advances: &[(LogId, Offset)]) {
+        self.advance(advances, Partition::on_written);
+    }
+
+    fn durable_advanced(&self, advances: &[(LogId, Offset)]) {
+        self.advance(advances, Partition::on_durable);
+    }
+
+    fn damage_found(&self, log: LogId, _range: &DamagedRange) {
+        self.links.note_doubtful(log);
+        self.damage_news.send_modify(|found| *found += 1);
+    }
+
+    fn damage_gone(&self, log: LogId) {
+        self.links.note_doubtful(log);
+    }
+
+    fn cleaning_changed(&self, log: LogId) {
+        if let Some(partition) = self.by_log(log) {
+            partition.on_log_changed();
+        }
+    }
+
+    fn store_failed(&self, failure: &StoreFailure) {
+        // Set the failure before failing any waiter, so that a request that parks later sees it.
+        let _ = self.links.failure.set(failure.clone());
+        let mut effects = Effects::default();
+        self.all().iter().for_each(|partition| partition.on_failure(&mut effects));
+        effects.run();
+    }
+}

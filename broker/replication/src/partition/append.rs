@@ -1,0 +1,130 @@
+//! The leader's append path. Each batch is admitted, appended, and then acknowledged or parked, in call order.
+
+use super::{
+    Effects, Partition, Role, unsynced,
+    waiters::{Completion, Parked},
+};
+use crate::{Acks, OnProduced, ProduceError, Produced};
+use cairn_base::ids::LeaderEpoch;
+use cairn_record::{Batch, BatchHeader};
+use cairn_storage::{AppendError, Appended, Log};
+use std::sync::Arc;
+
+impl Partition {
+    /// Appends a validated batch, in call order, and acknowledges or parks it.
+    pub(crate) fn append(
+        self: &Arc<Self>,
+        batch: &Batch,
+        sent: Option<LeaderEpoch>,
+        acks: Acks,
+        done: OnProduced,
+    ) {
+        let _appending = self.appending.lock();
+        match self.try_append(batch, sent, acks) {
+            Ok((appended, epoch, log)) => self.answer(&appended, epoch, log, (acks, done)),
+            Err(error) => {
+                // A sequence error says nothing about which batch is the producer's oldest.
+                if !matches!(error, ProduceError::OutOfOrderSequence { .. }) {
+                    self.record_rejection(batch.header());
+                }
+                done(Err(error));
+            }
+        }
+    }
+
+    /// Records that a batch for this partition was not appended.
+    pub(crate) fn record_rejection(&self, batch: &BatchHeader) {
+        self.links.record_rejection(Some(self.id), batch);
+    }
+
+    fn try_append(
+        &self,
+        batch: &Batch,
+        sent: Option<LeaderEpoch>,
+        acks: Acks,
+    ) -> Result<(Appended, LeaderEpoch, &Log), ProduceError> {
+        let epoch = self.admit(sent, acks)?;
+        let log = self.log.as_ref().ok_or(ProduceError::NotLeader)?;
+        let appended = match log.append(batch, epoch) {
+            Err(AppendError::OutOfOrderSequence { is_known: false, .. }) => self.resume(log, batch, epoch)?,
+            result => result.map_err(produce_error)?,
+        };
+        Ok((appended, epoch, log))
+    }
+
+    fn admit(&self, sent: Option<LeaderEpoch>, acks: Acks) -> Result<LeaderEpoch, ProduceError> {
+        if let Some(failure) = self.links.failure.get() {
+            return Err(ProduceError::StorageFailed(failure.to_string()));
+        }
+        match &self.state.lock().role {
+            Role::Leader(leading) => leading.state.admit(sent, acks),
+            Role::Follower(_) | Role::Idle => Err(ProduceError::NotLeader),
+            Role::Offline(reason) => Err(ProduceError::Offline(reason.clone())),
+            Role::Gone => Err(ProduceError::UnknownPartition),
+        }
+    }
+
+    /// Acknowledges or parks an appended batch. A duplicate waits like its original: it gets the original offset, and
+    /// not before that is committed (I25). Followers receive the batch immediately, so that all disks sync it in
+    /// parallel.
+    fn answer(
+        self: &Arc<Self>,
+        appended: &Appended,
+        epoch: LeaderEpoch,
+        log: &Log,
+        (acks, done): (Acks, OnProduced),
+    ) {
+        let produced = Produced {
+            base_offset: appended.base_offset,
+            end_offset: appended.end_offset,
+            append_time_ms: appended.append_time_ms,
+            log_start: log.start(),
+            leader_epoch: epoch,
+        };
+        let mut effects = Effects::default();
+        let mut state = self.state.lock();
+        let result = match &mut state.role {
+            Role::Leader(leading) if leading.state.epoch() == epoch => {
+                self.push_records(leading, &mut effects);
+                let leader = &leading.state;
+                match leader.covers(produced.end_offset, acks) {
+                    true if acks == Acks::All => Some(leader.verdict().map(|()| produced)),
+                    true => Some(Ok(produced)),
+                    // Checked under the state lock, so that a failure after this check finds the parked batch.
+                    false if self.links.failure.get().is_some() => Some(Err(unsynced(&self.links))),
+                    false => None,
+                }
+            }
+            _ => Some(Err(ProduceError::OutcomeUnknown("the partition's leadership changed".into()))),
+        };
+        match result {
+            None => state.acks.push(acks, Parked { produced, done }),
+            // Queue it after the responses that other threads have decided but not yet delivered.
+            Some(result) => {
+                state.outbox.push(Completion { done, result });
+                effects.outboxes.push(Arc::clone(&state.outbox));
+            }
+        }
+        drop(state);
+        effects.run();
+    }
+}
+
+pub(super) fn produce_error(error: AppendError) -> ProduceError {
+    match error {
+        // The append was in flight, so its frame may have reached the disk.
+        AppendError::Failed(failure) => ProduceError::OutcomeUnknown(failure.to_string()),
+        AppendError::NoSpace(error) => ProduceError::StorageFull(error.to_string()),
+        AppendError::TooLarge { bytes, bytes_max } => ProduceError::TooLarge { bytes, bytes_max },
+        AppendError::BeyondJournal { bytes, bytes_max } => ProduceError::BeyondJournal { bytes, bytes_max },
+        AppendError::OutOfOrderSequence { producer_id, producer_epoch, sequence, expected, is_known } => {
+            ProduceError::OutOfOrderSequence { producer_id, producer_epoch, sequence, expected, is_known }
+        }
+        AppendError::ProducerFenced { producer_id, producer_epoch, current_epoch } => {
+            ProduceError::ProducerFenced { producer_id, producer_epoch, current_epoch }
+        }
+        // The log was closed between the role check and the append: the topic is being deleted.
+        AppendError::Closed(_) => ProduceError::UnknownPartition,
+        AppendError::NotContiguous { .. } => panic!("a leader's append assigns its own offsets: {error}"),
+    }
+}

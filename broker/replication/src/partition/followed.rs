@@ -1,0 +1,418 @@
+//! The follower role: reports its position, appends pushed records, and truncates the log where the epochs diverge.
+//! Only the link's threads wait for the disk here. They hold the `appending` lock, as a leader does.
+
+use super::{Effects, Partition, Role, State, View, leave_role};
+use crate::{
+    protocol::{
+        floor::may_have_missed_tombstones,
+        follower::{Cut, FollowerState},
+    },
+    stream::{Position, Push, PushedRecords, Refusal, Stretch, receiver::FollowingQueue},
+};
+use cairn_base::ids::{LeaderEpoch, Offset};
+use cairn_metadata::{Durability, PartitionRecord};
+use cairn_record::Batch;
+use cairn_storage::{AppendError, Cleaning, Log, TruncateError, Urgency};
+use std::sync::Arc;
+
+/// A followed partition.
+pub(super) struct Followed {
+    pub(super) state: FollowerState,
+    /// The link to the leader, if there is one.
+    queue: Option<Arc<FollowingQueue>>,
+    /// The position is queued for the next report.
+    is_queued: bool,
+    /// The log start as far as it is known to be durable. It is brought up to date with the first push, and may be too
+    /// low until then.
+    log_start: Offset,
+    /// All pushes are dropped until the stream restarts.
+    pauses: bool,
+}
+
+impl Followed {
+    pub(super) fn view(&self) -> View {
+        let FollowerState { leader_epoch, high_watermark, .. } = self.state;
+        View { leader_epoch, high_watermark, told: Some(high_watermark), leads: false }
+    }
+}
+
+/// Why pushed records were not appended.
+enum Trouble {
+    /// They are not contiguous with the log, or were corrupted in transit. The follower requests them again.
+    Again(String),
+    /// The disk is full, which has already been logged once for all partitions. The follower requests them again.
+    Full,
+    /// The disk failed or the partition was deleted. Nothing more is appended.
+    Over,
+}
+
+impl Partition {
+    /// Becomes a follower under the given record, or applies an update of it.
+    pub(crate) fn follow(self: &Arc<Self>, record: &PartitionRecord) {
+        let Some(log) = &self.log else { return };
+        let _appending = self.appending.lock();
+        let mut effects = Effects::default();
+        let mut state = self.state.lock();
+        log.count_written(record.durability == Durability::Async);
+        match &mut state.role {
+            Role::Offline(_) | Role::Gone => return,
+            Role::Follower(followed) if followed.state.leader_epoch >= record.leader_epoch => {
+                followed.state.renew(record);
+                self.report_moved(followed, &mut effects);
+                drop(state);
+                return effects.run();
+            }
+            _ => {}
+        }
+        leave_role(&mut state, Role::Idle, &mut effects, "another broker is now the partition's leader");
+        // After an unclean election, offsets below the old floor may get new records.
+        log.set_cleaning(Cleaning::default());
+        let known = state.last_high_watermark.max(log.start());
+        if let Some(follower) = FollowerState::of(record, known.min(log.end())) {
+            let queue = self.links.following(follower.leader);
+            let log_start = Offset::ZERO;
+            let [is_queued, pauses] = [false; 2];
+            state.role = Role::Follower(Followed { state: follower, queue, is_queued, log_start, pauses });
+        }
+        drop(state);
+        #[cfg(feature = "planted-bugs")]
+        if self.links.plant == Some(crate::ReplicationPlant::TruncateToHighWatermark) {
+            let cut = log.truncate(known.min(log.end()));
+            tracing::debug!(?cut, "planted bug: truncated to the high watermark");
+        }
+        self.begin_anew(log, &mut effects);
+        effects.run();
+    }
+
+    /// Whether this broker already follows in this leader epoch or a later one.
+    pub(crate) fn follows_in(&self, epoch: LeaderEpoch) -> bool {
+        matches!(&self.state.lock().role, Role::Follower(followed) if followed.state.leader_epoch >= epoch)
+    }
+
+    /// Restarts the stream on a newly opened link to the leader.
+    pub(crate) fn begin_stretch(self: &Arc<Self>, queue: &Arc<FollowingQueue>, effects: &mut Effects) {
+        let Some(log) = &self.log else { return };
+        let is_concerned =
+            |state: &State| matches!(&state.role, Role::Follower(one) if one.state.leader == queue.leader);
+        if !is_concerned(&self.state.lock()) {
+            return;
+        }
+        let _appending = self.appending.lock();
+        if let Role::Follower(followed) = &mut self.state.lock().role {
+            // The partition may still be queued on a link that has ended.
+            (followed.queue, followed.is_queued) = (self.links.following(followed.state.leader), false);
+        }
+        self.begin_anew(log, effects);
+    }
+
+    /// Restarts the stream after a rejection.
+    pub(crate) fn retry(self: &Arc<Self>, effects: &mut Effects) {
+        let Some(log) = &self.log else { return };
+        let _appending = self.appending.lock();
+        self.begin_anew(log, effects);
+    }
+
+    /// Restarts the stream with a new number and position. Pushes for the previous stream are dropped from now on. The
+    /// caller holds `appending`.
+    fn begin_anew(self: &Arc<Self>, log: &Log, effects: &mut Effects) {
+        // Outside the state lock, because the log may be blocked on disk I/O.
+        let (next_offset, last_epoch) = (log.end(), log.trim_epochs());
+        let mut state = self.state.lock();
+        if let Role::Follower(followed) = &mut state.role {
+            (followed.state.number, followed.pauses) = (self.links.next_number(), false);
+            (followed.state.next_offset, followed.state.last_epoch) = (next_offset, last_epoch);
+            self.report_moved(followed, effects);
+        }
+    }
+
+    /// Queues the position for the next report.
+    pub(super) fn report_moved(self: &Arc<Self>, followed: &mut Followed, effects: &mut Effects) {
+        let Some(queue) = &followed.queue else { return };
+        if !std::mem::replace(&mut followed.is_queued, true) && queue.push_moved(self) {
+            effects.followings.push(Arc::clone(queue));
+        }
+    }
+
+    /// Returns the position to report to the leader.
+    pub(crate) fn position(&self, queue: &Arc<FollowingQueue>) -> Option<Position> {
+        let log = self.log.as_ref()?;
+        let mut state = self.state.lock();
+        let Role::Follower(followed) = &mut state.role else { return None };
+        if !followed.queue.as_ref().is_some_and(|known| Arc::ptr_eq(known, queue)) {
+            return None;
+        }
+        followed.is_queued = false;
+        let FollowerState { leader_epoch, number, next_offset, last_epoch, durability, .. } = followed.state;
+        let counted = counted(log, durability);
+        // Unreadable records must not count as replicated.
+        let counted = log.first_damaged().map_or(counted, |first| counted.min(first));
+        #[cfg(feature = "planted-bugs")]
+        let counted = match self.links.plant {
+            Some(crate::ReplicationPlant::AckBeforeDurable) => next_offset,
+            _ => counted,
+        };
+        Some(Position {
+            stretch: Stretch { partition: self.id, leader_epoch, number },
+            next_offset,
+            last_epoch,
+            counted: counted.min(next_offset),
+            log_start: followed.log_start,
+            pauses: followed.pauses,
+            compacted_to: log.checkpointed_compacted_to(),
+        })
+    }
+
+    /// Applies a push if it belongs to the current stream. Returns `true` if the log start advanced and must be
+    /// reported once it is durable.
+    pub(crate) fn take_push(self: &Arc<Self>, push: Push, effects: &mut Effects) -> bool {
+        let Some(log) = &self.log else { return false };
+        let _appending = self.appending.lock();
+        let follower = match &self.state.lock().role {
+            Role::Follower(followed) if followed.state.expects(push.stretch()) => followed.state.clone(),
+            _ => return false,
+        };
+        match push {
+            Push::Records(pushed) => {
+                let (start, end) = (log.start(), log.end());
+                if !may_have_missed_tombstones(&pushed, start..end, log.cleaning().dropped_below) {
+                    log.set_cleaning(pushed.cleaning);
+                    return self.take_records(log, &follower, pushed, effects);
+                }
+                tracing::info!(
+                    "{}: log ends at offset {end} and the leader may have dropped tombstones below {}, replicating it again from offset {start}",
+                    self.id,
+                    pushed.cleaning.dropped_below
+                );
+                self.after_cut(log, start, log.truncate(start), effects);
+            }
+            Push::Diverging { epoch, end, .. } => {
+                let cut = follower.cut((epoch, end), log.start(), |epoch| log.end_offset_for(epoch));
+                if let Some(end) = self.end_of(log, &follower, cut, effects) {
+                    self.after_cut(log, end, log.truncate(end), effects);
+                }
+            }
+            Push::Refused { reason, .. } => self.on_refusal(log, &follower, reason, effects),
+        }
+        false
+    }
+
+    fn take_records(
+        self: &Arc<Self>,
+        log: &Log,
+        follower: &FollowerState,
+        pushed: PushedRecords,
+        effects: &mut Effects,
+    ) -> bool {
+        let mut last_epoch = follower.last_epoch;
+        let taken = if pushed.from == follower.next_offset {
+            append_all(log, &pushed, &mut last_epoch)
+        } else {
+            Err(Trouble::Again(format!(
+                "received records from offset {}, expected {}",
+                pushed.from, follower.next_offset
+            )))
+        };
+        let mut state = self.state.lock();
+        let Role::Follower(followed) = &mut state.role else { return false };
+        let counted = counted(log, followed.state.durability);
+        let was_told_short = followed.state.on_appended(log.end(), counted);
+        followed.state.last_epoch = last_epoch;
+        match taken {
+            Ok(()) if was_told_short => self.report_moved(followed, effects),
+            Ok(()) => {}
+            Err(Trouble::Over) => return false,
+            // The log still matches the leader's, so go on to adopt the leader's log start. Nothing else frees space
+            // here.
+            Err(Trouble::Full) => self.pause(followed, effects),
+            Err(Trouble::Again(reason)) => {
+                tracing::warn!(
+                    "{}: requesting records from broker {} again: {reason}",
+                    self.id,
+                    follower.leader
+                );
+                self.pause(followed, effects);
+                return false;
+            }
+        }
+        if followed.state.on_high_watermark(pushed.high_watermark, log.start(), log.end()) {
+            self.note_advanced();
+        }
+        let start = followed.state.start_to_take(&pushed, log.start());
+        // As an earlier leader, this broker may have deleted records without the deletion being durable yet.
+        let is_untold = followed.log_start < log.start();
+        let high_watermark = followed.state.high_watermark;
+        state.fetches.take_readable(high_watermark, &mut effects.wakes);
+        drop(state);
+        let (Some(start), Some(cause)) = (start, pushed.start_cause) else { return is_untold };
+        match log.advance_start(start, cause) {
+            #[cfg(feature = "planted-bugs")]
+            Ok(()) if self.links.plant == Some(crate::ReplicationPlant::LogStartCopied) => {
+                self.on_start_durable(effects);
+                false
+            }
+            Ok(()) => true,
+            Err(error) => {
+                tracing::warn!("{}: cannot advance the log start yet: {error}", self.id);
+                is_untold
+            }
+        }
+    }
+
+    /// Schedules a retry and reports the pause. Otherwise the leader would keep sending its whole log.
+    fn pause(self: &Arc<Self>, followed: &mut Followed, effects: &mut Effects) {
+        self.retry_later(followed);
+        self.report_moved(followed, effects);
+    }
+
+    fn retry_later(self: &Arc<Self>, followed: &mut Followed) {
+        // Drop all further pushes of the old stream.
+        (followed.state.number, followed.pauses) = (self.links.next_number(), true);
+        if let Some(queue) = &followed.queue {
+            queue.retry_later(self, self.links.clock.now());
+        }
+    }
+
+    /// Returns the offset to truncate a diverged log to. The high watermark and log start stay unchanged (I16), unless
+    /// the log is reset. Returns `None` if nothing is to be truncated: either committed records would be lost and the
+    /// replica goes offline (I15), or the whole log is to be replaced.
+    fn end_of(
+        self: &Arc<Self>,
+        log: &Log,
+        follower: &FollowerState,
+        cut: Cut,
+        effects: &mut Effects,
+    ) -> Option<Offset> {
+        match cut {
+            Cut::To(end) => {
+                let end = end.max(log.start());
+                tracing::info!(
+                    "{}: log does not match the leader's, truncating from offset {} to {end}",
+                    self.id,
+                    log.end()
+                );
+                Some(end)
+            }
+            Cut::Everything => {
+                tracing::warn!(
+                    "{}: no record of the log survives the recorded loss, recreating the log",
+                    self.id
+                );
+                self.links.note_parted(self.log_id);
+                if let Role::Follower(followed) = &mut self.state.lock().role {
+                    self.retry_later(followed);
+                }
+                None
+            }
+            Cut::Forbidden(end) => {
+                let reason = format!(
+                    "the log would have to be truncated to {end}, below the high watermark {}, to follow broker {}: committed records would be lost. The log is unchanged; compare the replicas, then elect the best one",
+                    follower.high_watermark, follower.leader
+                );
+                tracing::error!("I15: {}: {reason}", self.id);
+                leave_role(
+                    &mut self.state.lock(),
+                    Role::Offline(reason),
+                    effects,
+                    "the replica went offline",
+                );
+                None
+            }
+        }
+    }
+
+    fn after_cut(
+        self: &Arc<Self>,
+        log: &Log,
+        end: Offset,
+        cut: Result<(), TruncateError>,
+        effects: &mut Effects,
+    ) {
+        let mut state = self.state.lock();
+        let Role::Follower(followed) = &mut state.role else { return };
+        // Even if the disk failed in the meantime: the log starts there regardless (I13).
+        followed.state.high_watermark = followed.state.high_watermark.max(log.start());
+        if let Err(error) = cut {
+            tracing::warn!("{}: cannot truncate the log yet: {error}", self.id);
+            return self.retry_later(followed);
+        }
+        followed.state.on_cut(end);
+        drop(state);
+        self.begin_anew(log, effects);
+    }
+
+    fn on_refusal(
+        self: &Arc<Self>,
+        log: &Log,
+        follower: &FollowerState,
+        reason: Refusal,
+        effects: &mut Effects,
+    ) {
+        match reason {
+            // The next image has the newer epoch.
+            Refusal::FencedLeaderEpoch { .. } => {}
+            // A leader that has not yet seen the newest replica set also responds this way. That change had no new
+            // epoch, so no further image may arrive to trigger a retry.
+            Refusal::NotReplica | Refusal::Unreadable => {
+                if let Role::Follower(followed) = &mut self.state.lock().role {
+                    self.retry_later(followed);
+                }
+            }
+            Refusal::OutOfRange { log_start, start_cause: Some(cause), producers } => {
+                let start = self.end_of(log, follower, follower.allowed(log_start, log.start()), effects);
+                let Some(start) = start else { return };
+                let begun = log.begin_anew(start, cause, producers);
+                if let (Ok(()), Role::Follower(followed)) = (&begun, &mut self.state.lock().role) {
+                    followed.log_start = start;
+                }
+                self.after_cut(log, start, begun, effects);
+            }
+            // The leader's log now starts at 0.
+            Refusal::OutOfRange { .. } => self.begin_anew(log, effects),
+        }
+    }
+
+    /// Called when the adopted log start is durable.
+    pub(crate) fn on_start_durable(self: &Arc<Self>, effects: &mut Effects) {
+        let Some(log) = &self.log else { return };
+        if let Role::Follower(followed) = &mut self.state.lock().role {
+            followed.log_start = log.start();
+            self.report_moved(followed, effects);
+        }
+    }
+
+    /// Whether this follower may serve reads: it is in the ISR and its broker is live.
+    pub(super) fn is_in_sync(&self, followed: &Followed) -> bool {
+        followed.state.isr.contains(self.links.broker) && self.links.live(self.links.broker).is_some()
+    }
+}
+
+/// Returns the replicated offset: the exclusive end of what counts towards the high watermark.
+fn counted(log: &Log, durability: Durability) -> Offset {
+    match durability {
+        Durability::Fsync => log.durable(),
+        Durability::Async => log.written(),
+    }
+}
+
+/// Appends the pushed batches. Sets `last_epoch` to the epoch of the last appended batch, even if later ones failed.
+fn append_all(
+    log: &Log,
+    pushed: &PushedRecords,
+    last_epoch: &mut Option<LeaderEpoch>,
+) -> Result<(), Trouble> {
+    let (mut rest, mut batches) = (pushed.batches.clone(), Vec::new());
+    let checked = std::iter::from_fn(|| Batch::split_first(&mut rest).transpose())
+        .try_for_each(|batch| batch.and_then(|batch| batch.check_crc().map(|()| batches.push(batch))));
+    let urgency = if pushed.is_backlog() { Urgency::Backlog } else { Urgency::Awaited };
+    let end_before = log.end();
+    let appended = log.append_all_as_follower(&batches, urgency);
+    if log.end() > end_before {
+        *last_epoch = log.latest_epoch();
+    }
+    match appended {
+        Ok(()) => checked.map_err(|error| Trouble::Again(error.to_string())),
+        Err(AppendError::Failed(_) | AppendError::Closed(_)) => Err(Trouble::Over),
+        Err(AppendError::NoSpace(_)) => Err(Trouble::Full),
+        Err(error) => Err(Trouble::Again(error.to_string())),
+    }
+}

@@ -1,0 +1,377 @@
+//! One partition on this broker: its log, its role and the requests that wait on it. There are two locks. `appending`
+//! orders appends and leadership changes, and may be held while waiting for journal space. `state` is held only
+//! briefly, so that the journal thread can always take it.
+
+mod append;
+mod followed;
+mod leading;
+mod ranges;
+pub(crate) mod read;
+mod resume;
+mod settings;
+mod streams;
+mod upkeep;
+pub(crate) mod waiters;
+
+pub(crate) use settings::Settings;
+pub(crate) use streams::Turn;
+
+use crate::{
+    DeleteRecordsError, FetchError, FetchWaker, OnDeleted, ProduceError,
+    stream::{receiver::FollowingQueue, registry::Links, sender::FeedQueue},
+};
+use cairn_base::ids::{BrokerId, LeaderEpoch, LogId, Offset, ProducerId, TopicPartition};
+use cairn_storage::{Log, LogOptions};
+use followed::Followed;
+use leading::Leading;
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+use waiters::{AckWaiters, Completion, FetchWaiters, Outbox, Parked, Wake};
+
+/// This broker's role for the partition.
+enum Role {
+    /// This broker is the leader.
+    Leader(Leading),
+    /// Another broker is the leader.
+    Follower(Followed),
+    /// There is no leader, or the log is not confirmed yet.
+    Idle,
+    /// The local replica cannot be used, for the given reason.
+    Offline(String),
+    /// Deleted.
+    Gone,
+}
+
+struct State {
+    role: Role,
+    /// The high watermark when this broker last stopped leading or following, or the stored one. Clients that saw it
+    /// must not see it fall.
+    last_high_watermark: Offset,
+    settings: Arc<Settings>,
+    acks: AckWaiters,
+    /// Filled under the state lock, so that responses are in decision order. Drained without that lock.
+    outbox: Arc<Outbox>,
+    fetches: FetchWaiters,
+}
+
+/// Wake-ups and callbacks to run once no lock is held.
+#[derive(Default)]
+pub(crate) struct Effects {
+    outboxes: Vec<Arc<Outbox>>,
+    wakes: Vec<Wake>,
+    feeds: Vec<Arc<FeedQueue>>,
+    followings: Vec<Arc<FollowingQueue>>,
+    deleted: Vec<(OnDeleted, Result<Offset, DeleteRecordsError>)>,
+}
+
+impl Effects {
+    /// Runs all wake-ups and callbacks.
+    pub(crate) fn run(self) {
+        // Wake the links first, so that other brokers start their disk writes while responses are sent.
+        self.feeds.iter().for_each(|feed| feed.wake());
+        self.followings.iter().for_each(|following| following.wake());
+        self.outboxes.iter().for_each(|outbox| outbox.flush());
+        self.wakes.into_iter().for_each(Wake::wake);
+        self.deleted.into_iter().for_each(|(done, result)| done(result));
+    }
+}
+
+/// The partition state that a read needs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct View {
+    pub(crate) leader_epoch: LeaderEpoch,
+    pub(crate) high_watermark: Offset,
+    /// The high watermark that clients may see. `None` on a new leader until it reaches the leader epoch's start offset
+    /// (I14).
+    pub(crate) told: Option<Offset>,
+    /// Whether this broker is the leader. On a follower, an offset beyond the log end may only mean that it lags.
+    pub(crate) leads: bool,
+}
+
+/// One partition.
+pub(crate) struct Partition {
+    pub(crate) id: TopicPartition,
+    pub(crate) log_id: LogId,
+    /// `None` only for a partition that is offline because its log is gone.
+    pub(crate) log: Option<Log>,
+    links: Arc<Links>,
+    /// Whether the log has been registered for retention.
+    noted: AtomicBool,
+    /// Whether the high watermark has advanced since it was last passed to the log.
+    advanced: AtomicBool,
+    appending: Mutex<()>,
+    state: Mutex<State>,
+}
+
+impl Partition {
+    pub(crate) fn new(id: TopicPartition, log: Log, settings: Arc<Settings>, links: Arc<Links>) -> Self {
+        log.set_options(settings.log.clone());
+        Self::with_role(id, (log.id(), Some(log)), settings, (links, Role::Idle))
+    }
+
+    /// Creates a partition without a log. Every request fails with `reason`.
+    pub(crate) fn offline(id: TopicPartition, log_id: LogId, reason: String, links: Arc<Links>) -> Self {
+        let settings = Settings {
+            log: LogOptions::default(),
+            compression: None,
+            deletes: true,
+            timestamp_after_max_ms: None,
+            timestamp_before_max_ms: None,
+            earlier_producers_below: ProducerId(0),
+        };
+        Self::with_role(id, (log_id, None), Arc::new(settings), (links, Role::Offline(reason)))
+    }
+
+    fn with_role(
+        id: TopicPartition,
+        (log_id, log): (LogId, Option<Log>),
+        settings: Arc<Settings>,
+        (links, role): (Arc<Links>, Role),
+    ) -> Self {
+        let (acks, fetches, outbox) = (AckWaiters::default(), FetchWaiters::default(), Arc::default());
+        let last_high_watermark = log.as_ref().map_or(Offset::ZERO, Log::stored_high_watermark);
+        let state = State { role, last_high_watermark, settings, acks, outbox, fetches };
+        let [noted, advanced] = [false; 2].map(AtomicBool::new);
+        let (appending, state) = (Mutex::new(()), Mutex::new(state));
+        Self { id, log_id, log, links, noted, advanced, appending, state }
+    }
+
+    /// Returns the topic's current settings.
+    pub(crate) fn settings(&self) -> Arc<Settings> {
+        Arc::clone(&self.state.lock().settings)
+    }
+
+    /// Applies new settings.
+    pub(crate) fn configure(&self, settings: &Arc<Settings>) {
+        let mut state = self.state.lock();
+        if state.settings == *settings {
+            state.settings = Arc::clone(settings);
+            return;
+        }
+        state.settings = Arc::clone(settings);
+        drop(state);
+        if let Some(log) = &self.log {
+            log.set_options(settings.log.clone());
+        }
+    }
+
+    /// Stops leading or following. With `gone`, also marks the partition as deleted.
+    pub(crate) fn stop(&self, gone: bool) {
+        let _appending = self.appending.lock();
+        let mut effects = Effects::default();
+        let mut state = self.state.lock();
+        let reason = if gone { "the topic was deleted" } else { "the partition has no leader now" };
+        let role = match (&state.role, gone) {
+            (Role::Offline(_) | Role::Gone | Role::Idle, false) => return,
+            (_, true) => Role::Gone,
+            (_, false) => Role::Idle,
+        };
+        leave_role(&mut state, role, &mut effects, reason);
+        if let Some(log) = &self.log {
+            log.count_written(false);
+        }
+        drop(state);
+        effects.run();
+    }
+
+    /// Called when the journal has synced up to `durable`. A leader advances the high watermark and completes waiters.
+    /// A follower reports its position.
+    pub(crate) fn on_durable(self: &Arc<Self>, durable: Offset, effects: &mut Effects) {
+        self.on_own_offset(durable, false, effects);
+    }
+
+    /// Like `on_durable`, for records that are written but not synced. They count only with `durability=async`.
+    pub(crate) fn on_written(self: &Arc<Self>, written: Offset, effects: &mut Effects) {
+        self.on_own_offset(written, true, effects);
+    }
+
+    fn on_own_offset(self: &Arc<Self>, own: Offset, is_only_written: bool, effects: &mut Effects) {
+        let Some(log) = &self.log else { return };
+        let mut state = self.state.lock();
+        match &mut state.role {
+            Role::Leader(leading) => {
+                if is_only_written && !leading.state.counts_written() {
+                    return;
+                }
+                if leading.on_own_offset(own, log.end()) {
+                    self.note_advanced();
+                }
+                settle(&mut state, effects);
+            }
+            Role::Follower(followed) => self.report_moved(followed, effects),
+            _ => {}
+        }
+    }
+
+    /// Records that the high watermark advanced, so that the log receives it before the next checkpoint.
+    fn note_advanced(self: &Arc<Self>) {
+        if !self.advanced.load(Ordering::Relaxed) && !self.advanced.swap(true, Ordering::AcqRel) {
+            self.links.note_advanced(self);
+        }
+    }
+
+    /// Passes the high watermark to the log, for the next checkpoint.
+    pub(crate) fn note_high_watermark(&self) {
+        self.advanced.store(false, Ordering::Release);
+        let high_watermark = self.state.lock().high_watermark();
+        if let (Some(log), Some(high_watermark)) = (&self.log, high_watermark) {
+            log.note_high_watermark(high_watermark);
+        }
+    }
+
+    /// Fails all waiters because the directory failed. The caller has already set `links.failure`.
+    pub(crate) fn on_failure(&self, effects: &mut Effects) {
+        let mut state = self.state.lock();
+        let error = unsynced(&self.links);
+        complete_all(&mut state, effects, &error);
+    }
+
+    /// Fails all waiters at shutdown, because this process will commit nothing more.
+    pub(crate) fn abandon(&self, effects: &mut Effects) {
+        fail_all(&mut self.state.lock(), effects, "the broker stopped before the batch was committed");
+    }
+
+    /// Returns the log and the state for a read, if the client's leader epoch is current. With `from_follower`, an
+    /// in-sync follower may serve the read.
+    pub(crate) fn reading(
+        &self,
+        sent: Option<LeaderEpoch>,
+        from_follower: bool,
+    ) -> Result<(&Log, View), FetchError> {
+        let view = match &self.state.lock().role {
+            Role::Leader(leading) => leading.view(),
+            Role::Follower(followed) if from_follower && self.is_in_sync(followed) => followed.view(),
+            Role::Follower(_) | Role::Idle => return Err(FetchError::NotLeader),
+            Role::Offline(reason) => return Err(FetchError::Offline(reason.clone())),
+            Role::Gone => return Err(FetchError::UnknownPartition),
+        };
+        let current = view.leader_epoch;
+        match sent {
+            Some(sent) if sent < current => Err(FetchError::FencedLeaderEpoch { sent, current }),
+            Some(sent) if sent > current => Err(FetchError::UnknownLeaderEpoch { sent, current }),
+            _ => self.log.as_ref().map(|log| (log, view)).ok_or(FetchError::NotLeader),
+        }
+    }
+
+    /// See [`Replicas::wait_readable`](crate::Replicas::wait_readable).
+    pub(crate) fn park_fetch(&self, offset: Offset, waker: &Arc<dyn FetchWaker>, token: u64) -> bool {
+        let mut state = self.state.lock();
+        let waits = match &state.role {
+            // Nothing is readable at any offset until the leader has a visible high watermark.
+            Role::Leader(leading) => leading.state.told_high_watermark().is_none_or(|told| told <= offset),
+            Role::Follower(followed) => followed.state.high_watermark <= offset,
+            _ => false,
+        };
+        if waits {
+            state.fetches.push(offset, waker, token);
+        }
+        waits
+    }
+
+    pub(crate) fn cancel_fetch(&self, waker: &Arc<dyn FetchWaker>, token: u64) {
+        self.state.lock().fetches.remove(waker, token);
+    }
+
+    /// Blocks appends while the caller changes the log start.
+    pub(crate) fn hold_appends(&self) -> MutexGuard<'_, ()> {
+        self.appending.lock()
+    }
+
+    /// Whether this replica is missing its log or has corrupt records.
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.log.as_ref().is_none_or(|log| log.first_damaged().is_some())
+    }
+
+    /// Whether another in-sync replica exists that has not reported corruption.
+    pub(crate) fn is_whole_elsewhere(&self) -> bool {
+        match &self.state.lock().role {
+            Role::Leader(leading) => leading.state.has_whole_follower(),
+            Role::Follower(_) => true,
+            Role::Idle | Role::Offline(_) | Role::Gone => false,
+        }
+    }
+
+    /// Whether a consumer can continue at this offset on a follower. Only the leader knows.
+    pub(crate) fn follower_has(&self, follower: BrokerId, offset: Offset) -> bool {
+        match &self.state.lock().role {
+            Role::Leader(leading) => leading.state.follower_has(follower, offset),
+            _ => false,
+        }
+    }
+
+    pub(crate) fn is_leading(&self) -> bool {
+        matches!(self.state.lock().role, Role::Leader(_))
+    }
+
+    /// Number of batches that wait for their acknowledgement.
+    pub(crate) fn waiting(&self) -> usize {
+        self.state.lock().acks.len()
+    }
+}
+
+impl State {
+    /// Returns the high watermark while this broker is the leader or a follower.
+    fn high_watermark(&self) -> Option<Offset> {
+        match &self.role {
+            Role::Leader(leading) => Some(leading.state.high_watermark()),
+            Role::Follower(followed) => Some(followed.state.high_watermark),
+            _ => None,
+        }
+    }
+}
+
+/// Switches to another role. Fails the old role's waiters and keeps the high watermark.
+fn leave_role(state: &mut State, role: Role, effects: &mut Effects, reason: &str) {
+    if let Some(high_watermark) = state.high_watermark() {
+        state.last_high_watermark = high_watermark;
+    }
+    if let Role::Leader(leading) = &mut state.role {
+        leading.fail_deletes(&DeleteRecordsError::NotLeader, effects);
+    }
+    state.role = role;
+    fail_all(state, effects, reason);
+}
+
+/// Completes the waiters that the leader's offsets now cover.
+fn settle(state: &mut State, effects: &mut Effects) {
+    let State { role: Role::Leader(leading), acks, outbox, fetches, .. } = state else { return };
+    let leader = &leading.state;
+    let mut any = false;
+    while let Some(Parked { produced, done }) = acks.pop_committed(leader.acknowledged()) {
+        assert!(produced.end_offset <= leader.high_watermark(), "I25: acknowledged before it was committed");
+        outbox.push(Completion { done, result: leader.verdict().map(|()| produced) });
+        any = true;
+    }
+    while let Some(Parked { produced, done }) = acks.pop_own(leader.own()) {
+        outbox.push(Completion { done, result: Ok(produced) });
+        any = true;
+    }
+    if any {
+        effects.outboxes.push(Arc::clone(outbox));
+    }
+    if let Some(readable) = leader.told_high_watermark() {
+        fetches.take_readable(readable, &mut effects.wakes);
+    }
+    leading.settle_deletes(effects);
+}
+
+fn fail_all(state: &mut State, effects: &mut Effects, reason: &str) {
+    complete_all(state, effects, &ProduceError::OutcomeUnknown(reason.to_string()));
+}
+
+fn complete_all(state: &mut State, effects: &mut Effects, error: &ProduceError) {
+    for parked in state.acks.drain() {
+        state.outbox.push(Completion { done: parked.done, result: Err(error.clone()) });
+    }
+    effects.outboxes.push(Arc::clone(&state.outbox));
+    state.fetches.take_all(&mut effects.wakes);
+}
+
+/// The error for batches that were appended but not yet synced when the directory failed.
+fn unsynced(links: &Links) -> ProduceError {
+    let failure = links.failure.get().map_or_else(|| "the directory failed".to_string(), ToString::to_string);
+    ProduceError::OutcomeUnknown(failure)
+}

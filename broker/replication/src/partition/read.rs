@@ -1,0 +1,238 @@
+//! Read requests and their results. Reads stop at the high watermark (I28). A new leader shows no high watermark until
+//! it reaches the epoch start offset (I14). A consumer whose records were truncated gets an error instead of different
+//! records (I31).
+
+mod records;
+
+use super::Partition;
+use crate::{DeleteRecordsError, FetchError, manager::produce::delete_error};
+use bytes::Bytes;
+use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
+use cairn_storage::{DeletionCause, Log, ReadError, Residency};
+use records::read_records;
+
+/// A read of one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReadRequest {
+    /// The partition to read.
+    pub partition: TopicPartition,
+    /// The first offset to read.
+    pub offset: Offset,
+    /// The current leader epoch, as the client knows it.
+    pub leader_epoch: Option<LeaderEpoch>,
+    /// The leader epoch of the record before `offset`, as the client read it. Used to detect truncation.
+    pub last_epoch: Option<LeaderEpoch>,
+    /// Maximum bytes to return, except that one whole batch is always returned. With 0, only the partition's offsets
+    /// are returned.
+    pub bytes_max: usize,
+    /// Whether an in-sync follower may serve the read, up to its own high watermark.
+    pub from_follower: bool,
+}
+
+/// The result of a read.
+#[derive(Clone, Debug)]
+pub struct Read {
+    /// Whole batches below the high watermark, starting with the first that contains or follows the requested offset.
+    /// Empty at the high watermark. Every batch has records, unless none remain below the high watermark: then this is
+    /// one empty batch.
+    pub batches: Bytes,
+    /// The offset for the next read.
+    pub next_offset: Offset,
+    /// The exclusive end of what is committed.
+    pub high_watermark: Offset,
+    /// The exclusive end of what `read_committed` consumers see.
+    pub last_stable_offset: Offset,
+    /// The first offset of the log.
+    pub log_start: Offset,
+    /// The current leader epoch.
+    pub leader_epoch: LeaderEpoch,
+}
+
+/// The offset to look up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OffsetQuery {
+    /// The log start.
+    Earliest,
+    /// The high watermark.
+    Latest,
+    /// The first record with this timestamp or a later one, in ms.
+    Timestamp(i64),
+    /// The record with the greatest timestamp.
+    MaxTimestamp,
+    /// The offset after the last record of this leader epoch, or of the largest epoch before it.
+    EpochEnd(LeaderEpoch),
+}
+
+/// The result of an offset lookup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OffsetAnswer {
+    /// The offset, or `None` if no record matches.
+    pub offset: Option<Offset>,
+    /// The record's timestamp, for the two timestamp queries.
+    pub timestamp_ms: Option<i64>,
+    /// The record's leader epoch, or the current one.
+    pub leader_epoch: Option<LeaderEpoch>,
+}
+
+impl Partition {
+    pub(crate) fn read(&self, request: &ReadRequest, residency: Residency) -> Result<Read, FetchError> {
+        let (log, view) = self.reading(request.leader_epoch, request.from_follower)?;
+        let high_watermark = view.told.ok_or(FetchError::NotAvailable)?;
+        let (start, end) = (log.start(), log.end());
+        let offset = request.offset;
+        let out_of_range = FetchError::OutOfRange { offset, start, end: high_watermark };
+        if offset < start {
+            return Err(out_of_range);
+        }
+        if residency == Residency::Required && request.last_epoch.is_some() && log.is_held_up() {
+            return Err(FetchError::WouldBlock);
+        }
+        // Check this before the log end, so that a client beyond the end also learns of a truncation.
+        self.refuse_truncated(log, offset, request.last_epoch)?;
+        if offset > end {
+            // A follower may just be lagging.
+            return Err(if view.leads { out_of_range } else { FetchError::NotAvailable });
+        }
+        let (batches, next_offset) = if offset >= high_watermark || request.bytes_max == 0 {
+            (Bytes::new(), offset)
+        } else {
+            let run = read_records(log, (offset, high_watermark), request.bytes_max, residency);
+            let run = run.map_err(|error| match self.unless_whole_elsewhere(error) {
+                // The log start has advanced in the meantime. Report the high watermark as the end, because nothing
+                // above it is readable.
+                FetchError::OutOfRange { offset, start, .. } => {
+                    FetchError::OutOfRange { offset, start, end: high_watermark }
+                }
+                error => error,
+            })?;
+            assert!(run.next_offset <= high_watermark, "I28: read up to {:?}", run.next_offset);
+            (run.bytes, run.next_offset)
+        };
+        Ok(Read {
+            batches,
+            next_offset,
+            high_watermark,
+            last_stable_offset: high_watermark,
+            log_start: start,
+            leader_epoch: view.leader_epoch,
+        })
+    }
+
+    pub(crate) fn list_offset(
+        &self,
+        query: OffsetQuery,
+        leader_epoch: Option<LeaderEpoch>,
+    ) -> Result<OffsetAnswer, FetchError> {
+        let (log, leader) = self.reading(leader_epoch, false)?;
+        let current = |offset| OffsetAnswer {
+            offset: Some(offset),
+            timestamp_ms: None,
+            leader_epoch: Some(leader.leader_epoch),
+        };
+        let bound = || leader.told.ok_or(FetchError::NotAvailable);
+        let found = match query {
+            OffsetQuery::Earliest => return Ok(current(log.start())),
+            OffsetQuery::Latest => return Ok(current(bound()?)),
+            OffsetQuery::Timestamp(timestamp_ms) => log.offset_for_timestamp(timestamp_ms, bound()?),
+            OffsetQuery::MaxTimestamp => log.max_timestamp(bound()?),
+            OffsetQuery::EpochEnd(epoch) => {
+                let (epoch, end) = log.end_offset_for(epoch).unwrap_or_else(|| latest_end(log));
+                return Ok(OffsetAnswer { leader_epoch: Some(epoch), ..current(end) });
+            }
+        };
+        let found = found.map_err(|error| self.unless_whole_elsewhere(error))?;
+        Ok(OffsetAnswer {
+            offset: found.map(|found| found.offset),
+            timestamp_ms: found.map(|found| found.timestamp_ms),
+            leader_epoch: found.map(|found| found.leader_epoch),
+        })
+    }
+
+    /// Checks that the log still has `last_epoch` directly before `offset`, where the client stopped reading.
+    fn refuse_truncated(
+        &self,
+        log: &Log,
+        offset: Offset,
+        last_epoch: Option<LeaderEpoch>,
+    ) -> Result<(), FetchError> {
+        let Some(last_epoch) = last_epoch else { return Ok(()) };
+        match log.end_offset_for(last_epoch) {
+            Some((epoch, end)) if epoch == last_epoch && end >= offset => Ok(()),
+            // A replica of a compacted log does not know epochs whose records have all been compacted away.
+            Some((_, end)) if end >= offset && self.settings().log.compaction.is_some() => Ok(()),
+            Some((epoch, end)) => Err(FetchError::Truncated { epoch, end }),
+            // Everything that the client read is deleted, and the log knows no epoch to compare.
+            None if log.latest_epoch().is_none() && offset <= log.end() => Ok(()),
+            // The epoch is newer than any in this log.
+            None => {
+                let (epoch, end) = latest_end(log);
+                Err(FetchError::Truncated { epoch, end })
+            }
+        }
+    }
+
+    /// Reports corruption to the consumer only if no other replica can serve the records. Otherwise the error is
+    /// retriable, because that replica takes over or repairs this one.
+    fn unless_whole_elsewhere(&self, error: ReadError) -> FetchError {
+        match fetch_error(error) {
+            FetchError::Damaged { from, to, .. } if self.is_whole_elsewhere() => {
+                FetchError::Healing { from, to }
+            }
+            error => error,
+        }
+    }
+
+    /// Returns the end offset of `epoch`, or of the largest epoch below it. The current epoch ends at the log end.
+    /// Returns `None` for an epoch newer than any in this log.
+    pub(crate) fn epoch_end(
+        &self,
+        epoch: LeaderEpoch,
+        leader_epoch: Option<LeaderEpoch>,
+        residency: Residency,
+    ) -> Result<Option<(LeaderEpoch, Offset)>, FetchError> {
+        let (log, _) = self.reading(leader_epoch, false)?;
+        match residency {
+            Residency::Required if log.is_held_up() => Err(FetchError::WouldBlock),
+            _ => Ok(log.end_offset_for(epoch)),
+        }
+    }
+
+    /// Advances the log start, without waiting for durability. The caller blocks appends.
+    pub(crate) fn delete_before(&self, before: Option<Offset>) -> Result<Offset, DeleteRecordsError> {
+        let (log, leader) = self.reading(None, false).map_err(|error| match error {
+            FetchError::Offline(reason) => DeleteRecordsError::Offline(reason),
+            FetchError::UnknownPartition => DeleteRecordsError::UnknownPartition,
+            _ => DeleteRecordsError::NotLeader,
+        })?;
+        if !self.settings().deletes {
+            return Err(DeleteRecordsError::KeepsNewest);
+        }
+        let (start, high_watermark) = (log.start(), leader.high_watermark);
+        let before = before.unwrap_or(high_watermark);
+        if before > high_watermark || before < Offset::ZERO {
+            return Err(DeleteRecordsError::OutOfRange { offset: before, start, high_watermark });
+        }
+        if before > start {
+            let moved = log.advance_start(before, DeletionCause::DeleteRecords);
+            moved.map_err(|error| delete_error(error, high_watermark))?;
+        }
+        Ok(log.start())
+    }
+}
+
+fn latest_end(log: &Log) -> (LeaderEpoch, Offset) {
+    (log.latest_epoch().unwrap_or(LeaderEpoch(-1)), log.end())
+}
+
+pub(crate) fn fetch_error(error: ReadError) -> FetchError {
+    match error {
+        ReadError::OutOfRange { offset, start, end } => FetchError::OutOfRange { offset, start, end },
+        ReadError::Damaged { from, to, ref file, position, ref detail } => {
+            let detail = format!("{detail}, in {} at byte {position}", file.display());
+            FetchError::Damaged { from, to, detail }
+        }
+        ReadError::WouldBlock => FetchError::WouldBlock,
+        ReadError::Disk(error) => FetchError::Storage(error.to_string()),
+        ReadError::Closed => FetchError::UnknownPartition,
+    }
+}

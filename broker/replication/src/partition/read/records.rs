@@ -1,0 +1,79 @@
+//! Selects the batches that a client receives from a compacted log. Compaction leaves empty batches, and batches that
+//! lack their last records. A client that continues from the last record it saw (kafkajs, rskafka) would request such a
+//! batch indefinitely, and kafka-go panics on an empty batch that follows another batch.
+//!
+//! Invariant: if there are records below the bound that the client has not seen, it gets some, and every returned batch
+//! has records. Otherwise it gets the last batch, whose end offset tells it where to continue.
+
+use bytes::Bytes;
+use cairn_base::ids::Offset;
+use cairn_record::{Batch, BatchHeader, Compression, DecompressLimit};
+use cairn_storage::{Log, ReadError, ReadRun, Residency};
+
+/// Runs without new records that a non-blocking read may skip. Skipping more needs a thread that may block.
+const PASSED_AT_ONCE_MAX: usize = 16;
+/// Decompression limit, far above what a producer may send.
+const DECOMPRESSED: DecompressLimit = DecompressLimit { bytes_max: 256 << 20 };
+
+/// Like [`Log::read`], with the guarantee in the module documentation.
+///
+/// # Errors
+/// See [`ReadError`]. The error may concern offsets after `offset`, if no new record precedes them.
+pub(super) fn read_records(
+    log: &Log,
+    (offset, bound): (Offset, Offset),
+    bytes_max: usize,
+    residency: Residency,
+) -> Result<ReadRun, ReadError> {
+    let mut part = part_of(&log.read(offset, bound, bytes_max, residency)?);
+    let mut passed = 0;
+    while part.next_offset < bound && !has_records_from(offset, &part.bytes, residency)? {
+        if passed == PASSED_AT_ONCE_MAX && residency == Residency::Required {
+            return Err(ReadError::WouldBlock);
+        }
+        passed += 1;
+        let further = part_of(&log.read(part.next_offset, bound, bytes_max, residency)?);
+        if further.bytes.is_empty() {
+            break;
+        }
+        part = further;
+    }
+    Ok(part)
+}
+
+/// Returns the run's first non-empty batches, up to the next empty one. If all are empty, returns the last.
+fn part_of(run: &ReadRun) -> ReadRun {
+    let (mut from, mut to, mut has_records) = (0, 0, false);
+    let mut next_offset = run.next_offset;
+    while let Some(Ok(header)) = run.bytes.get(to..).map(BatchHeader::parse) {
+        let is_empty = header.record_count == 0;
+        if is_empty && has_records {
+            break;
+        }
+        if !has_records {
+            from = to;
+        }
+        has_records |= !is_empty;
+        to += header.total_bytes();
+        next_offset = Offset(header.next_offset());
+    }
+    ReadRun { bytes: run.bytes.slice(from..to.min(run.bytes.len())), next_offset }
+}
+
+/// Whether `part` has a record at or after `offset`. Decodes only a compacted batch that starts before `offset`.
+fn has_records_from(offset: Offset, part: &Bytes, residency: Residency) -> Result<bool, ReadError> {
+    let Ok(first) = BatchHeader::parse(part) else { return Ok(false) };
+    let is_alone = first.total_bytes() >= part.len();
+    let is_whole = first.record_count > first.last_offset_delta;
+    if first.record_count == 0 || !is_alone || is_whole || first.base_offset >= offset.get() {
+        return Ok(first.record_count > 0);
+    }
+    if residency == Residency::Required && first.compression() != Ok(Compression::None) {
+        return Err(ReadError::WouldBlock);
+    }
+    let mut last = None;
+    let seen = Batch::parse(part.clone())
+        .and_then(|batch| batch.visit_records(DECOMPRESSED, |record| last = Some(record.offset)));
+    // Pass on an undecodable batch and let the client report it.
+    Ok(seen.is_err() || last >= Some(offset.get()))
+}

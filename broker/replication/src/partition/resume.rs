@@ -1,0 +1,67 @@
+//! Handles a batch whose producer the log does not know and whose sequence is not 0. `replication/rejections.rs` has the rule.
+
+use super::{Partition, append::produce_error};
+use crate::{ProduceError, protocol::rejections::Resumption};
+use cairn_base::ids::LeaderEpoch;
+use cairn_record::{Batch, BatchHeader};
+use cairn_storage::{Appended, Log};
+use std::sync::atomic::Ordering;
+
+impl Partition {
+    /// Appends the batch if its producer may have written here before and no earlier batch is missing. The caller holds
+    /// `appending`.
+    pub(super) fn resume(
+        &self,
+        log: &Log,
+        batch: &Batch,
+        epoch: LeaderEpoch,
+    ) -> Result<Appended, ProduceError> {
+        let header = batch.header();
+        let BatchHeader { producer_id, producer_epoch, base_sequence: sequence, .. } = *header;
+        let out_of_order = |expected, is_known| ProduceError::OutOfOrderSequence {
+            producer_id,
+            producer_epoch,
+            sequence,
+            expected,
+            is_known,
+        };
+        let (links, now) = (&self.links, self.links.clock.now());
+        let is_only_broker = links.is_only_broker();
+        let resumption = if self.skips_sequence_check(log) {
+            Resumption::Accept
+        } else if self.may_have_written_before(log, producer_id) {
+            links.rejections.lock().resumption(self.id, header, is_only_broker, now)
+        } else {
+            // librdkafka fails fatally if a batch that it has retried gets UNKNOWN_PRODUCER_ID.
+            let is_known = links.rejections.lock().may_have_rejected_earlier(self.id, header, now);
+            return Err(out_of_order(0, is_known));
+        };
+        match resumption {
+            Resumption::Accept => log.append_resumed(batch, epoch).map_err(produce_error),
+            Resumption::Resend => Err(ProduceError::SequenceUnconfirmed { producer_id, sequence }),
+            Resumption::OutOfOrder { expected } => Err(out_of_order(expected, true)),
+        }
+    }
+
+    fn may_have_written_before(&self, log: &Log, producer_id: i64) -> bool {
+        producer_id < self.settings().earlier_producers_below.get()
+            || self.links.any_topic_may_be_recreated.load(Ordering::Relaxed)
+            || log.may_have_forgotten(producer_id)
+    }
+
+    #[cfg(feature = "planted-bugs")]
+    fn skips_sequence_check(&self, log: &Log) -> bool {
+        use crate::ReplicationPlant::{AnySequenceAfterDeletion, RejectionsIgnored};
+        match self.links.plant {
+            Some(AnySequenceAfterDeletion) => log.start().get() > 0,
+            Some(RejectionsIgnored) => self.may_have_written_before(log, 0),
+            _ => false,
+        }
+    }
+
+    #[cfg(not(feature = "planted-bugs"))]
+    #[expect(clippy::unused_self, reason = "only a build with planted bugs skips the check")]
+    fn skips_sequence_check(&self, _log: &Log) -> bool {
+        false
+    }
+}

@@ -1,0 +1,93 @@
+//! Partition maintenance and status: retention, the cleaning floor and the report for operators.
+
+use super::{Effects, Partition, Role, leading::Leading};
+use crate::PartitionStatus;
+use cairn_base::ids::{LeaderEpoch, Offset};
+use cairn_metadata::BrokerSet;
+use cairn_storage::{Cleaning, Log};
+use std::sync::{Arc, atomic::Ordering};
+
+impl Partition {
+    /// Returns `true` once, when the log has records and is not yet registered for retention.
+    pub(crate) fn has_news_for_retention(&self) -> bool {
+        let records = self.log.as_ref().is_some_and(|log| log.end() > log.start());
+        records && !self.noted.load(Ordering::Relaxed) && !self.noted.swap(true, Ordering::Relaxed)
+    }
+
+    /// Deletes old segments below the high watermark. Time-based retention is suspended while the wall clock is not
+    /// trusted.
+    pub(crate) fn apply_retention(self: &Arc<Self>) {
+        let Ok((log, leader)) = self.reading(None, false) else { return };
+        match log.apply_retention(leader.high_watermark) {
+            Ok(None) => {}
+            Ok(Some(_)) => self.tell_followers(),
+            Err(error) => tracing::warn!("retention of {} is postponed: {error}", self.id),
+        }
+    }
+
+    /// Sends the new log start to the followers, even if no append follows to carry it.
+    fn tell_followers(self: &Arc<Self>) {
+        if let Role::Leader(leading) = &mut self.state.lock().role {
+            self.watch(leading);
+        }
+    }
+
+    /// Corruption was found or repaired, or compaction advanced. A follower reports its position and a leader updates the cleaning
+    /// floor: no new record may follow that would trigger either.
+    pub(crate) fn on_log_changed(self: &Arc<Self>) {
+        let mut effects = Effects::default();
+        match &mut self.state.lock().role {
+            Role::Follower(followed) => self.report_moved(followed, &mut effects),
+            Role::Leader(leading) => self.update_floor(leading),
+            _ => {}
+        }
+        effects.run();
+    }
+
+    /// Sets the log's cleaning floor from the replicas' reports. The next tick pushes a change to the followers.
+    pub(super) fn update_floor(self: &Arc<Self>, leading: &mut Leading) {
+        let Some(log) = &self.log else { return };
+        let floor = leading.state.cleaning_floor(log.checkpointed_compacted_to());
+        let cleaning = Cleaning { floor, target: log.floor_wanted(), dropped_below: floor };
+        if log.set_cleaning(cleaning) && !leading.streams.is_empty() {
+            self.watch(leading);
+        }
+    }
+
+    /// Returns the partition's status for operators.
+    pub(crate) fn status(&self) -> PartitionStatus {
+        let state = self.state.lock();
+        let (leading, leader_epoch, high_watermark) = match &state.role {
+            Role::Leader(leading) => (true, leading.state.epoch(), leading.state.high_watermark()),
+            Role::Follower(followed) => (false, followed.state.leader_epoch, followed.state.high_watermark),
+            _ => (false, LeaderEpoch(-1), Offset::ZERO),
+        };
+        let awaited = match &state.role {
+            Role::Leader(leading) => leading.state.maximal_isr(),
+            _ => BrokerSet::default(),
+        };
+        let mut problems = match &state.role {
+            Role::Offline(reason) => vec![reason.clone()],
+            _ => Vec::new(),
+        };
+        drop(state);
+        let log = self.log.as_ref();
+        for range in log.map(Log::damaged_ranges).unwrap_or_default() {
+            problems.push(format!(
+                "offsets {} to {} (exclusive) cannot be read: {} in {} at byte {}. With one replica they are lost; everything else is served",
+                range.from, range.to, range.detail, range.file.display(), range.position
+            ));
+        }
+        PartitionStatus {
+            leading,
+            leader_epoch,
+            awaited,
+            log_start: log.map_or(Offset::ZERO, Log::start),
+            high_watermark,
+            durable_end: log.map_or(Offset::ZERO, Log::durable),
+            log_end: log.map_or(Offset::ZERO, Log::end),
+            size_bytes: log.map_or(0, Log::size_bytes),
+            problems,
+        }
+    }
+}

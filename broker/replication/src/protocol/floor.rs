@@ -1,0 +1,70 @@
+//! The cleaning floor of a partition (decision 026): the offset below which its replicas may drop tombstones. Does no I/O.
+//!
+//! A replica that has a value and misses its tombstone would serve the value again. So a tombstone stays until every assigned
+//! replica has durably removed what it deletes, and a replica that the floor did not wait for starts again from empty.
+
+use super::leader::LeaderState;
+use crate::stream::PushedRecords;
+use cairn_base::ids::Offset;
+
+impl LeaderState {
+    /// Returns the least checkpointed `compacted_to` of all assigned replicas, in sync or not. `own` is the leader's. A follower
+    /// counts as 0 until it has reported in this leader epoch, and while the metadata lists it as corrupt.
+    pub(crate) fn cleaning_floor(&self, own: Offset) -> Offset {
+        let followers = self.followers.iter();
+        #[cfg(feature = "planted-bugs")]
+        let followers = followers.filter(|one| {
+            self.plant != Some(crate::ReplicationPlant::FloorOverIsr) || self.terms.isr.contains(one.broker)
+        });
+        let reports = followers.map(|one| one.facts.filter(|_| !self.terms.unfit.contains(one.broker)));
+        reports.map(|facts| facts.map_or(Offset::ZERO, |facts| facts.compacted_to)).fold(own, Offset::min)
+    }
+}
+
+/// Returns whether a follower's log may hold values whose tombstones its leader no longer has. That happens to a log from a
+/// rolled-back disk, and to one that was left over when its replica was removed and added again.
+///
+/// `records` is the follower's range of offsets, and `known` its own `dropped_below`. A log that was empty when it learned the
+/// leader's bound has received no such values. A log that holds everything committed never qualifies.
+pub(crate) fn may_have_missed_tombstones(
+    pushed: &PushedRecords,
+    records: std::ops::Range<Offset>,
+    known: Offset,
+) -> bool {
+    let dropped_below = pushed.cleaning.dropped_below;
+    !records.is_empty() && dropped_below > known && records.end < dropped_below.min(pushed.high_watermark)
+}
+
+/// Checks that the pieces of one repair fit together. A piece from a log that is compacted further than the source of an earlier
+/// piece may lack the tombstone for a value in that piece.
+#[derive(Debug, Default)]
+pub(crate) struct RepairSources {
+    least_compacted_to: Option<Offset>,
+}
+
+impl RepairSources {
+    /// Returns whether offsets `from..to` of a log that is compacted up to `compacted_to` may follow the earlier pieces.
+    pub(crate) fn admit(&mut self, (from, to): (Offset, Offset), compacted_to: Offset) -> bool {
+        let least = self.least_compacted_to.map_or(compacted_to, |least| least.min(compacted_to));
+        self.least_compacted_to = Some(least);
+        compacted_to.min(to) <= least.max(from)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repair_rejects_a_piece_that_is_compacted_further_than_an_earlier_one() {
+        let second = |first_compacted_to, second_compacted_to| {
+            let mut sources = RepairSources::default();
+            assert!(sources.admit((Offset(0), Offset(100)), Offset(first_compacted_to)));
+            sources.admit((Offset(40), Offset(100)), Offset(second_compacted_to))
+        };
+        assert!(second(0, 0) && second(60, 60) && second(80, 60));
+        assert!(second(0, 40), "nothing of the second piece is compacted");
+        assert!(second(100, 500), "both are compacted beyond the repair");
+        assert!(!second(0, 41) && !second(60, 500));
+    }
+}

@@ -1,0 +1,126 @@
+//! Follower state of a partition. Decides which pushes belong to the current stream, where the log diverges from the
+//! leader's, and what is committed. A log is truncated where the epochs diverge, and never below the high watermark
+//! without a recorded loss (I15). Does no I/O.
+
+use crate::stream::{PushedRecords, Stretch};
+use cairn_base::ids::{BrokerId, LeaderEpoch, Offset};
+use cairn_metadata::{BrokerSet, Durability, PartitionRecord};
+
+/// A follower of one partition in one leader epoch.
+#[derive(Clone, Debug)]
+pub(crate) struct FollowerState {
+    pub(crate) leader: BrokerId,
+    pub(crate) leader_epoch: LeaderEpoch,
+    /// The committed ISR.
+    pub(crate) isr: BrokerSet,
+    pub(crate) durability: Durability,
+    /// Leader epochs that began with a recorded loss.
+    losses: Vec<LeaderEpoch>,
+    /// Stream number of the current position. The leader's pushes must carry it.
+    pub(crate) number: u64,
+    pub(crate) high_watermark: Offset,
+    /// The log's end offset and last epoch, as last observed.
+    pub(crate) next_offset: Offset,
+    pub(crate) last_epoch: Option<LeaderEpoch>,
+}
+
+/// Where to truncate a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cut {
+    /// Remove everything at and above this offset, then send the leader a new position.
+    To(Offset),
+    /// After a recorded loss no record survives, and the records deleted below the log start may have differed from the
+    /// leader's. The log must be recreated.
+    Everything,
+    /// Truncating here would remove committed records. The replica goes offline for an operator to inspect.
+    Forbidden(Offset),
+}
+
+impl FollowerState {
+    /// Creates the follower state from a partition record. Returns `None` if the partition has no leader.
+    pub(crate) fn of(record: &PartitionRecord, high_watermark: Offset) -> Option<Self> {
+        Some(Self {
+            leader: record.leader?,
+            leader_epoch: record.leader_epoch,
+            isr: record.isr.clone(),
+            durability: record.durability,
+            losses: record.loss_events.iter().map(|event| event.leader_epoch).collect(),
+            number: 0,
+            high_watermark,
+            next_offset: Offset::ZERO,
+            last_epoch: None,
+        })
+    }
+
+    /// Applies a change of the partition record within the same leader epoch.
+    pub(crate) fn renew(&mut self, record: &PartitionRecord) {
+        self.isr = record.isr.clone();
+        self.durability = record.durability;
+    }
+
+    /// Whether a push belongs to the current stream.
+    pub(crate) fn expects(&self, stretch: &Stretch) -> bool {
+        stretch.leader_epoch == self.leader_epoch && stretch.number == self.number
+    }
+
+    /// Returns where to truncate the local log, which starts at `log_start` and whose last record has the leader epoch
+    /// `last_epoch`. In the leader's log, `epoch` ends at `end`. `own` looks up the end of an epoch in the local log.
+    pub(crate) fn cut(
+        &self,
+        (epoch, end): (LeaderEpoch, Offset),
+        log_start: Offset,
+        own: impl Fn(LeaderEpoch) -> Option<(LeaderEpoch, Offset)>,
+    ) -> Cut {
+        let common = match own(epoch) {
+            Some((own_epoch, own_end)) if own_epoch == epoch => own_end.min(end),
+            // The local log lacks that epoch. Truncate to the end of the preceding epoch and ask the leader again.
+            Some((_, own_end)) => own_end,
+            None => end,
+        };
+        self.allowed(common.min(self.next_offset), log_start)
+    }
+
+    /// Checks that truncating to `target` removes no committed record, unless a loss was recorded (I15).
+    pub(crate) fn allowed(&self, target: Offset, log_start: Offset) -> Cut {
+        let since = self.last_epoch.unwrap_or(LeaderEpoch(-1));
+        let is_recorded = self.losses.iter().any(|lost| *lost > since && *lost <= self.leader_epoch);
+        match target >= self.high_watermark || is_recorded {
+            true if is_recorded && target <= log_start && log_start > Offset::ZERO => Cut::Everything,
+            true => Cut::To(target),
+            false => Cut::Forbidden(target),
+        }
+    }
+
+    /// Records that the log now ends at `end` and the replicated offset is `counted`. Returns whether the position must
+    /// be reported again. That happens when the journal announced the sync before this call: the report made then left
+    /// out the new records, and no later event would report them.
+    pub(crate) fn on_appended(&mut self, end: Offset, counted: Offset) -> bool {
+        let was_told_short = counted > self.next_offset;
+        self.next_offset = end;
+        was_told_short
+    }
+
+    /// Records that the log was truncated to `end`, or reset to start there.
+    pub(crate) fn on_cut(&mut self, end: Offset) {
+        self.high_watermark = self.high_watermark.min(end);
+    }
+
+    /// Adopts the leader's high watermark, limited to the local log, and returns whether it rose. It never falls unless
+    /// the log is truncated: committed records stay committed, even if a new leader does not yet know that they are.
+    pub(crate) fn on_high_watermark(&mut self, leaders: Offset, log_start: Offset, log_end: Offset) -> bool {
+        let told = leaders.min(log_end).max(log_start);
+        let rises = told > self.high_watermark;
+        self.high_watermark = self.high_watermark.max(told);
+        rises
+    }
+
+    /// Returns the log start to adopt, if the leader's has advanced and the push gives a cause.
+    pub(crate) fn start_to_take(&self, pushed: &PushedRecords, own_start: Offset) -> Option<Offset> {
+        pushed.start_cause?;
+        let start = pushed.log_start.min(self.high_watermark);
+        (start > own_start).then_some(start)
+    }
+}
+
+#[cfg(test)]
+mod tests;

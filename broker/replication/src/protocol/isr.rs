@@ -1,0 +1,229 @@
+//! Decides who belongs in the ISR, and interprets responses to proposed changes. Does no I/O. One change is pending at
+//! a time. Once it may have reached the controller, the leader drops it only on proof: a response that it is committed,
+//! or a newer partition record. Guessing could let the high watermark pass a member that the controller considers
+//! complete.
+
+use super::leader::{LeaderState, Moment, Progress};
+use cairn_base::{
+    clock::Monotonic,
+    ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch},
+};
+use cairn_metadata::ProposeError;
+use cairn_metadata::{BrokerSet, Committed, Outcome, Rejection};
+use std::time::Duration;
+
+/// A proposal without a response is resent unchanged after this long.
+const REPEAT_AFTER: Duration = Duration::from_secs(3);
+/// A proposal that could not be sent, or whose outcome is unknown, is resent after this long.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+/// The high watermark waits for a joining replica that was caught up within the lag time divided by this number. With
+/// the full lag time, producers would wait for seconds whenever a broker returns under load.
+const JOINING_PART: u32 = 20;
+
+/// A proposed ISR whose outcome is not yet known.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct PendingChange {
+    /// Each member, with the broker epoch under which it caught up.
+    pub(crate) isr: Vec<(BrokerId, BrokerEpoch)>,
+    standing: Standing,
+    /// An earlier attempt may have reached the controller.
+    may_have_arrived: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Standing {
+    /// To be sent or resent, no earlier than this time.
+    Due(Monotonic),
+    /// Sent at this time.
+    UnderWay(Monotonic),
+    /// The controller's partition record has changed. The next image has the new one.
+    AwaitsImage,
+}
+
+/// The meaning of a response to a proposal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reply {
+    /// The ISR is as proposed.
+    Committed { leader_epoch: LeaderEpoch, partition_epoch: PartitionEpoch },
+    /// The partition record differs from this leader's view, or the proposal itself changed it in another way.
+    RecordMoved,
+    /// The proposal never left this broker.
+    NotAttempted,
+    /// The outcome is unknown, to this broker or to the one that responded.
+    Unknown,
+}
+
+impl Reply {
+    pub(crate) fn of(answer: &Result<Committed, ProposeError>) -> Self {
+        match answer {
+            Ok(Committed { outcome: Outcome::Partition { ineligible: true, .. }, .. }) => Self::RecordMoved,
+            Ok(Committed { outcome: Outcome::Partition { leader_epoch, partition_epoch, .. }, .. }) => {
+                Self::Committed { leader_epoch: *leader_epoch, partition_epoch: *partition_epoch }
+            }
+            Ok(_) => Self::Unknown,
+            Err(ProposeError::Rejected(Rejection::NotController { .. })) => Self::Unknown,
+            Err(ProposeError::Rejected(_)) => Self::RecordMoved,
+            Err(
+                ProposeError::Busy { .. }
+                | ProposeError::TooLarge { .. }
+                | ProposeError::NoSpace(_)
+                | ProposeError::Closed
+                | ProposeError::Failed(_),
+            ) => Self::NotAttempted,
+            Err(_) => Self::Unknown,
+        }
+    }
+}
+
+impl PendingChange {
+    pub(crate) fn contains(&self, broker: BrokerId) -> bool {
+        self.isr.iter().any(|(member, _)| *member == broker)
+    }
+}
+
+impl LeaderState {
+    /// Updates lag and stall tracking for the current time, and considers an ISR change. The caller then advances the
+    /// high watermark.
+    pub(crate) fn observe(&mut self, log_end: Offset, moment: Moment<'_>) {
+        for progress in &mut self.followers {
+            progress.observe(log_end, moment.now);
+        }
+        self.observe_stall(log_end, moment);
+        self.consider_change(log_end, moment, None);
+    }
+
+    /// Whether the passage of time alone may change this state: a member lags, a replica is joining, a proposal is
+    /// pending, or the leader is stalled.
+    pub(crate) fn needs_watching(&self, log_end: Offset) -> bool {
+        if self.followers.is_empty() {
+            // There is no follower to wait for or to hand leadership to.
+            return false;
+        }
+        let behind = |one: &Progress| !one.had_all() || one.counted() < log_end;
+        let is_stalled = self.own() < log_end || self.lacks_minimum();
+        is_stalled
+            || self.pending.is_some()
+            || self
+                .followers
+                .iter()
+                .any(|one| one.is_joining || (self.terms.isr.contains(one.broker) && behind(one)))
+    }
+
+    /// Prepares an ISR change if a follower has caught up or has lagged for too long, and no change is pending. `heard`
+    /// is the follower that has just reported. The other followers' reports may be stale, so they join only if they
+    /// have the whole log.
+    pub(crate) fn consider_change(&mut self, log_end: Offset, moment: Moment<'_>, heard: Option<BrokerId>) {
+        let Self { terms, followers, high_watermark, epoch_start, deleted_to, .. } = self;
+        let mut joined = Vec::new();
+        for one in followers.iter_mut() {
+            let registered = one.facts.filter(|facts| {
+                !terms.isr.contains(one.broker)
+                    && !terms.unfit.contains(one.broker)
+                    && (moment.joinable)(one.broker) == Some(facts.broker_epoch)
+            });
+            let is_complete = |counted: Offset| {
+                let heard = heard == Some(one.broker) || counted >= log_end;
+                heard && counted >= *high_watermark && counted >= *epoch_start
+            };
+            // A replica that still has permanently deleted records could bring them back.
+            joined.extend(
+                registered.filter(|facts| is_complete(facts.counted) && facts.log_start >= *deleted_to),
+            );
+            one.is_joining =
+                registered.is_some() && one.is_caught_up(moment.now, moment.lag_time / JOINING_PART);
+        }
+        if self.pending.is_some() {
+            return;
+        }
+        let lagging = |one: &&Progress| {
+            self.terms.isr.contains(one.broker)
+                && one.counted() < log_end
+                && !one.is_caught_up(moment.now, moment.lag_time)
+        };
+        let left: BrokerSet = self.followers.iter().filter(lagging).map(|one| one.broker).collect();
+        if joined.is_empty() && left.is_empty() {
+            return;
+        }
+        // A member that is no longer live is removed by the image that records this.
+        let stays = self.terms.isr.iter().filter(|broker| !left.contains(*broker));
+        let mut isr: Vec<(BrokerId, BrokerEpoch)> =
+            stays.filter_map(|broker| Some((broker, (moment.live)(broker)?))).collect();
+        if isr.len() + left.len() < self.terms.isr.len() || !isr.iter().any(|(one, _)| *one == self.broker) {
+            return;
+        }
+        isr.extend(joined.iter().map(|facts| (facts.broker, facts.broker_epoch)));
+        self.pending =
+            Some(PendingChange { isr, standing: Standing::Due(moment.now), may_have_arrived: false });
+    }
+
+    /// Whether a change is to be sent, now or later.
+    pub(crate) fn has_change(&self) -> bool {
+        self.pending.as_ref().is_some_and(|pending| pending.standing != Standing::AwaitsImage)
+    }
+
+    /// Whether a change is waiting to be sent and is not in flight.
+    pub(crate) fn is_change_due(&self) -> bool {
+        self.pending.as_ref().is_some_and(|pending| matches!(pending.standing, Standing::Due(_)))
+    }
+
+    /// Returns the change that is due now, and marks it as in flight.
+    pub(crate) fn take_change(&mut self, now: Monotonic) -> Option<&PendingChange> {
+        let pending = self.pending.as_mut()?;
+        let is_due = match pending.standing {
+            Standing::Due(at) => at <= now,
+            Standing::UnderWay(since) => now.since(since) >= REPEAT_AFTER,
+            Standing::AwaitsImage => false,
+        };
+        if !is_due {
+            return None;
+        }
+        // The previous attempt got no response.
+        pending.may_have_arrived |= matches!(pending.standing, Standing::UnderWay(_));
+        pending.standing = Standing::UnderWay(now);
+        Some(pending)
+    }
+
+    /// Handles a response to the pending change, and ignores a response to any other as stale. Returns whether the
+    /// committed ISR changed.
+    pub(crate) fn on_reply(
+        &mut self,
+        isr: &[(BrokerId, BrokerEpoch)],
+        asked_in: (LeaderEpoch, PartitionEpoch),
+        reply: Reply,
+        now: Monotonic,
+    ) -> bool {
+        let ours = (self.terms.leader_epoch, self.terms.partition_epoch);
+        let Some(pending) = self.pending.as_mut().filter(|pending| pending.isr == isr && asked_in == ours)
+        else {
+            return false;
+        };
+        match reply {
+            Reply::Committed { leader_epoch, partition_epoch }
+                if leader_epoch == ours.0 && partition_epoch >= ours.1 =>
+            {
+                self.terms.isr = pending.isr.iter().map(|(member, _)| *member).collect();
+                self.terms.partition_epoch = partition_epoch;
+                self.pending = None;
+                for one in &mut self.followers {
+                    one.is_joining &= !self.terms.isr.contains(one.broker);
+                }
+                return true;
+            }
+            Reply::Committed { .. } | Reply::RecordMoved => pending.standing = Standing::AwaitsImage,
+            Reply::NotAttempted if !pending.may_have_arrived => self.pending = None,
+            Reply::NotAttempted => pending.standing = Standing::Due(Monotonic(now.0 + RETRY_AFTER)),
+            #[cfg(feature = "planted-bugs")]
+            Reply::Unknown if self.plant == Some(crate::ReplicationPlant::ChangeForgotten) => {
+                self.pending = None
+            }
+            Reply::Unknown => {
+                pending.may_have_arrived = true;
+                pending.standing = Standing::Due(Monotonic(now.0 + RETRY_AFTER));
+            }
+        }
+        false
+    }
+}
+
+#[cfg(test)]
+mod tests;

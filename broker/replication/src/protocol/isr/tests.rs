@@ -1,0 +1,187 @@
+//! Tests ISR changes: when one is proposed, which replicas count while it is pending, and the effect of each response.
+
+use super::*;
+use crate::protocol::leader::{Ends, FollowerFacts, Terms};
+use cairn_base::ids::{MetadataIndex, TopicId, TopicPartition};
+use cairn_metadata::Durability;
+
+const LAG_TIME: Duration = Duration::from_secs(10);
+const EPOCHS: (LeaderEpoch, PartitionEpoch) = (LeaderEpoch(1), PartitionEpoch(5));
+
+fn at(seconds: u64) -> Monotonic {
+    Monotonic(Duration::from_secs(seconds))
+}
+
+fn set(members: &[u32]) -> BrokerSet {
+    members.iter().copied().map(BrokerId).collect()
+}
+
+fn terms(partition_epoch: i32, isr: &[u32]) -> Terms {
+    Terms {
+        leader_epoch: EPOCHS.0,
+        partition_epoch: PartitionEpoch(partition_epoch),
+        replicas: set(&[1, 2, 3]),
+        isr: set(isr),
+        unfit: set(&[]),
+        min_isr: 2,
+        durability: Durability::Fsync,
+    }
+}
+
+/// Broker 1 leads a log of 10 records, all committed.
+fn leader(isr: &[u32]) -> LeaderState {
+    let ends = Ends { log: Offset(10), own: Offset(10) };
+    LeaderState::become_leader(BrokerId(1), terms(5, isr), ends, Offset(10), at(0))
+}
+
+fn live(_: BrokerId) -> Option<BrokerEpoch> {
+    Some(BrokerEpoch(7))
+}
+
+fn moment(seconds: u64) -> Moment<'static> {
+    Moment { now: at(seconds), lag_time: LAG_TIME, live: &live, joinable: &live }
+}
+
+fn fetched(state: &mut LeaderState, follower: u32, counted: i64, log_end: i64, seconds: u64) {
+    let broker_epoch = BrokerEpoch(7);
+    let (broker, counted) = (BrokerId(follower), Offset(counted));
+    let facts =
+        FollowerFacts { broker, broker_epoch, counted, log_start: Offset(0), compacted_to: Offset(0) };
+    state.on_follower(facts, Offset(log_end), moment(seconds));
+}
+
+/// Returns the broker ids of the ISR that is proposed now.
+fn proposed(state: &mut LeaderState, seconds: u64) -> Option<Vec<u32>> {
+    let change = state.take_change(at(seconds))?;
+    Some(change.isr.iter().map(|(member, _)| member.get()).collect())
+}
+
+fn reply(state: &mut LeaderState, reply: Reply, seconds: u64) -> bool {
+    let isr = state.pending.as_ref().expect("pending").isr.clone();
+    state.on_reply(&isr, EPOCHS, reply, at(seconds))
+}
+
+#[test]
+fn follower_joins_at_the_high_watermark_and_epoch_start() {
+    let mut state = leader(&[1, 2]);
+    fetched(&mut state, 3, 9, 10, 0);
+    assert_eq!(proposed(&mut state, 0), None);
+    fetched(&mut state, 3, 10, 10, 0);
+    assert_eq!(proposed(&mut state, 0), Some(vec![1, 2, 3]));
+    assert!(state.is_in_maximal_isr(BrokerId(3)), "it counts before the controller responds");
+    assert_eq!(proposed(&mut state, 0), None, "one request in flight");
+}
+
+#[test]
+fn corrupt_fenced_or_reregistered_follower_does_not_join() {
+    let mut unfit = leader(&[1, 2]);
+    unfit.terms.unfit = set(&[3]);
+    fetched(&mut unfit, 3, 10, 10, 0);
+    assert_eq!(proposed(&mut unfit, 0), None);
+    for epoch in [None, Some(BrokerEpoch(8))] {
+        let mut state = leader(&[1, 2]);
+        let facts = FollowerFacts {
+            broker: BrokerId(3),
+            broker_epoch: BrokerEpoch(7),
+            counted: Offset(10),
+            log_start: Offset(0),
+            compacted_to: Offset(0),
+        };
+        let live = |broker: BrokerId| if broker == BrokerId(3) { epoch } else { Some(BrokerEpoch(7)) };
+        state.on_follower(
+            facts,
+            Offset(10),
+            Moment { now: at(0), lag_time: LAG_TIME, live: &live, joinable: &live },
+        );
+        assert_eq!(proposed(&mut state, 0), None, "{epoch:?}");
+    }
+}
+
+#[test]
+fn lagging_follower_is_removed_and_counts_until_the_change_commits() {
+    let mut state = leader(&[1, 2, 3]);
+    fetched(&mut state, 2, 10, 10, 0);
+    fetched(&mut state, 3, 10, 10, 0);
+    // An hour passes without records. Then broker 3 stops receiving.
+    state.observe(Offset(11), moment(3600));
+    fetched(&mut state, 2, 11, 11, 3601);
+    state.on_own_offset(Ends { log: Offset(11), own: Offset(11) });
+    state.observe(Offset(11), moment(3610));
+    assert_eq!(proposed(&mut state, 3610), None);
+    state.observe(Offset(11), moment(3611));
+    assert_eq!(proposed(&mut state, 3611), Some(vec![1, 2]));
+    assert_eq!(state.advance(Offset(11)), None, "it still counts");
+    let committed = Reply::Committed { leader_epoch: EPOCHS.0, partition_epoch: PartitionEpoch(6) };
+    assert!(reply(&mut state, committed, 3611));
+    assert_eq!(state.advance(Offset(11)), Some(Offset(11)));
+}
+
+#[test]
+fn follower_with_a_small_constant_lag_stays_in_the_isr() {
+    let mut state = leader(&[1, 2]);
+    for second in 0..100i64 {
+        let seconds = u64::try_from(second).expect("positive");
+        fetched(&mut state, 2, 10 + (second - 3).max(0), 10 + second, seconds);
+        state.observe(Offset(10 + second), moment(seconds));
+        assert_eq!(proposed(&mut state, seconds), None, "after {second} s");
+    }
+}
+
+#[test]
+fn each_reply_keeps_resends_or_drops_the_pending_change() {
+    let joining = || {
+        let mut state = leader(&[1, 2]);
+        fetched(&mut state, 3, 10, 10, 0);
+        assert!(proposed(&mut state, 0).is_some());
+        state
+    };
+    let counts = |state: &LeaderState| state.is_in_maximal_isr(BrokerId(3));
+    // Never sent: the change is dropped, because no attempt can arrive.
+    let mut state = joining();
+    reply(&mut state, Reply::NotAttempted, 0);
+    assert!(!counts(&state));
+    // Unknown outcome: the change is resent, and stays pending even if the retry is never sent.
+    let mut state = joining();
+    reply(&mut state, Reply::Unknown, 0);
+    assert_eq!((proposed(&mut state, 0), counts(&state)), (None, true));
+    assert_eq!(proposed(&mut state, 1), Some(vec![1, 2, 3]));
+    reply(&mut state, Reply::NotAttempted, 1);
+    assert!(counts(&state));
+    // No response: the change is resent.
+    assert_eq!(proposed(&mut state, 2), Some(vec![1, 2, 3]));
+    assert_eq!(proposed(&mut state, 3), None);
+    assert_eq!(proposed(&mut state, 6), Some(vec![1, 2, 3]));
+    // The partition record changed: the leader waits for the image.
+    let mut state = joining();
+    reply(&mut state, Reply::RecordMoved, 0);
+    assert_eq!((proposed(&mut state, 100), counts(&state)), (None, true));
+    let ends = Ends { log: Offset(10), own: Offset(10) };
+    state.renew(terms(6, &[1, 2]), ends, at(0));
+    assert!(!counts(&state));
+    // A response to a change that is no longer pending is ignored.
+    let mut state = joining();
+    let isr = state.pending.as_ref().expect("pending").isr.clone();
+    state.renew(terms(6, &[1, 2]), ends, at(0));
+    let committed = Reply::Committed { leader_epoch: EPOCHS.0, partition_epoch: PartitionEpoch(6) };
+    assert!(!state.on_reply(&isr, EPOCHS, committed, at(0)));
+    assert!(!counts(&state));
+}
+
+#[test]
+fn proposal_results_are_classified() {
+    let partition =
+        TopicPartition { topic: TopicId(uuid::Uuid::nil()), partition: cairn_base::ids::PartitionIndex(0) };
+    let (leader_epoch, partition_epoch) = EPOCHS;
+    let answered = |ineligible| {
+        let outcome = Outcome::Partition { leader_epoch, partition_epoch, ineligible };
+        Ok(Committed { index: MetadataIndex(9), outcome })
+    };
+    let refused = |rejection| Err(ProposeError::Rejected(rejection));
+    assert_eq!(Reply::of(&answered(false)), Reply::Committed { leader_epoch, partition_epoch });
+    assert_eq!(Reply::of(&answered(true)), Reply::RecordMoved);
+    let not_controller = Rejection::NotController { partition, leader_epoch, partition_epoch };
+    assert_eq!(Reply::of(&refused(not_controller)), Reply::Unknown);
+    let fenced = Rejection::FencedLeaderEpoch { partition, sent: LeaderEpoch(0), current: leader_epoch };
+    assert_eq!(Reply::of(&refused(fenced)), Reply::RecordMoved);
+    assert_eq!(Reply::of(&Err(ProposeError::Busy { waiting: 1 })), Reply::NotAttempted);
+}

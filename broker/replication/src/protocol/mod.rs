@@ -1,0 +1,9 @@
+//! The decisions of the replication protocol. Nothing here does I/O, takes a lock or reads a clock.
+
+pub(crate) mod floor;
+pub(crate) mod follower;
+pub(crate) mod isr;
+pub(crate) mod leader;
+pub(crate) mod rejections;
+pub(crate) mod resign;
+pub(crate) mod scheduler;

@@ -1,0 +1,59 @@
+//! Requests to a partition and their responses. Responses are non-blocking callbacks, so a request needs no task or
+//! channel.
+
+use crate::{DeleteRecordsError, ProduceError};
+use bytes::Bytes;
+use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
+
+/// When a batch is acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Acks {
+    /// Once the high watermark covers the batch.
+    All,
+    /// Once the leader's own durable end covers it.
+    Leader,
+    /// Immediately after the append. Errors are still reported.
+    None,
+}
+
+/// One batch for one partition.
+#[derive(Debug)]
+pub struct ProduceRequest {
+    /// The partition to append to.
+    pub partition: TopicPartition,
+    /// The leader epoch that the client knows.
+    pub leader_epoch: Option<LeaderEpoch>,
+    /// When to acknowledge the batch.
+    pub acks: Acks,
+    /// Exactly one record batch, as received.
+    pub batch: Bytes,
+}
+
+/// The result of a successful append.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Produced {
+    /// Offset of its first record; the original one for a duplicate.
+    pub base_offset: Offset,
+    /// The offset after its last record.
+    pub end_offset: Offset,
+    /// The append time, if the topic uses `LogAppendTime`.
+    pub append_time_ms: Option<i64>,
+    /// The partition's first offset.
+    pub log_start: Offset,
+    /// The epoch it was appended in.
+    pub leader_epoch: LeaderEpoch,
+}
+
+/// Called exactly once, on an append worker or the journal thread. It must not block or call back into
+/// [`Replicas`](crate::Replicas). A partition's successes arrive in offset order, but errors may overtake them.
+pub type OnProduced = Box<dyn FnOnce(Result<Produced, ProduceError>) + Send>;
+
+/// Called exactly once, with the new log start once that is durable. The rules of [`OnProduced`] apply.
+pub type OnDeleted = Box<dyn FnOnce(Result<Offset, DeleteRecordsError>) + Send>;
+
+/// Wakes a fetcher that waits on many partitions, with one token per partition.
+pub trait FetchWaker: Send + Sync {
+    /// The partition with this token may have records or an error to return. Must not block or call back into
+    /// [`Replicas`](crate::Replicas).
+    fn wake(&self, token: u64);
+}

@@ -1,0 +1,95 @@
+//! Options and dependencies for opening the partitions.
+
+use cairn_base::{clock::SharedClock, ids::BrokerId};
+use cairn_disk::SharedDisk;
+use cairn_storage::{CommitDriver, StoreOptions};
+use std::{path::PathBuf, time::Duration};
+
+/// Which threads validate and append.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lanes {
+    /// This many dedicated worker threads.
+    Threads(usize),
+    /// The thread that calls `produce`. For tests and simulations.
+    Inline,
+}
+
+/// Limits and timeouts of the partitions, with defaults.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplicasOptions {
+    /// Options of the store.
+    pub store: StoreOptions,
+    /// Queue capacity of one append worker. Further requests are rejected as overloaded.
+    pub lane_requests_max: usize,
+    /// Maximum decompressed size of a batch. Batches are decompressed only to validate them.
+    pub decompressed_bytes_max: usize,
+    /// How often retention checks the logs that have records.
+    pub retention_interval: Duration,
+    /// A follower that has not been caught up for this long leaves the ISR.
+    pub lag_time: Duration,
+    /// Record bytes that may be in flight to one follower. The follower reports what it consumed after each sync.
+    pub window_bytes: u64,
+    /// Rate limit for a leader's disk reads for one follower that is catching up. `None` is unlimited.
+    pub catch_up_bytes_per_second: Option<u64>,
+    /// The planted bug to enable.
+    #[cfg(feature = "planted-bugs")]
+    pub plant: Option<ReplicationPlant>,
+}
+
+/// Deliberate bugs that show that the checkers detect them. Never in a release build.
+#[cfg(feature = "planted-bugs")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplicationPlant {
+    /// The high watermark waits only for the committed ISR, not for proposed members.
+    CommittedIsrCounts,
+    /// A follower reports what it has not synced yet.
+    AckBeforeDurable,
+    /// A new follower truncates its log to its high watermark, regardless of the epochs.
+    TruncateToHighWatermark,
+    /// A leader uses a follower's position before it has checked that their logs match.
+    StateBeforeDivergence,
+    /// A follower reports the leader's log start as its own before its deletion is durable.
+    LogStartCopied,
+    /// A leader drops a pending ISR change whose outcome is unknown.
+    ChangeForgotten,
+    /// The cleaning floor waits for the ISR only, not for all assigned replicas.
+    FloorOverIsr,
+    /// A log with deleted records accepts any sequence from an unknown producer.
+    AnySequenceAfterDeletion,
+    /// A producer that may have written before continues at any sequence, even if an earlier batch was rejected.
+    RejectionsIgnored,
+}
+
+impl Default for ReplicasOptions {
+    fn default() -> Self {
+        Self {
+            store: StoreOptions::default(),
+            lane_requests_max: 65_536,
+            decompressed_bytes_max: 32 << 20,
+            retention_interval: Duration::from_secs(30),
+            lag_time: Duration::from_secs(10),
+            window_bytes: 32 << 20,
+            catch_up_bytes_per_second: None,
+            #[cfg(feature = "planted-bugs")]
+            plant: None,
+        }
+    }
+}
+
+/// Everything needed to open the partitions.
+pub struct ReplicasSetup {
+    /// The file system.
+    pub disk: SharedDisk,
+    /// The store's directory (`<data-dir>/data`). It is created if missing, but its parent must exist.
+    pub path: PathBuf,
+    /// This broker's id.
+    pub broker: BrokerId,
+    /// Limits and timeouts.
+    pub options: ReplicasOptions,
+    /// The clock.
+    pub clock: SharedClock,
+    /// Which thread commits the journal.
+    pub driver: CommitDriver,
+    /// Which threads append.
+    pub lanes: Lanes,
+}

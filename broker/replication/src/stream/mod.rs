@@ -1,0 +1,211 @@
+//! The replication messages between a leader and a follower, and the two ends of the link that carries them. One link
+//! per broker pair and direction carries all partitions, each as its own stream. The ends are state machines without a
+//! runtime: their owner moves the messages, over a socket or by direct calls.
+//!
+//! ```text
+//!  leader:   Feed::next, next_cold ─► pushes ─────────────► Following::receive   (may block: it appends)
+//!            Feed::receive ◄──────────────────── report ◄── Following::report    (after each sync of the journal)
+//! ```
+//!
+//! Invariants:
+//! * A position carries a stream number that increases whenever its partition restarts the stream. A push with another
+//!   number is dropped.
+//! * Messages in one direction arrive in order or not at all. A link that loses one is ended and replaced.
+//! * An end costs nothing while no partition has anything to send.
+
+pub(crate) mod receiver;
+pub(crate) mod registry;
+pub(crate) mod sender;
+
+use crate::Replicas;
+use bytes::Bytes;
+use cairn_base::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, TopicPartition};
+use cairn_metadata::Command;
+use cairn_storage::{Cleaning, DeletionCause};
+use receiver::FollowingQueue;
+use sender::FeedQueue;
+use std::sync::Arc;
+
+/// Identifies the replication stream that a message belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stretch {
+    /// The replicated partition.
+    pub partition: TopicPartition,
+    /// The leader epoch that both brokers must be in.
+    pub leader_epoch: LeaderEpoch,
+    /// The stream number. The follower chooses a higher one each time it restarts the stream.
+    pub number: u64,
+}
+
+/// Follower to leader: the follower's progress in one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Position {
+    /// The stream id. A new number asks the leader to send from `next_offset`.
+    pub stretch: Stretch,
+    /// The follower's log end.
+    pub next_offset: Offset,
+    /// The latest leader epoch in the follower's log, if it has one.
+    pub last_epoch: Option<LeaderEpoch>,
+    /// The exclusive end of what counts towards the high watermark: synced, or written with `durability=async`.
+    pub counted: Offset,
+    /// The follower's durable log start.
+    pub log_start: Offset,
+    /// The follower could not apply a push. It drops all pushes until it restarts the stream, so the leader sends none.
+    pub pauses: bool,
+    /// Its input to the cleaning floor: [`Log::checkpointed_compacted_to`](cairn_storage::Log::checkpointed_compacted_to).
+    pub compacted_to: Offset,
+}
+
+/// Follower to leader: everything that changed since the last report.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Report {
+    /// Record bytes consumed from this link since it opened. The leader measures its in-flight window from here.
+    pub bytes_taken: u64,
+    /// At most one position per partition.
+    pub positions: Vec<Position>,
+}
+
+/// Leader to follower, about one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Push {
+    /// Records, or only a new high watermark, log start or cleaning floor.
+    Records(PushedRecords),
+    /// The follower's log has records that the leader's lacks. Gives an upper bound for the point of divergence.
+    Diverging {
+        /// The stream of the position that this responds to.
+        stretch: Stretch,
+        /// The largest epoch of the leader's log that is not above the follower's last one.
+        epoch: LeaderEpoch,
+        /// The end offset of that epoch in the leader's log.
+        end: Offset,
+    },
+    /// The leader rejects the position.
+    Refused {
+        /// The stream of the position that this responds to.
+        stretch: Stretch,
+        /// The reason for the rejection.
+        reason: Refusal,
+    },
+}
+
+impl Push {
+    /// Returns the stream that this push belongs to.
+    pub fn stretch(&self) -> &Stretch {
+        match self {
+            Self::Records(PushedRecords { stretch, .. })
+            | Self::Diverging { stretch, .. }
+            | Self::Refused { stretch, .. } => stretch,
+        }
+    }
+}
+
+/// Records for a follower.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PushedRecords {
+    /// The stream that these records belong to.
+    pub stretch: Stretch,
+    /// The log end that the follower must have when this arrives. A mismatch means that a push was lost.
+    pub from: Offset,
+    /// The offset after these batches.
+    pub next_offset: Offset,
+    /// Whole batches, with the offsets and epochs of the leader's log. May be empty.
+    pub batches: Bytes,
+    /// The leader's high watermark.
+    pub high_watermark: Offset,
+    /// The leader's log start.
+    pub log_start: Offset,
+    /// Why the log start is above 0.
+    pub start_cause: Option<DeletionCause>,
+    /// The partition's cleaning floor, and the offsets that go with it.
+    pub cleaning: Cleaning,
+}
+
+impl PushedRecords {
+    /// Whether there are records and all were committed without this follower, so that no producer is waiting for it.
+    pub fn is_backlog(&self) -> bool {
+        !self.batches.is_empty() && self.next_offset <= self.high_watermark
+    }
+}
+
+/// Why a position was rejected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// The leader has a newer leader epoch. The follower waits for its own image to catch up.
+    FencedLeaderEpoch {
+        /// The leader's current epoch.
+        current: LeaderEpoch,
+    },
+    /// The follower is not a replica of the partition. It waits for its own image to catch up.
+    NotReplica,
+    /// The leader has deleted the next records, or those needed to find the point of divergence. The follower resets
+    /// its log to the leader's log start.
+    OutOfRange {
+        /// The leader's log start.
+        log_start: Offset,
+        /// Why the log start is above 0.
+        start_cause: Option<DeletionCause>,
+        /// The leader's state for producers whose batches were below the log start
+        /// ([`Log::beginning`](cairn_storage::Log::beginning)).
+        producers: Bytes,
+    },
+    /// The leader cannot read its own log at that offset.
+    Unreadable,
+}
+
+/// Notified when an end of a link has something to send. The thread that caused the event calls it with no lock held.
+/// It must not block or call back into [`Replicas`]. Wake-ups may be coalesced.
+pub trait LinkWaker: Send + Sync {
+    /// [`Feed::next`] or [`Following::report`] has something to return.
+    fn wake(&self);
+    /// [`Feed::next_cold`] has something to return.
+    fn wake_cold(&self) {}
+}
+
+/// The leader's end of a link. Dropping it ends the link.
+pub struct Feed {
+    pub(crate) queue: Arc<FeedQueue>,
+    pub(crate) replicas: Replicas,
+}
+
+/// The follower's end of a link. Dropping it ends the link.
+pub struct Following {
+    pub(crate) queue: Arc<FollowingQueue>,
+    pub(crate) replicas: Replicas,
+}
+
+/// A leader's request to the controller to change the ISR or to resign. A partition has one at a time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IsrChange {
+    /// The partition to change.
+    pub partition: TopicPartition,
+    /// The requesting leader, which is this broker.
+    pub broker: BrokerId,
+    /// The leader's broker epoch.
+    pub broker_epoch: BrokerEpoch,
+    /// The leader epoch that the leader knows.
+    pub leader_epoch: LeaderEpoch,
+    /// The partition epoch that the leader knows.
+    pub partition_epoch: PartitionEpoch,
+    /// The proposed ISR. Each member has the broker epoch under which it caught up.
+    pub isr: Vec<(BrokerId, BrokerEpoch)>,
+    /// The leader resigns instead of changing the ISR.
+    pub resigns: bool,
+}
+
+impl IsrChange {
+    /// Returns the metadata command to propose.
+    pub fn command(&self) -> Command {
+        let IsrChange { partition, broker, broker_epoch, leader_epoch, partition_epoch, .. } = *self;
+        if self.resigns {
+            return Command::ResignLeadership {
+                partition,
+                broker,
+                broker_epoch,
+                leader_epoch,
+                partition_epoch,
+            };
+        }
+        let isr = self.isr.clone();
+        Command::ChangePartition { partition, broker, broker_epoch, leader_epoch, partition_epoch, isr }
+    }
+}

@@ -1,5 +1,0 @@
-//! Tests the quorum on real directories: openraft's storage suite, and several brokers in one process.
-
-mod cluster;
-pub(in super::super) mod network;
-mod storage_suite;

@@ -1,0 +1,159 @@
+//! Leader elections that an operator requests: preferred leader election or, as a last resort, unclean election.
+
+use crate::service::{Broker, Context, Refusal, TopicError, within};
+use cairn_base::ids::{BrokerId, PartitionEpoch, PartitionIndex, TopicPartition};
+use cairn_metadata::ProposeError;
+use cairn_metadata::{ClusterState, Command, PartitionRecord, Rejection};
+use futures_util::{StreamExt as _, stream};
+
+/// Maximum number of elections proposed concurrently.
+const AT_A_TIME: usize = 256;
+
+/// Why no leader was elected.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum ElectionError {
+    /// The topic does not exist, or the proposal failed.
+    #[error(transparent)]
+    Topic(#[from] TopicError),
+    /// The preferred replica is already the leader.
+    #[error("the preferred replica is already the leader")]
+    NotNeeded,
+    /// The first replica cannot lead now.
+    #[error(
+        "the preferred leader, broker {preferred}, is not in sync or not running: start it, and wait until it has caught up"
+    )]
+    PreferredNotAvailable {
+        /// The preferred replica.
+        preferred: BrokerId,
+    },
+}
+
+/// An unclean election: makes a replica that may lack records the leader of a leaderless partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LossyElection {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition.
+    pub partition: PartitionIndex,
+    /// The replica to elect.
+    pub replica: BrokerId,
+    /// The partition epoch that the operator saw.
+    pub partition_epoch: PartitionEpoch,
+    /// Confirms that acknowledged records may be lost permanently.
+    pub accept_data_loss: bool,
+}
+
+/// A topic name and partition index.
+pub type NamedPartition = (String, PartitionIndex);
+
+impl Broker {
+    /// Runs preferred leader election for `partitions` or, if it is empty, for all partitions that need it. Returns one
+    /// result per partition.
+    ///
+    /// # Errors
+    /// Too many partitions, or the broker is shutting down.
+    pub async fn elect_preferred(
+        &self,
+        context: &Context,
+        partitions: Vec<NamedPartition>,
+    ) -> Result<Vec<(NamedPartition, Result<BrokerId, ElectionError>)>, Refusal> {
+        let patience = self.admission().admit(context)?;
+        self.check_places(partitions.len())?;
+        let partitions =
+            if partitions.is_empty() { led_by_others(&self.metadata().image()) } else { partitions };
+        let one = |named: NamedPartition| async move {
+            let outcome = within(patience, self.elect_preferred_one(&named)).await;
+            (named, outcome.unwrap_or(Err(TopicError::TimedOut.into())))
+        };
+        Ok(stream::iter(partitions).map(one).buffered(AT_A_TIME).collect().await)
+    }
+
+    async fn elect_preferred_one(&self, (topic, index): &NamedPartition) -> Result<BrokerId, ElectionError> {
+        let topic = self.topic_soon(topic).await?.id;
+        let partition = TopicPartition { topic, partition: *index };
+        let mut refused = None;
+        let changed = self.change_partition(partition, |image, record| {
+            let checked = preferred(image, record);
+            let command = checked.as_ref().ok().map(|_| Command::MoveLeader {
+                partition,
+                partition_epoch: record.partition_epoch,
+                to: None,
+            });
+            refused = Some(checked);
+            Ok(command)
+        });
+        changed.await.map_err(TopicError::Propose)?;
+        refused.unwrap_or(Err(ElectionError::NotNeeded))
+    }
+
+    /// Elects a leader even if it lacks records.
+    ///
+    /// # Errors
+    /// The partition has changed, has a leader, or the loss is not accepted: see [`Rejection`].
+    pub async fn elect_lossy(
+        &self,
+        context: &Context,
+        election: &LossyElection,
+    ) -> Result<BrokerId, ElectionError> {
+        let patience = self.admission().admit(context).map_err(TopicError::Refused)?;
+        let partition =
+            TopicPartition { topic: self.topic_named(&election.topic)?.id, partition: election.partition };
+        let command = Command::ElectUnclean {
+            partition,
+            partition_epoch: election.partition_epoch,
+            replica: election.replica,
+            accept_data_loss: election.accept_data_loss,
+        };
+        let proposed = within(patience, self.metadata().propose(command)).await;
+        proposed.ok_or(TopicError::TimedOut)?.map_err(TopicError::Propose)?;
+        Ok(election.replica)
+    }
+}
+
+/// The preferred leader, if it can take over.
+fn preferred(image: &ClusterState, record: &PartitionRecord) -> Result<BrokerId, ElectionError> {
+    let first = record.replicas.iter().next();
+    let unknown = || TopicError::Propose(ProposeError::Rejected(Rejection::Invalid("no replicas".into())));
+    let preferred = first.ok_or_else(unknown)?;
+    if record.leader == Some(preferred) {
+        return Err(ElectionError::NotNeeded);
+    }
+    let is_live = image.broker(preferred).is_some_and(cairn_metadata::BrokerRecord::is_live);
+    match is_live && record.isr.contains(preferred) {
+        true => Ok(preferred),
+        false => Err(ElectionError::PreferredNotAvailable { preferred }),
+    }
+}
+
+fn led_by_others(image: &ClusterState) -> Vec<NamedPartition> {
+    let topics = image.names.values().filter_map(|id| image.topic(*id));
+    let of_topic = topics.flat_map(|topic| {
+        let elsewhere = topic.numbered().filter(|(_, record)| record.leader != record.replicas.iter().next());
+        elsewhere.map(|(index, _)| (topic.name.clone(), index))
+    });
+    of_topic.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service::fixture::{PARTITION, fence, three_brokers};
+
+    fn decide(state: &ClusterState) -> Result<BrokerId, ElectionError> {
+        preferred(state, state.partition(PARTITION).expect("there"))
+    }
+
+    #[test]
+    fn first_replica_is_preferred_only_while_in_sync() {
+        let mut state = three_brokers();
+        assert!(matches!(decide(&state), Err(ElectionError::NotNeeded)));
+        assert!(led_by_others(&state).is_empty());
+        fence(&mut state, 1);
+        let away = decide(&state);
+        assert!(
+            matches!(away, Err(ElectionError::PreferredNotAvailable { preferred: BrokerId(1) })),
+            "{away:?}"
+        );
+        assert_eq!(led_by_others(&state), [("t".to_owned(), PartitionIndex(0))]);
+    }
+}

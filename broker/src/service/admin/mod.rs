@@ -1,0 +1,10 @@
+//! Administrative operations on topics, partitions, settings and the quorum.
+
+pub(super) mod broker_configs;
+pub(super) mod config_changes;
+pub(super) mod configs;
+pub(super) mod elections;
+pub(super) mod partitions;
+pub(super) mod quorum;
+pub(super) mod reassignments;
+pub(super) mod topics;

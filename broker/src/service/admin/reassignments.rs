@@ -1,0 +1,261 @@
+//! Starts, cancels and lists partition reassignments for an operator. The metadata state machine decides the steps of a
+//! reassignment and when it is complete.
+//!
+//! Invariant: a change is proposed against the partition epoch that this broker saw. If the partition has changed
+//! since, the change is computed again instead of overwriting the newer state.
+
+use crate::service::{Broker, Context, Refusal, TopicError, within};
+use cairn_base::ids::{BrokerId, PartitionIndex, TopicPartition};
+use cairn_metadata::ProposeError;
+use cairn_metadata::{
+    BrokerSet, ClusterState, Command, Committed, Leaderless, PartitionRecord, Reason, Rejection, explain,
+};
+use futures_util::{StreamExt as _, stream};
+use std::{sync::Arc, time::Duration};
+
+/// Maximum number of partition changes proposed concurrently.
+const AT_A_TIME: usize = 256;
+/// Maximum attempts to change a partition that is being modified concurrently.
+const ATTEMPTS: usize = 5;
+
+/// The target replicas of a reassignment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Placement {
+    /// On these brokers, the preferred leader first.
+    On(BrokerSet),
+    /// Replicas that the broker chooses, keeping the current ones where possible.
+    Chosen {
+        /// The candidate brokers; empty means all brokers.
+        among: Arc<[BrokerId]>,
+        /// The number of replicas; 0 keeps the current number.
+        replication_factor: u32,
+    },
+    /// The replicas from before the current reassignment, which cancels it.
+    AsBefore,
+}
+
+/// A request to start or cancel one partition's reassignment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Move {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition.
+    pub partition: PartitionIndex,
+    /// The target replicas.
+    pub to: Placement,
+}
+
+/// The progress of draining a broker.
+#[derive(Clone, Debug, Default)]
+pub struct DrainProgress {
+    /// The number of partitions that still have a replica on the broker.
+    pub held: u64,
+    /// How many of them cannot currently be reassigned.
+    pub stuck: u64,
+    /// The first 100 stuck partitions, each with the reason.
+    pub reasons: Vec<(String, PartitionIndex, Reason)>,
+}
+
+/// Maximum number of stuck partitions that are listed by name.
+const REASONS_MAX: usize = 100;
+
+impl Broker {
+    /// Starts or cancels reassignments. Returns each partition's target replicas or error, in request order.
+    ///
+    /// # Errors
+    /// Too many partitions, or the broker is shutting down.
+    pub async fn reassign(
+        &self,
+        context: &Context,
+        moves: Vec<Move>,
+    ) -> Result<Vec<Result<BrokerSet, TopicError>>, Refusal> {
+        let patience = self.admission().admit(context)?;
+        self.check_places(moves.len())?;
+        let one = |wanted: Move| async move {
+            let outcome = within(patience, self.reassign_one(&wanted)).await;
+            outcome.unwrap_or(Err(TopicError::TimedOut))
+        };
+        Ok(stream::iter(moves).map(one).buffered(AT_A_TIME).collect().await)
+    }
+
+    async fn reassign_one(&self, wanted: &Move) -> Result<BrokerSet, TopicError> {
+        let topic = self.topic_soon(&wanted.topic).await?.id;
+        let partition = TopicPartition { topic, partition: wanted.partition };
+        let mut target = BrokerSet::default();
+        self.change_partition(partition, |image, record| {
+            let (chosen, command) = decide(image, (partition, record), &wanted.to)?;
+            target = chosen;
+            Ok(command)
+        })
+        .await?;
+        Ok(target)
+    }
+
+    /// Proposes the command that `command` builds from the partition's current state, and retries if that state was
+    /// stale. Returns `None` if no change is needed.
+    pub(in crate::service) async fn change_partition(
+        &self,
+        partition: TopicPartition,
+        mut command: impl FnMut(&ClusterState, &PartitionRecord) -> Result<Option<Command>, Rejection>,
+    ) -> Result<Option<Committed>, ProposeError> {
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            let image = self.metadata().image();
+            let record = image.partition(partition).ok_or(Rejection::UnknownPartition { partition })?;
+            let Some(command) = command(&image, record)? else { return Ok(None) };
+            match self.metadata().propose(command).await {
+                Err(ProposeError::Rejected(Rejection::StalePartitionEpoch { .. })) if attempts < ATTEMPTS => {
+                    // The conflicting change is about to reach this broker's image.
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                }
+                outcome => return outcome.map(Some),
+            }
+        }
+    }
+
+    /// Lists the reassignments in progress for `topic`, or for all topics if it is empty, sorted by topic and
+    /// partition.
+    ///
+    /// # Errors
+    /// No such topic, or the broker is shutting down.
+    pub fn reassignments(
+        &self,
+        context: &Context,
+        topic: &str,
+    ) -> Result<Vec<(String, PartitionIndex, PartitionRecord)>, TopicError> {
+        self.admission().admit(context)?;
+        if !topic.is_empty() {
+            self.topic_named(topic)?;
+        }
+        let image = self.metadata().image();
+        let topics = image.names.iter().filter(|(name, _)| topic.is_empty() || *name == topic);
+        let mut moving = Vec::new();
+        for topic in topics.filter_map(|(_, id)| image.topic(*id)) {
+            let on_their_way = topic.numbered().filter(|(_, record)| !record.target.is_empty());
+            moving.extend(on_their_way.map(|(index, record)| (topic.name.clone(), index, record.clone())));
+        }
+        Ok(moving)
+    }
+
+    /// Starts draining a broker and returns the progress. With `retiring` false, stops draining and leaves the
+    /// remaining replicas in place.
+    ///
+    /// # Errors
+    /// The broker does not exist, or the proposal failed.
+    pub async fn drain(
+        &self,
+        context: &Context,
+        broker: BrokerId,
+        retiring: bool,
+    ) -> Result<DrainProgress, TopicError> {
+        let patience = self.admission().admit(context)?;
+        let is_said =
+            |image: &ClusterState| image.broker(broker).is_some_and(|known| known.retiring == retiring);
+        if !is_said(&self.metadata().image()) {
+            let command = Command::RetireBroker { broker, retiring };
+            within(patience, self.metadata().propose(command)).await.ok_or(TopicError::TimedOut)??;
+        }
+        Ok(held(&self.metadata().image(), broker))
+    }
+}
+
+impl Broker {
+    /// Removes a permanently stopped broker from the cluster. Topic deletions no longer wait for it.
+    ///
+    /// # Errors
+    /// The broker is running, is a voter or holds replicas, or the proposal failed.
+    pub async fn remove_broker(&self, context: &Context, broker: BrokerId) -> Result<(), TopicError> {
+        let patience = self.admission().admit(context)?;
+        if self.quorum_view().voters.iter().any(|voter| voter.broker == broker) {
+            let votes = format!(
+                "broker {broker} is a voter: remove it from the quorum first (cairn cluster remove-voter {broker})"
+            );
+            return Err(ProposeError::Rejected(Rejection::Invalid(votes)).into());
+        }
+        let propose = self.metadata().propose(Command::RemoveBroker { broker });
+        within(patience, propose).await.ok_or(TopicError::TimedOut)??;
+        Ok(())
+    }
+}
+
+/// Returns the partition's target replicas and the command to propose, or no command if it already has them.
+fn decide(
+    image: &ClusterState,
+    (partition, record): (TopicPartition, &PartitionRecord),
+    to: &Placement,
+) -> Result<(BrokerSet, Option<Command>), Rejection> {
+    let target = match to {
+        Placement::On(brokers) => brokers.clone(),
+        Placement::Chosen { among, replication_factor } => {
+            image.choose_replicas(partition, among, *replication_factor)?
+        }
+        Placement::AsBefore => record.replicas.filter(|broker| !record.adding.contains(broker)),
+    };
+    keep_the_last(record, &target)?;
+    let partition_epoch = record.partition_epoch;
+    let command = match to {
+        Placement::AsBefore => Some(Command::CancelReassignment { partition, partition_epoch }),
+        _ if record.target.is_empty() && target == record.replicas => None,
+        _ => {
+            let replicas = target.clone();
+            Some(Command::ReassignPartition { partition, partition_epoch, replicas })
+        }
+    };
+    Ok((target, command))
+}
+
+/// Protects the data of a leaderless partition. The target must keep any adding replica that was complete: it would be
+/// deleted immediately, and an older replica that has missed every record since could then become leader. The target
+/// also must not have fewer replicas than the minimum ISR: the next leader is chosen by comparing that many, and a sole
+/// replica would be elected without a comparison.
+fn keep_the_last(record: &PartitionRecord, target: &BrokerSet) -> Result<(), Rejection> {
+    let is_complete = |broker: BrokerId| record.isr.contains(broker) || record.elr.contains(broker);
+    if record.leader.is_some() || target.iter().any(is_complete) {
+        return Ok(());
+    }
+    if u32::try_from(target.len()).is_ok_and(|replicas| replicas < record.min_isr) {
+        return Err(Rejection::Invalid(format!(
+            "the partition has no leader and acknowledged records are on {} of its replicas, so it must keep at least that many: wait until it has a leader",
+            record.min_isr
+        )));
+    }
+    let was_complete = |broker: BrokerId| {
+        let is_candidate = |known: &Leaderless| known.candidates.contains(broker);
+        record.last_elr.contains(broker) || record.leaderless.as_deref().is_some_and(is_candidate)
+    };
+    let dropped = record.adding.filter(|broker| !target.contains(broker) && was_complete(broker));
+    if dropped.is_empty() {
+        return Ok(());
+    }
+    let dropped: Vec<_> = dropped.iter().map(|broker| broker.to_string()).collect();
+    Err(Rejection::Invalid(format!(
+        "the partition has no leader, and the data that this would delete, on broker {}, may be the only copy of acknowledged records: wait until it has a leader, or elect another replica and accept the loss (cairn topic elect-leaders --unclean)",
+        dropped.join(" and ")
+    )))
+}
+
+fn held(image: &ClusterState, broker: BrokerId) -> DrainProgress {
+    let mut progress = DrainProgress::default();
+    // A leaderless partition has no source to copy from, and a broker that is down or full cannot receive a replica.
+    let holds_up = |record: &PartitionRecord, reason: &Reason| match reason {
+        Reason::NowhereToGo { .. } | Reason::WaitingFor { .. } | Reason::NoCompleteReplica { .. } => true,
+        Reason::BrokerAway { broker } | Reason::Disk { broker, .. } => record.adding.contains(*broker),
+        _ => false,
+    };
+    for (id, topic) in &image.topics {
+        for (partition, record) in topic.numbered().filter(|(_, record)| record.replicas.contains(broker)) {
+            progress.held += 1;
+            let reasons = explain(image, TopicPartition { topic: *id, partition });
+            let Some(reason) = reasons.into_iter().find(|reason| holds_up(record, reason)) else { continue };
+            progress.stuck += 1;
+            if progress.reasons.len() < REASONS_MAX {
+                progress.reasons.push((topic.name.clone(), partition, reason));
+            }
+        }
+    }
+    progress
+}
+
+#[cfg(test)]
+mod tests;

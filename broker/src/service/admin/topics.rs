@@ -1,0 +1,367 @@
+//! Creates, alters, deletes and describes topics. A change returns once it is durable and applied on this broker, so
+//! the next request sees it.
+
+mod error;
+
+pub use error::TopicError;
+
+use crate::service::{Broker, Context, Refusal, within};
+use cairn_base::ids::{MetadataIndex, TopicId, TopicPartition};
+use cairn_coordinator::OFFSETS_TOPIC;
+use cairn_metadata::ProposeError;
+use cairn_metadata::{
+    BrokerSet, ClusterState, Command, Outcome, Reason, Rejection, Topic, explain,
+    topic_config::{MAX_MESSAGE_BYTES, MAX_MESSAGE_BYTES_MAX},
+};
+use cairn_replication::PartitionStatus;
+use std::{collections::BTreeMap, ops::Bound, sync::Arc, time::Duration};
+use uuid::Uuid;
+
+/// The default number of topics per response.
+const LIST_LIMIT: usize = 1000;
+/// The time in which an image published on one broker reaches all others in a healthy cluster.
+const NEWS_WITHIN: Duration = Duration::from_millis(200);
+/// The maximum number of topics per response.
+const LIST_LIMIT_MAX: usize = 10_000;
+
+/// A topic to create. `None` selects the broker's default.
+#[derive(Clone, Debug)]
+pub struct NewTopic {
+    /// The topic's name.
+    pub name: String,
+    /// The number of partitions.
+    pub partitions: Option<u32>,
+    /// The number of replicas per partition.
+    pub replication_factor: Option<u32>,
+    /// The replicas of each partition, preferred leader first. If empty, the cluster chooses them.
+    pub assignment: Vec<BrokerSet>,
+    /// The topic's settings, under Kafka's names.
+    pub configs: BTreeMap<String, String>,
+    /// Validates the request without creating the topic.
+    pub validate_only: bool,
+}
+
+/// An atomic change to a topic.
+#[derive(Clone, Debug)]
+pub struct TopicChange {
+    /// The topic's name.
+    pub name: String,
+    /// The new total number of partitions.
+    pub partitions: Option<u32>,
+    /// The replicas of each new partition. If empty, the cluster chooses them.
+    pub assignment: Vec<BrokerSet>,
+    /// Values to set.
+    pub set: BTreeMap<String, String>,
+    /// Settings to reset to their defaults.
+    pub reset: Vec<String>,
+    /// Validates the change without applying it.
+    pub validate_only: bool,
+}
+
+/// A topic that was created or validated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CreatedTopic {
+    /// The topic id. After a validation, no topic has this id.
+    pub topic: TopicId,
+    /// The number of partitions.
+    pub partitions: u32,
+    /// The number of replicas per partition.
+    pub replication_factor: u32,
+}
+
+/// A topic's metadata and the state of its replicas on this broker.
+#[derive(Clone, Debug)]
+pub struct DescribedTopic {
+    /// The topic's metadata.
+    pub topic: Arc<Topic>,
+    /// By partition number; `None` where this broker has no replica.
+    pub partitions: Vec<Option<PartitionStatus>>,
+    /// The problems of each partition, by partition number.
+    pub reasons: Vec<Vec<Reason>>,
+}
+
+impl Broker {
+    /// Creates a topic.
+    ///
+    /// # Errors
+    /// See [`TopicError`].
+    pub async fn create_topic(&self, context: &Context, new: NewTopic) -> Result<CreatedTopic, TopicError> {
+        let patience = self.admission().admit(context)?;
+        if new.name == OFFSETS_TOPIC {
+            return Err(TopicError::Internal { name: new.name });
+        }
+        self.make_topic(patience, new, false).await
+    }
+
+    /// Creates a client topic or an internal topic.
+    pub(in crate::service) async fn make_topic(
+        &self,
+        patience: Duration,
+        new: NewTopic,
+        internal: bool,
+    ) -> Result<CreatedTopic, TopicError> {
+        let partitions = new.partitions.unwrap_or(self.limits().default_partitions);
+        let replication_factor = new.replication_factor.unwrap_or(self.limits().default_replication_factor);
+        self.check_partitions(partitions, partitions)?;
+        self.check_batches(&new.configs).await?;
+        let command = Command::CreateTopic {
+            topic: TopicId(Uuid::new_v4()),
+            name: new.name,
+            partitions,
+            replication_factor,
+            assignment: new.assignment,
+            configs: new.configs,
+            internal,
+        };
+        let outcome = if new.validate_only {
+            self.image().check(&command).map_err(ProposeError::Rejected)?
+        } else {
+            within(patience, self.change(command)).await.ok_or(TopicError::TimedOut)??
+        };
+        match outcome {
+            Outcome::TopicCreated { topic, partitions, replication_factor } => {
+                Ok(CreatedTopic { topic, partitions, replication_factor })
+            }
+            other => unreachable!("unexpected outcome of CreateTopic: {other:?}"),
+        }
+    }
+
+    /// Deletes a topic. Its records are unreadable once this returns, and its disk space is freed later.
+    ///
+    /// # Errors
+    /// See [`TopicError`].
+    pub async fn delete_topic(&self, context: &Context, name: &str) -> Result<(), TopicError> {
+        let patience = self.admission().admit(context)?;
+        let topic = self.topic_of_clients_soon(name).await?.id;
+        self.delete(topic, patience).await
+    }
+
+    /// Deletes the topic with this id.
+    ///
+    /// # Errors
+    /// See [`TopicError`].
+    pub async fn delete_topic_by_id(&self, context: &Context, topic: TopicId) -> Result<(), TopicError> {
+        let patience = self.admission().admit(context)?;
+        if let Some(topic) = self.image().topic(topic).filter(|topic| topic.internal) {
+            return Err(TopicError::Internal { name: topic.name.clone() });
+        }
+        self.delete(topic, patience).await
+    }
+
+    async fn delete(&self, topic: TopicId, patience: Duration) -> Result<(), TopicError> {
+        within(patience, self.change(Command::DeleteTopic { topic })).await.ok_or(TopicError::TimedOut)??;
+        Ok(())
+    }
+
+    /// Changes a topic.
+    ///
+    /// # Errors
+    /// See [`TopicError`].
+    pub async fn alter_topic(&self, context: &Context, change: TopicChange) -> Result<(), TopicError> {
+        let patience = self.admission().admit(context)?;
+        let alter = async {
+            let _shared = self.config_changes().read().await;
+            self.alter(change).await
+        };
+        within(patience, alter).await.ok_or(TopicError::TimedOut)?
+    }
+
+    /// Alters a topic without a timeout. The caller must hold the `config_changes` lock.
+    pub(in crate::service) async fn alter(&self, change: TopicChange) -> Result<(), TopicError> {
+        let TopicChange { name, partitions, assignment, set, reset, validate_only } = change;
+        if partitions.is_none() && set.is_empty() && reset.is_empty() {
+            return Err(TopicError::NothingToChange);
+        }
+        let topic = self.topic_of_clients_soon(&name).await?;
+        if let Some(total) = partitions {
+            let present = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
+            self.check_partitions(total, total.saturating_sub(present))?;
+        }
+        self.check_batches(&set).await?;
+        let command = Command::AlterTopic { topic: topic.id, partitions, assignment, set, reset };
+        match validate_only {
+            true => self.image().check(&command).map_err(ProposeError::Rejected)?,
+            false => self.change(command).await?,
+        };
+        Ok(())
+    }
+
+    /// Returns the named topic, creating it with the broker's defaults if it does not exist.
+    ///
+    /// # Errors
+    /// See [`TopicError`].
+    pub async fn find_or_create_topic(
+        &self,
+        context: &Context,
+        name: &str,
+    ) -> Result<Arc<Topic>, TopicError> {
+        if let Ok(topic) = self.topic_named(name) {
+            return Ok(topic);
+        }
+        if name == OFFSETS_TOPIC {
+            let patience = self.admission().admit(context)?;
+            self.make_offsets_topic(patience).await?;
+            return self.topic_named(name);
+        }
+        let (name, configs) = (name.to_owned(), BTreeMap::new());
+        let new = NewTopic {
+            name,
+            partitions: None,
+            replication_factor: None,
+            assignment: Vec::new(),
+            configs,
+            validate_only: false,
+        };
+        let name = new.name.clone();
+        match self.create_topic(context, new).await {
+            // Another request created it first.
+            Ok(_) | Err(TopicError::Propose(ProposeError::Rejected(Rejection::TopicExists { .. }))) => {
+                self.topic_named(&name)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the metadata image that this broker has applied.
+    ///
+    /// # Errors
+    /// The broker is shutting down.
+    pub fn cluster(&self, context: &Context) -> Result<Arc<ClusterState>, Refusal> {
+        self.admission().admit(context)?;
+        Ok(self.image())
+    }
+
+    /// Lists up to `limit` topics (0 selects the default) whose names sort after `after`, and whether there are more.
+    ///
+    /// # Errors
+    /// The broker is shutting down.
+    pub fn list_topics(
+        &self,
+        context: &Context,
+        after: &str,
+        limit: u32,
+    ) -> Result<(Vec<Arc<Topic>>, bool), TopicError> {
+        self.admission().admit(context)?;
+        let limit = match usize::try_from(limit).unwrap_or(usize::MAX) {
+            0 => LIST_LIMIT,
+            limit => limit.min(LIST_LIMIT_MAX),
+        };
+        let image = self.image();
+        let behind: (Bound<&str>, Bound<&str>) = (Bound::Excluded(after), Bound::Unbounded);
+        let mut names = image.names.range::<_, str>(behind);
+        let topics = names.by_ref().take(limit).filter_map(|(_, id)| image.topic(*id).cloned()).collect();
+        Ok((topics, names.next().is_some()))
+    }
+
+    /// A topic with what this broker knows of its partitions.
+    ///
+    /// # Errors
+    /// See [`TopicError`].
+    pub async fn describe_topic(&self, context: &Context, name: &str) -> Result<DescribedTopic, TopicError> {
+        self.admission().admit(context)?;
+        let topic = self.topic_soon(name).await?;
+        let (replicas, asked) = (self.replicas().clone(), Arc::clone(&topic));
+        let described = tokio::task::spawn_blocking(move || {
+            let describe = |(partition, _)| replicas.describe(TopicPartition { topic: asked.id, partition });
+            asked.numbered().map(describe).collect()
+        });
+        // The task is cancelled only when the process exits.
+        let partitions = described.await.map_err(|_cancelled| Refusal::ShuttingDown)?;
+        let image = self.image();
+        let why = |(partition, _)| explain(&image, TopicPartition { topic: topic.id, partition });
+        let reasons = topic.numbered().map(why).collect();
+        Ok(DescribedTopic { topic, partitions, reasons })
+    }
+
+    /// Proposes a command and waits until this broker has applied it.
+    async fn change(&self, command: Command) -> Result<Outcome, TopicError> {
+        let committed = self.metadata().propose(command).await?;
+        self.applied(committed.index).await?;
+        Ok(committed.outcome)
+    }
+
+    /// Waits until this broker has published the image at `index` and its partitions are usable.
+    async fn applied(&self, index: MetadataIndex) -> Result<(), TopicError> {
+        let (mut images, mut settled) = (self.images(), self.replicas().applied());
+        // The senders live as long as the broker; without them there is nothing left to wait for.
+        let _ = images.wait_for(|image| image.index >= index).await;
+        if *settled.borrow() < index {
+            let replicas = self.replicas().clone();
+            let failure = tokio::task::spawn_blocking(move || replicas.status().failure).await;
+            if let Ok(Some(failure)) = failure {
+                return Err(TopicError::DirectoryFailed(failure));
+            }
+        }
+        let _ = settled.wait_for(|settled| *settled >= index).await;
+        self.maintenance().wake();
+        Ok(())
+    }
+
+    /// Looks up a topic, waiting briefly in case it was just created through another broker.
+    pub(in crate::service) async fn topic_soon(&self, name: &str) -> Result<Arc<Topic>, TopicError> {
+        let found = self.topic_named(name);
+        if found.is_ok() || self.image().brokers.len() <= 1 {
+            return found;
+        }
+        let mut images = self.images();
+        // The sender lives as long as the broker. A topic that is still missing after the wait is unknown.
+        let _ = within(NEWS_WITHIN, images.wait_for(|image| image.topic_by_name(name).is_some())).await;
+        self.topic_named(name)
+    }
+
+    /// Like `topic_soon`, but rejects internal topics.
+    pub(in crate::service) async fn topic_of_clients_soon(
+        &self,
+        name: &str,
+    ) -> Result<Arc<Topic>, TopicError> {
+        self.topic_soon(name).await?;
+        self.topic_of_clients(name)
+    }
+
+    pub(in crate::service) fn topic_named(&self, name: &str) -> Result<Arc<Topic>, TopicError> {
+        let unknown = || TopicError::Unknown { name: name.chars().take(260).collect() };
+        self.image().topic_by_name(name).cloned().ok_or_else(unknown)
+    }
+
+    /// Like `topic_named`, but rejects internal topics.
+    pub(in crate::service) fn topic_of_clients(&self, name: &str) -> Result<Arc<Topic>, TopicError> {
+        let topic = self.topic_named(name)?;
+        if topic.internal { Err(TopicError::Internal { name: name.to_owned() }) } else { Ok(topic) }
+    }
+
+    fn check_partitions(&self, total: u32, added: u32) -> Result<(), TopicError> {
+        let (topic_max, max) = (self.limits().partitions_per_topic_max, self.limits().partitions_max);
+        let given = i64::from(total);
+        if total == 0 || total > topic_max {
+            let allowed = format!("1 to {topic_max} (partitions-per-topic-max)");
+            return Err(TopicError::Partitions { given, allowed });
+        }
+        let present = u32::try_from(self.image().partition_count).unwrap_or(u32::MAX);
+        if present.saturating_add(added) > max {
+            let allowed =
+                format!("the cluster has {present} partitions and allows at most {max} (partitions-max)");
+            return Err(TopicError::Partitions { given, allowed });
+        }
+        Ok(())
+    }
+
+    /// Rejects a `max.message.bytes` that would admit batches too large for the journal. The metadata state machine
+    /// validates all other values.
+    async fn check_batches(&self, configs: &BTreeMap<String, String>) -> Result<(), TopicError> {
+        let Some(Ok(given)) = configs.get(MAX_MESSAGE_BYTES).map(|value| value.parse::<usize>()) else {
+            return Ok(());
+        };
+        let replicas = self.replicas().clone();
+        // A journal that accepts the largest size that any topic may set imposes no further limit.
+        let asked = given.min(MAX_MESSAGE_BYTES_MAX);
+        match tokio::task::spawn_blocking(move || replicas.beyond_journal(asked)).await {
+            Ok(Some(max)) => Err(TopicError::BatchBeyondJournal { given, max }),
+            Ok(None) | Err(_) => Ok(()),
+        }
+    }
+
+    /// The image that this broker has applied.
+    pub(in crate::service) fn image(&self) -> Arc<ClusterState> {
+        self.images().borrow().clone()
+    }
+}

@@ -1,0 +1,75 @@
+//! Errors of topic operations.
+
+use crate::service::{ConfigChangeError, Refusal};
+use cairn_metadata::ProposeError;
+
+/// Why a topic could not be created, altered, deleted or described.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum TopicError {
+    /// Admission control rejected the call.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// No topic of that name.
+    #[error("there is no topic {name:?}")]
+    Unknown {
+        /// The requested topic name.
+        name: String,
+    },
+    /// The topic is internal.
+    #[error("the topic {name:?} is internal: clients cannot create, alter or delete it")]
+    Internal {
+        /// The requested topic name.
+        name: String,
+    },
+    /// The partition count is invalid.
+    #[error("invalid partition count {given}: {allowed}")]
+    Partitions {
+        /// The requested count.
+        given: i64,
+        /// A description of the valid counts.
+        allowed: String,
+    },
+    /// The topic would accept batches that are too large for this broker's journal.
+    #[error(
+        "max.message.bytes = {given}: this broker's journal accepts batches of up to {max} bytes. Choose at most that, or raise the broker's journal-file-bytes-max and journal-ring-bytes-max"
+    )]
+    BatchBeyondJournal {
+        /// The requested `max.message.bytes`.
+        given: usize,
+        /// The largest batch that the journal accepts, in bytes.
+        max: usize,
+    },
+    /// The request names nothing to change.
+    #[error("the request changes nothing: specify a partition count, or a setting to set or reset")]
+    NothingToChange,
+    /// The change to the settings is invalid.
+    #[error(transparent)]
+    Config(#[from] ConfigChangeError),
+    /// The metadata proposal failed.
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+    /// The change is committed, but this broker's data directory is fenced.
+    #[error("the change was committed, but this broker's replicas are unavailable: {0}")]
+    DirectoryFailed(String),
+    /// The deadline passed before the outcome was known.
+    #[error("the request timed out and may still take effect: check the topic before retrying")]
+    TimedOut,
+}
+
+impl TopicError {
+    /// Whether the same request may succeed later.
+    pub fn retryable(&self) -> bool {
+        match self {
+            Self::Refused(refusal) => refusal.retryable(),
+            Self::Propose(error) => error.retryable(),
+            Self::TimedOut => true,
+            Self::DirectoryFailed(_)
+            | Self::Unknown { .. }
+            | Self::Internal { .. }
+            | Self::Partitions { .. }
+            | Self::BatchBeyondJournal { .. }
+            | Self::Config(_)
+            | Self::NothingToChange => false,
+        }
+    }
+}

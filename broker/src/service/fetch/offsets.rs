@@ -1,0 +1,117 @@
+//! Offset lookups by position or timestamp. A timestamp lookup may read an index or a batch from disk, so all lookups
+//! of a request run on one blocking thread, under one read permit.
+
+use crate::service::{Broker, Context, ListenerKind, Refusal, within};
+use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
+use cairn_replication::{FetchError, OffsetAnswer, OffsetQuery, Residency};
+
+/// One offset lookup.
+#[derive(Clone, Debug)]
+pub struct OffsetRequest {
+    /// The partition to query.
+    pub partition: TopicPartition,
+    /// The current leader epoch, as the client knows it.
+    pub leader_epoch: Option<LeaderEpoch>,
+    /// The offset to look up.
+    pub query: OffsetQuery,
+}
+
+/// Why a whole offset request failed.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum ListOffsetsError {
+    /// Admission control rejected the call.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// The deadline passed; nothing was changed.
+    #[error("the offset lookup timed out: request fewer partitions, or retry")]
+    TimedOut,
+}
+
+impl ListOffsetsError {
+    /// Whether the same request may succeed later.
+    pub fn retryable(&self) -> bool {
+        match self {
+            Self::Refused(refusal) => refusal.retryable(),
+            Self::TimedOut => true,
+        }
+    }
+}
+
+/// A request for the end offset of a leader epoch.
+#[derive(Clone, Copy, Debug)]
+pub struct EpochRequest {
+    /// The partition to query.
+    pub partition: TopicPartition,
+    /// The current epoch, as the client knows it.
+    pub leader_epoch: Option<LeaderEpoch>,
+    /// The epoch whose end offset is requested.
+    pub epoch: LeaderEpoch,
+}
+
+/// The requested epoch, or the largest one below it, and the offset after its last record. `None` for an epoch that had
+/// no leader.
+pub type EpochEnd = Option<(LeaderEpoch, Offset)>;
+
+impl Broker {
+    /// Returns the end offset of a leader epoch.
+    ///
+    /// # Errors
+    /// The partition cannot be read on this broker.
+    pub async fn epoch_end(&self, request: EpochRequest) -> Result<EpochEnd, FetchError> {
+        let EpochRequest { partition, leader_epoch, epoch } = request;
+        let replicas = self.replicas().clone();
+        let ask = move |residency| replicas.epoch_end(partition, epoch, leader_epoch, residency);
+        let end = match ask(Residency::Required) {
+            // The log is blocked on disk I/O.
+            Err(FetchError::WouldBlock) => tokio::task::spawn_blocking(move || ask(Residency::MayBlock))
+                .await
+                .unwrap_or_else(|_cancelled| Err(FetchError::Storage("the broker is shutting down".into()))),
+            end => end,
+        };
+        end.map_err(|error| self.led_elsewhere(partition, error))
+    }
+
+    /// Returns one result per lookup, in request order.
+    ///
+    /// # Errors
+    /// Too many lookups, a timeout, or the broker is shutting down. A partition's error is returned in its own result.
+    pub async fn list_offsets(
+        &self,
+        context: &Context,
+        requests: Vec<OffsetRequest>,
+    ) -> Result<Vec<Result<OffsetAnswer, FetchError>>, ListOffsetsError> {
+        let patience = self.admission().admit(context)?;
+        match context.listener {
+            // A consumer looks up all its partitions at once, and retries indefinitely if rejected. The lower limit
+            // therefore applies only to lookups that read the log.
+            ListenerKind::Kafka => {
+                let looks = |request: &&OffsetRequest| {
+                    matches!(request.query, OffsetQuery::Timestamp(_) | OffsetQuery::MaxTimestamp)
+                };
+                self.check_places(requests.iter().filter(looks).count())?;
+                self.check_consumed(requests.len())?;
+            }
+            ListenerKind::Grpc => self.check_places(requests.len())?,
+        }
+        within(patience, self.list_blocking(requests)).await.ok_or(ListOffsetsError::TimedOut)
+    }
+
+    async fn list_blocking(&self, requests: Vec<OffsetRequest>) -> Vec<Result<OffsetAnswer, FetchError>> {
+        let permit = self.admission().cold_read().await;
+        let broker = self.clone();
+        let count = requests.len();
+        let answers = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            let one = |request: OffsetRequest| {
+                let partition = request.partition;
+                let answer = broker.replicas().list_offset(partition, request.query, request.leader_epoch);
+                answer.map_err(|error| broker.led_elsewhere(partition, error))
+            };
+            requests.into_iter().map(one).collect()
+        });
+        // The task is cancelled only when the process exits.
+        answers
+            .await
+            .unwrap_or_else(|_| vec![Err(FetchError::Storage("the broker is shutting down".into())); count])
+    }
+}

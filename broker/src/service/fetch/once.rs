@@ -1,0 +1,225 @@
+//! A single fetch of many partitions: returns the available data, or waits until there is enough. The fetch registers
+//! as a waiter with each partition that is read to its end, so waiting costs one timer and no task.
+//!
+//! Invariants: every partition is read from the requested offset, so no record is skipped or repeated. At least one
+//! batch is returned if one is available. All waiters are removed when the response is built. A log that is blocked on
+//! disk I/O counts as having no new data and does not delay the others.
+
+use super::{HELD_UP_RETRY, ready_queue::ReadyQueue};
+use crate::service::{Broker, Context, Refusal};
+use bytes::Bytes;
+use cairn_base::ids::Offset;
+use cairn_replication::{FetchError, FetchWaker, Read, ReadRequest, Residency};
+use std::{sync::Arc, time::Duration};
+
+/// A fetch request.
+#[derive(Clone, Debug)]
+pub struct FetchOnce {
+    /// The partitions to read, in order of priority. Each `bytes_max` is a per-partition limit.
+    pub partitions: Vec<ReadRequest>,
+    /// The limit on the total batch bytes. The first batch may exceed it.
+    pub bytes_max: usize,
+    /// The number of bytes to wait for.
+    pub bytes_min: usize,
+    /// The maximum wait.
+    pub wait_max: Duration,
+}
+
+impl Broker {
+    /// Returns one result per partition, in request order.
+    ///
+    /// # Errors
+    /// The broker is shutting down. A partition's error is returned in its own result and ends the wait, unless it only
+    /// means that the offset is not available yet, because clients would then retry immediately.
+    pub async fn fetch_once(
+        &self,
+        context: &Context,
+        wanted: FetchOnce,
+    ) -> Result<Vec<Result<Read, FetchError>>, Refusal> {
+        self.admission().admit(context)?;
+        let mut fetch = Fetch::new(self, wanted);
+        fetch.read_all().await;
+        if !fetch.is_enough() && !fetch.wait_max.is_zero() {
+            fetch.wait().await;
+        }
+        Ok(fetch.answer())
+    }
+}
+
+struct Fetch<'a> {
+    broker: &'a Broker,
+    ready: Arc<ReadyQueue>,
+    waker: Arc<dyn FetchWaker>,
+    places: Vec<Place>,
+    bytes_max: usize,
+    bytes_min: usize,
+    wait_max: Duration,
+    /// A batch did not fit into the response.
+    is_full: bool,
+}
+
+struct Place {
+    request: ReadRequest,
+    outcome: Result<Read, FetchError>,
+    parked: bool,
+}
+
+impl Place {
+    fn bytes(&self) -> usize {
+        self.outcome.as_ref().map_or(0, |read| read.batches.len())
+    }
+
+    /// The offset to wait on, if the partition is read to its end and only new data can change the result.
+    fn awaits(&self) -> Option<Offset> {
+        match &self.outcome {
+            Ok(read) => (read.next_offset >= read.high_watermark).then_some(read.next_offset),
+            // Wake as soon as the records before the requested offset are committed.
+            Err(FetchError::NotAvailable) => Some(Offset(self.request.offset.get().saturating_sub(1))),
+            Err(_) => None,
+        }
+    }
+
+    /// Whether the log is blocked on disk I/O. The fetch polls such logs while it waits.
+    fn is_held_up(&self) -> bool {
+        matches!(self.outcome, Err(FetchError::WouldBlock))
+    }
+
+    fn is_refused(&self) -> bool {
+        self.outcome.is_err() && self.awaits().is_none() && !self.is_held_up()
+    }
+}
+
+impl<'a> Fetch<'a> {
+    fn new(broker: &'a Broker, wanted: FetchOnce) -> Self {
+        let ready = Arc::new(ReadyQueue::default());
+        let waker: Arc<dyn FetchWaker> = ready.clone();
+        let FetchOnce { partitions, bytes_max, bytes_min, wait_max } = wanted;
+        let place = |request| Place { request, outcome: Err(FetchError::WouldBlock), parked: false };
+        let places = partitions.into_iter().map(place).collect();
+        let bytes_max = bytes_max.min(broker.limits().fetch_response_bytes_max).max(1);
+        let bytes_min = bytes_min.min(bytes_max);
+        Self { broker, ready, waker, places, bytes_max, bytes_min, wait_max, is_full: false }
+    }
+
+    async fn read_all(&mut self) {
+        let mut bytes = 0;
+        for index in 0..self.places.len() {
+            bytes += self.read(index, bytes).await;
+        }
+    }
+
+    /// Reads one partition, given that `others` bytes of the limit are used. Returns the bytes read.
+    async fn read(&mut self, index: usize, others: usize) -> usize {
+        let Some(place) = self.places.get_mut(index) else { return 0 };
+        let mut request = place.request;
+        let left = if self.is_full { 0 } else { self.bytes_max.saturating_sub(others) };
+        request.bytes_max = request.bytes_max.max(1).min(left);
+        let replicas = self.broker.replicas();
+        place.outcome = match replicas.read(&request, Residency::Required) {
+            Err(FetchError::WouldBlock) if !replicas.is_held_up(request.partition) => {
+                self.broker.read_blocking(request).await
+            }
+            outcome => outcome,
+        };
+        // A read returns at least one batch, whatever its size. Only the first batch of a response may exceed the
+        // limit, because clients have no room for more.
+        if others > 0
+            && let Ok(read) = &mut place.outcome
+            && read.batches.len() > left
+        {
+            (read.batches, read.next_offset) = (Bytes::new(), request.offset);
+            self.is_full = true;
+        }
+        place.bytes()
+    }
+
+    fn bytes(&self) -> usize {
+        self.places.iter().map(Place::bytes).sum()
+    }
+
+    /// Whether to respond now, because waiting would be wrong or useless.
+    fn is_enough(&self) -> bool {
+        let refused = self.places.iter().any(Place::is_refused);
+        let is_of_use = self.places.iter().any(|place| place.awaits().is_some() || place.is_held_up());
+        // A read may stop before the end of the log. The client can fetch the rest sooner than new data arrives.
+        let has_more = self.places.iter().any(|place| place.bytes() > 0 && place.awaits().is_none());
+        refused || self.is_full || self.bytes() >= self.bytes_min || !is_of_use || has_more
+    }
+
+    async fn wait(&mut self) {
+        let draining = self.broker.admission().draining().clone();
+        let end = tokio::time::sleep(self.wait_max);
+        tokio::pin!(end);
+        (0..self.places.len()).for_each(|index| self.park(index));
+        while !self.is_enough() {
+            let ready = Arc::clone(&self.ready);
+            tokio::select! {
+                biased;
+                () = ready.pushed() => {}
+                () = &mut end => return,
+                () = draining.cancelled() => return,
+                () = tokio::time::sleep(HELD_UP_RETRY), if self.places.iter().any(Place::is_held_up) => {
+                    self.look_again();
+                }
+            }
+            while !self.is_full
+                && let Some(index) = self.ready.pop().and_then(|token| usize::try_from(token).ok())
+            {
+                let Some(place) = self.places.get_mut(index) else { continue };
+                place.parked = false;
+                let others = self.bytes().saturating_sub(self.places.get(index).map_or(0, Place::bytes));
+                self.read(index, others).await;
+                self.park(index);
+            }
+        }
+    }
+
+    /// Registers a waiter for a partition that is read to its end. Queues it at once if data has already arrived.
+    fn park(&mut self, index: usize) {
+        let Some(place) = self.places.get_mut(index) else { return };
+        let Some(offset) = place.awaits() else { return };
+        let token = u64::try_from(index).unwrap_or(u64::MAX);
+        let replicas = self.broker.replicas();
+        place.parked = replicas.wait_readable(place.request.partition, offset, &self.waker, token);
+        if !place.parked {
+            self.ready.push(token);
+        }
+    }
+
+    /// Queues the blocked logs for another attempt.
+    fn look_again(&self) {
+        for (token, place) in (0..).zip(&self.places) {
+            if place.is_held_up() {
+                self.ready.push(token);
+            }
+        }
+    }
+
+    fn answer(mut self) -> Vec<Result<Read, FetchError>> {
+        self.leave();
+        let replicas = self.broker.replicas();
+        let answer = |place: Place| {
+            if place.is_held_up() {
+                // Report the partition's offsets without data. Some clients would back off after an error.
+                return replicas.read(&ReadRequest { bytes_max: 0, ..place.request }, Residency::Required);
+            }
+            place.outcome
+        };
+        std::mem::take(&mut self.places).into_iter().map(answer).collect()
+    }
+
+    fn leave(&mut self) {
+        for (token, place) in (0..).zip(&mut self.places) {
+            if std::mem::take(&mut place.parked) {
+                self.broker.replicas().cancel_wait(place.request.partition, &self.waker, token);
+            }
+        }
+    }
+}
+
+impl Drop for Fetch<'_> {
+    /// Removes the waiters, because the client may disconnect during a wait.
+    fn drop(&mut self) {
+        self.leave();
+    }
+}

@@ -1,0 +1,111 @@
+//! Produce streams. A batch is admitted only once it fits the memory limits of both its stream and the broker. Stream
+//! memory is released when the response is ready, and broker memory when the batch is in its log. A partition that
+//! cannot commit therefore blocks only the streams that write to it.
+//!
+//! Invariants: every batch passed to a partition completes exactly once, even if its stream has closed. A client that
+//! does not read its responses blocks only itself.
+
+pub(super) mod once;
+pub(super) mod producer_ids;
+
+use super::{AppliedImages, Broker, Context, MemoryPermit, Refusal, admission::take};
+use cairn_replication::{ProduceError, ProduceRequest, Produced};
+use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// A slot for one in-flight request of a stream, held until the response is written.
+#[derive(Debug)]
+pub struct ReplyPlace {
+    _place: OwnedSemaphorePermit,
+}
+
+/// One producer's stream.
+#[derive(Debug)]
+pub struct ProduceSession {
+    broker: Broker,
+    bytes: Arc<Semaphore>,
+    places: Arc<Semaphore>,
+}
+
+impl Broker {
+    /// Opens a stream.
+    ///
+    /// # Errors
+    /// The broker is shutting down.
+    pub fn produce(&self, context: &Context) -> Result<ProduceSession, Refusal> {
+        self.admission().admit(context)?;
+        let limits = self.limits();
+        Ok(ProduceSession {
+            broker: self.clone(),
+            bytes: Arc::new(Semaphore::new(limits.produce_stream_bytes_max)),
+            places: Arc::new(Semaphore::new(limits.produce_stream_requests_max)),
+        })
+    }
+}
+
+impl Broker {
+    /// Hands a client's batch to its partition. `done` is called exactly once.
+    pub(super) fn append(
+        &self,
+        request: ProduceRequest,
+        done: impl FnOnce(Result<Produced, ProduceError>) + Send + 'static,
+    ) {
+        let is_internal = |images: &AppliedImages| {
+            images.borrow().topic(request.partition.topic).is_some_and(|topic| topic.internal)
+        };
+        if is_internal(&self.inner.parts.images) {
+            return done(Err(ProduceError::InternalTopic));
+        }
+        self.replicas().produce(request, Box::new(done));
+    }
+}
+
+impl ProduceSession {
+    /// Waits for a slot for another request. Never returns `None` while the session exists.
+    pub async fn place(&self) -> Option<ReplyPlace> {
+        let place = Arc::clone(&self.places).acquire_owned().await.ok()?;
+        Some(ReplyPlace { _place: place })
+    }
+
+    /// Waits for memory, then passes the batch to its partition. `done` is called exactly once, possibly before this
+    /// returns, on the thread that completes the batch. It must not block.
+    ///
+    /// # Errors
+    /// Nothing was appended. `done` is returned without being called.
+    pub async fn send<D>(&self, mut request: ProduceRequest, done: D) -> Result<(), (Refusal, D)>
+    where
+        D: FnOnce(Result<Produced, ProduceError>) + Send + 'static,
+    {
+        let (own, memory) = match self.permits(request.batch.len()).await {
+            Ok(permits) => permits,
+            Err(refusal) => return Err((refusal, done)),
+        };
+        request.batch = memory.cover(request.batch);
+        let broker = self.broker.clone();
+        let admitted = broker.clock().now();
+        broker.metrics().produce_requests.inc();
+        broker.metrics().produce_bytes.inc_by(u64::try_from(request.batch.len()).unwrap_or(u64::MAX));
+        let complete = move |outcome: Result<Produced, ProduceError>| {
+            drop(own);
+            if let Some(histogram) = &broker.metrics().produce_seconds {
+                histogram.observe(broker.clock().now().since(admitted).as_secs_f64());
+            }
+            broker.maintenance().wake();
+            done(outcome);
+        };
+        self.broker.append(request, complete);
+        Ok(())
+    }
+
+    /// Acquires stream memory before broker memory, so a stream at its own limit holds nothing that others need.
+    async fn permits(&self, bytes: usize) -> Result<(OwnedSemaphorePermit, MemoryPermit), Refusal> {
+        let max = self.broker.limits().produce_stream_bytes_max;
+        let draining = self.broker.admission().draining();
+        let own = tokio::select! {
+            biased;
+            own = take(&self.bytes, bytes, max) => own?,
+            () = draining.cancelled() => return Err(Refusal::ShuttingDown),
+        };
+        Ok((own, self.broker.admission().request_memory(bytes).await?))
+    }
+}

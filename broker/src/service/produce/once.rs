@@ -1,0 +1,101 @@
+//! Appends the batches of one request, whose memory is already reserved. The request completes with its last batch. The
+//! batches are queued on their append workers when the call returns, so consecutive calls keep their order.
+//!
+//! Invariant: each batch completes exactly once, even if the caller has stopped waiting.
+
+use crate::service::{Broker, Context, Refusal};
+use cairn_base::clock::Monotonic;
+use cairn_replication::{ProduceError, ProduceRequest, Produced};
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
+use tokio::sync::oneshot;
+
+type Outcome = Result<Produced, ProduceError>;
+
+/// The in-flight batches of one request.
+#[derive(Debug)]
+pub struct PendingBatches {
+    shared: Arc<Mutex<Shared>>,
+    complete: oneshot::Receiver<()>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    outcomes: Vec<Option<Outcome>>,
+    missing: usize,
+    /// Taken when the last batch completes.
+    on_complete: Option<oneshot::Sender<()>>,
+}
+
+impl Broker {
+    /// Passes the batches to their partitions in order. Their buffers already hold the memory permits.
+    ///
+    /// # Errors
+    /// The broker is shutting down; nothing was appended.
+    pub fn produce_batches(
+        &self,
+        context: &Context,
+        requests: Vec<ProduceRequest>,
+    ) -> Result<PendingBatches, Refusal> {
+        self.admission().admit(context)?;
+        let admitted = self.clock().now();
+        let (told, complete) = oneshot::channel();
+        let missing = requests.len();
+        let outcomes = (0..missing).map(|_| None).collect();
+        let on_complete = (missing > 0).then_some(told);
+        let shared = Arc::new(Mutex::new(Shared { outcomes, missing, on_complete }));
+        for (index, request) in requests.into_iter().enumerate() {
+            let metrics = self.metrics();
+            metrics.produce_requests.inc();
+            metrics.produce_bytes.inc_by(u64::try_from(request.batch.len()).unwrap_or(u64::MAX));
+            let (broker, shared) = (self.clone(), Arc::clone(&shared));
+            let done = move |outcome| broker.note_outcome(&shared, (index, outcome), admitted);
+            self.append(request, done);
+        }
+        Ok(PendingBatches { shared, complete })
+    }
+
+    /// Records that a listener rejected a batch, so that no later batch of its producer is appended before it.
+    pub fn record_rejection(&self, batch: &[u8]) {
+        self.replicas().record_rejection(batch);
+    }
+
+    fn note_outcome(&self, shared: &Mutex<Shared>, (index, outcome): (usize, Outcome), admitted: Monotonic) {
+        if let Some(histogram) = &self.metrics().produce_seconds {
+            histogram.observe(self.clock().now().since(admitted).as_secs_f64());
+        }
+        self.maintenance().wake();
+        let mut shared = shared.lock();
+        if let Some(place) = shared.outcomes.get_mut(index) {
+            *place = Some(outcome);
+        }
+        shared.missing = shared.missing.saturating_sub(1);
+        let finished = if shared.missing == 0 { shared.on_complete.take() } else { None };
+        drop(shared);
+        if let Some(told) = finished {
+            // The send fails if the client has disconnected.
+            let _ = told.send(());
+        }
+    }
+}
+
+impl PendingBatches {
+    /// Waits until every batch has completed, or for at most `patience`. Cancel-safe.
+    pub async fn wait(&mut self, patience: Duration) {
+        if self.is_complete() {
+            return;
+        }
+        // A dropped sender means that there was nothing to wait for.
+        let _ = tokio::time::timeout(patience, &mut self.complete).await;
+    }
+
+    /// Whether every batch has completed.
+    pub fn is_complete(&self) -> bool {
+        self.shared.lock().missing == 0
+    }
+
+    /// Returns the results in batch order, with `None` for batches that have not completed.
+    pub fn take(self) -> Vec<Option<Outcome>> {
+        std::mem::take(&mut self.shared.lock().outcomes)
+    }
+}

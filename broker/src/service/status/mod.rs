@@ -1,0 +1,303 @@
+//! The broker's health, as shown by `cairn cluster status`, `/readyz` and `/metrics`. Each problem is a sentence that
+//! states what is wrong and what to do.
+
+mod catch_up;
+pub(super) mod leadership;
+pub(super) mod readiness;
+mod safe_to_stop;
+pub(super) mod waiting;
+pub(super) mod watch;
+
+use super::{
+    Broker, Context, Refusal,
+    admin::quorum::{absent_voters, roll_call_problems},
+};
+use crate::telemetry::metrics::{PartitionScrape, Scrape};
+use cairn_base::ids::{BrokerId, DirectoryId, PartitionIndex, TopicPartition};
+use cairn_disk::SharedDisk;
+use cairn_metadata::{ClusterState, Reason, explain};
+use cairn_quorum::{QuorumLoss, QuorumView, Voter};
+use cairn_replication::Replicas;
+use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
+
+/// Below this much free space the broker warns.
+const FREE_BYTES_LOW: u64 = 1 << 30;
+
+/// Describes a data directory for status reports.
+#[derive(Clone)]
+pub struct DirectoryFacts {
+    /// The directory id.
+    pub id: DirectoryId,
+    /// The directory's path.
+    pub path: PathBuf,
+    /// The file system that holds the directory.
+    pub disk: SharedDisk,
+}
+
+impl DirectoryFacts {
+    /// Space left on its file system.
+    fn free_bytes(&self) -> u64 {
+        self.disk.free_bytes(&self.path).unwrap_or(0)
+    }
+}
+
+impl fmt::Debug for DirectoryFacts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DirectoryFacts").field("path", &self.path).finish_non_exhaustive()
+    }
+}
+
+/// The cluster's status as this broker sees it.
+#[derive(Clone, Debug)]
+pub struct ClusterStatus {
+    /// The image that the status is based on.
+    pub image: Arc<ClusterState>,
+    /// This broker's directory.
+    pub directory: DirectoryFacts,
+    /// Why the directory rejects appends, if it does.
+    pub directory_problem: Option<String>,
+    /// Space left on its file system.
+    pub free_bytes: u64,
+    /// Bytes of all logs.
+    pub log_bytes: u64,
+    /// Milliseconds since startup.
+    pub uptime_ms: u64,
+    /// The number of partitions without a leader.
+    pub partitions_without_leader: u64,
+    /// Partitions with fewer in-sync replicas than they need.
+    pub partitions_under_min_isr: u64,
+    /// The degraded partitions with their reasons, worst first.
+    pub degraded: Degraded,
+    /// The voters and leader of the metadata quorum.
+    pub quorum: QuorumView,
+    /// Set if the quorum is lost. The other fields then show the last known state.
+    pub quorum_loss: Option<QuorumLoss>,
+    /// What is wrong and what to do; empty when healthy.
+    pub problems: Vec<String>,
+}
+
+impl ClusterStatus {
+    pub(super) fn with_quorum_loss(mut self, quorum_loss: Option<QuorumLoss>) -> Self {
+        let Some(loss) = &quorum_loss else {
+            self.problems.extend(absent_voters(&self.image, &self.quorum));
+            return self;
+        };
+        // Without a quorum, the last known leader is no longer the controller.
+        self.quorum.leader = None;
+        if self.quorum.voters.is_empty() {
+            let voter = |broker: &BrokerId| Voter { broker: *broker, address: String::new() };
+            self.quorum.voters = loss.voters.iter().map(voter).collect();
+        }
+        Self { quorum_loss, ..self }
+    }
+}
+
+/// Partitions with reduced redundancy or availability.
+#[derive(Clone, Debug, Default)]
+pub struct Degraded {
+    /// The number of degraded partitions.
+    pub partitions: u64,
+    /// The number of partitions being reassigned.
+    pub moving: u64,
+    /// The most severely degraded partitions, each with its most severe reason.
+    pub worst: Vec<(String, PartitionIndex, Reason)>,
+}
+
+/// Maximum number of degraded partitions that are listed by name.
+const WORST_MAX: usize = 100;
+
+impl Broker {
+    /// Returns the cluster's status. Queries the file system on a blocking thread.
+    ///
+    /// # Errors
+    /// The broker is shutting down.
+    pub async fn status(&self, context: &Context) -> Result<ClusterStatus, Refusal> {
+        self.admission().admit(context)?;
+        let (broker, quorum_loss) = (self.clone(), self.metadata().quorum_loss().await);
+        let status = tokio::task::spawn_blocking(move || broker.status_blocking()).await;
+        let status = status.map_err(|_cancelled| Refusal::ShuttingDown)?;
+        Ok(status.with_quorum_loss(quorum_loss))
+    }
+
+    /// [`Self::status`], after contacting every voter: a quorum that lost its leader a moment ago is reported too.
+    ///
+    /// # Errors
+    /// The broker is shutting down.
+    pub async fn checked_status(&self, context: &Context) -> Result<ClusterStatus, Refusal> {
+        let (status, roll) = tokio::join!(self.status(context), self.metadata().roll_call());
+        let mut status = status?;
+        if status.quorum_loss.is_none() {
+            status.problems.extend(roll_call_problems(self.id(), &status.image, &roll));
+            status.quorum.leader = roll.leader.filter(|_| roll.has_quorum());
+        }
+        Ok(status)
+    }
+
+    /// Why this broker is not ready; `None` when it is.
+    pub async fn obstacle(&self) -> Option<String> {
+        let broker = self.clone();
+        let check = move || broker.replicas().status().failure.or_else(|| broker.catch_up_obstacle());
+        let asked = tokio::task::spawn_blocking(check).await;
+        self.readiness().obstacle().or_else(|| asked.unwrap_or_else(|_| Some("shutting down".into())))
+    }
+
+    /// The text of one scrape of the metrics.
+    ///
+    /// # Errors
+    /// Never in practice.
+    pub async fn scrape(&self) -> Result<String, fmt::Error> {
+        let broker = self.clone();
+        let text =
+            tokio::task::spawn_blocking(move || broker.metrics().render(broker.scrape_blocking())).await;
+        text.unwrap_or(Err(fmt::Error))
+    }
+
+    fn status_blocking(&self) -> ClusterStatus {
+        let setting = Setting {
+            broker: self.id(),
+            image: self.image(),
+            directory: self.directory(),
+            uptime: self.clock().now().since(self.inner.started),
+            quorum: self.quorum_view(),
+        };
+        describe(self.replicas(), setting)
+    }
+
+    fn scrape_blocking(&self) -> Scrape {
+        let image = self.image();
+        let status = self.replicas().status();
+        let (mut partitions, mut loss_events) = (Vec::new(), 0);
+        for (topic, record) in &image.topics {
+            for (partition, known) in record.numbered() {
+                loss_events += u64::try_from(known.loss_events.len()).unwrap_or(u64::MAX);
+                let Some(state) = self.replicas().describe(TopicPartition { topic: *topic, partition })
+                else {
+                    continue;
+                };
+                partitions.push(PartitionScrape {
+                    topic: record.name.clone(),
+                    partition: partition.get(),
+                    log_start_offset: state.log_start.get(),
+                    high_watermark: state.high_watermark.get(),
+                    log_end_offset: state.log_end.get(),
+                    size_bytes: state.size_bytes,
+                });
+            }
+        }
+        let compaction = status.store.compaction;
+        Scrape {
+            ready: self.readiness().obstacle().is_none()
+                && status.failure.is_none()
+                && self.catch_up_obstacle().is_none(),
+            directory_healthy: status.failure.is_none(),
+            hears_quorum: self.metadata().hears_quorum(),
+            uptime_ms: milliseconds(self.clock().now().since(self.inner.started)),
+            metadata_index: image.index.get(),
+            free_bytes: self.directory().free_bytes(),
+            log_bytes: status.store.log_bytes,
+            journal_uncheckpointed_bytes: status.store.journal_bytes_uncheckpointed,
+            request_memory_bytes: u64::try_from(self.admission().request_memory_used()).unwrap_or(u64::MAX),
+            compaction_rounds: compaction.rounds,
+            compaction_read_bytes: compaction.bytes_read,
+            compaction_written_bytes: compaction.bytes_written,
+            compaction_freed_bytes: compaction.bytes_freed,
+            compaction_segments_left_alone: compaction.segments_left_alone,
+            compaction_waiting: u64::try_from(compaction.logs_waiting).unwrap_or(u64::MAX),
+            scrub_passes: status.store.scrub.passes,
+            scrub_read_bytes: status.store.scrub.bytes_read,
+            damaged_ranges: u64::try_from(status.store.damaged.len()).unwrap_or(u64::MAX),
+            loss_events,
+            partitions,
+        }
+    }
+}
+
+/// The inputs of a status report, other than this broker's replicas.
+pub(super) struct Setting<'a> {
+    pub(super) broker: BrokerId,
+    pub(super) image: Arc<ClusterState>,
+    pub(super) directory: &'a DirectoryFacts,
+    pub(super) uptime: Duration,
+    pub(super) quorum: QuorumView,
+}
+
+/// Builds the cluster's status, without checking for quorum loss. Queries the file system.
+pub(super) fn describe(replicas: &Replicas, setting: Setting<'_>) -> ClusterStatus {
+    let Setting { broker, image, directory, uptime, quorum } = setting;
+    let status = replicas.status();
+    let free_bytes = directory.free_bytes();
+    let directory_problem = status.failure.clone();
+    let mut problems: Vec<String> = directory_problem.iter().cloned().collect();
+    if free_bytes < FREE_BYTES_LOW {
+        let path = directory.path.display();
+        problems.push(format!(
+            "only {free_bytes} bytes are free in {path}: free space there, or lower retention.bytes of the largest topics"
+        ));
+    }
+    problems.extend(status.problems);
+    // Name the broker, because the problems of all brokers are shown together and their paths may be identical.
+    let problems = problems.into_iter().map(|problem| format!("broker {broker}: {problem}")).collect();
+    let (partitions_without_leader, partitions_under_min_isr) = counted(&image);
+    let degraded = degraded(&image);
+    ClusterStatus {
+        image,
+        directory: directory.clone(),
+        directory_problem,
+        free_bytes,
+        log_bytes: status.store.log_bytes,
+        uptime_ms: milliseconds(uptime),
+        partitions_without_leader,
+        partitions_under_min_isr,
+        degraded,
+        quorum,
+        quorum_loss: None,
+        problems,
+    }
+}
+
+/// Names the first few of `partitions` and counts the rest.
+fn partition_list(image: &ClusterState, partitions: &[TopicPartition]) -> String {
+    const NAMED_MAX: usize = 5;
+    let name = |id: &TopicPartition| Some(format!("{}/{}", image.topic(id.topic)?.name, id.partition));
+    let names = partitions.iter().take(NAMED_MAX).filter_map(name).collect::<Vec<_>>().join(", ");
+    match partitions.len().saturating_sub(NAMED_MAX) {
+        0 => names,
+        more => format!("{names} and {more} more"),
+    }
+}
+
+fn milliseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Partitions without a leader, and with too few in-sync replicas.
+fn counted(image: &ClusterState) -> (u64, u64) {
+    let records = image.topics.values().flat_map(|topic| &topic.partitions);
+    records.fold((0, 0), |(leaderless, thin), record| {
+        let too_few = u32::try_from(record.isr.len()).is_ok_and(|members| members < record.min_isr);
+        (leaderless + u64::from(record.leader.is_none()), thin + u64::from(too_few))
+    })
+}
+
+/// Collects the degraded partitions. A reassignment alone does not make a partition degraded.
+fn degraded(image: &ClusterState) -> Degraded {
+    let mut degraded = Degraded::default();
+    let mut others = Vec::new();
+    for (id, topic) in &image.topics {
+        for (partition, record) in topic.numbered() {
+            degraded.moving += u64::from(!record.target.is_empty());
+            let reasons = explain(image, TopicPartition { topic: *id, partition });
+            let worst = reasons.into_iter().find(|reason| !matches!(reason, Reason::Moving { .. }));
+            let Some(worst) = worst else { continue };
+            degraded.partitions += 1;
+            // Leaderless partitions are unavailable, so they come first.
+            let list = if record.leader.is_none() { &mut degraded.worst } else { &mut others };
+            if list.len() < WORST_MAX {
+                list.push((topic.name.clone(), partition, worst));
+            }
+        }
+    }
+    degraded.worst.append(&mut others);
+    degraded.worst.truncate(WORST_MAX);
+    degraded
+}

@@ -1,0 +1,68 @@
+//! The state behind `/readyz`: a broker is ready while it serves, has caught up since its start, and its data directory accepts appends.
+//! The gRPC health service reports only whether the broker serves, because clients need nothing more.
+
+use parking_lot::Mutex;
+use std::{
+    borrow::Cow,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+/// The broker's lifecycle phase.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Phase {
+    /// Not serving yet. The text describes the current startup step.
+    Starting(Cow<'static, str>),
+    /// Serving clients.
+    Serving,
+    /// Rejecting new requests.
+    ShuttingDown,
+}
+
+/// The lifecycle state, shared between the code that sets it and the probes that report it.
+#[derive(Clone, Debug)]
+pub struct Readiness {
+    phase: Arc<Mutex<Phase>>,
+    caught_up: Arc<AtomicBool>,
+}
+
+impl Default for Readiness {
+    fn default() -> Self {
+        Self {
+            phase: Arc::new(Mutex::new(Phase::Starting("opening the data directory".into()))),
+            caught_up: Arc::default(),
+        }
+    }
+}
+
+impl Readiness {
+    /// Sets the phase.
+    pub fn set(&self, phase: Phase) {
+        *self.phase.lock() = phase;
+    }
+
+    /// The current phase.
+    pub fn phase(&self) -> Phase {
+        self.phase.lock().clone()
+    }
+
+    /// Records that the broker has caught up since its start. This is never undone.
+    pub(in crate::service) fn set_caught_up(&self) {
+        self.caught_up.store(true, Ordering::Relaxed);
+    }
+
+    pub(in crate::service) fn has_caught_up(&self) -> bool {
+        self.caught_up.load(Ordering::Relaxed)
+    }
+
+    /// Why the phase makes the broker unready, or `None` while it is serving.
+    pub fn obstacle(&self) -> Option<String> {
+        match self.phase() {
+            Phase::Serving => None,
+            Phase::Starting(what) => Some(format!("starting: {what}")),
+            Phase::ShuttingDown => Some("shutting down".into()),
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! A broker that is waiting for the metadata quorum. It serves only status requests, which show the voters that it is
+//! waiting for.
+
+use super::{Setting, describe};
+use crate::service::{ClusterStatus, DirectoryFacts, admin::quorum::quorum_view};
+use cairn_base::{
+    clock::{Monotonic, SharedClock},
+    ids::BrokerId,
+};
+use cairn_quorum::Handle;
+use cairn_replication::Replicas;
+use std::{fmt, time::Duration};
+use tokio::time::sleep;
+
+/// How often to check whether the quorum is lost.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// The components of a broker that has not registered yet.
+#[derive(Clone)]
+pub struct WaitingBroker {
+    /// The broker id.
+    pub id: BrokerId,
+    /// The source of monotonic and wall-clock time.
+    pub clock: SharedClock,
+    /// When the broker started waiting.
+    pub since: Monotonic,
+    /// The handle to the cluster metadata.
+    pub metadata: Handle,
+    /// This broker's replicas, none of which is served yet.
+    pub replicas: Replicas,
+    /// The data directory, for status reports.
+    pub directory: DirectoryFacts,
+}
+
+impl fmt::Debug for WaitingBroker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WaitingBroker").field("id", &self.id).finish_non_exhaustive()
+    }
+}
+
+impl WaitingBroker {
+    /// Returns once the quorum is known to be lost, because a majority of voters is unreachable.
+    pub async fn lost_quorum(&self) {
+        while self.metadata.quorum_loss().await.is_none() {
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Returns the cluster's last known status, or `None` if the process is exiting.
+    pub async fn status(&self) -> Option<ClusterStatus> {
+        let (this, quorum_loss) = (self.clone(), self.metadata.quorum_loss().await);
+        let described = tokio::task::spawn_blocking(move || {
+            let setting = Setting {
+                broker: this.id,
+                image: this.metadata.image(),
+                directory: &this.directory,
+                uptime: this.clock.now().since(this.since),
+                quorum: quorum_view(&this.metadata),
+            };
+            describe(&this.replicas, setting)
+        });
+        let mut status = described.await.ok()?.with_quorum_loss(quorum_loss);
+        if status.image.cluster.is_none() {
+            // Explain the empty lists, so that the operator does not conclude that the data is lost.
+            status.problems.push(format!(
+                "broker {} has not received metadata from the quorum yet: no brokers or topics are shown until it does",
+                self.id
+            ));
+        }
+        Some(status)
+    }
+}

@@ -1,0 +1,133 @@
+//! Metadata updates for client routing: first the full state of the watched topics, then each change. Updates come from
+//! applied images, so no client is routed to this broker before it is ready. A slow client skips to the newest image
+//! and never misses the latest state.
+
+use crate::service::{Broker, Context, Refusal};
+use cairn_base::ids::{BrokerId, MetadataIndex};
+use cairn_metadata::{BrokerRecord, ClusterState, Topic};
+use std::{collections::BTreeSet, sync::Arc};
+use tokio::sync::watch;
+
+/// One metadata update.
+#[derive(Clone, Debug)]
+pub struct News {
+    /// The image that the update is based on.
+    pub image: Arc<ClusterState>,
+    /// Brokers that are new or have changed.
+    pub brokers: Vec<(BrokerId, BrokerRecord)>,
+    /// Topics that are new or have changed, by name.
+    pub topics: Vec<Arc<Topic>>,
+    /// Topics that were requested or reported earlier, and do not currently exist.
+    pub missing: Vec<String>,
+}
+
+/// One client's watch.
+pub struct WatchSession {
+    images: watch::Receiver<Arc<ClusterState>>,
+    /// `None`: all topics.
+    names: Option<BTreeSet<String>>,
+    seen: Option<Arc<ClusterState>>,
+    /// The oldest image that may be reported.
+    index_min: MetadataIndex,
+}
+
+impl Broker {
+    /// Starts watching the named topics, or all topics if `names` is empty. The first update is sent once this broker
+    /// has applied the metadata index that the client has `seen`.
+    ///
+    /// # Errors
+    /// Too many names, or the broker is shutting down.
+    pub fn watch(
+        &self,
+        context: &Context,
+        names: Vec<String>,
+        seen: MetadataIndex,
+    ) -> Result<WatchSession, Refusal> {
+        self.admission().admit(context)?;
+        let (given, max) = (names.len(), self.limits().watch_topics_max);
+        if given > max {
+            return Err(Refusal::TooMuch { what: "topic names", given, max, limit: "watch-topics-max" });
+        }
+        let names = (!names.is_empty()).then(|| names.into_iter().collect());
+        Ok(WatchSession { images: self.images(), names, seen: None, index_min: seen })
+    }
+}
+
+impl WatchSession {
+    /// Waits for the next update. Returns `None` when the broker stops. Cancel-safe.
+    pub async fn next(&mut self) -> Option<News> {
+        loop {
+            match self.seen {
+                Some(_) => self.images.changed().await.ok()?,
+                None => {
+                    let index_min = self.index_min;
+                    drop(self.images.wait_for(|image| image.index >= index_min).await.ok()?);
+                }
+            }
+            let image = self.images.borrow_and_update().clone();
+            let before = self.seen.replace(image.clone());
+            if let Some(news) = news(before.as_deref(), image, self.names.as_ref()) {
+                return Some(news);
+            }
+        }
+    }
+}
+
+/// Computes the update from `before` to `image`. Returns `None` if nothing relevant changed.
+fn news(
+    before: Option<&ClusterState>,
+    image: Arc<ClusterState>,
+    names: Option<&BTreeSet<String>>,
+) -> Option<News> {
+    let nothing = ClusterState::new();
+    let old = before.unwrap_or(&nothing);
+    let brokers = changed_brokers(old, &image);
+    let (topics, missing) = match names {
+        Some(names) => changed_named(before, &image, names),
+        None => changed_of_all(old, &image),
+    };
+    let something = before.is_none_or(|before| before.index < image.index)
+        && (before.is_none() || !(brokers.is_empty() && topics.is_empty() && missing.is_empty()));
+    something.then_some(News { image, brokers, topics, missing })
+}
+
+fn changed_brokers(old: &ClusterState, image: &ClusterState) -> Vec<(BrokerId, BrokerRecord)> {
+    let changed = image.brokers.iter().filter(|(id, record)| old.brokers.get(*id) != Some(*record));
+    changed.map(|(id, record)| (*id, record.clone())).collect()
+}
+
+fn changed_named(
+    before: Option<&ClusterState>,
+    image: &ClusterState,
+    names: &BTreeSet<String>,
+) -> (Vec<Arc<Topic>>, Vec<String>) {
+    let (mut topics, mut missing) = (Vec::new(), Vec::new());
+    for name in names {
+        let old = before.and_then(|before| before.topic_by_name(name));
+        match (old, image.topic_by_name(name)) {
+            (Some(old), Some(new)) if Arc::ptr_eq(old, new) => {}
+            (_, Some(new)) => topics.push(new.clone()),
+            (None, None) if before.is_some() => {}
+            (_, None) => missing.push(name.clone()),
+        }
+    }
+    (topics, missing)
+}
+
+/// Images share their unchanged parts, so this visits only the differences.
+fn changed_of_all(old: &ClusterState, image: &ClusterState) -> (Vec<Arc<Topic>>, Vec<String>) {
+    use imbl::ordmap::DiffItem;
+    let (mut topics, mut missing) = (Vec::new(), Vec::new());
+    for change in old.topics.diff(&image.topics) {
+        match change {
+            DiffItem::Add(_, topic) | DiffItem::Update { new: (_, topic), .. } => topics.push(topic.clone()),
+            DiffItem::Remove(_, topic) if !image.names.contains_key(&topic.name) => {
+                missing.push(topic.name.clone());
+            }
+            // The topic was recreated under the same name, and the arm above reports the new one.
+            DiffItem::Remove(..) => {}
+        }
+    }
+    topics.sort_by(|left, right| left.name.cmp(&right.name));
+    (topics, missing)
+}

@@ -1,0 +1,126 @@
+//! Tests a topic's switch to fsync, which completes when every partition has confirmed it.
+
+use super::*;
+use cairn_base::{
+    clock::SystemClock,
+    ids::{BrokerId, ClusterId, DirectoryId, IncarnationId, TopicId},
+};
+use cairn_disk::{DataDirectory, OsDisk};
+use cairn_metadata::{Endpoints, Registration};
+use cairn_quorum::{MetadataOptions, MetadataSetup};
+use cairn_replication::{CommitDriver, Lanes, ReplicasOptions, ReplicasSetup};
+use std::{collections::BTreeMap, path::Path, pin::pin};
+use uuid::Uuid;
+
+const BROKER: BrokerId = BrokerId(1);
+const TOPIC: TopicId = TopicId(Uuid::from_u128(5));
+
+fn metadata(path: &Path) -> Handle {
+    Handle::open(MetadataSetup {
+        disk: OsDisk::shared(),
+        path: path.join("metadata"),
+        options: MetadataOptions::default(),
+        clock: SystemClock::shared(),
+        driver: CommitDriver::Thread,
+        broker: BROKER,
+        address: String::new(),
+        voters: Vec::new(),
+        transport: None,
+    })
+    .expect("it opens")
+}
+
+fn replicas(path: &Path) -> Replicas {
+    let setup = ReplicasSetup {
+        disk: OsDisk::shared(),
+        path: path.join("data"),
+        broker: BROKER,
+        options: ReplicasOptions::default(),
+        clock: SystemClock::shared(),
+        driver: CommitDriver::Stepped,
+        lanes: Lanes::Inline,
+    };
+    Replicas::open(setup).expect("it opens").0
+}
+
+fn registration() -> Registration {
+    let id = Uuid::from_u128(1);
+    Registration {
+        broker: BROKER,
+        follows: None,
+        incarnation: IncarnationId(id),
+        endpoints: Endpoints::default(),
+        rack: None,
+        directories: vec![DirectoryId(id)],
+        clean_epoch: None,
+        disk_epoch: None,
+        boot_id: None,
+        suspect_logs: Vec::new(),
+        level_max: None,
+    }
+}
+
+/// Creates a topic with 30 partitions and async durability, then switches it to fsync.
+fn switched() -> [Command; 2] {
+    let durability = |value: &str| BTreeMap::from([("durability".to_string(), value.to_string())]);
+    let create = Command::CreateTopic {
+        topic: TOPIC,
+        name: "t".into(),
+        partitions: 30,
+        replication_factor: 1,
+        assignment: Vec::new(),
+        configs: durability("async"),
+        internal: false,
+    };
+    let switch = Command::AlterTopic {
+        topic: TOPIC,
+        partitions: None,
+        assignment: Vec::new(),
+        set: durability("fsync"),
+        reset: Vec::new(),
+    };
+    [create, switch]
+}
+
+fn unconfirmed(image: &ClusterState) -> usize {
+    let partitions = &image.topic(TOPIC).expect("there").partitions;
+    partitions.iter().filter(|partition| partition.fsync_unconfirmed.is_some()).count()
+}
+
+#[tokio::test]
+async fn fsync_confirmations_of_a_topic_are_batched() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let identity = DirectoryId(Uuid::from_u128(1));
+    let data = DataDirectory::open_or_create(OsDisk::shared(), directory.path(), BROKER, identity)
+        .expect("it opens");
+    let (metadata, replicas) = (metadata(directory.path()), replicas(directory.path()));
+    let form = Command::FormCluster { cluster: ClusterId(Uuid::from_u128(1)) };
+    for command in [form, Command::RegisterBroker(registration())] {
+        metadata.propose(command).await.expect("accepted");
+    }
+    let epoch = metadata.image().broker(BROKER).expect("registered").epoch;
+    replicas.set_epoch(epoch);
+    metadata.propose(Command::UnfenceBroker { broker: BROKER, epoch }).await.expect("accepted");
+    for command in switched() {
+        metadata.propose(command).await.expect("accepted");
+    }
+    let first = metadata.image();
+    assert_eq!(unconfirmed(&first), 30);
+
+    let (mut images, mut written) = (metadata.watch(), 0);
+    let level = LevelFollower::new(BROKER, epoch, data.level_file());
+    let mut starting = pin!(Applier::start(metadata.clone(), replicas, level, first));
+    let _started = loop {
+        tokio::select! {
+            biased;
+            changed = images.changed() => {
+                changed.expect("it runs");
+                written += 1;
+            }
+            started = &mut starting => break started,
+        }
+    };
+    assert_eq!(unconfirmed(&metadata.image()), 0);
+    assert!(written < 10, "confirmations were not batched: {written} images");
+    tokio::task::spawn_blocking(move || metadata.close()).await.expect("it ends").expect("closed");
+}

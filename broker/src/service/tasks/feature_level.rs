@@ -1,0 +1,100 @@
+//! This broker's part in raising the feature level: it records the cluster's level in its data directory, and proposes the
+//! raise itself when there is no other broker.
+
+use crate::service::Broker;
+use cairn_base::{
+    ids::{BrokerEpoch, BrokerId},
+    levels::FeatureLevel,
+};
+use cairn_disk::LevelFile;
+use cairn_metadata::ProposeError;
+use cairn_metadata::{ClusterState, plan::plan_level_alone};
+use cairn_quorum::Handle;
+use cairn_replication::{Replicas, record_level};
+use std::sync::Arc;
+
+impl Broker {
+    /// The level at which this broker's configuration holds the cluster.
+    pub fn level_limit(&self) -> FeatureLevel {
+        self.metadata().level_limit()
+    }
+}
+
+/// Keeps a registered broker at the cluster's level. The [`Applier`](crate::service::Applier) calls it before each image.
+pub struct LevelFollower {
+    registration: (BrokerId, BrokerEpoch),
+    file: LevelFile,
+    /// The last attempt failed, and that was logged.
+    is_failing: bool,
+}
+
+impl LevelFollower {
+    /// For the broker with this registration and data directory.
+    pub fn new(broker: BrokerId, epoch: BrokerEpoch, file: LevelFile) -> Self {
+        Self { registration: (broker, epoch), file, is_failing: false }
+    }
+
+    /// Whether [`Self::follow`] failed and must be called again, even without a new image.
+    pub(in crate::service) fn is_failing(&self) -> bool {
+        self.is_failing
+    }
+
+    /// Raises the level if this broker is alone, and records it. Returns `image`, or a later one that has the raised level.
+    /// After a failure the broker keeps working at its previous level.
+    pub(in crate::service) async fn follow(
+        &mut self,
+        metadata: &Handle,
+        replicas: &Replicas,
+        mut image: Arc<ClusterState>,
+    ) -> Arc<ClusterState> {
+        let result = match self.raise_alone(metadata, &mut image).await {
+            Ok(()) => self.record(replicas, &image).await,
+            Err(error) => Err(error.to_string()),
+        };
+        if let Err(error) = &result
+            && !self.is_failing
+        {
+            tracing::warn!(
+                "this broker stays at feature level {} and keeps trying: {error}",
+                replicas.level()
+            );
+        }
+        self.is_failing = result.is_err();
+        image
+    }
+
+    async fn raise_alone(
+        &self,
+        metadata: &Handle,
+        image: &mut Arc<ClusterState>,
+    ) -> Result<(), ProposeError> {
+        let level_max = image.level_to_report(metadata.level_limit());
+        if image.brokers.len() > 1 || level_max == image.feature_level {
+            return Ok(());
+        }
+        let voters = metadata.voter_ids();
+        let Some(command) = plan_level_alone(image, &voters, self.registration, level_max) else {
+            return Ok(());
+        };
+        match metadata.propose(command).await {
+            // If another broker has registered meanwhile, the controller raises the level.
+            Ok(_) | Err(ProposeError::Rejected(_)) => *image = metadata.image(),
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    async fn record(&self, replicas: &Replicas, image: &Arc<ClusterState>) -> Result<(), String> {
+        let level = image.feature_level;
+        if level <= replicas.level() {
+            return Ok(());
+        }
+        let (file, replicas, image) = (self.file.clone(), replicas.clone(), Arc::clone(image));
+        let recorded = tokio::task::spawn_blocking(move || record_level(&file, &replicas, &image)).await;
+        recorded.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+        tracing::info!(
+            "the data directory is at feature level {level}: versions below that level cannot open it"
+        );
+        Ok(())
+    }
+}

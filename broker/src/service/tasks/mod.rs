@@ -1,0 +1,8 @@
+//! The broker's background loops.
+
+pub(super) mod applier;
+pub(super) mod disk_reports;
+pub(super) mod feature_level;
+pub(super) mod isr_changes;
+pub(super) mod maintenance;
+pub(super) mod repair;

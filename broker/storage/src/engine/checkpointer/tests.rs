@@ -1,0 +1,304 @@
+//! Tests of checkpoints: during a truncation whose frame is queued but not yet applied, after a failed write, and entry
+//! size.
+
+#![expect(clippy::disallowed_methods, reason = "a test copies the directory, as a kill would leave it")]
+
+use super::{CHECKPOINT_FILE, LogFile};
+use crate::{
+    CommitDriver, DeletionCause, Log, LogOptions, Store, StoreSetup,
+    engine::{Engine, LogCore},
+    tests::{EPOCH, LOG, Told, batch, check_all, fill, idempotent, open, small_log, small_options},
+};
+use cairn_base::{
+    clock::{Clock, Monotonic, SharedClock, SystemClock},
+    ids::{LogId, Offset},
+};
+use cairn_disk::{DiskError, OsDisk};
+use parking_lot::{Condvar, Mutex};
+use std::{collections::BTreeSet, path::Path, sync::Arc, thread, time::Duration};
+
+const TRUNCATES: &str = "truncates";
+
+#[derive(Default)]
+struct Gate {
+    closed: bool,
+    somebody_waits: bool,
+}
+
+/// The system clock, except that the truncating thread sleeps for as long as the gate is closed.
+struct GateClock {
+    system: SharedClock,
+    gate: Mutex<Gate>,
+    changed: Condvar,
+}
+
+impl Clock for GateClock {
+    fn wall_ms(&self) -> i64 {
+        self.system.wall_ms()
+    }
+    fn now(&self) -> Monotonic {
+        self.system.now()
+    }
+    fn sleep(&self, duration: Duration) {
+        if thread::current().name() != Some(TRUNCATES) {
+            return self.system.sleep(duration);
+        }
+        let mut gate = self.gate.lock();
+        gate.somebody_waits = true;
+        while gate.closed {
+            self.changed.wait(&mut gate);
+        }
+        gate.somebody_waits = false;
+    }
+}
+
+struct Rig {
+    directory: tempfile::TempDir,
+    clock: Arc<GateClock>,
+    store: Store,
+    engine: Arc<Engine>,
+}
+
+impl Rig {
+    fn new() -> Self {
+        let directory = tempfile::tempdir().expect("a directory");
+        let clock = Arc::new(GateClock {
+            system: SystemClock::shared(),
+            gate: Mutex::default(),
+            changed: Condvar::new(),
+        });
+        let setup = StoreSetup {
+            disk: OsDisk::shared(),
+            path: directory.path().join("store"),
+            options: small_options(),
+            clock: Arc::clone(&clock) as SharedClock,
+            driver: CommitDriver::Thread,
+            listener: Arc::new(Told::default()),
+        };
+        let (store, _) = Store::open(setup).expect("the store opens");
+        let engine = Arc::clone(store.engine());
+        Self { directory, clock, store, engine }
+    }
+
+    fn core(&self, id: LogId) -> Arc<LogCore> {
+        Arc::clone(&self.engine.logs.read()[&id])
+    }
+
+    fn log(&self, id: LogId) -> Log {
+        Log::new(Arc::clone(&self.engine), self.core(id))
+    }
+
+    fn sync(&self) {
+        self.engine.wait_synced(self.engine.journal.next_sequence()).expect("synced");
+    }
+
+    /// Truncates the log repeatedly until a truncation is paused after queuing its frame. Returns its thread and frame
+    /// sequence.
+    fn catch_truncation(&self) -> (thread::JoinHandle<()>, u64) {
+        for _ in 0..10_000 {
+            fill(&self.log(LOG), 2);
+            self.sync();
+            let log = self.log(LOG);
+            let end = Offset(log.end().get() - 1);
+            self.clock.gate.lock().closed = true;
+            let truncates = move || log.truncate(end).expect("truncated");
+            let thread = thread::Builder::new().name(TRUNCATES.into()).spawn(truncates).expect("a thread");
+            while !thread.is_finished() && !self.clock.gate.lock().somebody_waits {
+                thread::yield_now();
+            }
+            let truncating = self.core(LOG).state.lock().truncating;
+            if let Some(sequence) = truncating.filter(|_| self.clock.gate.lock().somebody_waits) {
+                return (thread, sequence);
+            }
+            self.let_pass();
+            thread.join().expect("the truncation finishes");
+        }
+        panic!("every truncation was synced before the test could pause it");
+    }
+
+    fn let_pass(&self) {
+        self.clock.gate.lock().closed = false;
+        self.clock.changed.notify_all();
+    }
+
+    /// Opens a copy of the directory as a kill at this moment would leave it.
+    fn after_kill(&self, name: &str) -> Store {
+        let copy = self.directory.path().join(name);
+        copy_directory(&self.directory.path().join("store"), &copy);
+        let (store, report) = open(&copy);
+        assert!(report.problems.is_empty(), "{:?}", report.problems);
+        store
+    }
+}
+
+fn copy_directory(from: &Path, to: &Path) {
+    std::fs::create_dir(to).expect("made");
+    for entry in std::fs::read_dir(from).expect("readable") {
+        let entry = entry.expect("an entry");
+        let target = to.join(entry.file_name());
+        if entry.file_type().expect("a type").is_dir() {
+            copy_directory(&entry.path(), &target);
+        } else {
+            std::fs::copy(entry.path(), &target).expect("copied");
+        }
+    }
+}
+
+#[test]
+fn checkpoint_does_not_cover_a_truncate_frame_before_it_is_applied() {
+    let rig = Rig::new();
+    let other = LogId(8);
+    rig.store.create_log(LOG, Offset(0), small_log()).expect("created");
+    rig.store.create_log(other, Offset(0), LogOptions::default()).expect("created");
+    let (thread, sequence) = rig.catch_truncation();
+    let (end, core) = (rig.log(LOG).end(), rig.core(LOG));
+    while rig.engine.journal.synced() <= sequence {
+        thread::yield_now();
+    }
+    // The first checkpoint finds the log among the changed ones. After that only the other log changes, and later
+    // checkpoints must still not cover the truncate frame.
+    for number in 0..3 {
+        assert!(rig.engine.write_checkpoint().expect("written"));
+        let covers = rig.engine.checkpoint.lock().covers;
+        assert!(covers <= sequence, "checkpoint {number} covers {covers}, the truncate frame is {sequence}");
+        rig.log(other).append(&batch(number, 100), EPOCH).expect("appended");
+        rig.sync();
+    }
+    assert_eq!(core.state.lock().truncating, Some(sequence));
+    let killed = rig.after_kill("killed before the cut");
+    let log = killed.log(LOG).expect("the log exists");
+    assert_eq!(log.end(), Offset(end.get() - 1), "a durably truncated record reappeared");
+    check_all(&log);
+
+    rig.let_pass();
+    thread.join().expect("the truncation finishes");
+    assert!(rig.engine.write_checkpoint().expect("written"));
+    assert!(rig.engine.checkpoint.lock().covers > sequence);
+    let killed = rig.after_kill("killed after the cut");
+    assert_eq!(killed.log(LOG).expect("the log exists").end(), Offset(end.get() - 1));
+}
+
+#[test]
+fn checkpoint_after_a_failed_one_lists_only_written_files() {
+    let rig = Rig::new();
+    let log = rig.store.create_log(LOG, Offset(0), small_log()).expect("created");
+    for producer in 0..100 {
+        log.append(&idempotent(0, 100, Some((producer, 0, 0))), EPOCH).expect("appended");
+    }
+    rig.sync();
+    let (engine, core) = (&rig.engine, rig.core(LOG));
+    for _ in 0..2 {
+        let plan = engine.plan(&core, None);
+        assert!(plan.small.len() > 3, "indexes and snapshots");
+        let refused =
+            engine.refused(&BTreeSet::from([LOG]), vec![plan], engine.no_space("injected by the test"));
+        assert!(!refused.expect("the directory is not fenced"));
+    }
+    assert!(rig.engine.write_checkpoint().expect("written"));
+    let state = core.state.lock();
+    let indexes = state.segments.iter().filter(|segment| segment.index_on_disk > 0);
+    let mut named: Vec<LogFile> = indexes.map(super::Segment::index_name).collect();
+    assert!(named.len() > 1 && state.snapshot_base.is_some() && state.snapshots.len() > 1);
+    named.extend(state.snapshots.iter().chain(&state.snapshot_base).map(|end| LogFile::Producers(*end)));
+    for file in named {
+        assert!(engine.files.file(LOG, file).exists(), "{file:?}");
+    }
+}
+
+#[test]
+fn failed_checkpoint_is_retried_even_if_no_log_is_left() {
+    let rig = Rig::new();
+    let log = rig.store.create_log(LOG, Offset(0), small_log()).expect("created");
+    fill(&log, 5);
+    rig.sync();
+    assert!(rig.engine.write_checkpoint().expect("written"));
+    let covers = || rig.engine.checkpoint.lock().covers;
+    let covered = covers();
+    rig.store.delete_log(LOG, DeletionCause::TopicDelete).expect("deleted");
+    rig.sync();
+    // Make every write to the next checkpoint file fail for lack of space.
+    let next = rig.directory.path().join("store").join(format!("{CHECKPOINT_FILE}.tmp"));
+    std::os::unix::fs::symlink("/dev/full", &next).expect("linked");
+    assert!(!rig.engine.write_checkpoint().expect("the directory is not fenced"));
+    assert_eq!(covers(), covered);
+    std::fs::remove_file(&next).expect("removed");
+    assert!(rig.engine.write_checkpoint().expect("written"));
+    assert!(covers() > covered);
+}
+
+#[test]
+fn append_after_truncation_reallocates_space_released_by_a_failed_checkpoint() {
+    let rig = Rig::new();
+    let log = rig.store.create_log(LOG, Offset(0), small_log()).expect("created");
+    fill(&log, 50);
+    rig.sync();
+    let (engine, core) = (&rig.engine, rig.core(LOG));
+    let plan = engine.plan(&core, None);
+    // Closed segments are trimmed here.
+    engine.make_durable(std::slice::from_ref(&plan)).expect("durable");
+    let refused = engine.refused(&BTreeSet::from([LOG]), vec![plan], engine.no_space("injected by the test"));
+    assert!(!refused.expect("the directory is not fenced"));
+    let end = core.state.lock().segments[0].end;
+    log.truncate(end).expect("cut");
+    // With the default segment size, the first segment is no longer full.
+    log.set_options(LogOptions::default());
+    log.append(&batch(0, 100), EPOCH).expect("appended");
+    let state = core.state.lock();
+    let [active] = state.segments.as_slice() else { panic!("the log must continue in the first segment") };
+    let file_bytes = engine.files.file(LOG, active.name()).metadata().expect("there").len();
+    assert!(file_bytes >= active.allocated, "the file has {file_bytes} bytes, not {}", active.allocated);
+}
+
+#[test]
+fn oversized_checkpoint_fails_without_fencing_the_directory() {
+    let rig = Rig::new();
+    let error = DiskError::too_large(Path::new(CHECKPOINT_FILE), 2, 1);
+    assert!(!rig.engine.refused(&BTreeSet::new(), Vec::new(), error).expect("the directory is not fenced"));
+}
+
+#[test]
+fn checkpoint_entry_stays_small_as_the_segment_grows() {
+    let rig = Rig::new();
+    let log = rig.store.create_log(LOG, Offset(0), LogOptions::default()).expect("created");
+    let mut entry_bytes = 0;
+    for number in 0..3_000 {
+        // Each batch gets an index entry.
+        log.append(&batch(number, 300), EPOCH).expect("appended");
+        if number % 125 == 124 {
+            rig.sync();
+            assert!(rig.engine.write_checkpoint().expect("written"));
+            entry_bytes = entry_bytes.max(rig.engine.checkpoint.lock().logs[&LOG].len());
+        }
+    }
+    assert!(entry_bytes < 256 * 16 + 200, "{entry_bytes} bytes");
+}
+
+#[test]
+fn checkpoint_entry_stays_small_after_a_kill_between_index_and_checkpoint_writes() {
+    let rig = Rig::new();
+    let append_more = |log: &Log| {
+        for _ in 0..100 {
+            let number = u64::try_from(log.end().get()).expect("positive");
+            // Each batch gets an index entry.
+            log.append(&batch(number, 300), EPOCH).expect("appended");
+        }
+    };
+    let log = rig.store.create_log(LOG, Offset(0), LogOptions::default()).expect("created");
+    append_more(&log);
+    rig.sync();
+    assert!(rig.engine.write_checkpoint().expect("written"));
+    append_more(&log);
+    rig.sync();
+    let plan = rig.engine.plan(&rig.core(LOG), None);
+    assert!(!plan.small.is_empty(), "a longer index");
+    rig.engine.make_durable(std::slice::from_ref(&plan)).expect("durable");
+    let store = rig.after_kill("killed before the checkpoint file was replaced");
+    let log = store.log(LOG).expect("the log exists");
+    for _ in 0..5 {
+        append_more(&log);
+        store.checkpoint().expect("written");
+        let entry_bytes = store.engine().checkpoint.lock().logs[&LOG].len();
+        assert!(entry_bytes < 256 * 16 + 200, "{entry_bytes} bytes");
+    }
+    assert_eq!(check_all(&log), 700);
+}

@@ -1,0 +1,165 @@
+//! Decides whether the age of records and unused groups can be trusted. After the wall clock jumps, age-based deletion
+//! pauses for a while.
+
+use super::clock_errors::{ClockErrors, DRIFT_MAX_MS};
+use cairn_base::clock::{Clock, Monotonic};
+use std::time::Duration;
+
+/// How long ages are distrusted after a jump. Also the lifetime of a baseline, over which slow drift accumulates.
+const BASELINE: Duration = Duration::from_secs(3600);
+
+#[derive(Clone, Copy)]
+struct Baseline {
+    wall_ms: i64,
+    at: Monotonic,
+}
+
+/// Compares the wall clock with the monotonic clock.
+pub(crate) struct ClockWatch {
+    baseline: Baseline,
+    paused_until: Option<Monotonic>,
+    /// The wall-clock time at creation, or right after the last jump.
+    steady_since_ms: i64,
+    errors: ClockErrors,
+}
+
+impl ClockWatch {
+    pub(crate) fn new(clock: &dyn Clock) -> Self {
+        let baseline = Baseline::now(clock);
+        let errors = ClockErrors::default();
+        Self { baseline, paused_until: None, steady_since_ms: baseline.wall_ms, errors }
+    }
+
+    /// Returns whether ages may be computed from the wall clock now.
+    pub(crate) fn trusts_age(&mut self, clock: &dyn Clock) -> bool {
+        let now = Baseline::now(clock);
+        let elapsed = now.at.since(self.baseline.at);
+        let elapsed_ms = i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX);
+        let expected_ms = self.baseline.wall_ms.saturating_add(elapsed_ms);
+        if now.wall_ms.abs_diff(expected_ms) > DRIFT_MAX_MS {
+            tracing::warn!(
+                "the wall clock is {} ms off the expected time: age-based deletion is paused for {} minutes",
+                now.wall_ms.abs_diff(expected_ms),
+                BASELINE.as_secs() / 60
+            );
+            let by_ms = now.wall_ms.saturating_sub(expected_ms);
+            self.errors.note_jump((self.steady_since_ms, expected_ms), by_ms);
+            self.paused_until = Some(Monotonic(now.at.0.saturating_add(BASELINE)));
+            (self.baseline, self.steady_since_ms) = (now, now.wall_ms);
+        } else if elapsed >= BASELINE {
+            self.baseline = now;
+        }
+        if self.paused_until.is_some_and(|until| now.at >= until) {
+            self.paused_until = None;
+        }
+        self.paused_until.is_none()
+    }
+
+    /// Returns the wall-clock time since which the clock has not jumped. Earlier timestamps are unreliable.
+    pub(crate) fn steady_since_ms(&self) -> i64 {
+        self.steady_since_ms
+    }
+
+    /// Returns the corrections for timestamps taken before the jumps.
+    pub(crate) fn errors(&self) -> ClockErrors {
+        self.errors.clone()
+    }
+
+    /// Returns a status message for operators while age-based deletion is paused.
+    pub(crate) fn problem(&self) -> Option<String> {
+        let paused = self.paused_until.is_some();
+        paused.then(|| {
+            "the wall clock jumped: age-based deletion is paused until the clock has been steady for an hour".into()
+        })
+    }
+}
+
+impl Baseline {
+    fn now(clock: &dyn Clock) -> Self {
+        Self { wall_ms: clock.wall_ms(), at: clock.now_with_sleep() }
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use parking_lot::Mutex;
+
+    /// A clock whose wall time and monotonic time the test advances separately.
+    pub(crate) struct Hands(pub(crate) Mutex<(i64, Duration)>);
+
+    impl Hands {
+        pub(crate) fn advance(&self, wall_ms: i64, monotonic: Duration) {
+            let mut hands = self.0.lock();
+            *hands = (hands.0 + wall_ms, hands.1 + monotonic);
+        }
+    }
+
+    impl Clock for Hands {
+        fn wall_ms(&self) -> i64 {
+            self.0.lock().0
+        }
+        fn now(&self) -> Monotonic {
+            Monotonic(self.0.lock().1)
+        }
+        fn sleep(&self, _: Duration) {}
+    }
+
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    #[test]
+    fn jump_in_either_direction_pauses_deletion_for_an_hour() {
+        for jump_ms in [3_600_000, -3_600_000] {
+            let hands = Hands(Mutex::new((1_000_000_000, Duration::ZERO)));
+            let mut watch = ClockWatch::new(&hands);
+            hands.advance(60_000, MINUTE);
+            assert!(watch.trusts_age(&hands));
+            hands.advance(60_000 + jump_ms, MINUTE);
+            assert!(!watch.trusts_age(&hands));
+            assert!(watch.problem().is_some());
+            for _ in 0..59 {
+                hands.advance(60_000, MINUTE);
+                assert!(!watch.trusts_age(&hands));
+            }
+            hands.advance(60_000, MINUTE);
+            assert!(watch.trusts_age(&hands));
+            assert_eq!(watch.problem(), None);
+        }
+    }
+
+    /// The clock of a machine that is suspended almost all the time.
+    struct Sleeper(Hands);
+
+    impl Clock for Sleeper {
+        fn wall_ms(&self) -> i64 {
+            self.0.wall_ms()
+        }
+        fn now(&self) -> Monotonic {
+            Monotonic::default()
+        }
+        fn now_with_sleep(&self) -> Monotonic {
+            self.0.now()
+        }
+        fn sleep(&self, _: Duration) {}
+    }
+
+    #[test]
+    fn suspend_is_not_a_clock_jump() {
+        let sleeper = Sleeper(Hands(Mutex::new((1_000_000_000, Duration::ZERO))));
+        let mut watch = ClockWatch::new(&sleeper);
+        sleeper.0.advance(8 * 3_600_000, 480 * MINUTE);
+        assert!(watch.trusts_age(&sleeper));
+        assert_eq!(watch.errors().corrected_ms(1_000_000_000), 1_000_000_000);
+    }
+
+    #[test]
+    fn clock_running_ten_percent_fast_is_detected() {
+        let hands = Hands(Mutex::new((0, Duration::ZERO)));
+        let mut watch = ClockWatch::new(&hands);
+        let trusted = (0..60).filter(|_| {
+            hands.advance(66_000, MINUTE);
+            watch.trusts_age(&hands)
+        });
+        assert_eq!(trusted.count(), 10);
+    }
+}

@@ -1,0 +1,235 @@
+//! Reserved disk space. On a full disk, a checkpoint, a truncation or startup releases reserved space, retries, and
+//! immediately reclaims what is left. Space that one of them needs temporarily is therefore available to the next, and
+//! to any number of consecutive startups. Another program can take whatever is released, especially if the broker is
+//! killed at that moment, so a small write releases only a sixteenth of the reserve.
+//!
+//! Invariant: while the reserve is incomplete, appends and the journal's ring get no new space. Freed space refills the
+//! reserve first.
+
+use crate::segment::layout::RESERVE_FILE;
+use cairn_disk::{Caching, DiskError, DiskErrorKind, DiskFile, DiskResult, OpenMode, SharedDisk};
+use parking_lot::Mutex;
+use std::{
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+/// A smaller allocation is not worth a system call.
+const PIECE_BYTES_MIN: u64 = 4096;
+/// The reserve is allocated in this many parts, unless they would be smaller than [`EXTENT_BYTES_MIN`].
+const EXTENTS: u64 = 16;
+const EXTENT_BYTES_MIN: u64 = 64 << 10;
+
+/// The reserve of one store.
+pub(crate) struct Reserve {
+    disk: SharedDisk,
+    file: PathBuf,
+    bytes: u64,
+    /// Size of the file, or `None` if it never existed. Locked while the space is released, so that it has one user at
+    /// a time.
+    held: Mutex<Option<u64>>,
+    /// Whether nothing needs refilling: the file has its full size, or there was never room to create it.
+    is_whole: AtomicBool,
+}
+
+impl Reserve {
+    /// Reads the current size of the reserve file.
+    pub(crate) fn find(disk: &SharedDisk, store: &Path, bytes: u64) -> DiskResult<Self> {
+        let file = store.join(RESERVE_FILE);
+        let held = match disk.exists(&file)? {
+            true => Some(disk.open(&file, OpenMode::ReadWrite, Caching::Buffered)?.len()?),
+            false => None,
+        };
+        let is_whole = AtomicBool::new(held.is_none_or(|held| held >= bytes));
+        Ok(Self { disk: disk.clone(), file, bytes, held: Mutex::new(held), is_whole })
+    }
+
+    /// Returns whether the reserve file has its full size.
+    pub(crate) fn is_present(&self) -> bool {
+        self.held.lock().is_some_and(|held| held >= self.bytes)
+    }
+
+    /// Runs an operation that needs space. On a full disk, releases one extent of the reserve and retries; if that is
+    /// not enough, releases the rest and retries again. Not reentrant.
+    pub(crate) fn with_space<T>(&self, mut run: impl FnMut() -> DiskResult<T>) -> DiskResult<T> {
+        let mut outcome = run();
+        if !lacks_space(&outcome) {
+            return outcome;
+        }
+        let mut held = self.held.lock();
+        let before = held.unwrap_or(0);
+        let extent = self.extent_bytes();
+        for keep in [before.saturating_sub(extent) / extent * extent, 0] {
+            if lacks_space(&outcome) && self.give_up(&mut held, keep)? {
+                tracing::warn!(bytes = before - keep, "the disk is full: using reserved space");
+                outcome = run();
+            }
+        }
+        let lent_bytes = before - held.unwrap_or(0);
+        if lent_bytes > 0
+            && let Err(error) = self.take_back(&mut held, lent_bytes)
+        {
+            tracing::warn!(%error, "cannot refill the reserved space");
+        }
+        outcome
+    }
+
+    /// Returns whether appends or the journal's ring may allocate space. An incomplete reserve is refilled first.
+    ///
+    /// # Errors
+    /// An I/O error other than lack of space.
+    pub(crate) fn leaves_space(&self) -> DiskResult<bool> {
+        if self.is_whole.load(Ordering::Acquire) {
+            return Ok(true);
+        }
+        // While another thread is using the reserve, its space is not available.
+        let Some(mut held) = self.held.try_lock() else { return Ok(false) };
+        let missing = self.bytes.saturating_sub(held.unwrap_or(self.bytes));
+        if self.disk.free_bytes(self.directory())? >= missing {
+            self.take_back(&mut held, 0)?;
+        }
+        Ok(self.is_whole.load(Ordering::Acquire))
+    }
+
+    /// Refills the reserve as far as space allows. Creates the file once there is room for twice its size. Lack of
+    /// space is not an error.
+    pub(crate) fn restore(&self) -> DiskResult<()> {
+        let Some(mut held) = self.held.try_lock() else { return Ok(()) };
+        if held.is_some() {
+            return self.take_back(&mut held, 0);
+        }
+        if self.bytes == 0 || self.disk.free_bytes(self.directory())? < self.bytes.saturating_mul(2) {
+            return Ok(());
+        }
+        *held = Some(0);
+        self.take_back(&mut held, 0)
+    }
+
+    fn directory(&self) -> &Path {
+        self.file.parent().unwrap_or(Path::new("."))
+    }
+
+    fn emptied(&self) -> DiskResult<Arc<dyn DiskFile>> {
+        self.disk.open(&self.file, OpenMode::CreateOrTruncate, Caching::Buffered)
+    }
+
+    /// No allocation crosses a multiple of this size, because btrfs frees an extent only when all of it is truncated.
+    fn extent_bytes(&self) -> u64 {
+        (self.bytes / EXTENTS).next_multiple_of(PIECE_BYTES_MIN).max(EXTENT_BYTES_MIN)
+    }
+
+    /// Releases all space after the first `keep` bytes, or returns `false` if there is none. An empty file remains, to
+    /// record that the reserve needs refilling.
+    fn give_up(&self, held: &mut Option<u64>, keep: u64) -> DiskResult<bool> {
+        if held.is_none_or(|held| held <= keep) {
+            return Ok(false);
+        }
+        if keep == 0 {
+            self.emptied()?;
+        } else {
+            let file = self.disk.open(&self.file, OpenMode::ReadWrite, Caching::Buffered);
+            // If the file was removed externally or cannot be shortened, the caller's next step empties it.
+            if file.and_then(|file| file.set_len(keep)).is_err() {
+                return Ok(false);
+            }
+        }
+        self.disk.reclaim_space(self.directory());
+        *held = Some(keep);
+        self.is_whole.store(false, Ordering::Release);
+        Ok(true)
+    }
+
+    /// Refills the reserve. `lent_bytes` were just released and may not show as free space, because ext4 excludes the
+    /// blocks that only root may use.
+    fn take_back(&self, held: &mut Option<u64>, lent_bytes: u64) -> DiskResult<()> {
+        if held.is_none_or(|held| held >= self.bytes) {
+            return Ok(());
+        }
+        let file = match self.disk.open(&self.file, OpenMode::ReadWrite, Caching::Buffered) {
+            // The file was removed externally to free its space.
+            Err(error) if error.kind == DiskErrorKind::NotFound => {
+                *held = Some(0);
+                self.emptied()
+            }
+            other => other,
+        };
+        match no_space_is_fine(file.map(Some))? {
+            Some(file) => self.extend(held, &*file, lent_bytes),
+            None => Ok(()),
+        }
+    }
+
+    /// Allocates all missing bytes, or as many as the disk allows.
+    fn extend(&self, held: &mut Option<u64>, file: &dyn DiskFile, lent_bytes: u64) -> DiskResult<()> {
+        let mut from = held.unwrap_or(0);
+        let free = self.disk.free_bytes(self.directory())?.max(lent_bytes);
+        let missing = self.bytes.saturating_sub(from);
+        let end = from + if free >= missing { missing } else { free - free % PIECE_BYTES_MIN };
+        let extent = self.extent_bytes();
+        let mut piece_max = extent;
+        while piece_max > 0 && from < end {
+            let piece = piece_max.min(end - from).min(extent - from % extent);
+            if no_space_is_fine(file.allocate(from, piece).map(Some))?.is_some() {
+                from += piece;
+                *held = Some(from);
+            } else {
+                piece_max = piece / 2 - piece / 2 % PIECE_BYTES_MIN;
+            }
+        }
+        self.is_whole.store(held.is_some_and(|held| held >= self.bytes), Ordering::Release);
+        Ok(())
+    }
+}
+
+fn lacks_space<T>(result: &DiskResult<T>) -> bool {
+    matches!(result, Err(DiskError { kind: DiskErrorKind::NoSpace, .. }))
+}
+
+fn no_space_is_fine<T>(result: DiskResult<Option<T>>) -> DiskResult<Option<T>> {
+    match result {
+        Err(DiskError { kind: DiskErrorKind::NoSpace, .. }) => Ok(None),
+        other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cairn_disk::OsDisk;
+
+    const BYTES: u64 = 4 << 20;
+
+    /// Returns the size of the reserve file during each attempt of an operation that needs `needed` released bytes.
+    fn sizes_during_attempts(needed: u64) -> anyhow::Result<Vec<u64>> {
+        let directory = tempfile::tempdir()?;
+        let disk = OsDisk::shared();
+        let reserve = Reserve::find(&disk, directory.path(), BYTES)?;
+        reserve.restore()?;
+        let size = || disk.open(&reserve.file, OpenMode::ReadWrite, Caching::Buffered)?.len();
+        let mut sizes = Vec::new();
+        reserve.with_space(|| {
+            sizes.push(size()?);
+            if BYTES - size()? >= needed {
+                return Ok(());
+            }
+            Err(DiskError::from_io("write", &reserve.file, &rustix::io::Errno::NOSPC.into()))
+        })?;
+        assert_eq!(size()?, BYTES);
+        Ok(sizes)
+    }
+
+    #[test]
+    fn small_write_releases_only_one_extent() -> anyhow::Result<()> {
+        assert_eq!(sizes_during_attempts(4096)?, [BYTES, BYTES - BYTES / 16]);
+        Ok(())
+    }
+
+    #[test]
+    fn large_write_releases_the_whole_reserve() -> anyhow::Result<()> {
+        assert_eq!(sizes_during_attempts(BYTES / 2)?, [BYTES, BYTES - BYTES / 16, 0]);
+        Ok(())
+    }
+}

@@ -1,0 +1,357 @@
+//! Encodes and decodes journal frames. Decoding any bytes gives a frame or an error, and an encoded frame decodes to
+//! the same frame.
+//!
+//! ```text
+//! bytes  0..4   CRC-32 of 4..covered             24..32  sequence number
+//!        4..8   length of the frame in bytes     32..40  log id
+//!        8      version, 1                       40..48  base offset (end, start: whatever offset the kind has)
+//!        9      kind                             48..52  leader epoch
+//!       10      flags: 1 first, 2 last of group  52..56  zero
+//!       11      zero                             56..64  every frame below this sequence was synced when it was written
+//!       12..16  CRC-32 of the frame before       64..    payload
+//!       16..24  lap of the file
+//! ```
+//!
+//! All numbers are little-endian. The payload depends on the kind. An append has the segment's base offset, the
+//! position in the segment and the batch. An in-place append has the same, with only the batch's header. Log start and
+//! delete have one byte, the cause. Begin anew has the cause and a producer snapshot. Truncate has a position and an
+//! optional producer snapshot. The other kinds have none. The CRC covers the whole frame, except that for an append it
+//! stops at the end of the batch header. That header has the CRC-32C of the rest, which the producer computed and every
+//! append has verified.
+
+use super::frame::{Frame, FrameBody, FrameKind};
+use crate::{DeletionCause, decode::Cursor};
+use bytes::Bytes;
+use cairn_base::ids::{LeaderEpoch, LogId, Offset};
+use cairn_record::{Batch, BatchHeader, CRC_FROM, HEADER_BYTES, StampedBatch, crc32c};
+
+/// Bytes before the payload.
+pub(super) const FRAME_HEADER_BYTES: usize = 64;
+/// Bytes of an append frame before its batch.
+pub(super) const APPEND_BYTES: usize = FRAME_HEADER_BYTES + 16;
+/// Size of a frame whose batch is stored only in its segment.
+pub(super) const IN_PLACE_BYTES: usize = APPEND_BYTES + HEADER_BYTES;
+/// Bytes of an append that the frame's own checksum covers.
+const APPEND_BYTES_COVERED: usize = APPEND_BYTES + HEADER_BYTES;
+/// The version that is written, and the newest that is read.
+pub(super) const FRAME_VERSION: u8 = 1;
+const FLAG_FIRST: u8 = 1;
+const FLAG_LAST: u8 = 2;
+
+/// A frame's position in the journal and in its group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct FramePlace {
+    pub(super) lap: u64,
+    pub(super) sequence: u64,
+    /// Every frame below this sequence was synced when this one was written.
+    pub(super) synced: u64,
+    /// CRC of the previous frame.
+    pub(super) chain: u32,
+    /// The frame begins a group, at a block boundary.
+    pub(super) first: bool,
+    /// Ends a group; zeros follow up to the next block.
+    pub(super) last: bool,
+}
+
+/// Bytes of the frame as it will be written.
+pub(super) fn encoded_bytes(frame: &Frame) -> usize {
+    match &frame.body {
+        FrameBody::Append { batch, .. } => APPEND_BYTES + batch.total_bytes(),
+        FrameBody::InPlace { .. } => IN_PLACE_BYTES,
+        FrameBody::LogStart { .. } | FrameBody::Delete { .. } => FRAME_HEADER_BYTES + 1,
+        FrameBody::BeginAnew { producers, .. } => FRAME_HEADER_BYTES + 1 + producers.len(),
+        FrameBody::Truncate { producers, .. } => FRAME_HEADER_BYTES + 8 + producers.len(),
+        FrameBody::Create { .. } | FrameBody::Epoch { .. } | FrameBody::Synced => FRAME_HEADER_BYTES,
+    }
+}
+
+/// Writes a frame to the beginning of `out`, which has room for [`encoded_bytes`]. Returns its checksum.
+pub(super) fn encode(frame: &Frame, place: FramePlace, out: &mut [u8]) -> u32 {
+    let length = encoded_bytes(frame);
+    let Ok(length_field) = u32::try_from(length) else { panic!("a frame of {length} bytes") };
+    let (kind, offset, epoch) = head_of(&frame.body);
+    let mut writer = Writer { out, at: 4 };
+    writer.put(&length_field.to_le_bytes());
+    let flags = if place.first { FLAG_FIRST } else { 0 } | if place.last { FLAG_LAST } else { 0 };
+    writer.put(&[FRAME_VERSION, kind as u8, flags, 0]);
+    writer.put(&place.chain.to_le_bytes());
+    writer.put(&place.lap.to_le_bytes());
+    writer.put(&place.sequence.to_le_bytes());
+    writer.put(&frame.log.get().to_le_bytes());
+    writer.put(&offset.get().to_le_bytes());
+    writer.put(&epoch.get().to_le_bytes());
+    writer.put(&[0; 4]);
+    writer.put(&place.synced.to_le_bytes());
+    match &frame.body {
+        FrameBody::Append { segment_base, position, batch } => {
+            writer.put(&segment_base.get().to_le_bytes());
+            writer.put(&position.to_le_bytes());
+            writer.put(batch.header_bytes());
+            writer.put(batch.body());
+        }
+        FrameBody::InPlace { segment_base, position, header } => {
+            writer.put(&segment_base.get().to_le_bytes());
+            writer.put(&position.to_le_bytes());
+            writer.put(&header.encode());
+        }
+        FrameBody::LogStart { cause, .. } | FrameBody::Delete { cause } => writer.put(&[number_of(*cause)]),
+        FrameBody::BeginAnew { cause, producers, .. } => {
+            writer.put(&[number_of(*cause)]);
+            writer.put(producers);
+        }
+        FrameBody::Truncate { position, producers, .. } => {
+            writer.put(&position.to_le_bytes());
+            writer.put(producers);
+        }
+        FrameBody::Create { .. } | FrameBody::Epoch { .. } | FrameBody::Synced => {}
+    }
+    assert!(writer.at == length, "a frame of {length} bytes was written with {}", writer.at);
+    writer.seal(covered_bytes(kind as u8, length))
+}
+
+/// Returns the kind, offset and epoch for a frame's header.
+fn head_of(body: &FrameBody) -> (FrameKind, Offset, LeaderEpoch) {
+    let none = LeaderEpoch(0);
+    match body {
+        FrameBody::Append { batch, .. } => {
+            let header = batch.header();
+            (FrameKind::Append, Offset(header.base_offset), LeaderEpoch(header.leader_epoch))
+        }
+        FrameBody::InPlace { header, .. } => {
+            (FrameKind::InPlace, Offset(header.base_offset), LeaderEpoch(header.leader_epoch))
+        }
+        FrameBody::Truncate { end, .. } => (FrameKind::Truncate, *end, none),
+        FrameBody::LogStart { start, .. } => (FrameKind::LogStart, *start, none),
+        FrameBody::BeginAnew { start, .. } => (FrameKind::BeginAnew, *start, none),
+        FrameBody::Create { start } => (FrameKind::Create, *start, none),
+        FrameBody::Delete { .. } => (FrameKind::Delete, Offset::ZERO, none),
+        FrameBody::Epoch { epoch, start } => (FrameKind::Epoch, *start, *epoch),
+        FrameBody::Synced => (FrameKind::Synced, Offset::ZERO, none),
+    }
+}
+
+/// Writes bytes sequentially. Writing past the end is a bug and panics.
+struct Writer<'a> {
+    out: &'a mut [u8],
+    at: usize,
+}
+
+impl Writer<'_> {
+    fn put(&mut self, bytes: &[u8]) {
+        let end = self.at + bytes.len();
+        match self.out.get_mut(self.at..end) {
+            Some(place) => place.copy_from_slice(bytes),
+            None => panic!("a frame does not fit its buffer of {} bytes", self.out.len()),
+        }
+        self.at = end;
+    }
+
+    /// Computes the checksum and stores it before the bytes that it covers.
+    fn seal(self, covered_bytes: usize) -> u32 {
+        let checksum = crc32fast::hash(self.out.get(4..covered_bytes).unwrap_or_default());
+        if let Some(place) = self.out.first_chunk_mut::<4>() {
+            *place = checksum.to_le_bytes();
+        }
+        checksum
+    }
+}
+
+/// A parsed frame header.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct FrameHead {
+    pub(super) place: FramePlace,
+    /// Length of the whole frame.
+    pub(super) length: usize,
+    pub(super) checksum: u32,
+    pub(super) version: u8,
+    pub(super) kind: u8,
+    pub(super) log: LogId,
+    offset: i64,
+    epoch: i32,
+}
+
+impl FrameHead {
+    /// Parses the header at the start of `bytes`. Trust none of its fields until [`FrameHead::checks`] succeeds.
+    pub(super) fn parse(bytes: &[u8]) -> Option<FrameHead> {
+        let mut from = Cursor::new(bytes);
+        let checksum = from.u32().ok()?;
+        let length = usize::try_from(from.u32().ok()?).ok()?;
+        let [version, kind, flags, _] = from.array().ok()?;
+        let chain = from.u32().ok()?;
+        let lap = from.u64().ok()?;
+        let sequence = from.u64().ok()?;
+        let log = LogId(from.u64().ok()?);
+        let offset = from.i64().ok()?;
+        let epoch = from.i32().ok()?;
+        from.u32().ok()?;
+        let synced = from.u64().ok()?;
+        let (first, last) = (flags & FLAG_FIRST != 0, flags & FLAG_LAST != 0);
+        let place = FramePlace { lap, sequence, synced, chain, first, last };
+        (length >= FRAME_HEADER_BYTES).then_some(FrameHead {
+            place,
+            length,
+            checksum,
+            version,
+            kind,
+            log,
+            offset,
+            epoch,
+        })
+    }
+
+    /// Whether the checksums match the whole frame at the start of `bytes`.
+    pub(super) fn checks(&self, bytes: &[u8]) -> bool {
+        let covered = bytes.get(4..covered_bytes(self.kind, self.length));
+        covered.is_some_and(|covered| crc32fast::hash(covered) == self.checksum)
+            && (self.kind != FrameKind::Append as u8 || self.batch_checks(bytes))
+    }
+
+    /// Verifies the batch's own CRC. The frame checksum has already verified the batch header that holds it.
+    fn batch_checks(&self, bytes: &[u8]) -> bool {
+        let batch = bytes.get(APPEND_BYTES..self.length).unwrap_or_default();
+        let header = BatchHeader::parse(batch);
+        header.is_ok_and(|header| {
+            header.total_bytes() == batch.len()
+                && batch.get(CRC_FROM..).is_some_and(|covered| crc32c(covered) == header.crc)
+        })
+    }
+}
+
+/// Returns the offset in the frame at which its own checksum's coverage ends.
+fn covered_bytes(kind: u8, length: usize) -> usize {
+    if kind == FrameKind::Append as u8 { length.min(APPEND_BYTES_COVERED) } else { length }
+}
+
+/// Why this build cannot use an intact frame.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FrameProblem {
+    /// A newer build wrote this version or kind.
+    Newer {
+        /// The unknown version or kind.
+        found: u8,
+    },
+    /// The checksum matches, but the content is invalid.
+    Malformed(&'static str),
+}
+
+/// Checks that this build knows the frame's version and kind.
+pub(super) fn check_known(head: &FrameHead) -> Result<FrameKind, FrameProblem> {
+    if head.version != FRAME_VERSION {
+        return Err(FrameProblem::Newer { found: head.version });
+    }
+    Ok(match head.kind {
+        1 => FrameKind::Append,
+        2 => FrameKind::Truncate,
+        3 => FrameKind::LogStart,
+        4 => FrameKind::Create,
+        5 => FrameKind::Delete,
+        6 => FrameKind::Epoch,
+        8 => FrameKind::BeginAnew,
+        9 => FrameKind::Synced,
+        10 => FrameKind::InPlace,
+        found => return Err(FrameProblem::Newer { found }),
+    })
+}
+
+/// Decodes a frame whose checksum has been verified. `frame` is the whole frame.
+pub(super) fn decode(head: &FrameHead, frame: &Bytes) -> Result<Frame, FrameProblem> {
+    let kind = check_known(head)?;
+    let payload = frame.get(FRAME_HEADER_BYTES..head.length);
+    let payload = payload.ok_or(FrameProblem::Malformed("it is shorter than its length"))?;
+    let offset = Offset(head.offset);
+    if head.offset < 0 {
+        return Err(FrameProblem::Malformed("its offset is negative"));
+    }
+    let without_payload = |body| {
+        if payload.is_empty() {
+            Ok(body)
+        } else {
+            Err(FrameProblem::Malformed("it has an unexpected payload"))
+        }
+    };
+    let body = match kind {
+        FrameKind::Append => append_of(head, frame.slice(FRAME_HEADER_BYTES..head.length))?,
+        FrameKind::InPlace => in_place_of(head, payload)?,
+        FrameKind::Truncate => {
+            let Ok(position) = Cursor::new(payload).u64() else {
+                return Err(FrameProblem::Malformed("a truncation has no position"));
+            };
+            let producers = frame.slice(FRAME_HEADER_BYTES + 8..head.length);
+            FrameBody::Truncate { end: offset, position, producers }
+        }
+        FrameKind::LogStart => FrameBody::LogStart { start: offset, cause: cause_of(payload)? },
+        FrameKind::BeginAnew => FrameBody::BeginAnew {
+            start: offset,
+            cause: cause_of(payload.get(..1).unwrap_or_default())?,
+            producers: frame.slice(FRAME_HEADER_BYTES + 1..head.length),
+        },
+        FrameKind::Create => without_payload(FrameBody::Create { start: offset })?,
+        FrameKind::Delete => FrameBody::Delete { cause: cause_of(payload)? },
+        FrameKind::Epoch => {
+            without_payload(FrameBody::Epoch { epoch: LeaderEpoch(head.epoch), start: offset })?
+        }
+        FrameKind::Synced => without_payload(FrameBody::Synced)?,
+    };
+    Ok(Frame { log: head.log, body })
+}
+
+fn append_of(head: &FrameHead, payload: Bytes) -> Result<FrameBody, FrameProblem> {
+    let mut from = Cursor::new(&payload);
+    let (segment_base, position) = place_of(&mut from)?;
+    let batch = payload.slice(payload.len() - from.remaining()..);
+    let Ok(batch) = Batch::parse(batch) else {
+        return Err(FrameProblem::Malformed("an append does not have exactly one batch"));
+    };
+    check_place(head, segment_base, batch.header())?;
+    let (base, epoch) = (batch.header().base_offset, batch.header().leader_epoch);
+    let batch: StampedBatch = batch.stamp(base, epoch, None);
+    Ok(FrameBody::Append { segment_base, position, batch })
+}
+
+fn in_place_of(head: &FrameHead, payload: &[u8]) -> Result<FrameBody, FrameProblem> {
+    let mut from = Cursor::new(payload);
+    let (segment_base, position) = place_of(&mut from)?;
+    let header = payload.get(payload.len() - from.remaining()..).unwrap_or_default();
+    let Some(header) = BatchHeader::parse(header).ok().filter(|_| header.len() == HEADER_BYTES) else {
+        return Err(FrameProblem::Malformed("an in-place append does not have exactly one batch header"));
+    };
+    check_place(head, segment_base, &header)?;
+    Ok(FrameBody::InPlace { segment_base, position, header })
+}
+
+/// Reads the segment base and position that precede a batch or its header.
+fn place_of(from: &mut Cursor<'_>) -> Result<(Offset, u64), FrameProblem> {
+    match (from.i64(), from.u64()) {
+        (Ok(segment_base), Ok(position)) => Ok((Offset(segment_base), position)),
+        _ => Err(FrameProblem::Malformed("an append has no segment position")),
+    }
+}
+
+fn check_place(head: &FrameHead, segment_base: Offset, header: &BatchHeader) -> Result<(), FrameProblem> {
+    let (base, epoch) = (header.base_offset, header.leader_epoch);
+    if segment_base.get() < 0 || segment_base.get() > base || base != head.offset || epoch != head.epoch {
+        return Err(FrameProblem::Malformed("an append's frame header and batch disagree"));
+    }
+    Ok(())
+}
+
+fn number_of(cause: DeletionCause) -> u8 {
+    match cause {
+        DeletionCause::Retention => 1,
+        DeletionCause::DeleteRecords => 2,
+        DeletionCause::TopicDelete => 3,
+        DeletionCause::Snapshot => 4,
+        DeletionCause::Moved => 5,
+    }
+}
+
+fn cause_of(payload: &[u8]) -> Result<DeletionCause, FrameProblem> {
+    match payload {
+        [1] => Ok(DeletionCause::Retention),
+        [2] => Ok(DeletionCause::DeleteRecords),
+        [3] => Ok(DeletionCause::TopicDelete),
+        [4] => Ok(DeletionCause::Snapshot),
+        [5] => Ok(DeletionCause::Moved),
+        _ => Err(FrameProblem::Malformed("its deletion cause is unknown")),
+    }
+}

@@ -1,0 +1,117 @@
+//! Grows the ring. The next file is zero-filled in the background, in bounded pieces that are each synced, so a
+//! concurrent journal write waits for at most one piece. Running out of space frees the unfinished file and changes
+//! nothing else. Any other error fences the directory.
+
+use super::{file::Unfinished, ring::Ring, shared::Shared};
+use crate::StoreFailure;
+use cairn_disk::{DiskError, DiskErrorKind, DiskResult};
+
+/// Bytes of zeros per call.
+const PIECE_BYTES: u64 = 1 << 20;
+/// Maximum pieces per round, enough for the largest file.
+const PIECES_MAX: u64 = 64;
+/// Free files to keep ready: one for the next lap, and one for control frames and the next startup.
+const FREE_FILES: usize = 2;
+
+/// The state of preparing the next file.
+pub(super) struct Preparation {
+    pub(super) unfinished: Option<Unfinished>,
+    /// The number of the next file.
+    pub(super) next_number: u32,
+    /// The size of the last file made; the next one is twice as large.
+    pub(super) last_bytes: u64,
+    /// The ring's written bytes at the last round.
+    pub(super) bytes_seen: u64,
+}
+
+impl Shared {
+    /// Whether the ring needs to grow and is allowed to.
+    pub(super) fn is_prepare_wanted(&self, ring: &Ring) -> bool {
+        let may_grow =
+            ring.sizes().0.saturating_add(self.options.file_bytes_first.min(self.ring_bytes_max / 4))
+                <= self.ring_bytes_max;
+        ring.needed_bytes().is_some() || (ring.free_count() < FREE_FILES && may_grow)
+    }
+
+    /// Does one piece of work. Returns `true` if more remains.
+    pub(super) fn prepare(&self) -> Result<bool, StoreFailure> {
+        if let Some(failure) = self.failure() {
+            return Err(failure);
+        }
+        let mut preparation = self.preparation.lock();
+        match self.prepare_piece(&mut preparation) {
+            Ok(more) => Ok(more),
+            Err(error) if error.kind == DiskErrorKind::NoSpace => {
+                let number =
+                    preparation.unfinished.take().map_or(preparation.next_number, |file| file.number());
+                Unfinished::give_up(&*self.disk, &self.directory, number);
+                tracing::debug!(%error, "the journal's ring cannot grow");
+                Ok(false)
+            }
+            Err(error) => Err(self.fail(error)),
+        }
+    }
+
+    /// Removes an unfinished file to free its space.
+    pub(super) fn abandon_preparation(&self) {
+        if let Some(unfinished) = self.preparation.lock().unfinished.take() {
+            Unfinished::give_up(&*self.disk, &self.directory, unfinished.number());
+        }
+    }
+
+    /// Returns the number of pieces to write in this round. At the append rate since the last round, the largest file
+    /// is ready before appends have used half of their remaining room.
+    pub(super) fn pieces_due(&self) -> u64 {
+        let mut preparation = self.preparation.lock();
+        let ring = self.ring.lock();
+        let written = ring.bytes_written();
+        let taken = written - std::mem::replace(&mut preparation.bytes_seen, written);
+        let is_short = ring.free_count() == 0 || ring.needed_bytes().is_some();
+        let room = if is_short { 0 } else { ring.append_room() };
+        let pieces = (2 * taken * PIECES_MAX).checked_div(room);
+        pieces.unwrap_or(PIECES_MAX).clamp(1, PIECES_MAX)
+    }
+
+    fn prepare_piece(&self, preparation: &mut Preparation) -> DiskResult<bool> {
+        let Some(unfinished) = preparation.unfinished.as_mut() else {
+            let Some(bytes) = self.next_file_bytes(preparation.last_bytes) else { return Ok(false) };
+            let created = Unfinished::create(&*self.disk, &self.directory, preparation.next_number, bytes);
+            // Nothing has been written yet, so any failure to create the file is recoverable, like a full disk.
+            preparation.unfinished =
+                Some(created.map_err(|error| DiskError { kind: DiskErrorKind::NoSpace, ..error })?);
+            return Ok(true);
+        };
+        if unfinished.write_zeros(PIECE_BYTES)? {
+            return Ok(true);
+        }
+        let Some(unfinished) = preparation.unfinished.take() else { return Ok(false) };
+        let (number, bytes) = (unfinished.number(), unfinished.bytes());
+        let file = unfinished.finish(&*self.disk, &self.directory)?;
+        preparation.next_number = number + 1;
+        preparation.last_bytes = bytes;
+        let mut ring = self.ring.lock();
+        ring.add(file);
+        self.unblock(&ring);
+        Ok(self.is_prepare_wanted(&ring))
+    }
+
+    /// Returns the size of the next file, or `None` if none is needed.
+    fn next_file_bytes(&self, last_bytes: u64) -> Option<u64> {
+        let ring = self.ring.lock();
+        if !self.is_prepare_wanted(&ring) {
+            return None;
+        }
+        let left = self.ring_bytes_max.saturating_sub(ring.sizes().0);
+        let doubled = last_bytes.saturating_mul(2).min(self.options.file_bytes_max).min(left);
+        // A waiting frame that fits in no file may take the ring beyond its limit: it was admitted, so it must be
+        // written.
+        let needed = ring.needed_bytes().map_or(0, |needed| needed + extra_bytes(needed));
+        Some(doubled.max(needed))
+    }
+}
+
+/// A generous allowance for the header and the control frame reserve: [`super::kept_bytes`] for a file of this size,
+/// plus some blocks.
+pub(super) fn extra_bytes(needed: u64) -> u64 {
+    (needed / 3).clamp(16 << 10, 2 << 20) + (64 << 10)
+}

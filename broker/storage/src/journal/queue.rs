@@ -1,0 +1,339 @@
+//! The queue of frames for the committer, and the threads that wait on it. It has one lock, and nothing slow runs under
+//! it.
+
+use super::{Room, frame::Frame};
+use crate::segment::files::OpenSegment;
+use cairn_base::clock::{Clock, Monotonic};
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use std::{collections::VecDeque, sync::Weak, time::Duration};
+
+/// A ring that stays full without progress for this long needs a checkpoint.
+const RING_WAIT: Duration = Duration::from_millis(20);
+/// A group with this many frames came from several writers, or from one that pipelines. More are likely, so the next
+/// group waits for as many. A single writer that waits for each frame is never delayed.
+const COMPANY_FRAMES: usize = 4;
+/// A group of this many bytes is committed without waiting for more.
+const COMPANY_BYTES: usize = 256 << 10;
+/// The longest wait for more frames. It is shorter than a write and sync on most disks.
+const COMPANY_WAIT: Duration = Duration::from_millis(1);
+/// Written frames that no caller waits for are synced after this long. Each sync delays the next group.
+const SYNC_AFTER: Duration = Duration::from_millis(200);
+
+/// The journal's shutdown stage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// Frames are accepted.
+    Open,
+    /// Queued frames are committed, and new ones are rejected.
+    Draining,
+    /// Nothing more is committed.
+    Stopped,
+}
+
+/// A queued frame.
+pub(crate) struct Queued {
+    pub(crate) frame: Frame,
+    /// For an append, where the batch is already stored, if the frame need not hold a copy.
+    pub(crate) home: Option<Home>,
+}
+
+/// The state of a batch in its segment.
+pub(crate) enum Home {
+    /// The batch is written to this segment. The reference is weak so that the queue keeps no file open: a hundred
+    /// thousand logs may be waiting in it.
+    Written(Weak<OpenSegment>),
+    /// The batch and the file's name are durable.
+    Synced,
+}
+
+impl From<Frame> for Queued {
+    fn from(frame: Frame) -> Self {
+        Self { frame, home: None }
+    }
+}
+
+/// State shared between the committer and its callers.
+pub(super) struct State {
+    pub(super) frames: VecDeque<Queued>,
+    /// Bytes of the frames that are not written yet, those of the group in flight included.
+    pub(super) bytes: usize,
+    /// The same with each frame padded as its own group: an upper bound on their ring space, apart from unused file
+    /// ends.
+    pub(super) ring_bytes: u64,
+    /// The sequence of the next frame.
+    pub(super) next_sequence: u64,
+    /// All frames below this sequence are durable.
+    pub(super) synced: u64,
+    /// Bytes of appends that the ring admits.
+    pub(super) append_room: u64,
+    /// The first frame does not fit in the ring. A checkpoint or a prepared file clears this.
+    pub(super) blocked: bool,
+    /// When the last group was written or synced, if no sync marker has followed it.
+    pub(super) last_group_at: Option<Monotonic>,
+    /// When the oldest unsynced group was written.
+    pub(super) unsynced_since: Option<Monotonic>,
+    /// Bytes of all written but unsynced groups.
+    pub(super) unsynced_bytes: usize,
+    /// A caller is waiting for the next sync.
+    pub(super) is_sync_wanted: bool,
+    /// Number of frames in the last group.
+    pub(super) last_group_frames: usize,
+    /// The committer is waiting for a fuller group, so only the frame that completes it needs to wake the committer.
+    is_gathering: bool,
+    /// Bytes of the frames in the queue.
+    pub(super) queued_bytes: usize,
+    pub(super) stage: Stage,
+}
+
+impl State {
+    pub(super) fn has_room(&self, queue_bytes_max: usize) -> bool {
+        self.bytes < queue_bytes_max && self.ring_bytes < self.append_room
+    }
+
+    pub(super) fn is_ring_full(&self) -> bool {
+        self.blocked || self.append_room <= self.ring_bytes
+    }
+
+    /// Whether the next group should wait, because more frames are likely and have not arrived yet.
+    fn expects_company(&self, now: Monotonic) -> bool {
+        let is_busy = self.last_group_at.is_some_and(|at| now.since(at) < COMPANY_WAIT);
+        is_busy && self.last_group_frames >= COMPANY_FRAMES && !self.is_company_here()
+    }
+
+    /// Whether the next group is as large as the last one, or large enough.
+    fn is_company_here(&self) -> bool {
+        self.frames.len() >= self.last_group_frames || self.queued_bytes >= COMPANY_BYTES
+    }
+
+    /// Returns the time until written frames must be synced, or `None` if all are synced.
+    fn sync_in(&self, now: Monotonic) -> Option<Duration> {
+        let is_urgent = self.is_sync_wanted || self.stage != Stage::Open;
+        let wait =
+            |since| if is_urgent { Duration::ZERO } else { SYNC_AFTER.saturating_sub(now.since(since)) };
+        self.unsynced_since.map(wait)
+    }
+
+    /// Whether written frames must be synced now.
+    pub(super) fn is_sync_due(&self, now: Monotonic) -> bool {
+        self.sync_in(now).is_some_and(|wait| wait.is_zero())
+    }
+
+    /// Returns the time until the last group needs a sync marker, or `None` if it has one or is not synced yet.
+    fn witness_in(&self, now: Monotonic, witness_after: Duration) -> Option<Duration> {
+        let last_group_at = self.last_group_at.filter(|_| self.unsynced_since.is_none());
+        last_group_at.map(|at| witness_after.saturating_sub(now.since(at)))
+    }
+
+    /// Whether the last group's sync marker is due.
+    pub(super) fn is_witness_due(&self, now: Monotonic, witness_after: Duration) -> bool {
+        let waits = self.witness_in(now, witness_after);
+        waits.is_some_and(|waits| waits.is_zero() || self.stage == Stage::Draining)
+    }
+}
+
+/// The frame queue and its condition variables.
+pub(super) struct Queue {
+    state: Mutex<State>,
+    /// The committer waits here.
+    work: Condvar,
+    /// All other threads wait here.
+    progress: Condvar,
+}
+
+impl Queue {
+    pub(super) fn new(next_sequence: u64, append_room: u64) -> Self {
+        let state = State {
+            frames: VecDeque::new(),
+            bytes: 0,
+            ring_bytes: 0,
+            next_sequence,
+            synced: next_sequence,
+            append_room,
+            blocked: false,
+            last_group_at: None,
+            unsynced_since: None,
+            unsynced_bytes: 0,
+            is_sync_wanted: false,
+            last_group_frames: 0,
+            is_gathering: false,
+            queued_bytes: 0,
+            stage: Stage::Open,
+        };
+        Self { state: Mutex::new(state), work: Condvar::new(), progress: Condvar::new() }
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock()
+    }
+
+    /// Queues a frame and returns its sequence, or `None` if the journal no longer accepts frames.
+    pub(super) fn push(&self, frame: Queued, bytes: usize, ring_bytes: u64) -> Option<u64> {
+        let mut state = self.state.lock();
+        if state.stage != Stage::Open {
+            return None;
+        }
+        let sequence = state.next_sequence;
+        state.next_sequence += 1;
+        state.bytes += bytes;
+        state.ring_bytes += ring_bytes;
+        state.frames.push_back(frame);
+        state.queued_bytes += bytes;
+        let is_awaited = !state.is_gathering || state.is_company_here();
+        drop(state);
+        if is_awaited {
+            self.work.notify_one();
+        }
+        Some(sequence)
+    }
+
+    /// Wakes the committer and all other waiters.
+    pub(super) fn notify(&self) {
+        self.work.notify_one();
+        self.progress.notify_all();
+    }
+
+    /// Requests that queued and written frames be synced as soon as possible.
+    pub(super) fn want_sync(&self) {
+        self.state.lock().is_sync_wanted = true;
+        self.work.notify_one();
+    }
+
+    /// Wakes the threads that wait for the committer's progress.
+    pub(super) fn notify_progress(&self) {
+        self.progress.notify_all();
+    }
+
+    /// Moves to the given stage, unless the journal has already stopped.
+    pub(super) fn set_stage(&self, stage: Stage) {
+        let mut state = self.state.lock();
+        if state.stage != Stage::Stopped {
+            state.stage = stage;
+        }
+        drop(state);
+        self.notify();
+    }
+
+    /// Blocks until the ring and the queue have room, or the ring stays full without progress. Returns `None` if the
+    /// journal has stopped.
+    pub(super) fn wait_for_room(&self, queue_bytes_max: usize) -> Option<Room> {
+        let mut state = self.state.lock();
+        while !state.has_room(queue_bytes_max) {
+            if state.stage == Stage::Stopped {
+                return None;
+            }
+            if !state.is_ring_full() {
+                self.progress.wait(&mut state);
+                continue;
+            }
+            // Only a checkpoint frees ring space, and it covers only synced frames.
+            state.is_sync_wanted = true;
+            self.work.notify_one();
+            if self.progress.wait_for(&mut state, RING_WAIT).timed_out()
+                && !state.has_room(queue_bytes_max)
+                && state.is_ring_full()
+            {
+                return (state.stage == Stage::Open).then_some(Room::RingFull);
+            }
+        }
+        (state.stage == Stage::Open).then_some(Room::Free)
+    }
+
+    /// Blocks until all frames below this sequence are durable. Returns `false` if the journal stopped first.
+    pub(super) fn wait_synced(&self, below: u64) -> bool {
+        let mut state = self.state.lock();
+        while state.synced < below && state.stage != Stage::Stopped {
+            state.is_sync_wanted = true;
+            self.work.notify_one();
+            self.progress.wait(&mut state);
+        }
+        state.synced >= below
+    }
+
+    /// Parks the committer until there is work. Returns `false` if it should exit. An idle committer has no periodic
+    /// wake-ups.
+    pub(super) fn wait_for_work(&self, clock: &dyn Clock, witness_after: Duration) -> bool {
+        let mut state = self.state.lock();
+        loop {
+            match state.stage {
+                Stage::Stopped => return false,
+                Stage::Draining if state.blocked => return false,
+                Stage::Draining => return !state.frames.is_empty() || state.last_group_at.is_some(),
+                Stage::Open => {}
+            }
+            let now = clock.now();
+            match state.sync_in(now).or(state.witness_in(now, witness_after)) {
+                _ if state.blocked => self.work.wait(&mut state),
+                _ if !state.frames.is_empty() => {
+                    self.gather_company(&mut state, clock);
+                    return true;
+                }
+                Some(wait) if wait.is_zero() => return true,
+                Some(wait) => {
+                    self.work.wait_for(&mut state, wait);
+                }
+                None => self.work.wait(&mut state),
+            }
+        }
+    }
+
+    /// After a group of several frames, waits briefly for the queue to fill, because fewer and larger groups are
+    /// cheaper for all writers. Returns early when enough is queued or the journal shuts down.
+    fn gather_company(&self, state: &mut MutexGuard<'_, State>, clock: &dyn Clock) {
+        if !state.expects_company(clock.now()) {
+            return;
+        }
+        state.is_gathering = true;
+        // Other notifications may end the wait early. That is rare and harmless.
+        self.work.wait_for(state, COMPANY_WAIT);
+        state.is_gathering = false;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::journal::frame::FrameBody;
+    use cairn_base::ids::LogId;
+
+    fn push(queue: &Queue, bytes: usize) {
+        queue.push(Frame { log: LogId(1), body: FrameBody::Synced }.into(), bytes, 4096).expect("open");
+    }
+
+    /// Returns a queue whose last group had this many frames and was synced at time 0.
+    fn behind(last_group_frames: usize) -> Queue {
+        let queue = Queue::new(0, u64::MAX);
+        let mut state = queue.lock();
+        state.last_group_frames = last_group_frames;
+        state.last_group_at = Some(Monotonic(Duration::ZERO));
+        drop(state);
+        queue
+    }
+
+    fn expects_company(queue: &Queue, after: Duration) -> bool {
+        queue.lock().expects_company(Monotonic(after))
+    }
+
+    #[test]
+    fn next_group_waits_only_after_a_group_of_several_frames() {
+        for (frames, waits) in [(0, false), (1, false), (COMPANY_FRAMES - 1, false), (COMPANY_FRAMES, true)] {
+            let queue = behind(frames);
+            push(&queue, 100);
+            assert_eq!(expects_company(&queue, Duration::ZERO), waits, "after {frames} frames");
+        }
+    }
+
+    #[test]
+    fn group_wait_ends_with_enough_frames_or_bytes_and_is_skipped_when_idle() {
+        let queue = behind(6);
+        for _ in 0..5 {
+            push(&queue, 100);
+            assert!(expects_company(&queue, Duration::ZERO));
+            assert!(!expects_company(&queue, COMPANY_WAIT), "an occasional writer does not wait");
+        }
+        push(&queue, 100);
+        assert!(!expects_company(&queue, Duration::ZERO), "all six frames have arrived");
+        let queue = behind(6);
+        push(&queue, COMPANY_BYTES);
+        assert!(!expects_company(&queue, Duration::ZERO), "the group is large enough");
+    }
+}

@@ -1,0 +1,359 @@
+//! Scans the journal when a store opens. Finds which frames are intact and in order, where they end, and whether they
+//! end in a torn write, which is safe to discard, or in corruption.
+//!
+//! Invariants:
+//! * Frames are replayed in sequence order, and never with a wrong checksum or lap. No frame after a torn write is
+//!   replayed. Frames after corruption are, and the sequence skips the missing ones.
+//! * Corruption is reported at every startup until a checkpoint covers it. The lap that begins after it leaves a gap in
+//!   the sequence, which its header records.
+
+use super::{
+    chain::{HeadedFile, RingFiles},
+    file::RingFile,
+    file_bytes::FileBytes,
+    frame::Frame,
+    frame_codec::{FRAME_VERSION, FrameHead, FrameProblem, decode},
+    header::LapEnd,
+    walk::{Behind, Limits, Span, Stop, Walked, search, walk},
+};
+use crate::OpenError;
+use bytes::Bytes;
+use cairn_disk::{Disk, DiskResult, OpenMode};
+use std::path::{Path, PathBuf};
+
+/// Frames that were synced and cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct JournalDamage {
+    /// The file, or the directory when a file is missing.
+    pub(crate) file: PathBuf,
+    /// The byte position in the file.
+    pub(crate) position: u64,
+    /// The first sequence that is missing.
+    pub(crate) sequence: u64,
+    /// What was found.
+    pub(crate) detail: String,
+    /// An earlier startup found this, and stopped before a checkpoint covered it.
+    pub(crate) is_known: bool,
+}
+
+/// A file that is not free yet.
+pub(super) struct LiveFile {
+    pub(super) file: RingFile,
+    /// A checkpoint that covers all frames below this sequence frees the file.
+    pub(super) free_at: u64,
+    bytes: Bytes,
+    spans: Vec<Span>,
+    block_bytes: usize,
+}
+
+/// The result of scanning a journal. Keeps the bytes of its tail in memory.
+pub(crate) struct Scan {
+    /// Synced frames that are missing.
+    pub(crate) damage: Vec<JournalDamage>,
+    /// The position and description of a torn final write, if there was one.
+    pub(crate) torn_tail: Option<String>,
+    /// Corruption that lost nothing, such as one bad header copy or non-zero padding: file, position and description.
+    pub(crate) blemishes: Vec<(PathBuf, u64, String)>,
+    /// Bytes read from the disk.
+    pub(crate) bytes_read: u64,
+    /// Sequence of the first frame after this recovery.
+    pub(crate) next_sequence: u64,
+    /// Sequence of the first frame in the oldest file that recovery needs.
+    pub(crate) first_sequence: Option<u64>,
+    from: u64,
+    /// In lap order.
+    pub(super) live: Vec<LiveFile>,
+    pub(super) free: Vec<RingFile>,
+    /// Where the accepted frames end.
+    pub(super) end: LapEnd,
+    /// The highest lap of any file.
+    pub(super) lap_max: u64,
+}
+
+impl std::fmt::Debug for Scan {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let live = self.live.len();
+        f.debug_struct("Scan")
+            .field("damage", &self.damage)
+            .field("torn_tail", &self.torn_tail)
+            .field("blemishes", &self.blemishes)
+            .field("next_sequence", &self.next_sequence)
+            .field("live", &live)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Scan {
+    /// Reads every journal file that may hold a frame with a sequence of at least `from`, the first one that the
+    /// checkpoint does not cover. A missing or empty directory is an empty journal, or corruption if a checkpoint shows
+    /// that there were frames.
+    ///
+    /// # Errors
+    /// A disk operation failed, a newer build wrote a file or frame, or the file headers do not define an order.
+    pub(crate) fn read(disk: &dyn Disk, directory: &Path, from: u64) -> Result<Scan, OpenError> {
+        Self::read_with(disk, directory, from, OpenMode::ReadWrite)
+    }
+
+    /// Like [`Scan::read`]. A scan made with [`OpenMode::Read`] cannot be used to open a journal.
+    pub(crate) fn read_with(
+        disk: &dyn Disk,
+        directory: &Path,
+        from: u64,
+        mode: OpenMode,
+    ) -> Result<Scan, OpenError> {
+        let files = RingFiles::read(disk, directory, mode)?;
+        let chain = files.chain(from);
+        let oldest = chain.first().and_then(|first| files.headed.get(*first)).map(|first| first.header);
+        let oldest_lap = oldest.map(|oldest| oldest.lap);
+        let mut scan = Scan {
+            damage: Vec::new(),
+            torn_tail: None,
+            blemishes: files.blemishes,
+            bytes_read: 0,
+            next_sequence: from,
+            first_sequence: oldest.map(|oldest| oldest.first_sequence),
+            from,
+            live: Vec::new(),
+            free: files.blank,
+            end: LapEnd { sequence: from, ..LapEnd::default() },
+            lap_max: files.headed.last().map_or(0, |last| last.header.lap),
+        };
+        let (mut in_chain, mut beside) = (Vec::new(), Vec::new());
+        for (index, headed) in files.headed.into_iter().enumerate() {
+            if chain.contains(&index) {
+                in_chain.push(headed);
+            } else if oldest_lap.is_some_and(|lap| headed.header.lap > lap) {
+                beside.push(headed);
+            } else {
+                scan.free.push(headed.file);
+            }
+        }
+        scan.free.sort_by_key(|file| file.number);
+        scan.read_chain(in_chain, directory)?;
+        // Laps that corruption cut out of the chain are kept until a checkpoint covers the lap that followed.
+        for headed in beside {
+            scan.keep(headed, None, Vec::new());
+        }
+        let next_sequence = scan.next_sequence;
+        scan.live.iter_mut().for_each(|live| live.free_at = live.free_at.min(next_sequence));
+        Ok(scan)
+    }
+
+    fn read_chain(&mut self, chain: Vec<HeadedFile>, directory: &Path) -> Result<(), OpenError> {
+        let mut replays = self.check_beginning(chain.first(), directory);
+        // One more than the highest sequence found after new corruption.
+        let mut behind_end = 0;
+        let successors: Vec<_> = chain.iter().skip(1).map(|next| Some(next.header)).chain([None]).collect();
+        for (headed, successor) in chain.into_iter().zip(successors) {
+            let mut bytes = FileBytes::new(std::sync::Arc::clone(&headed.file.file))?;
+            if !replays {
+                let behind = all_groups(&mut bytes, &headed);
+                behind_end = behind_end.max(headed.header.first_sequence).max(behind.sequence_end);
+                self.bytes_read += bytes.bytes_read();
+                self.keep(headed, Some(bytes), behind.spans);
+                continue;
+            }
+            let bound = successor.map(|next| next.predecessor);
+            let in_memory =
+                |end: LapEnd| (usize::try_from(end.position).unwrap_or(usize::MAX), end.sequence, end.chain);
+            let mut walked =
+                walk(&mut bytes, &headed.header, Limits { bound: bound.map(in_memory), from: self.from });
+            replays = self.take(&headed, &mut walked)?;
+            behind_end = behind_end.max(walked.behind.sequence_end);
+            if let Some(next) = successor.filter(|next| replays && next.first_sequence > walked.sequence) {
+                self.note_known_gap(&mut bytes, &headed, &mut walked, next.first_sequence);
+            }
+            self.bytes_read += bytes.bytes_read();
+            self.keep(headed, Some(bytes), walked.spans);
+            if let (Some(live), Some(next)) = (self.live.last_mut(), successor) {
+                live.free_at = next.first_sequence;
+            }
+        }
+        self.finish(behind_end);
+        Ok(())
+    }
+
+    /// Checks that the oldest file begins at or before the end of the checkpoint. Returns whether its frames can be
+    /// replayed.
+    fn check_beginning(&mut self, oldest: Option<&HeadedFile>, directory: &Path) -> bool {
+        let from = self.from;
+        let lost = |detail: String, is_known: bool| JournalDamage {
+            file: directory.to_path_buf(),
+            position: 0,
+            sequence: from,
+            detail,
+            is_known,
+        };
+        match oldest.map(|oldest| oldest.header) {
+            None if from == 0 => true,
+            None => {
+                self.damage
+                    .push(lost(format!("the journal is gone; it held the frames from {from} on"), false));
+                false
+            }
+            Some(header) if header.first_sequence <= from => true,
+            Some(header) if header.predecessor.lap == 0 && header.predecessor.sequence <= from => {
+                if header.first_sequence > header.predecessor.sequence {
+                    self.damage
+                        .push(lost("an earlier startup found that the journal was gone".to_string(), true));
+                }
+                true
+            }
+            Some(header) => {
+                let lap = header.predecessor.lap;
+                let detail = format!(
+                    "the journal file of generation {lap}, which precedes generation {}, is missing",
+                    header.lap
+                );
+                self.damage.push(lost(detail, false));
+                false
+            }
+        }
+    }
+
+    /// Records how a file's walk ended. Returns whether the chain continues intact into the next file.
+    fn take(&mut self, headed: &HeadedFile, walked: &mut Walked) -> Result<bool, OpenError> {
+        let path = headed.file.file.path();
+        let position = walked.position as u64;
+        let blemishes = walked.blemishes.iter();
+        self.blemishes.extend(blemishes.map(|(at, what)| (path.to_path_buf(), *at as u64, what.clone())));
+        let (sequence, chain) = (walked.sequence, walked.chain);
+        self.end = LapEnd { lap: headed.header.lap, position, sequence, chain };
+        match &walked.stop {
+            Stop::Bound => return Ok(true),
+            Stop::Clean => {}
+            Stop::Torn(detail) => {
+                self.torn_tail =
+                    Some(format!("{} has a torn write at byte {position}: {detail}", path.display()));
+            }
+            Stop::Damaged(detail) => {
+                walked.spans.append(&mut walked.behind.spans);
+                self.damage.push(damage_at(path, walked, detail.clone(), false));
+            }
+            Stop::Newer(found) => {
+                let (file, found) = (path.to_path_buf(), u32::from(*found));
+                return Err(OpenError::NewerFormat { file, found, known: u32::from(FRAME_VERSION) });
+            }
+        }
+        Ok(false)
+    }
+
+    /// Records a sequence gap before the next lap, which means that an earlier startup found corruption here.
+    fn note_known_gap(&mut self, bytes: &mut FileBytes, headed: &HeadedFile, walked: &mut Walked, next: u64) {
+        if next <= self.from {
+            return;
+        }
+        let (block, end) = (headed.header.block_bytes as usize, bytes.len());
+        let mut behind = search(bytes, headed.header.lap, block, (walked.position, end), walked.sequence);
+        walked.spans.append(&mut behind.spans);
+        let detail =
+            format!("an earlier startup found corruption among frames {} to {}", walked.sequence, next - 1);
+        self.damage.push(damage_at(headed.file.file.path(), walked, detail, true));
+    }
+
+    fn keep(&mut self, headed: HeadedFile, bytes: Option<FileBytes>, spans: Vec<Span>) {
+        let block_bytes = headed.header.block_bytes as usize;
+        let bytes = bytes.map_or_else(Bytes::new, FileBytes::into_bytes);
+        self.live.push(LiveFile { file: headed.file, free_at: u64::MAX, bytes, spans, block_bytes });
+    }
+
+    fn finish(&mut self, behind_end: u64) {
+        let is_new = self.damage.last().is_some_and(|damage| !damage.is_known);
+        self.next_sequence = self.end.sequence.max(self.from);
+        if is_new {
+            // Leave a gap so that the next startup reports the corruption again, even if nothing after it was readable.
+            self.next_sequence = behind_end.max(self.next_sequence + 1);
+        } else if self.end.sequence < self.from {
+            let (ended, from) = (self.end.sequence, self.from);
+            let detail = format!("the journal ends at frame {ended}, the checkpoint covers all below {from}");
+            let file = self.live.last().map(|live| live.file.file.path().to_path_buf());
+            self.blemishes.push((file.unwrap_or_default(), self.end.position, detail));
+        }
+    }
+
+    /// Number of files that only a checkpoint can free.
+    pub(crate) fn files_in_use(&self) -> usize {
+        self.live.len()
+    }
+
+    /// Syncs the files that were read. An earlier process may have crashed between a write and its sync, so the caller
+    /// must not act on their content before this.
+    ///
+    /// # Errors
+    /// A sync failed.
+    pub(crate) fn make_durable(&self) -> DiskResult<()> {
+        self.live.iter().try_for_each(|live| live.file.file.sync_data())
+    }
+
+    /// Calls `on_frame` for every intact frame with a sequence of at least `from`, in order. May be called repeatedly.
+    ///
+    /// # Errors
+    /// An error from `on_frame`, or a frame with a valid checksum and malformed content.
+    pub(crate) fn replay(
+        &self,
+        on_frame: &mut dyn FnMut(u64, Frame) -> Result<(), OpenError>,
+    ) -> Result<(), OpenError> {
+        self.live.iter().try_for_each(|live| live.replay(self.from, on_frame))
+    }
+}
+
+impl LiveFile {
+    /// Bytes of accepted frames, or the whole capacity if the file was not read.
+    pub(super) fn bytes_used(&self) -> u64 {
+        let used = self.spans.last().map(|span| (span.end as u64).saturating_sub(self.file.data_start()));
+        used.unwrap_or_else(|| self.file.capacity())
+    }
+
+    fn replay(
+        &self,
+        from: u64,
+        on_frame: &mut dyn FnMut(u64, Frame) -> Result<(), OpenError>,
+    ) -> Result<(), OpenError> {
+        for span in &self.spans {
+            let mut position = span.start;
+            while position < span.end {
+                let Some(head) = self.bytes.get(position..).and_then(FrameHead::parse) else { break };
+                let end = position.saturating_add(head.length).min(self.bytes.len());
+                if head.place.sequence >= from {
+                    let frame = decode(&head, &self.bytes.slice(position..end));
+                    on_frame(
+                        head.place.sequence,
+                        frame.map_err(|problem| self.malformed(position, problem))?,
+                    )?;
+                }
+                position = if head.place.last { end.next_multiple_of(self.block_bytes) } else { end };
+            }
+        }
+        Ok(())
+    }
+
+    fn malformed(&self, position: usize, problem: FrameProblem) -> OpenError {
+        let file = self.file.file.path().to_path_buf();
+        match problem {
+            FrameProblem::Newer { found } => {
+                OpenError::NewerFormat { file, found: u32::from(found), known: u32::from(FRAME_VERSION) }
+            }
+            FrameProblem::Malformed(what) => {
+                let detail = format!("a frame with a valid checksum is malformed: {what}");
+                OpenError::Damaged { file, position: position as u64, detail }
+            }
+        }
+    }
+}
+
+fn damage_at(path: &Path, walked: &Walked, detail: String, is_known: bool) -> JournalDamage {
+    JournalDamage {
+        file: path.to_path_buf(),
+        position: walked.position as u64,
+        sequence: walked.sequence,
+        detail,
+        is_known,
+    }
+}
+
+/// Finds all intact groups in a file.
+fn all_groups(bytes: &mut FileBytes, headed: &HeadedFile) -> Behind {
+    let (block, end) = (headed.header.block_bytes as usize, bytes.len());
+    let start = usize::try_from(headed.header.data_start()).unwrap_or(usize::MAX);
+    search(bytes, headed.header.lap, block, (start, end), 0)
+}

@@ -1,0 +1,283 @@
+//! The append path: checks, space allocation, the segment write, then the journal frame. A failure before the segment
+//! write leaves the log unchanged. From the segment write on, a failure fences the directory.
+
+use super::Log;
+use crate::{
+    AppendError, Appended, StoreFailure,
+    engine::Engine,
+    journal::{Home, frame::FrameBody},
+    segment::{Segment, files::OpenSegment, tail::Seat},
+    state::{LogState, producers::Verdict},
+};
+use cairn_base::ids::{LeaderEpoch, LogId, Offset};
+use cairn_disk::{DiskErrorKind, DiskResult};
+use cairn_record::{Batch, StampedBatch};
+use parking_lot::MutexGuard;
+use std::sync::Arc;
+
+/// Keeps segment positions within the index's 32 bits, regardless of the topic's segment size.
+const SEGMENT_BYTES_LIMIT: u64 = u32::MAX as u64;
+
+impl Log {
+    /// Like [`Log::append`], but a producer that the log does not know may continue at any sequence. The caller must have made
+    /// sure that no earlier batch of that producer is missing.
+    ///
+    /// # Errors
+    /// As [`Log::append`].
+    pub fn append_resumed(&self, batch: &Batch, epoch: LeaderEpoch) -> Result<Appended, AppendError> {
+        self.append_checked(batch, epoch, true)
+    }
+
+    /// Whether a producer that the log does not know may have written to it: its state expired or was lost. May block.
+    pub fn may_have_forgotten(&self, producer_id: i64) -> bool {
+        self.core.state.lock().producers.may_have_forgotten(producer_id)
+    }
+
+    pub(super) fn append_checked(
+        &self,
+        batch: &Batch,
+        epoch: LeaderEpoch,
+        resumes: bool,
+    ) -> Result<Appended, AppendError> {
+        self.engine.wait_for_room(batch.total_bytes())?;
+        let now_ms = self.engine.clock.wall_ms();
+        let _changing = self.core.changing.lock();
+        let mut state = self.core.state.lock();
+        check_open(&self.engine, &state)?;
+        self.check_size(batch.total_bytes(), state.options.batch_bytes_max)?;
+        let end = state.end;
+        if state.latest_epoch().is_some_and(|latest| epoch < latest) {
+            return Err(AppendError::NotContiguous { base_offset: end, leader_epoch: epoch, log_end: end });
+        }
+        let header = batch.header();
+        #[cfg(feature = "planted-bugs")]
+        if self.engine.options.plant == Some(crate::options::StorePlant::FourBatchesKnown) {
+            state.producers.forget_fifth_batches();
+        }
+        if let Verdict::Duplicate { base_offset, end_offset, append_time_ms } =
+            state.producers.check(header, resumes)?
+        {
+            return Ok(Appended { base_offset, end_offset, append_time_ms, duplicate: true });
+        }
+        if end.get().checked_add(i64::from(header.last_offset_delta) + 1).is_none() {
+            return Err(AppendError::Closed("its offsets are exhausted"));
+        }
+        let append_time_ms = state.options.stamp_append_time.then_some(now_ms);
+        let stamped = batch.stamp(end.get(), epoch.get(), append_time_ms);
+        self.write(&mut state, stamped, now_ms)?;
+        Ok(Appended { base_offset: end, end_offset: state.end, append_time_ms, duplicate: false })
+    }
+
+    pub(super) fn allocate_for(&self, bytes: usize) -> Result<(), AppendError> {
+        self.engine.wait_for_room(bytes)?;
+        let now_ms = self.engine.clock.wall_ms();
+        let _changing = self.core.changing.lock();
+        let mut state = self.core.state.lock();
+        check_open(&self.engine, &state)?;
+        let end = state.end;
+        self.place_for(&mut state, end, bytes as u64, now_ms)?;
+        Ok(())
+    }
+
+    pub(super) fn check_size(&self, bytes: usize, bytes_max: usize) -> Result<(), AppendError> {
+        if bytes > bytes_max {
+            return Err(AppendError::TooLarge { bytes, bytes_max });
+        }
+        let too_large = self.engine.too_large(bytes);
+        too_large.map_or(Ok(()), |bytes_max| Err(AppendError::BeyondJournal { bytes, bytes_max }))
+    }
+
+    /// Writes an accepted batch, adds it to the log's state and queues its frames.
+    fn write(
+        &self,
+        locked: &mut MutexGuard<'_, LogState>,
+        batch: StampedBatch,
+        now_ms: i64,
+    ) -> Result<(), AppendError> {
+        let engine = &self.engine;
+        let base = Offset(batch.header().base_offset);
+        let bytes = batch.total_bytes() as u64;
+        let (open, position) = self.place_for(locked, base, bytes, now_ms)?;
+        let may_bypass = engine.options.tail.for_leaders;
+        let seat = may_bypass.then(|| self.seat_for(locked, &open, bytes)).flatten();
+        let padded = locked.segments.last_mut().filter(|_| seat.is_none());
+        let padding = padded.map(|last| last.padding(bytes, engine.options.window_bytes));
+        let parts: [&[u8]; 3] = [batch.header_bytes(), batch.body(), padding.unwrap_or_default()];
+        // Release the state lock so that readers do not wait for the disk. No other thread can change the log
+        // meanwhile, and bytes after the log end are not visible.
+        let written = MutexGuard::unlocked(locked, || open.append(seat, position, &parts));
+        written.map_err(|error| engine.fail(error))?;
+        self.note(locked, batch, Home::Written(Arc::downgrade(&open)), now_ms)
+    }
+
+    /// Returns a buffer lease for appending `bytes` to the active segment with direct I/O, or `None` to use the page
+    /// cache.
+    pub(super) fn seat_for(
+        &self,
+        state: &mut LogState,
+        open: &Arc<OpenSegment>,
+        bytes: u64,
+    ) -> Option<Arc<Seat>> {
+        let (engine, now) = (&self.engine, self.engine.clock.now());
+        let is_wanted = state.demand.on_append(bytes, now, &engine.options.tail);
+        let active = state.segments.last_mut().filter(|_| is_wanted)?;
+        let end = active.bytes + bytes;
+        if end.next_multiple_of(open.file.block_bytes() as u64) > active.allocated {
+            return None;
+        }
+        let seat = engine.files.tails.seat(&open.tailed, Arc::clone(open) as _, now)?;
+        // These bytes bypass the page cache, so readers load them from disk.
+        active.fresh_from = end;
+        Some(seat)
+    }
+
+    /// Adds a batch already written at the end of the active segment to the log's state, and queues its frames.
+    pub(super) fn note(
+        &self,
+        state: &mut LogState,
+        batch: StampedBatch,
+        home: Home,
+        now_ms: i64,
+    ) -> Result<(), AppendError> {
+        let base = Offset(batch.header().base_offset);
+        let (segment_base, position) =
+            state.segments.last().map_or((base, 0), |last| (last.base, last.bytes));
+        let epoch = LeaderEpoch(batch.header().leader_epoch);
+        if state.latest_epoch().is_none_or(|latest| latest < epoch) {
+            state.epochs.assign(epoch, base.max(state.start));
+            state.epoch_frame_due = true;
+        }
+        state.note_batch(batch.header(), batch.total_bytes(), now_ms);
+        // Publish before queuing the frame, so that the durable end never exceeds the log end. If queuing fails, the
+        // directory is fenced and this batch is never acknowledged.
+        self.engine.publish(&self.core, state);
+        if state.epoch_frame_due {
+            self.queue_epoch(state)?;
+        }
+        self.engine.enqueue_append(
+            self.core.id,
+            state,
+            (FrameBody::Append { segment_base, position, batch }, home),
+        )?;
+        Ok(())
+    }
+
+    fn queue_epoch(&self, state: &mut LogState) -> Result<(), StoreFailure> {
+        if let Some(latest) = state.epochs.latest() {
+            let body = FrameBody::Epoch { epoch: latest.epoch, start: latest.start };
+            self.engine.enqueue(self.core.id, state, body)?;
+        }
+        state.epoch_frame_due = false;
+        Ok(())
+    }
+
+    /// Returns the file and position for the next batch, with space allocated. Rolls the segment if necessary.
+    pub(super) fn place_for(
+        &self,
+        state: &mut LogState,
+        base: Offset,
+        bytes: u64,
+        now_ms: i64,
+    ) -> Result<(Arc<OpenSegment>, u64), AppendError> {
+        let engine = &self.engine;
+        let mut place = || self.place(state, base, bytes, now_ms);
+        let placed =
+            if engine.options.reserve_for_appends { engine.reserve.with_space(place) } else { place() };
+        placed.map_err(|error| engine.append_error(error))
+    }
+
+    fn place(
+        &self,
+        state: &mut LogState,
+        base: Offset,
+        bytes: u64,
+        now_ms: i64,
+    ) -> DiskResult<(Arc<OpenSegment>, u64)> {
+        let (engine, log) = (&*self.engine, self.core.id);
+        let rolls = state.segments.last().is_none_or(|active| must_roll(state, active, bytes, now_ms));
+        let open = if rolls { None } else { active_file(engine, log, state)? };
+        let needs_space =
+            open.is_none() || state.segments.last().is_some_and(|active| active.needs_space(bytes));
+        if needs_space {
+            engine.check_reserve()?;
+        }
+        if let Some(open) = open
+            && let Some(active) = state.segments.last_mut()
+        {
+            active.allocate(&engine.files, &open, bytes)?;
+            if needs_space {
+                engine.note_space_given();
+            }
+            return Ok((open, active.bytes));
+        }
+        let (mut segment, open) = new_segment(engine, log, state, base, now_ms)?;
+        segment.allocate(&engine.files, &open, bytes)?;
+        engine.note_space_given();
+        state.note_producers();
+        state.segments.push(segment);
+        state.roll_due = false;
+        engine.scrubber.note_data(false);
+        if state.options.compaction.is_some() {
+            engine.compactor.note(log);
+        }
+        Ok((open, 0))
+    }
+}
+
+/// Fails if the log cannot accept appends.
+pub(super) fn check_open(engine: &Engine, state: &LogState) -> Result<(), AppendError> {
+    if let Some(failure) = engine.journal.failure() {
+        return Err(failure.into());
+    }
+    if state.closed {
+        return Err(AppendError::Closed("it was deleted"));
+    }
+    if engine.is_closed() {
+        return Err(AppendError::Closed("the store is closed"));
+    }
+    Ok(())
+}
+
+/// Returns the free bytes in the segment that will receive a batch of `bytes`, before that batch is added.
+pub(super) fn segment_room_bytes(state: &LogState, bytes: u64, now_ms: i64) -> u64 {
+    let active = state.segments.last().filter(|active| !must_roll(state, active, bytes, now_ms));
+    state.options.segment_bytes.min(SEGMENT_BYTES_LIMIT) - active.map_or(0, |active| active.bytes)
+}
+
+fn must_roll(state: &LogState, active: &Segment, bytes: u64, now_ms: i64) -> bool {
+    let options = &state.options;
+    let full = active.bytes.saturating_add(bytes) > options.segment_bytes.min(SEGMENT_BYTES_LIMIT);
+    let old = options.segment_ms.is_some_and(|limit| now_ms.saturating_sub(active.first_append_ms) > limit);
+    full || old || state.roll_due
+}
+
+/// Returns the active segment's file, or `None` if it is missing and a new segment must begin. After recovery, the
+/// first append following a missing segment starts a new one, but a truncation may remove that one again.
+fn active_file(engine: &Engine, log: LogId, state: &mut LogState) -> DiskResult<Option<Arc<OpenSegment>>> {
+    let Some(active) = state.segments.last_mut() else { return Ok(None) };
+    match active.file(&engine.files, log) {
+        Err(error) if error.kind == DiskErrorKind::NotFound => {
+            // The log's directory may be missing too.
+            engine.files.create_directory(log)?;
+            state.has_directory = true;
+            Ok(None)
+        }
+        other => other.map(Some),
+    }
+}
+
+fn new_segment(
+    engine: &Engine,
+    log: LogId,
+    state: &mut LogState,
+    base: Offset,
+    now_ms: i64,
+) -> DiskResult<(Segment, Arc<OpenSegment>)> {
+    engine.files.make_directory(log, &mut state.has_directory)?;
+    let mut segment = Segment::new(base, engine.options.index_interval_bytes, now_ms);
+    let open = engine.files.create_segment(log, segment.id())?;
+    state.names_changed += 1;
+    segment.open = Arc::downgrade(&open);
+    segment.generation = engine.files.next_generation();
+    Ok((segment, open))
+}

@@ -1,0 +1,43 @@
+//! A log's interface to the cleaning floor: what it reports, and what its caller sets.
+
+use super::Log;
+use crate::Cleaning;
+use cairn_base::ids::Offset;
+
+impl Log {
+    /// Returns the end of the compacted part, checkpointed or not; 0 if there is none. May wait for the log's lock.
+    pub fn compacted_to(&self) -> Offset {
+        self.core.state.lock().compacted_end()
+    }
+
+    /// Returns the offset below which this log has durably removed every record that a tombstone deletes. Corrupt offsets and
+    /// segments that compaction skipped cap it. Takes no lock.
+    pub fn checkpointed_compacted_to(&self) -> Offset {
+        self.core.cleaning.reported()
+    }
+
+    /// Returns the floor that would let this log drop its first expired tombstone; 0 if it has none. Takes no lock.
+    pub fn floor_wanted(&self) -> Offset {
+        self.core.cleaning.wanted()
+    }
+
+    /// Returns what [`Log::set_cleaning`] set. Takes no lock.
+    pub fn cleaning(&self) -> Cleaning {
+        self.core.cleaning.get()
+    }
+
+    /// Sets the floor and the target, and raises `dropped_below`. Returns whether anything changed. Does not take the log's
+    /// lock; the caller must not call it from two threads at once.
+    pub fn set_cleaning(&self, cleaning: Cleaning) -> bool {
+        let is_changed = self.core.cleaning.set(cleaning);
+        if is_changed {
+            self.engine.compactor.note(self.core.id);
+        }
+        is_changed
+    }
+
+    /// Lowers `dropped_below` to the log's end. A new leader calls it: offsets from there on get new records.
+    pub fn limit_cleaning_to_end(&self) {
+        self.core.cleaning.limit_dropped(self.end());
+    }
+}

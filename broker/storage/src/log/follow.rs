@@ -1,0 +1,108 @@
+//! The follower's append path. Batches arrive from the leader in runs, and each run is one write. For a large backlog
+//! run, the appending thread syncs the segment before it queues the frames. No commit group then waits for that data,
+//! and it is written only once.
+//!
+//! Invariant: the log and its segments are the same as if the batches had been appended one at a time.
+
+use super::{
+    Log,
+    append::{check_open, segment_room_bytes},
+};
+use crate::{AppendError, journal::Home, state::LogState};
+use cairn_base::ids::{LeaderEpoch, Offset};
+use cairn_record::Batch;
+use parking_lot::MutexGuard;
+use std::sync::{Arc, atomic::Ordering};
+
+/// Maximum number of batches per write. The log is locked while they are added to its state.
+const RUN_BATCHES_MAX: usize = 512;
+/// A backlog run is synced separately if it has at least `in_place_bytes_min` divided by this many bytes.
+const SYNCED_PART: usize = 4;
+
+/// Whether producers may be waiting for a follower to append some batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Urgency {
+    /// Producers may be waiting, so the append does not wait for a sync.
+    Awaited,
+    /// The batches were committed without this replica. The append may wait for a sync so that other appends need not.
+    Backlog,
+}
+
+impl Log {
+    pub(super) fn append_of_leader(&self, batches: &[Batch], urgency: Urgency) -> Result<(), AppendError> {
+        let mut rest = batches;
+        while let Some(first) = rest.first() {
+            self.engine.wait_for_room(first.total_bytes())?;
+            let now_ms = self.engine.clock.wall_ms();
+            let _changing = self.core.changing.lock();
+            let mut state = self.core.state.lock();
+            self.check_follows(&state, first)?;
+            // The journal admits one batch beyond its capacity, so limit a run to the size of the largest such batch.
+            let journal_bytes = self.engine.batch_bytes_now.load(Ordering::Relaxed) as u64;
+            let bytes_max = segment_room_bytes(&state, first.total_bytes() as u64, now_ms).min(journal_bytes);
+            let (run, behind) = rest.split_at(run_length(rest, bytes_max));
+            self.write_run(&mut state, run, urgency, now_ms)?;
+            rest = behind;
+        }
+        Ok(())
+    }
+
+    fn check_follows(&self, state: &LogState, batch: &Batch) -> Result<(), AppendError> {
+        check_open(&self.engine, state)?;
+        self.check_size(batch.total_bytes(), usize::MAX)?;
+        let header = batch.header();
+        let (base_offset, leader_epoch) = (Offset(header.base_offset), LeaderEpoch(header.leader_epoch));
+        let stale = state.latest_epoch().is_some_and(|latest| leader_epoch < latest);
+        if !state.takes(header) || stale || leader_epoch.get() < 0 {
+            return Err(AppendError::NotContiguous { base_offset, leader_epoch, log_end: state.end });
+        }
+        Ok(())
+    }
+
+    fn write_run(
+        &self,
+        state: &mut MutexGuard<'_, LogState>,
+        run: &[Batch],
+        urgency: Urgency,
+        now_ms: i64,
+    ) -> Result<(), AppendError> {
+        let engine = &self.engine;
+        let base = run.first().map_or(state.end, |first| Offset(first.header().base_offset));
+        let bytes: usize = run.iter().map(Batch::total_bytes).sum();
+        let (open, position) = self.place_for(state, base, bytes as u64, now_ms)?;
+        let is_much = bytes >= engine.options.journal.in_place_bytes_min / SYNCED_PART;
+        let syncs = urgency == Urgency::Backlog && is_much && state.reused_by.is_none();
+        let seat = self.seat_for(state, &open, bytes as u64);
+        let padded = state.segments.last_mut().filter(|_| !syncs && seat.is_none());
+        let padding = padded.map(|last| last.padding(bytes as u64, engine.options.window_bytes));
+        let parts: Vec<&[u8]> = run.iter().map(|batch| &**batch.bytes()).chain(padding).collect();
+        // Write without the state lock, as the leader's append does.
+        let written = MutexGuard::unlocked(state, || {
+            open.append(seat, position, &parts)?;
+            #[cfg(feature = "planted-bugs")]
+            let syncs = syncs && engine.options.plant != Some(crate::options::StorePlant::BacklogNotSynced);
+            if syncs { open.sync_with_name(&*engine.files.disk) } else { Ok(()) }
+        });
+        written.map_err(|error| engine.fail(error))?;
+        for batch in run {
+            let home = if syncs { Home::Synced } else { Home::Written(Arc::downgrade(&open)) };
+            let stamped = batch.stamp(batch.header().base_offset, batch.header().leader_epoch, None);
+            self.note(state, stamped, home, now_ms)?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns how many of the batches (at least one) are written together: the first, plus the following ones that have
+/// the same epoch and fit in `bytes_max`.
+fn run_length(batches: &[Batch], bytes_max: u64) -> usize {
+    let mut bytes = batches.first().map_or(0, Batch::total_bytes);
+    let following = batches.array_windows().take(RUN_BATCHES_MAX - 1).take_while(|[before, next]| {
+        bytes += next.total_bytes();
+        let (before, next) = (before.header(), next.header());
+        bytes as u64 <= bytes_max
+            && next.leader_epoch == before.leader_epoch
+            && next.base_offset >= before.next_offset()
+    });
+    1 + following.count()
+}

@@ -1,0 +1,146 @@
+//! Copies the intact batches of a corrupt segment, pausing at each corrupt range and resuming after it.
+//!
+//! In the compacted part of a log, the repair instead requests the entire rest of that part. The other replica may
+//! still have a record that a tombstone removed here, and no trace of that tombstone would be left after it.
+
+use super::{Lacking, outputs::Outputs};
+use crate::{
+    HealError,
+    log::{Log, read::Plan, rewrite::Source},
+    segment::{
+        Segment,
+        files::OpenSegment,
+        scan::{Paging, Stretch, Walk, WalkError},
+    },
+    state::{LogState, epochs::EpochCache},
+};
+use cairn_base::ids::Offset;
+use cairn_disk::DiskErrorKind;
+use std::sync::Arc;
+
+/// Progress of copying segments that contain corruption.
+pub(super) struct Copying {
+    /// The first source is the one being read. The others are replaced with it only where the log is compacted.
+    sources: Vec<Source>,
+    /// Number of sources that are replaced.
+    taken: usize,
+    /// Whether the batches after the corruption must also come from a replica.
+    is_compacted: bool,
+    plan: Plan,
+    open: Option<Arc<OpenSegment>>,
+    offset: Offset,
+    position: u64,
+}
+
+impl Copying {
+    /// Starts at the first batch of the segment at index `at`.
+    pub(super) fn new(state: &LogState, at: usize) -> Option<Self> {
+        let segment = state.segments.get(at)?;
+        let offset = segment.base;
+        let plan = Plan::new(state, segment, Paging::Read, |_| (offset, 0), offset);
+        // An unfinished compaction round has replaced segments beyond `compacted_to`.
+        let has_rounds = state.options.compaction.is_some() || state.compacted_to > state.start;
+        let is_compacted =
+            |segment: &Segment| segment.base < state.compacted_to || (has_rounds && segment.version > 0);
+        let last_compacted = state.segments.iter().rposition(is_compacted).filter(|last| *last >= at);
+        let group = state.segments.get(at..=last_compacted.unwrap_or(at))?;
+        let sources = group.iter().map(Source::of).collect();
+        let is_compacted = last_compacted.is_some();
+        Some(Self { sources, taken: 1, is_compacted, plan, open: None, offset, position: 0 })
+    }
+
+    /// Returns the segments that are replaced.
+    pub(super) fn sources(&self) -> &[Source] {
+        self.sources.get(..self.taken).unwrap_or_default()
+    }
+
+    /// Returns all segments that may be replaced.
+    pub(super) fn all_sources(&self) -> &[Source] {
+        &self.sources
+    }
+
+    /// Copies intact batches. Returns the next missing range, or `None` when everything is copied.
+    ///
+    /// # Errors
+    /// An I/O operation failed.
+    pub(super) fn copy_on(
+        &mut self,
+        log: &Log,
+        outputs: &mut Outputs,
+        epochs: &EpochCache,
+    ) -> Result<Option<Lacking>, HealError> {
+        let Some(source) = self.sources.first().copied() else { return Ok(None) };
+        if self.offset >= source.end {
+            return Ok(None);
+        }
+        let damage = match self.open(log)? {
+            Some(open) => self.copy_from((&open, &source), log, outputs, epochs)?,
+            None => Some((self.offset, source.end, source.bytes)),
+        };
+        let Some((from, to, position)) = damage else { return Ok(None) };
+        if let Some(last) = self.sources.last().filter(|_| self.is_compacted) {
+            (self.taken, self.offset) = (self.sources.len(), last.end);
+            return Ok(Some(Lacking { from, to: last.end }));
+        }
+        (self.offset, self.position) = (to, position);
+        Ok(Some(Lacking { from, to }))
+    }
+
+    /// Opens the source segment. Returns `None` if the file is missing.
+    fn open(&mut self, log: &Log) -> Result<Option<Arc<OpenSegment>>, HealError> {
+        if self.open.is_none() {
+            match log.open(&self.plan) {
+                Ok(open) => self.open = Some(open),
+                Err(WalkError::Disk(error)) if error.kind == DiskErrorKind::NotFound => {}
+                Err(error) => return Err(other(error)),
+            }
+        }
+        Ok(self.open.clone())
+    }
+
+    /// Copies up to the next corrupt range. Returns its first offset, and the offset and position where copying
+    /// resumes.
+    fn copy_from(
+        &mut self,
+        (open, source): (&OpenSegment, &Source),
+        log: &Log,
+        outputs: &mut Outputs,
+        epochs: &EpochCache,
+    ) -> Result<Option<(Offset, Offset, u64)>, HealError> {
+        let stretch = Stretch {
+            position: self.position,
+            offset: self.offset,
+            limit: source.bytes,
+            trusted_from: u64::MAX,
+            gapless: source.gapless,
+            end: source.end,
+            paging: Paging::Read,
+        };
+        let mut walk = Walk::new(&*open.file, stretch);
+        loop {
+            let next = walk.peek().and_then(|header| {
+                let Some(header) = header else { return Ok(None) };
+                walk.batch(&header, epochs.epoch_of(&header)).map(Some)
+            });
+            match next {
+                Ok(Some(batch)) => {
+                    walk.pass(batch.header());
+                    outputs.push(&batch)?;
+                }
+                Ok(None) => return Ok(None),
+                Err(WalkError::Bad(bad)) => {
+                    let (to, position) = log.readable_behind(&self.plan, &bad);
+                    return Ok(Some((bad.offset, to, position)));
+                }
+                Err(error) => return Err(other(error)),
+            }
+        }
+    }
+}
+
+fn other(error: WalkError) -> HealError {
+    match error {
+        WalkError::Disk(error) => HealError::Disk(Arc::new(error)),
+        WalkError::Bad(_) | WalkError::WouldBlock => HealError::Overtaken,
+    }
+}

@@ -1,0 +1,96 @@
+//! Validates that the batches from another replica are exactly the missing ones. Does no I/O.
+
+use super::Lacking;
+use crate::{HealError, segment::scan::checked_batch, state::epochs::EpochCache};
+use bytes::Bytes;
+use cairn_base::ids::{LeaderEpoch, Offset};
+use cairn_record::Batch;
+
+/// The constraints that the missing batches must satisfy.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Rules<'a> {
+    /// The log's epochs.
+    pub(super) epochs: &'a EpochCache,
+    /// Whether epoch frames may be missing too. If so, only the epochs around the missing offsets are certain.
+    pub(super) epochs_may_be_missing: bool,
+    /// Compaction may have removed offsets.
+    pub(super) may_have_gaps: bool,
+    /// Lowest base offset allowed for the first batch. It is below the missing offsets if they begin at a log start
+    /// that lies inside a batch.
+    pub(super) first_base_min: Offset,
+    /// The epoch of the last batch supplied before these.
+    pub(super) epoch_before: Option<LeaderEpoch>,
+    /// A planted bug: the supplied batches are accepted without validation.
+    #[cfg(feature = "planted-bugs")]
+    pub(super) is_blind: bool,
+}
+
+impl Rules<'_> {
+    fn allows(&self, epoch: LeaderEpoch, known: Option<LeaderEpoch>, lacking: Lacking) -> bool {
+        if known == Some(epoch) {
+            return true;
+        }
+        let highest = self.epochs.epoch_at(lacking.to).or(self.epochs.latest().map(|latest| latest.epoch));
+        self.epochs_may_be_missing && known <= Some(epoch) && Some(epoch) <= highest
+    }
+}
+
+/// Splits `bytes` into validated batches. They must be all that exists of the missing offsets below `to`.
+///
+/// # Errors
+/// `Refused` at the first batch that does not match.
+pub(super) fn batches_of(
+    mut bytes: Bytes,
+    to: Offset,
+    lacking: Lacking,
+    rules: Rules<'_>,
+) -> Result<Vec<Batch>, HealError> {
+    let refused = |offset: Offset, detail: String| HealError::Refused { offset, detail };
+    if to <= lacking.from || to > lacking.to {
+        let Lacking { from, to: wanted_to } = lacking;
+        return Err(refused(
+            from,
+            format!("received batches up to {to}, but offsets {from} to {wanted_to} are missing"),
+        ));
+    }
+    let (mut next, mut epoch_before, mut batches) = (lacking.from, rules.epoch_before, Vec::new());
+    while !bytes.is_empty() {
+        let split = Batch::split_first(&mut bytes).map_err(|error| refused(next, error.to_string()))?;
+        let Some(batch) = split else { break };
+        let batch = checked_batch(batch.bytes().clone(), None).map_err(|detail| refused(next, detail))?;
+        let header = batch.header();
+        let (base, end) = (Offset(header.base_offset), Offset(header.next_offset()));
+        let epoch = LeaderEpoch(header.leader_epoch);
+        #[cfg(feature = "planted-bugs")]
+        if rules.is_blind {
+            batches.push(batch);
+            continue;
+        }
+        let is_first = batches.is_empty() && base >= rules.first_base_min;
+        let follows = base == next || (base > next && rules.may_have_gaps) || (base < next && is_first);
+        if !follows || end <= next || end > to {
+            return Err(refused(
+                next,
+                format!("unexpected batch of offsets {base} to {end} in a range that ends at {to}"),
+            ));
+        }
+        let known = rules.epochs.epoch_of(header);
+        if !rules.allows(epoch, known, lacking) || epoch_before.is_some_and(|before| epoch < before) {
+            let known = known.map_or(-1, LeaderEpoch::get);
+            return Err(refused(base, format!("a batch of leader epoch {epoch} where the log has {known}")));
+        }
+        (next, epoch_before) = (end, Some(epoch));
+        batches.push(batch);
+    }
+    #[cfg(feature = "planted-bugs")]
+    if rules.is_blind {
+        return Ok(batches);
+    }
+    if next < to && !rules.may_have_gaps {
+        return Err(refused(next, format!("the batches end at {next} and not at {to}")));
+    }
+    Ok(batches)
+}
+
+#[cfg(test)]
+mod tests;

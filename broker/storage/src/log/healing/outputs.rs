@@ -1,0 +1,134 @@
+//! The output files of a repair. Nothing refers to them until they are swapped in, and dropping them removes them.
+
+use crate::{
+    HealError,
+    engine::{Engine, LogCore},
+    log::rewrite::Output,
+    segment::{
+        Segment,
+        layout::{LogFile, SegmentId},
+    },
+};
+use cairn_base::ids::Offset;
+use cairn_disk::{DiskError, DiskErrorKind, DiskResult};
+use cairn_record::Batch;
+use std::sync::Arc;
+
+/// Properties that the new files inherit from the replaced segments.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Replaced {
+    /// Base offset of the first replaced segment, and the highest version among the replaced segments.
+    pub(super) first: SegmentId,
+    /// Append times of the first and the last replaced batch.
+    pub(super) appended_ms: (i64, i64),
+    /// Maximum size of an output file.
+    pub(super) segment_bytes_max: u64,
+}
+
+/// A sequence of output files, written in order.
+pub(super) struct Outputs {
+    engine: Arc<Engine>,
+    core: Arc<LogCore>,
+    replaced: Replaced,
+    whole: Vec<Segment>,
+    writing: Option<Output>,
+}
+
+impl Outputs {
+    pub(super) fn new(engine: &Arc<Engine>, core: &Arc<LogCore>, replaced: Replaced) -> Self {
+        let (engine, core) = (Arc::clone(engine), Arc::clone(core));
+        Self { engine, core, replaced, whole: Vec::new(), writing: None }
+    }
+
+    /// Appends a batch.
+    ///
+    /// # Errors
+    /// An I/O operation failed, or the log was deleted.
+    pub(super) fn push(&mut self, batch: &Batch) -> Result<(), HealError> {
+        let Replaced { first, appended_ms: (first_ms, last_ms), segment_bytes_max } = self.replaced;
+        let is_full = |output: &Output| {
+            let (_, bytes) = output.so_far();
+            bytes > 0 && bytes.saturating_add(batch.total_bytes() as u64) > segment_bytes_max
+        };
+        if self.writing.as_ref().is_some_and(is_full) {
+            self.finish()?;
+        }
+        let mut output = match self.writing.take() {
+            Some(output) => output,
+            None => {
+                let base =
+                    if self.whole.is_empty() { first.base } else { Offset(batch.header().base_offset) };
+                let id = SegmentId { base, ..first };
+                let created = Output::create(&self.engine, &self.core, id, first_ms);
+                created.map_err(|error| self.failed(error))?.ok_or(HealError::Closed)?
+            }
+        };
+        let pushed = output.push(&self.engine, batch, last_ms);
+        self.writing = Some(output);
+        pushed.map_err(|error| self.failed(error))
+    }
+
+    /// Returns the end offset of the last batch.
+    pub(super) fn end(&self) -> Option<Offset> {
+        self.writing.as_ref().map(Output::end).or(self.whole.last().map(|last| last.end))
+    }
+
+    fn end_file(&mut self) -> DiskResult<()> {
+        let Some(output) = self.writing.take() else { return Ok(()) };
+        let id = output.id();
+        match output.finish(&self.engine, self.replaced.appended_ms) {
+            Ok(segment) => {
+                self.whole.push(segment);
+                Ok(())
+            }
+            Err(error) => {
+                self.remove(id);
+                Err(error)
+            }
+        }
+    }
+
+    /// Writes and syncs the remaining data.
+    ///
+    /// # Errors
+    /// An I/O operation failed.
+    pub(super) fn finish(&mut self) -> Result<(), HealError> {
+        self.end_file().map_err(|error| self.failed(error))
+    }
+
+    /// Classifies an I/O error: lack of space before a write is retryable, and any other error fences the directory.
+    fn failed(&self, error: DiskError) -> HealError {
+        match error.kind {
+            DiskErrorKind::NoSpace if error.operation != "sync" && error.operation != "write" => {
+                HealError::NoSpace(Arc::new(error))
+            }
+            _ => HealError::Failed(self.engine.fail(error)),
+        }
+    }
+
+    /// Returns whether there are no completed files.
+    pub(super) fn is_empty(&self) -> bool {
+        self.whole.is_empty()
+    }
+
+    /// Transfers the files to the log, so that dropping `self` no longer removes them.
+    pub(super) fn hand_over(&mut self) -> Vec<Segment> {
+        std::mem::take(&mut self.whole)
+    }
+
+    fn remove(&self, id: SegmentId) {
+        if let Err(error) = self.engine.files.remove(self.core.id, LogFile::Segment(id)) {
+            // No checkpoint lists the file, so the next startup removes it.
+            tracing::debug!(%error, "cannot remove an unused repair file, leaving it until the next startup");
+        }
+    }
+}
+
+impl Drop for Outputs {
+    fn drop(&mut self) {
+        let writing = self.writing.take().map(|output| output.id());
+        for id in writing.into_iter().chain(self.whole.iter().map(Segment::id)) {
+            self.remove(id);
+        }
+    }
+}

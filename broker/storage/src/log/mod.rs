@@ -1,0 +1,304 @@
+//! The public handle of one log. All methods take `&self`, and an internal lock serializes changes. Start and end
+//! offsets are mirrored in atomics, so reading them never blocks.
+
+mod append;
+mod cleaning;
+mod damage;
+mod follow;
+mod healing;
+mod read;
+pub(crate) mod rewrite;
+mod start;
+mod times;
+mod truncate;
+
+use crate::{
+    AppendError, Appended, DamagedRange, DeletionCause, LogOptions, ProducerFacts, ReadError, ReadRun,
+    TimestampedOffset, TruncateError,
+    engine::{Engine, LogCore, load},
+};
+use bytes::Bytes;
+use cairn_base::ids::{LeaderEpoch, LogId, Offset};
+use cairn_record::Batch;
+use std::sync::Arc;
+
+pub use follow::Urgency;
+pub use healing::{Healing, Lacking};
+pub(crate) use read::Plan;
+pub(crate) use truncate::{cut_index, position_of, rebuild_producers};
+
+/// Whether a read may touch pages that are not in memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Residency {
+    /// The data must be in memory. Otherwise, or if the log is blocked on disk I/O, the read returns
+    /// [`ReadError::WouldBlock`].
+    Required,
+    /// The calling thread may block on disk I/O.
+    MayBlock,
+}
+
+/// A handle to one log. Cheap to clone.
+#[derive(Clone)]
+pub struct Log {
+    engine: Arc<Engine>,
+    core: Arc<LogCore>,
+}
+
+impl std::fmt::Debug for Log {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (id, start, end) = (self.id(), self.start(), self.end());
+        f.debug_struct("Log")
+            .field("id", &id)
+            .field("start", &start)
+            .field("end", &end)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Log {
+    pub(crate) fn new(engine: Arc<Engine>, core: Arc<LogCore>) -> Self {
+        Self { engine, core }
+    }
+
+    /// Returns the log's id.
+    pub fn id(&self) -> LogId {
+        self.core.id
+    }
+
+    /// Replaces the log's options, effective from the next append.
+    pub fn set_options(&self, options: LogOptions) {
+        let mut state = self.core.state.lock();
+        let is_compacted = options.compaction.is_some();
+        self.core.journaled.sync_at_once(options.syncs_at_once);
+        state.options = options;
+        if is_compacted {
+            self.engine.compactor.note(self.core.id);
+        }
+    }
+
+    /// Returns the log start offset, the first that can be read. Takes no lock.
+    pub fn start(&self) -> Offset {
+        load(&self.core.start)
+    }
+
+    /// Returns the log end offset (exclusive). Takes no lock.
+    pub fn end(&self) -> Offset {
+        load(&self.core.end)
+    }
+
+    /// Returns the exclusive end of what the journal has synced. Takes no lock.
+    pub fn durable(&self) -> Offset {
+        self.core.journaled.durable()
+    }
+
+    /// Returns the exclusive end of what the journal has written, if enabled with [`Log::count_written`]. Records below
+    /// it survive a process crash. At least [`Log::durable`]. Takes no lock.
+    pub fn written(&self) -> Offset {
+        self.core.journaled.written()
+    }
+
+    /// Sets whether [`Log::written`] runs ahead of [`Log::durable`] and is reported to the listener. If enabled, a sync
+    /// that nothing else waits for may be deferred by up to 200 ms.
+    pub fn count_written(&self, wanted: bool) {
+        self.engine.commits.count_written(self.core.id, wanted);
+    }
+
+    /// Returns the first offset that this replica is known to be unable to serve. The replica does not count as holding
+    /// anything at or above it. Takes no lock. [`StoreListener::damage_found`](crate::StoreListener::damage_found)
+    /// reports new corruption.
+    pub fn first_damaged(&self) -> Option<Offset> {
+        Some(load(&self.core.first_damaged)).filter(|first| first.get() < i64::MAX)
+    }
+
+    /// Returns the size of the log's batches in bytes, counting whole segments.
+    pub fn size_bytes(&self) -> u64 {
+        self.core.state.lock().size_bytes()
+    }
+
+    /// Begins leader epoch `epoch` at the log end. Updates the epoch cache immediately, and queues the epoch's frame
+    /// before the next append. Does nothing unless `epoch` is above the latest epoch.
+    pub fn begin_epoch(&self, epoch: LeaderEpoch) {
+        let _changing = self.core.changing.lock();
+        let mut state = self.core.state.lock();
+        let end = state.end;
+        if !state.closed && state.latest_epoch().is_none_or(|latest| latest < epoch) {
+            state.epochs.assign(epoch, end);
+            state.epoch_frame_due = true;
+        }
+    }
+
+    /// Appends as the leader: checks the producer sequence, stamps the batch, writes it to the segment and queues its
+    /// frame. The caller must have validated the batch ([`Batch::validate_produced`]). Blocks while the journal's queue
+    /// is full.
+    ///
+    /// # Errors
+    /// Nothing was appended, except after [`AppendError::Failed`], when the outcome is unknown.
+    pub fn append(&self, batch: &Batch, epoch: LeaderEpoch) -> Result<Appended, AppendError> {
+        self.append_checked(batch, epoch, false)
+    }
+
+    /// Allocates `bytes` at the log end, so that an append of that size will not be rejected for lack of space. Blocks
+    /// while the journal's queue is full.
+    ///
+    /// # Errors
+    /// As [`Log::append`]; nothing changed.
+    pub fn make_room(&self, bytes: usize) -> Result<(), AppendError> {
+        self.allocate_for(bytes)
+    }
+
+    /// Appends as a follower. The batch keeps the offsets and epoch that the leader assigned, and gaps are allowed.
+    /// Updates the epoch cache and producer state from the batch.
+    ///
+    /// # Errors
+    /// As [`Log::append`], and `NotContiguous` for a batch below the log end or from an older epoch.
+    pub fn append_as_follower(&self, batch: &Batch) -> Result<Appended, AppendError> {
+        self.append_of_leader(std::slice::from_ref(batch), Urgency::Awaited)?;
+        let (base_offset, end_offset) =
+            (Offset(batch.header().base_offset), Offset(batch.header().next_offset()));
+        Ok(Appended { base_offset, end_offset, append_time_ms: None, duplicate: false })
+    }
+
+    /// Appends several batches as a follower, in as few writes as segment boundaries allow.
+    ///
+    /// # Errors
+    /// As [`Log::append_as_follower`]. The batches before the rejected one are appended, up to [`Log::end`].
+    pub fn append_all_as_follower(&self, batches: &[Batch], urgency: Urgency) -> Result<(), AppendError> {
+        self.append_of_leader(batches, urgency)
+    }
+
+    /// Reads whole batches, from the one that contains `offset` up to `bound` (exclusive, clamped to the log end).
+    /// Returns at most `bytes_max` bytes, but at least one batch.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub fn read(
+        &self,
+        offset: Offset,
+        bound: Offset,
+        bytes_max: usize,
+        residency: Residency,
+    ) -> Result<ReadRun, ReadError> {
+        self.read_run(read::Wanted { offset, bound, bytes_max }, residency)
+    }
+
+    /// Returns the first record below `bound` whose timestamp is at least `timestamp_ms`. May block.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub fn offset_for_timestamp(
+        &self,
+        timestamp_ms: i64,
+        bound: Offset,
+    ) -> Result<Option<TimestampedOffset>, ReadError> {
+        self.first_at_or_after(timestamp_ms, bound)
+    }
+
+    /// Returns the record below `bound` with the greatest timestamp, or the first such record on a tie. May block.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub fn max_timestamp(&self, bound: Offset) -> Result<Option<TimestampedOffset>, ReadError> {
+        self.greatest_timestamp(bound)
+    }
+
+    /// Returns whether the holder of the log's lock appears to be blocked on disk I/O (a space allocation or a file
+    /// copy). Any method that takes the lock would then block too, so callers that must not block check this first.
+    pub fn is_held_up(&self) -> bool {
+        self.core.state_at_once().is_none()
+    }
+
+    /// Returns the log's largest epoch that is not above `epoch`, and that epoch's end offset.
+    pub fn end_offset_for(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
+        let state = self.core.state.lock();
+        state.epochs.end_offset_for(epoch, state.end)
+    }
+
+    /// Removes epochs that began at the log end and have no records, because a follower's next records may be from an
+    /// earlier epoch. Returns the epoch of the last record, if known.
+    pub fn trim_epochs(&self) -> Option<LeaderEpoch> {
+        let mut state = self.core.state.lock();
+        let end = state.end;
+        if state.epochs.latest().is_some_and(|latest| latest.start >= end) {
+            state.epochs.truncate_from_end(end);
+            state.epoch_frame_due = false;
+            self.engine.touch(self.core.id, &mut state);
+        }
+        state.latest_epoch()
+    }
+
+    /// Returns the latest leader epoch that has begun.
+    pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
+        self.core.state.lock().latest_epoch()
+    }
+
+    /// Removes everything at or above `end`. The truncation is durable on return.
+    ///
+    /// `end` is lowered to the start of the batch or corrupt range that contains it, or to the base of a segment in
+    /// which compaction has left nothing below it, but never below the log start.
+    ///
+    /// # Errors
+    /// Nothing changed, except after `Failed`.
+    pub fn truncate(&self, end: Offset) -> Result<(), TruncateError> {
+        self.truncate_to(end)
+    }
+
+    /// Advances the log start offset and queues a frame. Files below the new start are removed once that frame is
+    /// synced.
+    ///
+    /// # Errors
+    /// Nothing changed, except after `Failed`.
+    pub fn advance_start(&self, start: Offset, cause: DeletionCause) -> Result<(), TruncateError> {
+        self.raise_start(start, cause)
+    }
+
+    /// Removes everything and continues the log at `start`. A follower calls this when the leader has deleted the
+    /// records it needs next. `producers` comes from the leader's [`Log::beginning`]. The reset is durable on return.
+    ///
+    /// # Errors
+    /// Except after `Failed`, either nothing changed or only the records at or above `start` were removed.
+    pub fn begin_anew(
+        &self,
+        start: Offset,
+        cause: DeletionCause,
+        producers: Bytes,
+    ) -> Result<(), TruncateError> {
+        self.begin_at(start, cause, producers)
+    }
+
+    /// Returns the log start offset and the state of producers whose batches were below it. A replica that starts there
+    /// cannot derive this state from the records, and without it would treat a retry as a new batch.
+    pub fn beginning(&self) -> (Offset, Bytes) {
+        self.start_with_producers()
+    }
+
+    /// Deletes whole segments below `high_watermark` by size and age. Returns the new start if it moved.
+    ///
+    /// # Errors
+    /// Nothing changed, except after `Failed`.
+    pub fn apply_retention(&self, high_watermark: Offset) -> Result<Option<Offset>, TruncateError> {
+        self.retain(high_watermark)
+    }
+
+    /// Records the high watermark for the next checkpoint to store.
+    pub fn note_high_watermark(&self, high_watermark: Offset) {
+        let mut state = self.core.state.lock();
+        let noted = high_watermark.clamp(state.start, state.end);
+        state.high_watermark = noted;
+    }
+
+    /// Returns the high watermark recovered when the store was opened, at most the log end.
+    pub fn stored_high_watermark(&self) -> Offset {
+        load(&self.core.stored_high_watermark)
+    }
+
+    /// Returns the producers that this log has state for, by ascending id. May wait for an append that is blocked on
+    /// disk I/O.
+    pub fn producers(&self) -> Vec<ProducerFacts> {
+        self.core.state.lock().producers.facts()
+    }
+
+    /// Returns the ranges that cannot be read from this replica, in ascending order.
+    pub fn damaged_ranges(&self) -> Vec<DamagedRange> {
+        self.core.state.lock().damaged.clone()
+    }
+}

@@ -1,0 +1,9 @@
+//! Rewrites segments for compaction and repair. A file is never modified: the new file has its own name and replaces
+//! the old ones in the log atomically, and the old files stay until a checkpoint lists the new one (decision 007).
+
+mod output;
+mod source;
+mod swap;
+
+pub(crate) use output::Output;
+pub(crate) use source::Source;

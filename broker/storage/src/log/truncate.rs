@@ -1,0 +1,389 @@
+//! Truncation by copying. Bytes that a reader may hold are never overwritten: the retained prefix of the last segment
+//! is copied to a new file, which takes the old file's name. The order is: write and sync the copy, write and sync the
+//! journal frame, rename and sync the directory, and only then lower the log end. Any failure before the frame is
+//! queued leaves the log unchanged.
+
+mod prefix;
+
+use super::{Log, start::PRODUCERS_TOLD_MAX};
+#[cfg(feature = "planted-bugs")]
+use crate::{DeletionCause, options::StorePlant};
+use crate::{
+    TruncateError,
+    journal::frame::FrameBody,
+    segment::{
+        Segment,
+        files::{OpenSegment, SegmentFiles},
+        layout::{LogFile, TEMPORARY_SUFFIX},
+        resync::readable_behind,
+        scan::{BadBatch, Paging, Stretch, Walk, WalkError},
+    },
+    state::{LogState, producers::Producers},
+};
+use bytes::Bytes;
+use cairn_base::ids::{LogId, Offset};
+use cairn_disk::{Caching, DiskErrorKind, DiskResult, OpenMode, read_file};
+use cairn_record::BatchHeader;
+use prefix::copy_prefix;
+use std::path::PathBuf;
+
+/// A snapshot of a million producers is smaller than this.
+const SNAPSHOT_BYTES_MAX: usize = 1 << 30;
+
+impl Log {
+    pub(super) fn truncate_to(&self, end: Offset) -> Result<(), TruncateError> {
+        let (engine, log) = (&*self.engine, self.core.id);
+        let _changing = self.core.changing.lock();
+        self.settle_replaced()?;
+        let mut state = self.core.state.lock();
+        if let Some(failure) = engine.journal.failure() {
+            return Err(failure.into());
+        }
+        if state.closed || engine.is_closed() {
+            return Err(TruncateError::Closed);
+        }
+        if end < state.start || end > state.end {
+            return Err(TruncateError::OutOfRange { offset: end, start: state.start, end: state.end });
+        }
+        if end == state.end {
+            return Ok(());
+        }
+        if let Some(at) = state.segment_index(end)
+            && let Some(segment) = state.segments.get_mut(at).filter(|segment| !segment.index_whole)
+            && !segment.load_index(&engine.files, log)
+        {
+            tracing::debug!(%log, segment = %segment.base, "its place is looked for from the first batch on");
+        }
+        let place = position_of(&engine.files, log, &mut state, end);
+        let (end, position) = place.map_err(|error| engine.truncate_error(error))?;
+        let copy = self.copy_kept(&mut state, end, position)?;
+        let producers = self.producers_at(&mut state, end).map_err(|error| engine.truncate_error(error))?;
+        let covers = state.covers;
+        let body = FrameBody::Truncate { end, position, producers: told(producers.as_ref(), end, &state) };
+        #[cfg(feature = "planted-bugs")]
+        let body = match engine.options.plant {
+            Some(StorePlant::TruncateNotJournaled) => {
+                FrameBody::LogStart { start: state.start, cause: DeletionCause::Retention }
+            }
+            _ => body,
+        };
+        let sequence = engine.enqueue(log, &mut state, body)?;
+        self.core.journaled.cut(sequence, end);
+        // A checkpoint may read the log while the frame is in flight. It must see the state before the frame.
+        (state.covers, state.truncating) = (covers, Some(sequence));
+        drop(state);
+        engine.wait_synced(sequence + 1)?;
+        // The lock keeps a checkpoint from writing an index or a snapshot for the old end after the swap.
+        let _no_checkpoint = engine.checkpoint.lock();
+        let mut state = self.core.state.lock();
+        (state.covers, state.truncating) = (sequence + 1, None);
+        engine.touch(log, &mut state);
+        if let Some(producers) = producers {
+            (state.producers, state.snapshot_base) = (producers, None);
+        }
+        self.swap(&mut state, end, position, copy).map_err(|error| engine.fail(error))?;
+        engine.publish(&self.core, &state);
+        Ok(())
+    }
+
+    /// Ensures that a checkpoint records the files that compaction installed before the log is truncated. A recovery
+    /// that still found the older files would truncate them at another position, and later appends would not fit.
+    fn settle_replaced(&self) -> Result<(), TruncateError> {
+        let engine = &*self.engine;
+        let is_pending = || {
+            // A checkpoint in progress has already collected them, and may still be rejected.
+            drop(engine.checkpoint.lock());
+            !self.core.state.lock().replaced.is_empty()
+        };
+        if is_pending() {
+            engine.write_checkpoint()?;
+            if is_pending() {
+                let detail = "a checkpoint has to come before the truncation";
+                return Err(TruncateError::NoSpace(std::sync::Arc::new(engine.no_space(detail))));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the producer state at the new log end, or `None` if the current state is correct.
+    fn producers_at(&self, state: &mut LogState, end: Offset) -> DiskResult<Option<Producers>> {
+        if !state.producers.reaches_beyond(end) {
+            return Ok(None);
+        }
+        let (files, now_ms) = (&self.engine.files, self.engine.clock.wall_ms());
+        rebuild_producers(files, self.core.id, state, (end, now_ms)).map(Some)
+    }
+
+    /// Copies the retained prefix of the segment that contains the new end, if any. Rejected on a full disk.
+    fn copy_kept(
+        &self,
+        state: &mut LogState,
+        end: Offset,
+        position: u64,
+    ) -> Result<Option<PathBuf>, TruncateError> {
+        let (engine, log) = (&*self.engine, self.core.id);
+        let is_cut = |segment: &&mut Segment| segment.base < end && end < segment.end;
+        let kept = state.segments.iter_mut().find(is_cut).filter(|_| position > 0);
+        let Some(segment) = kept else { return Ok(None) };
+        let name = format!("{}{TEMPORARY_SUFFIX}", segment.name().name());
+        let copy = engine.files.directory(log).join(name);
+        let copied = engine.reserve.with_space(|| {
+            let source = segment.file(&engine.files, log)?;
+            let target = engine.files.disk.open(&copy, OpenMode::CreateOrTruncate, Caching::Buffered)?;
+            target.allocate(0, position)?;
+            copy_prefix(&*source.file, &*target, position)?;
+            target.sync_data()
+        });
+        match copied {
+            Ok(()) => Ok(Some(copy)),
+            Err(error) => {
+                // A partial copy has a temporary name, so the next startup removes it at the latest.
+                if let Err(error) = engine.files.disk.remove_file(&copy) {
+                    tracing::debug!(%error, "a refused copy stays for now");
+                }
+                Err(engine.truncate_error(error))
+            }
+        }
+    }
+
+    /// Installs the copy and lowers the log end. The truncate frame must be durable.
+    fn swap(
+        &self,
+        state: &mut LogState,
+        end: Offset,
+        position: u64,
+        copy: Option<PathBuf>,
+    ) -> DiskResult<()> {
+        let (files, log) = (&self.engine.files, self.core.id);
+        let gone = state.lower_end(end, position);
+        if let Some(kept) = state.segments.last_mut() {
+            // Treat nothing as recently written: a page of the copy may be lost, and a reactivated segment may have
+            // been evicted from memory.
+            kept.fresh_from = kept.bytes;
+            // A copy has no preallocated space. Neither has a file that a checkpoint trimmed, even if that checkpoint
+            // was then rejected.
+            kept.allocated = 0;
+        }
+        for segment in &gone {
+            if let Some(open) = segment.open.upgrade() {
+                files.forget(&open);
+            }
+            files.remove(log, segment.name())?;
+            files.remove(log, segment.index_name())?;
+        }
+        for snapshot in state.snapshots.extract_if(.., |at| *at > end) {
+            files.remove(log, LogFile::Producers(snapshot))?;
+        }
+        state.snapshot_base.take_if(|base| *base > end);
+        if let Some(copy) = copy
+            && let Some(segment) = state.segments.last_mut()
+        {
+            if let Some(open) = segment.open.upgrade() {
+                files.forget(&open);
+            }
+            files.disk.rename(&copy, &files.file(log, segment.name()))?;
+            segment.open = std::sync::Weak::new();
+            segment.generation = files.next_generation();
+            segment.synced_bytes = segment.bytes;
+            files.remove(log, segment.index_name())?;
+            cut_index(files, log, segment)?;
+        }
+        crate::engine::copy_on_write::roll_if_copy_on_write(files, log, state);
+        if state.has_directory {
+            files.disk.sync_dir(&files.directory(log))?;
+        }
+        // The next checkpoint syncs them too, and with them the directory's own name, which may be as new as the log.
+        state.names_changed += 1;
+        Ok(())
+    }
+}
+
+/// Encodes the producer state that replay cannot derive from batches, because a log truncated to its start has none.
+fn told(producers: Option<&Producers>, end: Offset, state: &LogState) -> Bytes {
+    if end > state.start {
+        return Bytes::new();
+    }
+    let producers = producers.unwrap_or(&state.producers);
+    producers.known_at(end, PRODUCERS_TOLD_MAX).encode_snapshot(end).into()
+}
+
+/// Returns the end offset and the size of the last segment after a truncation to `end`. `end` is lowered to the start
+/// of the batch or corrupt range that contains it, or to the base of a segment that retains nothing. It is never
+/// lowered below the log start, where nothing is retained.
+///
+/// # Errors
+/// An I/O error.
+pub(crate) fn position_of(
+    files: &SegmentFiles,
+    log: LogId,
+    state: &mut LogState,
+    end: Offset,
+) -> DiskResult<(Offset, u64)> {
+    let start = state.start;
+    let (end, position) = if end > start { position_in_segment(files, log, state, end)? } else { (start, 0) };
+    if end <= start {
+        return Ok((start, 0));
+    }
+    // If the segment that contains the end retains nothing, the previous segment becomes the last.
+    let before = || state.segments.iter().rfind(|segment| segment.end <= end).map_or(0, |last| last.bytes);
+    Ok((end, if position > 0 { position } else { before() }))
+}
+
+fn position_in_segment(
+    files: &SegmentFiles,
+    log: LogId,
+    state: &mut LogState,
+    end: Offset,
+) -> DiskResult<(Offset, u64)> {
+    let kept = state.segments.partition_point(|segment| segment.base < end);
+    let Some(segment) = kept.checked_sub(1).and_then(|last| state.segments.get_mut(last)) else {
+        return Ok((end, 0));
+    };
+    if segment.end <= end {
+        return Ok((end, segment.bytes));
+    }
+    let open = match segment.file(files, log) {
+        // The entire segment counts as corrupt.
+        Err(error) if error.kind == DiskErrorKind::NotFound => return Ok((segment.base, 0)),
+        other => other?,
+    };
+    let (offset, position) = segment.index.lookup(end);
+    let mut walk = Walk::new(&*open.file, stretch_of(segment, offset, position));
+    loop {
+        match walk.peek_whole() {
+            Ok(Some(header)) if header.next_offset() <= end.get() => walk.pass(&header),
+            // Compaction left nothing before the end. The segment is removed, including its first offsets.
+            Ok(Some(_)) if walk.position == 0 => return Ok((segment.base, 0)),
+            Ok(Some(header)) => return Ok((end.min(Offset(header.base_offset)), walk.position)),
+            Ok(None) | Err(WalkError::WouldBlock) => return Ok((end, walk.position)),
+            Err(WalkError::Bad(bad)) => {
+                let behind = behind(segment, &open, &bad);
+                if behind.0 > end {
+                    return Ok((end.min(bad.offset), bad.position));
+                }
+                walk.go_on_at(behind);
+            }
+            Err(WalkError::Disk(error)) => return Err(error),
+        }
+    }
+}
+
+fn behind(segment: &Segment, open: &OpenSegment, bad: &BadBatch) -> (Offset, u64) {
+    let indexed = |position| segment.index.first_behind(position);
+    readable_behind(&*open.file, stretch_of(segment, segment.base, 0), bad, indexed)
+}
+
+fn stretch_of(segment: &Segment, offset: Offset, position: u64) -> Stretch {
+    Stretch {
+        position,
+        offset,
+        limit: segment.bytes,
+        trusted_from: u64::MAX,
+        gapless: segment.gapless,
+        end: segment.end,
+        paging: Paging::Read,
+    }
+}
+
+/// Trims a segment's index to its lowered end. The index file has been or will be removed.
+pub(crate) fn cut_index(files: &SegmentFiles, log: LogId, segment: &mut Segment) -> DiskResult<()> {
+    let append_ms = segment.index.last_append_ms();
+    let open = segment.file(files, log)?;
+    if !segment.index_whole {
+        segment.index = segment.index.emptied();
+    }
+    let from = segment.index.truncate(segment.bytes);
+    let (offset, _) = segment.index.lookup_position(from);
+    (segment.index_whole, segment.index_on_disk) = (true, 0);
+    for_each_batch(segment, &open, (offset, from), |segment, header, position| {
+        segment.index.note(Offset(header.base_offset), position, header.max_timestamp_ms, append_ms);
+    })
+    .map(|_damage| ())
+}
+
+/// Visits each batch from a given one to the end of its segment, skipping corruption. Returns the first corruption.
+fn for_each_batch(
+    segment: &mut Segment,
+    open: &OpenSegment,
+    (offset, position): (Offset, u64),
+    mut take: impl FnMut(&mut Segment, &BatchHeader, u64),
+) -> DiskResult<Option<BadBatch>> {
+    let (mut walk, mut damage) = (Walk::new(&*open.file, stretch_of(segment, offset, position)), None);
+    loop {
+        match walk.peek_whole() {
+            Ok(Some(header)) => {
+                take(segment, &header, walk.position);
+                walk.pass(&header);
+            }
+            Ok(None) | Err(WalkError::WouldBlock) => return Ok(damage),
+            Err(WalkError::Bad(bad)) => {
+                walk.go_on_at(behind(segment, open, &bad));
+                damage.get_or_insert(*bad);
+            }
+            Err(WalkError::Disk(error)) => return Err(error),
+        }
+    }
+}
+
+/// Rebuilds the producer state at `end` before the log is truncated there. Uses the newest readable snapshot, the
+/// batches after it, and the current state's entries for deleted batches. Corrupt batches are skipped, so their
+/// producers may duplicate a batch; the corruption report is the sign of that. If any batch is unavailable, every
+/// producer counts as possibly forgotten.
+pub(crate) fn rebuild_producers(
+    files: &SegmentFiles,
+    log: LogId,
+    state: &mut LogState,
+    (end, now_ms): (Offset, i64),
+) -> DiskResult<Producers> {
+    let (mut producers, from) = newest_snapshot(files, log, state, end);
+    let first_stored = state.segments.first().map_or(state.start, |first| first.base);
+    let mut is_complete = from >= first_stored && state.compacted_to <= from.max(state.start);
+    let is_needed = |segment: &&mut Segment| segment.end > from && segment.base < end;
+    for segment in state.segments.iter_mut().filter(is_needed) {
+        let open = match segment.file(files, log) {
+            Err(error) if error.kind == DiskErrorKind::NotFound => {
+                tracing::error!(%log, %error, "producer state is built without a missing segment");
+                is_complete = false;
+                continue;
+            }
+            other => other?,
+        };
+        let place = segment.index.lookup(from);
+        let damage = for_each_batch(segment, &open, place, |_, header, _| {
+            if header.base_offset >= from.get() && header.next_offset() <= end.get() {
+                producers.record(header, now_ms);
+            }
+        })?;
+        if let Some(BadBatch { position, offset, detail, .. }) = damage.filter(|bad| bad.offset < end) {
+            tracing::error!(%log, %offset, position, detail, "producer state is built without the damaged batches");
+            is_complete = false;
+        }
+    }
+    if !is_complete {
+        producers.complete(Producers::lost());
+    }
+    producers.complete(state.producers.known_at(end, usize::MAX));
+    Ok(producers)
+}
+
+fn newest_snapshot(files: &SegmentFiles, log: LogId, state: &LogState, bound: Offset) -> (Producers, Offset) {
+    // A snapshot that no checkpoint has written yet is newer than those on disk.
+    if let Some((end, sealed)) = state.snapshots_due.iter().rev().find(|(end, _)| *end <= bound)
+        && let Ok(producers) = Producers::decode_snapshot(sealed, *end)
+    {
+        return (producers, *end);
+    }
+    for end in state.snapshots.iter().rev().filter(|end| **end <= bound) {
+        let path = files.file(log, LogFile::Producers(*end));
+        let decoded = read_file(&*files.disk, &path, SNAPSHOT_BYTES_MAX)
+            .map_err(|error| error.to_string())
+            .and_then(|sealed| Producers::decode_snapshot(&sealed, *end).map_err(|error| error.to_string()));
+        match decoded {
+            Ok(producers) => return (producers, *end),
+            Err(problem) => {
+                tracing::warn!(file = %path.display(), problem, "a producer snapshot is passed over")
+            }
+        }
+    }
+    (Producers::default(), Offset::ZERO)
+}

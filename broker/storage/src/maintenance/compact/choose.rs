@@ -1,0 +1,155 @@
+//! Decides which part of a log may be compacted, whether compaction is due, and which segments are merged. Reads no
+//! clock and does no I/O.
+
+use super::Tombstones;
+use crate::{Cleaning, CompactionOptions, state::LogState};
+use cairn_base::ids::Offset;
+
+/// A log that is due for compaction. The greatest value has the highest priority.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Due {
+    /// Whether a record has exceeded the maximum compaction lag.
+    is_late: bool,
+    /// Share of uncompacted bytes, in millionths.
+    dirty_millionths: u32,
+    /// Everything below this offset, the end of a segment, may be compacted.
+    pub(super) end: Offset,
+    /// The job only reads, to find the tombstones below `end`.
+    pub(super) is_survey: bool,
+}
+
+impl Due {
+    /// Returns work of the lowest priority.
+    fn last(end: Offset, is_survey: bool) -> Self {
+        Self { is_late: false, dirty_millionths: 0, end, is_survey }
+    }
+}
+
+/// Whether a log is due for compaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Due(Due),
+    /// Time or the high watermark may make it due.
+    Later,
+    /// Only another segment, floor or target may make it due.
+    Idle,
+}
+
+/// The properties of a segment that the decision uses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Facts {
+    end: Offset,
+    bytes: u64,
+    first_append_ms: i64,
+    last_append_ms: i64,
+}
+
+/// Decides whether a log is due. `now_ms` is `None` while the wall clock is not trusted.
+pub(super) fn verdict(state: &LogState, cleaning: Cleaning, now_ms: Option<i64>) -> Verdict {
+    let Some(options) = &state.options.compaction else { return Verdict::Idle };
+    let Some((active, closed)) = state.segments.split_last() else { return Verdict::Idle };
+    // Replicas roll at different offsets. On an idle partition the active segment would hold the floor back indefinitely.
+    let takes_active =
+        active.bytes > 0 && cleaning.target.max(state.compacted_to) > active.base.max(state.start);
+    let facts: Vec<Facts> = (if takes_active { state.segments.as_slice() } else { closed })
+        .iter()
+        .map(|segment| Facts {
+            end: segment.end,
+            bytes: segment.bytes,
+            first_append_ms: segment.first_append_ms,
+            last_append_ms: segment.index.last_append_ms(),
+        })
+        .collect();
+    let stable = state.producers.first_open_transaction().unwrap_or(Offset(i64::MAX));
+    let compacted_to = state.compacted_to.max(state.round_to);
+    let range = (compacted_to, state.high_watermark.min(stable));
+    let by_records = verdict_on(&facts, range, options, now_ms);
+    if matches!(by_records, Verdict::Due(_)) {
+        return by_records;
+    }
+    let ready_to = ready(&facts, range, options, now_ms).last().map_or(Offset::ZERO, |last| last.end);
+    let tombstones = state.cleaning.tombstones.as_ref();
+    let expired = tombstones.and_then(|tombstones| tombstones.first_expired(now_ms));
+    let can_drop = expired.is_some_and(|first| first < drop_limit(state, cleaning).min(ready_to));
+    if can_drop || compacted_to < cleaning.target.min(ready_to) {
+        return Verdict::Due(Due::last(ready_to, false));
+    }
+    match tombstones {
+        None if state.compacted_to > state.start => Verdict::Due(Due::last(state.compacted_to, true)),
+        Some(tombstones) if tombstones.waits_for_time(now_ms) => Verdict::Later,
+        _ => by_records,
+    }
+}
+
+/// Returns the offset below which a round may drop tombstones. The log's last record always stays: some clients cannot get past
+/// an empty batch at the end of a log.
+pub(super) fn drop_limit(state: &LogState, cleaning: Cleaning) -> Offset {
+    cleaning.floor.min(state.compacted_to).min(Offset(state.end.get() - 1))
+}
+
+/// Returns the floor that the log's first expired tombstone needs; 0 if there is none.
+pub(super) fn floor_wanted(state: &LogState, now_ms: Option<i64>) -> Offset {
+    let tombstones = state.cleaning.tombstones.as_ref().filter(|_| state.options.compaction.is_some());
+    let first = tombstones.and_then(|tombstones| Tombstones::first_expired(tombstones, now_ms));
+    first.map(|first| first.advance(1)).filter(|wanted| *wanted < state.end).unwrap_or_default()
+}
+
+fn is_older(append_ms: i64, than_ms: i64, now_ms: Option<i64>) -> bool {
+    now_ms.is_some_and(|now_ms| now_ms.saturating_sub(append_ms) >= than_ms)
+}
+
+/// Returns the first segments that a round may compact now. The arguments are those of [`verdict_on`].
+fn ready<'a>(
+    closed: &'a [Facts],
+    (compacted_to, bound): (Offset, Offset),
+    options: &CompactionOptions,
+    now_ms: Option<i64>,
+) -> &'a [Facts] {
+    let may_go = |facts: &&Facts| {
+        let is_young = options.lag_min_ms > 0 && !is_older(facts.last_append_ms, options.lag_min_ms, now_ms);
+        facts.end <= bound && (facts.end <= compacted_to || !is_young)
+    };
+    closed.get(..closed.iter().take_while(may_go).count()).unwrap_or_default()
+}
+
+/// Decides by dirty ratio and lag. `closed` are the segments that a round may replace, oldest first. `compacted_to` is
+/// the offset that the last round reached, and `bound` is the end of the committed records.
+fn verdict_on(
+    closed: &[Facts],
+    (compacted_to, bound): (Offset, Offset),
+    options: &CompactionOptions,
+    now_ms: Option<i64>,
+) -> Verdict {
+    let ready = ready(closed, (compacted_to, bound), options, now_ms);
+    let is_blocked = ready.len() < closed.len();
+    let (clean, dirty) = ready.split_at(ready.partition_point(|facts| facts.end <= compacted_to));
+    let bytes = |facts: &[Facts]| facts.iter().map(|facts| u128::from(facts.bytes)).sum::<u128>();
+    let (Some(first), Some(last)) = (dirty.first(), dirty.last()) else {
+        return if is_blocked { Verdict::Later } else { Verdict::Idle };
+    };
+    let share = bytes(dirty) * 1_000_000 / (bytes(clean) + bytes(dirty)).max(1);
+    let dirty_millionths = u32::try_from(share).unwrap_or(u32::MAX);
+    let is_late =
+        options.lag_max_ms.is_some_and(|lag_max_ms| is_older(first.first_append_ms, lag_max_ms, now_ms));
+    if is_late || dirty_millionths > options.dirty_ratio_min_millionths {
+        Verdict::Due(Due { is_late, dirty_millionths, end: last.end, is_survey: false })
+    } else if is_blocked || options.lag_max_ms.is_some() {
+        Verdict::Later
+    } else {
+        Verdict::Idle
+    }
+}
+
+/// Returns whether a segment can be merged into the current output: the size and the offset span must fit in one
+/// segment even if all of its records are kept.
+pub(super) fn joins(
+    (first_base, left_bytes): (Offset, u64),
+    (end, bytes): (Offset, u64),
+    segment_bytes_max: u64,
+) -> bool {
+    let span = end.get().saturating_sub(first_base.get());
+    left_bytes.saturating_add(bytes) <= segment_bytes_max && span <= i64::from(i32::MAX)
+}
+
+#[cfg(test)]
+mod tests;

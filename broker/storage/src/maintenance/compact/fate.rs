@@ -1,0 +1,72 @@
+//! Decides which records of one batch compaction keeps. A record is kept unless it is certainly superseded. Does no
+//! I/O.
+
+use super::offset_map::OffsetMap;
+use cairn_base::ids::Offset;
+use cairn_record::{Batch, BatchError, DecompressLimit, KeyedRecord, Retained};
+
+/// A stored batch that decompresses to more than this is corrupt. The limit for produced batches is far lower.
+pub(super) const DECOMPRESSED: DecompressLimit = DecompressLimit { bytes_max: 256 << 20 };
+
+/// The inputs of one compaction round's decisions.
+pub(super) struct Round {
+    /// The newest offset of each key from the uncompacted part, up to `known_to`.
+    pub(super) newest: OffsetMap,
+    /// The first offset that the map does not cover.
+    pub(super) known_to: Offset,
+    /// The wall-clock time, if the clock is trusted.
+    pub(super) now_ms: Option<i64>,
+    /// How long a tombstone is kept from now on, if its batch has no delete horizon yet.
+    pub(super) delete_retention_ms: i64,
+    /// Whether all tombstones are kept, because earlier data was not examined and may hold records that they delete.
+    pub(super) keeps_tombstones: bool,
+    /// Tombstones at or above this offset stay, whatever their age.
+    pub(super) floor: Offset,
+}
+
+impl Round {
+    /// Returns whether a batch's records may be dropped and may supersede others. Control and transactional batches are
+    /// excluded, because compaction does not know whether their transaction committed.
+    pub(super) fn looks_into(batch: &Batch) -> bool {
+        !batch.header().is_control() && !batch.header().is_transactional()
+    }
+
+    /// Returns what compaction keeps of a batch.
+    ///
+    /// # Errors
+    /// The records cannot be decoded although the checksum matches.
+    pub(super) fn fate(&self, batch: &Batch) -> Result<Retained, BatchError> {
+        let header = batch.header();
+        if !Self::looks_into(batch) || header.base_offset >= self.known_to.get() {
+            return Ok(Retained::Whole);
+        }
+        let is_past = |now_ms: i64| header.has_delete_horizon() && header.base_timestamp_ms <= now_ms;
+        let drops_tombstones = !self.keeps_tombstones && self.now_ms.is_some_and(is_past);
+        // Set a delete horizon only if this round removes everything that the batch's tombstones delete.
+        let is_known = header.next_offset() <= self.known_to.get() && !self.keeps_tombstones;
+        let horizon_ms = self.now_ms.filter(|_| is_known);
+        let horizon_ms = horizon_ms.map(|now_ms| now_ms.saturating_add(self.delete_retention_ms));
+        batch.retain(DECOMPRESSED, horizon_ms, |record| self.stays(record, drops_tombstones))
+    }
+
+    /// Returns whether a batch that this round keeps may hold tombstones that a later round can drop. One without a delete horizon
+    /// holds none, unless this round could not give it one.
+    pub(super) fn may_drop_later(&self, kept: &Batch) -> bool {
+        let (header, known_to) = (kept.header(), self.known_to.get());
+        let lacks_horizon = self.now_ms.is_none() || header.next_offset() > known_to;
+        !self.keeps_tombstones
+            && header.base_offset < known_to
+            && (header.has_delete_horizon() || lacks_horizon)
+    }
+
+    fn stays(&self, record: KeyedRecord<'_>, drops_tombstones: bool) -> bool {
+        // A record without a key predates compaction of the topic, and nothing supersedes it.
+        let Some(key) = record.key else { return true };
+        let is_superseded = self.newest.newest(key).is_some_and(|newest| newest.get() > record.offset);
+        let is_obeyed = record.is_tombstone && drops_tombstones && record.offset < self.floor.get();
+        !(is_superseded || is_obeyed)
+    }
+}
+
+#[cfg(test)]
+mod tests;

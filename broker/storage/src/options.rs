@@ -1,0 +1,254 @@
+//! The storage engine's sizes and intervals, with their defaults. Tests shrink them so that segment rolls, journal file
+//! reuse and checkpoints happen in every test.
+
+use cairn_base::levels::FeatureLevel;
+use std::time::Duration;
+
+/// Options for the journal's ring of files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JournalOptions {
+    /// Maximum total size of all journal files.
+    pub ring_bytes_max: u64,
+    /// Size of the file that startup creates if it has none to continue in. Small, because startup waits for it.
+    pub file_bytes_at_start: u64,
+    /// Files created in the background double in size from this up to `file_bytes_max`.
+    pub file_bytes_first: u64,
+    /// Maximum size of one file.
+    pub file_bytes_max: u64,
+    /// One write and sync covers at most this many payload bytes.
+    pub group_bytes_max: usize,
+    /// A commit group that appends at least this many bytes leaves the data in the segments and syncs them, for each
+    /// segment that receives at least an eighth of this. Smaller amounts are copied into the journal, where one sync
+    /// covers all logs.
+    pub in_place_bytes_min: usize,
+    /// Appends wait while more than this is queued and not yet written.
+    pub queue_bytes_max: usize,
+    /// If no commit group follows within this time, the journal writes a sync marker (a `Synced` frame) after the last
+    /// one.
+    pub witness_after: Duration,
+}
+
+impl Default for JournalOptions {
+    fn default() -> Self {
+        Self {
+            ring_bytes_max: 1 << 30,
+            file_bytes_at_start: 256 << 10,
+            file_bytes_first: 4 << 20,
+            file_bytes_max: 64 << 20,
+            group_bytes_max: 8 << 20,
+            in_place_bytes_min: 1 << 20,
+            queue_bytes_max: 32 << 20,
+            witness_after: Duration::from_millis(5),
+        }
+    }
+}
+
+/// Compaction options shared by all logs of a store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CompactorOptions {
+    /// Maximum memory for the key map while a log is being compacted. A round covers as many keys as fit.
+    pub memory_bytes: usize,
+    /// Maximum bytes read and written per second.
+    pub bytes_per_second: u64,
+    /// Interval at which logs are checked for due compaction.
+    pub interval: Duration,
+}
+
+impl Default for CompactorOptions {
+    fn default() -> Self {
+        Self { memory_bytes: 16 << 20, bytes_per_second: 64 << 20, interval: Duration::from_secs(15) }
+    }
+}
+
+/// Options for the scrubber, which rereads every batch to find corruption while other replicas can still repair it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ScrubOptions {
+    /// Maximum bytes read per second. 0 disables the scrubber.
+    pub bytes_per_second: u64,
+    /// Time from the end of one full pass to the start of the next. The first pass starts after ten minutes, or after
+    /// this interval if it is shorter.
+    pub interval: Duration,
+}
+
+impl Default for ScrubOptions {
+    fn default() -> Self {
+        Self { bytes_per_second: 16 << 20, interval: Duration::from_secs(7 * 24 * 60 * 60) }
+    }
+}
+
+/// Options for appends that bypass the page cache. They collect in a direct I/O write buffer, the segment's tail.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TailOptions {
+    /// Maximum number of segments with a tail at a time, each with at most two buffers. 0 disables tails.
+    pub files_max: usize,
+    /// Size of one buffer.
+    pub buffer_bytes: usize,
+    /// A log with a lower append rate gets no tail.
+    pub bytes_per_second_min: u64,
+    /// A log that was read within this time gets no tail.
+    pub unread_for: Duration,
+    /// Whether a leader's appends also bypass the page cache, not only a follower's. Later consumers then read them
+    /// from disk.
+    pub for_leaders: bool,
+}
+
+impl TailOptions {
+    /// Returns options that send all appends through the page cache.
+    pub fn none() -> Self {
+        Self { files_max: 0, ..Self::default() }
+    }
+}
+
+impl Default for TailOptions {
+    fn default() -> Self {
+        Self {
+            files_max: 32,
+            buffer_bytes: 2 << 20,
+            bytes_per_second_min: 1 << 20,
+            unread_for: Duration::from_secs(60),
+            for_leaders: false,
+        }
+    }
+}
+
+/// The largest window that an append fills with zeros.
+pub const WINDOW_BYTES_MAX: usize = 32 << 10;
+
+/// Options for a store: the logs, journal and checkpoint of one directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoreOptions {
+    /// Journal options.
+    pub journal: JournalOptions,
+    /// A checkpoint begins when the journal holds this much that no checkpoint covers.
+    pub checkpoint_after_bytes: u64,
+    /// Minimum number of segment bytes between index entries.
+    pub index_interval_bytes: u64,
+    /// The smallest preallocation step. Steps double up to `allocate_bytes_max`.
+    pub allocate_bytes_min: u64,
+    /// The largest preallocation step.
+    pub allocate_bytes_max: u64,
+    /// An append that enters a new window of this size fills the window with zeros, once the segment is at least that
+    /// large. The page cache then allocates the window as one unit, which halves its cost for the following appends
+    /// compared with single pages. At most [`WINDOW_BYTES_MAX`]; 0 disables this.
+    pub window_bytes: usize,
+    /// Options for appends that bypass the page cache.
+    pub tail: TailOptions,
+    /// Maximum number of segment files (and their maps) kept open.
+    pub open_segments_max: usize,
+    /// Size of the reserve file, whose space a checkpoint, a truncation or startup may use on a full disk.
+    pub reserve_bytes: u64,
+    /// Whether appends may use the reserve too. For a store with few appends, which startup or a deletion depends on.
+    pub reserve_for_appends: bool,
+    /// The state of an idempotent producer expires after it has written nothing for this long.
+    pub producer_expiry_ms: i64,
+    /// Compaction options.
+    pub compaction: CompactorOptions,
+    /// Scrubber options.
+    pub scrub: ScrubOptions,
+    /// The level whose file formats the store may write, from recovery until [`Store::raise_level`](crate::Store::raise_level).
+    pub feature_level: FeatureLevel,
+    /// The planted bug to enable.
+    #[cfg(feature = "planted-bugs")]
+    pub plant: Option<StorePlant>,
+}
+
+/// Planted bugs, which show that the checkers detect them. Never part of a release build.
+#[cfg(feature = "planted-bugs")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StorePlant {
+    /// A truncation queues a frame that has no effect.
+    TruncateNotJournaled,
+    /// Compaction removes replaced segments immediately instead of after a checkpoint records the swap.
+    ReplacedRemovedAtOnce,
+    /// Compaction swaps in its output without syncing it.
+    CompactedNotSynced,
+    /// A repair accepts the supplied batches whatever their offsets.
+    HealedUnchecked,
+    /// Compaction occasionally drops the last record of a key.
+    LastOfKeyDropped,
+    /// The segment of an in-place batch is not synced.
+    InPlaceNotSynced,
+    /// The directory entry of an in-place batch's segment is not synced.
+    InPlaceNotNamed,
+    /// A batch is kept in place at a position where recovery may rewrite an older batch.
+    InPlaceReused,
+    /// A follower's backlog is treated as durable in its segment without a sync.
+    BacklogNotSynced,
+    /// Syncing a segment does not flush its direct I/O write buffer.
+    TailNotSynced,
+    /// The log caches four batches per idempotent producer instead of five.
+    FourBatchesKnown,
+}
+
+impl Default for StoreOptions {
+    fn default() -> Self {
+        Self {
+            journal: JournalOptions::default(),
+            checkpoint_after_bytes: 64 << 20,
+            index_interval_bytes: 16 << 10,
+            allocate_bytes_min: 64 << 10,
+            allocate_bytes_max: 16 << 20,
+            window_bytes: WINDOW_BYTES_MAX,
+            tail: TailOptions::default(),
+            open_segments_max: 400,
+            reserve_bytes: 4 << 20,
+            reserve_for_appends: false,
+            feature_level: FeatureLevel::FIRST,
+            producer_expiry_ms: 24 * 60 * 60 * 1000,
+            compaction: CompactorOptions::default(),
+            scrub: ScrubOptions::default(),
+            #[cfg(feature = "planted-bugs")]
+            plant: None,
+        }
+    }
+}
+
+/// Determines when a log is compacted and which records are removed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CompactionOptions {
+    /// Compaction is due once the never-compacted share of the bytes in closed segments exceeds this, in millionths.
+    pub dirty_ratio_min_millionths: u32,
+    /// Records appended less than this long ago are not compacted.
+    pub lag_min_ms: i64,
+    /// Compaction is due regardless of the dirty ratio once a never-compacted record was appended longer ago than this.
+    pub lag_max_ms: Option<i64>,
+    /// How long a tombstone is kept after the compaction that removed the records it deletes.
+    pub delete_retention_ms: i64,
+}
+
+/// Options for one log. They may change while the log is open.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogOptions {
+    /// A segment is rolled before it would exceed this.
+    pub segment_bytes: u64,
+    /// A segment is rolled at the first append after its first record is older than this.
+    pub segment_ms: Option<i64>,
+    /// Oldest segments are deleted while the log is larger than this.
+    pub retention_bytes: Option<u64>,
+    /// Segments are deleted once their newest record is older than this.
+    pub retention_ms: Option<i64>,
+    /// If set, the log is compacted: only the last record of each key is kept.
+    pub compaction: Option<CompactionOptions>,
+    /// Maximum size of an appended batch.
+    pub batch_bytes_max: usize,
+    /// Whether the broker stamps batches with its own time (message.timestamp.type=LogAppendTime).
+    pub stamp_append_time: bool,
+    /// Whether appends are synced as soon as they are written, even if no caller waits for the sync
+    /// ([`Log::count_written`](crate::Log::count_written)).
+    pub syncs_at_once: bool,
+}
+
+impl Default for LogOptions {
+    fn default() -> Self {
+        Self {
+            segment_bytes: 256 << 20,
+            segment_ms: Some(7 * 24 * 60 * 60 * 1000),
+            retention_bytes: None,
+            retention_ms: Some(7 * 24 * 60 * 60 * 1000),
+            compaction: None,
+            batch_bytes_max: 1 << 20,
+            stamp_append_time: false,
+            syncs_at_once: false,
+        }
+    }
+}

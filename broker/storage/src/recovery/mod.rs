@@ -1,0 +1,387 @@
+//! Opens a store and recovers it. Recovery reads the checkpoint, then reads the journal after it twice (for final
+//! deletes, then for all frames), reconciles the directory with the result, and starts a new journal file generation.
+//! It removes nothing that a second recovery would need, so it can be interrupted anywhere and restarted.
+
+pub(crate) mod missing;
+pub(crate) mod replay;
+pub(crate) mod salvage;
+pub(crate) mod sweep;
+pub(crate) mod truncations;
+
+use crate::{
+    OpenError, RecoveryReport, StoreFailure, StoreSetup,
+    engine::{
+        Engine, LogCore, clock_watch::ClockWatch, copy_on_write, full_disk_warnings::Refusals,
+        reserve::Reserve,
+    },
+    journal::{Journal, JournalSetup, Scan, commits::Commits, frame::FrameBody},
+    maintenance::{compact::Compactor, scrub::Scrubber},
+    options::LogOptions,
+    segment::{
+        files::SegmentFiles,
+        layout::{JOURNAL_DIRECTORY, LOGS_DIRECTORY, LogFile},
+    },
+    state::{
+        LogState,
+        checkpoint::{CHECKPOINT_FILE, Checkpoint, Found},
+    },
+    store::CommitDriver,
+};
+use cairn_base::{
+    ids::{LogId, Offset},
+    levels::AtomicLevel,
+};
+use cairn_disk::{Disk, DiskError, DiskErrorKind, read_file};
+use missing::Missing;
+use parking_lot::{Mutex, RwLock};
+use replay::{Replay, rebuild_at_start};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, AtomicUsize},
+    },
+};
+use sweep::Sweep;
+use truncations::Cuts;
+
+/// A snapshot of a million producers is smaller than this.
+const SNAPSHOT_BYTES_MAX: usize = 1 << 30;
+/// If more journal files than this are in use, recovery writes a checkpoint itself. Normally the first maintenance run
+/// does, but each startup takes a file, and many consecutive runs of the broker may end before maintenance.
+const FILES_IN_USE_MAX: usize = 8;
+
+/// The logs as reconstructed from the checkpoint and the journal.
+pub(crate) struct Recovered {
+    pub(crate) checkpoint: Checkpoint,
+    pub(crate) scan: Scan,
+    pub(crate) logs: BTreeMap<LogId, LogState>,
+    pub(crate) deleted: BTreeSet<LogId>,
+    pub(crate) report: RecoveryReport,
+}
+
+/// Opens a store.
+pub(crate) fn open(setup: StoreSetup) -> Result<(Arc<Engine>, RecoveryReport), OpenError> {
+    let StoreSetup { disk, path, options, clock, driver, listener } = setup;
+    make_directories(&*disk, &path)?;
+    let reserve = Reserve::find(&disk, &path, options.reserve_bytes)?;
+    let files = copy_on_write::prepare(SegmentFiles::new(disk.clone(), &path, &options), &reserve);
+    // Refill the reserve while there is space. This startup or the next may need it.
+    reserve.restore()?;
+    let mut recovered = recover(&files, &reserve, &options, clock.wall_ms())?;
+    // Remove files and reuse journal files only after the frames and the checkpoint that allow it are durable. The
+    // process that wrote them may have exited before syncing them.
+    recovered.scan.make_durable()?;
+    if disk.exists(&path.join(CHECKPOINT_FILE))? {
+        disk.sync_dir(&path)?;
+    }
+    sweep(&files, &reserve, &mut recovered)?;
+    let Recovered { checkpoint, scan, logs, deleted, mut report } = recovered;
+    let journal = reserve.with_space(|| {
+        let (disk, directory) = (disk.clone(), path.join(JOURNAL_DIRECTORY));
+        let (options, clock) = (options.journal.clone(), clock.clone());
+        Journal::open(JournalSetup { disk, directory, options, clock }, &scan)
+    })?;
+    if let Some(parent) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
+        disk.sync_dir(parent)?;
+    }
+    report.logs = logs.len();
+    let commits = Arc::new(Commits::new(listener));
+    let is_new = journal.next_sequence() == 0;
+    let engine = Arc::new(Engine {
+        files,
+        compactor: Compactor::new(&options.compaction, clock.now()),
+        scrubber: Scrubber::new(&options.scrub, clock.now()),
+        clock_watch: Mutex::new(ClockWatch::new(&*clock)),
+        level: AtomicLevel::new(options.feature_level),
+        options,
+        clock,
+        driver,
+        journal,
+        commits: Arc::clone(&commits),
+        reserve,
+        logs: RwLock::default(),
+        deleted: Mutex::new(checkpoint.deleted.clone()),
+        checkpoint: Mutex::new(checkpoint),
+        checkpoints_written: AtomicU64::new(0),
+        touched: Mutex::default(),
+        doomed: Mutex::default(),
+        upkeep: Default::default(),
+        closed: AtomicBool::new(false),
+        batch_bytes_max: AtomicUsize::new(0),
+        batch_bytes_now: AtomicUsize::new(0),
+        refused_at: Mutex::new(None),
+        refusals: Refusals::default(),
+        checkpoint_wanted: AtomicBool::new(report.frames_replayed > 0),
+    });
+    engine.deleted.lock().retain(|log, _| !deleted.contains(log) && !logs.contains_key(log));
+    let next_sequence = engine.journal.next_sequence();
+    let ahead = install(&engine, logs, next_sequence);
+    if !engine.journal.has_begun() {
+        begin_without_space(&engine, &scan)?;
+    }
+    // If no frame after the checkpoint changed a log, consecutive startups do not use up the ring. A file with a sync
+    // marker or a deleted log's frames is released only by a checkpoint that covers those frames.
+    let is_damaged = !scan.damage.is_empty();
+    let unchanged = report.frames_replayed == 0;
+    let many_files = scan.files_in_use() > FILES_IN_USE_MAX;
+    if ahead || is_damaged || many_files || (unchanged && !is_new) {
+        // Or a checkpoint covered frames that were lost with the journal's tail. Their sequence numbers will be reused,
+        // so no entry may claim to include them.
+        let written = engine.write_covering_checkpoint().map_err(open_error)?;
+        if (ahead || is_damaged) && !written {
+            return Err(OpenError::Disk(no_space_to_heal(&path)));
+        }
+    }
+    match driver {
+        CommitDriver::Thread => engine.journal.start_thread(commits)?,
+        CommitDriver::Stepped => engine.journal.start_stepped(commits),
+    }
+    Ok((engine, report))
+}
+
+/// The error for a full disk after data for missing frames was recovered. That data is in no journal, so a checkpoint
+/// must record it before any further append.
+fn no_space_to_heal(path: &Path) -> DiskError {
+    let detail =
+        "the journal has lost frames, and there is no space for the checkpoint that makes that good: free some".into();
+    DiskError { kind: DiskErrorKind::NoSpace, operation: "recover", path: path.to_path_buf(), detail }
+}
+
+/// Starts the journal on a full disk. If no journal file is free, first writes a checkpoint that covers everything
+/// recovered, so that the new generation can reuse one of the files.
+fn begin_without_space(engine: &Engine, scan: &Scan) -> Result<(), OpenError> {
+    let begin = || engine.reserve.with_space(|| engine.journal.begin(scan));
+    if !scan.damage.is_empty() {
+        // If space allows, start the generation that records what is missing before the checkpoint that covers it.
+        match begin() {
+            Err(error) if error.kind == DiskErrorKind::NoSpace => {}
+            begun => return Ok(begun?),
+        }
+    }
+    engine.write_covering_checkpoint().map_err(open_error)?;
+    Ok(begin()?)
+}
+
+fn open_error(failure: StoreFailure) -> OpenError {
+    OpenError::Disk(DiskError::clone(&failure.cause))
+}
+
+/// Creates the store's directories. Their entries become durable once the journal is opened, which always syncs the
+/// store's directory, and nothing relies on them earlier. Existing entries need that sync too: the process that created
+/// them may have exited before syncing them.
+fn make_directories(disk: &dyn Disk, path: &Path) -> Result<(), OpenError> {
+    disk.create_dir(path)?;
+    disk.create_dir(&path.join(LOGS_DIRECTORY))?;
+    Ok(())
+}
+
+/// Adds the logs to the tables. Returns whether any log includes frames that the journal lacks.
+fn install(engine: &Engine, logs: BTreeMap<LogId, LogState>, next_sequence: u64) -> bool {
+    let mut table = engine.logs.write();
+    let mut touched = engine.touched.lock();
+    let mut any_ahead = false;
+    for (log, mut state) in logs {
+        copy_on_write::roll_if_copy_on_write(&engine.files, log, &mut state);
+        if state.covers > next_sequence {
+            (state.covers, state.touched, any_ahead) = (next_sequence, true, true);
+        }
+        if state.touched {
+            touched.insert(log);
+        }
+        if !state.segments.is_empty() {
+            engine.scrubber.note_data(!state.damaged.is_empty());
+        }
+        engine.insert(&mut table, &LogCore::new(log, state));
+    }
+    any_ahead
+}
+
+/// Establishes the state that every log must have after recovery.
+fn settle(state: &mut LogState) {
+    state.high_watermark = state.high_watermark.clamp(state.start, state.end);
+    if let Some(active) = state.segments.last_mut() {
+        // The bytes after the log end are unknown, whether or not frames were replayed.
+        (active.cut_due, active.allocated) = (true, 0);
+    }
+}
+
+/// Reads the checkpoint and the journal. Modifies segments only to replay frames.
+pub(crate) fn recover(
+    files: &SegmentFiles,
+    reserve: &Reserve,
+    options: &crate::StoreOptions,
+    now_ms: i64,
+) -> Result<Recovered, OpenError> {
+    let mut report = RecoveryReport::default();
+    let found = Checkpoint::read(&*files.disk, &files.path)?;
+    let checkpoint_missing = found.is_none();
+    let Found { checkpoint, damaged_copy } =
+        found.unwrap_or(Found { checkpoint: Checkpoint::default(), damaged_copy: None });
+    report.problems.extend(damaged_copy.map(|damage| with_one_copy(&files.path, &damage)));
+    let mut logs = BTreeMap::new();
+    for (log, entry) in &checkpoint.logs {
+        let state = read_entry(files, (*log, entry), now_ms, &mut report)?;
+        logs.insert(*log, state);
+    }
+    let scan = Scan::read(&*files.disk, &files.path.join(JOURNAL_DIRECTORY), checkpoint.covers)?;
+    if checkpoint_missing {
+        refuse_without_checkpoint(files, &scan)?;
+    }
+    let mut deleted: BTreeSet<LogId> = checkpoint.deleted.keys().copied().collect();
+    let (mut cuts, mut reborn) = (Cuts::default(), BTreeMap::new());
+    scan.replay(&mut |sequence, frame| {
+        match frame.body {
+            FrameBody::Delete { .. } => {
+                deleted.insert(frame.log);
+            }
+            // The partition was recreated. The log's previous incarnation does not apply to it.
+            FrameBody::Create { .. } if deleted.remove(&frame.log) => {
+                cuts.forget(frame.log);
+                reborn.insert(frame.log, sequence);
+            }
+            FrameBody::Truncate { end, .. } => cuts.note(frame.log, sequence, end),
+            FrameBody::Append { segment_base, batch, .. } => {
+                cuts.note_batch(frame.log, segment_base, Offset(batch.header().next_offset()));
+            }
+            FrameBody::LogStart { start, .. } | FrameBody::BeginAnew { start, .. } => {
+                cuts.note_start(frame.log, start);
+            }
+            _ => {}
+        }
+        Ok(())
+    })?;
+    let is_former = |log: &LogId, state: &LogState| reborn.get(log).is_some_and(|from| state.covers <= *from);
+    logs.retain(|log, state| !deleted.contains(log) && !is_former(log, state));
+    let mut replay = Replay {
+        files,
+        options,
+        reserve,
+        now_ms,
+        logs,
+        deleted,
+        reborn,
+        cuts,
+        frames: 0,
+        next_sequence: checkpoint.covers,
+        missing: Missing::default(),
+        problems: Vec::new(),
+    };
+    scan.replay(&mut |sequence, frame| replay.apply(sequence, frame))?;
+    if !scan.damage.is_empty() {
+        replay.missing.note_tail(scan.next_sequence.saturating_sub(replay.next_sequence));
+        replay.heal_rest()?;
+    }
+    let Replay { mut logs, deleted, frames, problems, missing, .. } = replay;
+    report.frames_replayed = frames;
+    describe_journal(&scan, &missing, &mut report);
+    report.problems.extend(problems);
+    report.suspect_logs = missing.suspects(&mut logs);
+    logs.values_mut().for_each(settle);
+    Ok(Recovered { checkpoint, scan, logs, deleted, report })
+}
+
+fn with_one_copy(path: &Path, (position, detail): &(u64, String)) -> String {
+    let file = path.join(CHECKPOINT_FILE);
+    format!("{} has a damaged copy at byte {position} ({detail}); its other copy is used", file.display())
+}
+
+/// Rejects a store without a checkpoint unless its journal is complete from the first frame.
+fn refuse_without_checkpoint(files: &SegmentFiles, scan: &Scan) -> Result<(), OpenError> {
+    if scan.first_sequence.is_none_or(|sequence| sequence == 0) {
+        return Ok(());
+    }
+    Err(OpenError::Damaged {
+        file: files.path.join(CHECKPOINT_FILE),
+        position: 0,
+        detail: "the checkpoint is missing, and the journal begins later than the logs. Nothing was changed: restore this \
+                 file, or restore the directory from a replica or a backup"
+            .to_string(),
+    })
+}
+
+fn describe_journal(scan: &Scan, missing: &Missing, report: &mut RecoveryReport) {
+    report.journal_bytes_read = scan.bytes_read;
+    report.torn_tail = scan.torn_tail.clone();
+    for (file, position, detail) in &scan.blemishes {
+        report.problems.push(format!("{} at byte {position}: {detail}", file.display()));
+    }
+    for damage in &scan.damage {
+        report.problems.push(format!(
+            "{} is damaged at byte {}: {}",
+            damage.file.display(),
+            damage.position,
+            damage.detail,
+        ));
+    }
+    if missing.any() {
+        let (frames, found) = (missing.frames, missing.found);
+        let more = if missing.uncounted { " or more" } else { "" };
+        report.problems.push(format!(
+            "the journal's damage took {frames}{more} synced frames; {found} were made good from the segments"
+        ));
+    }
+}
+
+/// Loads one log from the checkpoint, with its producer state.
+fn read_entry(
+    files: &SegmentFiles,
+    (log, entry): (LogId, &[u8]),
+    now_ms: i64,
+    report: &mut RecoveryReport,
+) -> Result<LogState, OpenError> {
+    let decoded = LogState::decode(entry, LogOptions::default(), files.index_interval_bytes);
+    let (mut state, over_snapshot) = decoded.map_err(|error| OpenError::Damaged {
+        file: files.path.join(CHECKPOINT_FILE),
+        position: 0,
+        detail: format!("the entry of log {log} cannot be read though its checksum is right: {error}"),
+    })?;
+    for hole in state.holes.clone() {
+        state.note_damage(hole.range(files, log));
+    }
+    let Some(base) = state.snapshot_base else { return Ok(state) };
+    let path = files.file(log, LogFile::Producers(base));
+    let file = read_file(&*files.disk, &path, SNAPSHOT_BYTES_MAX);
+    // A truncation after the checkpoint removes the snapshot.
+    let is_gone = matches!(&file, Err(error) if error.kind == DiskErrorKind::NotFound);
+    let producers = file
+        .map_err(|error| error.to_string())
+        .and_then(|sealed| {
+            crate::state::producers::Producers::decode_snapshot(&sealed, base).map_err(|e| e.to_string())
+        })
+        .and_then(|mut producers| {
+            let mut bytes = crate::decode::Cursor::new(&over_snapshot);
+            producers.decode_onto(&mut bytes).map_err(|error| error.to_string())?;
+            bytes.finish().map_err(|error| error.to_string())?;
+            Ok(producers)
+        });
+    match producers {
+        Ok(producers) => state.producers = producers,
+        Err(problem) => {
+            if !is_gone {
+                report.problems.push(format!("{}: {problem}; built again from the batches", path.display()));
+            }
+            state.snapshot_base = None;
+            state.producers = {
+                let end = state.end;
+                rebuild_at_start(files, log, &mut state, (end, now_ms))?
+            };
+            state.touched = true;
+        }
+    }
+    Ok(state)
+}
+
+fn sweep(files: &SegmentFiles, reserve: &Reserve, recovered: &mut Recovered) -> Result<(), OpenError> {
+    let mut sweep = Sweep {
+        files,
+        reserve,
+        deleted: &recovered.deleted,
+        journal_damaged: !recovered.scan.damage.is_empty(),
+        problems: Vec::new(),
+    };
+    sweep.run(&mut recovered.logs)?;
+    recovered.report.problems.append(&mut sweep.problems);
+    Ok(())
+}

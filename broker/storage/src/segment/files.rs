@@ -1,0 +1,255 @@
+//! A cache of open segment files, with one limit for all logs. A segment holds a weak reference, and the cache keeps
+//! the file open while it is in use. This module also creates and removes the files, so that one place knows which
+//! directory must be synced.
+
+use super::{
+    index::Index,
+    layout::{LogFile, SegmentId, log_directory},
+    tail::{Seat, TailedFile, Tails},
+};
+use crate::StoreOptions;
+#[cfg(feature = "planted-bugs")]
+use crate::options::StorePlant;
+use cairn_base::ids::{LogId, Offset};
+use cairn_disk::{
+    Caching, DirectoryEntry, Disk, DiskError, DiskErrorKind, DiskFile, DiskResult, OpenMode, SharedDisk,
+};
+use parking_lot::Mutex;
+use std::{
+    collections::VecDeque,
+    path::{Path, PathBuf},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicU32, Ordering},
+    },
+};
+
+/// An open segment file.
+pub(crate) struct OpenSegment {
+    pub(crate) file: Arc<dyn DiskFile>,
+    /// The same file, for appends that bypass the page cache.
+    pub(crate) tailed: Arc<TailedFile>,
+    /// The full index of a sealed segment, loaded on first use.
+    pub(crate) index: OnceLock<Arc<Index>>,
+    used: AtomicBool,
+    /// Whether the file's directory entry is known to be durable.
+    is_named: AtomicBool,
+    /// Whether a sync has failed. Locked during a sync.
+    sync_failed: Mutex<bool>,
+    #[cfg(feature = "planted-bugs")]
+    plant: Option<StorePlant>,
+}
+
+/// The files of all logs of one store.
+pub(crate) struct SegmentFiles {
+    pub(crate) disk: SharedDisk,
+    /// The store's directory.
+    pub(crate) path: PathBuf,
+    /// The smallest and the largest step in which space is allocated.
+    pub(crate) allocate_bytes: (u64, u64),
+    pub(crate) index_interval_bytes: u64,
+    pub(crate) tails: Tails,
+    /// New files are overwritten in place, but older ones may be copy-on-write.
+    pub(crate) may_have_copy_on_write: bool,
+    open_max: usize,
+    generations: AtomicU32,
+    open: Mutex<VecDeque<Arc<OpenSegment>>>,
+    #[cfg(feature = "planted-bugs")]
+    plant: Option<StorePlant>,
+}
+
+impl SegmentFiles {
+    pub(crate) fn new(disk: SharedDisk, path: &Path, options: &StoreOptions) -> Self {
+        let step_min = options.allocate_bytes_min.max(1);
+        Self {
+            disk,
+            path: path.to_path_buf(),
+            allocate_bytes: (step_min, options.allocate_bytes_max.max(step_min)),
+            index_interval_bytes: options.index_interval_bytes,
+            tails: Tails::new(&options.tail),
+            may_have_copy_on_write: false,
+            open_max: options.open_segments_max.max(1),
+            generations: AtomicU32::new(0),
+            open: Mutex::new(VecDeque::new()),
+            #[cfg(feature = "planted-bugs")]
+            plant: options.plant,
+        }
+    }
+
+    /// Returns a number that is unique within this process. It distinguishes successive files with the same name.
+    pub(crate) fn next_generation(&self) -> u32 {
+        self.generations.fetch_add(1, Ordering::Relaxed).wrapping_add(1)
+    }
+
+    /// The directory of a log.
+    pub(crate) fn directory(&self, log: LogId) -> PathBuf {
+        log_directory(&self.path, log)
+    }
+
+    /// Returns the path of one of a log's files.
+    pub(crate) fn file(&self, log: LogId, file: LogFile) -> PathBuf {
+        self.directory(log).join(file.name())
+    }
+
+    /// Opens a segment outside the cache, for the caller only. The file contains everything appended so far.
+    pub(crate) fn open_apart(
+        &self,
+        log: LogId,
+        id: SegmentId,
+        mode: OpenMode,
+    ) -> DiskResult<Arc<dyn DiskFile>> {
+        let path = self.file(log, LogFile::Segment(id));
+        self.tails.end_at(&path)?;
+        self.disk.open(&path, mode, Caching::Buffered)
+    }
+
+    /// Opens an existing segment.
+    pub(crate) fn open_segment(&self, log: LogId, id: SegmentId) -> DiskResult<Arc<OpenSegment>> {
+        Ok(self.keep(self.open_apart(log, id, OpenMode::ReadWrite)?))
+    }
+
+    /// Creates an empty segment. An existing file with that name is an orphan and is emptied.
+    pub(crate) fn create_segment(&self, log: LogId, id: SegmentId) -> DiskResult<Arc<OpenSegment>> {
+        Ok(self.keep(self.open_apart(log, id, OpenMode::CreateOrTruncate)?))
+    }
+
+    /// Returns the end offsets of a log's producer snapshots on disk, in ascending order.
+    pub(crate) fn snapshots(&self, log: LogId) -> DiskResult<Vec<Offset>> {
+        let entries = match self.disk.read_dir(&self.directory(log)) {
+            Err(error) if error.kind == DiskErrorKind::NotFound => return Ok(Vec::new()),
+            other => other?,
+        };
+        let end = |entry: &DirectoryEntry| match LogFile::parse(&entry.name) {
+            Some(LogFile::Producers(end)) => Some(end),
+            _ => None,
+        };
+        Ok(entries.iter().filter_map(end).collect())
+    }
+
+    /// Creates the directory of a log.
+    pub(crate) fn create_directory(&self, log: LogId) -> DiskResult<()> {
+        self.disk.create_dir(&self.directory(log))
+    }
+
+    /// Creates a log's directory unless `is_there` is set. The directory is created together with its first file.
+    pub(crate) fn make_directory(&self, log: LogId, is_there: &mut bool) -> DiskResult<()> {
+        if !*is_there {
+            self.create_directory(log)?;
+            *is_there = true;
+        }
+        Ok(())
+    }
+
+    /// Removes one of a log's files. A missing file is not an error.
+    pub(crate) fn remove(&self, log: LogId, file: LogFile) -> DiskResult<()> {
+        missing_is_fine(self.disk.remove_file(&self.file(log, file)))
+    }
+
+    /// Removes all files of a log. The caller must have made the cause durable, and must sync the logs directory.
+    pub(crate) fn remove_log(&self, log: LogId) -> DiskResult<()> {
+        let directory = self.directory(log);
+        if !self.disk.exists(&directory)? {
+            return Ok(());
+        }
+        for entry in self.disk.read_dir(&directory)? {
+            missing_is_fine(self.disk.remove_file(&directory.join(entry.name)))?;
+        }
+        missing_is_fine(self.disk.remove_dir(&directory))
+    }
+
+    /// Evicts a segment from the cache. Its file closes when the last user drops it.
+    pub(crate) fn forget(&self, segment: &Arc<OpenSegment>) {
+        self.open.lock().retain(|open| !Arc::ptr_eq(open, segment));
+    }
+
+    /// Returns the number of files that the cache keeps open.
+    pub(crate) fn open_count(&self) -> usize {
+        self.open.lock().len()
+    }
+
+    /// Adds a file to the cache. Eviction is second-chance: it removes the oldest file not used since its last check.
+    fn keep(&self, file: Arc<dyn DiskFile>) -> Arc<OpenSegment> {
+        let tailed = TailedFile::new(file);
+        #[cfg(feature = "planted-bugs")]
+        let tailed = tailed.planted(self.plant == Some(StorePlant::TailNotSynced));
+        let tailed = Arc::new(tailed);
+        let opened = Arc::new(OpenSegment {
+            file: Arc::clone(&tailed) as _,
+            tailed,
+            index: OnceLock::new(),
+            used: AtomicBool::new(true),
+            is_named: AtomicBool::new(false),
+            sync_failed: Mutex::new(false),
+            #[cfg(feature = "planted-bugs")]
+            plant: self.plant,
+        });
+        let mut open = self.open.lock();
+        while open.len() >= self.open_max {
+            match open.pop_front() {
+                Some(oldest) if oldest.used.swap(false, Ordering::Relaxed) => open.push_back(oldest),
+                _ => {}
+            }
+        }
+        open.push_back(Arc::clone(&opened));
+        opened
+    }
+}
+
+impl OpenSegment {
+    /// Marks the file as recently used, so that it stays open.
+    pub(crate) fn touch(&self) {
+        self.used.store(true, Ordering::Relaxed);
+    }
+
+    /// Writes at the log end: to the direct I/O write buffer if `seat` holds a lease, otherwise to the page cache.
+    pub(crate) fn append(&self, seat: Option<Arc<Seat>>, position: u64, parts: &[&[u8]]) -> DiskResult<()> {
+        match seat {
+            Some(seat) => seat.append(position, parts),
+            None => self.file.write_at(position, parts),
+        }
+    }
+
+    /// Makes the file's bytes durable.
+    ///
+    /// # Errors
+    /// An I/O error, also if an earlier sync failed. The kernel reports a lost page only once, and not to every waiter.
+    pub(crate) fn sync(&self) -> DiskResult<()> {
+        let mut failed = self.sync_failed.lock();
+        if *failed {
+            let (path, detail) = (self.file.path().to_path_buf(), "an earlier sync of it failed".to_string());
+            return Err(DiskError { kind: DiskErrorKind::Failed, operation: "sync", path, detail });
+        }
+        self.file.sync_data().inspect_err(|_| *failed = true)
+    }
+
+    /// Syncs the file's bytes, its entry in the log's directory, and that directory's own entry.
+    ///
+    /// # Errors
+    /// As [`OpenSegment::sync`].
+    pub(crate) fn sync_with_name(&self, disk: &dyn Disk) -> DiskResult<()> {
+        #[cfg(feature = "planted-bugs")]
+        match self.plant {
+            Some(StorePlant::InPlaceNotSynced) => return Ok(()),
+            Some(StorePlant::InPlaceNotNamed) => return self.sync(),
+            _ => {}
+        }
+        self.sync()?;
+        if !self.is_named.load(Ordering::Acquire) {
+            self.file
+                .path()
+                .ancestors()
+                .skip(1)
+                .take(2)
+                .try_for_each(|directory| disk.sync_dir(directory))?;
+            self.is_named.store(true, Ordering::Release);
+        }
+        Ok(())
+    }
+}
+
+fn missing_is_fine(result: DiskResult<()>) -> DiskResult<()> {
+    match result {
+        Err(DiskError { kind: DiskErrorKind::NotFound, .. }) => Ok(()),
+        other => other,
+    }
+}

@@ -1,0 +1,108 @@
+//! Tests where reading resumes after corruption in each byte of a batch.
+
+use super::*;
+use bytes::Bytes;
+use cairn_disk::DiskResult;
+use cairn_record::{Batch, BatchBuilder, BatchOptions};
+
+/// A segment in memory.
+struct Memory(Vec<u8>);
+
+impl Pages for Memory {
+    fn len(&self) -> DiskResult<u64> {
+        Ok(self.0.len() as u64)
+    }
+    fn slice(&self, position: u64, length: usize) -> DiskResult<Bytes> {
+        let from = usize::try_from(position).expect("small");
+        Ok(Bytes::copy_from_slice(&self.0[from..from + length]))
+    }
+    fn is_resident(&self, _position: u64, _length: usize) -> DiskResult<bool> {
+        Ok(true)
+    }
+    fn prefault(&self, _position: u64, _length: usize) -> DiskResult<()> {
+        Ok(())
+    }
+}
+
+fn batch(base: i64, records: usize, value: &[u8]) -> Vec<u8> {
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    for _ in 0..records {
+        builder.append(1_000, None, Some(value), &[]).expect("fits");
+    }
+    let batch = Batch::parse(builder.finish().expect("a batch")).expect("parses");
+    batch.stamp(base, 3, None).to_bytes().to_vec()
+}
+
+fn segment(batches: &[Vec<u8>], end: i64, gapless: bool) -> (Memory, Stretch) {
+    let bytes = batches.concat();
+    let stretch = Stretch {
+        position: 0,
+        offset: Offset(0),
+        limit: bytes.len() as u64,
+        trusted_from: u64::MAX,
+        gapless,
+        end: Offset(end),
+        paging: Paging::Read,
+    };
+    (Memory(bytes), stretch)
+}
+
+/// Returns the position of the first corruption, and the offset and position where reading resumes.
+fn found(file: &Memory, whole: Stretch) -> Option<(u64, (Offset, u64))> {
+    let mut walk = Walk::new(file, whole);
+    loop {
+        match walk.peek_whole() {
+            Ok(Some(header)) => walk.pass(&header),
+            Ok(None) => return None,
+            Err(crate::segment::scan::WalkError::Bad(bad)) => {
+                return Some((bad.position, readable_behind(file, whole, &bad, |_| None)));
+            }
+            Err(error) => panic!("{error:?}"),
+        }
+    }
+}
+
+#[test]
+fn flipped_bit_at_any_position_loses_only_one_batch() {
+    // A record value that is itself a batch must not be mistaken for one.
+    let inner = batch(5, 1, b"inner");
+    let batches = [batch(0, 2, b"a"), batch(2, 3, &inner), batch(5, 1, b"c"), batch(6, 4, b"d")];
+    let (from, behind) = (batches[0].len(), (batches[0].len() + batches[1].len()) as u64);
+    let (mut file, whole) = segment(&batches, 10, true);
+    assert!(found(&file, whole).is_none());
+    for at in from..from + batches[1].len() {
+        for bit in [0, 3, 7] {
+            file.0[at] ^= 1 << bit;
+            match found(&file, whole) {
+                // No checksum covers the leader epoch; the log's epoch cache detects that corruption.
+                None => assert!((from + 12..from + 16).contains(&at), "byte {at}, bit {bit}"),
+                Some(found) => {
+                    assert_eq!(found, (from as u64, (Offset(5), behind)), "byte {at}, bit {bit}");
+                }
+            }
+            file.0[at] ^= 1 << bit;
+        }
+    }
+}
+
+#[test]
+fn reading_resumes_at_segment_end_if_no_intact_batch_follows() {
+    let batches = [batch(0, 2, b"a"), batch(2, 3, b"b"), batch(5, 1, b"c")];
+    let (mut file, whole) = segment(&batches, 6, true);
+    let from = batches[0].len();
+    file.0[from..].fill(0);
+    assert_eq!(found(&file, whole), Some((from as u64, (Offset(6), whole.limit))));
+}
+
+#[test]
+fn reading_resumes_across_an_offset_gap_after_corruption() {
+    let batches = [batch(1, 2, b"a"), batch(7, 3, b"b"), batch(20, 1, b"c"), batch(24, 1, b"d")];
+    let (mut file, whole) = segment(&batches, 30, false);
+    let (from, behind) = (batches[0].len(), (batches[0].len() + batches[1].len()) as u64);
+    // If the length is corrupt, the offsets up to the next batch may have belonged to the corrupt batch.
+    for (at, to) in [(from + 9, 20), (from + 50, 10), (from + 65, 10)] {
+        file.0[at] ^= 1;
+        assert_eq!(found(&file, whole), Some((from as u64, (Offset(to), behind))), "byte {at}");
+        file.0[at] ^= 1;
+    }
+}

@@ -1,0 +1,256 @@
+//! Scans the batches of a segment, header by header. A batch that does not parse, or is not where the log expects it,
+//! ends the scan with a [`BadBatch`], and the bytes after it are not interpreted. A mapped page is accessed only if it
+//! is known to be in memory, or was loaded by a call that returns disk errors as errors.
+
+use bytes::Bytes;
+use cairn_base::ids::{LeaderEpoch, Offset};
+use cairn_disk::{DiskError, DiskFile, DiskResult};
+use cairn_record::{Batch, BatchHeader, HEADER_BYTES};
+
+/// Bytes checked for residency, or loaded, at a time.
+const STRETCH_BYTES: u64 = 1 << 20;
+
+/// A position that does not hold the expected batch.
+#[derive(Clone, Debug)]
+pub(crate) struct BadBatch {
+    pub(crate) position: u64,
+    /// The offset expected at this position.
+    pub(crate) offset: Offset,
+    /// The header found there, if it is plausible.
+    pub(crate) header: Option<BatchHeader>,
+    pub(crate) detail: String,
+}
+
+/// The reason why a step of the scan returned no batch.
+#[derive(Clone, Debug)]
+pub(crate) enum WalkError {
+    Bad(Box<BadBatch>),
+    WouldBlock,
+    Disk(DiskError),
+}
+
+/// How a scan handles pages that are not in memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Paging {
+    /// End the scan with [`WalkError::WouldBlock`].
+    Resident,
+    /// Load them from disk.
+    Read,
+}
+
+/// The byte range to scan and what the log expects in it. The expectations are needed because a batch's checksum does
+/// not cover its offset, epoch or length.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Stretch {
+    /// Position of the first batch to scan.
+    pub(crate) position: u64,
+    /// Offset of the first batch to scan.
+    pub(crate) offset: Offset,
+    /// The published length.
+    pub(crate) limit: u64,
+    /// Bytes from this position on were written recently, and are assumed to be in memory and correct.
+    pub(crate) trusted_from: u64,
+    /// Whether each batch begins exactly at the offset where the previous one ends.
+    pub(crate) gapless: bool,
+    /// The end offset of the segment's last batch.
+    pub(crate) end: Offset,
+    pub(crate) paging: Paging,
+}
+
+/// The source of the bytes that are scanned.
+pub(crate) trait Pages {
+    /// Returns the current length of the file.
+    fn len(&self) -> DiskResult<u64>;
+    /// Returns a range that [`Pages::prefault`] has loaded.
+    fn slice(&self, position: u64, length: usize) -> DiskResult<Bytes>;
+    /// Returns whether a range is in memory.
+    fn is_resident(&self, position: u64, length: usize) -> DiskResult<bool>;
+    /// Loads a range into memory.
+    fn prefault(&self, position: u64, length: usize) -> DiskResult<()>;
+}
+
+impl Pages for dyn DiskFile {
+    fn len(&self) -> DiskResult<u64> {
+        DiskFile::len(self)
+    }
+    fn slice(&self, position: u64, length: usize) -> DiskResult<Bytes> {
+        DiskFile::slice(self, position, length)
+    }
+    fn is_resident(&self, position: u64, length: usize) -> DiskResult<bool> {
+        DiskFile::is_resident(self, position, length)
+    }
+    fn prefault(&self, position: u64, length: usize) -> DiskResult<()> {
+        DiskFile::prefault(self, position, length)
+    }
+}
+
+/// A cursor on a batch boundary in a segment.
+pub(crate) struct Walk<'a, P: ?Sized = dyn DiskFile> {
+    file: &'a P,
+    stretch: Stretch,
+    /// Where the next batch begins.
+    pub(crate) position: u64,
+    /// The lowest offset that the next batch may have.
+    pub(crate) offset: Offset,
+    /// Bytes below this position are safe to access.
+    ready: u64,
+}
+
+impl<'a, P: Pages + ?Sized> Walk<'a, P> {
+    pub(crate) fn new(file: &'a P, stretch: Stretch) -> Self {
+        let Stretch { position, offset, .. } = stretch;
+        Self { file, stretch, position, offset, ready: position }
+    }
+
+    fn bad(&self, header: Option<BatchHeader>, detail: impl Into<String>) -> WalkError {
+        let (position, offset) = (self.position, self.offset);
+        WalkError::Bad(Box::new(BadBatch { position, offset, header, detail: detail.into() }))
+    }
+
+    /// Classifies an I/O error. A file shorter than its published length is corrupt; other errors do not imply
+    /// corruption.
+    fn failed(&self, error: DiskError, length: u64) -> WalkError {
+        match self.file.len() {
+            Ok(file_bytes) if file_bytes < self.position + length => self.bad(
+                None,
+                format!(
+                    "the file ends at byte {file_bytes}, but the segment's length is {}",
+                    self.stretch.limit
+                ),
+            ),
+            _ => WalkError::Disk(error),
+        }
+    }
+
+    fn slice(&self, length: usize) -> Result<Bytes, WalkError> {
+        self.file.slice(self.position, length).map_err(|error| self.failed(error, length as u64))
+    }
+
+    /// Ensures that the next `length` bytes are safe to access.
+    fn make_ready(&mut self, length: u64) -> Result<(), WalkError> {
+        let end = self.position + length;
+        if end <= self.ready || self.position >= self.stretch.trusted_from {
+            return Ok(());
+        }
+        let stretch = length.max(STRETCH_BYTES).min(self.stretch.limit - self.position);
+        for bytes in [stretch, length] {
+            let Ok(count) = usize::try_from(bytes) else { break };
+            match self.stretch.paging {
+                Paging::Resident => match self.file.is_resident(self.position, count) {
+                    Ok(true) => {}
+                    Ok(false) if bytes > length => continue,
+                    Ok(false) => return Err(WalkError::WouldBlock),
+                    // The file may be shorter than its published length.
+                    Err(_) if bytes > length => continue,
+                    Err(error) => return Err(self.failed(error, length)),
+                },
+                Paging::Read => match self.file.prefault(self.position, count) {
+                    Ok(()) => {}
+                    Err(_) if bytes > length => continue,
+                    Err(error) => return Err(self.bad(None, error.to_string())),
+                },
+            }
+            self.ready = self.position + bytes;
+            return Ok(());
+        }
+        Ok(())
+    }
+
+    /// Returns the next batch's header without advancing, or `None` at the end.
+    pub(crate) fn peek(&mut self) -> Result<Option<BatchHeader>, WalkError> {
+        let left = self.stretch.limit.saturating_sub(self.position);
+        if left == 0 {
+            return Ok(None);
+        }
+        if left < HEADER_BYTES as u64 {
+            return Err(self.bad(None, format!("the remaining {left} bytes are too short for a batch")));
+        }
+        self.make_ready(HEADER_BYTES as u64)?;
+        let bytes = self.slice(HEADER_BYTES)?;
+        let header = BatchHeader::parse(&bytes).map_err(|error| self.bad(None, error.to_string()))?;
+        if header.total_bytes() as u64 > left {
+            let bytes = header.total_bytes();
+            return Err(
+                self.bad(None, format!("a batch of {bytes} bytes exceeds the remaining {left} bytes"))
+            );
+        }
+        let base = Offset(header.base_offset);
+        let follows = if self.stretch.gapless { base == self.offset } else { base >= self.offset };
+        if !follows || header.next_offset() > self.stretch.end.get() {
+            let belongs = self.offset;
+            return Err(self.bad(None, format!("found a batch at offset {base}, expected {belongs}")));
+        }
+        Ok(Some(header))
+    }
+
+    /// Like [`Walk::peek`], but also verifies the batch's checksum. After that, only the offset and length fields that
+    /// precede the checksum can still be wrong.
+    pub(crate) fn peek_whole(&mut self) -> Result<Option<BatchHeader>, WalkError> {
+        let Some(header) = self.peek()? else { return Ok(None) };
+        self.batch(&header, None)?;
+        Ok(Some(header))
+    }
+
+    /// Advances past the batch with this header.
+    pub(crate) fn pass(&mut self, header: &BatchHeader) {
+        self.position += header.total_bytes() as u64;
+        self.offset = Offset(header.next_offset());
+    }
+
+    /// Jumps forward to the batch with this offset and position.
+    pub(crate) fn go_on_at(&mut self, (offset, position): (Offset, u64)) {
+        (self.offset, self.position) = (offset, position);
+        (self.stretch.offset, self.stretch.position) = (offset, position);
+    }
+
+    /// Rescans with checksums to find the first corrupt batch. A scan of headers alone may have been misled by a wrong
+    /// field before it failed at `met`.
+    pub(crate) fn first_damage(&self, met: Box<BadBatch>) -> Box<BadBatch> {
+        let mut walk = Walk::new(self.file, self.stretch);
+        while walk.position < met.position {
+            match walk.peek_whole() {
+                Ok(Some(header)) => walk.pass(&header),
+                Err(WalkError::Bad(first)) => return first,
+                _ => break,
+            }
+        }
+        met
+    }
+
+    /// Ensures that the batch with this header can be served: it is in memory, and verified unless it was written
+    /// recently.
+    pub(crate) fn check(
+        &mut self,
+        header: &BatchHeader,
+        epoch: Option<LeaderEpoch>,
+    ) -> Result<(), WalkError> {
+        if self.position >= self.stretch.trusted_from {
+            return Ok(());
+        }
+        self.batch(header, epoch).map(|_| ())
+    }
+
+    /// Returns the batch with this header, after verifying its checksum and epoch.
+    pub(crate) fn batch(
+        &mut self,
+        header: &BatchHeader,
+        epoch: Option<LeaderEpoch>,
+    ) -> Result<Batch, WalkError> {
+        self.make_ready(header.total_bytes() as u64)?;
+        let bytes = self.slice(header.total_bytes())?;
+        checked_batch(bytes, epoch).map_err(|detail| self.bad(Some(*header), detail))
+    }
+}
+
+/// Parses `bytes` as one batch. Verifies its checksum and, if `epoch` is given, its leader epoch.
+pub(crate) fn checked_batch(bytes: Bytes, epoch: Option<LeaderEpoch>) -> Result<Batch, String> {
+    let batch = Batch::parse(bytes).map_err(|error| error.to_string())?;
+    batch.check_crc().map_err(|error| error.to_string())?;
+    let found = batch.header().leader_epoch;
+    match epoch {
+        Some(epoch) if epoch.get() != found => {
+            Err(format!("a batch of leader epoch {found} where the log has epoch {epoch}"))
+        }
+        _ => Ok(batch),
+    }
+}

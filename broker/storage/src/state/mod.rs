@@ -1,0 +1,290 @@
+//! A log's in-memory state, protected by its lock: segments, epochs and producers. Does no I/O. Appends, truncation,
+//! replay and checkpoints all change a log through this module, so recovery cannot drift from the live path.
+
+pub(crate) mod checkpoint;
+pub(crate) mod cleaning;
+pub(crate) mod codec;
+pub(crate) mod epochs;
+pub(crate) mod producers;
+pub(crate) mod retention;
+
+use crate::{
+    DamagedRange, LogOptions,
+    journal::frame::FrameBody,
+    segment::{Segment, hole::Hole, layout::SegmentId, tail::Demand},
+};
+use cairn_base::ids::{LeaderEpoch, Offset};
+use cairn_record::BatchHeader;
+use cleaning::CleaningState;
+use epochs::EpochCache;
+use producers::Producers;
+
+/// The state of one log.
+pub(crate) struct LogState {
+    pub(crate) options: LogOptions,
+    /// Whether the log was deleted and rejects appends and reads.
+    pub(crate) closed: bool,
+    pub(crate) start: Offset,
+    pub(crate) end: Offset,
+    pub(crate) high_watermark: Offset,
+    /// Oldest first. The last one is the active segment, and only it may be empty.
+    pub(crate) segments: Vec<Segment>,
+    /// Everything below this offset was compacted. At most `start` if nothing was.
+    pub(crate) compacted_to: Offset,
+    /// The offset that this process's last compaction round reached, even if the round skipped corrupt segments.
+    pub(crate) round_to: Offset,
+    pub(crate) cleaning: CleaningState,
+    /// The highest version that this process has assigned to a new file of this log.
+    pub(crate) version_given: u32,
+    /// The next append begins a new segment, whatever the size of the active one.
+    pub(crate) roll_due: bool,
+    /// Files of replaced segments. The latest checkpoint may still list them; the next one will not.
+    pub(crate) replaced: Vec<SegmentId>,
+    pub(crate) epochs: EpochCache,
+    /// Whether the latest epoch's frame still has to be queued.
+    pub(crate) epoch_frame_due: bool,
+    pub(crate) producers: Producers,
+    /// End offsets of the producer snapshots on disk, ascending.
+    pub(crate) snapshots: Vec<Offset>,
+    /// The snapshot that the producer state in the checkpoint is a delta against.
+    pub(crate) snapshot_base: Option<Offset>,
+    /// Snapshots taken at segment rolls, ascending, to be written by the next checkpoint.
+    pub(crate) snapshots_due: Vec<(Offset, Vec<u8>)>,
+    /// This state includes every frame of the log below this sequence.
+    pub(crate) covers: u64,
+    /// Sequence of a truncate frame that is queued but not yet applied to this state.
+    pub(crate) truncating: Option<u64>,
+    /// The newest frame after which a position in a segment may be reused. Until a checkpoint includes that frame,
+    /// recovery rewrites the earlier content of the position, so every later batch is written to the journal in full.
+    pub(crate) reused_by: Option<u64>,
+    /// Whether the log may have lost synced frames to journal corruption, and that has not been resolved yet. The
+    /// checkpoint that covers the corruption stores this flag.
+    pub(crate) suspect: bool,
+    /// Whether the log is marked as changed for the next checkpoint.
+    pub(crate) touched: bool,
+    /// Whether the log is queued for write-back in the next maintenance round.
+    pub(crate) write_back_due: bool,
+    pub(crate) demand: Demand,
+    /// Counts files created in or removed from the log's directory. `names_synced` is the count that a directory sync
+    /// has covered.
+    pub(crate) names_changed: u32,
+    pub(crate) names_synced: u32,
+    /// Whether the log has a directory. Valid once recovery has compared the directory with the logs.
+    pub(crate) has_directory: bool,
+    pub(crate) damaged: Vec<DamagedRange>,
+    /// The ranges in `damaged` that are persisted in the checkpoint, because recovery would not find them again.
+    pub(crate) holes: Vec<Hole>,
+}
+
+/// Maximum number of corrupt ranges recorded per log. Further ranges are only reported when they are encountered.
+const DAMAGED_RANGES_MAX: usize = 1000;
+
+impl LogState {
+    /// Creates the state of an empty log.
+    pub(crate) fn new(start: Offset, options: LogOptions) -> Self {
+        Self {
+            options,
+            closed: false,
+            start,
+            end: start,
+            high_watermark: start,
+            segments: Vec::new(),
+            compacted_to: start,
+            round_to: start,
+            cleaning: CleaningState::default(),
+            version_given: 0,
+            roll_due: false,
+            replaced: Vec::new(),
+            epochs: EpochCache::default(),
+            epoch_frame_due: false,
+            producers: Producers::default(),
+            snapshots: Vec::new(),
+            snapshot_base: None,
+            snapshots_due: Vec::new(),
+            covers: 0,
+            truncating: None,
+            reused_by: None,
+            suspect: false,
+            touched: false,
+            write_back_due: false,
+            demand: Demand::default(),
+            names_changed: 0,
+            names_synced: 0,
+            has_directory: false,
+            damaged: Vec::new(),
+            holes: Vec::new(),
+        }
+    }
+
+    /// Returns the latest leader epoch.
+    pub(crate) fn latest_epoch(&self) -> Option<LeaderEpoch> {
+        self.epochs.latest().map(|latest| latest.epoch)
+    }
+
+    /// Returns the index of the segment that holds `offset`, or of the next segment if `offset` is in a gap.
+    pub(crate) fn segment_index(&self, offset: Offset) -> Option<usize> {
+        let index = self.segments.partition_point(|segment| segment.end <= offset);
+        (index < self.segments.len()).then_some(index)
+    }
+
+    /// Returns the segment with this base offset.
+    pub(crate) fn segment_of_base(&mut self, base: Offset) -> Option<&mut Segment> {
+        let index = self.segments.binary_search_by_key(&base, |segment| segment.base).ok()?;
+        self.segments.get_mut(index)
+    }
+
+    /// Returns a unique id for a file that will replace segment `of`. No other file has had it or will get it.
+    pub(crate) fn new_version(&mut self, of: SegmentId) -> SegmentId {
+        self.version_given = self.version_given.max(of.version).saturating_add(1);
+        SegmentId { version: self.version_given, ..of }
+    }
+
+    /// Returns whether batches after this frame may be written to previously used positions. Call before applying the
+    /// frame.
+    pub(crate) fn may_reuse_places_behind(&self, body: &FrameBody) -> bool {
+        match body {
+            FrameBody::Truncate { .. } | FrameBody::BeginAnew { .. } => true,
+            // The log becomes empty. The next batch may begin below the start, and so reuse a segment's file name.
+            FrameBody::LogStart { start, .. } => *start >= self.end,
+            _ => false,
+        }
+    }
+
+    /// Returns the total size of all segments.
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.segments.iter().map(|segment| segment.bytes).sum()
+    }
+
+    /// Takes a producer snapshot at a segment roll, for the next checkpoint to write. The earlier segments may be
+    /// deleted, and with them the batches that the state derives from.
+    pub(crate) fn note_producers(&mut self) {
+        if self.producers.is_empty() {
+            return;
+        }
+        self.owe_snapshots([(self.end, self.producers.encode_snapshot(self.end))]);
+    }
+
+    /// Queues these snapshots for the next checkpoint.
+    pub(crate) fn owe_snapshots(&mut self, snapshots: impl IntoIterator<Item = (Offset, Vec<u8>)>) {
+        self.snapshots_due.extend(snapshots);
+        self.snapshots_due.sort_by_key(|(at, _)| *at);
+        self.snapshots_due.dedup_by_key(|(at, _)| *at);
+        // The log is never truncated below its high watermark.
+        let behind = self.snapshots_due.partition_point(|(at, _)| *at <= self.high_watermark);
+        self.snapshots_due.drain(..behind.saturating_sub(1));
+    }
+
+    /// Records a batch written at the end of the active segment. Updates the index, producers, epochs and log end.
+    pub(crate) fn note_batch(&mut self, header: &BatchHeader, total_bytes: usize, now_ms: i64) {
+        let (base, end) = (Offset(header.base_offset), Offset(header.next_offset()));
+        let Some(segment) = self.segments.last_mut() else {
+            panic!("a batch was written to a log without a segment");
+        };
+        segment.note(header, total_bytes as u64, now_ms);
+        let epoch = LeaderEpoch(header.leader_epoch);
+        if self.epochs.latest().is_some_and(|latest| latest.epoch > epoch) {
+            // The latest epoch never got a record, because this broker became a follower first. Replay reaches this
+            // case; see `Log::trim_epochs`.
+            self.epochs.truncate_from_end(base);
+        }
+        if self.epochs.latest().is_none_or(|latest| latest.epoch < epoch) {
+            self.epochs.assign(epoch, base.max(self.start));
+        }
+        self.producers.record(header, now_ms);
+        self.end = end;
+    }
+
+    /// Returns whether a batch from the leader can be appended next. If an empty log starts in the middle of a batch,
+    /// its first batch contains the start offset.
+    pub(crate) fn takes(&self, header: &BatchHeader) -> bool {
+        let is_first = self.segments.is_empty() && self.start == self.end;
+        header.base_offset >= self.end.get() || (is_first && header.next_offset() > self.end.get())
+    }
+
+    /// Advances the log start. Removes and returns the segments below it.
+    pub(crate) fn raise_start(&mut self, start: Offset) -> Vec<Segment> {
+        if start > self.end {
+            self.forget();
+        }
+        self.start = self.start.max(start);
+        self.end = self.end.max(self.start);
+        self.high_watermark = self.high_watermark.max(self.start);
+        self.epochs.truncate_from_start(self.start);
+        self.damaged.retain(|range| range.to > start);
+        self.holes.retain(|hole| hole.to > start);
+        let gone = self.segments.partition_point(|segment| segment.end <= self.start);
+        self.segments.drain(..gone).collect()
+    }
+
+    /// Discards epochs and producer state, which describe records that the log never had in full, or a discarded
+    /// history.
+    fn forget(&mut self) {
+        self.epochs = EpochCache::default();
+        (self.epoch_frame_due, self.producers) = (false, Producers::default());
+        self.snapshot_base = None;
+        self.snapshots_due.clear();
+    }
+
+    /// Resets the log to `start`, at or after its end, with the leader's producer state. Removes and returns the
+    /// segments.
+    pub(crate) fn begin_anew(&mut self, start: Offset, producers: Producers) -> Vec<Segment> {
+        self.forget();
+        let gone = self.raise_start(start);
+        self.producers = producers;
+        gone
+    }
+
+    /// Lowers the log end to a batch's base offset. The last retained segment ends at byte `position`. Removes and
+    /// returns the segments at or after `end`, and the last one if nothing of it is retained. The caller must update
+    /// the producer state and the end of the index.
+    pub(crate) fn lower_end(&mut self, end: Offset, position: u64) -> Vec<Segment> {
+        let is_kept = |segment: &Segment| segment.end <= end || (segment.base < end && position > 0);
+        let kept = self.segments.partition_point(is_kept);
+        let gone = self.segments.split_off(kept);
+        if let Some(last) = self.segments.last_mut().filter(|last| last.end > end) {
+            last.end = end;
+            last.bytes = position;
+            last.synced_bytes = last.synced_bytes.min(position);
+            last.written_back = last.written_back.min(position);
+            last.fresh_from = last.fresh_from.min(position);
+        }
+        self.end = end;
+        self.high_watermark = self.high_watermark.min(end);
+        self.rewind_compaction(end);
+        self.epochs.truncate_from_end(end);
+        self.epoch_frame_due = false;
+        self.snapshots_due.retain(|(at, _)| *at <= end);
+        let start = self.start;
+        self.damaged.iter_mut().for_each(|range| range.to = range.to.min(end));
+        self.damaged.retain(|range| range.from < end && range.to > start);
+        self.holes.iter_mut().for_each(|hole| hole.to = hole.to.min(end));
+        self.holes.retain(|hole| hole.from < end && hole.to > start);
+        gone
+    }
+
+    /// Records a corrupt range and returns whether it is new. Ignores a range below the log start, which no reader can
+    /// request.
+    pub(crate) fn note_damage(&mut self, range: DamagedRange) -> bool {
+        if range.to <= self.start {
+            return false;
+        }
+        let known = self.damaged.iter().any(|known| known.from <= range.from && range.to <= known.to);
+        let is_new = !known && self.damaged.len() < DAMAGED_RANGES_MAX;
+        if is_new {
+            self.damaged.push(range);
+            self.damaged.sort_by_key(|range| range.from);
+        }
+        is_new
+    }
+
+    /// Returns the first corrupt offset in the log, or `i64::MAX` if there is none.
+    pub(crate) fn first_damaged(&self) -> Offset {
+        let first = self.damaged.iter().find(|range| range.to > self.start);
+        first.map_or(Offset(i64::MAX), |range| range.from.max(self.start))
+    }
+
+    /// Returns the known corrupt range that contains `offset`.
+    pub(crate) fn damage_at(&self, offset: Offset) -> Option<&DamagedRange> {
+        self.damaged.iter().find(|range| range.from <= offset && offset < range.to)
+    }
+}

@@ -1,0 +1,315 @@
+//! A log's idempotent producer state (KIP-98). It distinguishes a retry from a new batch, so that no batch is appended
+//! twice. Apart from expiry, the state is a function of the log's batches alone (I40): leader, follower and recovery
+//! all build it with [`Producers::record`].
+
+mod snapshot;
+
+use crate::AppendError;
+use cairn_base::{
+    ids::Offset,
+    levels::{Feature, FeatureLevel},
+};
+use cairn_record::{BatchHeader, TimestampType};
+use std::collections::{BTreeMap, VecDeque};
+
+/// Batches cached per producer to detect retries. A client has at most this many in flight.
+const BATCHES_MAX: usize = 5;
+/// Stands for the highest forgotten producer id where that is not known.
+const ANY_ID: i64 = i64::MAX;
+
+/// The result of checking a batch's sequence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// The batch is new.
+    Append,
+    /// The batch is already in the log. Respond with the original result (I25).
+    Duplicate {
+        /// The offset of its first record.
+        base_offset: Offset,
+        /// The offset after its last record.
+        end_offset: Offset,
+        /// The append time stamped into it, if one was.
+        append_time_ms: Option<i64>,
+    },
+}
+
+/// A batch that a retry may repeat.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct CachedBatch {
+    base_sequence: i32,
+    last_sequence: i32,
+    base_offset: Offset,
+    end_offset: Offset,
+    append_time_ms: Option<i64>,
+}
+
+/// The state of one producer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Producer {
+    epoch: i16,
+    /// Cached batches, newest last. All are from the current epoch and have a sequence number.
+    batches: VecDeque<CachedBatch>,
+    /// The end of its newest batch, control batches included.
+    end_offset: Offset,
+    /// Where its open transaction began.
+    transaction_start: Option<Offset>,
+    /// When its newest batch was recorded, by this broker's wall clock. Used only for expiry.
+    recorded_ms: i64,
+}
+
+impl Producer {
+    /// Returns the producer's state as of log end offset `end`, or `None` if none of that state is cached any more.
+    fn known_at(&self, end: Offset) -> Option<Self> {
+        if self.end_offset <= end {
+            return Some(self.clone());
+        }
+        let batches: VecDeque<_> =
+            self.batches.iter().filter(|batch| batch.end_offset <= end).copied().collect();
+        let end_offset = batches.back()?.end_offset;
+        let transaction_start = self.transaction_start.filter(|start| *start < end_offset);
+        Some(Self { batches, end_offset, transaction_start, ..*self })
+    }
+}
+
+/// A producer's state as reported to operators.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProducerFacts {
+    /// The producer id.
+    pub producer_id: i64,
+    /// The producer's current epoch.
+    pub epoch: i16,
+    /// The last sequence number of its newest batch; `None` if there is none in the present epoch.
+    pub last_sequence: Option<i32>,
+    /// When its newest batch was recorded, by the broker's wall clock, in ms.
+    pub recorded_ms: i64,
+    /// Where its open transaction began.
+    pub transaction_start: Option<Offset>,
+}
+
+/// All producers of one log. An empty set allocates no memory.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Producers {
+    by_id: BTreeMap<i64, Producer>,
+    /// No forgotten producer has a higher id. `None` if none was forgotten; [`ANY_ID`] if the ids are not known.
+    forgotten_max: Option<i64>,
+}
+
+impl Producers {
+    /// The state of a log whose earlier producers are not known.
+    pub(crate) fn lost() -> Self {
+        Self { by_id: BTreeMap::new(), forgotten_max: Some(ANY_ID) }
+    }
+
+    /// Checks whether a batch is its producer's next one, a duplicate, or neither. An unknown producer must start at
+    /// sequence 0, unless it `resumes`.
+    ///
+    /// # Errors
+    /// `ProducerFenced` or `OutOfOrderSequence`: the batch must not be appended.
+    pub(crate) fn check(&self, header: &BatchHeader, resumes: bool) -> Result<Verdict, AppendError> {
+        if header.producer_id < 0 {
+            return Ok(Verdict::Append);
+        }
+        let Some(producer) = self.by_id.get(&header.producer_id) else {
+            let accepted = header.is_control() || resumes;
+            return if accepted { Ok(Verdict::Append) } else { in_sequence(header, 0, false) };
+        };
+        if header.producer_epoch < producer.epoch {
+            return Err(AppendError::ProducerFenced {
+                producer_id: header.producer_id,
+                producer_epoch: header.producer_epoch,
+                current_epoch: producer.epoch,
+            });
+        }
+        if header.is_control() {
+            return Ok(Verdict::Append);
+        }
+        if header.producer_epoch > producer.epoch {
+            return in_sequence(header, 0, true);
+        }
+        if let Some(same) = producer.batches.iter().find(|batch| {
+            batch.base_sequence == header.base_sequence && batch.last_sequence == header.last_sequence()
+        }) {
+            let CachedBatch { base_offset, end_offset, append_time_ms, .. } = *same;
+            return Ok(Verdict::Duplicate { base_offset, end_offset, append_time_ms });
+        }
+        let expected = producer.batches.back().map_or(0, |newest| sequence_after(newest.last_sequence));
+        in_sequence(header, expected, true)
+    }
+
+    /// Records a batch of the log, stamped with its offset. Batches must be passed in log order. A batch that was
+    /// already recorded (a journal frame replayed over a checkpoint) changes nothing. `now_ms` is the wall-clock time,
+    /// used for expiry, so rebuilt state expires later, never earlier.
+    pub(crate) fn record(&mut self, header: &BatchHeader, now_ms: i64) {
+        if header.producer_id < 0 {
+            return;
+        }
+        let base_offset = Offset(header.base_offset);
+        let end_offset = Offset(header.next_offset());
+        let producer = self.by_id.entry(header.producer_id).or_insert_with(|| Producer {
+            epoch: header.producer_epoch,
+            batches: VecDeque::new(),
+            end_offset: Offset::ZERO,
+            transaction_start: None,
+            recorded_ms: now_ms,
+        });
+        if base_offset < producer.end_offset || header.producer_epoch < producer.epoch {
+            return;
+        }
+        if header.producer_epoch > producer.epoch {
+            producer.epoch = header.producer_epoch;
+            producer.batches.clear();
+        }
+        producer.end_offset = end_offset;
+        producer.recorded_ms = now_ms;
+        if header.is_control() {
+            producer.transaction_start = None;
+            return;
+        }
+        if header.is_transactional() {
+            producer.transaction_start.get_or_insert(base_offset);
+        }
+        if header.base_sequence < 0 {
+            return;
+        }
+        if producer.batches.len() == BATCHES_MAX {
+            producer.batches.pop_front();
+        }
+        let stamped = header.timestamp_type() == TimestampType::LogAppend;
+        producer.batches.push_back(CachedBatch {
+            base_sequence: header.base_sequence,
+            last_sequence: header.last_sequence(),
+            base_offset,
+            end_offset,
+            append_time_ms: stamped.then_some(header.max_timestamp_ms),
+        });
+    }
+
+    /// Returns the state as of log end offset `end`, as far as it is still cached, for the `producers_max` most recent
+    /// producers.
+    pub(crate) fn known_at(&self, end: Offset, producers_max: usize) -> Self {
+        let known = self.by_id.iter().filter_map(|(id, producer)| Some((*id, producer.known_at(end)?)));
+        let mut newest: Vec<(i64, Producer)> = known.collect();
+        let forgotten_max = if newest.len() > producers_max { Some(ANY_ID) } else { self.forgotten_max };
+        newest.sort_by_key(|(_, producer)| std::cmp::Reverse(producer.end_offset));
+        newest.truncate(producers_max);
+        Self { by_id: newest.into_iter().collect(), forgotten_max }
+    }
+
+    /// [`Producers::known_at`] for a replica that will never see the batches before `end`. A producer that wrote there, but
+    /// whose five cached batches are all later, counts as forgotten.
+    pub(crate) fn for_replica_starting_at(&self, end: Offset, producers_max: usize) -> Self {
+        let mut known = self.known_at(end, producers_max);
+        let has_history =
+            |producer: &Producer| producer.batches.front().is_some_and(|first| first.base_sequence != 0);
+        let left_out =
+            self.by_id.iter().rev().find(|(id, producer)| !known.know(**id) && has_history(producer));
+        known.forgotten_max = known.forgotten_max.max(left_out.map(|(id, _)| *id));
+        known
+    }
+
+    /// Whether an unknown producer with this id may have written to the log.
+    pub(crate) fn may_have_forgotten(&self, producer_id: i64) -> bool {
+        Some(producer_id) <= self.forgotten_max
+    }
+
+    /// Reduces the state to what may be stored at `level`: level 1 has only a flag for forgotten producers.
+    pub(crate) fn limit_to(&mut self, level: FeatureLevel) {
+        if !level.allows(Feature::HighestForgottenProducer) {
+            self.forgotten_max = self.forgotten_max.and(Some(ANY_ID));
+        }
+    }
+
+    /// Merges in the producers for which `other`, another state of the same log, has newer or more batches. This state
+    /// lacks them because those batches were deleted.
+    pub(crate) fn complete(&mut self, other: Self) {
+        let weight = |producer: &Producer| (producer.end_offset, producer.batches.len());
+        for (id, producer) in other.by_id {
+            if self.by_id.get(&id).is_none_or(|known| weight(known) < weight(&producer)) {
+                self.by_id.insert(id, producer);
+            }
+        }
+        self.forgotten_max = self.forgotten_max.max(other.forgotten_max);
+    }
+
+    /// Forgets the producers that recorded nothing for `expiry_ms` and have no open transaction. Returns their number.
+    pub(crate) fn expire(&mut self, now_ms: i64, expiry_ms: i64) -> usize {
+        let before = self.by_id.len();
+        self.by_id.retain(|id, producer| {
+            let stays = producer.transaction_start.is_some()
+                || now_ms.saturating_sub(producer.recorded_ms) <= expiry_ms;
+            if !stays {
+                self.forgotten_max = self.forgotten_max.max(Some(*id));
+            }
+            stays
+        });
+        before - self.by_id.len()
+    }
+
+    /// A planted bug: caches only four batches per producer.
+    #[cfg(feature = "planted-bugs")]
+    pub(crate) fn forget_fifth_batches(&mut self) {
+        for producer in self.by_id.values_mut().filter(|producer| producer.batches.len() == BATCHES_MAX) {
+            producer.batches.pop_front();
+        }
+    }
+
+    /// Returns whether any state comes from batches at or after `end`. If so, truncating there requires a rebuild from
+    /// a snapshot and the remaining batches.
+    pub(crate) fn reaches_beyond(&self, end: Offset) -> bool {
+        self.by_id.values().any(|producer| producer.end_offset > end)
+    }
+
+    /// Returns the known producers by ascending id.
+    pub(crate) fn facts(&self) -> Vec<ProducerFacts> {
+        let facts = |(producer_id, producer): (&i64, &Producer)| ProducerFacts {
+            producer_id: *producer_id,
+            epoch: producer.epoch,
+            last_sequence: producer.batches.back().map(|newest| newest.last_sequence),
+            recorded_ms: producer.recorded_ms,
+            transaction_start: producer.transaction_start,
+        };
+        self.by_id.iter().map(facts).collect()
+    }
+
+    /// Returns whether the log currently has state for this producer.
+    pub(crate) fn know(&self, producer_id: i64) -> bool {
+        self.by_id.contains_key(&producer_id)
+    }
+
+    /// Where the oldest open transaction begins.
+    pub(crate) fn first_open_transaction(&self) -> Option<Offset> {
+        self.by_id.values().filter_map(|producer| producer.transaction_start).min()
+    }
+
+    /// Returns the number of known producers.
+    #[cfg(test)]
+    pub(crate) fn len(&self) -> usize {
+        self.by_id.len()
+    }
+
+    /// Whether no producer is known and none was forgotten: there is nothing to persist.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_id.is_empty() && self.forgotten_max.is_none()
+    }
+}
+
+/// Returns the next sequence number, wrapping from 2³¹−1 to 0.
+fn sequence_after(sequence: i32) -> i32 {
+    sequence.checked_add(1).unwrap_or(0)
+}
+
+fn in_sequence(header: &BatchHeader, expected: i32, is_known: bool) -> Result<Verdict, AppendError> {
+    if header.base_sequence == expected {
+        return Ok(Verdict::Append);
+    }
+    Err(AppendError::OutOfOrderSequence {
+        producer_id: header.producer_id,
+        producer_epoch: header.producer_epoch,
+        sequence: header.base_sequence,
+        expected,
+        is_known,
+    })
+}
+
+#[cfg(test)]
+mod tests;

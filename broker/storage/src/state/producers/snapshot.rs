@@ -1,0 +1,159 @@
+//! The on-disk encoding of producer state: a complete snapshot file, and the delta against a snapshot that the
+//! checkpoint stores. Decoding either returns exactly what was written or fails. The state can always be rebuilt from
+//! the batches.
+
+use super::{ANY_ID, BATCHES_MAX, CachedBatch, Producer, Producers};
+use crate::decode::{Cursor, DecodeError, count_of, seal, unseal};
+use cairn_base::ids::Offset;
+use std::collections::VecDeque;
+
+const FILE_MAGIC: [u8; 4] = *b"CPRD";
+const FILE_VERSION: u8 = 1;
+/// Minimum encoded size of a producer: id, epoch, end, transaction start, time, batch count.
+const PRODUCER_BYTES_MIN: usize = 8 + 2 + 8 + 8 + 8 + 1;
+/// Encodes an absent offset or time.
+const NONE: i64 = -1;
+/// The values of the byte that describes forgotten producers. The last needs feature level 2, and the id follows it.
+const NONE_FORGOTTEN: u8 = 0;
+const ANY_FORGOTTEN: u8 = 1;
+const FORGOTTEN_UP_TO: u8 = 2;
+
+impl Producers {
+    /// Encodes the snapshot file of the state at log end offset `end`.
+    pub(crate) fn encode_snapshot(&self, end: Offset) -> Vec<u8> {
+        let mut out = Vec::new();
+        out.extend_from_slice(&FILE_MAGIC);
+        out.push(FILE_VERSION);
+        out.extend_from_slice(&end.get().to_le_bytes());
+        self.encode_since(Offset::ZERO, &mut out);
+        seal(out)
+    }
+
+    /// Decodes a snapshot file of the state at log end offset `end`.
+    ///
+    /// # Errors
+    /// The file is corrupt, has another version or is for another offset.
+    pub(crate) fn decode_snapshot(sealed: &[u8], end: Offset) -> Result<Self, DecodeError> {
+        let mut bytes = Cursor::new(unseal(sealed)?);
+        if bytes.array()? != FILE_MAGIC {
+            return Err(bytes.error("this is not a producer snapshot"));
+        }
+        if bytes.u8()? != FILE_VERSION {
+            return Err(bytes.error("unsupported producer snapshot version"));
+        }
+        if bytes.i64()? != end.get() {
+            return Err(bytes.error("the producer snapshot is for another offset"));
+        }
+        let mut producers = Self::default();
+        producers.decode_onto(&mut bytes)?;
+        if producers.reaches_beyond(end) {
+            return Err(bytes.error("a producer snapshot reaches beyond its own offset"));
+        }
+        bytes.finish()?;
+        Ok(producers)
+    }
+
+    /// Appends the producers that have a batch after `since`. Together with a snapshot at `since` they form the
+    /// complete state, except that producers that expired in between reappear (and expire again). Adds no checksum.
+    pub(crate) fn encode_since(&self, since: Offset, out: &mut Vec<u8>) {
+        let changed = || self.by_id.iter().filter(|(_, producer)| producer.end_offset > since);
+        match self.forgotten_max {
+            None => out.push(NONE_FORGOTTEN),
+            Some(ANY_ID) => out.push(ANY_FORGOTTEN),
+            Some(id) => {
+                out.push(FORGOTTEN_UP_TO);
+                out.extend_from_slice(&id.to_le_bytes());
+            }
+        }
+        out.extend_from_slice(&count_of(changed().count()));
+        for (id, producer) in changed() {
+            out.extend_from_slice(&id.to_le_bytes());
+            encode_producer(producer, out);
+        }
+    }
+
+    /// Decodes what [`Producers::encode_since`] wrote and applies it to this state.
+    ///
+    /// # Errors
+    /// The data ends early or describes an impossible state. Part of it may have been applied.
+    pub(crate) fn decode_onto(&mut self, bytes: &mut Cursor<'_>) -> Result<(), DecodeError> {
+        let forgotten_max = match bytes.u8()? {
+            NONE_FORGOTTEN => None,
+            ANY_FORGOTTEN => Some(ANY_ID),
+            FORGOTTEN_UP_TO => Some(bytes.i64()?),
+            _ => return Err(bytes.error("the byte that describes forgotten producers is not 0, 1 or 2")),
+        };
+        self.forgotten_max = self.forgotten_max.max(forgotten_max);
+        let count = bytes.count(PRODUCER_BYTES_MIN)?;
+        let mut last_id = NONE;
+        for _ in 0..count {
+            let before = *bytes;
+            let id = bytes.i64()?;
+            if id <= last_id {
+                return Err(before.error("producer ids are negative or do not increase"));
+            }
+            last_id = id;
+            self.by_id.insert(id, decode_producer(bytes)?);
+        }
+        Ok(())
+    }
+}
+
+fn encode_producer(producer: &Producer, out: &mut Vec<u8>) {
+    out.extend_from_slice(&producer.epoch.to_le_bytes());
+    out.extend_from_slice(&producer.end_offset.get().to_le_bytes());
+    out.extend_from_slice(&producer.transaction_start.map_or(NONE, Offset::get).to_le_bytes());
+    out.extend_from_slice(&producer.recorded_ms.to_le_bytes());
+    // At most BATCHES_MAX.
+    out.push(u8::try_from(producer.batches.len()).unwrap_or(u8::MAX));
+    for batch in &producer.batches {
+        out.extend_from_slice(&batch.base_sequence.to_le_bytes());
+        out.extend_from_slice(&batch.last_sequence.to_le_bytes());
+        out.extend_from_slice(&batch.base_offset.get().to_le_bytes());
+        out.extend_from_slice(&batch.end_offset.get().to_le_bytes());
+        out.push(u8::from(batch.append_time_ms.is_some()));
+        out.extend_from_slice(&batch.append_time_ms.unwrap_or(NONE).to_le_bytes());
+    }
+}
+
+fn decode_producer(bytes: &mut Cursor<'_>) -> Result<Producer, DecodeError> {
+    let start = *bytes;
+    let epoch = bytes.i16()?;
+    let end_offset = Offset(bytes.i64()?);
+    let transaction_start = match bytes.i64()? {
+        NONE => None,
+        offset if (0..end_offset.get()).contains(&offset) => Some(Offset(offset)),
+        _ => return Err(start.error("a transaction begins outside the log")),
+    };
+    let recorded_ms = bytes.i64()?;
+    let count = usize::from(bytes.u8()?);
+    if count > BATCHES_MAX || epoch < 0 || end_offset.get() <= 0 {
+        return Err(start.error("a producer's epoch, end or count of batches is out of range"));
+    }
+    let mut batches: VecDeque<CachedBatch> = VecDeque::with_capacity(count);
+    for _ in 0..count {
+        let before = *bytes;
+        let batch = decode_batch(bytes)?;
+        let floor = batches.back().map_or(Offset::ZERO, |last| last.end_offset);
+        if batch.base_offset < floor || batch.end_offset > end_offset {
+            return Err(before.error("a producer's batches overlap or reach beyond its end"));
+        }
+        batches.push_back(batch);
+    }
+    Ok(Producer { epoch, batches, end_offset, transaction_start, recorded_ms })
+}
+
+fn decode_batch(bytes: &mut Cursor<'_>) -> Result<CachedBatch, DecodeError> {
+    let start = *bytes;
+    let (base_sequence, last_sequence) = (bytes.i32()?, bytes.i32()?);
+    let (base_offset, end_offset) = (Offset(bytes.i64()?), Offset(bytes.i64()?));
+    let append_time_ms = match (bytes.u8()?, bytes.i64()?) {
+        (0, _) => None,
+        (1, time_ms) => Some(time_ms),
+        _ => return Err(start.error("a flag is neither 0 nor 1")),
+    };
+    if base_sequence < 0 || last_sequence < 0 || base_offset.get() < 0 || end_offset <= base_offset {
+        return Err(start.error("a batch's sequences or offsets are out of range"));
+    }
+    Ok(CachedBatch { base_sequence, last_sequence, base_offset, end_offset, append_time_ms })
+}

@@ -1,0 +1,70 @@
+//! Chooses the segments that retention deletes. Reads no clock and does no I/O. Only whole segments entirely below the
+//! high watermark are chosen (I39), oldest first. The active segment is chosen only if nothing was appended for the
+//! whole retention time.
+
+use crate::LogOptions;
+use cairn_base::ids::Offset;
+
+/// The properties of a segment that retention uses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SegmentFacts {
+    /// The end of its records: the next segment's base.
+    pub end: Offset,
+    /// Bytes of its records.
+    pub bytes: u64,
+    /// The greatest timestamp of its records; negative if none has one.
+    pub max_timestamp_ms: i64,
+    /// When the last batch was written into it, by this machine's wall clock.
+    pub last_append_ms: i64,
+}
+
+impl SegmentFacts {
+    /// Returns the time of the newest record. The append time caps it, so that a future client timestamp cannot keep
+    /// the segment indefinitely. A past timestamp is used as is, as the topic's owner expects for backfilled data.
+    fn newest_ms(&self) -> i64 {
+        if self.max_timestamp_ms < 0 {
+            self.last_append_ms
+        } else {
+            self.max_timestamp_ms.min(self.last_append_ms)
+        }
+    }
+}
+
+/// Returns the log start offset after deleting segments by size and age, or `None` if all are kept.
+///
+/// `segments` are in order, the active one last. `now_ms` is `None` while the wall clock is not trusted, which disables
+/// deletion by age. By size, the oldest segment is deleted while the log would still hold `retention_bytes` without it.
+/// The active segment's age is based on its append time, so newly appended records are kept for a while whatever their
+/// timestamps.
+pub(crate) fn start_after_retention(
+    segments: &[SegmentFacts],
+    options: &LogOptions,
+    high_watermark: Offset,
+    now_ms: Option<i64>,
+) -> Option<Offset> {
+    let active = segments.len().checked_sub(1)?;
+    let mut total_bytes = segments.iter().fold(0_u64, |sum, segment| sum.saturating_add(segment.bytes));
+    let mut start = None;
+    for (index, segment) in segments.iter().enumerate() {
+        if segment.end > high_watermark {
+            break;
+        }
+        let is_active = index == active;
+        let remaining_bytes = total_bytes.saturating_sub(segment.bytes);
+        let too_large = !is_active && options.retention_bytes.is_some_and(|limit| remaining_bytes >= limit);
+        let newest_ms = if is_active { segment.last_append_ms } else { segment.newest_ms() };
+        let too_old = options
+            .retention_ms
+            .zip(now_ms)
+            .is_some_and(|(limit, now)| now.saturating_sub(newest_ms) > limit);
+        if !too_large && !too_old {
+            break;
+        }
+        total_bytes = remaining_bytes;
+        start = Some(segment.end);
+    }
+    start
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,289 @@
+//! The public handle of a store, which holds all logs of one directory.
+
+use crate::{
+    AppendError, ClockErrors, DeletionCause, Log, LogOptions, OpenError, RecoveryReport, StoreFailure,
+    StoreListener, StoreOptions, StoreStatus, TruncateError,
+    engine::{Doomed, Engine, LogCore},
+    journal::frame::FrameBody,
+    state::LogState,
+};
+use cairn_base::{
+    clock::{Monotonic, SharedClock},
+    ids::{LogId, Offset},
+    levels::FeatureLevel,
+};
+use cairn_disk::{DiskResult, SharedDisk};
+use std::{
+    path::PathBuf,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+/// Determines which thread commits the journal's groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CommitDriver {
+    /// The store's own writer thread.
+    Thread,
+    /// The caller of [`Store::step`], for tests and simulations. An append that would wait for journal space steps by
+    /// itself.
+    Stepped,
+}
+
+/// The arguments of [`Store::open`].
+#[derive(Clone)]
+pub struct StoreSetup {
+    /// The file system.
+    pub disk: SharedDisk,
+    /// The store's directory; created if it is missing (its parent must exist).
+    pub path: PathBuf,
+    /// Sizes and intervals.
+    pub options: StoreOptions,
+    /// The source of wall-clock and monotonic time.
+    pub clock: SharedClock,
+    /// Which thread commits the journal's groups.
+    pub driver: CommitDriver,
+    /// Receives notifications of durable ends and of a failure.
+    pub listener: Arc<dyn StoreListener>,
+}
+
+/// All logs of one directory. Cheap to clone.
+#[derive(Clone)]
+pub struct Store {
+    engine: Arc<Engine>,
+}
+
+impl std::fmt::Debug for Store {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Store").field("path", &self.engine.files.path).finish_non_exhaustive()
+    }
+}
+
+impl Store {
+    /// Opens or creates the store: loads the checkpoint, replays the journal's tail and starts a new journal file
+    /// generation. Blocks.
+    ///
+    /// # Errors
+    /// An I/O operation failed, a file's format is newer than this build, or corruption makes the logs unrecoverable.
+    pub fn open(setup: StoreSetup) -> Result<(Store, RecoveryReport), OpenError> {
+        let (engine, report) = crate::recovery::open(setup)?;
+        Ok((Store { engine }, report))
+    }
+
+    #[cfg(test)]
+    pub(crate) fn engine(&self) -> &Arc<Engine> {
+        &self.engine
+    }
+
+    /// The level whose file formats the store may write.
+    pub fn level(&self) -> FeatureLevel {
+        self.engine.level.get()
+    }
+
+    /// Allows the file formats of `level`. The caller must first have recorded that level durably in `cairn.meta`.
+    pub fn raise_level(&self, level: FeatureLevel) {
+        self.engine.level.raise(level);
+    }
+
+    /// Returns the ids of all logs, ascending.
+    pub fn log_ids(&self) -> Vec<LogId> {
+        self.engine.logs.read().keys().copied().collect()
+    }
+
+    /// Returns the log, if it exists.
+    pub fn log(&self, id: LogId) -> Option<Log> {
+        let core = self.engine.logs.read().get(&id).cloned()?;
+        Some(Log::new(Arc::clone(&self.engine), core))
+    }
+
+    /// Creates a log, or returns it if it exists. Queues a frame without waiting for it, and creates no file.
+    ///
+    /// # Errors
+    /// The directory is fenced, the store is closed, or a log with this id is still being deleted.
+    pub fn create_log(&self, id: LogId, start: Offset, options: LogOptions) -> Result<Log, AppendError> {
+        let engine = &self.engine;
+        let mut logs = engine.logs.write();
+        if let Some(core) = logs.get(&id) {
+            return Ok(Log::new(Arc::clone(engine), Arc::clone(core)));
+        }
+        if let Some(failure) = engine.journal.failure() {
+            return Err(failure.into());
+        }
+        if engine.is_closed() {
+            return Err(AppendError::Closed("the store is closed"));
+        }
+        if engine.deleted.lock().contains_key(&id) {
+            return Err(AppendError::Closed("the log of this id is still being deleted"));
+        }
+        let core = LogCore::new(id, LogState::new(start, options));
+        engine.insert(&mut logs, &core);
+        let queued = engine.enqueue(id, &mut core.state.lock(), FrameBody::Create { start });
+        if let Err(failure) = queued {
+            logs.remove(&id);
+            engine.commits.remove(id);
+            return Err(failure.into());
+        }
+        Ok(Log::new(Arc::clone(engine), core))
+    }
+
+    /// Deletes a log: queues its delete frame and closes its handles. [`Store::maintain`] removes its files once the
+    /// frame is synced. Deleting a log that does not exist is not an error.
+    ///
+    /// # Errors
+    /// The directory is fenced, or the store is closed.
+    pub fn delete_log(&self, id: LogId, cause: DeletionCause) -> Result<(), TruncateError> {
+        let engine = &self.engine;
+        let Some(core) = engine.logs.read().get(&id).cloned() else { return Ok(()) };
+        let _changing = core.changing.lock();
+        let mut state = core.state.lock();
+        if state.closed {
+            return Ok(());
+        }
+        if engine.is_closed() {
+            return Err(TruncateError::Closed);
+        }
+        let sequence = engine.enqueue(id, &mut state, FrameBody::Delete { cause })?;
+        state.closed = true;
+        for open in state.segments.iter().filter_map(|segment| segment.open.upgrade()) {
+            engine.files.forget(&open);
+        }
+        // Checkpoints rely on this order: a log is in `deleted` before one can cover its delete frame, and before it
+        // leaves the table.
+        engine.deleted.lock().insert(id, cause);
+        drop(state);
+        engine.logs.write().remove(&id);
+        engine.commits.remove(id);
+        engine.doomed.lock().push(Doomed { sequence, log: id, file: None });
+        Ok(())
+    }
+
+    /// Waits until everything queued before this call is synced. With [`CommitDriver::Stepped`], commits the groups
+    /// itself.
+    ///
+    /// # Errors
+    /// The directory is fenced.
+    pub fn sync(&self) -> Result<(), StoreFailure> {
+        self.engine.wait_synced(self.engine.journal.next_sequence())?;
+        // Check even if nothing was queued: after a failure, no operation may report success (I33).
+        self.failure().map_or(Ok(()), Err)
+    }
+
+    /// Commits one group. Returns `false` if there was nothing to do. Only for [`CommitDriver::Stepped`].
+    pub fn step(&self) -> bool {
+        self.engine.driver == CommitDriver::Stepped && self.engine.journal.step()
+    }
+
+    /// Runs one blocking maintenance round: write-back, journal file preparation, a checkpoint if one is due, journal
+    /// recycling, and removal of deleted files. If another thread is already removing files, waits for it. Returns the
+    /// maximum delay until the next call, or `None` if none is needed before the next append.
+    pub fn maintain(&self) -> Option<Duration> {
+        self.engine.maintain()
+    }
+
+    /// Writes a checkpoint now, if anything changed since the last one.
+    ///
+    /// # Errors
+    /// The directory is fenced.
+    pub fn checkpoint(&self) -> Result<(), StoreFailure> {
+        self.engine.write_checkpoint().map(|_| ())
+    }
+
+    /// Clears a log's suspect flag. Call it when any records that the log lost are restored, or exist on no replica.
+    /// Until then every recovery report lists the log as suspect, however the previous process ended.
+    pub fn trust(&self, log: LogId) {
+        let engine = &self.engine;
+        let Some(core) = engine.logs.read().get(&log).cloned() else { return };
+        let mut state = core.state.lock();
+        if std::mem::take(&mut state.suspect) {
+            engine.touch(log, &mut state);
+            engine.checkpoint_wanted.store(true, Ordering::Release);
+        }
+    }
+
+    /// Runs another write that startup or shutdown needs on this file system. On a full disk, retries it once with the
+    /// reserved space.
+    ///
+    /// # Errors
+    /// Those of `run`.
+    pub fn with_reserve<T>(&self, run: impl FnMut() -> DiskResult<T>) -> DiskResult<T> {
+        self.engine.reserve.with_space(run)
+    }
+
+    /// Returns the journal's batch size limit if `bytes` exceeds it.
+    pub fn beyond_journal(&self, bytes: usize) -> Option<usize> {
+        self.engine.too_large(bytes)
+    }
+
+    /// Returns the failure that fenced the directory, if any.
+    pub fn failure(&self) -> Option<StoreFailure> {
+        self.engine.journal.failure()
+    }
+
+    /// Returns whether anything may be deleted by age now. This is false for a while after the wall clock jumps.
+    pub fn trusts_age(&self) -> bool {
+        self.engine.trusted_wall_ms().is_some()
+    }
+
+    /// Returns the wall clock's errors before its jumps, for correcting a timestamp before computing an age.
+    pub fn clock_errors(&self) -> ClockErrors {
+        self.engine.clock_watch.lock().errors()
+    }
+
+    /// Returns a message for operators if the wall clock is not trusted.
+    pub fn clock_problem(&self) -> Option<String> {
+        self.engine.clock_watch.lock().problem()
+    }
+
+    /// Returns when an append was last rejected for lack of space.
+    pub fn refused_at(&self) -> Option<Monotonic> {
+        self.engine.refusals.last()
+    }
+
+    /// Returns whether the disk has room for a segment's largest allocation step, on top of a full reserve. Queries the
+    /// file system.
+    pub fn has_space(&self) -> bool {
+        let (files, options) = (&self.engine.files, &self.engine.options);
+        self.engine.check_reserve().is_ok()
+            && files.disk.free_bytes(&files.path).is_ok_and(|free| free >= options.allocate_bytes_max)
+    }
+
+    /// Returns the store's current status.
+    pub fn status(&self) -> StoreStatus {
+        let engine = &self.engine;
+        let cores: Vec<_> = engine.logs.read().values().cloned().collect();
+        let mut status = StoreStatus {
+            logs: cores.len(),
+            journal_bytes_uncheckpointed: engine.journal.uncheckpointed_bytes(),
+            open_segments: engine.files.open_count(),
+            checkpoints: engine.checkpoints_written.load(Ordering::Relaxed),
+            reserve_present: engine.reserve.is_present(),
+            compaction: engine.compactor.status(),
+            scrub: engine.scrubber.status(),
+            ..StoreStatus::default()
+        };
+        for core in cores {
+            let state = core.state.lock();
+            status.log_bytes += state.size_bytes();
+            status.suspect_logs.extend(state.suspect.then_some(core.id));
+            status.damaged.extend(state.damaged.iter().map(|range| (core.id, range.clone())));
+        }
+        status
+    }
+
+    /// Makes everything durable, writes producer snapshots and a checkpoint, and stops the writer thread. Afterwards
+    /// appends are rejected, but reads still work. Idempotent.
+    ///
+    /// # Errors
+    /// The directory was fenced before or during the call.
+    pub fn close(&self) -> Result<(), StoreFailure> {
+        let engine = &self.engine;
+        engine.closed.store(true, Ordering::Release);
+        // A writer that saw the store open queues its frame before it releases the log's `changing` lock.
+        let cores: Vec<_> = engine.logs.read().values().cloned().collect();
+        for core in cores {
+            drop(core.changing.lock());
+        }
+        engine.wait_synced(engine.journal.next_sequence())?;
+        engine.write_checkpoint()?;
+        engine.journal.close()
+    }
+}

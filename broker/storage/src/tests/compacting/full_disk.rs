@@ -1,0 +1,75 @@
+//! Compaction frees space, so it must work on a nearly full disk. If there is too little space, it must not keep
+//! rereading the log in vain.
+
+use super::*;
+use cairn_disk::{DiskError, DiskErrorKind, DiskResult};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+fn no_space<T>(path: &Path) -> DiskResult<T> {
+    let (path, detail) = (path.to_path_buf(), "injected by the test".to_string());
+    Err(DiskError { kind: DiskErrorKind::NoSpace, operation: "allocate space in", path, detail })
+}
+
+/// A store with a log that is due for compaction, on a disk that has no space for the files that `refuses` selects.
+fn due_on(refuses: impl Fn(&Path) -> bool + Send + Sync + 'static) -> (tempfile::TempDir, Store, Log) {
+    let directory = tempfile::tempdir().expect("a directory");
+    let ask = move |step: Step, path: &Path| {
+        if step == Step::Allocate && refuses(path) { no_space(path) } else { Ok(()) }
+    };
+    let setup =
+        setup_on(AskingDisk::shared(OsDisk::shared(), ask), &directory.path().join("data"), options());
+    let (store, _) = Store::open(setup).expect("the store opens");
+    let log = store.create_log(LOG, Offset::ZERO, compacted()).expect("created");
+    write(&log, 200);
+    store.sync().expect("synced");
+    log.note_high_watermark(log.durable());
+    (directory, store, log)
+}
+
+/// Whether this is a compaction output, whose file name has a version.
+fn is_of_a_round(path: &Path) -> bool {
+    let has_version = path.file_stem().is_some_and(|stem| stem.to_string_lossy().contains('.'));
+    has_version && path.extension().is_some_and(|extension| extension == "log")
+}
+
+/// How much compaction has read after many rounds of background work.
+fn bytes_read(store: &Store) -> u64 {
+    for _ in 0..50 {
+        store.maintain();
+    }
+    store.status().compaction.bytes_read
+}
+
+#[test]
+fn compaction_needs_no_more_space_than_its_output() {
+    let (_directory, store, _log) = due_on(|_| false);
+    let once = bytes_read(&store);
+    let was_refused = AtomicBool::new(false);
+    // Fail the first, large allocation.
+    let refuses = move |path: &Path| is_of_a_round(path) && !was_refused.swap(true, Ordering::Relaxed);
+    let (_directory, store, log) = due_on(refuses);
+    assert_eq!(bytes_read(&store), once, "no round was wasted");
+    assert!(store.status().compaction.rounds > 0 && read_all(&log).len() < 100);
+}
+
+#[test]
+fn log_is_not_reread_after_no_space_until_space_is_freed() {
+    let (_directory, store, log) = due_on(is_of_a_round);
+    let read = bytes_read(&store);
+    assert!(read > 0 && store.status().compaction.rounds == 0);
+    assert_eq!((bytes_read(&store), read_all(&log).len()), (read, 200));
+}
+
+#[test]
+fn compaction_reads_nothing_while_the_reserve_is_missing() {
+    let is_full = Arc::new(AtomicBool::new(false));
+    let full = Arc::clone(&is_full);
+    let (_directory, store, _log) =
+        due_on(move |path| path.ends_with("reserve") && full.load(Ordering::Relaxed));
+    is_full.store(true, Ordering::Relaxed);
+    assert!(store.with_reserve(|| no_space::<()>(Path::new("data"))).is_err());
+    assert!(!store.status().reserve_present);
+    assert_eq!(bytes_read(&store), 0);
+    is_full.store(false, Ordering::Relaxed);
+    assert!(bytes_read(&store) > 0 && store.status().compaction.rounds > 0);
+}

@@ -1,0 +1,155 @@
+//! Verifies one segment: every batch below the end that the checkpoint records, and only zeros after it.
+
+use super::Verification;
+use crate::{
+    OpenError, VerifyDamage,
+    segment::{
+        Segment,
+        resync::readable_behind,
+        scan::{Paging, Stretch, Walk, WalkError},
+    },
+    state::epochs::EpochCache,
+};
+use cairn_base::ids::Offset;
+use cairn_disk::{Caching, DiskErrorKind, DiskFile, OpenMode};
+use cairn_record::{BatchHeader, HEADER_BYTES};
+use std::path::Path;
+
+/// Bytes read at a time after the end.
+const PIECE_BYTES: usize = 1 << 20;
+/// Bytes between two reports of progress.
+const PROGRESS_BYTES: u64 = 8 << 20;
+
+/// A segment file and the state to verify it against.
+pub(super) struct SegmentCheck<'a> {
+    pub(super) path: &'a Path,
+    pub(super) segment: &'a Segment,
+    pub(super) epochs: &'a EpochCache,
+    /// The offset to which the journal truncates the log.
+    pub(super) cut: Offset,
+    /// Whether the journal holds batches that are stored after the end, or will be after replay.
+    pub(super) may_have_more: bool,
+}
+
+impl SegmentCheck<'_> {
+    pub(super) fn run(&self, verification: &mut Verification<'_>) -> Result<(), OpenError> {
+        verification.report.files += 1;
+        let file = match verification.disk.open(self.path, OpenMode::Read, Caching::Buffered) {
+            Ok(file) => file,
+            Err(error) if error.kind == DiskErrorKind::NotFound => {
+                self.damaged(
+                    verification,
+                    (0, self.segment.base, self.segment.end),
+                    "the segment is missing",
+                );
+                return Ok(());
+            }
+            Err(error) => return Err(error.into()),
+        };
+        self.batches(verification, &*file)?;
+        if self.cut >= self.segment.end && !self.may_have_more {
+            self.zeros(verification, &*file)?;
+        }
+        Ok(())
+    }
+
+    fn damaged(
+        &self,
+        verification: &mut Verification<'_>,
+        (position, from, to): (u64, Offset, Offset),
+        detail: &str,
+    ) {
+        verification.report.damage.push(VerifyDamage {
+            file: self.path.to_path_buf(),
+            position,
+            offsets: Some((from, to)),
+            detail: detail.to_string(),
+        });
+    }
+
+    fn stretch(&self, position: u64, offset: Offset) -> Stretch {
+        Stretch {
+            position,
+            offset,
+            limit: self.segment.bytes,
+            trusted_from: u64::MAX,
+            gapless: self.segment.gapless,
+            end: self.segment.end,
+            paging: Paging::Read,
+        }
+    }
+
+    fn batches(&self, verification: &mut Verification<'_>, file: &dyn DiskFile) -> Result<(), OpenError> {
+        let mut walk = Walk::new(file, self.stretch(0, self.segment.base));
+        let mut reported = 0;
+        while walk.offset < self.cut {
+            match self.next(&mut walk) {
+                Ok(true) => verification.report.batches += 1,
+                Ok(false) => break,
+                Err(WalkError::Disk(error)) => return Err(error.into()),
+                Err(WalkError::WouldBlock) => break,
+                Err(WalkError::Bad(bad)) => {
+                    let whole = self.stretch(0, self.segment.base);
+                    let indexed = |position| self.segment.index.first_behind(position);
+                    let (offset, position) = readable_behind(file, whole, &bad, indexed);
+                    self.damaged(verification, (bad.position, bad.offset, offset), &bad.detail);
+                    walk = Walk::new(file, self.stretch(position, offset));
+                }
+            }
+            if walk.position - reported >= PROGRESS_BYTES {
+                verification.read_bytes(self.path, walk.position - reported);
+                reported = walk.position;
+            }
+        }
+        verification.read_bytes(self.path, walk.position.saturating_sub(reported));
+        Ok(())
+    }
+
+    fn next(&self, walk: &mut Walk<'_>) -> Result<bool, WalkError> {
+        let Some(header) = walk.peek()? else { return Ok(false) };
+        walk.batch(&header, self.epochs.epoch_of(&header))?;
+        walk.pass(&header);
+        Ok(true)
+    }
+
+    /// Returns whether the log's next batch is stored after the end, because a broker was killed before it journaled
+    /// the batch. Recovery does not read there, so neither the checkpoint nor the journal need record it. A flipped bit
+    /// cannot turn zeros into a batch.
+    fn has_lost_append(&self, file: &dyn DiskFile) -> Result<bool, OpenError> {
+        let mut bytes = [0; HEADER_BYTES];
+        let read = file.read_at(self.segment.bytes, &mut bytes)?;
+        let header = BatchHeader::parse(bytes.get(..read).unwrap_or_default());
+        Ok(header.is_ok_and(|header| header.base_offset >= self.segment.end.get()))
+    }
+
+    /// Verifies that only zeros follow the end. Data left by a crash is not corruption: it stays, across any number of
+    /// restarts, until the next append truncates it.
+    fn zeros(&self, verification: &mut Verification<'_>, file: &dyn DiskFile) -> Result<(), OpenError> {
+        let (mut position, length) = (self.segment.bytes, file.len()?);
+        let mut piece = vec![0; PIECE_BYTES];
+        while position < length {
+            let read = file.read_at(position, &mut piece)?;
+            let bytes = piece.get(..read).unwrap_or_default();
+            if let Some(at) = bytes.iter().position(|byte| *byte != 0) {
+                let at = position + at as u64;
+                let detail = "a byte after the end of the log is not zero";
+                let is_left = !verification.clean || self.segment.cut_due || self.has_lost_append(file)?;
+                if is_left {
+                    verification.note(format!(
+                        "{} at byte {at}: {detail}; the next append truncates it",
+                        self.path.display()
+                    ));
+                } else {
+                    verification.damage(self.path, at, detail);
+                }
+                return Ok(());
+            }
+            if read == 0 {
+                return Ok(());
+            }
+            position += read as u64;
+            verification.read_bytes(self.path, read as u64);
+        }
+        Ok(())
+    }
+}

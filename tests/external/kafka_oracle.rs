@@ -1,0 +1,69 @@
+//! Uses Apache Kafka as an oracle. The same valid and invalid requests go to a real Apache Kafka and a real Cairn
+//! broker. The responses must match field by field, except for a list of intended differences, each with its reason. An
+//! unlisted difference fails the test, and so does a listed one that no longer occurs.
+//!
+//! ```text
+//! cases/*.rs ─► Side (Apache Kafka) ─► replies, normalised ─┐
+//!          └──► Side (Cairn)        ─► replies, normalised ─┴► differences ── wanted.txt ─► none may be left
+//! ```
+//!
+//! `docs/kafka-differences.md` describes the differences that a user can meet: update it together with `wanted.txt`.
+//!
+//! Error messages, addresses, times and broker-generated ids are not compared, except that the same id must recur in
+//! the same places.
+//!
+//! `CAIRN_KAFKA` names a program that runs Apache Kafka: `$CAIRN_KAFKA start --port P --set KEY=VALUE` prints the address
+//! that it listens on, and keeps everything under the directory that `KAFKA_PEER_DIR` names.
+
+mod cases;
+mod comparison;
+mod peer;
+mod reply;
+mod side;
+mod wanted;
+
+use anyhow::{Context as _, Result, ensure};
+use cairn_tests::scene::{Scene, stop_cleanly};
+use cases::STOPPED;
+use comparison::{differences, never_asked, summary};
+use peer::ApacheKafka;
+use side::Side;
+
+/// Matches the Apache Kafka configuration: no initial rebalance delay, and a small offsets topic.
+const CAIRN_ARGUMENTS: [&str; 4] =
+    ["--group-initial-rebalance-delay-ms", "0", "--offsets-topic-partitions", "8"];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_reply_is_that_of_apache_kafka_or_a_wanted_difference() -> Result<()> {
+    let apache = tokio::task::block_in_place(ApacheKafka::start)?;
+    let scene = Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+    let command =
+        CAIRN_ARGUMENTS.iter().fold(scene.small_broker(), |command, argument| command.argument(*argument));
+    let broker = tokio::task::block_in_place(|| command.start())?;
+
+    let mut theirs = Side::open("Apache Kafka", apache.address()).await?;
+    let mut ours = Side::open("Cairn", broker.kafka_address()).await?;
+    let (asked_them, asked_us) = tokio::join!(cases::ask_all(&mut theirs), cases::ask_all(&mut ours));
+    asked_them.context("asking Apache Kafka")?;
+    asked_us.context("asking Cairn")?;
+
+    let (theirs, ours) = (theirs.into_transcript(), ours.into_transcript());
+    if let Ok(path) = std::env::var("KAFKA_ORACLE_TRANSCRIPTS") {
+        std::fs::write(format!("{path}.apache"), side::as_text(&theirs))?;
+        std::fs::write(format!("{path}.cairn"), side::as_text(&ours))?;
+    }
+    let stopped: Vec<_> = theirs.iter().chain(&ours).filter(|entry| entry.asked.ends_with(STOPPED)).collect();
+    println!("{} replies of each side", theirs.len());
+    let found = differences(&theirs, &ours);
+    let judged = wanted::judge(&found, &wanted::list()?);
+    ensure!(
+        judged.unwanted.is_empty() && judged.stale.is_empty() && stopped.is_empty(),
+        "scenes that could not go on: {stopped:#?}\n{} differences are not wanted:\n{}\nwanted differences that do not occur: {:#?}",
+        judged.unwanted.len(),
+        summary(&judged.unwanted),
+        judged.stale,
+    );
+    let never_asked = never_asked(&theirs);
+    ensure!(cases::only().is_some() || never_asked.is_empty(), "no scene asks for {never_asked:?}");
+    tokio::task::block_in_place(|| stop_cleanly(broker))
+}

@@ -1,0 +1,98 @@
+//! The test scenarios. Each is a few related requests, sent in every version that Cairn supports. Scenarios have their
+//! own topics and groups and are independent of each other.
+
+mod administration;
+mod batches;
+mod cluster;
+mod commits;
+mod consuming;
+mod coordinators;
+mod epochs;
+mod groups;
+mod member;
+mod members;
+mod offsets;
+mod placement;
+mod producers;
+mod producing;
+mod sessions;
+mod settings;
+mod topics;
+mod versions;
+
+use super::side::Side;
+use anyhow::Result;
+use cairn_proto::kafka::ApiKey;
+
+/// The note recorded for a scenario that could not continue.
+pub(crate) const STOPPED: &str = "stopped";
+
+macro_rules! scenes {
+    ($side:ident: $($module:ident::$scene:ident),* $(,)?) => {$(
+        let name = stringify!($scene).replace('_', " ");
+        $side.begin(&name);
+        if !is_left_out(&name)
+            && let Err(error) = Box::pin($module::$scene($side)).await
+        {
+            $side.note(STOPPED, [("error".to_owned(), format!("{error:#}"))]);
+        }
+    )*};
+}
+
+/// Returns `KAFKA_ORACLE_ONLY`, a development aid that runs only the scenarios whose names contain it.
+pub(crate) fn only() -> Option<String> {
+    std::env::var("KAFKA_ORACLE_ONLY").ok()
+}
+
+fn is_left_out(scene: &str) -> bool {
+    only().is_some_and(|only| !only.split(',').any(|part| scene.contains(part)))
+}
+
+/// Runs all scenarios, ordered so that the internal group and transaction topics are created late.
+pub(crate) async fn ask_all(side: &mut Side) -> Result<()> {
+    scenes! { side:
+        versions::advertised_versions,
+        versions::connections,
+        cluster::description_of_the_cluster,
+        cluster::metadata,
+        cluster::making_topics_by_asking,
+        topics::creating_topics,
+        topics::deleting_topics,
+        producing::producing,
+        producing::what_is_no_batch,
+        producing::without_acknowledgement,
+        producing::keys_of_compacted_topics,
+        consuming::fetching,
+        consuming::fetching_what_is_not_there,
+        sessions::fetch_sessions,
+        offsets::listing_offsets,
+        epochs::leader_epochs,
+        settings::describing_settings,
+        settings::changing_settings,
+        settings::replacing_settings,
+        administration::more_partitions,
+        administration::deleting_records,
+        administration::directories_and_producers,
+        placement::electing_leaders,
+        placement::moving_partitions,
+        placement::pages_of_partitions,
+        placement::the_quorum,
+        coordinators::finding_coordinators,
+        producers::producer_ids,
+        producers::sequences,
+        members::joining,
+        members::rebalancing,
+        members::static_members,
+        commits::committing,
+        commits::committed_offsets,
+        groups::describing_and_listing,
+        groups::deleting_groups,
+        groups::deleting_offsets,
+    }
+    Ok(())
+}
+
+/// Returns the nearest supported version of an API.
+fn nearest(api: ApiKey, version: i16) -> i16 {
+    version.clamp(*api.served().start(), *api.served().end())
+}

@@ -1,0 +1,228 @@
+//! Settings of topics and brokers as administrators read and change them.
+
+use crate::kafka_oracle::side::Side;
+use anyhow::{Context as _, Result, ensure};
+use cairn_proto::kafka::{
+    ApiKey,
+    alter_configs::{self, AlterConfigsRequest, AlterConfigsResource},
+    describe_configs::{DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse},
+    incremental_alter_configs::{self, AlterableConfig, IncrementalAlterConfigsRequest},
+};
+use std::time::{Duration, Instant};
+
+/// Its settings tell how far a broker knows what was changed.
+const MARKER: &str = "marker";
+const KNOWN_WITHIN: Duration = Duration::from_secs(20);
+
+/// What has settings, by the protocol's number.
+const TOPIC: i8 = 2;
+const BROKER: i8 = 4;
+const LOGGERS: i8 = 8;
+const METRICS: i8 = 16;
+const GROUP: i8 = 32;
+
+const SET: i8 = 0;
+const RESET: i8 = 1;
+const APPEND: i8 = 2;
+const SUBTRACT: i8 = 3;
+
+fn resource(resource_type: i8, name: &str, keys: Option<&[&str]>) -> DescribeConfigsResource {
+    DescribeConfigsResource {
+        resource_type,
+        resource_name: name.into(),
+        configuration_keys: keys.map(|keys| keys.iter().map(|key| (*key).into()).collect()),
+    }
+}
+
+fn settings_of(resource_type: i8, name: &str, keys: Option<&[&str]>) -> DescribeConfigsRequest {
+    DescribeConfigsRequest { resources: vec![resource(resource_type, name, keys)], ..Default::default() }
+}
+
+pub(crate) async fn describing_settings(side: &mut Side) -> Result<()> {
+    side.topic("set", 1, &[("retention.ms", "86400000"), ("cleanup.policy", "compact")]).await?;
+    let some = ["retention.ms", "cleanup.policy", "message.timestamp.type", "compression.type"];
+    let of_a_broker = ["num.partitions", "log.retention.ms", "auto.create.topics.enable"];
+    for version in ApiKey::DescribeConfigs.served() {
+        for (case, resource_type, name, keys) in [
+            ("some of a topic", TOPIC, "set", Some(&some[..])),
+            ("an unknown one", TOPIC, "set", Some(&["no.such"])),
+            ("all of a topic, by no name", TOPIC, "set", Some(&[])),
+            ("all of a topic", TOPIC, "set", None),
+            ("of an unknown topic", TOPIC, "absent", None),
+            ("of a bad name", TOPIC, "a/b", None),
+            ("of an empty name", TOPIC, "", None),
+            ("some of a broker", BROKER, "1", Some(&of_a_broker)),
+            ("of all brokers", BROKER, "", None),
+            ("of an unknown broker", BROKER, "77", None),
+            ("of a broker without a number", BROKER, "one", None),
+            ("of a broker's loggers", LOGGERS, "1", Some(&["root"])),
+            ("of a consumer's metrics", METRICS, "absent", None),
+            ("of a group", GROUP, "absent", None),
+            ("of what has none", 99, "set", None),
+        ] {
+            side.ask(case, version, &settings_of(resource_type, name, keys)).await?;
+        }
+        let synonyms = DescribeConfigsRequest {
+            include_synonyms: true,
+            include_documentation: version >= 3,
+            ..settings_of(TOPIC, "set", Some(&some[..2]))
+        };
+        side.ask("with synonyms", version, &synonyms).await?;
+        let of = |name| resource(TOPIC, name, Some(&some[..1]));
+        for (case, resources) in [
+            ("good and bad together", vec![of("set"), of("absent")]),
+            ("a topic twice", vec![of("set"), of("set")]),
+            ("of nothing", vec![]),
+        ] {
+            side.ask(case, version, &DescribeConfigsRequest { resources, ..Default::default() }).await?;
+        }
+    }
+    Ok(())
+}
+
+type Change<'a> = (&'a str, i8, Option<&'a str>);
+
+fn changed(
+    resource_type: i8,
+    name: &str,
+    rows: &[Change<'_>],
+) -> incremental_alter_configs::AlterConfigsResource {
+    let one = |(name, config_operation, value): &Change<'_>| AlterableConfig {
+        name: (*name).into(),
+        config_operation: *config_operation,
+        value: value.map(Into::into),
+    };
+    let configs = rows.iter().map(one).collect();
+    incremental_alter_configs::AlterConfigsResource { resource_type, resource_name: name.into(), configs }
+}
+
+/// Changes that follow each other on one topic; what they leave is compared behind each.
+fn changes() -> Vec<(&'static str, Vec<Change<'static>>)> {
+    vec![
+        ("set", vec![("retention.ms", SET, Some("90000000"))]),
+        ("appended to a list", vec![("cleanup.policy", APPEND, Some("compact"))]),
+        ("appended to a list again", vec![("cleanup.policy", APPEND, Some("compact"))]),
+        ("taken out of a list", vec![("cleanup.policy", SUBTRACT, Some("delete"))]),
+        ("taken out of a list again", vec![("cleanup.policy", SUBTRACT, Some("delete"))]),
+        ("appended to what is no list", vec![("retention.ms", APPEND, Some("1"))]),
+        ("taken out of what is no list", vec![("retention.ms", SUBTRACT, Some("1"))]),
+        ("an unknown word in a list", vec![("cleanup.policy", APPEND, Some("shred"))]),
+        ("an unknown operation", vec![("retention.ms", 9, Some("1"))]),
+        ("an unknown setting", vec![("no.such", SET, Some("1"))]),
+        ("one that only Apache Kafka has", vec![("unclean.leader.election.enable", SET, Some("false"))]),
+        ("an unknown setting back to its default", vec![("no.such", RESET, None)]),
+        ("a value out of range", vec![("retention.ms", SET, Some("-5"))]),
+        ("a value of the wrong type", vec![("retention.ms", SET, Some("yes"))]),
+        ("an empty value", vec![("retention.ms", SET, Some(""))]),
+        ("no value", vec![("retention.ms", SET, None)]),
+        ("one twice", vec![("retention.ms", SET, Some("1")), ("retention.ms", SET, Some("2"))]),
+        ("a good one and a bad one", vec![("segment.ms", SET, Some("70000")), ("no.such", SET, Some("1"))]),
+        ("back to the default", vec![("retention.ms", RESET, None), ("cleanup.policy", RESET, None)]),
+        ("back to the default again", vec![("retention.ms", RESET, None)]),
+        ("nothing", vec![]),
+    ]
+}
+
+/// Waits until a change made now is known, and with it all that were made before: Apache Kafka answers a change before its
+/// broker knows it.
+async fn all_known(side: &mut Side) -> Result<()> {
+    let asked = settings_of(TOPIC, MARKER, Some(&["retention.ms"]));
+    let value = |answer: &DescribeConfigsResponse| {
+        let config = answer.results.first().and_then(|result| result.configs.first());
+        config.and_then(|config| config.value.as_ref()?.parse::<i64>().ok()).context("a number")
+    };
+    let next = value(&side.kafka.call(4, &asked).await?)? + 1;
+    let (next_text, name) = (next.to_string(), "retention.ms");
+    let resources = vec![changed(TOPIC, MARKER, &[(name, SET, Some(&next_text))])];
+    side.kafka.call(1, &IncrementalAlterConfigsRequest { resources, validate_only: false }).await?;
+    let deadline = Instant::now() + KNOWN_WITHIN;
+    while value(&side.kafka.call(4, &asked).await?)? != next {
+        ensure!(Instant::now() < deadline, "the last change is not known");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    Ok(())
+}
+
+/// What a topic's settings are now: those that the scenes change.
+async fn now(side: &mut Side, case: &str, topic: &str) -> Result<()> {
+    all_known(side).await?;
+    let keys = ["retention.ms", "cleanup.policy", "segment.ms"];
+    side.ask(&format!("after {case}"), 4, &settings_of(TOPIC, topic, Some(&keys))).await?;
+    Ok(())
+}
+
+pub(crate) async fn changing_settings(side: &mut Side) -> Result<()> {
+    side.topic(MARKER, 1, &[]).await?;
+    side.topic("changed", 1, &[]).await?;
+    for version in ApiKey::IncrementalAlterConfigs.served() {
+        let request = |resources| IncrementalAlterConfigsRequest { resources, validate_only: false };
+        for (case, rows) in changes() {
+            let asked = request(vec![changed(TOPIC, "changed", &rows)]);
+            let checked = IncrementalAlterConfigsRequest { validate_only: true, ..asked.clone() };
+            side.ask(&format!("{case}, only to check"), version, &checked).await?;
+            side.ask(case, version, &asked).await?;
+            now(side, &format!("{case} in version {version}"), "changed").await?;
+        }
+        for (case, name, row) in [
+            ("of a running broker", "1", ("log.retention.ms", SET, Some("80000000"))),
+            ("of all running brokers", "", ("log.retention.ms", SET, Some("80000000"))),
+            ("back to a broker's default", "1", ("log.retention.ms", RESET, None)),
+            ("an unknown one of a broker", "1", ("no.such", SET, Some("1"))),
+            ("a broker's number", "1", ("broker.id", SET, Some("7"))),
+        ] {
+            let resources = vec![changed(BROKER, name, &[row])];
+            let request = IncrementalAlterConfigsRequest { resources, validate_only: true };
+            side.ask(&format!("{case}, only to check"), version, &request).await?;
+        }
+        let good = [("retention.ms", SET, Some("80000000"))];
+        for (case, resources) in [
+            ("of an unknown topic", vec![changed(TOPIC, "absent", &good)]),
+            ("of a bad name", vec![changed(TOPIC, "a/b", &good)]),
+            ("of an unknown broker", vec![changed(BROKER, "77", &[("num.partitions", SET, Some("2"))])]),
+            ("of what only a start takes", vec![changed(BROKER, "1", &[("num.partitions", SET, Some("2"))])]),
+            ("of what has none", vec![changed(99, "changed", &good)]),
+            (
+                "good and bad together",
+                vec![changed(TOPIC, "changed", &good), changed(TOPIC, "absent", &good)],
+            ),
+            ("a topic twice", vec![changed(TOPIC, "changed", &good), changed(TOPIC, "changed", &good)]),
+            ("no resources", vec![]),
+        ] {
+            side.ask(case, version, &request(resources)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// All at once: what is not named goes back to its default.
+pub(crate) async fn replacing_settings(side: &mut Side) -> Result<()> {
+    side.topic("replaced", 1, &[("segment.ms", "70000")]).await?;
+    for version in ApiKey::AlterConfigs.served() {
+        for (case, resource_type, name, rows) in [
+            ("all of a topic", TOPIC, "replaced", &[("retention.ms", Some("95000000"))][..]),
+            ("others", TOPIC, "replaced", &[("segment.ms", Some("80000"))]),
+            ("one twice", TOPIC, "replaced", &[("segment.ms", Some("1")), ("segment.ms", Some("2"))]),
+            ("an unknown setting", TOPIC, "replaced", &[("no.such", Some("1"))]),
+            ("a value out of range", TOPIC, "replaced", &[("retention.ms", Some("-5"))]),
+            ("no value", TOPIC, "replaced", &[("retention.ms", None)]),
+            ("of an unknown topic", TOPIC, "absent", &[("retention.ms", Some("1"))]),
+            ("of a bad name", TOPIC, "a/b", &[("retention.ms", Some("1"))]),
+            ("of what only a start takes", BROKER, "1", &[("num.partitions", Some("2"))]),
+            ("of what has none", 99, "replaced", &[("retention.ms", Some("1"))]),
+            ("nothing", TOPIC, "replaced", &[]),
+        ] {
+            let config = |(name, value): &(&str, Option<&str>)| alter_configs::AlterableConfig {
+                name: (*name).into(),
+                value: value.map(Into::into),
+            };
+            let configs = rows.iter().map(config).collect();
+            let resource = AlterConfigsResource { resource_type, resource_name: name.into(), configs };
+            for (validate_only, how) in [(true, ", only to check"), (false, "")] {
+                let request = AlterConfigsRequest { resources: vec![resource.clone()], validate_only };
+                side.ask(&format!("{case}{how}"), version, &request).await?;
+            }
+            now(side, &format!("{case} in version {version}"), "replaced").await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,17 @@
+//! Tests that need programs beyond the Rust toolchain: strace, namespaces, Apache Kafka or clients in other languages.
+//! `cargo test` runs them only when asked with `--test external`; `.ci/run` installs the programs and does so.
+
+#![cfg(test)]
+
+mod disk_full;
+mod full_disk_in_cluster;
+mod hosts;
+mod interop;
+mod kafka_oracle;
+mod nemesis;
+mod sync_trace;
+
+/// A temporary directory, and the programs to run in it.
+fn scene() -> anyhow::Result<cairn_tests::scene::Scene> {
+    cairn_tests::scene::Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
+}

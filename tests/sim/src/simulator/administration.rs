@@ -1,0 +1,195 @@
+//! The simulated operator, which creates topics and changes them while the workload and faults run.
+
+use super::{
+    consumer::Consumer,
+    event::Event,
+    pipelined_producer::PipelinedProducer,
+    producer::Producer,
+    proposals::Purpose,
+    world::{Client, World, partitions_of},
+};
+use anyhow::Result;
+use cairn_base::ids::{BrokerId, TopicId};
+use cairn_metadata::{ClusterState, Command, Durability};
+use rand::{
+    Rng,
+    seq::{IndexedRandom, SliceRandom},
+};
+use std::{collections::BTreeMap, time::Duration};
+use uuid::Uuid;
+
+/// How long the operator waits after all faults are repaired before accepting data loss.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+impl World {
+    /// Performs one administrative action through any running broker.
+    pub(super) fn administrate(&mut self) -> Result<()> {
+        self.stage.between(200, 800, Event::Administration);
+        self.delete_first_topic()?;
+        self.add_clients();
+        let latest = self.stage.quorum.latest();
+        let wants_topic = latest.topics.len() < usize::try_from(self.stage.settings.topics)?;
+        let command = if wants_topic {
+            self.new_topic(&latest)
+        } else if !self.nemesis.is_over() && self.lossy() == 0 && self.stage.random.random_bool(0.1) {
+            self.change(&latest)
+        } else {
+            self.accept_loss(&latest)
+        };
+        let Some(command) = command else { return Ok(()) };
+        let mut running: Vec<_> =
+            self.machines.values_mut().filter_map(|machine| machine.process.as_mut()).collect();
+        let any = self.stage.random.random_range(0..running.len().max(1));
+        if let Some(process) = running.get_mut(any) {
+            process.propose(command, Purpose::Tell, &mut self.stage);
+        }
+        Ok(())
+    }
+
+    /// In some worlds, gives out all producer ids, then creates a topic and deletes it before clients see it.
+    fn delete_first_topic(&mut self) -> Result<()> {
+        let latest = self.stage.quorum.latest();
+        let can_place = latest.brokers.values().any(|record| record.is_live());
+        if !self.stage.deletes_a_topic || latest.next_producer.get() > 0 || !can_place {
+            return Ok(());
+        }
+        let topic = TopicId(Uuid::from_u128(self.stage.random.random()));
+        let create = Command::CreateTopic {
+            topic,
+            name: "topic-0".into(),
+            partitions: 1,
+            replication_factor: 1,
+            assignment: Vec::new(),
+            configs: BTreeMap::new(),
+            internal: false,
+        };
+        if self.stage.quorum.foresee(&create).is_ok() {
+            for command in
+                [Command::AllocateProducerIds { count: u32::MAX }, create, Command::DeleteTopic { topic }]
+            {
+                self.stage.quorum.commit(&command)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds clients for each partition as soon as it appears.
+    fn add_clients(&mut self) {
+        let latest = self.stage.quorum.latest();
+        let wanted = self.stage.settings.producers + self.stage.settings.consumers;
+        for partition in partitions_of(&latest) {
+            if !self.served.insert(partition) {
+                continue;
+            }
+            let topic = latest.topics.get(&partition.topic);
+            let is_compacted = topic.is_some_and(|topic| topic.configs.contains_key("cleanup.policy"));
+            self.stage.truth.partition(partition).is_compacted = is_compacted;
+            for number in 0..wanted {
+                let client = self.clients.len();
+                self.clients.push(if number == 0 {
+                    Client::Pipelined(PipelinedProducer::new(client, partition, &self.stage))
+                } else if number < self.stage.settings.producers {
+                    Client::Producer(Producer::new(client, partition, &mut self.stage))
+                } else {
+                    Client::Consumer(Consumer::new(client, partition))
+                });
+                self.stage.between(0, 100, Event::Client(client));
+            }
+        }
+    }
+
+    fn new_topic(&mut self, latest: &ClusterState) -> Option<Command> {
+        let live = latest.brokers.values().filter(|record| record.is_live()).count();
+        let most = u32::try_from(live).ok().filter(|live| *live > 0)?.min(self.stage.settings.replicas_max);
+        let lossy = self.lossy();
+        let random = &mut self.stage.random;
+        // The operator usually waits until all brokers are up.
+        if live < self.machines.len() && latest.topics.is_empty() && random.random_bool(0.9) {
+            return None;
+        }
+        let replication_factor = if random.random_bool(0.8) { most } else { random.random_range(1..=most) };
+        let min_isr = if random.random_bool(0.8) { 2 } else { random.random_range(1..=3) };
+        // Until the quorum learns of the losses, the ISR may contain every broker that lost data. It may also shrink to
+        // its minimum.
+        if lossy >= usize::try_from(min_isr.min(replication_factor)).ok()? {
+            return None;
+        }
+        let durability = if random.random_bool(0.2) { "async" } else { "fsync" };
+        let mut configs = BTreeMap::from([
+            ("durability".to_string(), durability.to_string()),
+            ("min.insync.replicas".to_string(), min_isr.to_string()),
+            ("retention.ms".to_string(), "-1".to_string()),
+            ("segment.ms".to_string(), "3000".to_string()),
+        ]);
+        if random.random_bool(self.stage.settings.compacted) {
+            configs.insert("cleanup.policy".to_string(), "compact".to_string());
+            let ratio = if random.random_bool(0.7) { "0" } else { "0.5" };
+            configs.insert("min.cleanable.dirty.ratio".to_string(), ratio.to_string());
+            // So short that a tombstone expires while a replica is away.
+            configs.insert("delete.retention.ms".to_string(), random.random_range(0..500_u32).to_string());
+            configs.insert("segment.ms".to_string(), random.random_range(200..3_000_u32).to_string());
+        }
+        Some(Command::CreateTopic {
+            topic: TopicId(Uuid::from_u128(random.random())),
+            name: format!("topic-{}", latest.topics.len()),
+            partitions: 1,
+            replication_factor,
+            assignment: Vec::new(),
+            configs,
+            internal: false,
+        })
+    }
+
+    /// With `durability=async`, no leader is elected automatically after all complete replicas shut down uncleanly. The
+    /// operator decides: it waits until all brokers are back and picks the best log.
+    fn accept_loss(&self, latest: &ClusterState) -> Option<Command> {
+        let healed_at = self.nemesis.healed_at?;
+        if self.stage.now().saturating_sub(healed_at) < PATIENCE {
+            return None;
+        }
+        partitions_of(latest).into_iter().find_map(|partition| {
+            let record = latest.partition(partition)?;
+            let leaderless = record.leaderless.as_ref()?;
+            if record.election_durability() != Durability::Async || !record.elr.is_empty() {
+                return None;
+            }
+            let best = leaderless.log_ends.iter().max_by_key(|end| {
+                let is_whole = !end.suspect && !record.suspects.contains(end.broker);
+                (is_whole, end.last_epoch, end.end)
+            })?;
+            let (replica, partition_epoch) = (best.broker, record.partition_epoch);
+            Some(Command::ElectUnclean { partition, partition_epoch, replica, accept_data_loss: true })
+        })
+    }
+
+    fn change(&mut self, latest: &ClusterState) -> Option<Command> {
+        let random = &mut self.stage.random;
+        let id = *partitions_of(latest).choose(random)?;
+        let record = latest.partition(id)?;
+        let partition_epoch = record.partition_epoch;
+        let mut brokers: Vec<BrokerId> = latest.brokers.keys().copied().collect();
+        brokers.shuffle(random);
+        // A replica with undetected corruption could be among the few that remain.
+        let may_shrink = self.nemesis.rot.is_none();
+        brokers.truncate(if may_shrink { random.random_range(2..=4) } else { record.replicas.len() });
+        Some(match random.random_range(0..5_u8) {
+            0 => Command::ReassignPartition {
+                partition: id,
+                partition_epoch,
+                replicas: brokers.into_iter().collect(),
+            },
+            1 => Command::CancelReassignment { partition: id, partition_epoch },
+            2 => Command::MoveLeader { partition: id, partition_epoch, to: brokers.first().copied() },
+            which => {
+                let min_isr = random.random_range(1..=3_u8).to_string();
+                let durability = if record.durability == Durability::Async { "fsync" } else { "async" };
+                let set = BTreeMap::from([match which {
+                    3 => ("min.insync.replicas".to_string(), min_isr),
+                    _ => ("durability".to_string(), durability.to_string()),
+                }]);
+                let (partitions, assignment, reset) = (None, Vec::new(), Vec::new());
+                Command::AlterTopic { topic: id.topic, partitions, assignment, set, reset }
+            }
+        })
+    }
+}

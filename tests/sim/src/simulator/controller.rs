@@ -1,0 +1,63 @@
+//! The controller, which runs on the quorum leader. It uses the broker's real liveness tracking and planning, and
+//! proposes each plan in the term in which it was made.
+
+use cairn_base::{clock::Monotonic, ids::BrokerId};
+use cairn_metadata::{
+    ClusterState, Command, Heartbeat, Liveness, LivenessOptions,
+    plan::{plan_brokers, plan_level, plan_partitions},
+};
+use std::time::Duration;
+
+/// Interval between reviews of partitions. Brokers are reviewed on every tick.
+const REVIEW_EVERY: Duration = Duration::from_secs(1);
+
+/// The controller's state for one term.
+pub(super) struct Controller {
+    term: u64,
+    liveness: Liveness,
+    reviewed: Monotonic,
+}
+
+impl Controller {
+    pub(super) fn new(term: u64, now: Monotonic) -> Self {
+        Self { term, liveness: Liveness::new(LivenessOptions::default(), now), reviewed: now }
+    }
+
+    /// Returns the term in which this controller started.
+    pub(super) fn term(&self) -> u64 {
+        self.term
+    }
+
+    /// Handles a heartbeat.
+    pub(super) fn heard(&mut self, link: u64, heartbeat: Heartbeat, now: Monotonic) {
+        self.liveness.heard(link, heartbeat, now);
+    }
+
+    /// Handles the loss of a broker's connection.
+    pub(super) fn dropped(&mut self, link: u64, broker: BrokerId, now: Monotonic) {
+        self.liveness.dropped(link, broker, now);
+    }
+
+    /// Returns the commands to propose now. Probes suspect brokers with `is_closed`, which returns whether a broker's
+    /// port refuses connections.
+    pub(super) fn decide(
+        &mut self,
+        image: &ClusterState,
+        voters: &[BrokerId],
+        now: Monotonic,
+        is_closed: impl Fn(BrokerId) -> bool,
+    ) -> Vec<Command> {
+        self.liveness.look(image, now);
+        for (broker, epoch) in self.liveness.doubtful(image, now) {
+            if is_closed(broker) {
+                self.liveness.closed(broker, epoch);
+            }
+        }
+        let mut commands = plan_brokers(image, &self.liveness, now);
+        if commands.is_empty() && now.since(self.reviewed) >= REVIEW_EVERY {
+            self.reviewed = now;
+            commands = plan_partitions(image, &self.liveness, now);
+        }
+        plan_level(image, voters, &self.liveness, now).into_iter().chain(commands).collect()
+    }
+}

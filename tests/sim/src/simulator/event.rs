@@ -1,0 +1,137 @@
+//! All events and messages of the simulation. They are plain values, so the event queue holds all pending activity.
+
+use super::network::ConnectionId;
+use bytes::Bytes;
+use cairn_base::ids::{BrokerEpoch, BrokerId, LeaderEpoch, MetadataIndex, Offset, TopicPartition};
+use cairn_metadata::{Command, Heartbeat};
+use cairn_replication::{
+    Acks, DeleteRecordsError, FetchError, OffsetAnswer, ProduceError, ProduceRequest, Produced, Read,
+    ReadRequest,
+    stream::{Push, Report},
+};
+use std::fmt;
+
+/// A network endpoint.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Place {
+    Broker(BrokerId),
+    Client(usize),
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Broker(broker) => write!(f, "b{broker}"),
+            Self::Client(client) => write!(f, "c{client}"),
+        }
+    }
+}
+
+impl fmt::Debug for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// A broker's incarnation number, counted from 1 on each machine.
+pub(super) type Life = u32;
+
+/// A batch for a partition.
+#[derive(Clone, Debug)]
+pub(super) struct Produce {
+    pub(super) partition: TopicPartition,
+    pub(super) leader_epoch: Option<LeaderEpoch>,
+    pub(super) acks: Acks,
+    pub(super) batch: Bytes,
+}
+
+impl From<Produce> for ProduceRequest {
+    fn from(Produce { partition, leader_epoch, acks, batch }: Produce) -> Self {
+        Self { partition, leader_epoch, acks, batch }
+    }
+}
+
+/// A client request.
+#[derive(Clone, Debug)]
+pub(super) enum Request {
+    Produce(Produce),
+    Fetch(ReadRequest),
+    Latest(TopicPartition),
+    DeleteRecords(TopicPartition, Option<Offset>),
+}
+
+/// A broker's response.
+#[derive(Clone, Debug)]
+pub(super) enum Reply {
+    Produced(Result<Produced, ProduceError>),
+    Fetched(Result<Read, FetchError>),
+    Latest(Result<OffsetAnswer, FetchError>),
+    Deleted(Result<Offset, DeleteRecordsError>),
+}
+
+/// A message on a connection.
+#[derive(Clone, Debug)]
+pub(super) enum Message {
+    /// A request, with the number that the client gave it.
+    Request(u64, Request),
+    /// The response to the request with this number.
+    Reply(u64, Reply),
+    /// The first message on a replication stream. It identifies the follower and its broker epoch.
+    Hello { follower: BrokerId, epoch: BrokerEpoch },
+    /// To the controller.
+    Heartbeat(Heartbeat),
+    /// From a follower.
+    Report(Report),
+    /// To a follower.
+    Pushes(Vec<Push>),
+}
+
+/// A message that is sent without a connection.
+#[derive(Clone, Debug)]
+pub(super) enum Letter {
+    /// A command for the quorum. `life` identifies the process that awaits the response. A controller's command is
+    /// valid only in its own term.
+    Propose { life: Life, number: u64, term: Option<u64>, command: Box<Command> },
+    /// The response, which is ignored if the proposing process has exited.
+    Proposed { life: Life, number: u64, answer: super::proposals::Answer },
+    /// The quorum's commit index.
+    Committed(MetadataIndex),
+}
+
+/// A broker's background work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Work {
+    /// The journal writes and syncs a group.
+    Commit,
+    /// Checkpoints, retention.
+    Maintain,
+    /// Periodic work: heartbeats, retries and the controller.
+    Tick,
+}
+
+/// A simulation event.
+#[derive(Debug)]
+pub(super) enum Event {
+    /// A message arrives.
+    Message { connection: ConnectionId, to: Place, message: Message },
+    /// An endpoint detects that its connection is lost.
+    Broken { connection: ConnectionId, at: Place },
+    /// A letter arrives.
+    Letter { from: Place, to: BrokerId, letter: Letter },
+    /// A broker runs background work, if this incarnation is still running.
+    Work { broker: BrokerId, life: Life, work: Work },
+    /// A broker repairs its corrupt replicas, if this incarnation is still running.
+    Heal { broker: BrokerId, life: Life },
+    /// A machine that is down starts its broker.
+    Start(BrokerId),
+    /// A broker finishes its controlled shutdown, if this incarnation is still running.
+    Stop { broker: BrokerId, life: Life },
+    /// A client takes its next step.
+    Client(usize),
+    /// The voters check whether they have a leader.
+    Election,
+    /// An operator does something.
+    Administration,
+    /// The next fault.
+    Fault,
+}

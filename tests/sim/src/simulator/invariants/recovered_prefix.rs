@@ -1,0 +1,64 @@
+//! I34, I35, I40: recovery yields a prefix of the log as it was when the broker stopped, and that prefix covers
+//! everything reported durable. Truncated records do not reappear, and the producer state matches the batches.
+
+use crate::simulator::view::{Replica, View};
+use anyhow::{Result, ensure};
+use cairn_record::BatchHeader;
+use std::collections::BTreeMap;
+
+pub(super) fn check(view: &mut View<'_>) -> Result<()> {
+    view.each(|view, replica| {
+        let Some(before) = view.remembered.remove(&(replica.broker, view.id)) else { return Ok(()) };
+        let (start, end) = (replica.log.start(), replica.log.end());
+        ensure!(
+            end >= before.durable,
+            "b{} recovers up to {end}, and {} was durable",
+            replica.broker,
+            before.durable
+        );
+        ensure!(
+            start >= before.told_start,
+            "I32: b{} recovers log start {start}, but had reported log start {} to its leader",
+            replica.broker,
+            before.told_start
+        );
+        let Some(found) = replica.headers(start, end)? else { return Ok(()) };
+        let was: Vec<_> = before
+            .headers
+            .iter()
+            .filter(|header| header.next_offset() > start.get() && header.next_offset() <= end.get())
+            .copied()
+            .collect();
+        // If an advance of the start offset was not synced, the oldest batches reappear.
+        let first = was.first().map_or(i64::MAX, |first| first.base_offset);
+        let found_too: Vec<_> = found.iter().filter(|header| header.base_offset >= first).copied().collect();
+        // Recovery undoes a compaction that was not checkpointed. The log then has more batches, but none past its old
+        // end.
+        let end_of = |headers: &[BatchHeader]| headers.last().map(BatchHeader::next_offset);
+        ensure!(
+            view.truth.may_be_left(&was, &found_too) && end_of(&found_too) <= end_of(&before.headers),
+            "b{} recovers {found_too:?}, it had {was:?}",
+            replica.broker
+        );
+        if start.get() == 0 { check_producers(replica, &found) } else { Ok(()) }
+    })
+}
+
+fn check_producers(replica: &Replica, headers: &[BatchHeader]) -> Result<()> {
+    let mut expected = BTreeMap::new();
+    for header in headers.iter().filter(|header| header.producer_id >= 0) {
+        expected.insert(header.producer_id, (header.producer_epoch, Some(header.last_sequence())));
+    }
+    let known: BTreeMap<_, _> = replica
+        .log
+        .producers()
+        .iter()
+        .map(|facts| (facts.producer_id, (facts.epoch, facts.last_sequence)))
+        .collect();
+    ensure!(
+        known == expected,
+        "b{} knows the producers {known:?}, its log says {expected:?}",
+        replica.broker
+    );
+    Ok(())
+}

@@ -1,0 +1,180 @@
+//! An idempotent producer of one partition. It has up to five batches in flight and resends each with the same sequence
+//! until it gets a response. The checkers require the cluster to honour every acknowledgement.
+
+use super::{
+    event::{Produce, Reply, Request},
+    session::Session,
+    stage::Stage,
+    truth::batch_id,
+};
+use anyhow::{Result, bail, ensure};
+use bytes::Bytes;
+use cairn_base::ids::TopicPartition;
+use cairn_metadata::ClusterState;
+use cairn_record::{BatchBuilder, BatchHeader, BatchOptions};
+use cairn_replication::{Acks, ProduceError};
+use rand::{Rng, RngCore, seq::IndexedRandom};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
+
+/// Size of the send window, counted from the oldest unacknowledged batch. A broker remembers this many batches.
+pub(super) const IN_FLIGHT_MAX: u32 = 5;
+pub(super) const TIMEOUT: Duration = Duration::from_millis(2_000);
+/// Number of active keys in a compacted topic. It is small so that most records are soon superseded.
+const KEYS: u8 = 8;
+
+struct Pending {
+    batch: Bytes,
+    /// The number of batches left to make when this one was made, including this one.
+    left: u32,
+    /// Number of the request on the present connection, and when it was sent.
+    request: Option<(u64, Duration)>,
+}
+
+/// One producer.
+pub(super) struct Producer {
+    pub(super) session: Session,
+    acks: Acks,
+    producer_id: i64,
+    producer_epoch: i16,
+    next_sequence: i32,
+    /// Number of batches left to make.
+    left: u32,
+    pending: VecDeque<Pending>,
+}
+
+impl Producer {
+    pub(super) fn new(client: usize, partition: TopicPartition, stage: &mut Stage) -> Self {
+        let kinds = [Acks::All, Acks::All, Acks::All, Acks::Leader, Acks::None];
+        Self {
+            session: Session::new(client, partition),
+            acks: kinds.choose(&mut stage.random).copied().unwrap_or(Acks::All),
+            producer_id: 1_000 + i64::try_from(client).unwrap_or(0),
+            producer_epoch: 0,
+            next_sequence: 0,
+            left: stage.settings.batches,
+            pending: VecDeque::new(),
+        }
+    }
+
+    /// Whether all batches were sent and acknowledged.
+    pub(super) fn is_done(&self) -> bool {
+        self.left == 0 && self.pending.is_empty()
+    }
+
+    /// Makes batches, and sends those that are due.
+    pub(super) fn work(&mut self, image: Option<&Arc<ClusterState>>, stage: &mut Stage) -> Result<()> {
+        let now = stage.now();
+        let is_late =
+            |pending: &Pending| pending.request.is_some_and(|(_, at)| now.saturating_sub(at) > TIMEOUT);
+        if self.pending.iter().any(is_late) {
+            self.start_over(stage);
+        }
+        // Produce slowly, so that records are in flight throughout the fault phase.
+        while self.left > 0 && self.has_room() && stage.random.random_bool(0.15) {
+            let left = self.left;
+            self.left -= 1;
+            let producer = (self.producer_id, self.producer_epoch, &mut self.next_sequence);
+            let batch = make_batch(self.session.partition, producer, stage)?;
+            self.pending.push_back(Pending { batch, left, request: None });
+        }
+        if self.pending.is_empty() || !self.session.connect(image, stage) {
+            return Ok(());
+        }
+        for pending in self.pending.iter_mut().filter(|pending| pending.request.is_none()) {
+            let leader_epoch = stage.random.random_bool(0.5).then_some(self.session.epoch);
+            let (partition, acks) = (self.session.partition, self.acks);
+            let produce = Produce { partition, leader_epoch, acks, batch: pending.batch.clone() };
+            pending.request = self.session.ask(Request::Produce(produce), stage).map(|number| (number, now));
+        }
+        Ok(())
+    }
+
+    fn has_room(&self) -> bool {
+        self.pending.front().is_none_or(|oldest| oldest.left - self.left < IN_FLIGHT_MAX)
+    }
+
+    /// Reconnects and resends all unacknowledged batches in order.
+    fn start_over(&mut self, stage: &mut Stage) {
+        let pause = Duration::from_millis(stage.random.random_range(20..300));
+        self.session.leave(pause, stage);
+        self.pending.iter_mut().for_each(|pending| pending.request = None);
+    }
+
+    /// Handles a lost connection.
+    pub(super) fn broken(&mut self, stage: &mut Stage) {
+        self.start_over(stage);
+    }
+
+    /// Handles a response.
+    pub(super) fn receive(&mut self, number: u64, reply: Reply, stage: &mut Stage) -> Result<()> {
+        let Reply::Produced(result) = reply else { return Ok(()) };
+        let asked = |pending: &Pending| pending.request.is_some_and(|(request, _)| request == number);
+        let Some(index) = self.pending.iter().position(asked) else { return Ok(()) };
+        match result {
+            Ok(produced) => {
+                self.session.epoch = self.session.epoch.max(produced.leader_epoch);
+                self.pending.remove(index);
+            }
+            Err(ProduceError::OutOfOrderSequence { sequence, expected, .. }) if index == 0 => {
+                // Everything before it was acknowledged, so it must be in the log.
+                ensure!(
+                    self.acks != Acks::All || stage.truth.partition(self.session.partition).losses > 0,
+                    "I21: a producer with acks=all sent {sequence}, and the leader expects {expected}"
+                );
+                self.begin_anew();
+            }
+            Err(ProduceError::ProducerFenced { .. }) => {
+                bail!("a producer was fenced although no other producer has its id")
+            }
+            Err(error) => {
+                stage.note(format_args!("c{} receives: {error}", self.session.client));
+                self.start_over(stage);
+            }
+        }
+        Ok(())
+    }
+
+    /// Bumps the producer epoch and abandons the batches in flight, whose outcome is unknown.
+    fn begin_anew(&mut self) {
+        self.producer_epoch += 1;
+        self.next_sequence = 0;
+        self.pending.clear();
+    }
+}
+
+/// Makes a producer's next batch, advances its sequence, and records the batch as sent.
+pub(super) fn make_batch(
+    partition: TopicPartition,
+    (producer_id, producer_epoch, next_sequence): (i64, i16, &mut i32),
+    stage: &mut Stage,
+) -> Result<Bytes> {
+    let options = BatchOptions {
+        producer_id,
+        producer_epoch,
+        base_sequence: *next_sequence,
+        ..BatchOptions::default()
+    };
+    let mut builder = BatchBuilder::new(options);
+    let timestamp_ms = 1_700_000_000_000 + i64::try_from(stage.now().as_millis())?;
+    let is_compacted = stage.truth.partition(partition).is_compacted;
+    // The keys in use move on every second, so that some tombstones stay the last record of their key.
+    let first_key = u8::try_from(stage.now().as_secs() % 200)?;
+    let key = is_compacted.then(|| first_key + stage.random.random_range(0..KEYS));
+    let is_tombstone = is_compacted && stage.random.random_bool(0.3);
+    for _ in 0..stage.random.random_range(1..=3_u8) {
+        let mut value = vec![0; stage.random.random_range(8..400)];
+        stage.random.fill_bytes(&mut value);
+        let value = (!is_tombstone).then_some(value.as_slice());
+        builder.append(timestamp_ms, key.as_ref().map(std::slice::from_ref), value, &[])?;
+        *next_sequence += 1;
+    }
+    let batch = builder.finish()?;
+    let header = BatchHeader::parse(&batch)?;
+    if let Some(id) = batch_id(&batch) {
+        let truth = stage.truth.partition(partition);
+        truth.sent.insert(id, header.crc);
+        truth.keys.extend(key.map(|key| (id, key)));
+        truth.tombstones.extend(is_tombstone.then_some(id));
+    }
+    Ok(batch)
+}

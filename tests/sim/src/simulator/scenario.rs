@@ -1,0 +1,39 @@
+//! The inputs of a simulation other than its seed, such as planted bugs.
+
+use crate::storage::planted::DiskPlant;
+use cairn_metadata::ClusterState;
+use cairn_replication::ReplicasOptions;
+
+/// Planted bugs, by the layer that they affect.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Plants {
+    /// Between the brokers and their disks.
+    pub disk: Option<DiskPlant>,
+    /// In the brokers' partitions or storage.
+    pub replicas: Option<fn(&mut ReplicasOptions)>,
+    /// In the application of commands.
+    pub metadata: Option<fn(&mut ClusterState)>,
+}
+
+/// Which faults a simulation injects.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Storm {
+    /// All kinds of faults.
+    #[default]
+    Everything,
+    /// Repeated disk and power failures, while records are deleted continuously.
+    Disks,
+}
+
+/// How a seed is run.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Scenario {
+    /// A failure shows the whole trace, not only its last lines.
+    pub whole_trace: bool,
+    /// Which faults to inject.
+    pub storm: Storm,
+    /// Every topic is compacted, not one in five.
+    pub only_compacted: bool,
+    /// The planted bugs.
+    pub plants: Plants,
+}

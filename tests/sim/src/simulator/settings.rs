@@ -1,0 +1,83 @@
+//! The size of a simulation and the faults that it omits, all derived from the seed.
+
+use super::{Scenario, Storm};
+use crate::storage::{planted::DiskPlant, small_store_options};
+use cairn_base::levels::FeatureLevel;
+use cairn_replication::ReplicasOptions;
+use rand::Rng;
+use rand_chacha::ChaCha8Rng;
+use std::time::Duration;
+
+/// The settings of one simulation.
+#[derive(Clone, Debug)]
+pub(super) struct Settings {
+    /// The number of brokers. Ids start at 1, and all are voters.
+    pub(super) brokers: u32,
+    pub(super) topics: u32,
+    /// The maximum replication factor of a new partition.
+    pub(super) replicas_max: u32,
+    pub(super) producers: usize,
+    pub(super) consumers: usize,
+    /// Batches that each producer sends.
+    pub(super) batches: u32,
+    /// How often a consumer deletes what it has read, instead of reading on.
+    pub(super) deletes: f64,
+    /// The share of topics that are compacted.
+    pub(super) compacted: f64,
+    pub(super) storm: Storm,
+    /// The maximum duration of a sync. Syncs are faster once all faults are repaired.
+    pub(super) sync_ms_max: u64,
+    /// How long faults happen.
+    pub(super) stormy: Duration,
+    /// How long the cluster may take to recover after the last fault.
+    pub(super) healing: Duration,
+    /// Brokers hold feature level 1 until then, so that some worlds raise it in the middle of their faults.
+    level_held_until: Duration,
+    pub(super) replicas: ReplicasOptions,
+    pub(super) disk_plant: Option<DiskPlant>,
+}
+
+impl Settings {
+    /// Every broker's `--feature-level-max` at this time.
+    pub(super) fn level_limit(&self, now: Duration) -> FeatureLevel {
+        if now < self.level_held_until { FeatureLevel::FIRST } else { FeatureLevel::LATEST }
+    }
+
+    pub(super) fn sample(random: &mut ChaCha8Rng, scenario: &Scenario) -> Self {
+        let Scenario { plants, storm, .. } = scenario;
+        let mut replicas = ReplicasOptions {
+            store: small_store_options(),
+            retention_interval: Duration::from_secs(2),
+            lag_time: Duration::from_millis(random.random_range(500..3_000)),
+            ..ReplicasOptions::default()
+        };
+        if let Some(plant) = plants.replicas {
+            plant(&mut replicas);
+        }
+        Self {
+            brokers: if random.random_bool(0.8) { 3 } else { random.random_range(1..=5) },
+            replicas_max: 3,
+            topics: random.random_range(1..=3),
+            producers: random.random_range(2..=4),
+            consumers: random.random_range(1..=3),
+            batches: random.random_range(30..=80),
+            deletes: match storm {
+                Storm::Everything if random.random_bool(0.7) => 0.0,
+                Storm::Everything => 0.025,
+                Storm::Disks => 0.2,
+            },
+            compacted: if scenario.only_compacted { 1.0 } else { 0.2 },
+            storm: *storm,
+            sync_ms_max: 250,
+            stormy: Duration::from_secs(random.random_range(10..=25)),
+            healing: Duration::from_secs(60),
+            level_held_until: Duration::from_secs(if random.random_bool(0.3) {
+                random.random_range(1..=10)
+            } else {
+                0
+            }),
+            replicas,
+            disk_plant: plants.disk,
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! The expected state, which only the checkers read: everything ever sent, committed, acknowledged or reported. Entries
+//! are removed only for a data loss that the cluster itself has recorded.
+
+use anyhow::{Result, ensure};
+use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
+use cairn_record::BatchHeader;
+use cairn_replication::Produced;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Identifies a batch by producer id, producer epoch and base sequence.
+pub(super) type BatchId = (i64, i16, i32);
+
+/// Reads the id of a batch from its header.
+pub(super) fn batch_id(batch: &[u8]) -> Option<BatchId> {
+    let header = BatchHeader::parse(batch).ok()?;
+    Some((header.producer_id, header.producer_epoch, header.base_sequence))
+}
+
+/// What is known of one partition.
+#[derive(Default)]
+pub(super) struct PartitionTruth {
+    /// Every committed batch by its base offset, as it was first seen.
+    pub(super) committed: BTreeMap<i64, BatchHeader>,
+    /// The base offset of each committed batch, by batch id.
+    pub(super) places: BTreeMap<BatchId, i64>,
+    /// The greatest high watermark that any leader ever had.
+    pub(super) high_watermark: Offset,
+    /// The checksum of each sent batch.
+    pub(super) sent: BTreeMap<BatchId, u32>,
+    /// Whether only the last record of each key must remain.
+    pub(super) is_compacted: bool,
+    /// In a compacted topic, the key that all records of a batch share.
+    pub(super) keys: BTreeMap<BatchId, u8>,
+    /// The batches whose records have no value.
+    pub(super) tombstones: BTreeSet<BatchId>,
+    /// For the check of deleted keys: the changes that it has seen, and how many replicas ran at the last one.
+    pub(super) deleted_keys_checked: (u64, usize),
+    /// The base offset of each key's last committed batch. Absent if that batch was lost, because the previous one may
+    /// be compacted away.
+    pub(super) newest: BTreeMap<u8, i64>,
+    /// Acknowledged with acks=all, and not yet compared with what is committed.
+    pub(super) fresh_acknowledgements: Vec<(BatchId, Produced)>,
+    /// The leader of each epoch.
+    pub(super) leaders: BTreeMap<LeaderEpoch, BrokerId>,
+    /// The offset below which records may legitimately be deleted.
+    pub(super) deleted_below: Offset,
+    /// The highest offset of an acknowledged, and therefore permanent, deletion.
+    pub(super) deleted_to: Offset,
+    /// Number of recorded losses already applied to this state.
+    pub(super) losses: usize,
+}
+
+/// The state of a log when its broker stopped.
+pub(super) struct Remembered {
+    /// The end offset that was reported durable.
+    pub(super) durable: Offset,
+    /// The log start that was reported to a leader as durable.
+    pub(super) told_start: Offset,
+    pub(super) headers: Vec<BatchHeader>,
+}
+
+/// The expected state of all partitions.
+#[derive(Default)]
+pub(super) struct Truth {
+    pub(super) partitions: BTreeMap<TopicPartition, PartitionTruth>,
+    /// The offset up to which each replica has been compared with the committed log.
+    pub(super) compared: BTreeMap<(BrokerId, TopicPartition), Offset>,
+    /// The logs of stopped brokers, kept until they are compared with the result of recovery.
+    pub(super) remembered: BTreeMap<(BrokerId, TopicPartition), Remembered>,
+    /// Batches acknowledged with acks=all.
+    pub(super) acknowledgements: u64,
+    /// Batches given to consumers.
+    pub(super) reads: u64,
+}
+
+impl PartitionTruth {
+    /// The batches that begin in this range.
+    pub(super) fn batches(&self, from: Offset, to: Offset) -> impl Iterator<Item = &BatchHeader> {
+        self.committed.range(from.get()..to.get().max(from.get())).map(|(_, header)| header)
+    }
+
+    /// Records a committed batch. Checks that a producer sent exactly this batch and that it is committed at only one
+    /// offset (I22, I23, I24).
+    pub(super) fn commit(&mut self, header: &BatchHeader) -> Result<()> {
+        let id = (header.producer_id, header.producer_epoch, header.base_sequence);
+        let known = self.sent.get(&id);
+        ensure!(known == Some(&header.crc), "I22: no producer sent {header:?}");
+        let place = *self.places.entry(id).or_insert(header.base_offset);
+        let base = header.base_offset;
+        ensure!(place == base, "I24: the batch {id:?} is committed at {place} and at {base}");
+        self.committed.insert(base, *header);
+        if let Some(key) = self.keys.get(&id) {
+            self.newest.insert(*key, base);
+        }
+        Ok(())
+    }
+
+    /// Applies a loss that the cluster recorded: records from `end` on may be missing.
+    pub(super) fn lose_from(&mut self, end: Offset) {
+        self.high_watermark = self.high_watermark.min(end);
+        self.newest.retain(|_, base| *base < end.get());
+        for header in self.committed.split_off(&end.get()).into_values() {
+            self.places.remove(&(header.producer_id, header.producer_epoch, header.base_sequence));
+        }
+    }
+}
+
+impl Truth {
+    /// Returns a partition's state, creating it if needed.
+    pub(super) fn partition(&mut self, id: TopicPartition) -> &mut PartitionTruth {
+        self.partitions.entry(id).or_default()
+    }
+
+    /// Records that a broker acknowledged a batch as committed. The batch must never be lost (I21).
+    pub(super) fn acknowledge(&mut self, id: TopicPartition, batch: BatchId, produced: Produced) {
+        self.acknowledgements += 1;
+        self.partition(id).fresh_acknowledgements.push((batch, produced));
+    }
+
+    /// Resets the comparison offsets of a restarted broker, so that its logs are checked again.
+    pub(super) fn forget_comparisons(&mut self, broker: BrokerId) {
+        self.compared.retain(|(one, _), _| *one != broker);
+    }
+}

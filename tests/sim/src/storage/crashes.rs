@@ -1,0 +1,239 @@
+//! Simulates power loss at every mutating disk call of a run. Each sampled disk state is recovered and compared with
+//! the model. The recovery itself is also crashed at a random call and repeated. The recovered store then runs more
+//! actions and crashes again, which checks that data discarded by a recovery never reappears.
+
+use super::{Run, Settings, SharedModel, Tolerance, model::Model, planted::DiskPlant};
+use crate::faulty_disk::{Call, CrashPolicy, FaultyDisk, Observer, Operation};
+use anyhow::{Context, Error, Result, anyhow};
+use cairn_disk::SharedDisk;
+use parking_lot::Mutex;
+use rand::{Rng, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+/// Maximum nesting depth of crashes during or after a recovery.
+const DEPTH_MAX: u32 = 3;
+
+/// Parameters of a run that is crashed at every mutating call.
+#[derive(Clone, Debug)]
+pub struct CrashTest {
+    /// Determines all random choices.
+    pub seed: u64,
+    /// States sampled at each call.
+    pub samples: u32,
+    /// The workload and the sizes.
+    pub settings: Settings,
+    /// A bug to plant in the disk under the store.
+    pub plant: Option<DiskPlant>,
+}
+
+/// Counts of what a run checked.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CrashReport {
+    /// States of the disk that were recovered and compared.
+    pub states: u64,
+    /// How many of those states came from a crash during recovery.
+    pub within_recovery: u64,
+    /// Number of mutating calls in the run.
+    pub calls: u64,
+}
+
+/// The store's path on the test disk.
+pub(super) fn store_path() -> PathBuf {
+    PathBuf::from("/data/store")
+}
+
+/// A new disk with the directory in which the store is created.
+pub(super) fn empty_disk(seed: u64) -> Result<FaultyDisk> {
+    let disk = FaultyDisk::new(seed);
+    disk.make_durable_dir(Path::new("/data"))?;
+    Ok(disk)
+}
+
+/// Runs the workload of a seed and simulates power loss at every mutating call.
+///
+/// # Errors
+/// A state violates an invariant. The error includes the details needed to reproduce it.
+pub fn enumerate_crashes(test: &CrashTest) -> Result<CrashReport> {
+    let disk = empty_disk(test.seed)?;
+    let model = SharedModel::default();
+    let cutter = Arc::new(Cutter { test: test.clone(), model: model.clone(), found: Mutex::default() });
+    disk.set_observer(Some(Arc::clone(&cutter) as Arc<dyn Observer>));
+    let mut trace = Vec::new();
+    let worked = caught(|| cutter.work(&disk, &model, &mut trace));
+    disk.set_observer(None);
+    let found = std::mem::take(&mut *cutter.found.lock());
+    let calls = disk.changes();
+    match found.violation.map_or(worked, Err) {
+        Ok(()) => Ok(CrashReport { calls, ..found.report }),
+        Err(error) => {
+            let last = trace.len().saturating_sub(30);
+            let actions = trace.get(last..).unwrap_or_default().join(", ");
+            Err(error.context(format!("seed {}, action {}; the last: {actions}", test.seed, trace.len())))
+        }
+    }
+}
+
+/// Runs `work` and converts a panic into an error.
+pub(super) fn caught<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<String>().cloned();
+        let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_string()));
+        Err(anyhow!("panic: {}", text.unwrap_or_default()))
+    })
+}
+
+#[derive(Default)]
+struct Found {
+    report: CrashReport,
+    violation: Option<Error>,
+}
+
+struct Cutter {
+    test: CrashTest,
+    model: SharedModel,
+    found: Mutex<Found>,
+}
+
+impl Observer for Cutter {
+    fn called(&self, disk: &FaultyDisk, call: &Call<'_>) {
+        for sample in 0..self.test.samples {
+            if self.found.lock().violation.is_some() {
+                return;
+            }
+            let number = call.number.wrapping_mul(1_000).wrapping_add(u64::from(sample));
+            let mut random = ChaCha8Rng::seed_from_u64(self.test.seed.rotate_left(32) ^ number);
+            let (image, how) = cut(disk, &mut random);
+            let model = self.model.0.lock().after_power_cut();
+            if let Err(error) = caught(|| self.recover(&image, model, &mut random, 0)) {
+                let path = call.path.display();
+                let (number, operation) = (call.number, call.operation);
+                let place = format!("cut at call {number} ({operation:?} {path}), sample {sample}, {how}");
+                self.found.lock().violation = Some(error.context(place));
+            }
+        }
+    }
+}
+
+impl Cutter {
+    fn work(&self, disk: &FaultyDisk, model: &SharedModel, trace: &mut Vec<String>) -> Result<()> {
+        let (test, medium, disk) = (&self.test, disk.clone(), self.planted(disk));
+        let settings = test.settings.clone();
+        let mut run = Run::open(disk, store_path(), settings, test.seed, model.clone(), Tolerance::Nothing)?;
+        run.medium = Some(medium);
+        for _ in 0..test.settings.actions {
+            let acted = run.act();
+            trace.clone_from(&run.trace);
+            acted?;
+            if self.found.lock().violation.is_some() {
+                return Ok(());
+            }
+        }
+        run.compare_all()?;
+        run.finish()
+    }
+
+    fn planted(&self, disk: &FaultyDisk) -> SharedDisk {
+        match self.test.plant {
+            Some(plant) => plant.over(disk.shared()),
+            None => disk.shared(),
+        }
+    }
+
+    fn recover(&self, image: &FaultyDisk, model: Model, random: &mut ChaCha8Rng, depth: u32) -> Result<()> {
+        {
+            let report = &mut self.found.lock().report;
+            report.states += 1;
+            report.within_recovery += u64::from(depth > 0);
+        }
+        let again = (depth < DEPTH_MAX).then(|| Arc::new(Sampler::new(random.random())));
+        image.set_observer(again.clone().map(|sampler| sampler as Arc<dyn Observer>));
+        let (path, settings) = (store_path(), self.test.settings.clone());
+        let shared = SharedModel::default();
+        *shared.0.lock() = model.clone();
+        let run = Run::open(
+            self.planted(image),
+            path,
+            settings,
+            random.random(),
+            shared.clone(),
+            Tolerance::Nothing,
+        );
+        image.set_observer(None);
+        if let Some((second, cut)) = again.and_then(|sampler| sampler.sampled.lock().take()) {
+            self.recover(&second, model, random, depth + 1)
+                .with_context(|| format!("recovery {depth} was cut at {cut}"))?;
+        }
+        let mut run = run.with_context(|| format!("recovery {depth}"))?;
+        run.medium = Some(image.clone());
+        if depth < DEPTH_MAX && random.random_bool(0.3) {
+            self.go_on(&mut run, image, random, depth).with_context(|| format!("after recovery {depth}"))?;
+        }
+        run.finish()
+    }
+
+    /// Runs more actions on the recovered store, then crashes it again.
+    fn go_on(&self, run: &mut Run, image: &FaultyDisk, random: &mut ChaCha8Rng, depth: u32) -> Result<()> {
+        run.append_everywhere()?;
+        for _ in 0..random.random_range(0..4_u8) {
+            run.act()?;
+        }
+        if random.random_bool(0.7) {
+            run.sync()?;
+        }
+        let (cut, how) = cut(image, random);
+        let model = run.model.0.lock().after_power_cut();
+        let actions = run.trace.join(", ");
+        self.recover(&cut, model, random, depth + 1)
+            .with_context(|| format!("cut again after {actions}, {how}"))
+    }
+}
+
+/// Simulates power loss or a process kill. After a kill, unsynced data can still be lost later.
+fn cut(disk: &FaultyDisk, random: &mut ChaCha8Rng) -> (FaultyDisk, String) {
+    if random.random_bool(0.2) {
+        return (disk.kill(random), "kill".to_string());
+    }
+    let policy = CrashPolicy::sample(random);
+    (disk.crash(policy, random), format!("{policy:?}"))
+}
+
+/// Keeps the crash image of one uniformly chosen disk call of a recovery (reservoir sampling).
+struct Sampler {
+    random: Mutex<(ChaCha8Rng, u32)>,
+    /// The directory operations of the recovery so far.
+    names: Mutex<Vec<String>>,
+    sampled: Mutex<Option<(FaultyDisk, String)>>,
+}
+
+impl Sampler {
+    fn new(seed: u64) -> Self {
+        Self {
+            random: Mutex::new((ChaCha8Rng::seed_from_u64(seed), 0)),
+            names: Mutex::default(),
+            sampled: Mutex::default(),
+        }
+    }
+}
+
+impl Observer for Sampler {
+    fn called(&self, disk: &FaultyDisk, call: &Call<'_>) {
+        let (random, seen) = &mut *self.random.lock();
+        *seen += 1;
+        let mut names = self.names.lock();
+        if matches!(call.operation, Operation::Create | Operation::Rename | Operation::RemoveFile) {
+            names.push(format!("{:?} {}", call.operation, call.path.display()));
+        }
+        if random.random_ratio(1, *seen) {
+            let (image, how) = cut(disk, random);
+            let (number, operation, path) = (call.number, call.operation, call.path.display());
+            let done = names.join(", ");
+            let place = format!("call {number} ({operation:?} {path}), {how}, after {done}");
+            *self.sampled.lock() = Some((image, place));
+        }
+    }
+}

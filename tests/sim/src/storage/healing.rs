@@ -1,0 +1,148 @@
+//! Corrupts a segment, detects the corruption by reading, and repairs it from the model, as a broker would from a
+//! replica. Power may fail at any step; the run that next opens the store then repairs the log first.
+
+use super::{
+    Run, Tolerance,
+    model::{LogModel, Model},
+};
+use anyhow::{Result, bail, ensure};
+use cairn_base::ids::{LogId, Offset};
+use cairn_record::BatchHeader;
+use cairn_storage::{HealError, Lacking, Log, ReadError, Residency, Store};
+use rand::{Rng, seq::IndexedRandom};
+use rand_chacha::ChaCha8Rng;
+use std::path::PathBuf;
+
+/// Maximum number of repair attempts, including those restarted because the log changed.
+const ATTEMPTS_MAX: usize = 50;
+
+impl Run {
+    /// Flips bits in a sealed segment and repairs it.
+    pub(super) fn damage_and_heal(&mut self, id: u64) -> Result<()> {
+        let Some(medium) = self.medium.clone().filter(|_| self.tolerance != Tolerance::Refusals) else {
+            return Ok(());
+        };
+        self.sync()?;
+        self.checkpoint()?;
+        let directory = self.path.join("logs").join(id.to_string());
+        let mut segments: Vec<(PathBuf, u64)> = medium.files();
+        segments.retain(|(path, length)| {
+            *length > 0 && path.starts_with(&directory) && path.extension().is_some_and(|kind| kind == "log")
+        });
+        segments.sort();
+        // Skip the active segment: recent writes are in memory and are not verified again.
+        segments.pop();
+        let Some((path, length)) = segments.choose(&mut self.random).cloned() else { return Ok(()) };
+        if self.model.0.lock().failed() {
+            return Ok(());
+        }
+        let may_be_compacted = self.state(id)?.may_be_compacted;
+        self.model.0.lock().damaged = Some(id);
+        for _ in 0..self.random.random_range(1..4_u8) {
+            let (position, bit) = (self.random.random_range(0..length), self.random.random_range(0..8));
+            if !may_be_compacted || !is_base_offset(&medium.content(&path)?, position) {
+                medium.flip_bit(&path, position, bit)?;
+            }
+        }
+        // Release the model's lock before using the disk, because disk calls notify the model.
+        let (store, model) = (self.store()?.clone(), self.model.0.lock().clone());
+        let healed = heal(&store, id, &model, &mut self.random);
+        match healed {
+            Ok(()) => {}
+            Err(error) => match error.downcast_ref() {
+                Some(HealError::Failed(failure)) => return self.settle_failure(&failure.clone()),
+                _ => return Err(error),
+            },
+        }
+        self.model.0.lock().damaged = None;
+        self.compare(id)
+    }
+}
+
+/// Whether `position` is within a batch's base offset, which no checksum covers. The store detects a bad base offset
+/// only as a gap after the previous batch, and compacted logs have legitimate gaps.
+fn is_base_offset(segment: &[u8], position: u64) -> bool {
+    let mut at = 0;
+    while let Some(header) = segment.get(at..).and_then(|bytes| BatchHeader::parse(bytes).ok()) {
+        if (at as u64..at as u64 + 8).contains(&position) {
+            return true;
+        }
+        at += header.total_bytes();
+    }
+    // Batch boundaries are unknown after corruption that needed no repair.
+    position >= at as u64
+}
+
+/// Reads a whole log and repairs any corruption.
+pub(super) fn heal(store: &Store, id: u64, model: &Model, random: &mut ChaCha8Rng) -> Result<()> {
+    let Some(log) = store.log(LogId(id)) else { return Ok(()) };
+    let states: Vec<LogModel> = model.allowed(id);
+    find_damage(&log)?;
+    for _ in 0..ATTEMPTS_MAX {
+        match heal_part(store, &log, &states, random) {
+            Ok(true) => {}
+            Ok(false) => {
+                ensure!(log.first_damaged().is_none(), "log {id} is still corrupt after repair");
+                return Ok(());
+            }
+            Err(error) if matches!(error.downcast_ref(), Some(HealError::Overtaken)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    bail!("log {id} is not repaired after {ATTEMPTS_MAX} attempts: {:?}", log.damaged_ranges())
+}
+
+fn find_damage(log: &Log) -> Result<()> {
+    let mut offset = log.start();
+    while offset < log.end() {
+        offset = match log.read(offset, log.end(), 4_096, Residency::MayBlock) {
+            Ok(run) => run.next_offset,
+            Err(ReadError::Damaged { to, .. }) => to,
+            Err(error) => return Err(error.into()),
+        };
+    }
+    Ok(())
+}
+
+/// Repairs one corrupt part of the log. Returns `false` if there is none.
+fn heal_part(store: &Store, log: &Log, states: &[LogModel], random: &mut ChaCha8Rng) -> Result<bool> {
+    let Some(mut healing) = log.heal()? else { return Ok(false) };
+    while let Some(lacking) = healing.lacks() {
+        if random.random_bool(0.2) {
+            store.maintain();
+        }
+        if random.random_bool(0.3)
+            && let Some(other) =
+                states.iter().flat_map(|state| &state.batches).find(|b| b.base >= lacking.to.get())
+        {
+            // Simulate a replica that sends a batch outside the requested range.
+            match healing.give(other.bytes.clone(), lacking.to) {
+                Ok(()) | Err(HealError::Refused { .. }) => {}
+                Err(error) => return Err(error.into()),
+            }
+            if healing.lacks() != Some(lacking) {
+                continue;
+            }
+        }
+        // Another allowed state may have different batches at these offsets, from another epoch.
+        let mut refusals = Vec::new();
+        let given = states.iter().any(|state| {
+            let (bytes, to) = batches_of(state, lacking, random);
+            healing.give(bytes.into(), to).map_err(|error| refusals.push(error.to_string())).is_ok()
+        });
+        ensure!(given, "{lacking:?} cannot be repaired: {refusals:?}");
+    }
+    healing.finish()?;
+    Ok(true)
+}
+
+/// Returns some or all of the missing batches, and their end offset.
+fn batches_of(state: &LogModel, lacking: Lacking, random: &mut ChaCha8Rng) -> (Vec<u8>, Offset) {
+    let Lacking { from, to } = lacking;
+    let missing = state.batches.iter().filter(|batch| batch.end > from.get() && batch.end <= to.get());
+    let count = missing.clone().count();
+    let some = if random.random_bool(0.5) { count } else { random.random_range(0..=count).max(1) };
+    let bytes = missing.clone().take(some).flat_map(|batch| batch.bytes.iter().copied()).collect();
+    let end = missing.take(some).last().filter(|_| some < count).map_or(to, |last| Offset(last.end));
+    (bytes, end)
+}

@@ -1,0 +1,8 @@
+//! Tests that need only the simulated disk, the storage harness or the cluster simulator.
+
+#![cfg(test)]
+
+mod crash_enumeration;
+mod disk_conformance;
+mod log_model;
+mod simulation;

@@ -1,0 +1,63 @@
+//! Simulates entire clusters on virtual time with many seeds, and checks that the simulator finds each planted bug.
+#![expect(clippy::print_stdout, reason = "it says what it counted, and how a failure is repeated")]
+
+mod planted;
+
+use cairn_sim::simulator::{Scenario, Storm, simulate, simulate_all};
+use std::time::Instant;
+
+/// Seeds of an ordinary run.
+const SEEDS: u64 = 2000;
+
+fn number(variable: &str) -> Option<u64> {
+    std::env::var(variable).ok()?.parse().ok()
+}
+
+/// `SIMULATION_SEED` repeats one seed and prints the full trace. `SIMULATION_SEEDS` sets the number of seeds and
+/// `SIMULATION_FIRST` the first one. `SIMULATION_FAILURES` continues until that many seeds have failed.
+fn run(scenario: Scenario, seeds: u64) {
+    let (begin, given) = (Instant::now(), number("SIMULATION_SEED"));
+    let scenario = Scenario { whole_trace: given.is_some(), ..scenario };
+    let first = given.or_else(|| number("SIMULATION_FIRST")).unwrap_or(1);
+    let count = if given.is_some() { 1 } else { number("SIMULATION_SEEDS").unwrap_or(seeds) };
+    let failures_max = number("SIMULATION_FAILURES").unwrap_or(1);
+    let outcome = simulate_all(first..first + count, &scenario, usize::try_from(failures_max).unwrap_or(1));
+    let report = match outcome {
+        Ok(report) => report,
+        Err(failures) => {
+            let others =
+                failures.iter().skip(1).map(|other| format!("seed {}: {}\n", other.seed, other.finding));
+            panic!(
+                "{}{}",
+                others.collect::<String>(),
+                failures.first().map_or(String::new(), ToString::to_string)
+            )
+        }
+    };
+    println!("{count} seeds in {:.1} s: {report:?}", begin.elapsed().as_secs_f64());
+    assert!(given.is_some() || report.acknowledged > 20 * count, "the clusters did next to nothing");
+}
+
+#[test]
+fn no_seed_breaks_an_invariant() {
+    run(Scenario::default(), SEEDS);
+}
+
+/// Disk and power failures dominate all other faults, as the bugs in `planted` require.
+#[test]
+fn no_seed_breaks_an_invariant_while_disks_fail() {
+    run(Scenario { storm: Storm::Disks, ..Scenario::default() }, SEEDS / 10);
+}
+
+#[test]
+fn deleted_keys_stay_deleted_in_compacted_topics() {
+    run(Scenario { only_compacted: true, ..Scenario::default() }, SEEDS / 20);
+}
+
+#[test]
+fn the_same_seed_gives_the_same_trace() {
+    for seed in [1, 77] {
+        let run = || simulate(seed, &Scenario::default()).unwrap_or_else(|failure| panic!("{failure}"));
+        assert_eq!(run(), run(), "seed {seed}");
+    }
+}

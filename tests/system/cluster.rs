@@ -1,0 +1,28 @@
+//! Tests the cluster harness itself: addresses survive a restart, disconnection and one-way loss work, disk limits
+//! apply, and nothing is left behind.
+
+use anyhow::{Result, ensure};
+use cairn_client::NewTopic;
+use cairn_tests::{
+    cluster::{Cluster, ClusterOptions},
+    scene::Scene,
+};
+
+fn scene() -> Result<Scene> {
+    Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_has_the_same_addresses_after_a_restart() -> Result<()> {
+    let scene = scene()?;
+    let mut cluster = tokio::task::block_in_place(|| Cluster::start(&scene, &ClusterOptions::of(1)))?;
+    let client = cluster.client().await?;
+    client.admin().create_topic(NewTopic::named("kept")).await?;
+    tokio::task::block_in_place(|| {
+        cluster.kill_all()?;
+        cluster.start_all()
+    })?;
+    ensure!(client.admin().list_topics().await?.len() == 1);
+    ensure!(cluster.broker(1)?.grpc_address() == cluster.addresses()[0]);
+    tokio::task::block_in_place(|| cluster.stop(1))
+}

@@ -1,0 +1,71 @@
+//! Tests the real broker's Kafka listener with a raw client that sends exactly the requests that each test builds.
+
+mod bad_input;
+mod compaction;
+mod configs;
+mod consuming;
+mod discovery;
+mod groups;
+mod idle;
+mod limits;
+mod partitions;
+mod poison;
+mod producing;
+mod sequences;
+mod topics;
+mod traps;
+
+use anyhow::Result;
+use bytes::Bytes;
+use cairn_proto::record::{BatchOptions, Compression};
+use cairn_tests::{
+    kafka::KafkaConnection,
+    process::BrokerProcess,
+    scene::{Scene, stop_cleanly},
+    wire,
+};
+
+/// A running broker and a Kafka connection to it.
+struct Served {
+    scene: Scene,
+    broker: BrokerProcess,
+    kafka: KafkaConnection,
+}
+
+impl Served {
+    async fn begin() -> Result<Self> {
+        Self::begin_with(&[]).await
+    }
+
+    async fn begin_with(arguments: &[&str]) -> Result<Self> {
+        let scene = Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+        let command = scene.small_broker();
+        let command = arguments.iter().fold(command, |command, argument| command.argument(*argument));
+        let broker = tokio::task::block_in_place(|| command.start())?;
+        let kafka = KafkaConnection::open(broker.kafka_address()).await?;
+        Ok(Self { scene, broker, kafka })
+    }
+
+    /// Opens another connection.
+    async fn another(&self) -> Result<KafkaConnection> {
+        KafkaConnection::open(self.broker.kafka_address()).await
+    }
+
+    async fn end(self) -> Result<()> {
+        let Self { scene, broker, kafka } = self;
+        drop(kafka);
+        tokio::task::block_in_place(|| {
+            stop_cleanly(broker)?;
+            scene.verify_clean()
+        })
+    }
+}
+
+/// A batch of these values.
+fn batch(values: &[&[u8]]) -> Result<Bytes> {
+    Ok(wire::batch(BatchOptions::default(), values)?.into())
+}
+
+fn compressed(compression: Compression, values: &[&[u8]]) -> Result<Bytes> {
+    Ok(wire::batch(BatchOptions { compression, ..BatchOptions::default() }, values)?.into())
+}

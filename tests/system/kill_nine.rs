@@ -1,0 +1,58 @@
+//! Repeats `kill -9` under load from the real client. Every acknowledged record must be present exactly once and in
+//! order, and the application must see no error. Some kills hit a broker that is still recovering.
+
+use anyhow::{Result, ensure};
+use cairn_cli::{
+    history::Recorder,
+    workload::{self, Workload, WorkloadOptions},
+};
+use cairn_client::Client;
+use cairn_sim::seed;
+use cairn_tests::scene::{Scene, judge, stop_cleanly};
+use rand::Rng as _;
+use std::{thread::sleep, time::Duration};
+
+const CYCLES: usize = 50;
+const TOPIC: &str = "killed";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_acknowledged_record_outlives_fifty_kills() -> Result<()> {
+    let mut random = seed::random();
+    let scene = Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+    let command = scene.small_broker();
+    let mut broker = command.start()?;
+    let address = broker.grpc_address().to_owned();
+    let client = Client::connect(&address).await?;
+    let options = WorkloadOptions::to(TOPIC);
+    client.admin().create_topic(workload::topic(&options).config("segment.bytes", "1048576")).await?;
+    let recorder = Recorder::default();
+    let load = Workload::start(&client, options, &recorder).await?;
+
+    let mut cycles_with_progress = 0;
+    let mut slowest_start = Duration::ZERO;
+    for cycle in 0..CYCLES {
+        let before = recorder.acknowledged();
+        tokio::time::sleep(Duration::from_millis(random.random_range(20..2000))).await;
+        cycles_with_progress += usize::from(recorder.acknowledged() > before);
+        broker = tokio::task::block_in_place(|| {
+            broker.kill()?;
+            if cycle % 5 == 4 {
+                command.start_and_kill_after(&address, Duration::from_millis(random.random_range(1..60)))?;
+            }
+            sleep(Duration::from_millis(random.random_range(0..50)));
+            command.start_at(&address)
+        })?;
+        slowest_start = slowest_start.max(broker.ready_after());
+    }
+    let report = judge(load, &recorder).await?;
+    println!(
+        "{} records acknowledged over {CYCLES} kills; slowest answer {:?}, slowest start {slowest_start:?}",
+        report.acknowledged, report.slowest_answer
+    );
+    ensure!(report.produce_errors.is_empty(), "the application saw {:?}", report.produce_errors);
+    ensure!(cycles_with_progress > CYCLES / 2, "only {cycles_with_progress} cycles saw an acknowledgement");
+    tokio::task::block_in_place(|| {
+        stop_cleanly(broker)?;
+        scene.verify_clean()
+    })
+}

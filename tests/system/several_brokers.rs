@@ -1,0 +1,50 @@
+//! End-to-end tests of three real brokers, through both protocols, the client library and the command line. They cover
+//! leader and coordinator failover, leadership changes, and administration through any broker.
+
+mod administration;
+mod failover;
+mod healing;
+mod health;
+mod kafka;
+mod kafka_group;
+mod probes;
+mod recovery;
+mod slow_quorum;
+mod stuck;
+mod tombstones;
+mod truncation;
+
+use anyhow::{Context as _, Result};
+use cairn_client::{Client, NewTopic};
+use cairn_tests::{
+    cluster::{Cluster, ClusterOptions},
+    command_line::CommandLine,
+    scene::Scene,
+    waiting::eventually,
+};
+use std::time::Duration;
+
+/// The timeout for every wait.
+const WITHIN: Duration = Duration::from_secs(60);
+
+fn scene() -> Result<Scene> {
+    Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
+}
+
+/// Starts three brokers, which may log warnings about each other's failures.
+fn three(scene: &Scene) -> Result<Cluster> {
+    Cluster::start(scene, &ClusterOptions::of(3).expecting_warnings())
+}
+
+/// Returns a command line connected to one broker.
+fn cairn(cluster: &Cluster, broker: usize) -> Result<CommandLine> {
+    let address = cluster.addresses().get(broker - 1).cloned().context("there is such a broker")?;
+    Ok(CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), address))
+}
+
+/// Creates a topic with replicas on all three brokers.
+async fn replicated(client: &Client, name: &str, partitions: u32) -> Result<()> {
+    let topic = NewTopic::named(name).partitions(partitions).replication_factor(3);
+    client.admin().create_topic(topic).await?;
+    Ok(())
+}
