@@ -36,13 +36,13 @@ fn batch(records: usize) -> anyhow::Result<Bytes> {
 }
 
 /// One stream to one partition.
-struct Produce {
+struct ProduceStream {
     topic_id: Bytes,
     requests: mpsc::Sender<v1::ProduceRequest>,
     replies: Streaming<v1::ProduceResponse>,
 }
 
-impl Produce {
+impl ProduceStream {
     async fn open(channel: Channel, topic_id: Bytes) -> anyhow::Result<Self> {
         let (requests, stream) = mpsc::channel(4);
         let replies = LogClient::new(channel).produce(ReceiverStream::new(stream)).await?.into_inner();
@@ -88,11 +88,12 @@ async fn measure() -> anyhow::Result<()> {
     let create = v1::CreateTopicRequest { name: "count".into(), partitions: 1, ..Default::default() };
     let created = AdminClient::new(channel.clone()).create_topic(create).await?.into_inner();
     ensure!(created.error() == v1::ErrorCode::None, "{}", created.message);
-    let mut produce = Produce::open(channel, created.topic_id).await?;
-    let (one, thousand) = (batch(1)?, batch(1000)?);
-    produce.allocations(&one).await?;
+    let mut produce = ProduceStream::open(channel, created.topic_id).await?;
+    let (single_record, thousand_records) = (batch(1)?, batch(1000)?);
+    produce.allocations(&single_record).await?;
     tokio::time::sleep(Duration::from_millis(100)).await;
-    let (small, large) = (produce.allocations(&one).await?, produce.allocations(&thousand).await?);
+    let (small, large) =
+        (produce.allocations(&single_record).await?, produce.allocations(&thousand_records).await?);
     println!(
         "allocations a produce request, client's and broker's together: {small:.1} with 1 record, {large:.1} with 1,000"
     );

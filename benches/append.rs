@@ -26,9 +26,9 @@ const BATCH_BYTES: usize = 64 << 10;
 const MAINTAIN_EVERY: Duration = Duration::from_millis(5);
 const LIMIT: DecompressLimit = DecompressLimit { bytes_max: 1 << 20 };
 
-struct Deaf;
+struct PanicOnFailure;
 
-impl StoreListener for Deaf {
+impl StoreListener for PanicOnFailure {
     fn durable_advanced(&self, _advances: &[(LogId, Offset)]) {}
     fn store_failed(&self, failure: &StoreFailure) {
         panic!("{failure}");
@@ -37,12 +37,12 @@ impl StoreListener for Deaf {
 
 /// Runs store maintenance alongside the appends, as a broker does. Without it, appends would block indefinitely on a full
 /// journal.
-struct Background {
+struct MaintenanceThread {
     stop: Arc<AtomicBool>,
     thread: JoinHandle<()>,
 }
 
-impl Background {
+impl MaintenanceThread {
     fn start(store: &Store) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let (store, stopped) = (store.clone(), Arc::clone(&stop));
@@ -55,7 +55,7 @@ impl Background {
         Self { stop, thread }
     }
 
-    fn end(self) {
+    fn join(self) {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().expect("no panic");
     }
@@ -82,13 +82,13 @@ fn append(criterion: &mut Criterion) {
         options: StoreOptions::default(),
         clock: SystemClock::shared(),
         driver: CommitDriver::Thread,
-        listener: Arc::new(Deaf),
+        listener: Arc::new(PanicOnFailure),
     })
     .expect("a store");
     let options =
         LogOptions { retention_bytes: Some(256 << 20), segment_bytes: 64 << 20, ..LogOptions::default() };
     let log = store.create_log(LogId(1), Offset::ZERO, options).expect("a log");
-    let background = Background::start(&store);
+    let maintenance = MaintenanceThread::start(&store);
     let batch = batch();
     let mut group = criterion.benchmark_group("append");
     group.throughput(Throughput::Bytes(batch.total_bytes() as u64));
@@ -105,7 +105,7 @@ fn append(criterion: &mut Criterion) {
         store.sync().expect("synced");
     });
     group.finish();
-    background.end();
+    maintenance.join();
     store.close().expect("closed");
 }
 

@@ -2,7 +2,7 @@
 //! acknowledgement of a record sent after it, the time until many partitions have leaders again, and how fast a returning
 //! broker catches up. Each broker has its own host, topics have three replicas, and the load is light with acks=all.
 //!
-//! `cargo bench -p cairn-benches --bench failover -- [--runs N] [kill|kill-controller|link-down|drain|partitions|catch-up]…`
+//! `cargo bench -p cairn-benches --bench failover -- [--runs N] [kill|kill-controller|set_link_up-down|drain|partitions|catch-up]…`
 #![expect(clippy::print_stdout, reason = "it prints its figures")]
 
 #[path = "failover/catch_up.rs"]
@@ -18,7 +18,7 @@ use cairn_client::{Client, ClusterStatus, NewTopic};
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
     sandbox,
-    scene::Scene,
+    scene::Fixture,
 };
 use probe::Probe;
 use std::time::{Duration, Instant};
@@ -27,14 +27,14 @@ use tokio::task::block_in_place;
 const TOPIC: &str = "failover";
 const RUNS_DEFAULT: usize = 50;
 /// How long traffic runs before the fault, so that the fault hits a working cluster.
-const BEFORE: Duration = Duration::from_millis(700);
-const WHOLE_WITHIN: Duration = Duration::from_secs(60);
+const WARMUP: Duration = Duration::from_millis(700);
+const FULL_ISR_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A benchmark's name, what it measures, and its target.
-type Row = (&'static str, Measured, &'static str);
+type Row = (&'static str, Measurement, &'static str);
 
 #[derive(Clone, Copy, Debug)]
-enum Measured {
+enum Measurement {
     /// How long an application waits after this fault hits the leader.
     Wait(Fault),
     /// The time until many partitions have leaders again.
@@ -56,12 +56,12 @@ enum Fault {
 }
 
 const ROWS: &[Row] = &[
-    ("kill", Measured::Wait(Fault::Kill), "p50 <= 500 ms, p99 <= 1000 ms"),
-    ("kill-controller", Measured::Wait(Fault::KillController), "p99 <= 4000 ms"),
-    ("link-down", Measured::Wait(Fault::LinkDown), "p99 <= 3000 ms"),
-    ("drain", Measured::Wait(Fault::Drain), "0 errors, p99 of produce <= 3 x its normal"),
-    ("partitions", Measured::Partitions, "<= 2000 ms"),
-    ("catch-up", Measured::CatchUp, ">= 0.7 x the disk's write rate, p99 of produce <= 2 x its normal"),
+    ("kill", Measurement::Wait(Fault::Kill), "p50 <= 500 ms, p99 <= 1000 ms"),
+    ("kill-controller", Measurement::Wait(Fault::KillController), "p99 <= 4000 ms"),
+    ("link-down", Measurement::Wait(Fault::LinkDown), "p99 <= 3000 ms"),
+    ("drain", Measurement::Wait(Fault::Drain), "0 errors, p99 of produce <= 3 x its normal"),
+    ("partitions", Measurement::Partitions, "<= 2000 ms"),
+    ("catch-up", Measurement::CatchUp, ">= 0.7 x the disk's write rate, p99 of produce <= 2 x its normal"),
 ];
 
 fn main() -> Result<()> {
@@ -74,72 +74,73 @@ fn main() -> Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let rows = ROWS.iter().filter(|(name, ..)| arguments.iter().any(|argument| argument == name));
     let rows: Vec<&Row> = if rows.clone().count() == 0 { ROWS.iter().collect() } else { rows.collect() };
-    for (name, measured, reach) in rows {
+    for (name, measurement, target) in rows {
         let line = runtime.block_on(async {
-            match measured {
-                Measured::Wait(fault) => measure(*fault, runs).await,
-                Measured::Partitions => partitions::measure(runs.min(5)).await,
-                Measured::CatchUp => catch_up::measure(runs.min(3)).await,
+            match measurement {
+                Measurement::Wait(fault) => measure(*fault, runs).await,
+                Measurement::Partitions => partitions::measure(runs.min(5)).await,
+                Measurement::CatchUp => catch_up::measure(runs.min(3)).await,
             }
         })?;
-        println!("{name}: {line}; to reach: {reach}");
+        println!("{name}: {line}; to reach: {target}");
     }
     Ok(())
 }
 
 /// Starts three brokers with default settings.
-fn three(scene: &Scene) -> Result<Cluster> {
+fn start_three_brokers(fixture: &Fixture) -> Result<Cluster> {
     let options = ClusterOptions { hosts: true, arguments: Vec::new(), ..ClusterOptions::of(3) };
-    block_in_place(|| Cluster::start(scene, &options.expecting_warnings()))
+    block_in_place(|| Cluster::start(fixture, &options.expecting_warnings()))
 }
 
-fn scene() -> Result<Scene> {
-    Scene::new(env!("CARGO_BIN_EXE_bench-cairn-broker"), env!("CARGO_BIN_EXE_bench-cairn"))
+fn new_fixture() -> Result<Fixture> {
+    Fixture::new(env!("CARGO_BIN_EXE_bench-cairn-broker"), env!("CARGO_BIN_EXE_bench-cairn"))
 }
 
 /// Polls the cluster status until `find` returns a value.
-async fn status_with<T>(
+async fn wait_for_status<T>(
     client: &Client,
-    what: &str,
-    patience: Duration,
+    description: &str,
+    timeout: Duration,
     find: impl Fn(&ClusterStatus) -> Option<T>,
 ) -> Result<T> {
-    let began = Instant::now();
+    let started = Instant::now();
     loop {
         let status = client.admin().cluster_status().await;
         if let Some(found) = status.as_ref().ok().and_then(&find) {
             return Ok(found);
         }
-        ensure!(began.elapsed() < patience, "{what}: not within {patience:?}, {status:?}");
+        ensure!(started.elapsed() < timeout, "{description}: not within {timeout:?}, {status:?}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 
 async fn measure(fault: Fault, runs: usize) -> Result<String> {
-    let scene = scene()?;
-    let mut cluster = three(&scene)?;
+    let fixture = new_fixture()?;
+    let mut cluster = start_three_brokers(&fixture)?;
     let client = cluster.client().await?;
     client.admin().create_topic(NewTopic::named(TOPIC).replication_factor(3)).await?;
     let (mut waits, mut normal, mut during, mut errors) = (Vec::new(), Vec::new(), Vec::new(), 0);
     for _ in 0..runs {
-        let leader = whole(&client, fault).await?;
+        let leader = wait_for_full_isr(&client, fault).await?;
         let probe = Probe::start(&client, TOPIC).await?;
-        tokio::time::sleep(BEFORE).await;
-        let struck = Instant::now();
-        block_in_place(|| strike(&mut cluster, fault, leader))?;
-        let answers = probe.finish_after(struck).await?;
+        tokio::time::sleep(WARMUP).await;
+        let fault_at = Instant::now();
+        block_in_place(|| inject(&mut cluster, fault, leader))?;
+        let samples = probe.finish_after(fault_at).await?;
         block_in_place(|| repair(&mut cluster, fault, leader))?;
-        let next = answers.iter().filter(|answer| answer.sent >= struck && answer.error.is_none());
-        let next = next.map(|answer| answer.answered).min().context("nothing was acknowledged afterwards")?;
-        waits.push(next - struck);
-        errors += answers.iter().filter(|answer| answer.error.is_some()).count();
-        for answer in answers {
-            let latencies = if answer.answered < struck { &mut normal } else { &mut during };
-            latencies.push(answer.answered - answer.sent);
+        let next = samples.iter().filter(|sample| sample.sent >= fault_at && sample.error.is_none());
+        let next =
+            next.map(|sample| sample.completed).min().context("nothing was acknowledged afterwards")?;
+        waits.push(next - fault_at);
+        errors += samples.iter().filter(|sample| sample.error.is_some()).count();
+        for sample in samples {
+            let latencies = if sample.completed < fault_at { &mut normal } else { &mut during };
+            latencies.push(sample.completed - sample.sent);
         }
     }
     block_in_place(|| cluster.kill_all())?;
-    let ms = |durations: &mut [Duration], share| percentile_us(durations, share) / 1e3;
+    let ms = |durations: &mut [Duration], quantile| percentile_us(durations, quantile) / 1e3;
     Ok(format!(
         "{runs} runs, next acknowledgement after p50 {:.0} ms, p99 {:.0} ms, at most {:.0} ms; {errors} errors; latency of a \
          record p99 {:.1} ms before, {:.1} ms from then on",
@@ -151,22 +152,22 @@ async fn measure(fault: Fault, runs: usize) -> Result<String> {
     ))
 }
 
-fn strike(cluster: &mut Cluster, fault: Fault, leader: u8) -> Result<()> {
+fn inject(cluster: &mut Cluster, fault: Fault, leader: u8) -> Result<()> {
     match fault {
         Fault::Kill | Fault::KillController => cluster.kill(leader),
-        Fault::LinkDown => cluster.link(leader, false),
+        Fault::LinkDown => cluster.set_link_up(leader, false),
         Fault::Drain => cluster.stop(leader),
     }
 }
 
 fn repair(cluster: &mut Cluster, fault: Fault, leader: u8) -> Result<()> {
-    if fault == Fault::LinkDown { cluster.link(leader, true) } else { cluster.start_one(leader) }
+    if fault == Fault::LinkDown { cluster.set_link_up(leader, true) } else { cluster.start_one(leader) }
 }
 
 /// Waits until all replicas are in sync and the leader is, or is not, the controller, as the fault requires. Returns the
 /// leader.
-async fn whole(client: &Client, fault: Fault) -> Result<u8> {
-    let began = Instant::now();
+async fn wait_for_full_isr(client: &Client, fault: Fault) -> Result<u8> {
+    let started = Instant::now();
     loop {
         if let (Ok(topic), Ok(status)) =
             (client.admin().describe_topic(TOPIC).await, client.admin().cluster_status().await)
@@ -181,7 +182,7 @@ async fn whole(client: &Client, fault: Fault) -> Result<u8> {
             client.admin().delete_topic(TOPIC).await?;
             client.admin().create_topic(NewTopic::named(TOPIC).replication_factor(3)).await?;
         }
-        ensure!(began.elapsed() < WHOLE_WITHIN, "the cluster is not whole after {WHOLE_WITHIN:?}");
+        ensure!(started.elapsed() < FULL_ISR_TIMEOUT, "the cluster is not whole after {FULL_ISR_TIMEOUT:?}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }

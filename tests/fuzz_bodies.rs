@@ -47,24 +47,24 @@ fn valid_batch() -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
-type Changes = Vec<(prop::sample::Index, u8)>;
+type Mutations = Vec<(prop::sample::Index, u8)>;
 
-fn changed(mut bytes: Vec<u8>, changes: Changes) -> Vec<u8> {
-    for (index, value) in changes {
+fn mutate(mut bytes: Vec<u8>, mutations: Mutations) -> Vec<u8> {
+    for (index, value) in mutations {
         let index = index.index(bytes.len());
         bytes[index] = value;
     }
     bytes
 }
 
-fn changes() -> impl Strategy<Value = Changes> {
+fn mutations() -> impl Strategy<Value = Mutations> {
     vec((any::<prop::sample::Index>(), any::<u8>()), 0..8)
 }
 
 /// No body allocates more than this altogether, whatever counts and lengths its few bytes declare.
 const ALLOCATED_BYTES_MAX: usize = 16 << 20;
 /// Generous, because the machine may be busy.
-const BODY_TIME_MAX: Duration = Duration::from_secs(2);
+const TARGET_TIME_MAX: Duration = Duration::from_secs(2);
 const CASES: u32 = 3000;
 
 /// Generates the inputs for a Kafka message: its API, its version, and the bytes that determine its content.
@@ -74,47 +74,47 @@ fn kafka_choices() -> impl Strategy<Value = (ApiKey, prop::sample::Index, Vec<u8
 
 /// The frame of a Kafka request without its length, perhaps with some bytes changed.
 fn kafka_request_frame() -> impl Strategy<Value = Vec<u8>> {
-    (kafka_choices(), changes()).prop_map(|((api, version, entropy), changes)| {
+    (kafka_choices(), mutations()).prop_map(|((api, version, entropy), mutations)| {
         let version = *version.get(&api.served().collect::<Vec<_>>());
         let body = RequestBody::sample(api, version, &entropy).expect("a served version");
         let frame = body.frame(1, Some("client"), version).expect("encodes");
-        changed(frame.chunks().flatten().copied().skip(4).collect(), changes)
+        mutate(frame.chunks().flatten().copied().skip(4).collect(), mutations)
     })
 }
 
 /// Generates a response frame in the same way, preceded by two bytes that select its API and version.
 fn kafka_response_frame() -> impl Strategy<Value = Vec<u8>> {
-    (kafka_choices(), changes()).prop_map(|((api, version, entropy), changes)| {
+    (kafka_choices(), mutations()).prop_map(|((api, version, entropy), mutations)| {
         let versions = api.served().collect::<Vec<_>>();
         let chosen = version.index(versions.len());
         let body = ResponseBody::sample(api, versions[chosen], &entropy).expect("a served version");
         let frame = body.frame(1, versions[chosen]).expect("encodes");
         let api = ApiKey::ALL.iter().position(|other| *other == api).expect("it is one of them");
         let choice = [api, chosen].map(|number| u8::try_from(number).expect("few"));
-        let content = changed(frame.chunks().flatten().copied().skip(4).collect(), changes);
+        let content = mutate(frame.chunks().flatten().copied().skip(4).collect(), mutations);
         [&choice[..], &content].concat()
     })
 }
 
 /// Held while cases run, so that no other test allocates while allocations are counted.
-static ALONE: Mutex<()> = Mutex::new(());
+static SERIAL: Mutex<()> = Mutex::new(());
 
 /// Checks a target that returns whether its input decoded. Enough inputs must decode, or the target is not exercised.
-fn hold_decoding<S: Strategy>(inputs: S, body: impl Fn(S::Value) -> bool) {
+fn check_decoding<S: Strategy>(inputs: S, target: impl Fn(S::Value) -> bool) {
     let decoded = Cell::new(0);
-    hold(inputs, |input| decoded.set(decoded.get() + u32::from(body(input))));
+    check(inputs, |input| decoded.set(decoded.get() + u32::from(target(input))));
     assert!(decoded.get() > CASES / 40, "only {} of {CASES} inputs were decoded", decoded.get());
 }
 
-fn hold<S: Strategy>(inputs: S, body: impl Fn(S::Value)) {
-    let _alone = ALONE.lock();
+fn check<S: Strategy>(inputs: S, target: impl Fn(S::Value)) {
+    let _serial = SERIAL.lock();
     let config = Config { failure_persistence: None, ..Config::with_cases(CASES) };
     let outcome = TestRunner::new(config).run(&inputs, |input| {
-        let (begun, region) = (Instant::now(), Region::new(GLOBAL));
-        body(input);
-        let (taken, allocated_bytes) = (begun.elapsed(), region.change().bytes_allocated);
+        let (started, region) = (Instant::now(), Region::new(GLOBAL));
+        target(input);
+        let (elapsed, allocated_bytes) = (started.elapsed(), region.change().bytes_allocated);
         prop_assert!(allocated_bytes <= ALLOCATED_BYTES_MAX, "{allocated_bytes} bytes allocated");
-        prop_assert!(taken <= BODY_TIME_MAX, "{taken:?}");
+        prop_assert!(elapsed <= TARGET_TIME_MAX, "{elapsed:?}");
         Ok(())
     });
     if let Err(failure) = outcome {
@@ -124,7 +124,7 @@ fn hold<S: Strategy>(inputs: S, body: impl Fn(S::Value)) {
 
 /// Returns up to the first 20,000 bytes of a data file that an earlier build wrote. The fixture omits trailing zeros
 /// and records each file's length.
-fn file(name: &str) -> Vec<u8> {
+fn fixture_file(name: &str) -> Vec<u8> {
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/data-v1");
     let read = |path: &Path| fs::read(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     let lengths = String::from_utf8(read(&fixture.join("lengths.txt"))).expect("text");
@@ -137,96 +137,96 @@ fn file(name: &str) -> Vec<u8> {
 
 /// Any bytes, and valid bytes with some of them changed and perhaps the end cut off.
 fn any_bytes_or(valid: Vec<u8>) -> impl Strategy<Value = Vec<u8>> {
-    let cut = prop_oneof![2 => Just(0), 1 => 0..valid.len()];
-    let spoilt = (Just(valid), changes(), cut).prop_map(|(mut bytes, changes, cut)| {
-        bytes.truncate(bytes.len() - cut);
-        changed(bytes, changes)
+    let truncation = prop_oneof![2 => Just(0), 1 => 0..valid.len()];
+    let mutated = (Just(valid), mutations(), truncation).prop_map(|(mut bytes, mutations, truncation)| {
+        bytes.truncate(bytes.len() - truncation);
+        mutate(bytes, mutations)
     });
-    prop_oneof![any_bytes(), spoilt]
+    prop_oneof![any_bytes(), mutated]
 }
 
 #[test]
 fn batch() {
-    hold(any_bytes(), |bytes| fuzz::batch(&bytes));
+    check(any_bytes(), |bytes| fuzz::batch(&bytes));
 }
 
 #[test]
 fn batch_of_valid_bytes() {
-    hold((valid_batch(), changes()), |(bytes, changes)| fuzz::batch(&changed(bytes, changes)));
+    check((valid_batch(), mutations()), |(bytes, mutations)| fuzz::batch(&mutate(bytes, mutations)));
 }
 
 #[test]
 fn records() {
     let codec = prop::sample::select(CODECS.to_vec());
-    hold((codec, any_bytes()), |(codec, bytes)| fuzz::records(codec, &bytes));
+    check((codec, any_bytes()), |(codec, bytes)| fuzz::records(codec, &bytes));
 }
 
 #[test]
 fn records_of_valid_bytes() {
-    hold((valid_batch(), changes()), |(bytes, changes)| {
+    check((valid_batch(), mutations()), |(bytes, mutations)| {
         let codec = CODECS[usize::from(bytes[22] & 7)];
-        fuzz::records(codec, &changed(bytes[61..].to_vec(), changes));
+        fuzz::records(codec, &mutate(bytes[61..].to_vec(), mutations));
     });
 }
 
 #[test]
 fn protobuf_request() {
-    hold(any_bytes(), |bytes| fuzz::protobuf_request(&bytes));
+    check(any_bytes(), |bytes| fuzz::protobuf_request(&bytes));
 }
 
 #[test]
 fn kafka_request() {
-    hold_decoding(prop_oneof![any_bytes(), kafka_request_frame()], |bytes| kafka::fuzz::request(&bytes));
+    check_decoding(prop_oneof![any_bytes(), kafka_request_frame()], |bytes| kafka::fuzz::request(&bytes));
 }
 
 #[test]
 fn kafka_response() {
-    hold_decoding(prop_oneof![any_bytes(), kafka_response_frame()], |bytes| kafka::fuzz::response(&bytes));
+    check_decoding(prop_oneof![any_bytes(), kafka_response_frame()], |bytes| kafka::fuzz::response(&bytes));
 }
 
 #[test]
 fn kafka_sampled() {
-    hold(any_bytes(), |bytes| kafka::fuzz::sampled(&bytes));
+    check(any_bytes(), |bytes| kafka::fuzz::sampled(&bytes));
 }
 
 #[test]
 fn journal_frame() {
-    let mut head = file("data/journal/0001.journal");
+    let mut head = fixture_file("data/journal/0001.journal");
     // The first commit groups start after the two header pages.
     let groups = head.split_off(8192);
     head.truncate(4096);
     let bytes = prop_oneof![any_bytes_or(head), any_bytes_or(groups)];
-    hold(bytes, |bytes| storage::fuzz::fuzz_journal_frame(&bytes));
+    check(bytes, |bytes| storage::fuzz::fuzz_journal_frame(&bytes));
 }
 
 #[test]
 fn index() {
-    hold_decoding(any_bytes_or(file("data/logs/1/00000000000000000000.index")), |bytes| {
+    check_decoding(any_bytes_or(fixture_file("data/logs/1/00000000000000000000.index")), |bytes| {
         storage::fuzz::index(&bytes)
     });
 }
 
 #[test]
 fn producer_snapshot() {
-    let producers = file("data/logs/1/00000000000000002000.producers");
-    hold_decoding(any_bytes_or(producers), |bytes| storage::fuzz::producer_snapshot(&bytes));
+    let producers = fixture_file("data/logs/1/00000000000000002000.producers");
+    check_decoding(any_bytes_or(producers), |bytes| storage::fuzz::producer_snapshot(&bytes));
 }
 
 #[test]
 fn checkpoint() {
-    hold_decoding(any_bytes_or(file("data/checkpoint")), |bytes| storage::fuzz::checkpoint(&bytes));
+    check_decoding(any_bytes_or(fixture_file("data/checkpoint")), |bytes| storage::fuzz::checkpoint(&bytes));
 }
 
 #[test]
 fn small_files() {
-    hold_decoding(any_bytes_or(file("cairn.meta")), |bytes| small_file(&bytes));
-    hold_decoding(any_bytes_or(file("broker-epoch")), |bytes| small_file(&bytes));
+    check_decoding(any_bytes_or(fixture_file("cairn.meta")), |bytes| small_file(&bytes));
+    check_decoding(any_bytes_or(fixture_file("broker-epoch")), |bytes| small_file(&bytes));
 }
 
 #[test]
 fn metadata_snapshot() {
     let bytes = any_bytes_or(metadata::fuzz::sample_snapshot());
-    hold_decoding(bytes, |bytes| metadata::fuzz::metadata_snapshot(&bytes));
+    check_decoding(bytes, |bytes| metadata::fuzz::metadata_snapshot(&bytes));
 }
 
 #[test]
@@ -248,6 +248,7 @@ fn metadata_command() {
     ];
     let valid =
         prop::sample::select(commands.map(|body| format!(r#"{{"format":1,"command":{{{body}}}}}"#)).to_vec());
-    let spoilt = (valid, changes()).prop_map(|(command, changes)| changed(command.into_bytes(), changes));
-    hold_decoding(prop_oneof![any_bytes(), spoilt], |bytes| metadata::fuzz::metadata_command(&bytes));
+    let mutated =
+        (valid, mutations()).prop_map(|(command, mutations)| mutate(command.into_bytes(), mutations));
+    check_decoding(prop_oneof![any_bytes(), mutated], |bytes| metadata::fuzz::metadata_command(&bytes));
 }

@@ -33,7 +33,8 @@ use std::{
 
 /// The partition count of every requested topic.
 const PARTITIONS: i32 = 16;
-const SERVED: [ApiKey; 4] = [ApiKey::ApiVersions, ApiKey::Metadata, ApiKey::InitProducerId, ApiKey::Produce];
+const SUPPORTED_APIS: [ApiKey; 4] =
+    [ApiKey::ApiVersions, ApiKey::Metadata, ApiKey::InitProducerId, ApiKey::Produce];
 const READ_BYTES: usize = 2 << 20;
 /// The size of one synced write. The disk may lag by `GROUPS_BEHIND_MAX` such writes.
 const GROUP_BYTES: usize = 4 << 20;
@@ -51,7 +52,7 @@ fn main() -> anyhow::Result<()> {
     let directory = std::env::args().nth(2).context("a directory to write in")?;
     let mut file = PrewrittenFile::new(Path::new(&directory), FILE_BYTES)?;
     let (address, group) = (listener.local_addr()?, random_buffer(GROUP_BYTES)?);
-    let (to_disk, due) = sync_channel(GROUPS_BEHIND_MAX);
+    let (to_disk, pending_writes) = sync_channel(GROUPS_BEHIND_MAX);
     std::thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
             let to_disk = to_disk.clone();
@@ -59,14 +60,14 @@ fn main() -> anyhow::Result<()> {
             std::thread::spawn(move || serve(stream, address, &to_disk).ok());
         }
     });
-    due.iter().try_for_each(|()| file.synced_write(group.as_slice()))
+    pending_writes.iter().try_for_each(|()| file.synced_write(group.as_slice()))
 }
 
 fn serve(mut stream: TcpStream, address: SocketAddr, to_disk: &SyncSender<()>) -> anyhow::Result<()> {
     let mut unwritten_bytes = 0;
     stream.set_nodelay(true)?;
     let mut received = Vec::new();
-    let mut answers = Vec::new();
+    let mut response_bytes = Vec::new();
     loop {
         received.reserve(READ_BYTES);
         ensure!(rustix::io::read(&stream, spare_capacity(&mut received))? > 0, "the client is gone");
@@ -78,14 +79,14 @@ fn serve(mut stream: TcpStream, address: SocketAddr, to_disk: &SyncSender<()>) -
             unwritten_bytes += frame_bytes;
             let mut reader = Reader::new(frames.split_to(frame_bytes).slice(LENGTH_BYTES..), 1 << 20);
             let header = RequestHeader::decode(&mut reader)?;
-            let api = header.api().filter(|api| SERVED.contains(api)).context("not served")?;
+            let api = header.api().filter(|api| SUPPORTED_APIS.contains(api)).context("not served")?;
             let request = RequestBody::decode(api, header.api_version, &mut reader)?;
-            let frame = answer(request, address).frame(header.correlation_id, header.api_version)?;
-            frame.chunks().for_each(|chunk| answers.extend_from_slice(chunk));
+            let frame = respond(request, address).frame(header.correlation_id, header.api_version)?;
+            frame.chunks().for_each(|chunk| response_bytes.extend_from_slice(chunk));
         }
         received.extend_from_slice(&frames);
-        stream.write_all(&answers)?;
-        answers.clear();
+        stream.write_all(&response_bytes)?;
+        response_bytes.clear();
         (0..unwritten_bytes / GROUP_BYTES).try_for_each(|_| to_disk.send(()))?;
         unwritten_bytes %= GROUP_BYTES;
     }
@@ -97,7 +98,7 @@ fn first_frame_bytes(received: &[u8]) -> Option<usize> {
     Some(LENGTH_BYTES + length).filter(|bytes| *bytes <= received.len())
 }
 
-fn answer(request: RequestBody, address: SocketAddr) -> ResponseBody {
+fn respond(request: RequestBody, address: SocketAddr) -> ResponseBody {
     match request {
         RequestBody::Produce(request) => ResponseBody::Produce(produce(request)),
         RequestBody::Metadata(request) => ResponseBody::Metadata(metadata(request, address)),
@@ -106,20 +107,20 @@ fn answer(request: RequestBody, address: SocketAddr) -> ResponseBody {
         }
         // librdkafka sends version 2 batches only to a broker that also advertises Fetch.
         _ => ResponseBody::ApiVersions(ApiVersionsResponse::advertise(
-            SERVED.into_iter().chain([ApiKey::Fetch]),
+            SUPPORTED_APIS.into_iter().chain([ApiKey::Fetch]),
         )),
     }
 }
 
 fn produce(request: ProduceRequest) -> ProduceResponse {
-    let taken = |data: PartitionProduceData| {
-        let is_whole = Batch::parse(data.records.unwrap_or_default()).is_ok_and(|batch| batch.crc_ok());
-        let error_code = if is_whole { ErrorCode::NONE } else { ErrorCode::CORRUPT_MESSAGE };
+    let check_partition = |data: PartitionProduceData| {
+        let is_valid = Batch::parse(data.records.unwrap_or_default()).is_ok_and(|batch| batch.crc_ok());
+        let error_code = if is_valid { ErrorCode::NONE } else { ErrorCode::CORRUPT_MESSAGE };
         PartitionProduceResponse { index: data.index, error_code, ..Default::default() }
     };
     let topic = |topic: TopicProduceData| TopicProduceResponse {
         name: topic.name,
-        partition_responses: topic.partition_data.into_iter().map(taken).collect(),
+        partition_responses: topic.partition_data.into_iter().map(check_partition).collect(),
     };
     ProduceResponse { responses: request.topic_data.into_iter().map(topic).collect(), ..Default::default() }
 }

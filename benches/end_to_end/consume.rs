@@ -13,17 +13,17 @@ pub(crate) fn run(machine: &Machine) -> anyhow::Result<Vec<String>> {
     let broker = machine.broker(&directory.path().join("data")).start()?;
     create_topic(&broker, "consume", 16)?;
     cairn(&broker, &["bench", "produce", "consume", "--records", &records])?;
-    let (mut rates, mut processor) = (Vec::new(), Vec::new());
+    let (mut rates, mut cpu_seconds) = (Vec::new(), Vec::new());
     for _ in 0..5 {
         let before = ProcessUsage::of(broker.id())?;
         let report = cairn(&broker, &["bench", "consume", "consume", "--records", &records])?;
-        let used = ProcessUsage::of(broker.id())?.processor - before.processor;
+        let used = ProcessUsage::of(broker.id())?.cpu_time - before.cpu_time;
         let bytes = number(&report, "/bytes")?;
         rates.push(bytes / number(&report, "/seconds")? / 1e9);
-        processor.push(used.as_secs_f64() / (bytes / 1e9));
+        cpu_seconds.push(used.as_secs_f64() / (bytes / 1e9));
     }
     Ok(vec![
         row(("consume from the page cache", median(&rates)), ("1 GB/s", 1.0), "GB/s", ">= 1"),
-        format!("each run: {rates:.2?} GB/s; broker {:.2} CPU-seconds per GB", median(&processor)),
+        format!("each run: {rates:.2?} GB/s; broker {:.2} CPU-seconds per GB", median(&cpu_seconds)),
     ])
 }

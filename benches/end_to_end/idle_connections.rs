@@ -14,11 +14,11 @@ use tokio::task::JoinSet;
 
 const CONNECTIONS: u64 = 10_000;
 /// The number of connections opened concurrently.
-const OPENING: usize = 50;
+const CONCURRENT_OPENS: usize = 50;
 const ACTIVE: usize = 4;
 const ROUNDS: usize = 5;
 const TOPIC: &str = "active";
-const PRODUCE: i16 = 11;
+const PRODUCE_VERSION: i16 = 11;
 
 /// Runs the benchmark and returns the lines to print.
 pub(crate) fn run(machine: &Machine) -> anyhow::Result<Vec<String>> {
@@ -41,27 +41,27 @@ async fn measure(machine: &Machine) -> anyhow::Result<Vec<String>> {
     }
     let broker = command.start()?;
     KafkaConnection::open(broker.kafka_address()).await?.create_topic(TOPIC, 1).await?;
-    let each = usize::try_from(machine.amount(10_000))? / ACTIVE;
-    active(&broker, each).await?;
-    let (mut alone, mut beside, mut costs) = (Vec::new(), Vec::new(), Vec::new());
+    let per_connection = usize::try_from(machine.amount(10_000))? / ACTIVE;
+    measure_latencies(&broker, per_connection).await?;
+    let (mut baseline, mut with_idle, mut costs) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
-        alone.extend(active(&broker, each).await?);
+        baseline.extend(measure_latencies(&broker, per_connection).await?);
         let before = ProcessUsage::of(broker.id())?.resident_bytes;
         let idle = open(&broker, machine.amount(CONNECTIONS)).await?;
         costs.push(ProcessUsage::of(broker.id())?.resident_bytes.saturating_sub(before));
-        beside.extend(active(&broker, each).await?);
+        with_idle.extend(measure_latencies(&broker, per_connection).await?);
         drop(idle);
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    let greatest = costs.into_iter().max().unwrap_or_default() as f64 / (1024.0 * 1024.0);
+    let peak_mib = costs.into_iter().max().unwrap_or_default() as f64 / (1024.0 * 1024.0);
     Ok(vec![
         format!(
-            "{} idle connections: {greatest:.1} MiB more resident memory; to reach: <= 200",
+            "{} idle connections: {peak_mib:.1} MiB more resident memory; to reach: <= 200",
             machine.amount(CONNECTIONS)
         ),
         row(
-            ("p99 of produce beside them", percentile_us(&mut beside, 0.99)),
-            ("alone", percentile_us(&mut alone, 0.99)),
+            ("p99 of produce beside them", percentile_us(&mut with_idle, 0.99)),
+            ("alone", percentile_us(&mut baseline, 0.99)),
             "us",
             "<= 1.2",
         ),
@@ -78,7 +78,7 @@ async fn open(broker: &BrokerProcess, count: u64) -> anyhow::Result<Vec<KafkaCon
             connection.call(0, &ApiVersionsRequest::default()).await?;
             Ok::<_, anyhow::Error>(connection)
         });
-        if opening.len() == OPENING {
+        if opening.len() == CONCURRENT_OPENS {
             idle.push(opening.join_next().await.context("one of many")???);
         }
     }
@@ -89,17 +89,17 @@ async fn open(broker: &BrokerProcess, count: u64) -> anyhow::Result<Vec<KafkaCon
 }
 
 /// Produces one record at a time on each of `ACTIVE` connections and returns the latencies.
-async fn active(broker: &BrokerProcess, each: usize) -> anyhow::Result<Vec<Duration>> {
+async fn measure_latencies(broker: &BrokerProcess, per_connection: usize) -> anyhow::Result<Vec<Duration>> {
     let records = bytes::Bytes::from(wire::batch(BatchOptions::default(), &[&[7_u8; 1024][..]])?);
     let mut clients = JoinSet::new();
     for _ in 0..ACTIVE {
         let mut connection = KafkaConnection::open(broker.kafka_address()).await?;
         let records = records.clone();
         clients.spawn(async move {
-            let mut times = Vec::with_capacity(each);
-            for _ in 0..each {
+            let mut times = Vec::with_capacity(per_connection);
+            for _ in 0..per_connection {
                 let started = Instant::now();
-                let result = connection.produce(PRODUCE, TOPIC, records.clone()).await?;
+                let result = connection.produce(PRODUCE_VERSION, TOPIC, records.clone()).await?;
                 ensure!(result.error_code.is_none(), "{result:?}");
                 times.push(started.elapsed());
             }

@@ -21,7 +21,7 @@ pub(crate) fn run(machine: &Machine) -> anyhow::Result<Vec<String>> {
 
 async fn measure(machine: &Machine) -> anyhow::Result<Vec<String>> {
     let rounds = 20;
-    let each = usize::try_from(machine.amount(10_000))? / rounds;
+    let per_round = usize::try_from(machine.amount(10_000))? / rounds;
     let directory = machine.directory()?;
     let broker = machine.broker(&directory.path().join("data")).start()?;
     create_topic(&broker, "latency", 1)?;
@@ -33,13 +33,13 @@ async fn measure(machine: &Machine) -> anyhow::Result<Vec<String>> {
     let (mut sends, mut calls, mut writes) = (Vec::new(), Vec::new(), Vec::new());
     let value = bytes::Bytes::from(vec![7_u8; 1024]);
     for _ in 0..rounds {
-        writes.extend(file.synced_block_times(each)?);
-        for _ in 0..each {
+        writes.extend(file.synced_block_times(per_round)?);
+        for _ in 0..per_round {
             let started = Instant::now();
             health.check(HealthCheckRequest { service: String::new() }).await?;
             calls.push(started.elapsed());
         }
-        for _ in 0..each {
+        for _ in 0..per_round {
             let started = Instant::now();
             producer.send(Record::to("latency").value(value.clone())).await?.await?;
             sends.push(started.elapsed());

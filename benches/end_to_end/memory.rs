@@ -38,15 +38,15 @@ pub(crate) fn run(machine: &Machine) -> anyhow::Result<Vec<String>> {
         load.join().unwrap_or_else(|_panic| Err(anyhow::anyhow!("the load panicked")))
     })?;
     let half = samples.len() / 2;
-    let greatest = |samples: &[f64]| samples.iter().copied().fold(0.0, f64::max);
+    let peak = |samples: &[f64]| samples.iter().copied().fold(0.0, f64::max);
     let (first, second) = samples.split_at(half);
     Ok(vec![
         format!("resident when idle: {idle:.1} MiB; to reach: <= 30"),
         format!(
             "anonymous under load, 16 connections, {minutes} minutes: at most {:.0} MiB in the first half, {:.0} in the second; to \
              reach: <= 256, flat",
-            greatest(first),
-            greatest(second)
+            peak(first),
+            peak(second)
         ),
     ])
 }

@@ -21,9 +21,9 @@ pub(crate) fn run(machine: &Machine) -> anyhow::Result<Vec<String>> {
     let one = p99_us(machine, 1)?;
     let many = p99_us(machine, 1000)?;
     let one_again = p99_us(machine, 1)?;
-    let limit = (one + one_again) / 2.0;
+    let baseline = (one + one_again) / 2.0;
     Ok(vec![
-        row(("p99 over 1,000 partitions", many), ("that over one", limit), "us", "<= 1.2"),
+        row(("p99 over 1,000 partitions", many), ("that over one", baseline), "us", "<= 1.2"),
         format!("over one partition: {one:.0} us before, {one_again:.0} us after"),
     ])
 }

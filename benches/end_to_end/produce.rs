@@ -17,13 +17,13 @@ fn measure(machine: &Machine, records: u64, planted: Option<&str>) -> anyhow::Re
     let directory = machine.directory()?;
     let mut command = machine.broker(&directory.path().join("data"));
     if let Some(planted) = planted {
-        command = command.environment("CAIRN_PLANTED_BUG", planted).expecting_complaint("PLANTED BUG");
+        command = command.environment("CAIRN_PLANTED_BUG", planted).expecting_warning("PLANTED BUG");
     }
     let broker = command.start()?;
     create_topic(&broker, "bench", 16)?;
     let before = ProcessUsage::of(broker.id())?;
     let report = cairn(&broker, &["bench", "produce", "bench", "--records", &records.to_string()])?;
-    let used = ProcessUsage::of(broker.id())?.processor - before.processor;
+    let used = ProcessUsage::of(broker.id())?.cpu_time - before.cpu_time;
     broker.kill()?;
     let gigabytes = number(&report, "/bytes")? / 1e9;
     Ok((number(&report, "/mib_per_second")?, used.as_secs_f64() / gigabytes))
@@ -34,7 +34,7 @@ pub(crate) fn run(machine: &Machine) -> anyhow::Result<Vec<String>> {
     // Enough data to wrap a 1 GiB journal ring three times.
     let records = machine.amount(3 << 20);
     let bytes = records * 1024;
-    let (mut raw, mut half, mut discarded, mut measured, mut processor) =
+    let (mut raw, mut half, mut discarded, mut measured, mut cpu_seconds) =
         (vec![], vec![], vec![], vec![], vec![]);
     let scratch = machine.directory()?;
     let mut file = PrewrittenFile::new(scratch.path(), 1 << 30)?;
@@ -42,7 +42,7 @@ pub(crate) fn run(machine: &Machine) -> anyhow::Result<Vec<String>> {
         raw.push(file.synced_groups(256 << 10, bytes)? / MIB);
         let (rate, seconds) = measure(machine, records, None)?;
         measured.push(rate);
-        processor.push(seconds);
+        cpu_seconds.push(seconds);
         half.push(file.synced_groups(256 << 10, 2 * bytes)? / 2.0 / MIB);
         discarded.push(measure(machine, records, Some("discard-journal"))?.0);
     }
@@ -52,10 +52,10 @@ pub(crate) fn run(machine: &Machine) -> anyhow::Result<Vec<String>> {
         (half, "half its sustained rate"),
         (discarded, "a discarding disk"),
     ];
-    let lowest = limits.iter().min_by(|one, other| one.0.total_cmp(&other.0)).copied().unwrap_or_default();
+    let lowest = limits.iter().min_by(|left, right| left.0.total_cmp(&right.0)).copied().unwrap_or_default();
     Ok(vec![
         row(("acknowledged, fsynced", median(&measured)), (lowest.1, lowest.0), "MiB/s", ">= 0.8"),
         format!("limits: raw {raw:.0}, half sustained {half:.0}, discarding disk {discarded:.0} MiB/s"),
-        format!("each run: {measured:.0?} MiB/s; broker {:.2} CPU-seconds per GB", median(&processor)),
+        format!("each run: {measured:.0?} MiB/s; broker {:.2} CPU-seconds per GB", median(&cpu_seconds)),
     ])
 }

@@ -12,7 +12,7 @@ fn seconds_to_ready(machine: &Machine, data_directory: &Path) -> anyhow::Result<
     Ok(seconds)
 }
 
-fn empty_start(machine: &Machine) -> anyhow::Result<f64> {
+fn empty_startup_seconds(machine: &Machine) -> anyhow::Result<f64> {
     let mut seconds = Vec::new();
     for _ in 0..15 {
         let directory = machine.directory()?;
@@ -23,13 +23,13 @@ fn empty_start(machine: &Machine) -> anyhow::Result<f64> {
 
 /// Measures the time to readiness with an empty data directory.
 pub(crate) fn run(machine: &Machine) -> anyhow::Result<Vec<String>> {
-    let milliseconds = empty_start(machine)? * 1e3;
+    let milliseconds = empty_startup_seconds(machine)? * 1e3;
     Ok(vec![format!("empty start to ready: {milliseconds:.1} ms; to reach: <= 50 ms")])
 }
 
 /// Measures recovery time after `kill -9` with a 10 GB log.
 pub(crate) fn run_recovery(machine: &Machine) -> anyhow::Result<Vec<String>> {
-    let empty = empty_start(machine)?;
+    let empty = empty_startup_seconds(machine)?;
     let directory = machine.directory()?;
     let data = directory.path().join("data");
     let broker = machine.broker(&data).start()?;
@@ -38,10 +38,10 @@ pub(crate) fn run_recovery(machine: &Machine) -> anyhow::Result<Vec<String>> {
     let report = cairn(&broker, &["bench", "produce", "long", "--records", &records])?;
     broker.kill()?;
     let after_kill = seconds_to_ready(machine, &data)?;
-    let again = seconds_to_ready(machine, &data)?;
+    let second_restart = seconds_to_ready(machine, &data)?;
     let gigabytes = number(&report, "/bytes")? / 1e9;
     Ok(vec![format!(
-        "ready after kill -9 with {gigabytes:.1} GB: {after_kill:.3} s, once more {again:.3} s, empty {empty:.3} s; to reach: \
+        "ready after kill -9 with {gigabytes:.1} GB: {after_kill:.3} s, once more {second_restart:.3} s, empty {empty:.3} s; to reach: \
          <= 0.5 s beyond the empty start"
     )])
 }

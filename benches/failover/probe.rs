@@ -9,16 +9,16 @@ use tokio::{
     time::MissedTickBehavior,
 };
 
-const EVERY: Duration = Duration::from_millis(5);
-const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
+const SEND_INTERVAL: Duration = Duration::from_millis(5);
+const ACK_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long traffic continues after the first acknowledgement that follows a fault.
-const AFTERWARDS: Duration = Duration::from_millis(500);
+const COOLDOWN: Duration = Duration::from_millis(500);
 
 /// The timing and outcome of one record.
 #[derive(Clone, Debug)]
-pub(super) struct Answer {
+pub(super) struct Sample {
     pub(super) sent: Instant,
-    pub(super) answered: Instant,
+    pub(super) completed: Instant,
     pub(super) error: Option<ProduceError>,
 }
 
@@ -26,7 +26,7 @@ pub(super) struct Answer {
 pub(super) struct Probe {
     stop: watch::Sender<bool>,
     tasks: JoinSet<()>,
-    answers: mpsc::UnboundedReceiver<Answer>,
+    samples: mpsc::UnboundedReceiver<Sample>,
 }
 
 impl Probe {
@@ -34,33 +34,33 @@ impl Probe {
         let producer = client.producer().build().await?;
         let (stop, stopped) = watch::channel(false);
         let (to_collector, deliveries) = mpsc::unbounded_channel();
-        let (to_owner, answers) = mpsc::unbounded_channel();
+        let (to_owner, samples) = mpsc::unbounded_channel();
         let mut tasks = JoinSet::new();
         tasks.spawn(send(producer, topic.to_owned(), stopped, to_collector));
         tasks.spawn(collect(deliveries, to_owner));
-        Ok(Self { stop, tasks, answers })
+        Ok(Self { stop, tasks, samples })
     }
 
-    /// Runs until a record sent after `moment` is acknowledged, and slightly longer. Returns all outcomes.
-    pub(super) async fn finish_after(mut self, moment: Instant) -> Result<Vec<Answer>> {
-        let mut answers = Vec::new();
-        while let Some(answer) = self.answers.recv().await {
-            let is_next = answer.sent >= moment && answer.error.is_none();
-            answers.push(answer);
-            ensure!(moment.elapsed() < GIVE_UP_AFTER, "nothing was acknowledged for {GIVE_UP_AFTER:?}");
+    /// Runs until a record sent after `since` is acknowledged, and slightly longer. Returns all outcomes.
+    pub(super) async fn finish_after(mut self, since: Instant) -> Result<Vec<Sample>> {
+        let mut samples = Vec::new();
+        while let Some(sample) = self.samples.recv().await {
+            let is_next = sample.sent >= since && sample.error.is_none();
+            samples.push(sample);
+            ensure!(since.elapsed() < ACK_TIMEOUT, "nothing was acknowledged for {ACK_TIMEOUT:?}");
             if is_next {
                 break;
             }
         }
-        tokio::time::sleep(AFTERWARDS).await;
+        tokio::time::sleep(COOLDOWN).await;
         self.stop.send_replace(true);
-        while let Some(answer) = self.answers.recv().await {
-            answers.push(answer);
+        while let Some(sample) = self.samples.recv().await {
+            samples.push(sample);
         }
         while let Some(ended) = self.tasks.join_next().await {
             ended?;
         }
-        Ok(answers)
+        Ok(samples)
     }
 }
 
@@ -70,7 +70,7 @@ async fn send(
     stopped: watch::Receiver<bool>,
     to_collector: mpsc::UnboundedSender<(Instant, Delivery)>,
 ) {
-    let mut ticks = tokio::time::interval(EVERY);
+    let mut ticks = tokio::time::interval(SEND_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     while !*stopped.borrow() {
         ticks.tick().await;
@@ -85,11 +85,11 @@ async fn send(
 
 async fn collect(
     mut deliveries: mpsc::UnboundedReceiver<(Instant, Delivery)>,
-    to_owner: mpsc::UnboundedSender<Answer>,
+    to_owner: mpsc::UnboundedSender<Sample>,
 ) {
     while let Some((sent, delivery)) = deliveries.recv().await {
         let error = delivery.await.err();
-        if to_owner.send(Answer { sent, answered: Instant::now(), error }).is_err() {
+        if to_owner.send(Sample { sent, completed: Instant::now(), error }).is_err() {
             break;
         }
     }

@@ -10,23 +10,23 @@ pub fn median(values: &[f64]) -> f64 {
 }
 
 /// The smallest value that at least this share (0 to 1) of the durations do not exceed, in microseconds.
-pub fn percentile_us(durations: &mut [Duration], share: f64) -> f64 {
+pub fn percentile_us(durations: &mut [Duration], quantile: f64) -> f64 {
     durations.sort_unstable();
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
         reason = "a share of a length is an index"
     )]
-    let index = ((durations.len() as f64 * share).ceil() as usize).saturating_sub(1);
+    let index = ((durations.len() as f64 * quantile).ceil() as usize).saturating_sub(1);
     durations.get(index).map_or(0.0, |duration| duration.as_secs_f64() * 1e6)
 }
 
 /// Formats one result: the measurement and its baseline (each a name and a value), their ratio, and the target.
-pub fn row(measured: (&str, f64), limit: (&str, f64), unit: &str, reach: &str) -> String {
-    let ratio = if limit.1 == 0.0 { f64::NAN } else { measured.1 / limit.1 };
+pub fn row(measured: (&str, f64), baseline: (&str, f64), unit: &str, target: &str) -> String {
+    let ratio = if baseline.1 == 0.0 { f64::NAN } else { measured.1 / baseline.1 };
     format!(
-        "{}: {:.1} {unit} = {ratio:.2} x {} ({:.1} {unit}); to reach: {reach}",
-        measured.0, measured.1, limit.0, limit.1
+        "{}: {:.1} {unit} = {ratio:.2} x {} ({:.1} {unit}); to reach: {target}",
+        measured.0, measured.1, baseline.0, baseline.1
     )
 }
 

@@ -7,7 +7,7 @@ use std::{fs, time::Duration};
 #[derive(Clone, Copy, Debug)]
 pub struct ProcessUsage {
     /// User and system time of all its threads.
-    pub processor: Duration,
+    pub cpu_time: Duration,
     /// Resident memory in bytes, including mapped files.
     pub resident_bytes: u64,
     /// Resident anonymous memory in bytes.
@@ -31,13 +31,13 @@ impl ProcessUsage {
                 .with_context(|| format!("reading {name}"))
         };
         let stat = read("stat")?;
-        let behind_name = stat.rsplit_once(')').context("a process name")?.1;
-        let field = |index: usize| -> Option<u64> { behind_name.split_whitespace().nth(index)?.parse().ok() };
+        let after_name = stat.rsplit_once(')').context("a process name")?.1;
+        let field = |index: usize| -> Option<u64> { after_name.split_whitespace().nth(index)?.parse().ok() };
         let ticks = field(11).context("utime")? + field(12).context("stime")?;
         let status = read("status")?;
         let io = read("io")?;
         Ok(Self {
-            processor: Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second()),
+            cpu_time: Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second()),
             resident_bytes: number_after(&status, "VmRSS:")? * 1024,
             anonymous_bytes: number_after(&status, "RssAnon:")? * 1024,
             written_bytes: number_after(&io, "write_bytes:")?,

@@ -13,9 +13,9 @@ use cairn_broker::{
 use cairn_proto::record::{Batch, BatchBuilder, BatchOptions};
 use std::{path::Path, sync::Arc};
 
-struct Nobody;
+struct NoopListener;
 
-impl StoreListener for Nobody {
+impl StoreListener for NoopListener {
     fn durable_advanced(&self, _advances: &[(LogId, Offset)]) {}
     fn store_failed(&self, failure: &StoreFailure) {
         println!("{failure}");
@@ -30,7 +30,7 @@ fn open(path: &Path, clock: &SharedClock) -> (Store, f64) {
         options: StoreOptions::default(),
         clock: Arc::clone(clock),
         driver: CommitDriver::Thread,
-        listener: Arc::new(Nobody),
+        listener: Arc::new(NoopListener),
     };
     let (store, _) = Store::open(setup).unwrap();
     (store, seconds(clock, before))

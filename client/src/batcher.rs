@@ -46,7 +46,7 @@ pub(crate) struct PendingBatch {
 
 /// The batch and index at which a record was appended.
 #[derive(Debug)]
-pub(crate) struct Placed {
+pub(crate) struct BatchPosition {
     pub(crate) outcome: Arc<BatchOutcome>,
     pub(crate) index: i32,
     /// The batch number, if this record opened a new batch.
@@ -84,7 +84,7 @@ impl Batcher {
         (timestamp_ms, reserved_bytes): (i64, usize),
         limits: &BatchLimits,
         open: impl FnOnce() -> (u64, Instant),
-    ) -> Result<Placed, ProduceError> {
+    ) -> Result<BatchPosition, ProduceError> {
         let headers = record.headers.iter().map(|(key, value)| (&**key, value.as_deref()));
         let (key, value) = (record.key.as_deref(), record.value.as_deref());
         let bytes_max = limits.batch_bytes.min(limits.message_bytes_max);
@@ -110,10 +110,10 @@ impl Batcher {
             opened = Some(number);
             let outcome = Arc::new(BatchOutcome::new(Arc::clone(&self.topic), self.partition));
             let batch = PendingBatch { builder, outcome, opened_at, reserved_bytes, number };
-            let placed = Placed { outcome: Arc::clone(&batch.outcome), index: 0, opened };
+            let position = BatchPosition { outcome: Arc::clone(&batch.outcome), index: 0, opened };
             self.open = Some(batch);
             self.close_full(bytes_max);
-            return Ok(placed);
+            return Ok(position);
         }
         let Some(batch) = &mut self.open else { return Err(ProduceError::Closed) };
         let index = batch
@@ -121,9 +121,9 @@ impl Batcher {
             .append_with(timestamp_ms, key, value, headers)
             .map_err(|error| ProduceError::InvalidRecord { reason: error.to_string() })?;
         batch.reserved_bytes = batch.reserved_bytes.saturating_add(reserved_bytes);
-        let placed = Placed { outcome: Arc::clone(&batch.outcome), index, opened };
+        let position = BatchPosition { outcome: Arc::clone(&batch.outcome), index, opened };
         self.close_full(bytes_max);
-        Ok(placed)
+        Ok(position)
     }
 
     fn builder(&self, limits: &BatchLimits) -> BatchBuilder {
@@ -179,7 +179,7 @@ impl Batcher {
     }
 
     /// Removes the expired batches, those opened at or before `limit`, oldest first.
-    pub(crate) fn take_older(&mut self, limit: Instant) -> Vec<PendingBatch> {
+    pub(crate) fn take_expired(&mut self, limit: Instant) -> Vec<PendingBatch> {
         if self.open.as_ref().is_some_and(|batch| batch.opened_at <= limit) {
             return self.take_all();
         }

@@ -7,7 +7,7 @@ use crate::{
     clock,
     config::{REQUEST_TIMEOUT_DEFAULT, SILENCE_TIMEOUT_MIN, Timeouts},
     connection::{CallError, Connections, call, check_address, cluster_client},
-    hedge::{PATIENCE, first_answer},
+    hedge::{HEDGE_DELAY, first_success},
     retry::Backoff,
     routing::{self, RouteError, Routing, TopicRoute},
 };
@@ -74,16 +74,16 @@ impl Core {
     /// the cluster metadata, and finally the bootstrap addresses of brokers reported as down.
     pub(crate) fn addresses(&self) -> Vec<String> {
         let table = self.routing.table();
-        let given = self.options.addresses.iter().filter(|address| !table.is_gone(address)).cloned();
-        let told = table.addresses().map(|address| address.to_string());
+        let bootstrap = self.options.addresses.iter().filter(|address| !table.is_down(address)).cloned();
+        let discovered = table.addresses().map(|address| address.to_string());
         let mut addresses: Vec<String> = Vec::new();
-        for address in self.connections.answering().into_iter().chain(given).chain(told) {
+        for address in self.connections.last_responsive().into_iter().chain(bootstrap).chain(discovered) {
             if !addresses.contains(&address) {
                 addresses.push(address);
             }
         }
-        let gone = self.options.addresses.iter().filter(|address| table.is_gone(address));
-        addresses.extend(gone.cloned());
+        let down = self.options.addresses.iter().filter(|address| table.is_down(address));
+        addresses.extend(down.cloned());
         addresses
     }
 
@@ -104,11 +104,11 @@ impl Core {
         }
     }
 
-    /// Sends a request to any broker, moving to the next one if a broker is unreachable. If `repeatable` is set, also
+    /// Sends a request to any broker, moving to the next one if a broker is unreachable. If `idempotent` is set, also
     /// tries the next one when a broker responds slowly or not at all.
-    pub(crate) async fn ask_any<T, F>(
+    pub(crate) async fn request_any<T, F>(
         &self,
-        repeatable: bool,
+        idempotent: bool,
         mut request: impl FnMut(Channel) -> F,
     ) -> Result<T, CallError>
     where
@@ -117,34 +117,37 @@ impl Core {
     {
         // Any response, even a rejection, ends the search. A failed attempt moves on to the next broker.
         let attempts = self.addresses().into_iter().map(|address: String| {
-            let asked = self.connections.channel(&address).map(&mut request);
+            let prepared = self.connections.channel(&address).map(&mut request);
             async move {
-                match self.ask(&address, asked).await {
+                match self.request_at(&address, prepared).await {
                     // The broker is shutting down and did not execute the request.
-                    Ok(answer) if answer.error().0 == ErrorCode::ShuttingDown => {
-                        Err(format!("{address}: {}", answer.error().1))
+                    Ok(response) if response.error().0 == ErrorCode::ShuttingDown => {
+                        Err(format!("{address}: {}", response.error().1))
                     }
                     Err(CallError::NotSent(reason)) => Err(reason),
-                    Err(CallError::Lost(reason)) if repeatable => Err(reason),
-                    decided => Ok(decided),
+                    Err(CallError::OutcomeUnknown(reason)) if idempotent => Err(reason),
+                    result => Ok(result),
                 }
             }
         });
-        let patience = if repeatable { PATIENCE } else { Duration::MAX };
+        let hedge_delay = if idempotent { HEDGE_DELAY } else { Duration::MAX };
         let unreachable = |failures: Vec<String>| format!("no broker reachable: {}", failures.join("; "));
-        let answer = first_answer(attempts, patience).await;
-        answer.unwrap_or_else(|failures| Err(CallError::NotSent(unreachable(failures))))
+        let response = first_success(attempts, hedge_delay).await;
+        response.unwrap_or_else(|failures| Err(CallError::NotSent(unreachable(failures))))
     }
 
     /// Sends a request to one broker and records whether it responded.
-    async fn ask<T, F>(&self, address: &str, asked: Result<F, ConnectError>) -> Result<T, CallError>
+    async fn request_at<T, F>(&self, address: &str, prepared: Result<F, ConnectError>) -> Result<T, CallError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let request = asked.map_err(|error| CallError::NotSent(error.to_string()))?;
-        let answer = call(address, self.options.request_timeout, request).await;
-        self.connections.note(address, !matches!(answer, Err(CallError::NotSent(_) | CallError::Lost(_))));
-        answer
+        let request = prepared.map_err(|error| CallError::NotSent(error.to_string()))?;
+        let response = call(address, self.options.request_timeout, request).await;
+        self.connections.record_result(
+            address,
+            !matches!(response, Err(CallError::NotSent(_) | CallError::OutcomeUnknown(_))),
+        );
+        response
     }
 }
 
@@ -235,7 +238,7 @@ impl ClientBuilder {
     /// shows a long round trip, the client waits for twelve round trips instead, up to 30 s. A higher value tolerates longer stalls
     /// of the link, and delays failover from a broker that vanishes without closing its connections.
     pub fn silence_timeout(mut self, timeout: Duration) -> Self {
-        self.timeouts.silence = timeout.clamp(SILENCE_TIMEOUT_MIN, clock::FOR_EVER);
+        self.timeouts.silence = timeout.clamp(SILENCE_TIMEOUT_MIN, clock::FOREVER);
         self
     }
 
@@ -265,20 +268,20 @@ impl ClientBuilder {
             stop: CancellationToken::new(),
         });
         let handle = Arc::new(Handle { core: Arc::clone(&core) });
-        let give_up = clock::after(self.wait);
+        let deadline = clock::after(self.wait);
         let mut backoff = Backoff::connecting();
         // Without `wait_for_broker`, accept a broker that is waiting for the quorum and serves only status requests.
         let must_serve = !self.wait.is_zero();
-        let ask = |channel| async move {
-            let answer = cluster_client(channel).status(StatusRequest {}).await?;
-            if must_serve && answer.get_ref().is_waiting {
+        let probe = |channel| async move {
+            let response = cluster_client(channel).status(StatusRequest {}).await?;
+            if must_serve && response.get_ref().is_waiting {
                 return Err(Status::resource_exhausted("the broker is waiting for the metadata quorum"));
             }
-            Ok(answer)
+            Ok(response)
         };
-        while let Err(error) = core.ask_any(true, ask).await {
+        while let Err(error) = core.request_any(true, probe).await {
             let wait = backoff.wait(rand::random());
-            if matches!(error, CallError::TurnedAway(_)) || clock::now() + wait >= give_up {
+            if matches!(error, CallError::Rejected(_)) || clock::now() + wait >= deadline {
                 let attempts = error.reason();
                 let attempts = attempts.strip_prefix("no broker reachable: ").unwrap_or(attempts).to_owned();
                 return Err(ConnectError::Unreachable { attempts });

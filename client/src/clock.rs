@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Longer than any process runs. Caps application-supplied durations, which could overflow an `Instant`.
-pub(crate) const FOR_EVER: Duration = Duration::from_secs(10 * 365 * 86_400);
+pub(crate) const FOREVER: Duration = Duration::from_secs(10 * 365 * 86_400);
 
 /// Returns the monotonic time, used for all timeouts and deadlines.
 #[expect(clippy::disallowed_methods, reason = "this is the library's clock")]
@@ -13,7 +13,7 @@ pub(crate) fn now() -> Instant {
 
 /// Returns the deadline that is `wait` from now.
 pub(crate) fn after(wait: Duration) -> Instant {
-    now() + wait.min(FOR_EVER)
+    now() + wait.min(FOREVER)
 }
 
 /// Returns the wall-clock time in milliseconds since the Unix epoch. Used only for record timestamps.

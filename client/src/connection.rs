@@ -6,7 +6,7 @@
 
 use crate::{
     ConnectError,
-    clock::FOR_EVER,
+    clock::FOREVER,
     config::{DECODED_MESSAGE_BYTES_MAX, Timeouts},
     socket::Connector,
 };
@@ -53,7 +53,7 @@ struct Channels {
     /// Carries unary calls, and streams up to the per-connection limit.
     first: Arc<Channel>,
     /// Overflow connections. Each closes with its last stream.
-    further: Vec<Weak<Channel>>,
+    overflow: Vec<Weak<Channel>>,
 }
 
 /// All channels of one client.
@@ -65,7 +65,7 @@ pub(crate) struct Connections {
     runtime: Handle,
     channels: Mutex<HashMap<(String, Traffic), Channels>>,
     /// The address that responded last, which is tried first next time.
-    answering: Mutex<Option<String>>,
+    last_responsive: Mutex<Option<String>>,
 }
 
 impl Connections {
@@ -75,7 +75,7 @@ impl Connections {
             timeouts,
             runtime,
             channels: Mutex::new(HashMap::new()),
-            answering: Mutex::new(None),
+            last_responsive: Mutex::new(None),
         }
     }
 
@@ -94,13 +94,13 @@ impl Connections {
         // Other references count as streams too, which at worst leaves a slot or two unused.
         let has_room = |channel: &Arc<Channel>| Arc::strong_count(channel) <= STREAMS_PER_CONNECTION_MAX;
         self.with_channels(address, traffic, |channels| {
-            channels.further.retain(|channel| channel.strong_count() > 0);
-            let further = channels.further.iter().filter_map(Weak::upgrade);
-            if let Some(channel) = once(Arc::clone(&channels.first)).chain(further).find(has_room) {
+            channels.overflow.retain(|channel| channel.strong_count() > 0);
+            let overflow = channels.overflow.iter().filter_map(Weak::upgrade);
+            if let Some(channel) = once(Arc::clone(&channels.first)).chain(overflow).find(has_room) {
                 return Ok(channel);
             }
             let channel = Arc::new(self.connect(address)?);
-            channels.further.push(Arc::downgrade(&channel));
+            channels.overflow.push(Arc::downgrade(&channel));
             Ok(channel)
         })
     }
@@ -117,28 +117,28 @@ impl Connections {
             return choose(channels);
         }
         let first = Arc::new(self.connect(address)?);
-        choose(all.entry(key).or_insert(Channels { first, further: Vec::new() }))
+        choose(all.entry(key).or_insert(Channels { first, overflow: Vec::new() }))
     }
 
     fn connect(&self, address: &str) -> Result<Channel, ConnectError> {
         // The socket detects a silent broker, so an unanswered ping needs no timeout.
         let endpoint = endpoint(address, &self.client_id)?
             .http2_keep_alive_interval(self.timeouts.keepalive_interval())
-            .keep_alive_timeout(FOR_EVER)
+            .keep_alive_timeout(FOREVER)
             .keep_alive_while_idle(true);
         let _entered = self.runtime.enter();
         Ok(endpoint.connect_with_connector_lazy(Connector::new(address, self.timeouts)))
     }
 
     /// Returns the address that responded last, unless it has failed since.
-    pub(crate) fn answering(&self) -> Option<String> {
-        self.answering.lock().clone()
+    pub(crate) fn last_responsive(&self) -> Option<String> {
+        self.last_responsive.lock().clone()
     }
 
     /// Records whether this address responded.
-    pub(crate) fn note(&self, address: &str, answered: bool) {
-        let mut known = self.answering.lock();
-        match (answered, known.as_deref() == Some(address)) {
+    pub(crate) fn record_result(&self, address: &str, responded: bool) {
+        let mut known = self.last_responsive.lock();
+        match (responded, known.as_deref() == Some(address)) {
             (true, false) => *known = Some(address.to_owned()),
             (false, true) => *known = None,
             _ => {}
@@ -200,16 +200,16 @@ pub(crate) enum CallError {
     /// The request definitely had no effect.
     NotSent(String),
     /// The broker rejected the request before processing it. A retry would be rejected too.
-    TurnedAway(String),
+    Rejected(String),
     /// The request was sent and its outcome is unknown.
-    Lost(String),
+    OutcomeUnknown(String),
 }
 
 impl CallError {
     /// Returns the error text.
     pub(crate) fn reason(&self) -> &str {
         match self {
-            Self::NotSent(reason) | Self::TurnedAway(reason) | Self::Lost(reason) => reason,
+            Self::NotSent(reason) | Self::Rejected(reason) | Self::OutcomeUnknown(reason) => reason,
         }
     }
 }
@@ -223,7 +223,7 @@ pub(crate) async fn call<T>(
     match tokio::time::timeout(timeout, request).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => Err(classify(address, &status)),
-        Err(_) => Err(CallError::Lost(format!("{address} did not respond within {timeout:?}"))),
+        Err(_) => Err(CallError::OutcomeUnknown(format!("{address} did not respond within {timeout:?}"))),
     }
 }
 
@@ -237,9 +237,9 @@ fn classify(address: &str, status: &Status) -> CallError {
         | Code::Unauthenticated
         | Code::FailedPrecondition
         | Code::OutOfRange
-        | Code::NotFound => CallError::TurnedAway(reason),
+        | Code::NotFound => CallError::Rejected(reason),
         Code::ResourceExhausted => CallError::NotSent(reason),
-        _ => CallError::Lost(reason),
+        _ => CallError::OutcomeUnknown(reason),
     }
 }
 
@@ -256,16 +256,16 @@ fn never_connected(status: &Status) -> bool {
 
 /// Formats a status using its root cause, which is the informative one (such as "Connection refused").
 pub(crate) fn describe(address: &str, status: &Status) -> String {
-    let mut deepest = status.message().to_owned();
+    let mut root_cause = status.message().to_owned();
     let mut source = status.source();
     while let Some(error) = source {
-        deepest = error.to_string();
+        root_cause = error.to_string();
         source = error.source();
     }
-    if deepest.is_empty() {
-        deepest = status.code().description().to_owned();
+    if root_cause.is_empty() {
+        root_cause = status.code().description().to_owned();
     }
-    format!("{address}: {deepest}")
+    format!("{address}: {root_cause}")
 }
 
 #[cfg(test)]
@@ -288,9 +288,10 @@ mod tests {
         let connections = Connections::new("test".to_owned(), Timeouts::default(), Handle::current());
         let open = || connections.channel_for_stream("127.0.0.1:1", Traffic::Control).unwrap();
         let mut streams: Vec<Arc<Channel>> = (0..3 * STREAMS_PER_CONNECTION_MAX).map(|_| open()).collect();
-        let on_the_same = |one: &Arc<Channel>| streams.iter().filter(|other| Arc::ptr_eq(one, other)).count();
-        assert!(streams.iter().all(|stream| on_the_same(stream) <= STREAMS_PER_CONNECTION_MAX));
-        assert!(on_the_same(&streams[0]) > STREAMS_PER_CONNECTION_MAX / 2);
+        let sharing =
+            |channel: &Arc<Channel>| streams.iter().filter(|other| Arc::ptr_eq(channel, other)).count();
+        assert!(streams.iter().all(|stream| sharing(stream) <= STREAMS_PER_CONNECTION_MAX));
+        assert!(sharing(&streams[0]) > STREAMS_PER_CONNECTION_MAX / 2);
         let first = Arc::downgrade(&streams[0]);
         let last = Arc::downgrade(&streams[streams.len() - 1]);
         streams.clear();

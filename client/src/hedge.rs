@@ -9,13 +9,13 @@ use std::{
 };
 
 /// How long an attempt runs before the next one starts.
-pub(crate) const PATIENCE: Duration = Duration::from_millis(250);
+pub(crate) const HEDGE_DELAY: Duration = Duration::from_millis(250);
 
-/// Starts each attempt at most `patience` after the previous one, and returns the first success. If all fail, returns
+/// Starts each attempt at most `delay` after the previous one, and returns the first success. If all fail, returns
 /// their errors in order of occurrence.
-pub(crate) async fn first_answer<T, E, F>(
+pub(crate) async fn first_success<T, E, F>(
     attempts: impl IntoIterator<Item = F>,
-    patience: Duration,
+    delay: Duration,
 ) -> Result<T, Vec<E>>
 where
     F: Future<Output = Result<T, E>>,
@@ -30,12 +30,12 @@ where
         if running.is_empty() {
             return Err(failures);
         }
-        let mut silence = pin!(tokio::time::sleep(patience));
+        let mut timer = pin!(tokio::time::sleep(delay));
         let step = poll_fn(|context| {
             let mut index = 0;
             while let Some(attempt) = running.get_mut(index) {
                 match attempt.as_mut().poll(context) {
-                    Poll::Ready(Ok(answer)) => return Poll::Ready(Some(answer)),
+                    Poll::Ready(Ok(value)) => return Poll::Ready(Some(value)),
                     Poll::Ready(Err(failure)) => {
                         failures.push(failure);
                         drop(running.swap_remove(index));
@@ -46,16 +46,16 @@ where
                     Poll::Pending => index += 1,
                 }
             }
-            if is_last { Poll::Pending } else { silence.as_mut().poll(context).map(|()| None) }
+            if is_last { Poll::Pending } else { timer.as_mut().poll(context).map(|()| None) }
         });
-        if let Some(answer) = step.await {
-            return Ok(answer);
+        if let Some(value) = step.await {
+            return Ok(value);
         }
     }
 }
 
 /// Runs all futures concurrently and returns their outputs in input order.
-pub(crate) async fn all<T, F: Future<Output = T>>(futures: impl IntoIterator<Item = F>) -> Vec<T> {
+pub(crate) async fn join_all<T, F: Future<Output = T>>(futures: impl IntoIterator<Item = F>) -> Vec<T> {
     let mut running: Vec<(Pin<Box<F>>, Option<T>)> =
         futures.into_iter().map(|future| (Box::pin(future), None)).collect();
     poll_fn(|context| {
@@ -90,23 +90,23 @@ mod tests {
     #[tokio::test]
     async fn hanging_attempt_does_not_block_later_ones() {
         #[expect(clippy::disallowed_methods, reason = "a test of real time")]
-        let begun = Instant::now();
+        let started = Instant::now();
         let attempts = [attempt(u64::MAX, Ok(1)), attempt(0, Err("refused")), attempt(0, Ok(3))];
-        assert_eq!(first_answer(attempts, SHORT).await, Ok(3));
-        assert!(begun.elapsed() < Duration::from_secs(2));
+        assert_eq!(first_success(attempts, SHORT).await, Ok(3));
+        assert!(started.elapsed() < Duration::from_secs(2));
     }
 
     #[tokio::test]
     async fn slow_first_attempt_can_still_win() {
         let attempts = [attempt(40, Ok(1)), attempt(u64::MAX, Ok(2))];
-        assert_eq!(first_answer(attempts, SHORT).await, Ok(1));
+        assert_eq!(first_success(attempts, SHORT).await, Ok(1));
     }
 
     #[tokio::test]
     async fn all_errors_are_returned_when_every_attempt_fails() {
         let attempts = [attempt(30, Err("a")), attempt(0, Err("b")), attempt(0, Err("c"))];
-        assert_eq!(first_answer(attempts, SHORT).await, Err(vec!["b", "c", "a"]));
-        let nobody: [std::future::Ready<Result<u8, u8>>; 0] = [];
-        assert_eq!(first_answer(nobody, SHORT).await, Err(vec![]));
+        assert_eq!(first_success(attempts, SHORT).await, Err(vec!["b", "c", "a"]));
+        let none: [std::future::Ready<Result<u8, u8>>; 0] = [];
+        assert_eq!(first_success(none, SHORT).await, Err(vec![]));
     }
 }

@@ -38,25 +38,27 @@ fn murmur2(data: &[u8]) -> u32 {
 /// The sticky partitioner for records without a key. It keeps one partition for a batch's worth of bytes, so that
 /// batches fill up.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Sticky {
+pub(crate) struct StickyPartitioner {
     current: Option<u32>,
     bytes: usize,
 }
 
-impl Sticky {
-    /// Returns the partition for a record of `record_bytes`, switching partitions after `stay_bytes`. `available`
+impl StickyPartitioner {
+    /// Returns the partition for a record of `record_bytes`, switching partitions after `switch_bytes`. `available`
     /// reports whether a partition has a leader; if none has, any partition is used. Calls `random` only when
     /// switching.
     pub(crate) fn next(
         &mut self,
-        (record_bytes, stay_bytes): (usize, usize),
+        (record_bytes, switch_bytes): (usize, usize),
         partitions: u32,
         available: impl Fn(u32) -> bool,
         random: impl FnOnce() -> u32,
     ) -> u32 {
         let partitions = partitions.max(1);
         let current = match self.current {
-            Some(current) if current < partitions && self.bytes < stay_bytes && available(current) => current,
+            Some(current) if current < partitions && self.bytes < switch_bytes && available(current) => {
+                current
+            }
             previous => {
                 self.bytes = 0;
                 choose(previous, partitions, available, random())

@@ -9,7 +9,7 @@ use std::time::Duration;
 pub(crate) struct Backoff {
     next: Duration,
     first: Duration,
-    longest: Duration,
+    max: Duration,
 }
 
 impl Backoff {
@@ -23,14 +23,14 @@ impl Backoff {
         Self::new(Duration::from_millis(10), Duration::from_secs(1))
     }
 
-    fn new(first: Duration, longest: Duration) -> Self {
-        Self { next: first, first, longest }
+    fn new(first: Duration, max: Duration) -> Self {
+        Self { next: first, first, max }
     }
 
     /// Returns the next delay. `random` must be in 0..1.
     pub(crate) fn wait(&mut self, random: f64) -> Duration {
         let wait = self.next;
-        self.next = self.longest.min(wait.saturating_mul(2));
+        self.next = self.max.min(wait.saturating_mul(2));
         wait.mul_f64(1.0 - random.clamp(0.0, 1.0) / 2.0)
     }
 
@@ -42,41 +42,41 @@ impl Backoff {
 
 /// What a produce response means for its batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum ProduceOutcome {
     /// The batch is in the log.
     Appended,
     /// This attempt appended nothing, and a retry may succeed. `reroute` means that the leader may have changed.
-    NotNow { reroute: bool },
+    Retryable { reroute: bool },
     /// The outcome is unknown. A retry with the same sequence resolves it.
-    Unclear,
+    Unknown,
     /// The sequence was not the expected one, and this attempt appended nothing. Either an earlier batch must be
     /// retried first, or the broker no longer knows this producer.
     OutOfOrder,
     /// A newer epoch has fenced this producer. This attempt appended nothing.
     Fenced,
     /// This attempt appended nothing, and a retry would fail too.
-    Never,
+    Rejected,
 }
 
 /// Classifies the error code of a produce response.
-pub(crate) fn verdict(code: ErrorCode) -> Verdict {
+pub(crate) fn produce_outcome(code: ErrorCode) -> ProduceOutcome {
     match code {
-        ErrorCode::None => Verdict::Appended,
+        ErrorCode::None => ProduceOutcome::Appended,
         ErrorCode::UnknownTopicOrPartition
         | ErrorCode::NotLeader
         | ErrorCode::FencedLeaderEpoch
-        | ErrorCode::UnknownLeaderEpoch => Verdict::NotNow { reroute: true },
+        | ErrorCode::UnknownLeaderEpoch => ProduceOutcome::Retryable { reroute: true },
         ErrorCode::NotEnoughReplicas
         | ErrorCode::StorageFull
         | ErrorCode::ShuttingDown
-        | ErrorCode::Throttled => Verdict::NotNow { reroute: false },
+        | ErrorCode::Throttled => ProduceOutcome::Retryable { reroute: false },
         ErrorCode::Unknown
         | ErrorCode::NotEnoughReplicasAfterAppend
         | ErrorCode::OutcomeUnknown
         | ErrorCode::StorageFailed
-        | ErrorCode::TimedOut => Verdict::Unclear,
-        ErrorCode::OutOfOrderSequence => Verdict::OutOfOrder,
-        ErrorCode::ProducerFenced => Verdict::Fenced,
+        | ErrorCode::TimedOut => ProduceOutcome::Unknown,
+        ErrorCode::OutOfOrderSequence => ProduceOutcome::OutOfOrder,
+        ErrorCode::ProducerFenced => ProduceOutcome::Fenced,
         ErrorCode::CorruptBatch
         | ErrorCode::BatchTooLarge
         | ErrorCode::InvalidTimestamp
@@ -102,12 +102,12 @@ pub(crate) fn verdict(code: ErrorCode) -> Verdict {
         | ErrorCode::UnknownMember
         | ErrorCode::FencedInstance
         | ErrorCode::StaleMemberEpoch
-        | ErrorCode::NotAssigned => Verdict::Never,
+        | ErrorCode::NotAssigned => ProduceOutcome::Rejected,
     }
 }
 
 /// Whether a read-only or rejected request that failed with this code may succeed later.
-pub(crate) fn refused_for_now(code: ErrorCode) -> bool {
+pub(crate) fn is_retryable(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::NotLeader
@@ -166,14 +166,14 @@ mod tests {
             ErrorCode::StorageFailed,
             ErrorCode::Unknown,
         ] {
-            assert_eq!(verdict(code), Verdict::Unclear, "{code:?}");
+            assert_eq!(produce_outcome(code), ProduceOutcome::Unknown, "{code:?}");
         }
     }
 
     #[test]
     fn unknown_error_number_is_not_success() {
-        assert_eq!(verdict(code_of(9_999)), Verdict::Unclear);
-        assert_eq!(verdict(code_of(-1)), Verdict::Unclear);
+        assert_eq!(produce_outcome(code_of(9_999)), ProduceOutcome::Unknown);
+        assert_eq!(produce_outcome(code_of(-1)), ProduceOutcome::Unknown);
         assert_eq!(code_name(ErrorCode::StorageFull), "STORAGE_FULL");
     }
 }

@@ -17,7 +17,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::sync::{Notify, watch};
 
 /// In a healthy cluster, a committed metadata change reaches all brokers within this time.
-const NEWS_ARRIVES_WITHIN: Duration = Duration::from_millis(100);
+const PROPAGATION_DELAY: Duration = Duration::from_millis(100);
 
 /// Why a route lookup failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,21 +31,21 @@ pub(crate) enum RouteError {
 #[derive(Debug)]
 pub(crate) struct Routing {
     table: watch::Sender<Arc<RoutingTable>>,
-    wishes: Mutex<Wishes>,
-    wished: Notify,
+    spec: Mutex<WatchSpec>,
+    spec_changed: Notify,
 }
 
 /// What the next watch must cover.
 #[derive(Clone, Debug, Default)]
-struct Wishes {
+struct WatchSpec {
     names: BTreeSet<String>,
     /// There were more names than a broker accepts, so all later watches cover all topics.
-    everything: bool,
+    all_topics: bool,
     version: u64,
     /// The last version that requested a topic by name. A caller is waiting for it.
-    named: u64,
+    topic_version: u64,
     /// The last version requested because the table seemed stale. Another broker may have newer metadata.
-    doubted: u64,
+    stale_version: u64,
     /// The highest metadata index that this client has seen from any broker.
     seen_index: u64,
 }
@@ -54,8 +54,8 @@ impl Routing {
     pub(crate) fn new() -> Self {
         Self {
             table: watch::Sender::new(Arc::new(RoutingTable::default())),
-            wishes: Mutex::new(Wishes::default()),
-            wished: Notify::new(),
+            spec: Mutex::new(WatchSpec::default()),
+            spec_changed: Notify::new(),
         }
     }
 
@@ -71,25 +71,25 @@ impl Routing {
     /// the table seems stale. Returns the version of the request.
     pub(crate) fn refresh(&self, name: Option<&str>) -> u64 {
         let version = {
-            let mut wishes = self.wishes.lock();
-            wishes.version += 1;
+            let mut spec = self.spec.lock();
+            spec.version += 1;
             match name {
                 Some(name) => {
-                    if !wishes.everything {
-                        wishes.names.insert(name.to_owned());
+                    if !spec.all_topics {
+                        spec.names.insert(name.to_owned());
                     }
-                    wishes.named = wishes.version;
+                    spec.topic_version = spec.version;
                 }
-                None => wishes.doubted = wishes.version,
+                None => spec.stale_version = spec.version,
             }
-            wishes.version
+            spec.version
         };
-        self.wished.notify_one();
+        self.spec_changed.notify_one();
         version
     }
 
     /// Reports the table as stale and waits for any metadata change.
-    pub(crate) async fn refresh_and_hear(&self) {
+    pub(crate) async fn refresh_and_wait(&self) {
         let mut tables = self.subscribe();
         let known = tables.borrow_and_update().metadata_index;
         self.refresh(None);
@@ -98,30 +98,30 @@ impl Routing {
     }
 
     /// Records a metadata index seen in a response. Later watches must not return older metadata.
-    pub(crate) fn seen(&self, metadata_index: u64) {
-        let mut wishes = self.wishes.lock();
-        wishes.seen_index = wishes.seen_index.max(metadata_index);
+    pub(crate) fn observe_index(&self, metadata_index: u64) {
+        let mut spec = self.spec.lock();
+        spec.seen_index = spec.seen_index.max(metadata_index);
     }
 
     /// Applies the leader hint from a broker's rejection.
-    pub(crate) fn correct(&self, topic_id: &[u8], partition: u32, told: &CurrentLeader) {
+    pub(crate) fn apply_leader_hint(&self, topic_id: &[u8], partition: u32, hint: &CurrentLeader) {
         self.table.send_if_modified(|table| {
             let mut corrected = RoutingTable::clone(table);
-            let is_news = corrected.correct(topic_id, partition, told);
-            if is_news {
+            let is_changed = corrected.apply_leader_hint(topic_id, partition, hint);
+            if is_changed {
                 *table = Arc::new(corrected);
             }
-            is_news
+            is_changed
         });
     }
 
     /// Refreshes a cached topic after this client changed it. Brokers at `metadata_index` or later have the change.
-    pub(crate) async fn changed(&self, name: &str, metadata_index: u64, timeout: Duration) {
-        self.seen(metadata_index);
+    pub(crate) async fn refresh_topic(&self, name: &str, metadata_index: u64, timeout: Duration) {
+        self.observe_index(metadata_index);
         let table = self.table();
         if table.topic(name).is_some() || table.is_missing(name) {
             // If this fails, the next user of the topic requests it again.
-            let _ = self.ask(name, timeout).await;
+            let _ = self.fetch_route(name, timeout).await;
         }
     }
 
@@ -133,83 +133,85 @@ impl Routing {
         wanted: Option<u32>,
         timeout: Duration,
     ) -> Result<Arc<TopicRoute>, RouteError> {
-        let is_there = |route: &TopicRoute| wanted.is_none_or(|wanted| route.partition(wanted).is_some());
-        if let Some(route) = self.table().topic(name).filter(|route| is_there(route)) {
+        let has_partition =
+            |route: &TopicRoute| wanted.is_none_or(|wanted| route.partition(wanted).is_some());
+        if let Some(route) = self.table().topic(name).filter(|route| has_partition(route)) {
             return Ok(Arc::clone(route));
         }
-        let answered = self.ask(name, timeout).await;
-        let is_missing = match &answered {
-            Ok(route) => !is_there(route),
+        let result = self.fetch_route(name, timeout).await;
+        let is_missing = match &result {
+            Ok(route) => !has_partition(route),
             Err(error) => *error == RouteError::Missing,
         };
         if is_missing && self.table().brokers_alive() > 1 {
             // It may just have been created through another broker.
-            tokio::time::sleep(NEWS_ARRIVES_WITHIN).await;
-            return self.ask(name, timeout).await;
+            tokio::time::sleep(PROPAGATION_DELAY).await;
+            return self.fetch_route(name, timeout).await;
         }
-        answered
+        result
     }
 
-    async fn ask(&self, name: &str, timeout: Duration) -> Result<Arc<TopicRoute>, RouteError> {
+    async fn fetch_route(&self, name: &str, timeout: Duration) -> Result<Arc<TopicRoute>, RouteError> {
         let mut tables = self.subscribe();
         let version = self.refresh(Some(name));
-        let answered = tokio::time::timeout(timeout, tables.wait_for(|table| table.covers >= version)).await;
-        match answered {
+        let result =
+            tokio::time::timeout(timeout, tables.wait_for(|table| table.spec_version >= version)).await;
+        match result {
             Ok(Ok(table)) => table.topic(name).cloned().ok_or(RouteError::Missing),
             Ok(Err(_)) => Err(RouteError::Closed),
             Err(_) => {
-                let trouble = self.table().trouble.clone();
-                let trouble = trouble.unwrap_or_else(|| "no broker responded".to_owned());
+                let reason = self.table().last_error.clone();
+                let reason = reason.unwrap_or_else(|| "no broker responded".to_owned());
                 Err(RouteError::Unreachable(format!(
-                    "no routing information for topic {name:?} within {timeout:?}: {trouble}"
+                    "no routing information for topic {name:?} within {timeout:?}: {reason}"
                 )))
             }
         }
     }
 
-    fn wishes(&self) -> Wishes {
-        self.wishes.lock().clone()
+    fn spec(&self) -> WatchSpec {
+        self.spec.lock().clone()
     }
 
     fn publish(&self, change: impl FnOnce(&mut RoutingTable)) {
         self.table.send_modify(|table| change(Arc::make_mut(table)));
     }
 
-    /// Publishes an image that covers the wishes up to `version`. `everything` means that it includes all topics.
-    fn publish_image(&self, image: WatchResponse, version: u64, everything: bool) {
-        if self.table().is_of_another_cluster(&image) {
+    /// Publishes an image that covers the wishes up to `version`. `all_topics` means that it includes all topics.
+    fn publish_image(&self, image: WatchResponse, version: u64, all_topics: bool) {
+        if self.table().is_other_cluster(&image) {
             // A new cluster restarts its metadata index, so its brokers would not reach the old cluster's.
-            self.wishes.lock().seen_index = 0;
+            self.spec.lock().seen_index = 0;
         }
-        self.seen(image.metadata_index);
-        if everything {
-            let mut wishes = self.wishes.lock();
-            (wishes.everything, wishes.names) = (true, BTreeSet::new());
+        self.observe_index(image.metadata_index);
+        if all_topics {
+            let mut spec = self.spec.lock();
+            (spec.all_topics, spec.names) = (true, BTreeSet::new());
         }
         self.publish(|table| {
             table.apply(image, Some(version));
-            table.has_everything = everything;
+            table.has_all_topics = all_topics;
         });
     }
 
-    /// Waits for a wish that `version` does not cover. Reports of a stale table wait until `doubts_after`, because the
+    /// Waits for a wish that `version` does not cover. Reports of a stale table wait until `stale_after`, because the
     /// broker pushes changes anyway. If it pushes nothing for `silence`, requests a switch to another broker: this one
     /// may be partitioned from its peers and would never report their changes.
-    async fn newer_wish(&self, version: u64, doubts_after: tokio::time::Instant, silence: Duration) {
+    async fn wait_for_refresh(&self, version: u64, stale_after: tokio::time::Instant, silence: Duration) {
         let mut tables = self.subscribe();
         loop {
-            let (named, doubted) = {
-                let wishes = self.wishes.lock();
-                (wishes.named, wishes.doubted)
+            let (topic_version, stale_version) = {
+                let spec = self.spec.lock();
+                (spec.topic_version, spec.stale_version)
             };
-            if named > version {
+            if topic_version > version {
                 return;
             }
             tokio::select! {
-                () = self.wished.notified() => {}
-                () = tokio::time::sleep_until(doubts_after), if doubted > version => return,
-                news = tokio::time::timeout(silence, tables.changed()) => {
-                    if news.is_err() && self.table().brokers_alive() > 1 {
+                () = self.spec_changed.notified() => {}
+                () = tokio::time::sleep_until(stale_after), if stale_version > version => return,
+                update = tokio::time::timeout(silence, tables.changed()) => {
+                    if update.is_err() && self.table().brokers_alive() > 1 {
                         self.refresh(None);
                     }
                 }
@@ -229,37 +231,37 @@ mod tests {
         const SILENCE: Duration = Duration::from_millis(50);
         let routing = Routing::new();
         let version = routing.refresh(Some("t"));
-        let hear = |brokers: u32| {
+        let publish = |brokers: u32| {
             let broker = |broker_id| BrokerEndpoint { broker_id, ..BrokerEndpoint::default() };
             let brokers = (0..brokers).map(broker).collect();
             routing.publish_image(WatchResponse { brokers, ..WatchResponse::default() }, version, false);
         };
         let wait = |longest| {
-            let begun = clock::now().into();
-            tokio::time::timeout(longest, routing.newer_wish(version, begun, SILENCE))
+            let started = clock::now().into();
+            tokio::time::timeout(longest, routing.wait_for_refresh(version, started, SILENCE))
         };
-        hear(1);
+        publish(1);
         assert!(wait(4 * SILENCE).await.is_err(), "there is no other broker");
-        hear(2);
+        publish(2);
         wait(Duration::from_secs(20)).await.unwrap();
-        assert!(routing.wishes().doubted > version);
+        assert!(routing.spec().stale_version > version);
     }
 
     #[test]
     fn seen_index_resets_when_cluster_id_changes() {
         let routing = Routing::new();
-        let hear = |cluster_id: &str, metadata_index| {
+        let publish = |cluster_id: &str, metadata_index| {
             let cluster_id = cluster_id.to_owned();
             let image = WatchResponse { cluster_id, metadata_index, ..WatchResponse::default() };
             routing.publish_image(image, 1, false);
-            routing.wishes().seen_index
+            routing.spec().seen_index
         };
         // Another broker responded with newer metadata before the first image arrived.
-        routing.seen(4_990);
-        assert_eq!(hear("first", 4_980), 4_990);
-        assert_eq!(hear("first", 5_000), 5_000);
-        assert_eq!(hear("second", 12), 12);
-        routing.seen(14);
-        assert_eq!(hear("second", 13), 14);
+        routing.observe_index(4_990);
+        assert_eq!(publish("first", 4_980), 4_990);
+        assert_eq!(publish("first", 5_000), 5_000);
+        assert_eq!(publish("second", 12), 12);
+        routing.observe_index(14);
+        assert_eq!(publish("second", 13), 14);
     }
 }

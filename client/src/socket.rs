@@ -6,7 +6,7 @@
 use crate::{
     clock,
     config::Timeouts,
-    hedge::{PATIENCE, first_answer},
+    hedge::{HEDGE_DELAY, first_success},
 };
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
@@ -46,16 +46,17 @@ impl Connector {
 
     async fn connect(self) -> io::Result<TokioIo<Socket>> {
         let limit = self.timeouts.connect;
-        let late = || io::Error::new(io::ErrorKind::TimedOut, format!("no connection within {limit:?}"));
+        let timed_out = || io::Error::new(io::ErrorKind::TimedOut, format!("no connection within {limit:?}"));
         let attempts = lookup_host(&*self.address).await?.map(handshake);
-        let connected = timeout(limit, first_answer(attempts, PATIENCE)).await.map_err(|_elapsed| late())?;
-        let (stream, took) = connected.map_err(|failures| {
+        let connected =
+            timeout(limit, first_success(attempts, HEDGE_DELAY)).await.map_err(|_elapsed| timed_out())?;
+        let (stream, elapsed) = connected.map_err(|failures| {
             failures.into_iter().next().unwrap_or_else(|| io::Error::other("the host name has no address"))
         })?;
         stream.set_nodelay(true)?;
         let round_trip = {
             let mut fastest = self.round_trip.lock();
-            *fastest = took.min(*fastest);
+            *fastest = elapsed.min(*fastest);
             *fastest
         };
         let silence = silence_timeout(self.timeouts.silence, round_trip);
@@ -115,7 +116,7 @@ impl Socket {
     }
 
     /// Replaces a pending result with an error once the broker has been silent for too long.
-    fn unless_silent<T>(
+    fn check_silence<T>(
         &mut self,
         polled: Poll<io::Result<T>>,
         context: &mut Context<'_>,
@@ -149,7 +150,7 @@ impl AsyncRead for Socket {
         if polled.is_ready() {
             self.received(0);
         }
-        self.unless_silent(polled, context)
+        self.check_silence(polled, context)
     }
 }
 
@@ -160,7 +161,7 @@ impl AsyncWrite for Socket {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write(context, bytes);
-        self.unless_silent(polled, context)
+        self.check_silence(polled, context)
     }
 
     fn poll_write_vectored(
@@ -169,7 +170,7 @@ impl AsyncWrite for Socket {
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write_vectored(context, parts);
-        self.unless_silent(polled, context)
+        self.check_silence(polled, context)
     }
 
     fn is_write_vectored(&self) -> bool {

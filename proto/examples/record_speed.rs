@@ -54,17 +54,17 @@ fn build(compression: Compression) -> Result<bytes::Bytes, BatchError> {
 }
 
 fn report(
-    what: &str,
+    label: &str,
     records: f64,
-    mut once: impl FnMut() -> Result<(), BatchError>,
+    mut operation: impl FnMut() -> Result<(), BatchError>,
 ) -> Result<(), BatchError> {
     let start = Instant::now();
     let mut rounds = 0_u32;
     while start.elapsed() < MEASURE {
-        once()?;
+        operation()?;
         rounds += 1;
     }
     let rate = records * f64::from(rounds) / start.elapsed().as_secs_f64();
-    println!("  {what:24} {:8.2} M records/s  {:8.2} GB/s of values", rate / 1e6, rate * 1024.0 / 1e9);
+    println!("  {label:24} {:8.2} M records/s  {:8.2} GB/s of values", rate / 1e6, rate * 1024.0 / 1e9);
     Ok(())
 }

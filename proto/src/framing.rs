@@ -44,8 +44,8 @@ pub enum FramingError {
 /// A buffer of received chunks that have not been decoded yet.
 #[derive(Debug, Default)]
 pub struct Chunks {
-    whole: VecDeque<Chunk>,
-    /// Small chunks that arrived after those in `whole`.
+    sealed: VecDeque<Chunk>,
+    /// Small chunks that arrived after those in `sealed`.
     gathered: BytesMut,
     bytes: usize,
 }
@@ -65,7 +65,7 @@ impl Chunks {
             self.gathered.extend_from_slice(&chunk);
         } else {
             self.seal();
-            self.whole.push_back(Chunk { bytes: chunk.len(), rest: chunk });
+            self.sealed.push_back(Chunk { bytes: chunk.len(), rest: chunk });
         }
     }
 
@@ -98,13 +98,13 @@ impl Chunks {
             return Ok(None);
         }
         self.seal();
-        Front { chunks: self, left: PREFIX_BYTES }.advance(PREFIX_BYTES);
-        Ok(Some(M::decode(&mut Front { chunks: self, left: bytes })?))
+        MessageBuf { chunks: self, left: PREFIX_BYTES }.advance(PREFIX_BYTES);
+        Ok(Some(M::decode(&mut MessageBuf { chunks: self, left: bytes })?))
     }
 
     fn prefix(&self) -> Option<[u8; PREFIX_BYTES]> {
         let mut prefix = [0; PREFIX_BYTES];
-        let mut bytes = self.whole.iter().flat_map(|chunk| chunk.rest.iter()).chain(&self.gathered);
+        let mut bytes = self.sealed.iter().flat_map(|chunk| chunk.rest.iter()).chain(&self.gathered);
         for byte in &mut prefix {
             *byte = *bytes.next()?;
         }
@@ -114,21 +114,21 @@ impl Chunks {
     fn seal(&mut self) {
         if !self.gathered.is_empty() {
             let rest = self.gathered.split().freeze();
-            self.whole.push_back(Chunk { bytes: rest.len(), rest });
+            self.sealed.push_back(Chunk { bytes: rest.len(), rest });
         }
     }
 }
 
-/// A `Buf` over the first `left` buffered bytes, which must all be in `whole`.
-struct Front<'a> {
+/// A `Buf` over the first `left` buffered bytes, which must all be in `sealed`.
+struct MessageBuf<'a> {
     chunks: &'a mut Chunks,
     left: usize,
 }
 
-impl Front<'_> {
+impl MessageBuf<'_> {
     /// Returns the next `count` bytes as a slice, if they lie in one chunk and are a large enough part of it.
     fn share(&mut self, count: usize) -> Option<Bytes> {
-        let chunk = self.chunks.whole.front_mut()?;
+        let chunk = self.chunks.sealed.front_mut()?;
         if chunk.rest.len() < count || count.saturating_mul(SHARE_MAX) < chunk.bytes {
             return None;
         }
@@ -138,13 +138,13 @@ impl Front<'_> {
     }
 }
 
-impl Buf for Front<'_> {
+impl Buf for MessageBuf<'_> {
     fn remaining(&self) -> usize {
         self.left
     }
 
     fn chunk(&self) -> &[u8] {
-        let rest = self.chunks.whole.front().map_or(&[][..], |chunk| &chunk.rest);
+        let rest = self.chunks.sealed.front().map_or(&[][..], |chunk| &chunk.rest);
         rest.get(..self.left).unwrap_or(rest)
     }
 
@@ -153,14 +153,14 @@ impl Buf for Front<'_> {
         self.left -= count;
         self.chunks.bytes -= count;
         let mut count = count;
-        while let Some(chunk) = self.chunks.whole.front_mut() {
-            let here = count.min(chunk.rest.len());
-            chunk.rest.advance(here);
-            count -= here;
+        while let Some(chunk) = self.chunks.sealed.front_mut() {
+            let step = count.min(chunk.rest.len());
+            chunk.rest.advance(step);
+            count -= step;
             if chunk.rest.has_remaining() {
                 break;
             }
-            self.chunks.whole.pop_front();
+            self.chunks.sealed.pop_front();
         }
     }
 

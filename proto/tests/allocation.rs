@@ -25,12 +25,12 @@ const CODEC_STATE_BYTES: usize = 128 * 1024;
 /// A single test, so that no other test allocates during the measurement.
 #[test]
 fn allocations_are_bounded() {
-    nothing_per_record();
-    never_beyond_the_cap();
-    never_for_a_claim();
+    check_no_allocation_per_record();
+    check_allocation_limit();
+    check_declared_sizes();
 }
 
-fn nothing_per_record() {
+fn check_no_allocation_per_record() {
     let build = |record_count: u32, compression| {
         let options = BatchOptions { compression, capacity_bytes: 1 << 20, ..BatchOptions::default() };
         let mut builder = BatchBuilder::new(options);
@@ -71,13 +71,13 @@ fn nothing_per_record() {
     }
 }
 
-fn never_beyond_the_cap() {
+fn check_allocation_limit() {
     let bytes =
         (proptest::sample::select(Compression::ALL.to_vec()), vec(any::<u8>(), 0..400), any::<bool>());
     let config = Config { failure_persistence: None, ..Config::with_cases(3000) };
     let outcome = TestRunner::new(config).run(&bytes, |(compression, data, with_magic)| {
         let body = if with_magic { [magic(compression), &data].concat() } else { data };
-        let batch = around(compression, &body);
+        let batch = batch_with_body(compression, &body);
         let region = Region::new(GLOBAL);
         let accepted = batch.validate_produced(LIMIT).is_ok();
         let read = batch.records(LIMIT).map(|records| records.take(1000).count());
@@ -91,14 +91,14 @@ fn never_beyond_the_cap() {
 }
 
 /// A few bytes that declare 32 MiB, which is within the limit, must allocate almost nothing.
-fn never_for_a_claim() {
+fn check_declared_sizes() {
     let claims: [(Compression, &[u8]); 3] = [
         (Compression::Snappy, b"\x80\x80\x80\x10\0x"),
         (Compression::Lz4, b"\x04\x22\x4d\x18\x48\x70\0\0\0\x02\0\0\0\0\0\x03\0\0\0\x20xx\0\0\0\0"),
         (Compression::Zstd, b"\x28\xb5\x2f\xfd\xe0\0\0\0\x02\0\0\0\0\x09\0\0x"),
     ];
     for (compression, claim) in claims {
-        let batch = around(compression, claim);
+        let batch = batch_with_body(compression, claim);
         let region = Region::new(GLOBAL);
         let read = batch.records(DecompressLimit { bytes_max: 64 << 20 }).map(|_| ());
         let spent = region.change().bytes_allocated;
@@ -118,7 +118,7 @@ fn magic(compression: Compression) -> &'static [u8] {
 }
 
 /// Wraps `body` in a batch that declares the maximum record count.
-fn around(compression: Compression, body: &[u8]) -> Batch {
+fn batch_with_body(compression: Compression, body: &[u8]) -> Batch {
     let mut header = BatchHeader {
         base_offset: 0,
         batch_length: i32::try_from(body.len() + HEADER_BYTES - 12).unwrap(),

@@ -81,11 +81,11 @@ fn count(api: ApiKey, version: i16, frame: &[u8]) -> bool {
 
     let region = Region::new(GLOBAL);
     let mut reader = Reader::new(frame.clone(), usize::MAX);
-    let answered = ResponseHeader::decode(&mut reader, api, version);
+    let response_header = ResponseHeader::decode(&mut reader, api, version);
     let response = ResponseBody::decode(api, version, &mut reader);
     let spent_bytes = region.change().bytes_allocated;
     assert!(spent_bytes <= limit_bytes, "{spent_bytes} bytes for {frame:?} as {api} {version}: {response:?}");
-    header.is_ok() && request.is_ok() || answered.is_ok() && response.is_ok()
+    header.is_ok() && request.is_ok() || response_header.is_ok() && response.is_ok()
 }
 
 /// A valid header followed by one repeated byte, which yields oversized counts of every width.
@@ -112,7 +112,7 @@ fn hostile_frames() {
 
 /// Valid messages with some bytes changed, including counts.
 fn damaged_frames() {
-    let whole = std::cell::Cell::new(0);
+    let decoded = std::cell::Cell::new(0);
     let changes = vec((any::<Index>(), prop_oneof![any::<u8>(), Just(0xff), Just(0x7f)]), 0..6);
     let input =
         (select(ApiKey::ALL.to_vec()), any::<Index>(), any::<bool>(), vec(any::<u8>(), 0..600), changes);
@@ -129,9 +129,9 @@ fn damaged_frames() {
         for (index, byte) in changes {
             *index.get_mut(frame.as_mut_slice()) = byte;
         }
-        whole.set(whole.get() + u32::from(count(api, version, &frame)));
+        decoded.set(decoded.get() + u32::from(count(api, version, &frame)));
         Ok(())
     });
     outcome.unwrap();
-    assert!(whole.get() > 1000, "only {} of the frames were read", whole.get());
+    assert!(decoded.get() > 1000, "only {} of the frames were read", decoded.get());
 }

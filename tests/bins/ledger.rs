@@ -9,7 +9,7 @@ use cairn_tests::{
     ledger::{self, Entry},
     nemesis::{self, FAULTS, Fault},
     sandbox,
-    scene::Scene,
+    scene::Fixture,
 };
 use rand::SeedableRng as _;
 use std::{path::Path, process::ExitCode, time::Instant};
@@ -29,19 +29,19 @@ fn main() -> ExitCode {
     match run(&arguments) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            say(&format!("{error:#}"));
+            print_status(&format!("{error:#}"));
             ExitCode::FAILURE
         }
     }
 }
 
 #[expect(clippy::print_stderr, reason = "a tool for people")]
-fn say(text: &str) {
+fn print_status(text: &str) {
     eprintln!("{text}");
 }
 
 /// Parses the number that follows the flag `name`.
-fn number(arguments: &[String], name: &str) -> Result<Option<u64>> {
+fn flag_value(arguments: &[String], name: &str) -> Result<Option<u64>> {
     let Some(at) = arguments.iter().position(|argument| argument == name) else { return Ok(None) };
     let value = arguments.get(at + 1).with_context(|| format!("{name} requires a number"))?;
     Ok(Some(value.parse().with_context(|| format!("{name} {value}"))?))
@@ -50,8 +50,8 @@ fn number(arguments: &[String], name: &str) -> Result<Option<u64>> {
 fn run(arguments: &[String]) -> Result<()> {
     match arguments.first().map(String::as_str) {
         Some("simulate") => {
-            let count = number(arguments, "--seeds")?.context(USAGE)?;
-            let first = number(arguments, "--from")?.unwrap_or(1);
+            let count = flag_value(arguments, "--seeds")?.context(USAGE)?;
+            let first = flag_value(arguments, "--from")?.unwrap_or(1);
             simulate(first, count)
         }
         Some("nemesis") => {
@@ -60,48 +60,48 @@ fn run(arguments: &[String]) -> Result<()> {
                 let names: Vec<_> = FAULTS.iter().map(|(_, name)| *name).collect();
                 format!("--scene must be one of {}", names.join(", "))
             })?;
-            let cycles = u32::try_from(number(arguments, "--cycles")?.context(USAGE)?)?;
-            let brokers = u8::try_from(number(arguments, "--brokers")?.unwrap_or(3))?;
+            let cycles = u32::try_from(flag_value(arguments, "--cycles")?.context(USAGE)?)?;
+            let brokers = u8::try_from(flag_value(arguments, "--brokers")?.unwrap_or(3))?;
             if !sandbox::is_inside()? {
                 return sandbox::enter_with(arguments);
             }
-            strike(fault, cycles, brokers, number(arguments, "--from")?.unwrap_or(1))
+            run_nemesis(fault, cycles, brokers, flag_value(arguments, "--from")?.unwrap_or(1))
         }
         _ => bail!(USAGE),
     }
 }
 
-fn strike(fault: Fault, cycles: u32, brokers: u8, seed: u64) -> Result<()> {
-    let begin = Instant::now();
-    let place = tempfile::tempdir()?;
-    let program = place.path().join(BROKER);
+fn run_nemesis(fault: Fault, cycles: u32, brokers: u8, seed: u64) -> Result<()> {
+    let started = Instant::now();
+    let directory = tempfile::tempdir()?;
+    let program = directory.path().join(BROKER);
     std::os::unix::fs::symlink(std::env::current_exe()?, &program)?;
     let program = program.to_str().context("the path is not UTF-8")?;
-    let scene = Scene::new(program, program)?;
+    let fixture = Fixture::new(program, program)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let mut random = rand_chacha::ChaCha8Rng::seed_from_u64(seed);
-    let (summary, outcome) = runtime.block_on(nemesis::run(&scene, brokers, fault, cycles, &mut random));
+    let (summary, outcome) = runtime.block_on(nemesis::run(&fixture, brokers, fault, cycles, &mut random));
     let result = match &outcome {
         Ok(()) => format!(
             "ok; {brokers} brokers; {} records acknowledged; longest silence {} ms",
             summary.acknowledged,
-            summary.longest_silence.as_millis()
+            summary.longest_ack_gap.as_millis()
         ),
         Err(error) => format!("{error:#}"),
     };
-    say(&result);
+    print_status(&result);
     ledger::append(&Entry {
         kind: fault.name().into(),
         first_seed: Some(seed),
         count: summary.cycles.into(),
-        seconds: begin.elapsed().as_secs(),
+        seconds: started.elapsed().as_secs(),
         result,
     })?;
     outcome
 }
 
 fn simulate(first: u64, count: u64) -> Result<()> {
-    let begin = Instant::now();
+    let started = Instant::now();
     let outcome = simulate_all(first..first + count, &Scenario::default(), 1);
     let failure = outcome.as_ref().err().and_then(|failures| failures.first());
     let result = match (&outcome, failure) {
@@ -110,12 +110,12 @@ fn simulate(first: u64, count: u64) -> Result<()> {
             failure.map_or(String::new(), |failure| format!("seed {}: {}", failure.seed, failure.finding))
         }
     };
-    say(&result);
+    print_status(&result);
     ledger::append(&Entry {
         kind: "simulation".into(),
         first_seed: Some(first),
         count,
-        seconds: begin.elapsed().as_secs(),
+        seconds: started.elapsed().as_secs(),
         result,
     })?;
     failure.cloned().map_or(Ok(()), |failure| Err(failure.into()))

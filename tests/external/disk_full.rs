@@ -13,7 +13,7 @@ use cairn_proto::{
 };
 use cairn_tests::{
     process::{BrokerCommand, BrokerProcess},
-    scene::{ENDS_WITHIN, Scene},
+    scene::{Fixture, SHUTDOWN_TIMEOUT},
     wire,
 };
 use rustix::process::Signal;
@@ -28,14 +28,14 @@ use tonic::transport::Channel;
 const TOPIC: &str = "full";
 const OTHER: &str = "other";
 /// The message that the broker logs once, however many records it rejects.
-const REFUSED: &str = "rejecting appends until disk space is available";
-const TAKEN: &str = "accepting appends";
+const REJECTING_MESSAGE: &str = "rejecting appends until disk space is available";
+const ACCEPTING_MESSAGE: &str = "accepting appends";
 const DISK_BYTES: usize = 64 << 20;
 const BALLAST_BYTES: usize = 16 << 20;
 const VALUE_BYTES: usize = 200_000;
 /// More than the first files of a journal's ring.
-const STARTS_IN_A_ROW: usize = 6;
-const RESUMES_WITHIN: Duration = Duration::from_secs(30);
+const RESTARTS: usize = 6;
+const RESUME_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A small tmpfs that is visible only in its namespace, which a sleeping process keeps alive.
 struct SmallDisk {
@@ -56,12 +56,12 @@ impl SmallDisk {
             .stdout(Stdio::piped())
             .spawn()
             .context("unshare")?;
-        let mut said = [0; 8];
+        let mut line = [0; 8];
         let output = holder.stdout.as_mut().context("piped")?;
-        let mounted = std::io::Read::read_exact(output, &mut said);
+        let mounted = std::io::Read::read_exact(output, &mut line);
         let disk = Self { holder, mount: mount.to_owned() };
         ensure!(
-            mounted.is_ok() && &said == b"mounted\n",
+            mounted.is_ok() && &line == b"mounted\n",
             "this machine refuses a user and mount namespace with a tmpfs, which this test needs \
              (kernel.unprivileged_userns_clone, user.max_user_namespaces, or a container's seccomp profile)"
         );
@@ -69,10 +69,10 @@ impl SmallDisk {
     }
 
     /// Returns a command that runs a broker in the namespace.
-    fn broker(&self, scene: &Scene) -> BrokerCommand {
+    fn broker(&self, fixture: &Fixture) -> BrokerCommand {
         let id = self.holder.id().to_string();
         let enter = ["nsenter", "--preserve-credentials", "-U", "-m", "-t", &id, "--"];
-        let command = scene.broker_on(self.mount.join("data")).wrapped_in(enter);
+        let command = fixture.broker_on(self.mount.join("data")).wrapped_in(enter);
         let small = [
             ("--journal-ring-bytes-max", "16777216"),
             ("--journal-file-bytes-max", "2097152"),
@@ -80,11 +80,11 @@ impl SmallDisk {
         ];
         let command =
             small.iter().fold(command, |command, (name, value)| command.argument(*name).argument(*value));
-        ["full", "space"].iter().fold(command, |command, text| command.expecting_complaint(text))
+        ["full", "space"].iter().fold(command, |command, text| command.expecting_warning(text))
     }
 
     /// The directory as seen from outside.
-    fn seen_from_outside(&self) -> PathBuf {
+    fn host_path(&self) -> PathBuf {
         let relative = self.mount.strip_prefix("/").unwrap_or(&self.mount);
         Path::new("/proc").join(self.holder.id().to_string()).join("root").join(relative)
     }
@@ -145,18 +145,18 @@ impl Writer {
     }
 
     /// Waits until a write is accepted.
-    async fn resumes(&mut self) -> Result<()> {
-        let began = Instant::now();
+    async fn wait_until_writable(&mut self) -> Result<()> {
+        let started = Instant::now();
         while self.write().await?.error() != ErrorCode::None {
-            ensure!(began.elapsed() < RESUMES_WITHIN, "writes did not resume within {RESUMES_WITHIN:?}");
+            ensure!(started.elapsed() < RESUME_TIMEOUT, "writes did not resume within {RESUME_TIMEOUT:?}");
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        println!("writes resumed after {:?}", began.elapsed());
+        println!("writes resumed after {:?}", started.elapsed());
         Ok(())
     }
 
     /// Everything acknowledged from `start` on is there, and nothing else.
-    async fn reads_back(&self, start: usize) -> Result<()> {
+    async fn check_records(&self, start: usize) -> Result<()> {
         let subscribe = Subscribe {
             topic_id: self.topic_id.clone(),
             offset: i64::try_from(start)?,
@@ -172,10 +172,10 @@ impl Writer {
             (sender, tokio_stream::wrappers::ReceiverStream::new(requests))
         };
         let mut log = LogClient::new(self.channel.clone()).max_decoding_message_size(64 << 20);
-        let mut pushed = log.fetch(requests).await?.into_inner();
+        let mut responses = log.fetch(requests).await?.into_inner();
         let mut seen = Vec::new();
         while start + seen.len() < self.acknowledged.len() {
-            let reply = tokio::time::timeout(Duration::from_secs(20), pushed.message()).await??;
+            let reply = tokio::time::timeout(Duration::from_secs(20), responses.message()).await??;
             let mut reply = reply.context("the stream ended")?;
             ensure!(reply.error() == ErrorCode::None, "{:?} {}", reply.error(), reply.message);
             while let Some(batch) = Batch::split_first(&mut reply.batches)? {
@@ -200,11 +200,11 @@ impl Writer {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_disk_rejects_writes_and_loses_nothing() -> Result<()> {
-    let scene = Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
-    let disk = SmallDisk::mount_at(&scene.path().join("small-disk"))?;
-    let ballast = disk.seen_from_outside().join("ballast");
+    let fixture = Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+    let disk = SmallDisk::mount_at(&fixture.path().join("small-disk"))?;
+    let ballast = disk.host_path().join("ballast");
     fs::write(&ballast, vec![0; BALLAST_BYTES])?;
-    let command = disk.broker(&scene);
+    let command = disk.broker(&fixture);
     let broker = tokio::task::block_in_place(|| command.start())?;
     let client = Client::connect(broker.grpc_address()).await?;
     let topic =
@@ -216,21 +216,21 @@ async fn full_disk_rejects_writes_and_loses_nothing() -> Result<()> {
     let first = writer.fill().await?;
     println!("{first} records of {VALUE_BYTES} bytes until the disk was full");
     ensure!(first > 20, "only {first} records fitted");
-    writer.reads_back(0).await?;
-    says_that_it_is_full(&client).await?;
-    is_told_once(&broker, REFUSED).await?;
+    writer.check_records(0).await?;
+    expect_storage_full(&client).await?;
+    expect_logged_once(&broker, REJECTING_MESSAGE).await?;
 
     fs::remove_file(&ballast)?;
-    writer.resumes().await?;
+    writer.wait_until_writable().await?;
     writer.fill().await?;
-    is_told_once(&broker, TAKEN).await?;
-    writer.reads_back(0).await?;
+    expect_logged_once(&broker, ACCEPTING_MESSAGE).await?;
+    writer.check_records(0).await?;
 
     let address = broker.grpc_address().to_owned();
     let mut broker = broker;
-    for start in 0..STARTS_IN_A_ROW {
+    for start in 0..RESTARTS {
         // Take the remaining space too, so that the next startup finds none.
-        let filled = fill_up(&ballast.with_extension(start.to_string()))?;
+        let filled = fill_disk(&ballast.with_extension(start.to_string()))?;
         println!("{filled} bytes of ballast fill the disk to the brim");
         broker = tokio::task::block_in_place(|| {
             broker.kill()?;
@@ -238,56 +238,56 @@ async fn full_disk_rejects_writes_and_loses_nothing() -> Result<()> {
         })
         .with_context(|| format!("start {start} in a row on a full disk"))?;
         writer.reconnect(&broker).await?;
-        writer.reads_back(0).await.with_context(|| broker.said())?;
+        writer.check_records(0).await.with_context(|| broker.output())?;
         let accepted = writer.fill().await?;
         println!("{accepted} records fitted into what start {start} gave back");
     }
-    writer.reads_back(0).await?;
+    writer.check_records(0).await?;
 
     // Free space through the broker itself.
     let before = writer.acknowledged.len() / 2;
     let start = client.admin().delete_records(TOPIC, 0, Some(i64::try_from(before)?)).await?;
     ensure!(start == i64::try_from(before)?, "the log begins at {start}");
-    writer.resumes().await?;
-    writer.reads_back(before).await?;
+    writer.wait_until_writable().await?;
+    writer.check_records(before).await?;
     client.close().await;
-    let status = tokio::task::block_in_place(|| broker.stop(Signal::TERM, ENDS_WITHIN))?;
+    let status = tokio::task::block_in_place(|| broker.stop(Signal::TERM, SHUTDOWN_TIMEOUT))?;
     ensure!(status.code() == Some(0), "ended with {status}");
     Ok(())
 }
 
 /// Checks that a producer with many batches in flight gets the disk-full error, not a secondary one.
-async fn says_that_it_is_full(client: &Client) -> Result<()> {
+async fn expect_storage_full(client: &Client) -> Result<()> {
     let options = client.producer().linger(Duration::ZERO).delivery_timeout(Duration::from_secs(3));
     let producer = options.build().await?;
     let mut deliveries = Vec::new();
     for _ in 0..24 {
         deliveries.push(producer.send(Record::to(OTHER).value(vec![1; 900_000])).await?);
     }
-    let mut refused = 0;
+    let mut rejected = 0;
     for delivery in deliveries {
         if let Err(error) = delivery.await {
             ensure!(error.to_string().contains("STORAGE_FULL"), "{error}");
-            refused += 1;
+            rejected += 1;
         }
     }
-    ensure!(refused > 0, "everything fitted");
+    ensure!(rejected > 0, "everything fitted");
     Ok(())
 }
 
 /// Checks that the broker logs this text once, however many records it rejected. It may log after it has responded.
-async fn is_told_once(broker: &BrokerProcess, text: &str) -> Result<()> {
-    let told = || broker.said().matches(text).count();
-    let began = Instant::now();
-    while told() == 0 && began.elapsed() < RESUMES_WITHIN {
+async fn expect_logged_once(broker: &BrokerProcess, text: &str) -> Result<()> {
+    let count = || broker.output().matches(text).count();
+    let started = Instant::now();
+    while count() == 0 && started.elapsed() < RESUME_TIMEOUT {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    ensure!(told() == 1, "{text:?} is told {} times:\n{}", told(), broker.said());
+    ensure!(count() == 1, "{text:?} is told {} times:\n{}", count(), broker.output());
     Ok(())
 }
 
 /// Writes until nothing fits any more.
-fn fill_up(path: &Path) -> Result<u64> {
+fn fill_disk(path: &Path) -> Result<u64> {
     let mut file = fs::File::create(path)?;
     let mut written = 0;
     for size in [1 << 20, 4096] {

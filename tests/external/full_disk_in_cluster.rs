@@ -35,14 +35,14 @@ async fn send(producer: &Producer) -> Result<()> {
 }
 
 /// Partitions that the victim leads.
-async fn leads(client: &Client) -> Result<usize> {
+async fn leader_count(client: &Client) -> Result<usize> {
     let partitions = client.admin().describe_topic(TOPIC).await?.partitions;
     Ok(partitions.iter().filter(|partition| partition.leader == Some(VICTIM)).count())
 }
 
 fn warnings(cluster: &Cluster) -> Result<usize> {
-    let said = cluster.broker(u8::try_from(VICTIM)?)?.said();
-    Ok(said.lines().filter(|line| line.contains(r#""level":"WARN""#)).count())
+    let output = cluster.broker(u8::try_from(VICTIM)?)?.output();
+    Ok(output.lines().filter(|line| line.contains(r#""level":"WARN""#)).count())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -50,23 +50,23 @@ async fn others_lead_while_a_disk_is_full() -> Result<()> {
     if !sandbox::enter()? {
         return Ok(());
     }
-    let scene = scene()?;
+    let fixture = scene()?;
     let options = ClusterOptions {
         hosts: true,
         disk_bytes: Some(DISK_BYTES),
         ..ClusterOptions::of(3).expecting_warnings()
     };
-    let cluster = tokio::task::block_in_place(|| Cluster::start(&scene, &options))?;
+    let cluster = tokio::task::block_in_place(|| Cluster::start(&fixture, &options))?;
     let client = cluster.client().await?;
     client.admin().create_topic(NewTopic::named(TOPIC).partitions(PARTITIONS).replication_factor(3)).await?;
     let producer = client.producer().build().await?;
     send(&producer).await?;
-    ensure!(leads(&client).await? > 0, "it leads none");
+    ensure!(leader_count(&client).await? > 0, "it leads none");
 
     let ballast = cluster.fill_disk(u8::try_from(VICTIM)?)?;
     eventually("others lead", async || {
         send(&producer).await?;
-        Ok((leads(&client).await? == 0).then_some(()))
+        Ok((leader_count(&client).await? == 0).then_some(()))
     })
     .await?;
     let before = warnings(&cluster)?;
@@ -79,13 +79,13 @@ async fn others_lead_while_a_disk_is_full() -> Result<()> {
     let text = status.text()?;
     ensure!(text.contains("the data directory of broker 3 is full"), "{text}");
     ensure!(!text.contains("catching up"), "{text}");
-    let told = warnings(&cluster)? - before;
-    ensure!(told < WARNINGS_MAX, "{told} warnings: {}", cluster.broker(3)?.said());
+    let logged = warnings(&cluster)? - before;
+    ensure!(logged < WARNINGS_MAX, "{logged} warnings: {}", cluster.broker(3)?.output());
 
     fs::remove_file(ballast).context("the ballast")?;
     eventually("it leads again", async || {
         send(&producer).await?;
-        Ok((leads(&client).await? > 0).then_some(()))
+        Ok((leader_count(&client).await? > 0).then_some(()))
     })
     .await?;
     client.close().await;

@@ -9,34 +9,37 @@ use cairn_tests::{
 };
 use std::time::Duration;
 
-const ANSWERED_WITHIN: Duration = Duration::from_secs(20);
-const REPLACED_WITHIN: Duration = Duration::from_secs(30);
-const SILENT_FOR: Duration = Duration::from_millis(700);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
+const QUIET_PERIOD: Duration = Duration::from_millis(700);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_on_a_host_of_its_own_can_be_cut_off() -> Result<()> {
     if !sandbox::enter()? {
         return Ok(());
     }
-    let scene = scene()?;
+    let fixture = scene()?;
     let options = ClusterOptions { hosts: true, disk_bytes: Some(64 << 20), ..ClusterOptions::of(1) };
-    let cluster = tokio::task::block_in_place(|| Cluster::start(&scene, &options))?;
+    let cluster = tokio::task::block_in_place(|| Cluster::start(&fixture, &options))?;
     let client = cluster.client().await?;
     client.admin().create_topic(NewTopic::named("cut")).await?;
     let producer = client.producer().build().await?;
     producer.send(Record::to("cut").value("before")).await?.await?;
     let (broker, clients) = (Host::Broker(1), Host::Clients);
     for fault in 0..3 {
-        let set = |works| match fault {
-            0 => cluster.link(1, works),
-            1 => cluster.one_way(broker, clients, works),
-            _ => cluster.one_way(clients, broker, works),
+        let set = |enabled| match fault {
+            0 => cluster.set_link_up(1, enabled),
+            1 => cluster.set_reachable(broker, clients, enabled),
+            _ => cluster.set_reachable(clients, broker, enabled),
         };
         set(false)?;
         let mut sent = producer.send(Record::to("cut").value("meanwhile")).await?;
-        ensure!(tokio::time::timeout(SILENT_FOR, &mut sent).await.is_err(), "fault {fault} cut nothing off");
+        ensure!(
+            tokio::time::timeout(QUIET_PERIOD, &mut sent).await.is_err(),
+            "fault {fault} cut nothing off"
+        );
         set(true)?;
-        tokio::time::timeout(ANSWERED_WITHIN, sent).await??;
+        tokio::time::timeout(RESPONSE_TIMEOUT, sent).await??;
     }
     Ok(())
 }
@@ -48,29 +51,29 @@ async fn a_leader_cut_off_from_its_followers_alone_is_replaced_in_time() -> Resu
     if !sandbox::enter()? {
         return Ok(());
     }
-    let scene = scene()?;
+    let fixture = scene()?;
     let options = ClusterOptions { hosts: true, arguments: Vec::new(), ..ClusterOptions::of(5) };
-    let cluster = tokio::task::block_in_place(|| Cluster::start(&scene, &options.expecting_warnings()))?;
+    let cluster = tokio::task::block_in_place(|| Cluster::start(&fixture, &options.expecting_warnings()))?;
     let client = cluster.client().await?;
     client.admin().create_topic(NewTopic::named("bridge").partitions(10).replication_factor(3)).await?;
     let controller = client.admin().cluster_status().await?.controller.context("a controller")?;
     let partitions = client.admin().describe_topic("bridge").await?.partitions;
-    let apart = partitions.iter().find(|one| !one.replicas.contains(&controller));
-    let apart = apart.context("a partition without the controller")?;
-    let leader = apart.leader.context("a leader")?;
+    let target = partitions.iter().find(|partition| !partition.replicas.contains(&controller));
+    let target = target.context("a partition without the controller")?;
+    let leader = target.leader.context("a leader")?;
     let producer = client.producer().build().await?;
-    let record = || Record::to("bridge").partition(apart.partition).value("x");
+    let record = || Record::to("bridge").partition(target.partition).value("x");
     producer.send(record()).await?.await?;
-    for follower in apart.replicas.iter().filter(|replica| **replica != leader) {
-        cluster.one_way(
+    for follower in target.replicas.iter().filter(|replica| **replica != leader) {
+        cluster.set_reachable(
             Host::Broker(u8::try_from(*follower)?),
             Host::Broker(u8::try_from(leader)?),
             false,
         )?;
     }
     let mut sent = producer.send(record()).await?;
-    ensure!(tokio::time::timeout(SILENT_FOR, &mut sent).await.is_err(), "nothing was cut off");
-    let acknowledged = tokio::time::timeout(REPLACED_WITHIN - SILENT_FOR, sent).await;
+    ensure!(tokio::time::timeout(QUIET_PERIOD, &mut sent).await.is_err(), "nothing was cut off");
+    let acknowledged = tokio::time::timeout(FAILOVER_TIMEOUT - QUIET_PERIOD, sent).await;
     ensure!(acknowledged.context("no other leader in time")??.offset == 1, "the record is there twice");
     Ok(())
 }

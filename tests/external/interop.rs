@@ -11,7 +11,7 @@ mod report;
 mod scenario;
 
 use anyhow::{Context as _, Result, ensure};
-use cairn_tests::scene::{Scene, stop_cleanly};
+use cairn_tests::scene::{Fixture, stop_cleanly};
 use observer::Observer;
 use report::Report;
 use scenario::{SHARED, SHARED_NULL_HEADERS, Scenario, Written};
@@ -22,18 +22,18 @@ use std::{
 };
 
 /// Maximum concurrent clients in the CPU-bound phase, and in the phase that mostly waits.
-const WORKING_MAX: usize = 3;
-const WAITING_MAX: usize = 5;
+const CPU_CONCURRENCY: usize = 3;
+const WAIT_CONCURRENCY: usize = 5;
 /// If this variable is set, the test writes the page instead of comparing it.
 const WRITE_PAGE: &str = "INTEROP_WRITE_PAGE";
 
-/// Runs `work` on each item, with at most `at_a_time` running concurrently.
-fn side_by_side<T: Send, R: Send>(items: Vec<T>, at_a_time: usize, work: impl Fn(T) -> R + Sync) -> Vec<R> {
+/// Runs `work` on each item, with at most `concurrency` running concurrently.
+fn run_parallel<T: Send, R: Send>(items: Vec<T>, concurrency: usize, work: impl Fn(T) -> R + Sync) -> Vec<R> {
     let count = items.len();
     let queue = Mutex::new(items.into_iter().enumerate());
     let results = Mutex::new((0..count).map(|_| None).collect::<Vec<_>>());
     std::thread::scope(|scope| {
-        for _ in 0..at_a_time {
+        for _ in 0..concurrency {
             scope.spawn(|| {
                 loop {
                     let Some((index, item)) = queue.lock().unwrap_or_else(PoisonError::into_inner).next()
@@ -51,49 +51,50 @@ fn side_by_side<T: Send, R: Send>(items: Vec<T>, at_a_time: usize, work: impl Fn
 
 #[test]
 fn every_client_works_unchanged() -> Result<()> {
-    let begun = Instant::now();
+    let started = Instant::now();
     let (clients, all) = clients::clients()?;
-    let scene = Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+    let fixture = Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
     let broker =
-        scene.small_broker().argument("--group-initial-rebalance-delay-ms").argument("500").start()?;
-    let reports = work(&clients, broker.kafka_address(), begun)?;
+        fixture.small_broker().argument("--group-initial-rebalance-delay-ms").argument("500").start()?;
+    let reports = run_clients(&clients, broker.kafka_address(), started)?;
     stop_cleanly(broker)?;
-    scene.verify_clean()?;
+    fixture.verify_clean()?;
 
-    let page = page::page(&reports);
-    println!("{page}\n{} clients in {:.0?}", reports.len(), begun.elapsed());
+    let page = page::render(&reports);
+    println!("{page}\n{} clients in {:.0?}", reports.len(), started.elapsed());
     let failures: Vec<String> = reports.iter().flat_map(Report::failures).collect();
     ensure!(failures.is_empty(), "{} failures:\n{}", failures.len(), failures.join("\n"));
-    if all { compare(&page) } else { Ok(()) }
+    if all { check_page(&page) } else { Ok(()) }
 }
 
-fn work(clients: &[adapter::Adapter], bootstrap: &str, begun: Instant) -> Result<Vec<Report>> {
+fn run_clients(clients: &[adapter::Adapter], bootstrap: &str, started: Instant) -> Result<Vec<Report>> {
     let count = clients.len();
     let mut observer = Observer::connect(bootstrap)?;
     for topic in [SHARED, SHARED_NULL_HEADERS] {
         observer.create_topic(topic, i32::try_from(count)?)?;
     }
-    let begin = |(index, adapter)| alone(Scenario::new(adapter, bootstrap, index, count)?, begun);
+    let run_first =
+        |(index, adapter)| run_independent(Scenario::new(adapter, bootstrap, index, count)?, started);
     let indexed: Vec<_> = clients.iter().enumerate().collect();
-    let begun_ones: Result<Vec<_>> = side_by_side(indexed, WORKING_MAX, begin).into_iter().collect();
-    let (scenarios, written): (Vec<Scenario<'_>>, Vec<Written>) = begun_ones?.into_iter().unzip();
+    let results: Result<Vec<_>> = run_parallel(indexed, CPU_CONCURRENCY, run_first).into_iter().collect();
+    let (scenarios, written): (Vec<Scenario<'_>>, Vec<Written>) = results?.into_iter().unzip();
     let written: Written = written.into_iter().flatten().collect();
-    let writers: Vec<&str> = clients.iter().map(|client| client.about.client.as_str()).collect();
-    let together = |mut scenario: Scenario<'_>| {
-        scenario.together(&written, &writers);
-        println!("{} together: {:.0?}", scenario.report.about.client, begun.elapsed());
+    let writers: Vec<&str> = clients.iter().map(|client| client.info.client.as_str()).collect();
+    let run_second = |mut scenario: Scenario<'_>| {
+        scenario.run_shared(&written, &writers);
+        println!("{} together: {:.0?}", scenario.report.info.client, started.elapsed());
         scenario.report
     };
-    Ok(side_by_side(scenarios, WAITING_MAX, together))
+    Ok(run_parallel(scenarios, WAIT_CONCURRENCY, run_second))
 }
 
-fn alone(mut scenario: Scenario<'_>, begun: Instant) -> Result<(Scenario<'_>, Written)> {
-    let written = scenario.alone();
-    println!("{} alone: {:.0?}", scenario.report.about.client, begun.elapsed());
+fn run_independent(mut scenario: Scenario<'_>, started: Instant) -> Result<(Scenario<'_>, Written)> {
+    let written = scenario.run_independent();
+    println!("{} alone: {:.0?}", scenario.report.info.client, started.elapsed());
     Ok((scenario, written))
 }
 
-fn compare(page: &str) -> Result<()> {
+fn check_page(page: &str) -> Result<()> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/kafka-clients.md");
     if std::env::var_os(WRITE_PAGE).is_some() {
         return std::fs::write(&path, page).context("writing the page");

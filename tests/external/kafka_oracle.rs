@@ -23,9 +23,9 @@ mod side;
 mod wanted;
 
 use anyhow::{Context as _, Result, ensure};
-use cairn_tests::scene::{Scene, stop_cleanly};
+use cairn_tests::scene::{Fixture, stop_cleanly};
 use cases::STOPPED;
-use comparison::{differences, never_asked, summary};
+use comparison::{differences, summary, untested_versions};
 use peer::ApacheKafka;
 use side::Side;
 
@@ -36,34 +36,36 @@ const CAIRN_ARGUMENTS: [&str; 4] =
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_reply_is_that_of_apache_kafka_or_a_wanted_difference() -> Result<()> {
     let apache = tokio::task::block_in_place(ApacheKafka::start)?;
-    let scene = Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+    let fixture = Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
     let command =
-        CAIRN_ARGUMENTS.iter().fold(scene.small_broker(), |command, argument| command.argument(*argument));
+        CAIRN_ARGUMENTS.iter().fold(fixture.small_broker(), |command, argument| command.argument(*argument));
     let broker = tokio::task::block_in_place(|| command.start())?;
 
-    let mut theirs = Side::open("Apache Kafka", apache.address()).await?;
-    let mut ours = Side::open("Cairn", broker.kafka_address()).await?;
-    let (asked_them, asked_us) = tokio::join!(cases::ask_all(&mut theirs), cases::ask_all(&mut ours));
-    asked_them.context("asking Apache Kafka")?;
-    asked_us.context("asking Cairn")?;
+    let mut reference = Side::open("Apache Kafka", apache.address()).await?;
+    let mut cairn = Side::open("Cairn", broker.kafka_address()).await?;
+    let (reference_result, cairn_result) =
+        tokio::join!(cases::run_all(&mut reference), cases::run_all(&mut cairn));
+    reference_result.context("asking Apache Kafka")?;
+    cairn_result.context("asking Cairn")?;
 
-    let (theirs, ours) = (theirs.into_transcript(), ours.into_transcript());
+    let (reference, cairn) = (reference.into_transcript(), cairn.into_transcript());
     if let Ok(path) = std::env::var("KAFKA_ORACLE_TRANSCRIPTS") {
-        std::fs::write(format!("{path}.apache"), side::as_text(&theirs))?;
-        std::fs::write(format!("{path}.cairn"), side::as_text(&ours))?;
+        std::fs::write(format!("{path}.apache"), side::format_transcript(&reference))?;
+        std::fs::write(format!("{path}.cairn"), side::format_transcript(&cairn))?;
     }
-    let stopped: Vec<_> = theirs.iter().chain(&ours).filter(|entry| entry.asked.ends_with(STOPPED)).collect();
-    println!("{} replies of each side", theirs.len());
-    let found = differences(&theirs, &ours);
-    let judged = wanted::judge(&found, &wanted::list()?);
+    let stopped: Vec<_> =
+        reference.iter().chain(&cairn).filter(|entry| entry.label.ends_with(STOPPED)).collect();
+    println!("{} replies of each side", reference.len());
+    let found = differences(&reference, &cairn);
+    let result = wanted::check(&found, &wanted::load()?);
     ensure!(
-        judged.unwanted.is_empty() && judged.stale.is_empty() && stopped.is_empty(),
+        result.unexpected.is_empty() && result.stale.is_empty() && stopped.is_empty(),
         "scenes that could not go on: {stopped:#?}\n{} differences are not wanted:\n{}\nwanted differences that do not occur: {:#?}",
-        judged.unwanted.len(),
-        summary(&judged.unwanted),
-        judged.stale,
+        result.unexpected.len(),
+        summary(&result.unexpected),
+        result.stale,
     );
-    let never_asked = never_asked(&theirs);
-    ensure!(cases::only().is_some() || never_asked.is_empty(), "no scene asks for {never_asked:?}");
+    let untested = untested_versions(&reference);
+    ensure!(cases::scenario_filter().is_some() || untested.is_empty(), "no scene asks for {untested:?}");
     tokio::task::block_in_place(|| stop_cleanly(broker))
 }

@@ -12,6 +12,9 @@ mod nemesis;
 mod sync_trace;
 
 /// A temporary directory, and the programs to run in it.
-fn scene() -> anyhow::Result<cairn_tests::scene::Scene> {
-    cairn_tests::scene::Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
+fn scene() -> anyhow::Result<cairn_tests::scene::Fixture> {
+    cairn_tests::scene::Fixture::new(
+        env!("CARGO_BIN_EXE_test-cairn-broker"),
+        env!("CARGO_BIN_EXE_test-cairn"),
+    )
 }

@@ -10,8 +10,8 @@ use cairn_proto::{
 };
 use cairn_tests::{
     process::BrokerCommand,
-    scene::{ENDS_WITHIN, Scene},
-    system_calls::{Finding, MARKED_REQUEST, judge, marker, parse, strace},
+    scene::{Fixture, SHUTDOWN_TIMEOUT},
+    system_calls::{FIRST_MARKED_REQUEST, Finding, check_acknowledgements, marker, parse, strace},
     wire,
 };
 use rustix::process::Signal;
@@ -23,26 +23,26 @@ const PARTITIONS: u32 = 4;
 /// Requests in flight, so that commit groups form and responses are sent while later syncs run.
 const IN_FLIGHT: usize = 8;
 
-fn scene() -> Result<Scene> {
-    Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
+fn fixture() -> Result<Fixture> {
+    Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
 }
 
 /// Traces a broker and returns the result of the check for each acknowledgement.
-async fn trace(scene: &Scene, command: BrokerCommand) -> Result<BTreeMap<u64, Finding>> {
-    let output = scene.path().join("trace");
+async fn trace(fixture: &Fixture, command: BrokerCommand) -> Result<BTreeMap<u64, Finding>> {
+    let output = fixture.path().join("trace");
     let command = command.wrapped_in(strace(&output));
     let broker = tokio::task::block_in_place(|| command.start()).context("is strace there?")?;
     let client = Client::connect(broker.grpc_address()).await?;
     client.admin().create_topic(NewTopic::named("traced").partitions(PARTITIONS)).await?;
     send_marked(broker.grpc_address()).await?;
     client.close().await;
-    tokio::task::block_in_place(|| broker.stop(Signal::TERM, ENDS_WITHIN))?;
-    let text = tokio::task::block_in_place(|| finished_trace(&output))?;
-    Ok(judge(&parse(&text)))
+    tokio::task::block_in_place(|| broker.stop(Signal::TERM, SHUTDOWN_TIMEOUT))?;
+    let text = tokio::task::block_in_place(|| wait_for_trace(&output))?;
+    Ok(check_acknowledgements(&parse(&text)))
 }
 
 /// Waits for the trace's last line, which the tracer writes after the broker exits, and returns the trace.
-fn finished_trace(path: &std::path::Path) -> Result<String> {
+fn wait_for_trace(path: &std::path::Path) -> Result<String> {
     for _ in 0..200 {
         let text = fs::read_to_string(path)?;
         if text.trim_end().ends_with("+++ exited with 0 +++") {
@@ -57,10 +57,10 @@ async fn send_marked(address: &str) -> Result<()> {
     let channel = wire::channel(address).await?;
     let topic_id = wire::topic_id(&channel, "traced").await?;
     let (sender, requests) = tokio::sync::mpsc::channel(IN_FLIGHT);
-    let own = wire::channel(address).await?;
+    let connection = wire::channel(address).await?;
     let sending = async {
         for number in 0..REQUESTS {
-            let request_id = MARKED_REQUEST + number;
+            let request_id = FIRST_MARKED_REQUEST + number;
             let batch = wire::batch(BatchOptions::default(), &[marker(request_id).as_bytes()])?;
             let request = wire::produce_request(request_id, topic_id.clone(), batch.into());
             let partition = u32::try_from(number)? % PARTITIONS;
@@ -74,7 +74,8 @@ async fn send_marked(address: &str) -> Result<()> {
         Ok::<_, anyhow::Error>(())
     };
     let receiving = async {
-        let mut replies = LogClient::new(own).produce(ReceiverStream::new(requests)).await?.into_inner();
+        let mut replies =
+            LogClient::new(connection).produce(ReceiverStream::new(requests)).await?.into_inner();
         let mut count = 0;
         while let Some(reply) = replies.next().await {
             ensure!(reply?.error() == ErrorCode::None, "a request failed");
@@ -89,8 +90,8 @@ async fn send_marked(address: &str) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_acknowledgement_leaves_before_its_sync() -> Result<()> {
-    let scene = scene()?;
-    let findings = trace(&scene, scene.small_broker()).await?;
+    let fixture = fixture()?;
+    let findings = trace(&fixture, fixture.small_broker()).await?;
     ensure!(findings.len() as u64 == REQUESTS, "only {} acknowledgements are in the trace", findings.len());
     let bad: Vec<_> = findings.iter().filter(|(_, finding)| **finding != Finding::Covered).take(5).collect();
     ensure!(bad.is_empty(), "acknowledged before their sync: {bad:?}");
@@ -99,11 +100,11 @@ async fn no_acknowledgement_leaves_before_its_sync() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_that_skips_its_syncs_is_found() -> Result<()> {
-    let scene = scene()?;
-    let buggy = scene.small_broker().environment("CAIRN_PLANTED_BUG", "skip-sync");
-    let findings = trace(&scene, buggy.expecting_complaint("PLANTED BUG")).await?;
+    let fixture = fixture()?;
+    let buggy = fixture.small_broker().environment("CAIRN_PLANTED_BUG", "skip-sync");
+    let findings = trace(&fixture, buggy.expecting_warning("PLANTED BUG")).await?;
     ensure!(findings.len() as u64 == REQUESTS, "only {} acknowledgements are in the trace", findings.len());
-    let found = findings.values().filter(|finding| **finding == Finding::BeforeItsSync).count() as u64;
+    let found = findings.values().filter(|finding| **finding == Finding::BeforeSync).count() as u64;
     ensure!(found == REQUESTS, "only {found} of {REQUESTS} are found");
     Ok(())
 }

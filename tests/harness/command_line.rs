@@ -10,7 +10,7 @@ use std::{
 };
 
 /// Timeout for a command that is expected to exit.
-const ENDS_WITHIN: Duration = Duration::from_secs(60);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the CLI against one broker.
 #[derive(Clone, Debug)]
@@ -21,7 +21,7 @@ pub struct CommandLine {
 
 /// The exit code and output of a finished command.
 #[derive(Clone, Debug)]
-pub struct Finished {
+pub struct CommandOutput {
     /// The exit code; `None` if a signal ended it.
     pub code: Option<i32>,
     /// All of standard output.
@@ -57,7 +57,10 @@ impl CommandLine {
     ///
     /// # Errors
     /// The command cannot be started or times out.
-    pub fn run<S: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = S>) -> anyhow::Result<Finished> {
+    pub fn run<S: AsRef<OsStr>>(
+        &self,
+        arguments: impl IntoIterator<Item = S>,
+    ) -> anyhow::Result<CommandOutput> {
         self.run_with_input(arguments, b"")
     }
 
@@ -69,8 +72,8 @@ impl CommandLine {
         &self,
         arguments: impl IntoIterator<Item = S>,
         input: &[u8],
-    ) -> anyhow::Result<Finished> {
-        finish(self.command(arguments).spawn().context("starting cairn")?, input, ENDS_WITHIN)
+    ) -> anyhow::Result<CommandOutput> {
+        finish(self.command(arguments).spawn().context("starting cairn")?, input, EXIT_TIMEOUT)
     }
 }
 
@@ -78,7 +81,7 @@ impl CommandLine {
 ///
 /// # Errors
 /// The command does not exit in time.
-pub fn finish(mut child: Child, input: &[u8], within: Duration) -> anyhow::Result<Finished> {
+pub fn finish(mut child: Child, input: &[u8], timeout: Duration) -> anyhow::Result<CommandOutput> {
     let stdin = child.stdin.take();
     let stdout = child.stdout.take();
     let stderr = child.stderr.take();
@@ -95,7 +98,7 @@ pub fn finish(mut child: Child, input: &[u8], within: Duration) -> anyhow::Resul
             let mut bytes = Vec::new();
             stderr.map(|mut stderr| stderr.read_to_end(&mut bytes)).transpose().map(|_| bytes)
         });
-        let status = wait(&mut child, within);
+        let status = wait(&mut child, timeout);
         if status.is_err() {
             child.kill()?;
             child.wait()?;
@@ -104,22 +107,22 @@ pub fn finish(mut child: Child, input: &[u8], within: Duration) -> anyhow::Resul
         let errors = errors.join().ok().context("reading standard error")??;
         let errors = String::from_utf8_lossy(&errors).into_owned();
         let code = status.with_context(|| format!("standard error: {errors}"))?;
-        Ok(Finished { code, output, errors })
+        Ok(CommandOutput { code, output, errors })
     })
 }
 
-fn wait(child: &mut Child, within: Duration) -> anyhow::Result<Option<i32>> {
-    let deadline = Instant::now() + within;
+fn wait(child: &mut Child, timeout: Duration) -> anyhow::Result<Option<i32>> {
+    let deadline = Instant::now() + timeout;
     while Instant::now() < deadline {
         if let Some(status) = child.try_wait()? {
             return Ok(status.code());
         }
         std::thread::sleep(Duration::from_millis(2));
     }
-    bail!("the command did not end within {within:?}")
+    bail!("the command did not end within {timeout:?}")
 }
 
-impl Finished {
+impl CommandOutput {
     /// Standard output as text.
     ///
     /// # Errors

@@ -20,7 +20,7 @@ use tokio::{
 use uuid::Uuid;
 
 /// Response timeout, long enough for a busy machine.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
 /// One connection.
@@ -72,7 +72,7 @@ impl KafkaConnection {
             self.stream.read_exact(&mut frame).await?;
             Ok(frame.freeze())
         };
-        timeout(ANSWERED_WITHIN, receive).await.context("no response")?
+        timeout(RESPONSE_TIMEOUT, receive).await.context("no response")?
     }
 
     /// Receives the next response and returns its correlation id and body.
@@ -99,12 +99,12 @@ impl KafkaConnection {
     /// Reads until the broker closes the connection. Returns the elapsed time and the bytes received.
     ///
     /// # Errors
-    /// The connection is still open after `within`.
-    pub async fn closed(&mut self, within: Duration) -> anyhow::Result<(Duration, Vec<u8>)> {
+    /// The connection is still open after `limit`.
+    pub async fn wait_for_close(&mut self, limit: Duration) -> anyhow::Result<(Duration, Vec<u8>)> {
         let started = std::time::Instant::now();
         let mut rest = Vec::new();
         // A reset also counts as closed.
-        let _ = timeout(within, self.stream.read_to_end(&mut rest)).await.context("still open")?;
+        let _ = timeout(limit, self.stream.read_to_end(&mut rest)).await.context("still open")?;
         Ok((started.elapsed(), rest))
     }
 
@@ -213,7 +213,7 @@ pub fn metadata_request(topic: &str, allow_auto_topic_creation: bool) -> Metadat
 ///
 /// # Errors
 /// The code differs. The error includes both codes.
-pub fn expect_code(found: ErrorCode, expected: ErrorCode, what: &str) -> anyhow::Result<()> {
-    ensure!(found == expected, "{what}: {found}, not {expected}");
+pub fn expect_code(found: ErrorCode, expected: ErrorCode, label: &str) -> anyhow::Result<()> {
+    ensure!(found == expected, "{label}: {found}, not {expected}");
     Ok(())
 }

@@ -13,7 +13,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, task::JoinSet, time::Instant};
 
 /// Timeout for the final acknowledgements, and for reading the final records.
-const PATIENCE: Duration = Duration::from_secs(60);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The target and the recorder that all clients share.
 #[derive(Clone, Debug)]
@@ -38,7 +38,7 @@ enum Phase {
 }
 
 impl Phase {
-    fn has_given_up(self) -> bool {
+    fn is_past_deadline(self) -> bool {
         matches!(self, Self::Ending(deadline) if Instant::now() > deadline)
     }
 }
@@ -83,7 +83,7 @@ impl KafkaLoad {
     pub async fn finish(mut self) -> Result<()> {
         let before = self.recorder.acknowledged();
         for (phase, tasks) in [&mut self.producers, &mut self.consumers] {
-            phase.send_replace(Phase::Ending(Instant::now() + PATIENCE));
+            phase.send_replace(Phase::Ending(Instant::now() + FINISH_TIMEOUT));
             while let Some(ended) = tasks.join_next().await {
                 ended??;
             }

@@ -28,7 +28,7 @@ pub struct Entry {
 const RESULT_MAX: usize = 300;
 
 /// The columns.
-const HEAD: &str = "date,commit,kind,first_seed,count,seconds,result\n";
+const CSV_HEADER: &str = "date,commit,kind,first_seed,count,seconds,result\n";
 
 /// Returns the path of the ledger file.
 pub fn path() -> PathBuf {
@@ -44,7 +44,7 @@ pub fn append(entry: &Entry) -> Result<()> {
     let is_new = !path.exists();
     let mut file = OpenOptions::new().create(true).append(true).open(&path)?;
     if is_new {
-        file.write_all(HEAD.as_bytes())?;
+        file.write_all(CSV_HEADER.as_bytes())?;
     }
     file.write_all(line(entry, &date()?, &commit()?).as_bytes()).context("write the ledger")
 }
@@ -73,12 +73,12 @@ fn commit() -> Result<String> {
 /// Today, UTC.
 fn date() -> Result<String> {
     let days = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() / 86_400;
-    let (year, month, day) = civil(i64::try_from(days)?);
+    let (year, month, day) = civil_date(i64::try_from(days)?);
     Ok(format!("{year:04}-{month:02}-{day:02}"))
 }
 
 /// Converts days since 1970-01-01 to a Gregorian date, using 400-year eras that start on 1 March.
-fn civil(days: i64) -> (i64, i64, i64) {
+fn civil_date(days: i64) -> (i64, i64, i64) {
     let days = days + 719_468;
     let (era, day_of_era) = (days.div_euclid(146_097), days.rem_euclid(146_097));
     let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
@@ -95,9 +95,9 @@ mod tests {
 
     #[test]
     fn day_counts_convert_to_dates() {
-        assert_eq!(civil(0), (1970, 1, 1));
-        assert_eq!(civil(11_016), (2000, 2, 29));
-        assert_eq!(civil(20_819), (2027, 1, 1));
+        assert_eq!(civil_date(0), (1970, 1, 1));
+        assert_eq!(civil_date(11_016), (2000, 2, 29));
+        assert_eq!(civil_date(20_819), (2027, 1, 1));
     }
 
     #[test]

@@ -21,14 +21,14 @@ const UNREADABLE: &str = "standard error cannot be read";
 
 /// Standard output and standard error of a process.
 #[derive(Debug)]
-pub(crate) struct Log {
+pub(crate) struct ProcessOutput {
     output: Arc<Mutex<String>>,
     output_reader: Option<JoinHandle<()>>,
     /// An in-memory file, so that logging never waits for a disk that a test keeps busy.
     errors: File,
 }
 
-impl Log {
+impl ProcessOutput {
     /// Starts a process. Also sends its standard output lines to `output_lines` while that channel is open.
     pub(crate) fn spawn(
         mut command: Command,
@@ -40,7 +40,8 @@ impl Log {
         let mut child =
             command.spawn().with_context(|| format!("starting {}", command.get_program().display()))?;
         let output = Arc::default();
-        let output_reader = child.stdout.take().map(|pipe| keep(pipe, Arc::clone(&output), output_lines));
+        let output_reader =
+            child.stdout.take().map(|pipe| spawn_reader(pipe, Arc::clone(&output), output_lines));
         Ok((child, Self { output, output_reader, errors }))
     }
 
@@ -51,16 +52,16 @@ impl Log {
     }
 
     /// Returns the warnings, errors and panics.
-    pub(crate) fn complaints(&self) -> Vec<String> {
+    pub(crate) fn warnings(&self) -> Vec<String> {
         self.text()
             .lines()
-            .filter(|line| is_complaint(line) || line.starts_with(UNREADABLE))
+            .filter(|line| is_warning(line) || line.starts_with(UNREADABLE))
             .map(String::from)
             .collect()
     }
 
     /// Waits until standard output is closed, which means that the process has exited.
-    pub(crate) fn wait_for_the_end(&mut self) {
+    pub(crate) fn wait_for_eof(&mut self) {
         if let Some(reader) = self.output_reader.take() {
             let _ = reader.join();
         }
@@ -76,18 +77,22 @@ impl Log {
 }
 
 /// Reads continuously, because a full pipe would block the process.
-fn keep(pipe: ChildStdout, kept: Arc<Mutex<String>>, also_to: mpsc::Sender<String>) -> JoinHandle<()> {
+fn spawn_reader(
+    pipe: ChildStdout,
+    captured: Arc<Mutex<String>>,
+    line_sender: mpsc::Sender<String>,
+) -> JoinHandle<()> {
     std::thread::spawn(move || {
         for line in BufReader::new(pipe).split(b'\n').map_while(Result::ok) {
             let line = String::from_utf8_lossy(&line).into_owned();
-            kept.lock().extend([line.as_str(), "\n"]);
-            let _ = also_to.send(line);
+            captured.lock().extend([line.as_str(), "\n"]);
+            let _ = line_sender.send(line);
         }
     })
 }
 
 /// A log line of level WARN or ERROR, or a panic.
-fn is_complaint(line: &str) -> bool {
+fn is_warning(line: &str) -> bool {
     line.contains(r#""level":"WARN""#) || line.contains(r#""level":"ERROR""#) || line.contains("panicked at")
 }
 
@@ -100,9 +105,9 @@ mod tests {
         let mut command = Command::new("sh");
         command.args(["-c", r"seq 100000 >&2; printf 'panicked at last\npanicked at' >&2; echo written"]);
         let (to_lines, lines) = mpsc::channel();
-        let (mut child, log) = Log::spawn(command, to_lines)?;
+        let (mut child, log) = ProcessOutput::spawn(command, to_lines)?;
         assert_eq!(lines.recv()?, "written");
-        assert_eq!(log.complaints(), ["panicked at last"]);
+        assert_eq!(log.warnings(), ["panicked at last"]);
         assert!(log.text().starts_with("written\n1\n2\n"));
         assert!(child.wait()?.success());
         Ok(())
@@ -110,9 +115,9 @@ mod tests {
 
     #[test]
     fn warnings_errors_and_panics_are_complaints() {
-        assert!(is_complaint(r#"{"timestamp":"…","level":"WARN","fields":{"message":"x"}}"#));
-        assert!(is_complaint(r#"{"timestamp":"…","level":"ERROR","fields":{"message":"x"}}"#));
-        assert!(is_complaint("thread 'main' panicked at src/main.rs:1:1"));
-        assert!(!is_complaint(r#"{"timestamp":"…","level":"INFO","fields":{"message":"WARN"}}"#));
+        assert!(is_warning(r#"{"timestamp":"…","level":"WARN","fields":{"message":"x"}}"#));
+        assert!(is_warning(r#"{"timestamp":"…","level":"ERROR","fields":{"message":"x"}}"#));
+        assert!(is_warning("thread 'main' panicked at src/main.rs:1:1"));
+        assert!(!is_warning(r#"{"timestamp":"…","level":"INFO","fields":{"message":"WARN"}}"#));
     }
 }

@@ -1,7 +1,7 @@
 //! Real broker processes. Each starts on its own ports, reports its addresses, and is killed by process id. Dropping a
 //! [`BrokerProcess`] always terminates the process.
 
-use super::log::Log;
+use super::log::ProcessOutput;
 use anyhow::{Context as _, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
@@ -14,7 +14,7 @@ use std::{
 };
 
 /// How long a broker may take to be ready on a machine that is busy with other tests.
-const READY_WITHIN: Duration = Duration::from_secs(30);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How to start a broker.
 #[derive(Clone, Debug)]
@@ -27,7 +27,7 @@ pub struct BrokerCommand {
     http_address: String,
     kafka_address: String,
     internal_address: String,
-    expected_complaints: Vec<String>,
+    expected_warnings: Vec<String>,
 }
 
 impl BrokerCommand {
@@ -42,7 +42,7 @@ impl BrokerCommand {
             http_address: "127.0.0.1:0".into(),
             kafka_address: "127.0.0.1:0".into(),
             internal_address: "127.0.0.1:0".into(),
-            expected_complaints: Vec::new(),
+            expected_warnings: Vec::new(),
         }
     }
 
@@ -97,8 +97,8 @@ impl BrokerCommand {
 
     /// Allows WARN and ERROR lines that contain this text, so that they do not fail the test.
     #[must_use]
-    pub fn expecting_complaint(mut self, text: &str) -> Self {
-        self.expected_complaints.push(text.into());
+    pub fn expecting_warning(mut self, text: &str) -> Self {
+        self.expected_warnings.push(text.into());
         self
     }
 
@@ -136,7 +136,7 @@ impl BrokerCommand {
     }
 
     fn spawn(&self, grpc_address: &str, to_lines: mpsc::Sender<String>) -> anyhow::Result<BrokerProcess> {
-        let (child, log) = Log::spawn(self.command(grpc_address)?, to_lines)?;
+        let (child, log) = ProcessOutput::spawn(self.command(grpc_address)?, to_lines)?;
         Ok(BrokerProcess {
             child,
             grpc_address: String::new(),
@@ -144,7 +144,7 @@ impl BrokerCommand {
             http_address: String::new(),
             ready_after: Duration::ZERO,
             log,
-            expected_complaints: self.expected_complaints.clone(),
+            expected_warnings: self.expected_warnings.clone(),
         })
     }
 
@@ -153,13 +153,13 @@ impl BrokerCommand {
     /// # Errors
     /// It cannot be started, or ended by itself.
     pub fn start_and_kill_after(&self, grpc_address: &str, after: Duration) -> anyhow::Result<()> {
-        let (mut child, mut log) = Log::spawn(self.command(grpc_address)?, mpsc::channel().0)?;
+        let (mut child, mut log) = ProcessOutput::spawn(self.command(grpc_address)?, mpsc::channel().0)?;
         std::thread::sleep(after);
-        let ended = child.try_wait()?;
+        let exited = child.try_wait()?;
         child.kill()?;
         child.wait()?;
-        log.wait_for_the_end();
-        ensure!(ended.is_none(), "the broker ended by itself ({ended:?}); it said:\n{}", log.text());
+        log.wait_for_eof();
+        ensure!(exited.is_none(), "the broker ended by itself ({exited:?}); it said:\n{}", log.text());
         Ok(())
     }
 
@@ -167,19 +167,23 @@ impl BrokerCommand {
     ///
     /// # Errors
     /// The broker did not exit within the given time.
-    pub fn refused(&self, grpc_address: &str, within: Duration) -> anyhow::Result<(ExitStatus, String)> {
-        let (mut child, mut log) = Log::spawn(self.command(grpc_address)?, mpsc::channel().0)?;
-        let deadline = Instant::now() + within;
+    pub fn run_until_exit(
+        &self,
+        grpc_address: &str,
+        timeout: Duration,
+    ) -> anyhow::Result<(ExitStatus, String)> {
+        let (mut child, mut log) = ProcessOutput::spawn(self.command(grpc_address)?, mpsc::channel().0)?;
+        let deadline = Instant::now() + timeout;
         while Instant::now() < deadline {
             if let Some(status) = child.try_wait()? {
-                log.wait_for_the_end();
+                log.wait_for_eof();
                 return Ok((status, log.text()));
             }
             std::thread::sleep(Duration::from_millis(2));
         }
         child.kill()?;
         child.wait()?;
-        bail!("the broker did not end within {within:?}; it said:\n{}", log.text())
+        bail!("the broker did not end within {timeout:?}; it said:\n{}", log.text())
     }
 
     fn command(&self, grpc_address: &str) -> anyhow::Result<Command> {
@@ -222,8 +226,8 @@ pub struct BrokerProcess {
     kafka_address: String,
     http_address: String,
     ready_after: Duration,
-    log: Log,
-    expected_complaints: Vec<String>,
+    log: ProcessOutput,
+    expected_warnings: Vec<String>,
 }
 
 impl BrokerProcess {
@@ -266,87 +270,87 @@ impl BrokerProcess {
     /// # Errors
     /// Waiting failed, or the broker had already exited or logged an unexpected warning or error.
     pub fn kill(mut self) -> anyhow::Result<()> {
-        let ended = self.child.try_wait()?;
+        let exited = self.child.try_wait()?;
         self.child.kill()?;
         self.child.wait()?;
-        if let Some(status) = ended {
-            bail!("the broker had ended by itself ({status}); it said:\n{}", self.said())
+        if let Some(status) = exited {
+            bail!("the broker had ended by itself ({status}); it said:\n{}", self.output())
         }
-        self.no_complaints()
+        self.check_no_warnings()
     }
 
     /// Waits for the end of a process that was sent SIGKILL.
     ///
     /// # Errors
     /// The broker had already exited, or logged an unexpected warning or error.
-    pub fn killed(mut self) -> anyhow::Result<()> {
+    pub fn wait_killed(mut self) -> anyhow::Result<()> {
         let status = self.child.wait()?;
-        let by_us = status.signal() == Some(Signal::KILL.as_raw());
-        ensure!(by_us, "the broker had ended by itself ({status}); it said:\n{}", self.said());
-        self.no_complaints()
+        let was_killed = status.signal() == Some(Signal::KILL.as_raw());
+        ensure!(was_killed, "the broker had ended by itself ({status}); it said:\n{}", self.output());
+        self.check_no_warnings()
     }
 
     /// Sends SIGTERM or SIGINT and waits for the broker to exit.
     ///
     /// # Errors
     /// The broker did not exit within the given time, or logged an unexpected warning or error.
-    pub fn stop(mut self, signal: Signal, within: Duration) -> anyhow::Result<ExitStatus> {
+    pub fn stop(mut self, signal: Signal, timeout: Duration) -> anyhow::Result<ExitStatus> {
         self.signal(signal)?;
-        let deadline = Instant::now() + within;
+        let deadline = Instant::now() + timeout;
         while Instant::now() < deadline {
             if let Some(status) = self.child.try_wait()? {
-                self.no_complaints()?;
+                self.check_no_warnings()?;
                 return Ok(status);
             }
             std::thread::sleep(Duration::from_millis(5));
         }
-        bail!("the broker did not end within {within:?} after {signal:?}; it said:\n{}", self.said())
+        bail!("the broker did not end within {timeout:?} after {signal:?}; it said:\n{}", self.output())
     }
 
     /// Returns the broker's output so far.
-    pub fn said(&self) -> String {
+    pub fn output(&self) -> String {
         self.log.text()
     }
 
     /// Returns the unexpected warnings and errors logged so far.
-    pub fn complaints(&self) -> Vec<String> {
-        let expected = |line: &String| self.expected_complaints.iter().any(|text| line.contains(text));
-        self.log.complaints().into_iter().filter(|line| !expected(line)).collect()
+    pub fn warnings(&self) -> Vec<String> {
+        let expected = |line: &String| self.expected_warnings.iter().any(|text| line.contains(text));
+        self.log.warnings().into_iter().filter(|line| !expected(line)).collect()
     }
 
     /// Allows warnings and errors that contain this text from now on.
-    pub fn expect_complaint(&mut self, text: &str) {
-        self.expected_complaints.push(text.into());
+    pub fn expect_warning(&mut self, text: &str) {
+        self.expected_warnings.push(text.into());
     }
 
-    fn no_complaints(&mut self) -> anyhow::Result<()> {
-        self.log.wait_for_the_end();
-        let complaints = self.complaints();
-        self.expected_complaints.push(String::new());
-        ensure!(complaints.is_empty(), "the broker complained:\n{}", complaints.join("\n"));
+    fn check_no_warnings(&mut self) -> anyhow::Result<()> {
+        self.log.wait_for_eof();
+        let warnings = self.warnings();
+        self.expected_warnings.push(String::new());
+        ensure!(warnings.is_empty(), "the broker complained:\n{}", warnings.join("\n"));
         Ok(())
     }
 
     /// Waits for the addresses on standard output.
     fn wait_until_ready(&mut self, started: Instant, lines: &mpsc::Receiver<String>) -> anyhow::Result<()> {
         while self.grpc_address.is_empty() || self.http_address.is_empty() {
-            let left = READY_WITHIN.saturating_sub(started.elapsed());
-            let line = lines.recv_timeout(left);
+            let remaining = READY_TIMEOUT.saturating_sub(started.elapsed());
+            let line = lines.recv_timeout(remaining);
             let Ok(line) = line else {
                 // Closed output means that the process is exiting.
-                let is_over = line == Err(mpsc::RecvTimeoutError::Disconnected);
-                let ended = if is_over { Some(self.child.wait()?) } else { self.child.try_wait()? };
-                self.expected_complaints.push(String::new());
-                if ended.is_some() {
-                    self.log.wait_for_the_end();
+                let is_closed = line == Err(mpsc::RecvTimeoutError::Disconnected);
+                let exited = if is_closed { Some(self.child.wait()?) } else { self.child.try_wait()? };
+                self.expected_warnings.push(String::new());
+                if exited.is_some() {
+                    self.log.wait_for_eof();
                 }
                 bail!(
-                    "the broker is not ready after {:?} ({ended:?}); it said:\n{}",
+                    "the broker is not ready after {:?} ({exited:?}); it said:\n{}",
                     started.elapsed(),
-                    self.said()
+                    self.output()
                 )
             };
-            match address_in(&line) {
+            match parse_address(&line) {
                 Some((Listener::Grpc, address)) => self.grpc_address = address.to_string(),
                 Some((Listener::Kafka, address)) => self.kafka_address = address.to_string(),
                 Some((Listener::Http, address)) => self.http_address = address.to_string(),
@@ -362,10 +366,10 @@ impl Drop for BrokerProcess {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
-        if let Err(complained) = self.no_complaints()
+        if let Err(error) = self.check_no_warnings()
             && !std::thread::panicking()
         {
-            panic!("{complained}");
+            panic!("{error}");
         }
     }
 }
@@ -378,7 +382,7 @@ enum Listener {
 }
 
 /// Parses the listener and address from a line of the broker's readiness message, if it has them.
-fn address_in(line: &str) -> Option<(Listener, &str)> {
+fn parse_address(line: &str) -> Option<(Listener, &str)> {
     let line = line.trim();
     let (name, rest) = line.split_once(char::is_whitespace)?;
     let word = rest.split_whitespace().next()?;
@@ -396,13 +400,13 @@ mod tests {
 
     #[test]
     fn addresses_are_found_in_the_readiness_message() {
-        let grpc = address_in("  grpc  127.0.0.1:9095  (clients)");
+        let grpc = parse_address("  grpc  127.0.0.1:9095  (clients)");
         assert_eq!(grpc, Some((Listener::Grpc, "127.0.0.1:9095")));
-        let kafka = address_in("  kafka 127.0.0.1:9092  (Kafka clients)");
+        let kafka = parse_address("  kafka 127.0.0.1:9092  (Kafka clients)");
         assert_eq!(kafka, Some((Listener::Kafka, "127.0.0.1:9092")));
-        let http = address_in("  http  127.0.0.1:9644  (/livez, /readyz, /metrics)");
+        let http = parse_address("  http  127.0.0.1:9644  (/livez, /readyz, /metrics)");
         assert_eq!(http, Some((Listener::Http, "127.0.0.1:9644")));
-        assert_eq!(address_in("cairn-broker is ready"), None);
-        assert_eq!(address_in("  data      /tmp/x"), None);
+        assert_eq!(parse_address("cairn-broker is ready"), None);
+        assert_eq!(parse_address("  data      /tmp/x"), None);
     }
 }

@@ -32,11 +32,11 @@ pub fn written_bytes(process_id: u32) -> anyhow::Result<u64> {
 ///
 /// # Errors
 /// There is no such process.
-pub fn processor_ticks(process_id: u32) -> anyhow::Result<u64> {
+pub fn cpu_ticks(process_id: u32) -> anyhow::Result<u64> {
     let text = std::fs::read_to_string(format!("/proc/{process_id}/stat"))?;
     // The second field is the process name in parentheses, which may contain any character.
-    let behind_name = text.rsplit_once(')').context("no name")?.1;
-    let mut fields = behind_name.split_whitespace().skip(11);
+    let after_name = text.rsplit_once(')').context("no name")?.1;
+    let mut fields = after_name.split_whitespace().skip(11);
     let user: u64 = fields.next().context("no user time")?.parse()?;
     let system: u64 = fields.next().context("no system time")?.parse()?;
     Ok(user + system)

@@ -5,7 +5,7 @@ use cairn_client::{Client, ConsumedRecord, OffsetAt, StartAt};
 use std::time::Duration;
 
 /// Maximum time without read progress.
-const READ_STALLS_AFTER: Duration = Duration::from_secs(60);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Reads all records that a topic currently holds.
 ///
@@ -18,7 +18,7 @@ pub async fn read_all(client: &Client, topic: &str) -> anyhow::Result<Vec<Consum
     let mut consumer = client.consumer().assign_all(topic).from(StartAt::Beginning).build().await?;
     let mut records = Vec::new();
     while ends.iter().any(|end| consumer.position(topic, end.partition) < end.offset) {
-        let next = tokio::time::timeout(READ_STALLS_AFTER, consumer.next_batch()).await;
+        let next = tokio::time::timeout(STALL_TIMEOUT, consumer.next_batch()).await;
         let run = next.context("the consumer stalled")?.context("the client is closed")??;
         for record in run {
             records.push(record?);

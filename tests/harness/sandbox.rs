@@ -9,16 +9,16 @@ use std::{
 };
 
 /// Set inside the sandbox. Names a marker file that the process creates to prove that it ran.
-const INSIDE: &str = "CAIRN_TEST_IS_INSIDE";
+const MARKER_VARIABLE: &str = "CAIRN_TEST_IS_INSIDE";
 
 /// Returns whether this process runs in the sandbox. If so, creates the marker file for the parent process.
 ///
 /// # Errors
 /// The marker file cannot be written.
 pub fn is_inside() -> anyhow::Result<bool> {
-    let witness = std::env::var_os(INSIDE);
-    witness.iter().try_for_each(|witness| std::fs::write(witness, "inside"))?;
-    Ok(witness.is_some())
+    let marker = std::env::var_os(MARKER_VARIABLE);
+    marker.iter().try_for_each(|marker| std::fs::write(marker, "inside"))?;
+    Ok(marker.is_some())
 }
 
 /// Reruns the current test in the sandbox. Call it on the test's own thread, which has the test's name. Returns `true`
@@ -42,22 +42,28 @@ pub fn enter() -> anyhow::Result<bool> {
 /// The program failed, or the machine does not allow these namespaces.
 pub fn enter_with<S: AsRef<OsStr>>(arguments: impl IntoIterator<Item = S>) -> anyhow::Result<()> {
     let namespaces = ["-Urnm", "--pid", "--fork", "--kill-child", "--mount-proc"];
-    let possible = Command::new("unshare").args(namespaces).arg("true").stderr(Stdio::piped()).output();
-    let possible = possible.context("unshare (of util-linux) cannot be run")?;
+    let probe = Command::new("unshare").args(namespaces).arg("true").stderr(Stdio::piped()).output();
+    let probe = probe.context("unshare (of util-linux) cannot be run")?;
     ensure!(
-        possible.status.success(),
+        probe.status.success(),
         "this machine does not allow user, network, mount and process namespaces, which this test needs \
          (kernel.unprivileged_userns_clone, user.max_user_namespaces, or a container's seccomp profile): {}",
-        String::from_utf8_lossy(&possible.stderr)
+        String::from_utf8_lossy(&probe.stderr)
     );
     let program = std::env::current_exe()?;
-    let witness = tempfile::Builder::new().prefix("cairn-test-").tempdir()?;
-    let entered = witness.path().join("entered");
+    let marker = tempfile::Builder::new().prefix("cairn-test-").tempdir()?;
+    let entered = marker.path().join("entered");
     let mut inside = Command::new("unshare");
-    inside.args(namespaces).arg("--").arg(program).args(arguments).env(INSIDE, &entered).stdin(Stdio::null());
+    inside
+        .args(namespaces)
+        .arg("--")
+        .arg(program)
+        .args(arguments)
+        .env(MARKER_VARIABLE, &entered)
+        .stdin(Stdio::null());
     // A mount point cannot be removed inside the sandbox. This process removes it after the mounts are gone with the
     // namespace.
-    inside.env("TMPDIR", witness.path());
+    inside.env("TMPDIR", marker.path());
     let status = inside.status()?;
     ensure!(status.success(), "the sandboxed run failed ({status}); see its output above");
     ensure!(entered.exists(), "no test ran in the sandbox: check the test name and its module path");
@@ -68,7 +74,7 @@ pub fn enter_with<S: AsRef<OsStr>>(arguments: impl IntoIterator<Item = S>) -> an
 ///
 /// # Errors
 /// The tool is missing or fails. The error includes its standard error.
-pub(crate) fn tool(line: &str) -> anyhow::Result<()> {
+pub(crate) fn run_tool(line: &str) -> anyhow::Result<()> {
     let mut words = line.split_whitespace();
     let program = words.next().context("no program")?;
     let done = Command::new(program).args(words).stdin(Stdio::null()).output();

@@ -2,7 +2,7 @@
 //! directory.
 
 use crate::{
-    command_line::{CommandLine, Finished},
+    command_line::{CommandLine, CommandOutput},
     process::{BrokerCommand, BrokerProcess},
 };
 use anyhow::{Context as _, ensure};
@@ -18,10 +18,10 @@ use std::{
 use tempfile::TempDir;
 
 /// Timeout for a broker's clean shutdown.
-pub const ENDS_WITHIN: Duration = Duration::from_secs(30);
+pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Broker flags that make the journal wrap and checkpoints occur within a short test.
-pub const SMALL: [(&str, &str); 3] = [
+pub const SMALL_JOURNAL_FLAGS: [(&str, &str); 3] = [
     ("--journal-ring-bytes-max", "8388608"),
     ("--journal-file-bytes-max", "2097152"),
     ("--checkpoint-after-bytes", "1048576"),
@@ -29,13 +29,13 @@ pub const SMALL: [(&str, &str); 3] = [
 
 /// The temporary directory and programs of one scenario.
 #[derive(Debug)]
-pub struct Scene {
+pub struct Fixture {
     directory: TempDir,
     broker: PathBuf,
     cairn: PathBuf,
 }
 
-impl Scene {
+impl Fixture {
     /// Creates an empty fixture for the given programs.
     ///
     /// # Errors
@@ -67,7 +67,9 @@ impl Scene {
 
     /// Returns the command for a broker whose journal wraps, segments roll and checkpoints occur within a short test.
     pub fn small_broker(&self) -> BrokerCommand {
-        SMALL.iter().fold(self.broker(), |broker, (name, value)| broker.argument(*name).argument(*value))
+        SMALL_JOURNAL_FLAGS
+            .iter()
+            .fold(self.broker(), |broker, (name, value)| broker.argument(*name).argument(*value))
     }
 
     /// Returns a CLI runner for `broker`.
@@ -90,7 +92,7 @@ impl Scene {
     ///
     /// # Errors
     /// The command cannot be run.
-    pub fn verify(&self, directory: &Path) -> anyhow::Result<Finished> {
+    pub fn verify(&self, directory: &Path) -> anyhow::Result<CommandOutput> {
         let directory = directory.to_str().context("the path is not UTF-8")?;
         let cairn = CommandLine::new(&self.cairn, "127.0.0.1:1");
         cairn.run(["--output", "json", "verify", "--data-dir", directory])
@@ -101,7 +103,7 @@ impl Scene {
 ///
 /// # Errors
 /// The history has an anomaly, or a consumer failed or did not reach the end.
-pub async fn judge(workload: Workload, recorder: &Recorder) -> anyhow::Result<Report> {
+pub async fn check_history(workload: Workload, recorder: &Recorder) -> anyhow::Result<Report> {
     let report = workload.finish().await?;
     let anomalies = check(&recorder.take());
     let first: Vec<_> = anomalies.iter().take(10).map(ToString::to_string).collect();
@@ -116,7 +118,7 @@ pub async fn judge(workload: Workload, recorder: &Recorder) -> anyhow::Result<Re
 /// # Errors
 /// The broker does not exit with code 0 in time.
 pub fn stop_cleanly(broker: BrokerProcess) -> anyhow::Result<()> {
-    let status = broker.stop(Signal::TERM, ENDS_WITHIN)?;
+    let status = broker.stop(Signal::TERM, SHUTDOWN_TIMEOUT)?;
     ensure!(status.code() == Some(0), "the broker ended with {status}");
     Ok(())
 }

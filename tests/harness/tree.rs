@@ -36,7 +36,7 @@ pub fn files(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
 ///
 /// # Errors
 /// The path is not a readable data directory.
-pub fn verified(directory: &Path) -> anyhow::Result<VerifyReport> {
+pub fn verify_directory(directory: &Path) -> anyhow::Result<VerifyReport> {
     Ok(verify(&*OsDisk::shared(), directory, &mut |_| {})?)
 }
 
@@ -62,7 +62,7 @@ pub fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// The file has no such byte.
-pub fn flip(file: &Path, position: u64, bit: u32) -> anyhow::Result<()> {
+pub fn flip_bit(file: &Path, position: u64, bit: u32) -> anyhow::Result<()> {
     let opened = File::options().read(true).write(true).open(file)?;
     let mut byte = [0];
     let read = opened.read_at(&mut byte, position)?;

@@ -67,9 +67,9 @@ pub async fn end_offset(channel: &Channel, topic_id: Bytes) -> anyhow::Result<i6
     let query = OffsetQuery { topic_id, partition: 0, leader_epoch: -1, isolation: 0, at };
     let request = ListOffsetsRequest { queries: vec![query] };
     let reply = LogClient::new(channel.clone()).list_offsets(request).await?.into_inner();
-    let answer = reply.answers.first().context("an answer")?;
-    ensure!(answer.error == 0, "{answer:?}");
-    Ok(answer.offset)
+    let result = reply.answers.first().context("an answer")?;
+    ensure!(result.error == 0, "{result:?}");
+    Ok(result.offset)
 }
 
 /// A valid batch of records with these values.
@@ -89,7 +89,7 @@ pub fn batch(options: BatchOptions, values: &[&[u8]]) -> anyhow::Result<Vec<u8>>
 /// Recomputes the checksum of a modified batch.
 pub fn repair_checksum(batch: &mut [u8]) {
     let crc = batch.get(21..).map_or(0, crc32c);
-    if let Some(place) = batch.get_mut(17..21) {
-        place.copy_from_slice(&crc.to_be_bytes());
+    if let Some(field) = batch.get_mut(17..21) {
+        field.copy_from_slice(&crc.to_be_bytes());
     }
 }

@@ -16,19 +16,19 @@ use tokio::task::JoinSet;
 /// Limit on the broker's anonymous memory, regardless of client behaviour.
 const ANONYMOUS_BYTES_MAX: u64 = 256 << 20;
 /// Acknowledgement timeout, long enough for a machine that is busy with other tests.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
+const ACK_TIMEOUT: Duration = Duration::from_secs(10);
 const TOPIC: &str = "witness";
 
 /// Sends a record every few milliseconds and samples the broker's memory use.
 #[derive(Debug)]
-pub struct Witness {
+pub struct Canary {
     stop: Arc<AtomicBool>,
-    tasks: JoinSet<anyhow::Result<Observed>>,
+    tasks: JoinSet<anyhow::Result<Measurements>>,
 }
 
 /// The witness's measurements.
 #[derive(Clone, Copy, Debug)]
-pub struct Observed {
+pub struct Measurements {
     /// Records sent and acknowledged.
     pub records: u64,
     /// The highest acknowledgement latency.
@@ -37,7 +37,7 @@ pub struct Observed {
     pub anonymous_bytes_max: u64,
 }
 
-impl Witness {
+impl Canary {
     /// Starts the witness with its own topic and connection.
     ///
     /// # Errors
@@ -55,28 +55,32 @@ impl Witness {
     ///
     /// # Errors
     /// A send failed, or latency or memory exceeded its limit.
-    pub async fn finish(mut self) -> anyhow::Result<Observed> {
+    pub async fn finish(mut self) -> anyhow::Result<Measurements> {
         self.stop.store(true, Ordering::Relaxed);
-        let observed = self.tasks.join_next().await.context("a task")???;
-        ensure!(observed.records > 0, "the witness sent nothing");
-        ensure!(observed.slowest < ANSWERED_WITHIN, "a well-behaved client waited {:?}", observed.slowest);
-        let mib = observed.anonymous_bytes_max >> 20;
-        ensure!(observed.anonymous_bytes_max < ANONYMOUS_BYTES_MAX, "the broker held {mib} MiB");
-        Ok(observed)
+        let measurements = self.tasks.join_next().await.context("a task")???;
+        ensure!(measurements.records > 0, "the witness sent nothing");
+        ensure!(
+            measurements.slowest < ACK_TIMEOUT,
+            "a well-behaved client waited {:?}",
+            measurements.slowest
+        );
+        let mib = measurements.anonymous_bytes_max >> 20;
+        ensure!(measurements.anonymous_bytes_max < ANONYMOUS_BYTES_MAX, "the broker held {mib} MiB");
+        Ok(measurements)
     }
 }
 
-async fn observe(client: Client, broker: u32, stop: Arc<AtomicBool>) -> anyhow::Result<Observed> {
+async fn observe(client: Client, broker: u32, stop: Arc<AtomicBool>) -> anyhow::Result<Measurements> {
     let producer = client.producer().build().await?;
-    let mut observed = Observed { records: 0, slowest: Duration::ZERO, anonymous_bytes_max: 0 };
-    while !stop.load(Ordering::Relaxed) || observed.records == 0 {
+    let mut measurements = Measurements { records: 0, slowest: Duration::ZERO, anonymous_bytes_max: 0 };
+    while !stop.load(Ordering::Relaxed) || measurements.records == 0 {
         let sent = Instant::now();
         producer.send(Record::to(TOPIC).value("all is well")).await?.await?;
-        observed.slowest = observed.slowest.max(sent.elapsed());
-        observed.records += 1;
-        observed.anonymous_bytes_max = observed.anonymous_bytes_max.max(anonymous_bytes(broker)?);
+        measurements.slowest = measurements.slowest.max(sent.elapsed());
+        measurements.records += 1;
+        measurements.anonymous_bytes_max = measurements.anonymous_bytes_max.max(anonymous_bytes(broker)?);
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    producer.close(ANSWERED_WITHIN).await?;
-    Ok(observed)
+    producer.close(ACK_TIMEOUT).await?;
+    Ok(measurements)
 }

@@ -16,53 +16,54 @@ use bytes::Bytes;
 use cairn_client::{Client, NewTopic};
 use cairn_tests::{
     process::BrokerProcess,
-    scene::{Scene, stop_cleanly},
+    scene::{Fixture, stop_cleanly},
     wire,
-    witness::Witness,
+    witness::Canary,
 };
 use tonic::transport::Channel;
 
 const TOPIC: &str = "target";
 
 /// A broker, a target topic, and a well-behaved client that monitors the broker.
-struct Attack {
-    scene: Scene,
+struct TestServer {
+    fixture: Fixture,
     broker: BrokerProcess,
-    witness: Witness,
+    witness: Canary,
     channel: Channel,
     topic_id: Bytes,
 }
 
-impl Attack {
-    async fn begin() -> Result<Self> {
-        Self::begin_with(&[]).await
+impl TestServer {
+    async fn start() -> Result<Self> {
+        Self::start_with(&[]).await
     }
 
-    async fn begin_with(arguments: &[&str]) -> Result<Self> {
-        let scene = Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
-        let command = scene.small_broker().argument("--handshake-timeout-ms").argument("1000");
+    async fn start_with(arguments: &[&str]) -> Result<Self> {
+        let fixture =
+            Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+        let command = fixture.small_broker().argument("--handshake-timeout-ms").argument("1000");
         let command = arguments.iter().fold(command, |command, argument| command.argument(*argument));
         let broker = tokio::task::block_in_place(|| command.start())?;
         let client = Client::connect(broker.grpc_address()).await?;
         client.admin().create_topic(NewTopic::named(TOPIC).partitions(2)).await?;
-        let witness = Witness::start(broker.grpc_address(), broker.id()).await?;
+        let witness = Canary::start(broker.grpc_address(), broker.id()).await?;
         let channel = wire::channel(broker.grpc_address()).await?;
         let topic_id = wire::topic_id(&channel, TOPIC).await?;
-        Ok(Self { scene, broker, witness, channel, topic_id })
+        Ok(Self { fixture, broker, witness, channel, topic_id })
     }
 
     fn address(&self) -> &str {
         self.broker.grpc_address()
     }
 
-    async fn end(self) -> Result<()> {
-        let Self { scene, broker, witness, channel, .. } = self;
+    async fn stop(self) -> Result<()> {
+        let Self { fixture, broker, witness, channel, .. } = self;
         drop(channel);
         let observed = witness.finish().await?;
         println!("the witness: {observed:?}");
         tokio::task::block_in_place(|| {
             stop_cleanly(broker)?;
-            scene.verify_clean()
+            fixture.verify_clean()
         })
     }
 }

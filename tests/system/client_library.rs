@@ -9,32 +9,32 @@ use cairn_client::{
     Client, Compression, ConsumeError, Consumer, NewTopic, ProduceError, Producer, Record, StartAt,
 };
 use cairn_sim::seed;
-use cairn_tests::scene::{Scene, stop_cleanly};
+use cairn_tests::scene::{Fixture, stop_cleanly};
 use rand::RngCore as _;
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
 const TOPIC: &str = "library";
-const WITHIN: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait when checking that no record arrives.
-const QUIET: Duration = Duration::from_millis(300);
+const QUIET_PERIOD: Duration = Duration::from_millis(300);
 /// Records carry current timestamps, because time-based retention is on by default.
 const SECOND_MS: i64 = 1000;
 
-fn scene() -> Result<Scene> {
-    Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
+fn fixture() -> Result<Fixture> {
+    Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
 }
 
 async fn next(consumer: &mut Consumer) -> Result<(u32, i64, String)> {
     let next =
-        tokio::time::timeout(WITHIN, consumer.next_record()).await.context("the consumer stands still")?;
+        tokio::time::timeout(TIMEOUT, consumer.next_record()).await.context("the consumer stands still")?;
     let record = next.context("the client is closed")??;
     let value = String::from_utf8(record.value.context("a value")?.to_vec())?;
     Ok((record.partition, record.offset, value))
 }
 
 /// Expects the records `from..to` of partition 0, in order.
-async fn expect(consumer: &mut Consumer, from: i64, to: i64) -> Result<()> {
+async fn expect_records(consumer: &mut Consumer, from: i64, to: i64) -> Result<()> {
     for number in from..to {
         let (partition, offset, value) = next(consumer).await?;
         ensure!(
@@ -45,9 +45,9 @@ async fn expect(consumer: &mut Consumer, from: i64, to: i64) -> Result<()> {
     Ok(())
 }
 
-async fn expect_silence(consumer: &mut Consumer) -> Result<()> {
-    match tokio::time::timeout(QUIET, consumer.next_record()).await {
-        Err(_silent) => Ok(()),
+async fn expect_no_record(consumer: &mut Consumer) -> Result<()> {
+    match tokio::time::timeout(QUIET_PERIOD, consumer.next_record()).await {
+        Err(_elapsed) => Ok(()),
         Ok(record) => bail!("{record:?} came"),
     }
 }
@@ -69,8 +69,8 @@ fn hours_ago_ms() -> Result<i64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn consumer_seeks_pauses_and_continues_across_restarts() -> Result<()> {
-    let scene = scene()?;
-    let command = scene.small_broker();
+    let fixture = fixture()?;
+    let command = fixture.small_broker();
     let mut broker = tokio::task::block_in_place(|| command.start())?;
     let address = broker.grpc_address().to_owned();
     let client = Client::connect(&address).await?;
@@ -80,7 +80,7 @@ async fn consumer_seeks_pauses_and_continues_across_restarts() -> Result<()> {
     let base_ms = hours_ago_ms()?;
     let sent = send(&producer, 0, 100, base_ms).await?;
     let mut consumer = client.consumer().assign_all(TOPIC).from(StartAt::Beginning).build().await?;
-    expect(&mut consumer, 0, 40).await?;
+    expect_records(&mut consumer, 0, 40).await?;
 
     for round in 0..2 {
         // One crash and one clean shutdown, both with records in flight.
@@ -96,26 +96,26 @@ async fn consumer_seeks_pauses_and_continues_across_restarts() -> Result<()> {
         for (delivery, number) in in_flight.into_iter().zip(100 + round * 100..) {
             ensure!(delivery.await?.offset == number, "record {number} stands elsewhere");
         }
-        expect(&mut consumer, 40 + round * 100, 140 + round * 100).await?;
+        expect_records(&mut consumer, 40 + round * 100, 140 + round * 100).await?;
     }
     for delivery in sent {
         delivery.await?;
     }
-    expect(&mut consumer, 240, 300).await?;
-    expect_silence(&mut consumer).await?;
+    expect_records(&mut consumer, 240, 300).await?;
+    expect_no_record(&mut consumer).await?;
 
     consumer.seek(TOPIC, 0, StartAt::Timestamp(base_ms + 170 * SECOND_MS - 1)).await?;
-    expect(&mut consumer, 170, 180).await?;
+    expect_records(&mut consumer, 170, 180).await?;
     consumer.seek(TOPIC, 0, StartAt::Timestamp(base_ms + 100_000_000)).await?;
-    expect_silence(&mut consumer).await?;
+    expect_no_record(&mut consumer).await?;
     consumer.seek(TOPIC, 0, StartAt::Offset(299)).await?;
-    expect(&mut consumer, 299, 300).await?;
+    expect_records(&mut consumer, 299, 300).await?;
 
     consumer.pause(TOPIC, 0)?;
     for delivery in send(&producer, 300, 400, base_ms).await? {
         delivery.await?;
     }
-    expect_silence(&mut consumer).await?;
+    expect_no_record(&mut consumer).await?;
     // The other partition continues.
     producer.send(Record::to(TOPIC).partition(1).value("other")).await?.await?;
     ensure!(next(&mut consumer).await? == (1, 0, "other".into()), "the other partition");
@@ -123,17 +123,17 @@ async fn consumer_seeks_pauses_and_continues_across_restarts() -> Result<()> {
         broker.kill()?;
         command.start_at(&address)
     })?;
-    expect_silence(&mut consumer).await?;
+    expect_no_record(&mut consumer).await?;
     consumer.resume(TOPIC, 0)?;
-    expect(&mut consumer, 300, 400).await?;
-    producer.close(WITHIN).await?;
+    expect_records(&mut consumer, 300, 400).await?;
+    producer.close(TIMEOUT).await?;
     tokio::task::block_in_place(|| stop_cleanly(broker))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn producer_with_a_paused_broker_ends_in_time_and_reports_unknown_outcomes() -> Result<()> {
-    let scene = scene()?;
-    let broker = tokio::task::block_in_place(|| scene.small_broker().start())?;
+    let fixture = fixture()?;
+    let broker = tokio::task::block_in_place(|| fixture.small_broker().start())?;
     let client = Client::connect(broker.grpc_address()).await?;
     client.admin().create_topic(NewTopic::named(TOPIC)).await?;
     let build = || client.producer().linger(Duration::ZERO).build();
@@ -152,18 +152,18 @@ async fn producer_with_a_paused_broker_ends_in_time_and_reports_unknown_outcomes
     // Long enough to be sent, so that the outcome is not "never sent".
     tokio::time::sleep(Duration::from_millis(500)).await;
 
-    let begun = Instant::now();
+    let started = Instant::now();
     drop(dropped);
     // A blocking drop would wait for the paused broker until the delivery timeout.
-    ensure!(begun.elapsed() < Duration::from_secs(2), "the drop took {:?}", begun.elapsed());
+    ensure!(started.elapsed() < Duration::from_secs(2), "the drop took {:?}", started.elapsed());
     for delivery in pending {
         let outcome = tokio::time::timeout(Duration::from_secs(10), delivery).await.context("no outcome")?;
         ensure!(matches!(outcome, Err(ProduceError::OutcomeUnknown { .. })), "{outcome:?}");
     }
-    let begun = Instant::now();
+    let started = Instant::now();
     let result = closed.close(Duration::from_millis(700)).await;
     ensure!(result.is_err(), "a close with a record that nobody acknowledged: {result:?}");
-    ensure!(begun.elapsed() < Duration::from_secs(5), "the close took {:?}", begun.elapsed());
+    ensure!(started.elapsed() < Duration::from_secs(5), "the close took {:?}", started.elapsed());
     for delivery in waiting {
         let outcome = tokio::time::timeout(Duration::from_secs(10), delivery).await.context("no outcome")?;
         ensure!(matches!(outcome, Err(ProduceError::OutcomeUnknown { .. })), "{outcome:?}");
@@ -174,21 +174,21 @@ async fn producer_with_a_paused_broker_ends_in_time_and_reports_unknown_outcomes
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn seek_continues_in_a_recreated_topic() -> Result<()> {
-    let scene = scene()?;
-    let broker = tokio::task::block_in_place(|| scene.small_broker().start())?;
+    let fixture = fixture()?;
+    let broker = tokio::task::block_in_place(|| fixture.small_broker().start())?;
     let client = Client::connect(broker.grpc_address()).await?;
     client.admin().create_topic(NewTopic::named(TOPIC)).await?;
     let mut consumer = client.consumer().assign(TOPIC, [0]).from(StartAt::Beginning).build().await?;
     client.admin().delete_topic(TOPIC).await?;
     client.admin().create_topic(NewTopic::named(TOPIC)).await?;
-    let told = tokio::time::timeout(WITHIN, consumer.next_record()).await?;
-    ensure!(matches!(told, Some(Err(ConsumeError::UnknownTopic { .. }))), "{told:?}");
+    let result = tokio::time::timeout(TIMEOUT, consumer.next_record()).await?;
+    ensure!(matches!(result, Some(Err(ConsumeError::UnknownTopic { .. }))), "{result:?}");
     let producer = client.producer().build().await?;
     for delivery in send(&producer, 0, 10, hours_ago_ms()?).await? {
         delivery.await?;
     }
     consumer.seek(TOPIC, 0, StartAt::Beginning).await?;
-    expect(&mut consumer, 0, 10).await?;
+    expect_records(&mut consumer, 0, 10).await?;
     client.close().await;
     tokio::task::block_in_place(|| stop_cleanly(broker))
 }
@@ -196,8 +196,8 @@ async fn seek_continues_in_a_recreated_topic() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compression_never_makes_a_record_too_large() -> Result<()> {
     const MESSAGE_BYTES_MAX: usize = 20_000;
-    let scene = scene()?;
-    let broker = tokio::task::block_in_place(|| scene.small_broker().start())?;
+    let fixture = fixture()?;
+    let broker = tokio::task::block_in_place(|| fixture.small_broker().start())?;
     let client = Client::connect(broker.grpc_address()).await?;
     let topic = NewTopic::named(TOPIC).config("max.message.bytes", MESSAGE_BYTES_MAX.to_string());
     client.admin().create_topic(topic).await?;
@@ -218,7 +218,7 @@ async fn compression_never_makes_a_record_too_large() -> Result<()> {
             let large = producer.send(Record::to(TOPIC).value(vec![7; 3 * MESSAGE_BYTES_MAX])).await?;
             large.await.with_context(|| format!("only {compression} makes it small enough"))?;
         }
-        producer.close(WITHIN).await?;
+        producer.close(TIMEOUT).await?;
     }
     client.close().await;
     tokio::task::block_in_place(|| stop_cleanly(broker))
@@ -226,20 +226,21 @@ async fn compression_never_makes_a_record_too_large() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn more_topics_are_used_than_one_watch_may_name() -> Result<()> {
-    let scene = scene()?;
-    let command = scene.small_broker().argument("--watch-topics-max").argument("5");
+    let fixture = fixture()?;
+    let command = fixture.small_broker().argument("--watch-topics-max").argument("5");
     let broker = tokio::task::block_in_place(|| command.start())?;
     let client = Client::connect(broker.grpc_address()).await?;
     let producer = client.producer().build().await?;
     for number in 0..7 {
         let missing =
-            tokio::time::timeout(WITHIN, producer.send(Record::to(format!("nowhere-{number}")))).await?;
+            tokio::time::timeout(TIMEOUT, producer.send(Record::to(format!("nowhere-{number}")))).await?;
         ensure!(matches!(missing, Err(ProduceError::UnknownTopic { .. })), "{missing:?}");
     }
     for number in 0..7 {
         let topic = format!("topic-{number}");
         client.admin().create_topic(NewTopic::named(&topic)).await?;
-        let delivery = tokio::time::timeout(WITHIN, producer.send(Record::to(topic).value("here"))).await??;
+        let delivery =
+            tokio::time::timeout(TIMEOUT, producer.send(Record::to(topic).value("here"))).await??;
         ensure!(delivery.await?.offset == 0);
     }
     client.close().await;

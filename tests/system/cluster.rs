@@ -5,17 +5,17 @@ use anyhow::{Result, ensure};
 use cairn_client::NewTopic;
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
-    scene::Scene,
+    scene::Fixture,
 };
 
-fn scene() -> Result<Scene> {
-    Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
+fn fixture() -> Result<Fixture> {
+    Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_has_the_same_addresses_after_a_restart() -> Result<()> {
-    let scene = scene()?;
-    let mut cluster = tokio::task::block_in_place(|| Cluster::start(&scene, &ClusterOptions::of(1)))?;
+    let fixture = fixture()?;
+    let mut cluster = tokio::task::block_in_place(|| Cluster::start(&fixture, &ClusterOptions::of(1)))?;
     let client = cluster.client().await?;
     client.admin().create_topic(NewTopic::named("kept")).await?;
     tokio::task::block_in_place(|| {

@@ -16,7 +16,7 @@ use cairn_broker::{
 use cairn_client::{Client, NewTopic, Record, StartAt};
 use cairn_proto::record::{Batch, BatchOptions, DecompressLimit};
 use cairn_tests::{
-    scene::{Scene, stop_cleanly},
+    scene::{Fixture, stop_cleanly},
     tree, wire,
 };
 use rand::RngCore as _;
@@ -81,9 +81,9 @@ fn values() -> Vec<Bytes> {
     (0..RECORDS).map(value).collect()
 }
 
-struct Deaf;
+struct NoopListener;
 
-impl StoreListener for Deaf {
+impl StoreListener for NoopListener {
     fn durable_advanced(&self, _advances: &[(LogId, Offset)]) {}
     fn store_failed(&self, _failure: &StoreFailure) {}
 }
@@ -95,7 +95,7 @@ fn open(path: &Path) -> Result<Store> {
         options: StoreOptions::default(),
         clock: SystemClock::shared(),
         driver: CommitDriver::Thread,
-        listener: Arc::new(Deaf),
+        listener: Arc::new(NoopListener),
     };
     Ok(Store::open(setup)?.0)
 }
@@ -160,8 +160,8 @@ fn non_blocking_read_touches_no_cold_page() -> Result<()> {
     let position = far as u64 * VALUE_BYTES as u64;
     ensure!(!is_resident(first, position, VALUE_BYTES)?, "the kernel reads too far ahead for this test");
     for _ in 0..3 {
-        let refused = read(&log, far, Residency::Required);
-        ensure!(matches!(refused, Err(ReadError::WouldBlock)), "{refused:?}");
+        let result = read(&log, far, Residency::Required);
+        ensure!(matches!(result, Err(ReadError::WouldBlock)), "{result:?}");
     }
     ensure!(!is_resident(first, position, VALUE_BYTES)?, "the read that may not wait has brought it in");
     ensure!(read(&log, far, Residency::MayBlock)? == values[far..=far], "record {far}");
@@ -175,25 +175,25 @@ fn non_blocking_read_touches_no_cold_page() -> Result<()> {
 async fn cold_reads(http: &str) -> Result<u64> {
     let mut connection = TcpStream::connect(http).await?;
     connection.write_all(b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await?;
-    let mut answer = String::new();
-    connection.read_to_string(&mut answer).await?;
-    let line = answer.lines().find_map(|line| line.strip_prefix("cairn_cold_reads_total "));
-    Ok(line.with_context(|| format!("no such metric: {answer}"))?.trim().parse()?)
+    let mut response = String::new();
+    connection.read_to_string(&mut response).await?;
+    let line = response.lines().find_map(|line| line.strip_prefix("cairn_cold_reads_total "));
+    Ok(line.with_context(|| format!("no such metric: {response}"))?.trim().parse()?)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_consumer_of_cold_segments_gets_every_byte() -> Result<()> {
     let directory = directory()?;
-    let scene = Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+    let fixture = Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
     let data = directory.path().join("data");
-    let start = || tokio::task::block_in_place(|| scene.broker_on(&data).start());
+    let start = || tokio::task::block_in_place(|| fixture.broker_on(&data).start());
     let values = values();
     let broker = start()?;
     let client = Client::connect(broker.grpc_address()).await?;
     client.admin().create_topic(NewTopic::named("cold").config("segment.bytes", "16777216")).await?;
     let producer = client.producer().build().await?;
     for value in &values {
-        let _acknowledged_by_the_flush = producer.send(Record::to("cold").value(value.clone())).await?;
+        let _delivery = producer.send(Record::to("cold").value(value.clone())).await?;
     }
     producer.flush().await;
     producer.close(Duration::from_secs(30)).await?;

@@ -3,9 +3,9 @@
 
 use anyhow::{Context as _, Result, ensure};
 use cairn_tests::{
-    command_line::{CommandLine, Finished, finish},
+    command_line::{CommandLine, CommandOutput, finish},
     process::BrokerProcess,
-    scene::{Scene, stop_cleanly},
+    scene::{Fixture, stop_cleanly},
 };
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -14,26 +14,26 @@ use std::{
     time::Duration,
 };
 
-fn scene() -> Result<(Scene, BrokerProcess, CommandLine)> {
-    let scene = Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
-    let broker = scene.broker().start()?;
-    let cairn = scene.cairn(&broker);
-    Ok((scene, broker, cairn))
+fn start_broker() -> Result<(Fixture, BrokerProcess, CommandLine)> {
+    let fixture = Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+    let broker = fixture.broker().start()?;
+    let cairn = fixture.cairn(&broker);
+    Ok((fixture, broker, cairn))
 }
 
 /// Runs a command that must succeed, and returns its JSON output.
-fn json(cairn: &CommandLine, words: &str) -> Result<Vec<Value>> {
-    let words = ["--output", "json"].into_iter().chain(words.split(' '));
-    cairn.run(words)?.expect_code(0)?.json_lines()
+fn json(cairn: &CommandLine, args: &str) -> Result<Vec<Value>> {
+    let args = ["--output", "json"].into_iter().chain(args.split(' '));
+    cairn.run(args)?.expect_code(0)?.json_lines()
 }
 
-fn run(cairn: &CommandLine, words: &str) -> Result<Finished> {
-    cairn.run(words.split(' '))
+fn run(cairn: &CommandLine, args: &str) -> Result<CommandOutput> {
+    cairn.run(args.split(' '))
 }
 
 #[test]
 fn topic_lifecycle_from_create_to_delete() -> Result<()> {
-    let (scene, broker, cairn) = scene()?;
+    let (fixture, broker, cairn) = start_broker()?;
     let created = json(&cairn, "topic create orders --partitions 3 --config retention.ms=3600000")?;
     ensure!(created[0]["partitions"] == 3 && created[0]["topic"] == "orders", "{created:?}");
     run(&cairn, "topic create orders")?.expect_code(1)?;
@@ -50,10 +50,10 @@ fn topic_lifecycle_from_create_to_delete() -> Result<()> {
     };
     ensure!(config("retention.ms") == Some("3600000".into()), "{described}");
     ensure!(config("max.message.bytes") == Some("100000".into()), "{described}");
-    for beyond in ["999999999999", "60000000", "8388609", "1023"] {
-        let refused = run(&cairn, &format!("topic alter orders --config max.message.bytes={beyond}"))?;
-        let said = refused.expect_code(1)?.errors;
-        ensure!(said.contains("from 1024 to 8388608"), "{said}");
+    for invalid in ["999999999999", "60000000", "8388609", "1023"] {
+        let rejected = run(&cairn, &format!("topic alter orders --config max.message.bytes={invalid}"))?;
+        let stderr = rejected.expect_code(1)?.errors;
+        ensure!(stderr.contains("from 1024 to 8388608"), "{stderr}");
     }
     let fewer = run(&cairn, "topic alter orders --partitions 2")?.expect_code(1)?;
     ensure!(fewer.errors.contains('5'), "{}", fewer.errors);
@@ -71,17 +71,17 @@ fn topic_lifecycle_from_create_to_delete() -> Result<()> {
     json(&cairn, "topic delete orders")?;
     run(&cairn, "topic describe orders")?.expect_code(4)?;
     stop_cleanly(broker)?;
-    scene.verify_clean()
+    fixture.verify_clean()
 }
 
 #[test]
 fn arbitrary_bytes_round_trip() -> Result<()> {
-    let (_scene, broker, cairn) = scene()?;
+    let (_fixture, broker, cairn) = start_broker()?;
     run(&cairn, "topic create bytes")?.expect_code(0)?;
     let lines: &[u8] = b"\n\n\xff\xfe\0\x80 not UTF-8\ncarriage return\r\n \n\n";
     cairn.run_with_input(["produce", "bytes"], lines)?.expect_code(0)?;
-    let back = run(&cairn, "consume bytes --from beginning --exit-at-end")?.expect_code(0)?;
-    ensure!(back.output == lines, "{:?}", back.output);
+    let consumed = run(&cairn, "consume bytes --from beginning --exit-at-end")?.expect_code(0)?;
+    ensure!(consumed.output == lines, "{:?}", consumed.output);
     // The last line is sent even without a final newline.
     let sent = cairn.run_with_input(["--output", "json", "produce", "bytes"], b"last")?.expect_code(0)?;
     ensure!(sent.json()?["acknowledged"] == 1, "{:?}", sent.text());
@@ -97,16 +97,16 @@ fn arbitrary_bytes_round_trip() -> Result<()> {
 
 #[test]
 fn keys_headers_nulls_and_templates() -> Result<()> {
-    let (_scene, broker, cairn) = scene()?;
+    let (_fixture, broker, cairn) = start_broker()?;
     run(&cairn, "topic create keyed --partitions 4")?.expect_code(0)?;
-    let words = ["produce", "keyed", "--key-delimiter", ":", "--header", "from=test", "--null-value", "NULL"];
-    cairn.run_with_input(words, b"k1:one\nk2:NULL\nk1:tw:o\n")?.expect_code(0)?;
-    let words = ["consume", "keyed", "--exit-at-end", "--format", "%t %k=%v (%s) [%h] %%\\n"];
-    let mut shown: Vec<_> = cairn.run(words)?.expect_code(0)?.text()?.lines().map(str::to_owned).collect();
-    shown.sort();
+    let args = ["produce", "keyed", "--key-delimiter", ":", "--header", "from=test", "--null-value", "NULL"];
+    cairn.run_with_input(args, b"k1:one\nk2:NULL\nk1:tw:o\n")?.expect_code(0)?;
+    let args = ["consume", "keyed", "--exit-at-end", "--format", "%t %k=%v (%s) [%h] %%\\n"];
+    let mut lines: Vec<_> = cairn.run(args)?.expect_code(0)?.text()?.lines().map(str::to_owned).collect();
+    lines.sort();
     let expected =
         ["keyed k1=one (3) [from=test] %", "keyed k1=tw:o (4) [from=test] %", "keyed k2= (-1) [from=test] %"];
-    ensure!(shown == expected, "{shown:?}");
+    ensure!(lines == expected, "{lines:?}");
     let missing = cairn.run_with_input(["produce", "keyed", "--key-delimiter", ":"], b"a:1\nno key\n")?;
     let missing = missing.expect_code(1)?;
     ensure!(missing.errors.contains("line 2"), "{}", missing.errors);
@@ -117,7 +117,7 @@ fn keys_headers_nulls_and_templates() -> Result<()> {
 
 #[test]
 fn consume_honors_start_and_stop_options() -> Result<()> {
-    let (_scene, broker, cairn) = scene()?;
+    let (_fixture, broker, cairn) = start_broker()?;
     run(&cairn, "topic create places")?.expect_code(0)?;
     cairn.run_with_input(["produce", "places"], b"0\n1\n2\n3\n4\n")?.expect_code(0)?;
     for (from, expected) in [
@@ -143,18 +143,18 @@ fn consume_honors_start_and_stop_options() -> Result<()> {
 
 #[test]
 fn unknown_names_and_invalid_arguments_get_helpful_errors() -> Result<()> {
-    let (_scene, broker, cairn) = scene()?;
+    let (_fixture, broker, cairn) = start_broker()?;
     let first = run(&cairn, "produce orders")?.expect_code(4)?;
     ensure!(first.errors.contains("cairn topic create orders"), "{}", first.errors);
     run(&cairn, "topic create orders")?.expect_code(0)?;
-    for words in ["produce order", "consume order", "topic describe order", "topic delete order"] {
-        let unknown = run(&cairn, words)?.expect_code(4)?;
-        ensure!(unknown.errors.contains("'orders'"), "{words}: {}", unknown.errors);
+    for args in ["produce order", "consume order", "topic describe order", "topic delete order"] {
+        let unknown = run(&cairn, args)?.expect_code(4)?;
+        ensure!(unknown.errors.contains("'orders'"), "{args}: {}", unknown.errors);
     }
-    let machine = run(&cairn, "--output json consume order")?.expect_code(4)?;
-    let error: Value = serde_json::from_str(&machine.errors)?;
+    let json_error = run(&cairn, "--output json consume order")?.expect_code(4)?;
+    let error: Value = serde_json::from_str(&json_error.errors)?;
     ensure!(error["error"]["code"] == "not-found" && error["error"]["exit_code"] == 4, "{error}");
-    for (words, text) in [
+    for (args, text) in [
         ("topic create ..", "cannot be called"),
         ("topic create a/b", "a/b"),
         ("topic create good --config retention.mss=1", "retention.ms"),
@@ -162,13 +162,13 @@ fn unknown_names_and_invalid_arguments_get_helpful_errors() -> Result<()> {
         ("topic create good --partitions 100000000", "partitions"),
         ("topic create good --replication-factor 3", "replication"),
     ] {
-        let refused = run(&cairn, words)?.expect_code(1)?;
-        ensure!(refused.errors.contains(text), "{words}: {}", refused.errors);
+        let rejected = run(&cairn, args)?.expect_code(1)?;
+        ensure!(rejected.errors.contains(text), "{args}: {}", rejected.errors);
     }
-    for words in
+    for args in
         ["topic", "topic crate x", "produce", "consume orders --count many", "--output xml topic list"]
     {
-        run(&cairn, words)?.expect_code(2)?;
+        run(&cairn, args)?.expect_code(2)?;
     }
     stop_cleanly(broker)
 }
@@ -176,20 +176,20 @@ fn unknown_names_and_invalid_arguments_get_helpful_errors() -> Result<()> {
 #[test]
 fn unreachable_broker_exits_with_code_3() -> Result<()> {
     let cairn = CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), "127.0.0.1:1");
-    let refused = cairn.run(["topic", "list"])?.expect_code(3)?;
-    ensure!(refused.errors.contains("127.0.0.1:1"), "{}", refused.errors);
+    let rejected = cairn.run(["topic", "list"])?.expect_code(3)?;
+    ensure!(rejected.errors.contains("127.0.0.1:1"), "{}", rejected.errors);
     Ok(())
 }
 
 #[test]
 fn overlong_line_is_reported_by_number() -> Result<()> {
-    let (_scene, broker, cairn) = scene()?;
+    let (_fixture, broker, cairn) = start_broker()?;
     run(&cairn, "topic create short --config max.message.bytes=10000")?.expect_code(0)?;
     let mut lines = b"fits\n".repeat(6);
     lines.extend([b'x'; 20_000]);
     lines.extend(b"\nnever sent\n");
-    let refused = cairn.run_with_input(["--output", "json", "produce", "short"], &lines)?.expect_code(1)?;
-    let error: Value = serde_json::from_str(&refused.errors)?;
+    let rejected = cairn.run_with_input(["--output", "json", "produce", "short"], &lines)?.expect_code(1)?;
+    let error: Value = serde_json::from_str(&rejected.errors)?;
     ensure!(error["error"]["acknowledged"] == 6, "{error}");
     ensure!(error["error"]["message"].as_str().is_some_and(|text| text.contains("line 7")), "{error}");
     let kept = run(&cairn, "consume short --exit-at-end")?.expect_code(0)?;
@@ -199,16 +199,16 @@ fn overlong_line_is_reported_by_number() -> Result<()> {
 
 #[test]
 fn closed_output_pipe_exits_silently() -> Result<()> {
-    let (_scene, broker, cairn) = scene()?;
+    let (_fixture, broker, cairn) = start_broker()?;
     run(&cairn, "topic create pipe")?.expect_code(0)?;
     cairn.run_with_input(["produce", "pipe"], &b"a line of some length\n".repeat(50_000))?.expect_code(0)?;
-    for words in ["consume pipe", "consume pipe --exit-at-end", "--output json consume pipe"] {
-        let mut child = cairn.command(words.split(' ')).spawn()?;
+    for args in ["consume pipe", "consume pipe --exit-at-end", "--output json consume pipe"] {
+        let mut child = cairn.command(args.split(' ')).spawn()?;
         let mut output = child.stdout.take().context("piped")?;
         output.read_exact(&mut [0; 10])?;
         drop(output);
-        let ended = finish(child, b"", Duration::from_secs(20))?.expect_code(141)?;
-        ensure!(ended.errors.is_empty(), "{words}: {}", ended.errors);
+        let finished = finish(child, b"", Duration::from_secs(20))?.expect_code(141)?;
+        ensure!(finished.errors.is_empty(), "{args}: {}", finished.errors);
     }
     // A closed pipe is detected even while there is nothing to print.
     let mut child = cairn.command(["consume", "pipe", "--from", "end"]).spawn()?;
@@ -219,7 +219,7 @@ fn closed_output_pipe_exits_silently() -> Result<()> {
 
 #[test]
 fn ctrl_c_exits_with_code_130() -> Result<()> {
-    let (_scene, broker, cairn) = scene()?;
+    let (_fixture, broker, cairn) = start_broker()?;
     run(&cairn, "topic create waiting")?.expect_code(0)?;
     cairn.run_with_input(["produce", "waiting"], b"seen\n")?.expect_code(0)?;
     let mut consuming = cairn.command(["consume", "waiting"]).spawn()?;
@@ -235,9 +235,9 @@ fn ctrl_c_exits_with_code_130() -> Result<()> {
     wait_for_records(&cairn, "waiting", 2)?;
     interrupt(producing.id())?;
     let keep_open = producing.stdin.take();
-    let ended = finish(producing, b"", Duration::from_secs(20))?.expect_code(130)?;
+    let finished = finish(producing, b"", Duration::from_secs(20))?.expect_code(130)?;
     drop(keep_open);
-    ensure!(ended.errors.contains("acknowledged 1"), "{}", ended.errors);
+    ensure!(finished.errors.contains("acknowledged 1"), "{}", finished.errors);
     stop_cleanly(broker)
 }
 
@@ -259,28 +259,28 @@ fn wait_for_records(cairn: &CommandLine, topic: &str, count: usize) -> Result<()
 
 #[test]
 fn cluster_status_and_bench() -> Result<()> {
-    let (_scene, broker, cairn) = scene()?;
+    let (_fixture, broker, cairn) = start_broker()?;
     let status = json(&cairn, "cluster status")?.remove(0);
     ensure!(status["brokers"][0]["state"] == "up" && status["problems"] == serde_json::json!([]), "{status}");
     ensure!(status["brokers"][0]["grpc_address"] == broker.grpc_address(), "{status}");
     run(&cairn, "topic create measured --partitions 4")?.expect_code(0)?;
-    for words in [
+    for args in [
         "bench produce measured --records 5000 --record-size 200",
         "bench produce measured --records 1000 --record-size 200 --acks leader --compression lz4 --connections 2",
         "bench consume measured --records 5000",
         "bench end-to-end measured --records 300 --rate 1000",
     ] {
-        let report = json(&cairn, words)?.remove(0);
-        ensure!(report["records"].as_u64().is_some_and(|records| records >= 300), "{words}: {report}");
+        let report = json(&cairn, args)?.remove(0);
+        ensure!(report["records"].as_u64().is_some_and(|records| records >= 300), "{args}: {report}");
         for field in ["bytes", "seconds", "records_per_second", "mib_per_second"] {
-            ensure!(report[field].as_f64().is_some_and(|value| value > 0.0), "{words}: {field}: {report}");
+            ensure!(report[field].as_f64().is_some_and(|value| value > 0.0), "{args}: {field}: {report}");
         }
         for field in ["p50", "p90", "p99", "p999", "max"] {
-            ensure!(report["latency_us"][field].is_u64(), "{words}: {field}: {report}");
+            ensure!(report["latency_us"][field].is_u64(), "{args}: {field}: {report}");
         }
     }
-    let held = json(&cairn, "topic describe measured")?.remove(0);
-    let ends = held["partition_details"].as_array().into_iter().flatten();
+    let described = json(&cairn, "topic describe measured")?.remove(0);
+    let ends = described["partition_details"].as_array().into_iter().flatten();
     let records: u64 = ends.filter_map(|partition| partition["high_watermark"].as_u64()).sum();
     ensure!(records == 6300, "bench sent {records} records");
     stop_cleanly(broker)

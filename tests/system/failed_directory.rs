@@ -18,7 +18,7 @@ use tokio::{
 
 const TOPIC: &str = "kept";
 
-async fn node_on(disk: &FaultyDisk) -> Result<Node> {
+async fn start_node(disk: &FaultyDisk) -> Result<Node> {
     let config = Config {
         data_dir: "/cairn".into(),
         listen_grpc: Listen::At("127.0.0.1:0".into()),
@@ -34,15 +34,15 @@ async fn get(address: SocketAddr, path: &str) -> Result<String> {
     let mut connection = TcpStream::connect(address).await?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
     connection.write_all(request.as_bytes()).await?;
-    let mut answer = String::new();
-    connection.read_to_string(&mut answer).await?;
-    Ok(answer)
+    let mut response = String::new();
+    connection.read_to_string(&mut response).await?;
+    Ok(response)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failed_directory_is_reported_with_its_file_and_still_serves_reads() -> Result<()> {
     let disk = FaultyDisk::new(1);
-    let node = node_on(&disk).await?;
+    let node = start_node(&disk).await?;
     let address = node.grpc_address().context("it listens")?.to_string();
     let http = node.http_address().context("it listens")?;
     let client = Client::connect(&address).await?;
@@ -55,20 +55,20 @@ async fn failed_directory_is_reported_with_its_file_and_still_serves_reads() -> 
     let channel = wire::channel(&address).await?;
     let topic_id = wire::topic_id(&channel, TOPIC).await?;
     let batch = wire::batch(BatchOptions::default(), &[b"after"])?;
-    let mut refused = None;
+    let mut rejection = None;
     // Background work determines which call hits the fault, so repeat until it hits one where failure is fatal.
     for _ in 0..100 {
-        disk.set_fault(Some(Fault { call: disk.calls() + 2, kind: FaultKind::Eio, from_then_on: false }));
+        disk.set_fault(Some(Fault { call: disk.calls() + 2, kind: FaultKind::Eio, persistent: false }));
         let request = wire::produce_request(1, topic_id.clone(), batch.clone().into());
         let reply = wire::produce(&channel, request).await?;
         if reply.error() == ErrorCode::StorageFailed {
-            refused = Some(reply.message);
+            rejection = Some(reply.message);
             break;
         }
     }
     disk.set_fault(None);
-    let refused = refused.context("the directory never failed")?;
-    ensure!(refused.contains("/cairn/data/") && refused.contains("injected EIO"), "{refused}");
+    let rejection = rejection.context("the directory never failed")?;
+    ensure!(rejection.contains("/cairn/data/") && rejection.contains("injected EIO"), "{rejection}");
 
     let readiness = get(http, "/readyz").await?;
     ensure!(readiness.starts_with("HTTP/1.1 503"), "{readiness}");
@@ -84,12 +84,12 @@ async fn failed_directory_is_reported_with_its_file_and_still_serves_reads() -> 
     ensure!(read.first().is_some_and(|first| first.offset == 0), "what was acknowledged is still served");
     ensure!(node.shutdown().await.is_err(), "no clean shutdown");
     client.close().await;
-    serves_everything_after_a_restart(&disk).await
+    check_restart(&disk).await
 }
 
 /// Follows the broker's advice: restarts on the failed directory without emptying it.
-async fn serves_everything_after_a_restart(disk: &FaultyDisk) -> Result<()> {
-    let node = node_on(disk).await?;
+async fn check_restart(disk: &FaultyDisk) -> Result<()> {
+    let node = start_node(disk).await?;
     let client = Client::connect(node.grpc_address().context("it listens")?.to_string()).await?;
     let read = read_all(&client, TOPIC).await?;
     ensure!(read.first().is_some_and(|first| first.offset == 0), "what was acknowledged is there");

@@ -8,7 +8,7 @@ use cairn_client::{Client, ConsumeError, NewTopic, Record, StartAt};
 use cairn_sim::seed;
 use cairn_tests::{
     process::BrokerProcess,
-    scene::{ENDS_WITHIN, Scene, stop_cleanly},
+    scene::{Fixture, SHUTDOWN_TIMEOUT, stop_cleanly},
     tree,
 };
 use rand::Rng as _;
@@ -28,20 +28,20 @@ const RECORDS: usize = 900;
 const VERIFIED_PER_FILE: usize = 12;
 const STARTED_PER_FILE: usize = 3;
 /// No frame or batch of this test is longer.
-const NEAR_BYTES: u64 = 8192;
+const POSITION_TOLERANCE_BYTES: u64 = 8192;
 /// A larger corrupt range would mean that the broker withholds more than a few batches.
 const DAMAGED_OFFSETS_MAX: i64 = 200;
 
 /// The acknowledged values, by partition and offset.
 type Content = BTreeMap<(u32, i64), Vec<u8>>;
 
-fn scene() -> Result<Scene> {
-    Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
+fn fixture() -> Result<Fixture> {
+    Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
 }
 
 /// Creates a directory with every kind of file, and returns its content. `end` stops the broker.
-async fn populated(scene: &Scene, end: fn(BrokerProcess) -> Result<()>) -> Result<Content> {
-    let broker = tokio::task::block_in_place(|| scene.small_broker().start())?;
+async fn populate(fixture: &Fixture, stop: fn(BrokerProcess) -> Result<()>) -> Result<Content> {
+    let broker = tokio::task::block_in_place(|| fixture.small_broker().start())?;
     let client = Client::connect(broker.grpc_address()).await?;
     let topic = NewTopic::named(TOPIC).partitions(PARTITIONS).config("segment.bytes", "65536");
     client.admin().create_topic(topic).await?;
@@ -61,7 +61,7 @@ async fn populated(scene: &Scene, end: fn(BrokerProcess) -> Result<()>) -> Resul
     ensure!(content.len() == RECORDS, "two records share a place");
     producer.close(Duration::from_secs(10)).await?;
     client.close().await;
-    tokio::task::block_in_place(|| end(broker))?;
+    tokio::task::block_in_place(|| stop(broker))?;
     Ok(content)
 }
 
@@ -73,14 +73,14 @@ fn files_with_content(directory: &Path) -> Result<Vec<PathBuf>> {
 }
 
 /// The kind of a file: its name without numbers.
-fn kind(file: &Path) -> String {
+fn file_kind(file: &Path) -> String {
     let name = file.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let store = file.components().next().map(|first| first.as_os_str().to_string_lossy().into_owned());
     let name: String = name.chars().filter(|c| !c.is_ascii_digit()).collect();
     format!("{} {name}", store.filter(|_| file.components().count() > 1).unwrap_or_default())
 }
 
-fn position_in(random: &mut ChaCha8Rng, live: u64, sample: usize) -> u64 {
+fn sample_position(random: &mut ChaCha8Rng, live: u64, sample: usize) -> u64 {
     match sample {
         0 => 0,
         1 => live - 1,
@@ -91,48 +91,48 @@ fn position_in(random: &mut ChaCha8Rng, live: u64, sample: usize) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn verify_names_the_file_and_position_of_a_flipped_bit() -> Result<()> {
     let mut random = seed::random();
-    let scene = scene()?;
-    populated(&scene, stop_cleanly).await?;
-    let directory = scene.data();
-    let before = tree::verified(&directory)?;
+    let fixture = fixture()?;
+    populate(&fixture, stop_cleanly).await?;
+    let directory = fixture.data();
+    let before = tree::verify_directory(&directory)?;
     ensure!(before.damage.is_empty(), "{before:?}");
     let mut kinds: BTreeMap<String, usize> = BTreeMap::new();
-    let mut silent: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut undetected: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for file in files_with_content(&directory)? {
         let path = directory.join(&file);
         let live = tree::live_bytes(&path)?;
         for sample in 0..VERIFIED_PER_FILE.min(usize::try_from(live)?) {
-            let (position, bit) = (position_in(&mut random, live, sample), random.random_range(0..8));
-            tree::flip(&path, position, bit)?;
-            let found = match tree::verified(&directory) {
-                Ok(report) => names(&report, &path, position),
-                Err(refusal) => refusal.to_string().contains(&*path.to_string_lossy()),
+            let (position, bit) = (sample_position(&mut random, live, sample), random.random_range(0..8));
+            tree::flip_bit(&path, position, bit)?;
+            let found = match tree::verify_directory(&directory) {
+                Ok(report) => reports_corruption(&report, &path, position),
+                Err(error) => error.to_string().contains(&*path.to_string_lossy()),
             };
-            tree::flip(&path, position, bit)?;
-            *kinds.entry(kind(&file)).or_default() += 1;
+            tree::flip_bit(&path, position, bit)?;
+            *kinds.entry(file_kind(&file)).or_default() += 1;
             if !found {
                 let flip = format!("{} byte {position} of {live} bit {bit}", file.display());
-                silent.entry(kind(&file)).or_default().push(flip);
+                undetected.entry(file_kind(&file)).or_default().push(flip);
             }
         }
     }
     println!("{kinds:?}");
-    for (kind, flips) in &silent {
+    for (kind, flips) in &undetected {
         println!("{} of {:?} flips in {kind} were not found: {}", flips.len(), kinds.get(kind), flips[0]);
     }
-    ensure!(silent.is_empty(), "verify is silent about {:?}", silent.keys());
-    ensure!(tree::verified(&directory)?.damage.is_empty(), "the test did not put every bit back");
-    for wanted in ["cairn.meta", "checkpoint", ".journal", ".log", ".index", ".producers"] {
-        ensure!(kinds.keys().any(|kind| kind.ends_with(wanted)), "there is no {wanted} file: {kinds:?}");
+    ensure!(undetected.is_empty(), "verify is silent about {:?}", undetected.keys());
+    ensure!(tree::verify_directory(&directory)?.damage.is_empty(), "the test did not put every bit back");
+    for expected in ["cairn.meta", "checkpoint", ".journal", ".log", ".index", ".producers"] {
+        ensure!(kinds.keys().any(|kind| kind.ends_with(expected)), "there is no {expected} file: {kinds:?}");
     }
     Ok(())
 }
 
 /// Returns whether a report names the corruption, or a torn tail, in that file. In a file with many checksums, the
 /// position must be that of the frame or batch. In a file with one, any position counts.
-fn names(report: &VerifyReport, file: &Path, position: u64) -> bool {
+fn reports_corruption(report: &VerifyReport, file: &Path, position: u64) -> bool {
     let has_many = file.extension().is_some_and(|extension| extension == "journal" || extension == "log");
-    let is_near = |at: u64| at <= position && position - at < NEAR_BYTES;
+    let is_near = |at: u64| at <= position && position - at < POSITION_TOLERANCE_BYTES;
     let mut damage = report.damage.iter().filter(|damage| damage.file == file);
     damage.any(|damage| !has_many || is_near(damage.position))
         || report.notes.iter().any(|note| note.contains(&*file.to_string_lossy()))
@@ -141,9 +141,9 @@ fn names(report: &VerifyReport, file: &Path, position: u64) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn verify_finds_padding_that_is_not_zero() -> Result<()> {
     let mut random = seed::random();
-    let scene = scene()?;
-    populated(&scene, stop_cleanly).await?;
-    let directory = scene.data();
+    let fixture = fixture()?;
+    populate(&fixture, stop_cleanly).await?;
+    let directory = fixture.data();
     let mut tried = 0;
     for file in files_with_content(&directory)? {
         let path = directory.join(&file);
@@ -157,10 +157,10 @@ async fn verify_finds_padding_that_is_not_zero() -> Result<()> {
                 break;
             }
             let position = random.random_range(live..length);
-            tree::flip(&path, position, 3)?;
-            let report = tree::verified(&directory);
-            tree::flip(&path, position, 3)?;
-            let found = report.map_or_else(|_| true, |report| names(&report, &path, position));
+            tree::flip_bit(&path, position, 3)?;
+            let report = tree::verify_directory(&directory);
+            tree::flip_bit(&path, position, 3)?;
+            let found = report.map_or_else(|_| true, |report| reports_corruption(&report, &path, position));
             ensure!(found, "{} byte {position}, behind its {live} live bytes", file.display());
             tried += 1;
         }
@@ -169,22 +169,22 @@ async fn verify_finds_padding_that_is_not_zero() -> Result<()> {
     Ok(())
 }
 
-async fn starts_on_wrong_bits(end: fn(BrokerProcess) -> Result<()>) -> Result<()> {
+async fn check_startup_with_flips(stop: fn(BrokerProcess) -> Result<()>) -> Result<()> {
     let mut random = seed::random();
-    let scene = scene()?;
-    let content = populated(&scene, end).await?;
-    let good = scene.data();
+    let fixture = fixture()?;
+    let content = populate(&fixture, stop).await?;
+    let good = fixture.data();
     let mut outcomes: BTreeMap<String, BTreeMap<&str, usize>> = BTreeMap::new();
     for file in files_with_content(&good)? {
         let live = tree::live_bytes(&good.join(&file))?;
         for sample in 0..STARTED_PER_FILE.min(usize::try_from(live)?) {
-            let (position, bit) = (position_in(&mut random, live, sample), random.random_range(0..8));
-            let copy = scene.path().join("flipped");
+            let (position, bit) = (sample_position(&mut random, live, sample), random.random_range(0..8));
+            let copy = fixture.path().join("flipped");
             tree::copy(&good, &copy)?;
-            tree::flip(&copy.join(&file), position, bit)?;
-            let what = format!("{} byte {position} of {live} bit {bit}", file.display());
-            let outcome = start_on(&scene, &copy, &file, &content).await.context(what)?;
-            *outcomes.entry(kind(&file)).or_default().entry(outcome).or_default() += 1;
+            tree::flip_bit(&copy.join(&file), position, bit)?;
+            let label = format!("{} byte {position} of {live} bit {bit}", file.display());
+            let outcome = check_startup(&fixture, &copy, &file, &content).await.context(label)?;
+            *outcomes.entry(file_kind(&file)).or_default().entry(outcome).or_default() += 1;
             fs::remove_dir_all(&copy)?;
         }
     }
@@ -193,37 +193,43 @@ async fn starts_on_wrong_bits(end: fn(BrokerProcess) -> Result<()>) -> Result<()
 }
 
 /// Starts a broker on a directory in which `file` is corrupt, and checks its behaviour.
-async fn start_on(scene: &Scene, directory: &Path, file: &Path, content: &Content) -> Result<&'static str> {
+async fn check_startup(
+    fixture: &Fixture,
+    directory: &Path,
+    file: &Path,
+    content: &Content,
+) -> Result<&'static str> {
     // Warnings and errors are expected here.
-    let command = scene.broker_on(directory).expecting_complaint("");
+    let command = fixture.broker_on(directory).expecting_warning("");
     let started = tokio::task::block_in_place(|| command.start());
     let broker = match started {
         Ok(broker) => broker,
-        Err(refusal) => {
-            let said = format!("{refusal:#}");
+        Err(error) => {
+            let output = format!("{error:#}");
             let name = file.file_name().context("a name")?.to_string_lossy().into_owned();
             ensure!(
-                said.contains(&name) && !said.contains("panicked"),
-                "refused without naming {name}: {said}"
+                output.contains(&name) && !output.contains("panicked"),
+                "refused without naming {name}: {output}"
             );
             return Ok("refused");
         }
     };
     let client = Client::connect(broker.grpc_address()).await?;
     let damaged = read_around_damage(&client, content).await;
-    let said = broker.said();
-    let damaged = damaged.with_context(|| said.clone())?;
+    let output = broker.output();
+    let damaged = damaged.with_context(|| output.clone())?;
     if damaged > 0 {
         let described = client.admin().describe_topic(TOPIC).await?;
-        let problems: Vec<_> = described.partitions.iter().flat_map(|one| &one.problems).collect();
+        let problems: Vec<_> =
+            described.partitions.iter().flat_map(|partition| &partition.problems).collect();
         ensure!(
             problems.iter().any(|problem| problem.contains("cannot be read")),
             "the topic has {problems:?}"
         );
     }
     client.close().await;
-    ensure!(!said.contains("panicked"), "{said}");
-    tokio::task::block_in_place(|| broker.stop(Signal::TERM, ENDS_WITHIN))?;
+    ensure!(!output.contains("panicked"), "{output}");
+    tokio::task::block_in_place(|| broker.stop(Signal::TERM, SHUTDOWN_TIMEOUT))?;
     ensure!(damaged <= DAMAGED_OFFSETS_MAX, "{damaged} offsets are withheld");
     Ok(if damaged > 0 { "served around the damage" } else { "served everything" })
 }
@@ -241,9 +247,9 @@ async fn read_around_damage(client: &Client, content: &Content) -> Result<i64> {
             match record.context("the consumer stands still")?.context("closed")? {
                 Ok(record) => {
                     ensure!(record.offset == next, "{next} was skipped to {} without a word", record.offset);
-                    let wanted = content.get(&(partition, record.offset)).map(Vec::as_slice);
+                    let expected = content.get(&(partition, record.offset)).map(Vec::as_slice);
                     ensure!(
-                        record.value.as_deref() == wanted,
+                        record.value.as_deref() == expected,
                         "wrong bytes at {partition}/{}",
                         record.offset
                     );
@@ -267,12 +273,12 @@ async fn read_around_damage(client: &Client, content: &Content) -> Result<i64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_starts_on_wrong_bits_after_a_clean_end() -> Result<()> {
-    starts_on_wrong_bits(stop_cleanly).await
+    check_startup_with_flips(stop_cleanly).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_starts_on_wrong_bits_after_a_kill() -> Result<()> {
-    starts_on_wrong_bits(|broker| {
+    check_startup_with_flips(|broker| {
         // Until the journal's sync marker follows the last commit group, a flipped bit there counts as a torn tail.
         std::thread::sleep(Duration::from_millis(300));
         broker.kill()

@@ -17,7 +17,7 @@ use anyhow::{Context as _, Result, ensure};
 use cairn_tests::{
     command_line::CommandLine,
     process::BrokerCommand,
-    scene::{Scene, stop_cleanly},
+    scene::{Fixture, stop_cleanly},
     tree,
 };
 use std::{
@@ -27,16 +27,16 @@ use std::{
 
 const LENGTHS: &str = "lengths.txt";
 
-fn scene() -> Result<Scene> {
-    Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
+fn fixture() -> Result<Fixture> {
+    Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
 }
 
-fn fixture() -> PathBuf {
+fn fixture_directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/data-v1")
 }
 
-fn broker(scene: &Scene) -> BrokerCommand {
-    scene.small_broker().argument("--reserve-bytes").argument("65536")
+fn broker(fixture: &Fixture) -> BrokerCommand {
+    fixture.small_broker().argument("--reserve-bytes").argument("65536")
 }
 
 fn lines(from: usize, to: usize) -> Vec<u8> {
@@ -46,10 +46,10 @@ fn lines(from: usize, to: usize) -> Vec<u8> {
 
 /// A directory with rolled segments, deleted records, an altered and a deleted topic, every codec, an idempotent
 /// producer's state, frames in the journal that no checkpoint covers, and no clean end.
-fn write_directory(scene: &Scene) -> Result<()> {
-    let running = broker(scene).start()?;
-    let cairn = scene.cairn(&running);
-    let run = |words: &str, input: &[u8]| cairn.run_with_input(words.split(' '), input)?.expect_code(0);
+fn write_directory(fixture: &Fixture) -> Result<()> {
+    let running = broker(fixture).start()?;
+    let cairn = fixture.cairn(&running);
+    let run = |args: &str, input: &[u8]| cairn.run_with_input(args.split(' '), input)?.expect_code(0);
     run("topic create plain --partitions 3 --config segment.bytes=65536", b"")?;
     run("topic create codecs --config message.timestamp.type=LogAppendTime", b"")?;
     run("topic create gone", b"")?;
@@ -58,11 +58,11 @@ fn write_directory(scene: &Scene) -> Result<()> {
     run("topic delete-records plain --partition 0 --before 100", b"")?;
     run("topic delete gone", b"")?;
     stop_cleanly(running)?;
-    let running = broker(scene).start()?;
-    let cairn = scene.cairn(&running);
+    let running = broker(fixture).start()?;
+    let cairn = fixture.cairn(&running);
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
-        let words = ["produce", "codecs", "--compression", codec, "--key-delimiter", ":", "--header", "a=b"];
-        cairn.run_with_input(words, &lines(0, 100))?.expect_code(0)?;
+        let args = ["produce", "codecs", "--compression", codec, "--key-delimiter", ":", "--header", "a=b"];
+        cairn.run_with_input(args, &lines(0, 100))?.expect_code(0)?;
     }
     cairn.run_with_input(["produce", "plain", "--partition", "2"], &lines(5000, 5100))?.expect_code(0)?;
     running.kill()
@@ -70,8 +70,8 @@ fn write_directory(scene: &Scene) -> Result<()> {
 
 /// Checks that the broker holds exactly what [`write_directory`] wrote.
 fn read_back(cairn: &CommandLine) -> Result<()> {
-    let read = |words: &str| -> Result<Vec<u8>> {
-        Ok(cairn.run(words.split(' ').chain(["--exit-at-end"]))?.expect_code(0)?.output)
+    let read = |args: &str| -> Result<Vec<u8>> {
+        Ok(cairn.run(args.split(' ').chain(["--exit-at-end"]))?.expect_code(0)?.output)
     };
     let first: usize = lines(0, 100).len();
     ensure!(read("consume plain --partition 0")? == lines(0, 2000)[first..], "plain/0");
@@ -89,35 +89,35 @@ fn read_back(cairn: &CommandLine) -> Result<()> {
     Ok(())
 }
 
-fn opens_and_reads_back(scene: &Scene) -> Result<()> {
-    scene.verify_clean()?;
+fn check_directory(fixture: &Fixture) -> Result<()> {
+    fixture.verify_clean()?;
     for _ in 0..2 {
-        let running = broker(scene).start()?;
-        let cairn = scene.cairn(&running);
+        let running = broker(fixture).start()?;
+        let cairn = fixture.cairn(&running);
         read_back(&cairn)?;
         cairn.run(["topic", "create", "new"])?.expect_code(0)?;
         cairn.run_with_input(["produce", "new"], b"goes on\n")?.expect_code(0)?;
         cairn.run(["topic", "delete", "new"])?.expect_code(0)?;
         stop_cleanly(running)?;
     }
-    scene.verify_clean()
+    fixture.verify_clean()
 }
 
 #[test]
 fn a_directory_of_this_build_reads_back() -> Result<()> {
-    let scene = scene()?;
-    write_directory(&scene)?;
+    let fixture = fixture()?;
+    write_directory(&fixture)?;
     if let Some(to) = std::env::var_os("WRITE_FIXTURE") {
-        store(&scene.data(), Path::new(&to))?;
+        store(&fixture.data(), Path::new(&to))?;
     }
-    opens_and_reads_back(&scene)
+    check_directory(&fixture)
 }
 
 #[test]
 fn the_kept_directory_of_format_1_reads_back() -> Result<()> {
-    let scene = scene()?;
-    restore(&fixture(), &scene.data())?;
-    opens_and_reads_back(&scene)
+    let fixture = fixture()?;
+    restore(&fixture_directory(), &fixture.data())?;
+    check_directory(&fixture)
 }
 
 /// Copies a directory without the zeros at the ends of its files.

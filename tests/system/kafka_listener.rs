@@ -21,42 +21,43 @@ use cairn_proto::record::{BatchOptions, Compression};
 use cairn_tests::{
     kafka::KafkaConnection,
     process::BrokerProcess,
-    scene::{Scene, stop_cleanly},
+    scene::{Fixture, stop_cleanly},
     wire,
 };
 
 /// A running broker and a Kafka connection to it.
-struct Served {
-    scene: Scene,
+struct TestServer {
+    fixture: Fixture,
     broker: BrokerProcess,
     kafka: KafkaConnection,
 }
 
-impl Served {
-    async fn begin() -> Result<Self> {
-        Self::begin_with(&[]).await
+impl TestServer {
+    async fn start() -> Result<Self> {
+        Self::start_with(&[]).await
     }
 
-    async fn begin_with(arguments: &[&str]) -> Result<Self> {
-        let scene = Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
-        let command = scene.small_broker();
+    async fn start_with(arguments: &[&str]) -> Result<Self> {
+        let fixture =
+            Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+        let command = fixture.small_broker();
         let command = arguments.iter().fold(command, |command, argument| command.argument(*argument));
         let broker = tokio::task::block_in_place(|| command.start())?;
         let kafka = KafkaConnection::open(broker.kafka_address()).await?;
-        Ok(Self { scene, broker, kafka })
+        Ok(Self { fixture, broker, kafka })
     }
 
     /// Opens another connection.
-    async fn another(&self) -> Result<KafkaConnection> {
+    async fn connect(&self) -> Result<KafkaConnection> {
         KafkaConnection::open(self.broker.kafka_address()).await
     }
 
-    async fn end(self) -> Result<()> {
-        let Self { scene, broker, kafka } = self;
+    async fn stop(self) -> Result<()> {
+        let Self { fixture, broker, kafka } = self;
         drop(kafka);
         tokio::task::block_in_place(|| {
             stop_cleanly(broker)?;
-            scene.verify_clean()
+            fixture.verify_clean()
         })
     }
 }

@@ -8,7 +8,7 @@ use cairn_cli::{
 };
 use cairn_client::Client;
 use cairn_sim::seed;
-use cairn_tests::scene::{Scene, judge, stop_cleanly};
+use cairn_tests::scene::{Fixture, check_history, stop_cleanly};
 use rand::Rng as _;
 use std::{thread::sleep, time::Duration};
 
@@ -18,8 +18,8 @@ const TOPIC: &str = "killed";
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_acknowledged_record_outlives_fifty_kills() -> Result<()> {
     let mut random = seed::random();
-    let scene = Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
-    let command = scene.small_broker();
+    let fixture = Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+    let command = fixture.small_broker();
     let mut broker = command.start()?;
     let address = broker.grpc_address().to_owned();
     let client = Client::connect(&address).await?;
@@ -44,15 +44,15 @@ async fn every_acknowledged_record_outlives_fifty_kills() -> Result<()> {
         })?;
         slowest_start = slowest_start.max(broker.ready_after());
     }
-    let report = judge(load, &recorder).await?;
+    let report = check_history(load, &recorder).await?;
     println!(
         "{} records acknowledged over {CYCLES} kills; slowest answer {:?}, slowest start {slowest_start:?}",
-        report.acknowledged, report.slowest_answer
+        report.acknowledged, report.max_ack_latency
     );
     ensure!(report.produce_errors.is_empty(), "the application saw {:?}", report.produce_errors);
     ensure!(cycles_with_progress > CYCLES / 2, "only {cycles_with_progress} cycles saw an acknowledgement");
     tokio::task::block_in_place(|| {
         stop_cleanly(broker)?;
-        scene.verify_clean()
+        fixture.verify_clean()
     })
 }

@@ -7,7 +7,7 @@ mod with_kafka;
 
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Client, GroupConsumer, GroupConsumerBuilder, GroupEvent, NewTopic, Record};
-use cairn_tests::{process::BrokerProcess, scene::Scene};
+use cairn_tests::{process::BrokerProcess, scene::Fixture};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -17,17 +17,19 @@ const TOPIC: &str = "shared";
 const GROUP: &str = "readers";
 const PARTITIONS: u32 = 6;
 /// A timeout that is long enough for a busy machine.
-const WITHIN: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Broker options that allow short sessions and keep the offsets topic small, so that it loads quickly at startup.
-const QUICK: [&str; 4] = ["--group-session-timeout-min-ms", "1000", "--offsets-topic-partitions", "3"];
-const SESSION: Duration = Duration::from_secs(6);
+const SHORT_TIMEOUTS: [&str; 4] =
+    ["--group-session-timeout-min-ms", "1000", "--offsets-topic-partitions", "3"];
+const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
 
-fn scene() -> Result<Scene> {
-    Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
+fn fixture() -> Result<Fixture> {
+    Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
 }
 
-fn start(scene: &Scene, address: Option<&str>) -> Result<BrokerProcess> {
-    let command = QUICK.iter().fold(scene.small_broker(), |command, argument| command.argument(*argument));
+fn start(fixture: &Fixture, address: Option<&str>) -> Result<BrokerProcess> {
+    let command =
+        SHORT_TIMEOUTS.iter().fold(fixture.small_broker(), |command, argument| command.argument(*argument));
     tokio::task::block_in_place(|| match address {
         Some(address) => command.start_at(address),
         None => command.start(),
@@ -42,7 +44,7 @@ async fn client(broker: &BrokerProcess) -> Result<Client> {
 
 fn member(client: &Client) -> GroupConsumerBuilder {
     let member = client.consumer().group(GROUP).topics([TOPIC]);
-    member.session_timeout(SESSION).auto_commit(Duration::from_millis(200))
+    member.session_timeout(SESSION_TIMEOUT).auto_commit(Duration::from_millis(200))
 }
 
 /// Sends the numbers `from..to` to every partition and waits for the acknowledgements. Each number equals its offset.
@@ -84,7 +86,7 @@ impl Reads {
         Ok(())
     }
 
-    fn take(&mut self, reader: usize, event: &GroupEvent) -> Result<()> {
+    fn handle(&mut self, reader: usize, event: &GroupEvent) -> Result<()> {
         match event {
             GroupEvent::Record(record) => {
                 let value = std::str::from_utf8(record.value.as_deref().context("a value")?)?;
@@ -92,7 +94,7 @@ impl Reads {
                 self.record(reader, record.partition, record.offset)?;
             }
             GroupEvent::Revoked(partitions) | GroupEvent::Lost(partitions) => {
-                let numbers = partitions.iter().map(|one| one.partition);
+                let numbers = partitions.iter().map(|entry| entry.partition);
                 self.revoked.entry(reader).or_default().extend(numbers.clone());
                 for partition in numbers {
                     self.latest.remove(&(reader, partition));
@@ -105,14 +107,15 @@ impl Reads {
 
     /// Returns whether all offsets below `to` have been read from every partition.
     fn is_complete(&self, to: i64) -> bool {
-        let all =
-            |partition| self.seen.get(&partition).is_some_and(|seen| (0..to).all(|one| seen.contains(&one)));
+        let all = |partition| {
+            self.seen.get(&partition).is_some_and(|seen| (0..to).all(|offset| seen.contains(&offset)))
+        };
         (0..PARTITIONS).all(all)
     }
 }
 
 /// Returns the next event of any member, with that member's index.
-async fn next_of(members: &mut [GroupConsumer]) -> Result<(usize, GroupEvent)> {
+async fn next_group_event(members: &mut [GroupConsumer]) -> Result<(usize, GroupEvent)> {
     let events: Vec<_> = members.iter_mut().map(|member| Box::pin(member.next_event())).collect();
     let mut events = events;
     let (reader, event) = std::future::poll_fn(|context| {
@@ -136,18 +139,20 @@ async fn read(
     let reading = async {
         while !done(reads, members) {
             // Use a short timeout, because a member's state can change without an event.
-            if let Ok(next) = tokio::time::timeout(Duration::from_millis(100), next_of(members)).await {
+            if let Ok(next) =
+                tokio::time::timeout(Duration::from_millis(100), next_group_event(members)).await
+            {
                 let (reader, event) = next?;
-                reads.take(reader, &event)?;
+                reads.handle(reader, &event)?;
             }
         }
         Ok(())
     };
-    let outcome = tokio::time::timeout(WITHIN, reading).await;
+    let outcome = tokio::time::timeout(TIMEOUT, reading).await;
     outcome.with_context(|| format!("timed out; {reads:?}"))?
 }
 
 /// The number of partitions assigned to each member.
-fn shares(members: &[GroupConsumer]) -> Vec<usize> {
+fn assignment_sizes(members: &[GroupConsumer]) -> Vec<usize> {
     members.iter().map(|member| member.assignment().len()).collect()
 }

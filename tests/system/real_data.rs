@@ -6,7 +6,7 @@ use cairn_sim::seed;
 use cairn_tests::{
     command_line::finish,
     process::BrokerCommand,
-    scene::{Scene, stop_cleanly},
+    scene::{Fixture, stop_cleanly},
 };
 use rand::Rng as _;
 use std::{
@@ -23,24 +23,24 @@ const BYTES_MIN: u64 = 200_000_000;
 /// The limit on distinct text. The rest of the input repeats it with a counter as prefix.
 const DISTINCT_BYTES_MAX: u64 = 60_000_000;
 const KILLS_MIN: usize = 4;
-const PRODUCE_WITHIN: Duration = Duration::from_secs(300);
+const PRODUCE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Directories that contain text: toolchain and system documentation, and source code.
-fn places() -> Vec<PathBuf> {
+fn text_directories() -> Vec<PathBuf> {
     let sysroot = Command::new("rustc").args(["--print", "sysroot"]).output();
     let sysroot = sysroot.map(|output| PathBuf::from(String::from_utf8_lossy(&output.stdout).trim()));
-    let mut places: Vec<PathBuf> = sysroot.into_iter().map(|root| root.join("share")).collect();
+    let mut text_directories: Vec<PathBuf> = sysroot.into_iter().map(|root| root.join("share")).collect();
     let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
     let home = home.or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".cargo")));
-    places.extend(home.map(|home| home.join("registry/src")));
-    places.push("/usr/share/doc".into());
-    places.extend(Path::new(env!("CARGO_MANIFEST_DIR")).parent().map(Path::to_owned));
-    places
+    text_directories.extend(home.map(|home| home.join("registry/src")));
+    text_directories.push("/usr/share/doc".into());
+    text_directories.extend(Path::new(env!("CARGO_MANIFEST_DIR")).parent().map(Path::to_owned));
+    text_directories
 }
 
 /// Appends the text files under a directory until the limit is reached.
-fn collect(place: &Path, into: &mut Vec<u8>) {
-    let mut entries: Vec<_> = fs::read_dir(place).into_iter().flatten().flatten().collect();
+fn collect(directory: &Path, into: &mut Vec<u8>) {
+    let mut entries: Vec<_> = fs::read_dir(directory).into_iter().flatten().flatten().collect();
     entries.sort_by_key(std::fs::DirEntry::path);
     for entry in entries {
         if into.len() as u64 >= DISTINCT_BYTES_MAX {
@@ -53,7 +53,7 @@ fn collect(place: &Path, into: &mut Vec<u8>) {
         }
         let text =
             [".rs", ".txt", ".md", ".html", ".toml", "copyright"].iter().any(|end| name.ends_with(end));
-        if kind.is_file() && text && entry.metadata().is_ok_and(|known| known.len() < 4_000_000) {
+        if kind.is_file() && text && entry.metadata().is_ok_and(|metadata| metadata.len() < 4_000_000) {
             let before = into.len();
             let read = File::open(&path).and_then(|mut file| file.read_to_end(into));
             if read.is_err() || into[before..].split(|byte| *byte == b'\n').any(|line| line.len() > 200_000) {
@@ -72,16 +72,16 @@ fn write_inputs(directory: &Path, text: &[u8]) -> Result<Vec<PathBuf>> {
     let mut files: Vec<_> =
         paths.iter().map(|path| File::create(path).map(BufWriter::new)).collect::<Result<_, _>>()?;
     let mut bytes = 0;
-    for lap in 0.. {
+    for round in 0.. {
         for (number, line) in lines.iter().enumerate() {
             let file = &mut files[number * PARTITIONS / lines.len()];
-            if lap > 0 {
-                write!(file, "{lap}: ")?;
+            if round > 0 {
+                write!(file, "{round}: ")?;
             }
             file.write_all(line)?;
         }
         files.iter_mut().try_for_each(BufWriter::flush)?;
-        bytes = paths.iter().map(|path| path.metadata().map_or(0, |known| known.len())).sum();
+        bytes = paths.iter().map(|path| path.metadata().map_or(0, |metadata| metadata.len())).sum();
         if bytes >= BYTES_MIN {
             break;
         }
@@ -96,7 +96,7 @@ fn kill_while_running(command: &BrokerCommand, address: &str, children: Vec<Chil
     scope(|threads| {
         let waiting: Vec<_> = children
             .into_iter()
-            .map(|child| threads.spawn(move || finish(child, b"", PRODUCE_WITHIN)?.expect_code(0)))
+            .map(|child| threads.spawn(move || finish(child, b"", PRODUCE_TIMEOUT)?.expect_code(0)))
             .collect();
         let mut kills = 0;
         let mut broker = command.start_at(address)?;
@@ -126,17 +126,17 @@ fn kill_while_running(command: &BrokerCommand, address: &str, children: Vec<Chil
 
 #[test]
 fn real_text_round_trips_byte_for_byte() -> Result<()> {
-    let scene = Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+    let fixture = Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
     let mut text = Vec::new();
-    places().iter().for_each(|place| collect(place, &mut text));
+    text_directories().iter().for_each(|directory| collect(directory, &mut text));
     ensure!(text.len() > 100_000, "too little text found on this machine");
-    let inputs = write_inputs(scene.path(), &text)?;
+    let inputs = write_inputs(fixture.path(), &text)?;
     drop(text);
     // A kill between writing an index and the checkpoint that covers it makes recovery rebuild the index.
-    let command = scene.broker();
+    let command = fixture.broker();
     let broker = command.start()?;
     let address = broker.grpc_address().to_owned();
-    let cairn = scene.cairn(&broker);
+    let cairn = fixture.cairn(&broker);
     cairn.run(["topic", "create", "text", "--partitions", "4"])?.expect_code(0)?;
     stop_cleanly(broker)?;
 
@@ -145,9 +145,9 @@ fn real_text_round_trips_byte_for_byte() -> Result<()> {
     let broker = command.start_at(&address)?;
     for (partition, input) in inputs.iter().enumerate() {
         let partition = partition.to_string();
-        let words = ["--output", "json", "produce", "text", "--partition", &partition].map(Into::into);
-        let words = words.into_iter().chain([input.clone().into_os_string()]);
-        children.push(cairn.command(words).stdin(Stdio::null()).spawn()?);
+        let args = ["--output", "json", "produce", "text", "--partition", &partition].map(Into::into);
+        let args = args.into_iter().chain([input.clone().into_os_string()]);
+        children.push(cairn.command(args).stdin(Stdio::null()).spawn()?);
     }
     sleep(Duration::from_millis(150));
     broker.kill()?;
@@ -158,22 +158,22 @@ fn real_text_round_trips_byte_for_byte() -> Result<()> {
     let started = Instant::now();
     let broker = command.start_at(&address)?;
     for (partition, input) in inputs.iter().enumerate() {
-        let output = scene.path().join("back.txt");
+        let output = fixture.path().join("back.txt");
         let partition = partition.to_string();
-        let words = ["consume", "text", "--partition", &partition, "--from", "beginning", "--exit-at-end"];
-        let child = cairn.command(words).stdout(File::create(&output)?).spawn()?;
-        finish(child, b"", PRODUCE_WITHIN)?.expect_code(0)?;
-        same_bytes(input, &output).with_context(|| format!("partition {partition}"))?;
+        let args = ["consume", "text", "--partition", &partition, "--from", "beginning", "--exit-at-end"];
+        let child = cairn.command(args).stdout(File::create(&output)?).spawn()?;
+        finish(child, b"", PRODUCE_TIMEOUT)?.expect_code(0)?;
+        expect_same_bytes(input, &output).with_context(|| format!("partition {partition}"))?;
     }
     println!("read back in {:?}", started.elapsed());
     stop_cleanly(broker)?;
-    scene.verify_clean()
+    fixture.verify_clean()
 }
 
-fn same_bytes(one: &Path, other: &Path) -> Result<()> {
-    let (one, other) = (fs::read(one)?, fs::read(other)?);
-    let differs = one.iter().zip(&other).position(|(a, b)| a != b);
+fn expect_same_bytes(sent: &Path, received: &Path) -> Result<()> {
+    let (sent, received) = (fs::read(sent)?, fs::read(received)?);
+    let differs = sent.iter().zip(&received).position(|(a, b)| a != b);
     ensure!(differs.is_none(), "the bytes differ from byte {differs:?} on");
-    ensure!(one.len() == other.len(), "{} bytes were sent, {} came back", one.len(), other.len());
+    ensure!(sent.len() == received.len(), "{} bytes were sent, {} came back", sent.len(), received.len());
     Ok(())
 }

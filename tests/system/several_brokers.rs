@@ -19,21 +19,21 @@ use cairn_client::{Client, NewTopic};
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
     command_line::CommandLine,
-    scene::Scene,
+    scene::Fixture,
     waiting::eventually,
 };
 use std::time::Duration;
 
 /// The timeout for every wait.
-const WITHIN: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn scene() -> Result<Scene> {
-    Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
+fn fixture() -> Result<Fixture> {
+    Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
 }
 
 /// Starts three brokers, which may log warnings about each other's failures.
-fn three(scene: &Scene) -> Result<Cluster> {
-    Cluster::start(scene, &ClusterOptions::of(3).expecting_warnings())
+fn start_three(fixture: &Fixture) -> Result<Cluster> {
+    Cluster::start(fixture, &ClusterOptions::of(3).expecting_warnings())
 }
 
 /// Returns a command line connected to one broker.
@@ -43,7 +43,7 @@ fn cairn(cluster: &Cluster, broker: usize) -> Result<CommandLine> {
 }
 
 /// Creates a topic with replicas on all three brokers.
-async fn replicated(client: &Client, name: &str, partitions: u32) -> Result<()> {
+async fn create_replicated(client: &Client, name: &str, partitions: u32) -> Result<()> {
     let topic = NewTopic::named(name).partitions(partitions).replication_factor(3);
     client.admin().create_topic(topic).await?;
     Ok(())

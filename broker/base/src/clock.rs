@@ -25,7 +25,7 @@ pub trait Clock: Send + Sync + 'static {
     /// Monotonic time. Does not advance while the machine is suspended.
     fn now(&self) -> Monotonic;
     /// Monotonic time that keeps advancing while the machine is suspended.
-    fn now_with_sleep(&self) -> Monotonic {
+    fn now_with_suspend(&self) -> Monotonic {
         self.now()
     }
     /// Blocks the calling thread.
@@ -60,7 +60,7 @@ impl Clock for SystemClock {
         Monotonic(self.origin.elapsed())
     }
 
-    fn now_with_sleep(&self) -> Monotonic {
+    fn now_with_suspend(&self) -> Monotonic {
         let since_boot = clock_gettime(ClockId::Boottime);
         Monotonic(Duration::try_from(since_boot).unwrap_or_default())
     }

@@ -13,7 +13,7 @@ const COMPRESSED_FROM_BYTES: usize = 64 << 10;
 ///
 /// # Errors
 /// The records are too many or too large for one batch.
-pub(crate) fn batch_of(records: &[Record], now_ms: i64) -> Result<Bytes, BatchError> {
+pub(crate) fn build_batch(records: &[Record], now_ms: i64) -> Result<Bytes, BatchError> {
     let bytes_of = |record: &Record| record.key.len() + record.value.as_ref().map_or(0, Bytes::len);
     let is_large = records.iter().map(bytes_of).sum::<usize>() >= COMPRESSED_FROM_BYTES;
     // Only zstd has a window large enough to match the previous member's metadata.
@@ -34,13 +34,13 @@ mod tests {
     #[test]
     fn metadata_of_15_members_with_2000_topics_fits_one_batch() {
         let topics = (0..2000).map(|topic| format!("team-{topic:04}.orders-of-the-day.events.v1")).collect();
-        let said = Bytes::from(encode_subscription(&topics).repeat(15));
-        assert!(said.len() > 1 << 20, "{} bytes", said.len());
-        let record = Record { key: Bytes::from_static(b"group"), value: Some(said.clone()) };
-        let bytes = batch_of(&[record], 1000).expect("a batch");
+        let metadata = Bytes::from(encode_subscription(&topics).repeat(15));
+        assert!(metadata.len() > 1 << 20, "{} bytes", metadata.len());
+        let record = Record { key: Bytes::from_static(b"group"), value: Some(metadata.clone()) };
+        let bytes = build_batch(&[record], 1000).expect("a batch");
         assert!(bytes.len() < 1 << 18, "{} bytes", bytes.len());
         let batch = Batch::parse(bytes).expect("intact");
         let mut records = batch.records(DecompressLimit { bytes_max: 2 << 20 }).expect("readable");
-        assert_eq!(records.next().expect("a record").expect("intact").value, Some(said));
+        assert_eq!(records.next().expect("a record").expect("intact").value, Some(metadata));
     }
 }

@@ -15,8 +15,8 @@ pub use of_natives::{CheckedCommit, NativeCommit};
 
 use crate::{
     group::{
-        Description, Effect, Group, GroupError, GroupKind, GroupOptions, JoinRequest, Leaver, SyncRequest,
-        Waiter,
+        Description, Effect, Group, GroupError, GroupKind, GroupOptions, JoinRequest, LeavingMember,
+        SyncRequest, Waiter,
     },
     native::{NativeEffect, NativeGroup},
     record::{CommittedOffset, Key, encode_group, encode_key, encode_offset},
@@ -29,7 +29,7 @@ use std::{
 };
 
 /// A topic name and a partition index.
-pub type Place = (String, i32);
+pub type PartitionKey = (String, i32);
 
 /// A record to append to the offsets topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub struct Record {
 
 /// Identifies the sender of an offset commit or a heartbeat.
 #[derive(Clone, Debug)]
-pub struct Committer {
+pub struct MemberRef {
     /// The member id. Empty if the client is not a group member.
     pub member_id: String,
     /// The group instance id of a static member.
@@ -66,7 +66,7 @@ struct Entry {
     native: NativeGroup,
     /// The protocol of the current members, or of the last ones if the group is empty.
     kind: GroupKind,
-    offsets: BTreeMap<Place, CommittedOffset>,
+    offsets: BTreeMap<PartitionKey, CommittedOffset>,
     /// The deadline under which this group is stored in `Groups::deadlines`.
     deadline: Option<Monotonic>,
     /// Wall-clock time at which the group became empty, in ms.
@@ -90,7 +90,7 @@ impl Groups {
     pub fn join(&mut self, group: &str, request: JoinRequest, now: Monotonic) -> Vec<Effect> {
         let options = &self.options;
         self.groups.entry(group.to_string()).or_insert_with(|| Entry::new(options));
-        let joined = self.with(group, |entry| {
+        let joined = self.with_group(group, |entry| {
             if !entry.native.is_empty() {
                 return vec![Effect::Joined(request.waiter, Err(GroupError::OtherKind))];
             }
@@ -106,7 +106,7 @@ impl Groups {
     /// Handles a sync request.
     pub fn sync(&mut self, group: &str, request: SyncRequest, now: Monotonic) -> Vec<Effect> {
         let waiter = request.waiter;
-        let effects = self.with(group, |entry| entry.group.sync(request, now));
+        let effects = self.with_group(group, |entry| entry.group.sync(request, now));
         effects.unwrap_or_else(|| vec![Effect::Synced(waiter, Err(GroupError::UnknownMember))])
     }
 
@@ -114,47 +114,49 @@ impl Groups {
     ///
     /// # Errors
     /// See [`Group::heartbeat`].
-    pub fn heartbeat(&mut self, group: &str, who: &Committer, now: Monotonic) -> Result<(), GroupError> {
-        let instance = who.instance_id.as_deref();
-        self.with(group, |entry| entry.group.heartbeat(&who.member_id, instance, who.generation, now))
-            .unwrap_or(Err(GroupError::UnknownMember))
+    pub fn heartbeat(&mut self, group: &str, member: &MemberRef, now: Monotonic) -> Result<(), GroupError> {
+        let instance = member.instance_id.as_deref();
+        self.with_group(group, |entry| {
+            entry.group.heartbeat(&member.member_id, instance, member.generation, now)
+        })
+        .unwrap_or(Err(GroupError::UnknownMember))
     }
 
     /// Removes members from a group. Returns one result per member, and the effects.
     pub fn leave(
         &mut self,
         group: &str,
-        leavers: &[Leaver],
+        leaving_members: &[LeavingMember],
         now: Monotonic,
     ) -> (Vec<Result<(), GroupError>>, Vec<Effect>) {
-        let unknown = || (vec![Err(GroupError::UnknownMember); leavers.len()], Vec::new());
-        self.with(group, |entry| entry.group.leave(leavers, now)).unwrap_or_else(unknown)
+        let unknown = || (vec![Err(GroupError::UnknownMember); leaving_members.len()], Vec::new());
+        self.with_group(group, |entry| entry.group.leave(leaving_members, now)).unwrap_or_else(unknown)
     }
 
     /// Encodes the group's current state, for [`Effect::Write`] and [`Effect::WriteReplaced`].
-    pub fn record_of(&self, group: &str, now_ms: i64) -> Option<Record> {
+    pub fn group_record(&self, group: &str, now_ms: i64) -> Option<Record> {
         let entry = self.groups.get(group)?;
         let key = encode_key(&Key::Group(group.to_string()));
         Some(Record { key, value: Some(encode_group(&entry.group.describe(), now_ms)) })
     }
 
     /// Reports the result of an [`Effect::Write`].
-    pub fn written(
+    pub fn on_written(
         &mut self,
         group: &str,
         (generation, is_durable): (i32, bool),
         (now, now_ms): (Monotonic, i64),
     ) -> Vec<Effect> {
-        let effects = self.with(group, |entry| {
-            entry.note_members(now_ms);
-            entry.group.written(generation, is_durable, now)
+        let effects = self.with_group(group, |entry| {
+            entry.update_empty_since(now_ms);
+            entry.group.on_written(generation, is_durable, now)
         });
         effects.unwrap_or_default()
     }
 
     /// Reports the result of an [`Effect::WriteReplaced`].
-    pub fn replaced(&mut self, group: &str, waiter: Waiter, is_durable: bool) -> Option<Effect> {
-        self.with(group, |entry| entry.group.replaced(waiter, is_durable)).flatten()
+    pub fn on_replaced(&mut self, group: &str, waiter: Waiter, is_durable: bool) -> Option<Effect> {
+        self.with_group(group, |entry| entry.group.on_replaced(waiter, is_durable)).flatten()
     }
 
     /// Validates an offset commit and returns the records to write. Once they are durable, the caller makes the offsets
@@ -165,27 +167,32 @@ impl Groups {
     pub fn commit(
         &mut self,
         group: &str,
-        who: &Committer,
-        offsets: &BTreeMap<Place, CommittedOffset>,
+        member: &MemberRef,
+        offsets: &BTreeMap<PartitionKey, CommittedOffset>,
         now: Monotonic,
     ) -> Result<Vec<Record>, GroupError> {
-        let instance = who.instance_id.as_deref();
-        let checked = self.with(group, |entry| match entry.native.is_empty() {
-            true => entry.group.check_commit(&who.member_id, instance, who.generation, now),
+        let instance = member.instance_id.as_deref();
+        let checked = self.with_group(group, |entry| match entry.native.is_empty() {
+            true => entry.group.check_commit(&member.member_id, instance, member.generation, now),
             // Only its own members may commit for a native group.
             false => Err(GroupError::UnknownMember),
         });
         match checked {
             Some(result) => result?,
             // The client has a generation but the group does not exist, so the group was deleted.
-            None if who.generation >= 0 => return Err(GroupError::IllegalGeneration { current: -1 }),
+            None if member.generation >= 0 => return Err(GroupError::IllegalGeneration { current: -1 }),
             None => {}
         }
         Ok(offset_records(group, offsets))
     }
 
     /// Makes offsets visible after their records became durable.
-    pub fn committed(&mut self, group: &str, offsets: BTreeMap<Place, CommittedOffset>, now_ms: i64) {
+    pub fn on_committed(
+        &mut self,
+        group: &str,
+        offsets: BTreeMap<PartitionKey, CommittedOffset>,
+        now_ms: i64,
+    ) {
         let options = &self.options;
         let entry = self.groups.entry(group.to_string()).or_insert_with(|| Entry::new(options));
         if entry.has_no_member() {
@@ -195,22 +202,22 @@ impl Groups {
     }
 
     /// Returns the group's committed offset for one partition.
-    pub fn offset(&self, group: &str, place: &Place) -> Option<&CommittedOffset> {
-        self.groups.get(group)?.offsets.get(place)
+    pub fn offset(&self, group: &str, partition: &PartitionKey) -> Option<&CommittedOffset> {
+        self.groups.get(group)?.offsets.get(partition)
     }
 
     /// Returns all committed offsets of the group.
-    pub fn offsets(&self, group: &str) -> impl Iterator<Item = (&Place, &CommittedOffset)> {
+    pub fn offsets(&self, group: &str) -> impl Iterator<Item = (&PartitionKey, &CommittedOffset)> {
         self.groups.get(group).into_iter().flat_map(|entry| &entry.offsets)
     }
 
     /// Applies a group deletion after its tombstones became durable. Removes the given offsets, and the group too
     /// unless a member has joined since. An offset whose commit was in flight during the deletion stays, as it does in
     /// the log.
-    pub fn forget(&mut self, group: &str, places: &[Place]) {
-        self.forget_offsets(group, places.iter());
+    pub fn on_deleted(&mut self, group: &str, partitions: &[PartitionKey]) {
+        self.on_offsets_deleted(group, partitions.iter());
         let options = self.options.clone();
-        self.with(group, |entry| {
+        self.with_group(group, |entry| {
             if entry.has_no_member() {
                 entry.group = Group::new(options.clone());
                 entry.native = NativeGroup::new(options);
@@ -226,17 +233,25 @@ impl Groups {
         }
     }
 
-    /// Returns tombstones for these offsets. Once they are durable, the caller calls [`Groups::forget_offsets`].
-    pub fn delete_offsets<'a>(&self, group: &str, places: impl Iterator<Item = &'a Place>) -> Vec<Record> {
-        let known = |place: &&Place| self.offset(group, place).is_some();
-        tombstones(group, places.filter(known))
+    /// Returns tombstones for these offsets. Once they are durable, the caller calls [`Groups::on_offsets_deleted`].
+    pub fn delete_offsets<'a>(
+        &self,
+        group: &str,
+        partitions: impl Iterator<Item = &'a PartitionKey>,
+    ) -> Vec<Record> {
+        let known = |partition: &&PartitionKey| self.offset(group, partition).is_some();
+        tombstones(group, partitions.filter(known))
     }
 
     /// Removes offsets after their tombstones became durable.
-    pub fn forget_offsets<'a>(&mut self, group: &str, places: impl Iterator<Item = &'a Place>) {
+    pub fn on_offsets_deleted<'a>(
+        &mut self,
+        group: &str,
+        partitions: impl Iterator<Item = &'a PartitionKey>,
+    ) {
         if let Some(entry) = self.groups.get_mut(group) {
-            for place in places {
-                entry.offsets.remove(place);
+            for partition in partitions {
+                entry.offsets.remove(partition);
             }
         }
     }
@@ -255,13 +270,13 @@ impl Groups {
     }
 
     /// Returns, per group, the partitions with committed offsets whose topic no longer exists.
-    pub fn offsets_without_topic(&self, is_there: impl Fn(&str) -> bool) -> Vec<(String, Vec<Place>)> {
-        let of_group = |(group, entry): (&String, &Entry)| {
-            let places = entry.offsets.keys().filter(|(topic, _)| !is_there(topic));
-            let places: Vec<Place> = places.cloned().collect();
-            (!places.is_empty()).then(|| (group.clone(), places))
+    pub fn offsets_without_topic(&self, exists: impl Fn(&str) -> bool) -> Vec<(String, Vec<PartitionKey>)> {
+        let orphans_of = |(group, entry): (&String, &Entry)| {
+            let partitions = entry.offsets.keys().filter(|(topic, _)| !exists(topic));
+            let partitions: Vec<PartitionKey> = partitions.cloned().collect();
+            (!partitions.is_empty()).then(|| (group.clone(), partitions))
         };
-        self.groups.iter().filter_map(of_group).collect()
+        self.groups.iter().filter_map(orphans_of).collect()
     }
 
     /// Returns when [`Groups::tick`] must be called next, unless another event comes first.
@@ -273,12 +288,12 @@ impl Groups {
     pub fn tick(&mut self, now: Monotonic) -> Effects {
         let mut effects = Effects::default();
         while let Some((deadline, group)) = self.deadlines.first().cloned().filter(|(at, _)| *at <= now) {
-            // Remove the deadline first. `with` inserts the group's next one, which may be this same instant.
+            // Remove the deadline first. `with_group` inserts the group's next one, which may be this same instant.
             self.deadlines.remove(&(deadline, group.clone()));
             if let Some(entry) = self.groups.get_mut(&group) {
                 entry.deadline = None;
             }
-            let ticked = self.with(&group, |entry| (entry.group.tick(now), entry.native.tick(now)));
+            let ticked = self.with_group(&group, |entry| (entry.group.tick(now), entry.native.tick(now)));
             let (classic, native) = ticked.unwrap_or_default();
             effects.classic.extend(classic.into_iter().map(|effect| (group.clone(), effect)));
             effects.native.extend(native.into_iter().map(|effect| (group.clone(), effect)));
@@ -286,11 +301,11 @@ impl Groups {
         effects
     }
 
-    /// Runs `act` on a group and updates the deadline index. Removes the group if it has no state left, so that a
+    /// Runs `update` on a group and updates the deadline index. Removes the group if it has no state left, so that a
     /// rejected request does not create one.
-    fn with<T>(&mut self, group: &str, act: impl FnOnce(&mut Entry) -> T) -> Option<T> {
+    fn with_group<T>(&mut self, group: &str, update: impl FnOnce(&mut Entry) -> T) -> Option<T> {
         let entry = self.groups.get_mut(group)?;
-        let outcome = act(entry);
+        let outcome = update(entry);
         let next = entry.next_deadline();
         if next != entry.deadline {
             if let Some(earlier) = std::mem::replace(&mut entry.deadline, next) {
@@ -317,7 +332,7 @@ impl Entry {
     }
 
     /// Records when the group became empty, or clears that time if it has members.
-    fn note_members(&mut self, now_ms: i64) {
+    fn update_empty_since(&mut self, now_ms: i64) {
         let is_empty = self.has_no_member();
         self.empty_since_ms = is_empty.then(|| self.empty_since_ms.unwrap_or(now_ms));
     }
@@ -340,20 +355,20 @@ impl Entry {
     }
 }
 
-fn offset_records(group: &str, offsets: &BTreeMap<Place, CommittedOffset>) -> Vec<Record> {
-    let record = |((topic, partition), committed): (&Place, &CommittedOffset)| {
+fn offset_records(group: &str, offsets: &BTreeMap<PartitionKey, CommittedOffset>) -> Vec<Record> {
+    let record = |((topic, partition), committed): (&PartitionKey, &CommittedOffset)| {
         let key = Key::Offset { group: group.into(), topic: topic.clone(), partition: *partition };
         Record { key: encode_key(&key), value: Some(encode_offset(committed)) }
     };
     offsets.iter().map(record).collect()
 }
 
-fn tombstones<'a>(group: &str, places: impl Iterator<Item = &'a Place>) -> Vec<Record> {
-    let tombstone = |(topic, partition): &Place| {
+fn tombstones<'a>(group: &str, partitions: impl Iterator<Item = &'a PartitionKey>) -> Vec<Record> {
+    let tombstone = |(topic, partition): &PartitionKey| {
         let key = Key::Offset { group: group.into(), topic: topic.clone(), partition: *partition };
         Record { key: encode_key(&key), value: None }
     };
-    places.map(tombstone).collect()
+    partitions.map(tombstone).collect()
 }
 
 #[cfg(test)]

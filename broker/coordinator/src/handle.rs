@@ -3,10 +3,10 @@
 
 use crate::{
     error::CoordinatorError,
-    group::{Description, Effect, GroupError, JoinRequest, Joined, Leaver, SyncRequest, Synced},
-    groups::{Committer, Groups, Place, Record},
+    group::{Description, Effect, GroupError, JoinRequest, Joined, LeavingMember, SyncRequest, Synced},
+    groups::{Groups, MemberRef, PartitionKey, Record},
     record::CommittedOffset,
-    shard::{Answered, Shard, ShardState, Then, Tools},
+    shard::{AfterWrite, ResponseReceiver, Shard, ShardContext, ShardState},
 };
 use cairn_base::{clock::Monotonic, ids::PartitionIndex};
 use parking_lot::RwLock;
@@ -33,12 +33,12 @@ pub struct Coordinator {
 }
 
 pub(crate) struct Inner {
-    pub(crate) tools: Tools,
+    pub(crate) context: ShardContext,
     pub(crate) shards: RwLock<Shards>,
     /// Wakes the worker when the next deadline has moved earlier.
-    pub(crate) hurry: Notify,
+    pub(crate) wake_worker: Notify,
     /// Signals that the set of shards changed or that a shard finished loading.
-    pub(crate) news: watch::Sender<()>,
+    pub(crate) shard_events: watch::Sender<()>,
 }
 
 impl std::fmt::Debug for Coordinator {
@@ -50,15 +50,15 @@ impl std::fmt::Debug for Coordinator {
 mod of_natives;
 
 /// Committed offsets by topic and partition.
-pub type FoundOffsets = BTreeMap<Place, CommittedOffset>;
+pub type CommittedOffsets = BTreeMap<PartitionKey, CommittedOffset>;
 
 /// The result of an offset deletion. Omits partitions that had no committed offset and are not in use.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ForgottenOffsets {
+pub struct DeletedOffsets {
     /// Partitions whose offsets were deleted.
-    pub gone: Vec<Place>,
+    pub deleted: Vec<PartitionKey>,
     /// Partitions that were skipped because members subscribe to their topic.
-    pub in_use: Vec<Place>,
+    pub in_use: Vec<PartitionKey>,
 }
 
 impl Coordinator {
@@ -67,15 +67,15 @@ impl Coordinator {
     /// # Errors
     /// The name is invalid or this broker is not the group's coordinator. See [`CoordinatorError`].
     pub async fn ready(&self, group: &str) -> Result<(), CoordinatorError> {
-        let mut news = self.inner.news.subscribe();
+        let mut shard_events = self.inner.shard_events.subscribe();
         loop {
-            news.borrow_and_update();
+            shard_events.borrow_and_update();
             match self.shard(group) {
                 Ok(shard) if shard.state.lock().is_loaded => return Ok(()),
                 Ok(_) | Err(CoordinatorError::NotAvailable(_)) => {}
                 Err(error) => return Err(error),
             }
-            if news.changed().await.is_err() {
+            if shard_events.changed().await.is_err() {
                 return Err(CoordinatorError::NotCoordinator);
             }
         }
@@ -91,12 +91,12 @@ impl Coordinator {
         group: &str,
         mut request: JoinRequest,
     ) -> Result<impl Future<Output = Result<Joined, CoordinatorError>> + use<>, CoordinatorError> {
-        let answered = self.decide(group, |groups, state_waiter, now| {
-            let (waiter, answered) = state_waiter.await_join();
+        let receiver = self.with_shard(group, |groups, state, now| {
+            let (waiter, receiver) = state.register_join();
             request.waiter = waiter;
-            (answered, groups(state_waiter).join(group, request, now))
+            (receiver, groups(state).join(group, request, now))
         })?;
-        Ok(answer_of(answered))
+        Ok(await_response(receiver))
     }
 
     /// Submits a sync request and sets its `waiter`. The group has received the request when this returns; the returned
@@ -109,22 +109,23 @@ impl Coordinator {
         group: &str,
         mut request: SyncRequest,
     ) -> Result<impl Future<Output = Result<Synced, CoordinatorError>> + use<>, CoordinatorError> {
-        let answered = self.decide(group, |groups, state, now| {
-            let (waiter, answered) = state.await_sync();
+        let receiver = self.with_shard(group, |groups, state, now| {
+            let (waiter, receiver) = state.register_sync();
             request.waiter = waiter;
-            (answered, groups(state).sync(group, request, now))
+            (receiver, groups(state).sync(group, request, now))
         })?;
-        Ok(answer_of(answered))
+        Ok(await_response(receiver))
     }
 
     /// Handles a classic member's heartbeat.
     ///
     /// # Errors
     /// See [`CoordinatorError`].
-    pub fn heartbeat(&self, group: &str, who: &Committer) -> Result<(), CoordinatorError> {
-        let beat =
-            self.decide(group, |groups, state, now| (groups(state).heartbeat(group, who, now), Vec::new()))?;
-        Ok(beat?)
+    pub fn heartbeat(&self, group: &str, member: &MemberRef) -> Result<(), CoordinatorError> {
+        let result = self.with_shard(group, |groups, state, now| {
+            (groups(state).heartbeat(group, member, now), Vec::new())
+        })?;
+        Ok(result?)
     }
 
     /// Removes members from a classic group. Returns one result per member.
@@ -134,9 +135,9 @@ impl Coordinator {
     pub fn leave(
         &self,
         group: &str,
-        leavers: &[Leaver],
+        leaving_members: &[LeavingMember],
     ) -> Result<Vec<Result<(), GroupError>>, CoordinatorError> {
-        self.decide(group, |groups, state, now| groups(state).leave(group, leavers, now))
+        self.with_shard(group, |groups, state, now| groups(state).leave(group, leaving_members, now))
     }
 
     /// Commits offsets; they are durable when this returns.
@@ -146,30 +147,30 @@ impl Coordinator {
     pub async fn commit(
         &self,
         group: &str,
-        who: &Committer,
-        offsets: FoundOffsets,
+        member: &MemberRef,
+        offsets: CommittedOffsets,
     ) -> Result<(), CoordinatorError> {
-        let now = self.inner.tools.clock.now();
-        self.store(group, offsets, |groups, offsets| Ok(groups.commit(group, who, offsets, now)?)).await
+        let now = self.inner.context.clock.now();
+        self.store(group, offsets, |groups, offsets| Ok(groups.commit(group, member, offsets, now)?)).await
     }
 
     /// Resets the offsets of an empty group. They are durable when this returns.
     ///
     /// # Errors
     /// See [`CoordinatorError`].
-    pub async fn set_offsets(&self, group: &str, offsets: FoundOffsets) -> Result<(), CoordinatorError> {
+    pub async fn set_offsets(&self, group: &str, offsets: CommittedOffsets) -> Result<(), CoordinatorError> {
         self.store(group, offsets, |groups, offsets| Ok(groups.set_offsets(group, offsets)?)).await
     }
 
     async fn store(
         &self,
         group: &str,
-        offsets: FoundOffsets,
-        check: impl FnOnce(&mut Groups, &FoundOffsets) -> Result<Vec<Record>, CoordinatorError>,
+        offsets: CommittedOffsets,
+        check: impl FnOnce(&mut Groups, &CommittedOffsets) -> Result<Vec<Record>, CoordinatorError>,
     ) -> Result<(), CoordinatorError> {
         check_metadata(&offsets)?;
         let shard = self.shard(group)?;
-        let (answer, answered) = oneshot::channel();
+        let (responder, receiver) = oneshot::channel();
         {
             let mut state = shard.state.lock();
             state.check_loaded()?;
@@ -177,26 +178,30 @@ impl Coordinator {
             if records.is_empty() {
                 return Ok(());
             }
-            let then = Then::Commit { group: group.to_string(), offsets, answer };
-            shard.write(&self.inner.tools, &records, then);
+            let action = AfterWrite::Commit { group: group.to_string(), offsets, responder };
+            shard.write(&self.inner.context, &records, action);
         }
-        answer_of(answered).await
+        await_response(receiver).await
     }
 
     /// Returns a group's committed offsets for the `wanted` partitions, or all of them if `wanted` is `None`.
     ///
     /// # Errors
     /// See [`CoordinatorError`].
-    pub fn offsets(&self, group: &str, wanted: Option<&[Place]>) -> Result<FoundOffsets, CoordinatorError> {
+    pub fn offsets(
+        &self,
+        group: &str,
+        wanted: Option<&[PartitionKey]>,
+    ) -> Result<CommittedOffsets, CoordinatorError> {
         let shard = self.shard(group)?;
         let state = shard.state.lock();
         state.check_loaded()?;
-        let owned = |(place, committed): (&Place, &CommittedOffset)| (place.clone(), committed.clone());
+        let owned = |(key, committed): (&PartitionKey, &CommittedOffset)| (key.clone(), committed.clone());
         Ok(match wanted {
             None => state.groups.offsets(group).map(owned).collect(),
-            Some(places) => {
-                let found = |place| Some((place, state.groups.offset(group, place)?));
-                places.iter().filter_map(found).map(owned).collect()
+            Some(keys) => {
+                let found = |key| Some((key, state.groups.offset(group, key)?));
+                keys.iter().filter_map(found).map(owned).collect()
             }
         })
     }
@@ -207,13 +212,13 @@ impl Coordinator {
     /// See [`CoordinatorError`].
     pub async fn delete(&self, group: &str) -> Result<(), CoordinatorError> {
         let shard = self.shard(group)?;
-        let answers = {
+        let receivers = {
             let mut state = shard.state.lock();
             state.check_loaded()?;
             let deletion = state.groups.delete(group)?;
-            shard.forget(&self.inner.tools, group, deletion)
+            shard.delete_group(&self.inner.context, group, deletion)
         };
-        all_of(answers).await
+        await_all(receivers).await
     }
 
     /// Deletes a group's committed offsets for these partitions, except in topics that its members subscribe to. A
@@ -224,24 +229,25 @@ impl Coordinator {
     pub async fn delete_offsets(
         &self,
         group: &str,
-        places: Vec<Place>,
-    ) -> Result<ForgottenOffsets, CoordinatorError> {
+        keys: Vec<PartitionKey>,
+    ) -> Result<DeletedOffsets, CoordinatorError> {
         let shard = self.shard(group)?;
-        let tools = &self.inner.tools;
-        let (forgotten, answers) = {
+        let context = &self.inner.context;
+        let (result, receivers) = {
             let state = shard.state.lock();
             state.check_loaded()?;
-            let image = Arc::clone(&tools.images.borrow());
-            let read = state.groups.topics_in_use(group)?;
-            let is_read = |topic: &String| read.contains(topic) && image.topic_by_name(topic).is_some();
-            let (in_use, mut gone): (Vec<Place>, Vec<Place>) =
-                places.into_iter().partition(|(topic, _)| is_read(topic));
-            gone.retain(|place| state.groups.offset(group, place).is_some());
-            let answers = shard.forget_offsets(&state, tools, (group, &gone));
-            (ForgottenOffsets { gone, in_use }, answers)
+            let image = Arc::clone(&context.images.borrow());
+            let subscribed = state.groups.topics_in_use(group)?;
+            let is_subscribed =
+                |topic: &String| subscribed.contains(topic) && image.topic_by_name(topic).is_some();
+            let (in_use, mut deleted): (Vec<PartitionKey>, Vec<PartitionKey>) =
+                keys.into_iter().partition(|(topic, _)| is_subscribed(topic));
+            deleted.retain(|key| state.groups.offset(group, key).is_some());
+            let receivers = shard.delete_offsets(&state, context, (group, &deleted));
+            (DeletedOffsets { deleted, in_use }, receivers)
         };
-        all_of(answers).await?;
-        Ok(forgotten)
+        await_all(receivers).await?;
+        Ok(result)
     }
 
     /// Describes a group. Returns `None` if it does not exist.
@@ -289,32 +295,32 @@ impl Coordinator {
         self.inner.shards.read().led.get(&partition).cloned().ok_or(CoordinatorError::NotCoordinator)
     }
 
-    /// Runs `act` under the shard's lock and performs the effects that it returns.
-    fn decide<T>(
+    /// Runs `update` under the shard's lock and performs the effects that it returns.
+    fn with_shard<T>(
         &self,
         group: &str,
-        act: impl FnOnce(fn(&mut ShardState) -> &mut Groups, &mut ShardState, Monotonic) -> (T, Vec<Effect>),
+        update: impl FnOnce(fn(&mut ShardState) -> &mut Groups, &mut ShardState, Monotonic) -> (T, Vec<Effect>),
     ) -> Result<T, CoordinatorError> {
         let shard = self.shard(group)?;
-        let tools = &self.inner.tools;
+        let context = &self.inner.context;
         let mut state = shard.state.lock();
         state.check_loaded()?;
         let before = state.groups.next_deadline();
-        let (outcome, effects) = act(|state| &mut state.groups, &mut state, tools.clock.now());
-        shard.perform(&mut state, tools, effects.into_iter().map(|effect| (group.to_string(), effect)));
-        self.hurry_if_nearer(before, state.groups.next_deadline());
+        let (outcome, effects) = update(|state| &mut state.groups, &mut state, context.clock.now());
+        shard.perform(&mut state, context, effects.into_iter().map(|effect| (group.to_string(), effect)));
+        self.wake_if_earlier(before, state.groups.next_deadline());
         Ok(outcome)
     }
 
     /// Wakes the worker if the next deadline has moved earlier.
-    fn hurry_if_nearer(&self, before: Option<Monotonic>, after: Option<Monotonic>) {
+    fn wake_if_earlier(&self, before: Option<Monotonic>, after: Option<Monotonic>) {
         if after.is_some_and(|after| before.is_none_or(|before| after < before)) {
-            self.inner.hurry.notify_one();
+            self.inner.wake_worker.notify_one();
         }
     }
 }
 
-fn check_metadata(offsets: &FoundOffsets) -> Result<(), CoordinatorError> {
+fn check_metadata(offsets: &CommittedOffsets) -> Result<(), CoordinatorError> {
     let longest = offsets.values().map(|committed| committed.metadata.len()).max().unwrap_or(0);
     if longest > METADATA_BYTES_MAX {
         return Err(CoordinatorError::MetadataTooLong { given: longest, max: METADATA_BYTES_MAX });
@@ -331,16 +337,16 @@ fn partition_of(group: &str, partitions: u32) -> Option<PartitionIndex> {
 }
 
 /// Waits for all responses. Returns the first error.
-async fn all_of(answers: Vec<Answered<()>>) -> Result<(), CoordinatorError> {
-    for answered in answers {
-        answer_of(answered).await?;
+async fn await_all(receivers: Vec<ResponseReceiver<()>>) -> Result<(), CoordinatorError> {
+    for receiver in receivers {
+        await_response(receiver).await?;
     }
     Ok(())
 }
 
-async fn answer_of<T>(answered: Answered<T>) -> Result<T, CoordinatorError> {
+async fn await_response<T>(receiver: ResponseReceiver<T>) -> Result<T, CoordinatorError> {
     // A dropped sender means that this broker has unloaded the shard.
-    answered.await.unwrap_or(Err(CoordinatorError::NotCoordinator))
+    receiver.await.unwrap_or(Err(CoordinatorError::NotCoordinator))
 }
 
 #[cfg(test)]

@@ -17,5 +17,5 @@ mod worker;
 
 pub use error::CoordinatorError;
 pub use group::GroupOptions;
-pub use handle::{Coordinator, ForgottenOffsets, FoundOffsets, METADATA_BYTES_MAX};
+pub use handle::{CommittedOffsets, Coordinator, DeletedOffsets, METADATA_BYTES_MAX};
 pub use worker::{CoordinatorParts, OFFSETS_TOPIC, Worker};

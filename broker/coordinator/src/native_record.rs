@@ -10,7 +10,7 @@
 //! Numbers and strings are encoded as in `record`.
 
 use crate::{
-    native::{Held, Profile, WrittenGroup, WrittenMember},
+    native::{OwnedPartitions, Profile, StoredGroup, StoredMember},
     record::{
         RecordError, as_ms, put_length, put_optional, put_text, take_i16, take_i32, take_ms, take_optional,
         take_text,
@@ -29,7 +29,7 @@ const NAME_BYTES_MIN: usize = 2;
 const PARTITION_BYTES: usize = 16 + 4 + 4;
 
 /// Encodes a native group.
-pub(crate) fn encode_native(group: &WrittenGroup, now_ms: i64) -> Bytes {
+pub(crate) fn encode_native(group: &StoredGroup, now_ms: i64) -> Bytes {
     let mut out = BytesMut::new();
     out.put_i16(VERSION);
     out.put_i32(group.epoch);
@@ -40,7 +40,7 @@ pub(crate) fn encode_native(group: &WrittenGroup, now_ms: i64) -> Bytes {
         put_text(&mut out, name);
     }
     put_length(&mut out, group.members.len());
-    for WrittenMember { id, profile, epoch, assigned, releasing } in &group.members {
+    for StoredMember { id, profile, epoch, assigned, releasing } in &group.members {
         put_text(&mut out, id);
         put_optional(&mut out, profile.instance_id.as_deref());
         put_text(&mut out, &profile.client_id);
@@ -50,9 +50,9 @@ pub(crate) fn encode_native(group: &WrittenGroup, now_ms: i64) -> Bytes {
         out.put_i32(*epoch);
         put_length(&mut out, profile.topics.len());
         profile.topics.iter().for_each(|name| put_text(&mut out, name));
-        for held in [assigned, releasing] {
-            put_length(&mut out, held.len());
-            for (partition, since) in held {
+        for owned in [assigned, releasing] {
+            put_length(&mut out, owned.len());
+            for (partition, since) in owned {
                 out.put_slice(partition.topic.as_bytes());
                 out.put_u32(partition.partition.get());
                 out.put_i32(*since);
@@ -66,7 +66,7 @@ pub(crate) fn encode_native(group: &WrittenGroup, now_ms: i64) -> Bytes {
 ///
 /// # Errors
 /// The value has an unsupported version, is truncated or malformed, or gives a partition two owners.
-pub(crate) fn decode_native(bytes: &Bytes) -> Result<WrittenGroup, RecordError> {
+pub(crate) fn decode_native(bytes: &Bytes) -> Result<StoredGroup, RecordError> {
     let mut bytes = bytes.clone();
     if take_i16(&mut bytes)? != VERSION {
         return Err(RecordError("unsupported native group version"));
@@ -82,11 +82,11 @@ pub(crate) fn decode_native(bytes: &Bytes) -> Result<WrittenGroup, RecordError> 
     for _ in 0..count {
         members.push(take_member(&mut bytes)?);
     }
-    let group = WrittenGroup { epoch, names, members };
+    let group = StoredGroup { epoch, names, members };
     if group.is_consistent() { Ok(group) } else { Err(RecordError("duplicate member or partition owner")) }
 }
 
-fn take_member(bytes: &mut Bytes) -> Result<WrittenMember, RecordError> {
+fn take_member(bytes: &mut Bytes) -> Result<StoredMember, RecordError> {
     let (id, instance_id) = (take_text(bytes)?, take_optional(bytes)?);
     let (client_id, client_host) = (take_text(bytes)?, take_text(bytes)?);
     let (rebalance_timeout, session_timeout) = (take_ms(bytes)?, take_ms(bytes)?);
@@ -96,17 +96,17 @@ fn take_member(bytes: &mut Bytes) -> Result<WrittenMember, RecordError> {
         topics.insert(take_text(bytes)?);
     }
     let profile = Profile { instance_id, client_id, client_host, session_timeout, rebalance_timeout, topics };
-    Ok(WrittenMember { id, profile, epoch, assigned: take_held(bytes)?, releasing: take_held(bytes)? })
+    Ok(StoredMember { id, profile, epoch, assigned: take_owned(bytes)?, releasing: take_owned(bytes)? })
 }
 
-fn take_held(bytes: &mut Bytes) -> Result<Held, RecordError> {
-    let mut held = Held::new();
+fn take_owned(bytes: &mut Bytes) -> Result<OwnedPartitions, RecordError> {
+    let mut owned = OwnedPartitions::new();
     for _ in 0..take_count(bytes, PARTITION_BYTES)? {
         let topic = take_topic(bytes)?;
         let index = bytes.try_get_u32().map_err(|_short| RecordError("truncated"))?;
-        held.insert(TopicPartition { topic, partition: PartitionIndex(index) }, take_i32(bytes)?);
+        owned.insert(TopicPartition { topic, partition: PartitionIndex(index) }, take_i32(bytes)?);
     }
-    Ok(held)
+    Ok(owned)
 }
 
 fn take_topic(bytes: &mut Bytes) -> Result<TopicId, RecordError> {
@@ -132,7 +132,7 @@ mod tests {
         TopicPartition { topic: TopicId(Uuid::from_u128(topic)), partition: PartitionIndex(index) }
     }
 
-    fn member(id: &str, assigned: Held, releasing: Held) -> WrittenMember {
+    fn member(id: &str, assigned: OwnedPartitions, releasing: OwnedPartitions) -> StoredMember {
         let profile = Profile {
             instance_id: Some("one".into()),
             client_id: "client".into(),
@@ -141,14 +141,15 @@ mod tests {
             rebalance_timeout: Duration::from_secs(60),
             topics: ["a".to_string(), "b".to_string()].into(),
         };
-        WrittenMember { id: id.into(), profile, epoch: 3, assigned, releasing }
+        StoredMember { id: id.into(), profile, epoch: 3, assigned, releasing }
     }
 
-    fn group() -> WrittenGroup {
+    fn group() -> StoredGroup {
         let names = [(TopicId(Uuid::from_u128(1)), "a".to_string())].into();
-        let first = member("m-1", [(partition(1, 0), 1), (partition(1, 4), 3)].into(), Held::new());
-        let second = member("m-2", Held::new(), [(partition(1, 2), 2)].into());
-        WrittenGroup { epoch: 9, names, members: vec![first, second] }
+        let first =
+            member("m-1", [(partition(1, 0), 1), (partition(1, 4), 3)].into(), OwnedPartitions::new());
+        let second = member("m-2", OwnedPartitions::new(), [(partition(1, 2), 2)].into());
+        StoredGroup { epoch: 9, names, members: vec![first, second] }
     }
 
     #[test]
@@ -163,12 +164,12 @@ mod tests {
     #[test]
     fn duplicate_owner_and_oversized_count_are_rejected() {
         let mut twice = group();
-        twice.members.push(member("m-3", [(partition(1, 2), 1)].into(), Held::new()));
+        twice.members.push(member("m-3", [(partition(1, 2), 1)].into(), OwnedPartitions::new()));
         assert_eq!(
             decode_native(&encode_native(&twice, 5)),
             Err(RecordError("duplicate member or partition owner"))
         );
-        let mut counted = BytesMut::from(&encode_native(&WrittenGroup { members: vec![], ..group() }, 5)[..]);
+        let mut counted = BytesMut::from(&encode_native(&StoredGroup { members: vec![], ..group() }, 5)[..]);
         let at = counted.len() - 4;
         counted[at..].copy_from_slice(&i32::MAX.to_be_bytes());
         assert!(decode_native(&counted.freeze()).is_err(), "count exceeds the remaining bytes");

@@ -365,9 +365,9 @@ mod tests {
 
     #[test]
     fn truncated_group_is_an_error_and_unknown_key_version_is_not() {
-        let whole = encode_group(&group(), 5);
-        for end in 0..whole.len() {
-            assert!(decode_group(&whole.slice(..end)).is_err(), "{end} of {} bytes", whole.len());
+        let encoded = encode_group(&group(), 5);
+        for end in 0..encoded.len() {
+            assert!(decode_group(&encoded.slice(..end)).is_err(), "{end} of {} bytes", encoded.len());
         }
         assert_eq!(decode_key(&Bytes::from(&b"\0\x09rest"[..])), Ok(Key::Unknown(9)));
         let mut many = BytesMut::from(&encode_group(&Description { members: Vec::new(), ..group() }, 5)[..]);

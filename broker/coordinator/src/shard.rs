@@ -5,11 +5,11 @@
 //! under the shard's lock. No code blocks or calls back while it holds that lock.
 
 use crate::{
-    batch::batch_of,
+    batch::build_batch,
     error::CoordinatorError,
     group::{Effect, Joined, Synced, Waiter},
-    groups::{Effects, Groups, Place, Record},
-    native::{Directive, NativeEffect},
+    groups::{Effects, Groups, PartitionKey, Record},
+    native::{AssignmentUpdate, NativeEffect},
     record::CommittedOffset,
 };
 use cairn_base::{
@@ -22,15 +22,15 @@ use parking_lot::Mutex;
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::{mpsc::UnboundedSender, oneshot, watch};
 
-type Answer<T> = oneshot::Sender<Result<T, CoordinatorError>>;
+type Responder<T> = oneshot::Sender<Result<T, CoordinatorError>>;
 /// The receiving end of a response.
-pub(crate) type Answered<T> = oneshot::Receiver<Result<T, CoordinatorError>>;
+pub(crate) type ResponseReceiver<T> = oneshot::Receiver<Result<T, CoordinatorError>>;
 
 /// Maximum tombstones per batch. With the longest names, such a batch is half the topic's size limit.
-const FORGOTTEN_AT_ONCE: usize = 1000;
+const TOMBSTONES_PER_BATCH: usize = 1000;
 
 /// What to do when a write has become durable or has failed.
-pub(crate) enum Then {
+pub(crate) enum AfterWrite {
     /// Report the write of a classic group's state.
     Group { group: String, generation: i32 },
     /// Report the write of a static member's new member id.
@@ -38,17 +38,17 @@ pub(crate) enum Then {
     /// Report the write of a native group's state.
     Native { group: String, version: u64 },
     /// Make committed offsets visible.
-    Commit { group: String, offsets: BTreeMap<Place, CommittedOffset>, answer: Answer<()> },
+    Commit { group: String, offsets: BTreeMap<PartitionKey, CommittedOffset>, responder: Responder<()> },
     /// Remove a deleted group.
-    Forget { group: String, places: Vec<Place>, answer: Answer<()> },
+    DeleteGroup { group: String, keys: Vec<PartitionKey>, responder: Responder<()> },
     /// Remove deleted offsets.
-    ForgetOffsets { group: String, places: Vec<Place>, answer: Answer<()> },
+    DeleteOffsets { group: String, keys: Vec<PartitionKey>, responder: Responder<()> },
 }
 
 /// The result of a write, which the worker passes back to the shard.
-pub(crate) struct Outcome {
+pub(crate) struct WriteOutcome {
     pub(crate) shard: Arc<Shard>,
-    pub(crate) then: Then,
+    pub(crate) action: AfterWrite,
     pub(crate) result: Result<(), ProduceError>,
 }
 
@@ -64,20 +64,20 @@ pub(crate) struct ShardState {
     pub(crate) groups: Groups,
     /// Whether all records from before this leader epoch have been replayed.
     pub(crate) is_loaded: bool,
-    joins: BTreeMap<Waiter, Answer<Joined>>,
-    syncs: BTreeMap<Waiter, Answer<Synced>>,
-    beats: BTreeMap<Waiter, Answer<Directive>>,
+    joins: BTreeMap<Waiter, Responder<Joined>>,
+    syncs: BTreeMap<Waiter, Responder<Synced>>,
+    heartbeats: BTreeMap<Waiter, Responder<AssignmentUpdate>>,
     next_waiter: u64,
 }
 
 /// The dependencies that all shards share.
 #[derive(Clone)]
-pub(crate) struct Tools {
+pub(crate) struct ShardContext {
     pub(crate) replicas: Replicas,
     pub(crate) clock: SharedClock,
     pub(crate) on_written: Arc<dyn Fn() + Send + Sync>,
     pub(crate) images: watch::Receiver<Arc<ClusterState>>,
-    pub(crate) outcomes: UnboundedSender<Outcome>,
+    pub(crate) outcomes: UnboundedSender<WriteOutcome>,
 }
 
 impl Shard {
@@ -87,7 +87,7 @@ impl Shard {
             is_loaded: false,
             joins: BTreeMap::new(),
             syncs: BTreeMap::new(),
-            beats: BTreeMap::new(),
+            heartbeats: BTreeMap::new(),
             next_waiter: 0,
         };
         Arc::new(Self { partition, leader_epoch, state: Mutex::new(state) })
@@ -97,29 +97,29 @@ impl Shard {
     pub(crate) fn perform(
         self: &Arc<Self>,
         state: &mut ShardState,
-        tools: &Tools,
+        context: &ShardContext,
         effects: impl IntoIterator<Item = (String, Effect)>,
     ) {
         for (group, effect) in effects {
             match effect {
                 // Drop the response if the requester is no longer waiting.
                 Effect::Joined(waiter, result) => {
-                    if let Some(answer) = state.joins.remove(&waiter) {
-                        let _ = answer.send(result.map_err(CoordinatorError::from));
+                    if let Some(responder) = state.joins.remove(&waiter) {
+                        let _ = responder.send(result.map_err(CoordinatorError::from));
                     }
                 }
                 Effect::Synced(waiter, result) => {
-                    if let Some(answer) = state.syncs.remove(&waiter) {
-                        let _ = answer.send(result.map_err(CoordinatorError::from));
+                    if let Some(responder) = state.syncs.remove(&waiter) {
+                        let _ = responder.send(result.map_err(CoordinatorError::from));
                     }
                 }
                 Effect::Write(generation) => {
-                    let record = state.groups.record_of(&group, tools.clock.wall_ms());
-                    self.write(tools, record.as_slice(), Then::Group { group, generation });
+                    let record = state.groups.group_record(&group, context.clock.wall_ms());
+                    self.write(context, record.as_slice(), AfterWrite::Group { group, generation });
                 }
                 Effect::WriteReplaced(waiter) => {
-                    let record = state.groups.record_of(&group, tools.clock.wall_ms());
-                    self.write(tools, record.as_slice(), Then::Replaced { group, waiter });
+                    let record = state.groups.group_record(&group, context.clock.wall_ms());
+                    self.write(context, record.as_slice(), AfterWrite::Replaced { group, waiter });
                 }
             }
         }
@@ -129,40 +129,45 @@ impl Shard {
     pub(crate) fn perform_native(
         self: &Arc<Self>,
         state: &mut ShardState,
-        tools: &Tools,
+        context: &ShardContext,
         effects: impl IntoIterator<Item = (String, NativeEffect)>,
     ) {
         for (group, effect) in effects {
             match effect {
-                NativeEffect::Answer(waiter, result) => {
-                    if let Some(answer) = state.beats.remove(&waiter) {
-                        let _ = answer.send(result.map_err(CoordinatorError::from));
+                NativeEffect::Respond(waiter, result) => {
+                    if let Some(responder) = state.heartbeats.remove(&waiter) {
+                        let _ = responder.send(result.map_err(CoordinatorError::from));
                     }
                 }
                 NativeEffect::Write(version) => {
-                    let record = state.groups.native_record_of(&group, tools.clock.wall_ms());
-                    self.write(tools, record.as_slice(), Then::Native { group, version });
+                    let record = state.groups.native_record(&group, context.clock.wall_ms());
+                    self.write(context, record.as_slice(), AfterWrite::Native { group, version });
                 }
             }
         }
     }
 
     /// Performs the effects of a tick, for both kinds of group.
-    pub(crate) fn perform_all(self: &Arc<Self>, state: &mut ShardState, tools: &Tools, effects: Effects) {
-        self.perform(state, tools, effects.classic);
-        self.perform_native(state, tools, effects.native);
+    pub(crate) fn perform_all(
+        self: &Arc<Self>,
+        state: &mut ShardState,
+        context: &ShardContext,
+        effects: Effects,
+    ) {
+        self.perform(state, context, effects.classic);
+        self.perform_native(state, context, effects.native);
     }
 
-    /// Submits records to the partition. The result reaches the worker as an `Outcome`.
-    pub(crate) fn write(self: &Arc<Self>, tools: &Tools, records: &[Record], then: Then) {
-        let (shard, outcomes) = (Arc::clone(self), tools.outcomes.clone());
-        let on_written = Arc::clone(&tools.on_written);
+    /// Submits records to the partition. The result reaches the worker as an `WriteOutcome`.
+    pub(crate) fn write(self: &Arc<Self>, context: &ShardContext, records: &[Record], action: AfterWrite) {
+        let (shard, outcomes) = (Arc::clone(self), context.outcomes.clone());
+        let on_written = Arc::clone(&context.on_written);
         let done = move |result: Result<Produced, ProduceError>| {
             on_written();
             // The receiver is dropped only when the broker shuts down.
-            let _ = outcomes.send(Outcome { shard, then, result: result.map(|_| ()) });
+            let _ = outcomes.send(WriteOutcome { shard, action, result: result.map(|_| ()) });
         };
-        let batch = match batch_of(records, tools.clock.wall_ms()) {
+        let batch = match build_batch(records, context.clock.wall_ms()) {
             Ok(batch) => batch,
             Err(error) => return done(Err(ProduceError::Invalid(error))),
         };
@@ -172,94 +177,102 @@ impl Shard {
             acks: Acks::All,
             batch,
         };
-        tools.replicas.produce(request, Box::new(done));
+        context.replicas.produce(request, Box::new(done));
     }
 
     /// Writes the tombstones that delete a group, in as many batches as needed. Each batch removes its offsets, and the
     /// last one removes the group. Returns one receiver per batch.
-    pub(crate) fn forget(
+    pub(crate) fn delete_group(
         self: &Arc<Self>,
-        tools: &Tools,
+        context: &ShardContext,
         group: &str,
-        (mut records, mut places): (Vec<Record>, Vec<Place>),
-    ) -> Vec<Answered<()>> {
-        let mut answers = Vec::new();
+        (mut records, mut keys): (Vec<Record>, Vec<PartitionKey>),
+    ) -> Vec<ResponseReceiver<()>> {
+        let mut receivers = Vec::new();
         loop {
-            let (answer, answered) = oneshot::channel();
-            answers.push(answered);
+            let (responder, receiver) = oneshot::channel();
+            receivers.push(receiver);
             let group = group.to_string();
-            if records.len() <= FORGOTTEN_AT_ONCE {
-                self.write(tools, &records, Then::Forget { group, places, answer });
-                return answers;
+            if records.len() <= TOMBSTONES_PER_BATCH {
+                self.write(context, &records, AfterWrite::DeleteGroup { group, keys, responder });
+                return receivers;
             }
-            // The offset tombstones come first, in the same order as `places`.
-            let later =
-                (records.split_off(FORGOTTEN_AT_ONCE), places.split_off(FORGOTTEN_AT_ONCE.min(places.len())));
-            self.write(tools, &records, Then::ForgetOffsets { group, places, answer });
-            (records, places) = later;
+            // The offset tombstones come first, in the same order as `keys`.
+            let later = (
+                records.split_off(TOMBSTONES_PER_BATCH),
+                keys.split_off(TOMBSTONES_PER_BATCH.min(keys.len())),
+            );
+            self.write(context, &records, AfterWrite::DeleteOffsets { group, keys, responder });
+            (records, keys) = later;
         }
     }
 
     /// Writes tombstones for these offsets of a group, in as many batches as needed. Returns one receiver per batch.
     /// The caller holds the lock.
-    pub(crate) fn forget_offsets(
+    pub(crate) fn delete_offsets(
         self: &Arc<Self>,
         state: &ShardState,
-        tools: &Tools,
-        (group, places): (&str, &[Place]),
-    ) -> Vec<Answered<()>> {
-        let mut answers = Vec::new();
-        for places in places.chunks(FORGOTTEN_AT_ONCE) {
-            let records = state.groups.delete_offsets(group, places.iter());
-            let (answer, answered) = oneshot::channel();
-            let then = Then::ForgetOffsets { group: group.to_string(), places: places.to_vec(), answer };
-            self.write(tools, &records, then);
-            answers.push(answered);
+        context: &ShardContext,
+        (group, keys): (&str, &[PartitionKey]),
+    ) -> Vec<ResponseReceiver<()>> {
+        let mut receivers = Vec::new();
+        for keys in keys.chunks(TOMBSTONES_PER_BATCH) {
+            let records = state.groups.delete_offsets(group, keys.iter());
+            let (responder, receiver) = oneshot::channel();
+            let action =
+                AfterWrite::DeleteOffsets { group: group.to_string(), keys: keys.to_vec(), responder };
+            self.write(context, &records, action);
+            receivers.push(receiver);
         }
-        answers
+        receivers
     }
 
     /// Applies the result of a write.
-    pub(crate) fn finish(self: &Arc<Self>, tools: &Tools, then: Then, result: Result<(), ProduceError>) {
-        let (now, now_ms) = (tools.clock.now(), tools.clock.wall_ms());
+    pub(crate) fn complete_write(
+        self: &Arc<Self>,
+        context: &ShardContext,
+        action: AfterWrite,
+        result: Result<(), ProduceError>,
+    ) {
+        let (now, now_ms) = (context.clock.now(), context.clock.wall_ms());
         let mut state = self.state.lock();
         let failed = result.as_ref().err().cloned().map(CoordinatorError::from);
-        let told = |answer: Answer<()>| drop(answer.send(failed.clone().map_or(Ok(()), Err)));
-        match then {
-            Then::Group { group, generation } => {
-                warn_of_size(&group, &result);
-                let effects = state.groups.written(&group, (generation, result.is_ok()), (now, now_ms));
+        let respond = |responder: Responder<()>| drop(responder.send(failed.clone().map_or(Ok(()), Err)));
+        match action {
+            AfterWrite::Group { group, generation } => {
+                warn_if_too_large(&group, &result);
+                let effects = state.groups.on_written(&group, (generation, result.is_ok()), (now, now_ms));
                 let effects = effects.into_iter().map(|effect| (group.clone(), effect));
-                self.perform(&mut state, tools, effects);
+                self.perform(&mut state, context, effects);
             }
-            Then::Replaced { group, waiter } => {
-                warn_of_size(&group, &result);
-                let effect = state.groups.replaced(&group, waiter, result.is_ok());
-                self.perform(&mut state, tools, effect.map(|effect| (group, effect)));
+            AfterWrite::Replaced { group, waiter } => {
+                warn_if_too_large(&group, &result);
+                let effect = state.groups.on_replaced(&group, waiter, result.is_ok());
+                self.perform(&mut state, context, effect.map(|effect| (group, effect)));
             }
-            Then::Native { group, version } => {
+            AfterWrite::Native { group, version } => {
                 let outcome = result.map_err(|error| error.to_string());
-                let effects = state.groups.native_written(&group, version, outcome, now_ms);
+                let effects = state.groups.on_native_written(&group, version, outcome, now_ms);
                 let effects = effects.into_iter().map(|effect| (group.clone(), effect));
-                self.perform_native(&mut state, tools, effects);
+                self.perform_native(&mut state, context, effects);
             }
-            Then::Commit { group, offsets, answer } => {
+            AfterWrite::Commit { group, offsets, responder } => {
                 if failed.is_none() {
-                    state.groups.committed(&group, offsets, now_ms);
+                    state.groups.on_committed(&group, offsets, now_ms);
                 }
-                told(answer);
+                respond(responder);
             }
-            Then::Forget { group, places, answer } => {
+            AfterWrite::DeleteGroup { group, keys, responder } => {
                 if failed.is_none() {
-                    state.groups.forget(&group, &places);
+                    state.groups.on_deleted(&group, &keys);
                 }
-                told(answer);
+                respond(responder);
             }
-            Then::ForgetOffsets { group, places, answer } => {
+            AfterWrite::DeleteOffsets { group, keys, responder } => {
                 if failed.is_none() {
-                    state.groups.forget_offsets(&group, places.iter());
+                    state.groups.on_offsets_deleted(&group, keys.iter());
                 }
-                told(answer);
+                respond(responder);
             }
         }
     }
@@ -281,41 +294,41 @@ impl Shard {
     pub(crate) fn resign(&self) {
         let mut state = self.state.lock();
         state.is_loaded = false;
-        for answer in std::mem::take(&mut state.joins).into_values() {
-            let _ = answer.send(Err(CoordinatorError::NotCoordinator));
+        for responder in std::mem::take(&mut state.joins).into_values() {
+            let _ = responder.send(Err(CoordinatorError::NotCoordinator));
         }
-        for answer in std::mem::take(&mut state.syncs).into_values() {
-            let _ = answer.send(Err(CoordinatorError::NotCoordinator));
+        for responder in std::mem::take(&mut state.syncs).into_values() {
+            let _ = responder.send(Err(CoordinatorError::NotCoordinator));
         }
-        for answer in std::mem::take(&mut state.beats).into_values() {
-            let _ = answer.send(Err(CoordinatorError::NotCoordinator));
+        for responder in std::mem::take(&mut state.heartbeats).into_values() {
+            let _ = responder.send(Err(CoordinatorError::NotCoordinator));
         }
     }
 }
 
 impl ShardState {
     /// Registers a pending join request. Returns its id and the receiver of its response.
-    pub(crate) fn await_join(&mut self) -> (Waiter, Answered<Joined>) {
-        let (answer, answered) = oneshot::channel();
+    pub(crate) fn register_join(&mut self) -> (Waiter, ResponseReceiver<Joined>) {
+        let (responder, receiver) = oneshot::channel();
         let waiter = self.waiter();
-        self.joins.insert(waiter, answer);
-        (waiter, answered)
+        self.joins.insert(waiter, responder);
+        (waiter, receiver)
     }
 
     /// Registers a pending sync request. Returns its id and the receiver of its response.
-    pub(crate) fn await_sync(&mut self) -> (Waiter, Answered<Synced>) {
-        let (answer, answered) = oneshot::channel();
+    pub(crate) fn register_sync(&mut self) -> (Waiter, ResponseReceiver<Synced>) {
+        let (responder, receiver) = oneshot::channel();
         let waiter = self.waiter();
-        self.syncs.insert(waiter, answer);
-        (waiter, answered)
+        self.syncs.insert(waiter, responder);
+        (waiter, receiver)
     }
 
     /// Registers a pending native heartbeat. Returns its id and the receiver of its response.
-    pub(crate) fn await_beat(&mut self) -> (Waiter, Answered<Directive>) {
-        let (answer, answered) = oneshot::channel();
+    pub(crate) fn register_heartbeat(&mut self) -> (Waiter, ResponseReceiver<AssignmentUpdate>) {
+        let (responder, receiver) = oneshot::channel();
         let waiter = self.waiter();
-        self.beats.insert(waiter, answer);
-        (waiter, answered)
+        self.heartbeats.insert(waiter, responder);
+        (waiter, receiver)
     }
 
     fn waiter(&mut self) -> Waiter {
@@ -330,7 +343,7 @@ impl ShardState {
 }
 
 /// Logs a warning if a group's record was too large to write. Only a change to the group's clients can fix that.
-fn warn_of_size(group: &str, result: &Result<(), ProduceError>) {
+fn warn_if_too_large(group: &str, result: &Result<(), ProduceError>) {
     if let Err(error @ (ProduceError::TooLarge { .. } | ProduceError::BeyondJournal { .. })) = result {
         tracing::warn!(
             group,

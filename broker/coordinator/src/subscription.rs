@@ -17,7 +17,7 @@ pub fn topics_of(metadata: &Bytes) -> Option<Vec<String>> {
 }
 
 /// Returns the partitions of an assignment by topic, or `None` if it is malformed.
-pub fn places_of(assignment: &Bytes) -> Option<Vec<(String, Vec<i32>)>> {
+pub fn assigned_partitions(assignment: &Bytes) -> Option<Vec<(String, Vec<i32>)>> {
     read(assignment, |name, bytes| {
         let partitions = usize::try_from(bytes.try_get_i32().ok()?).ok()?;
         if partitions > bytes.len() / size_of::<i32>() {
@@ -85,15 +85,15 @@ mod tests {
     fn subscription_and_assignment_round_trip() {
         let topics = BTreeSet::from(["a".to_string(), "bc".to_string()]);
         assert_eq!(topics_of(&encode_subscription(&topics)), Some(topics.into_iter().collect()));
-        let places = BTreeMap::from([("a", vec![0, 7]), ("bc", vec![])]);
-        let read = places_of(&encode_assignment(&places));
+        let partitions = BTreeMap::from([("a", vec![0, 7]), ("bc", vec![])]);
+        let read = assigned_partitions(&encode_assignment(&partitions));
         assert_eq!(read, Some(vec![("a".to_string(), vec![0, 7]), ("bc".to_string(), vec![])]));
-        let whole = encode_assignment(&places);
-        for end in 0..whole.len() - 4 {
-            assert_eq!(places_of(&whole.slice(..end)), None, "{end} bytes");
+        let encoded = encode_assignment(&partitions);
+        for end in 0..encoded.len() - 4 {
+            assert_eq!(assigned_partitions(&encoded.slice(..end)), None, "{end} bytes");
         }
         let unbacked = &b"\0\0\0\0\0\x01\0\x01a\x7f\xff\xff\xff"[..];
-        assert_eq!(places_of(&Bytes::from(unbacked)), None, "count exceeds the remaining bytes");
+        assert_eq!(assigned_partitions(&Bytes::from(unbacked)), None, "count exceeds the remaining bytes");
     }
 
     #[test]

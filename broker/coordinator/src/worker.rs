@@ -6,7 +6,7 @@ use crate::{
     group::GroupOptions,
     groups::Groups,
     handle::{Coordinator, Inner, Shards},
-    shard::{Outcome, Shard, ShardState, Tools},
+    shard::{Shard, ShardContext, ShardState, WriteOutcome},
 };
 use cairn_base::{
     clock::{Monotonic, SharedClock},
@@ -32,7 +32,7 @@ const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 /// Retry delay when a partition is not readable yet.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// Retry delay after loading failed, if this broker still leads the partition.
-const LOAD_AGAIN_AFTER: Duration = Duration::from_secs(5);
+const RELOAD_AFTER: Duration = Duration::from_secs(5);
 /// Interval between checks for expired groups and for offsets of deleted topics.
 const EXPIRE_EVERY: Duration = Duration::from_secs(600);
 
@@ -58,10 +58,10 @@ pub struct CoordinatorParts {
 pub struct Worker {
     parts: CoordinatorParts,
     coordinator: Coordinator,
-    outcomes: mpsc::UnboundedReceiver<Outcome>,
+    outcomes: mpsc::UnboundedReceiver<WriteOutcome>,
     loading: JoinSet<(Arc<Shard>, bool)>,
     expire_at: Monotonic,
-    load_again_at: Option<Monotonic>,
+    reload_at: Option<Monotonic>,
 }
 
 impl Coordinator {
@@ -71,9 +71,10 @@ impl Coordinator {
         let (replicas, clock) = (parts.replicas.clone(), Arc::clone(&parts.clock));
         let on_written = Arc::clone(&parts.on_written);
         let images = parts.images.clone();
-        let tools = Tools { replicas, clock, on_written, images, outcomes: to_worker };
-        let (shards, hurry, news) = (RwLock::new(Shards::default()), Notify::new(), watch::Sender::new(()));
-        let coordinator = Self { inner: Arc::new(Inner { tools, shards, hurry, news }) };
+        let context = ShardContext { replicas, clock, on_written, images, outcomes: to_worker };
+        let (shards, wake_worker, shard_events) =
+            (RwLock::new(Shards::default()), Notify::new(), watch::Sender::new(()));
+        let coordinator = Self { inner: Arc::new(Inner { context, shards, wake_worker, shard_events }) };
         let expire_at = Monotonic(parts.clock.now().0 + EXPIRE_EVERY);
         let worker = Worker {
             parts,
@@ -81,7 +82,7 @@ impl Coordinator {
             outcomes,
             loading: JoinSet::new(),
             expire_at,
-            load_again_at: None,
+            reload_at: None,
         };
         (coordinator, worker)
     }
@@ -98,7 +99,7 @@ impl Worker {
             tokio::select! {
                 biased;
                 Some(outcome) = self.outcomes.recv() => {
-                    outcome.shard.finish(&inner.tools, outcome.then, outcome.result);
+                    outcome.shard.complete_write(&inner.context, outcome.action, outcome.result);
                 }
                 () = stop.cancelled() => return,
             }
@@ -117,14 +118,14 @@ impl Worker {
                     if changed.is_err() {
                         break;
                     }
-                    self.follow();
+                    self.reconcile_shards();
                 }
                 Some(outcome) = self.outcomes.recv() => {
-                    let unknown = outcome.result.as_ref().is_err_and(is_unknown);
-                    outcome.shard.finish(&inner.tools, outcome.then, outcome.result);
+                    let unknown = outcome.result.as_ref().is_err_and(is_outcome_unknown);
+                    outcome.shard.complete_write(&inner.context, outcome.action, outcome.result);
                     if unknown {
-                        self.give_up(&outcome.shard);
-                        self.follow();
+                        self.unload(&outcome.shard);
+                        self.reconcile_shards();
                     }
                 }
                 Some(Ok((shard, loaded))) = self.loading.join_next(), if !self.loading.is_empty() => {
@@ -132,12 +133,12 @@ impl Worker {
                     if loaded {
                         shard.finish_loading(now);
                     } else {
-                        self.give_up(&shard);
-                        self.load_again_at = Some(Monotonic(now.0 + LOAD_AGAIN_AFTER));
+                        self.unload(&shard);
+                        self.reload_at = Some(Monotonic(now.0 + RELOAD_AFTER));
                     }
-                    inner.news.send_replace(());
+                    inner.shard_events.send_replace(());
                 }
-                () = inner.hurry.notified() => {}
+                () = inner.wake_worker.notified() => {}
                 () = tokio::time::sleep(wait) => self.tick(),
             }
         }
@@ -148,11 +149,11 @@ impl Worker {
         for shard in shards.into_values() {
             shard.resign();
         }
-        self.coordinator.inner.news.send_replace(());
+        self.coordinator.inner.shard_events.send_replace(());
     }
 
     /// Unloads a shard. After a write with an unknown outcome, only reloading shows whether the record is in the log.
-    fn give_up(&self, shard: &Arc<Shard>) {
+    fn unload(&self, shard: &Arc<Shard>) {
         let mut shards = self.coordinator.inner.shards.write();
         shards.led.retain(|_, led| !Arc::ptr_eq(led, shard));
         shard.resign();
@@ -164,12 +165,12 @@ impl Worker {
 
     fn next_deadline(&self) -> Monotonic {
         let shards = self.shards();
-        let of_groups = shards.iter().filter_map(|shard| shard.next_deadline());
-        of_groups.chain([self.expire_at]).chain(self.load_again_at).min().unwrap_or(self.expire_at)
+        let group_deadlines = shards.iter().filter_map(|shard| shard.next_deadline());
+        group_deadlines.chain([self.expire_at]).chain(self.reload_at).min().unwrap_or(self.expire_at)
     }
 
     /// Starts loading the partitions that this broker now leads, and unloads those that it no longer leads.
-    fn follow(&mut self) {
+    fn reconcile_shards(&mut self) {
         let image = Arc::clone(&self.parts.images.borrow_and_update());
         let topic = image.topic_by_name(OFFSETS_TOPIC).cloned();
         let own = self.parts.broker;
@@ -177,8 +178,8 @@ impl Worker {
         let mut partitions = 0;
         if let Some(topic) = topic {
             partitions = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
-            let ours = topic.numbered().filter(|(_, record)| record.leader == Some(own));
-            for (index, record) in ours {
+            let led_here = topic.numbered().filter(|(_, record)| record.leader == Some(own));
+            for (index, record) in led_here {
                 led.insert(
                     index,
                     (TopicPartition { topic: topic.id, partition: index }, record.leader_epoch),
@@ -208,34 +209,34 @@ impl Worker {
             });
         }
         drop(shards);
-        self.coordinator.inner.news.send_replace(());
+        self.coordinator.inner.shard_events.send_replace(());
     }
 
     fn tick(&mut self) {
         let now = self.parts.clock.now();
-        let tools = &self.coordinator.inner.tools;
+        let context = &self.coordinator.inner.context;
         for shard in self.shards() {
             let mut state = shard.state.lock();
             if state.is_loaded {
                 let effects = state.groups.tick(now);
-                shard.perform_all(&mut state, tools, effects);
+                shard.perform_all(&mut state, context, effects);
             }
         }
-        if self.load_again_at.is_some_and(|at| now >= at) {
-            self.load_again_at = None;
-            self.follow();
+        if self.reload_at.is_some_and(|at| now >= at) {
+            self.reload_at = None;
+            self.reconcile_shards();
         }
         if now >= self.expire_at {
             self.expire_at = Monotonic(now.0 + EXPIRE_EVERY);
-            self.forget_deleted_topics();
+            self.delete_orphaned_offsets();
             self.expire();
         }
     }
 
     /// Deletes committed offsets of deleted topics. A topic that is missing from the image must have been deleted: a
     /// coordinator accepts commits only for topics in its image, and every later coordinator has a later image.
-    fn forget_deleted_topics(&self) {
-        let tools = &self.coordinator.inner.tools;
+    fn delete_orphaned_offsets(&self) {
+        let context = &self.coordinator.inner.context;
         for shard in self.shards() {
             let state = shard.state.lock();
             if !state.is_loaded {
@@ -243,12 +244,12 @@ impl Worker {
             }
             // Read the image after taking the lock, so that it has the topic of every earlier commit, even a recreated
             // one.
-            let image = Arc::clone(&tools.images.borrow());
-            let is_there = |topic: &str| image.topic_by_name(topic).is_some();
-            for (group, places) in state.groups.offsets_without_topic(is_there) {
-                tracing::debug!(group, count = places.len(), "removing committed offsets of deleted topics");
+            let image = Arc::clone(&context.images.borrow());
+            let exists = |topic: &str| image.topic_by_name(topic).is_some();
+            for (group, keys) in state.groups.offsets_without_topic(exists) {
+                tracing::debug!(group, count = keys.len(), "removing committed offsets of deleted topics");
                 // No request waits for the result.
-                let _ = shard.forget_offsets(&state, tools, (&group, &places));
+                let _ = shard.delete_offsets(&state, context, (&group, &keys));
             }
         }
     }
@@ -259,7 +260,7 @@ impl Worker {
         }
         let (now_ms, errors) = (self.parts.clock.wall_ms(), self.parts.replicas.clock_errors());
         let age_ms = |stamp_ms| now_ms.saturating_sub(errors.corrected_ms(stamp_ms));
-        let tools = &self.coordinator.inner.tools;
+        let context = &self.coordinator.inner.context;
         for shard in self.shards() {
             let mut state = shard.state.lock();
             // A partly loaded group can look expired although its later records are recent.
@@ -273,7 +274,7 @@ impl Worker {
                         "deleting the group and its offsets: unused for longer than offsets-retention-ms"
                     );
                     // No request waits for the result.
-                    let _ = shard.forget(tools, &group, deletion);
+                    let _ = shard.delete_group(context, &group, deletion);
                 }
             }
         }
@@ -281,18 +282,18 @@ impl Worker {
 }
 
 /// Whether the error leaves it unknown if the record is in the log.
-fn is_unknown(error: &ProduceError) -> bool {
+fn is_outcome_unknown(error: &ProduceError) -> bool {
     matches!(error, ProduceError::OutcomeUnknown(_) | ProduceError::NotEnoughReplicasAfterAppend)
 }
 
 /// The result of one read while loading a shard.
-enum Look {
+enum LoadStep {
     /// Continue at this offset.
-    Further(Offset),
+    Continue(Offset),
     /// All required records have been read.
     Complete,
     /// Retry later at this offset: the leadership is new, or the remaining records are not committed yet.
-    Later(Offset),
+    Retry(Offset),
     /// The partition cannot be read.
     Failed,
 }
@@ -304,35 +305,36 @@ async fn load(shard: &Arc<Shard>, replicas: &Replicas, clock: &SharedClock) -> b
     let (mut offset, mut end) = (Offset::ZERO, None);
     // If this task holds the last reference, the shard has been unloaded.
     while Arc::strong_count(shard) > 1 {
-        let (looked_at, replicas, clock) = (Arc::clone(shard), replicas.clone(), Arc::clone(clock));
-        let look = tokio::task::spawn_blocking(move || {
+        let (task_shard, replicas, clock) = (Arc::clone(shard), replicas.clone(), Arc::clone(clock));
+        let step = tokio::task::spawn_blocking(move || {
             // The log end offset at the start of this leadership. Only the coordinator writes to the partition.
-            let end = end.or_else(|| replicas.describe(looked_at.partition).map(|status| status.log_end));
-            let look =
-                end.map_or(Look::Later(offset), |end| look(&looked_at, (&replicas, &clock), (offset, end)));
-            (look, end)
+            let end = end.or_else(|| replicas.describe(task_shard.partition).map(|status| status.log_end));
+            let step = end.map_or(LoadStep::Retry(offset), |end| {
+                load_step(&task_shard, (&replicas, &clock), (offset, end))
+            });
+            (step, end)
         });
         // The blocking task is cancelled only when the process exits.
-        let Ok((look, known_end)) = look.await else { return false };
+        let Ok((step, known_end)) = step.await else { return false };
         end = known_end;
-        match look {
-            Look::Further(next) => offset = next,
-            Look::Complete => return true,
-            Look::Later(next) => {
+        match step {
+            LoadStep::Continue(next) => offset = next,
+            LoadStep::Complete => return true,
+            LoadStep::Retry(next) => {
                 offset = next;
                 tokio::time::sleep(RETRY_AFTER).await;
             }
-            Look::Failed => return false,
+            LoadStep::Failed => return false,
         }
     }
     false
 }
 
-fn look(
+fn load_step(
     shard: &Shard,
     (replicas, clock): (&Replicas, &SharedClock),
     (offset, end): (Offset, Offset),
-) -> Look {
+) -> LoadStep {
     let request = ReadRequest {
         partition: shard.partition,
         offset,
@@ -343,26 +345,26 @@ fn look(
     };
     match replicas.read(&request, Residency::MayBlock) {
         Ok(read) if read.batches.is_empty() && read.next_offset >= read.high_watermark => {
-            if read.high_watermark >= end { Look::Complete } else { Look::Later(offset) }
+            if read.high_watermark >= end { LoadStep::Complete } else { LoadStep::Retry(offset) }
         }
         Ok(read) => {
             replay(shard, &read.batches, clock);
-            Look::Further(read.next_offset)
+            LoadStep::Continue(read.next_offset)
         }
-        Err(FetchError::OutOfRange { start, .. }) if offset < start => Look::Further(start),
+        Err(FetchError::OutOfRange { start, .. }) if offset < start => LoadStep::Continue(start),
         Err(FetchError::Damaged { to, .. }) => {
             tracing::error!(partition = %shard.partition, from = %offset, %to,
                 "the offsets topic is corrupt: group offsets committed in this range may be lost");
-            Look::Further(to)
+            LoadStep::Continue(to)
         }
         Err(error @ (FetchError::Storage(_) | FetchError::Offline(_))) => {
             tracing::warn!(partition = %shard.partition, "cannot load consumer groups, retrying: {error}");
-            Look::Failed
+            LoadStep::Failed
         }
         // The replica is not the leader yet, or no longer is. The next image resolves which.
         Err(error) => {
             tracing::debug!(partition = %shard.partition, "consumer groups cannot be loaded yet: {error}");
-            Look::Later(offset)
+            LoadStep::Retry(offset)
         }
     }
 }
@@ -398,8 +400,8 @@ fn replay_batch(state: &mut ShardState, shard: &Shard, batch: &Batch, clock: &Sh
         };
         let Some(key) = record.key else { continue };
         let now = (clock.now(), clock.wall_ms());
-        let taken = state.groups.replay((&key, record.value.as_ref()), record.timestamp_ms, now);
-        if let Err(error) = taken {
+        let replayed = state.groups.replay((&key, record.value.as_ref()), record.timestamp_ms, now);
+        if let Err(error) = replayed {
             tracing::warn!(partition = %shard.partition, offset = record.offset, "skipping a record in the offsets topic: {error}");
         }
     }

@@ -11,7 +11,8 @@ use std::{fs::File, path::Path};
 /// `f_type` of `statfs(2)`.
 const BTRFS: u32 = 0x9123_683e;
 /// File systems on which no attribute makes overwrites safe on a full disk.
-const ALWAYS_COPYING: [(u32, &str); 3] = [(0x2fc1_2fc1, "ZFS"), (0xca45_1a4e, "bcachefs"), (0x3434, "NILFS")];
+const ALWAYS_COPY_ON_WRITE: [(u32, &str); 3] =
+    [(0x2fc1_2fc1, "ZFS"), (0xca45_1a4e, "bcachefs"), (0x3434, "NILFS")];
 /// `FS_NOCOMP_FL`, which rustix does not name.
 const NO_COMPRESSION: IFlags = IFlags::from_bits_retain(0x400);
 
@@ -28,20 +29,20 @@ pub enum CopyOnWrite {
 
 /// See [`Disk::disable_copy_on_write`](crate::Disk::disable_copy_on_write).
 pub(crate) fn disable(path: &Path) -> DiskResult<CopyOnWrite> {
-    let failed =
+    let to_error =
         |error: rustix::io::Errno| DiskError::from_io("disable copy-on-write in", path, &error.into());
     let directory = open(path)?;
     let kind = file_system(&directory);
     if kind != Some(BTRFS) {
-        let copying = ALWAYS_COPYING.iter().find(|(magic, _)| Some(*magic) == kind);
+        let copying = ALWAYS_COPY_ON_WRITE.iter().find(|(magic, _)| Some(*magic) == kind);
         return Ok(copying.map_or(CopyOnWrite::Never, |(_, name)| CopyOnWrite::Always(name)));
     }
-    let flags = ioctl_getflags(&directory).map_err(failed)?;
+    let flags = ioctl_getflags(&directory).map_err(to_error)?;
     if !flags.contains(IFlags::NOCOW) {
         // btrfs rejects NOCOW while a compression attribute is set, even if the same call clears it.
         let flags = flags - IFlags::COMPRESSED - NO_COMPRESSION;
-        ioctl_setflags(&directory, flags).map_err(failed)?;
-        ioctl_setflags(&directory, flags | IFlags::NOCOW).map_err(failed)?;
+        ioctl_setflags(&directory, flags).map_err(to_error)?;
+        ioctl_setflags(&directory, flags | IFlags::NOCOW).map_err(to_error)?;
     }
     Ok(CopyOnWrite::Disabled)
 }

@@ -10,15 +10,15 @@ pub use small_files::{CleanShutdown, DirectoryMeta};
 
 use crate::{
     DirectoryLock, Disk, DiskResult, LOCK_FILE, SharedDisk, replace_file, replace_files,
-    sealed_text::SealedText,
+    sealed_text::ChecksummedText,
 };
 use cairn_base::{
     ids::{BrokerEpoch, BrokerId, ClusterId, DirectoryId},
     levels::FeatureLevel,
 };
 use small_files::{
-    broker_epoch_from, clean_shutdown_from, encode_broker_epoch, encode_clean_shutdown, encode_meta,
-    meta_from, read_small,
+    encode_broker_epoch, encode_clean_shutdown, encode_meta, parse_broker_epoch, parse_clean_shutdown,
+    parse_meta, read_small_file,
 };
 use std::{
     fmt,
@@ -36,7 +36,7 @@ pub const BROKER_EPOCH_FILE: &str = "broker-epoch";
 pub const FORMAT: u32 = FeatureLevel::LATEST.get();
 /// Entries that an unformatted directory may contain: that of a mount point, and leftovers of a first startup that was
 /// interrupted before it wrote the meta file.
-const NOBODYS: &[&str] = &["lost+found", LOCK_FILE, "cairn.meta.tmp"];
+const IGNORED_ENTRIES: &[&str] = &["lost+found", LOCK_FILE, "cairn.meta.tmp"];
 
 /// How the previous broker process ended.
 #[derive(Clone, Debug)]
@@ -81,10 +81,10 @@ impl DataDirectory {
         if !disk.exists(path)? {
             disk.create_dir(path)?;
         }
-        refuse_foreign(&disk, path)?;
+        reject_foreign(&disk, path)?;
         let lock = disk.lock_dir(path)?;
-        let found = read_small(&*disk, path, META_FILE)?
-            .map(|text| meta_from(&path.join(META_FILE), text))
+        let found = read_small_file(&*disk, path, META_FILE)?
+            .map(|text| parse_meta(&path.join(META_FILE), text))
             .transpose()?;
         let meta = match found {
             Some(meta) if meta.broker != broker => {
@@ -163,9 +163,9 @@ impl DataDirectory {
     /// Fails on a disk error, or if the file has a newer format: continuing would make that version assume a crash.
     pub fn last_shutdown(&self) -> Result<LastShutdown, DirectoryError> {
         let file = self.path.join(CLEAN_SHUTDOWN_FILE);
-        match read_small(&*self.disk, &self.path, CLEAN_SHUTDOWN_FILE) {
+        match read_small_file(&*self.disk, &self.path, CLEAN_SHUTDOWN_FILE) {
             Ok(None) => Ok(LastShutdown::Unclean),
-            Ok(Some(text)) => Ok(match clean_shutdown_from(&file, text) {
+            Ok(Some(text)) => Ok(match parse_clean_shutdown(&file, text) {
                 Ok(clean) => LastShutdown::Clean(clean),
                 Err(error) => LastShutdown::Damaged(error),
             }),
@@ -189,8 +189,8 @@ impl DataDirectory {
     /// Fails on a disk error, or if the file is damaged or has a newer format.
     pub fn broker_epoch(&self) -> Result<Option<BrokerEpoch>, DirectoryError> {
         let file = self.path.join(BROKER_EPOCH_FILE);
-        let text = read_small(&*self.disk, &self.path, BROKER_EPOCH_FILE)?;
-        text.map(|text| broker_epoch_from(&file, text)).transpose()
+        let text = read_small_file(&*self.disk, &self.path, BROKER_EPOCH_FILE)?;
+        text.map(|text| parse_broker_epoch(&file, text)).transpose()
     }
 }
 
@@ -216,13 +216,13 @@ impl LevelFile {
 /// Checks the small files of a directory that is not in use, in the order in which startup reads them. Changes nothing
 /// and takes no lock.
 pub fn check_small_files(disk: &dyn Disk, path: &Path) -> Vec<DirectoryError> {
-    let check = |name: &str, parse: fn(&Path, SealedText) -> Result<(), DirectoryError>| {
-        read_small(disk, path, name)?.map_or(Ok(()), |text| parse(&path.join(name), text))
+    let check = |name: &str, parse: fn(&Path, ChecksummedText) -> Result<(), DirectoryError>| {
+        read_small_file(disk, path, name)?.map_or(Ok(()), |text| parse(&path.join(name), text))
     };
     let checks = [
-        check(META_FILE, |file, text| meta_from(file, text).map(drop)),
-        check(CLEAN_SHUTDOWN_FILE, |file, text| clean_shutdown_from(file, text).map(drop)),
-        check(BROKER_EPOCH_FILE, |file, text| broker_epoch_from(file, text).map(drop)),
+        check(META_FILE, |file, text| parse_meta(file, text).map(drop)),
+        check(CLEAN_SHUTDOWN_FILE, |file, text| parse_clean_shutdown(file, text).map(drop)),
+        check(BROKER_EPOCH_FILE, |file, text| parse_broker_epoch(file, text).map(drop)),
     ];
     checks.into_iter().filter_map(Result::err).collect()
 }
@@ -236,12 +236,12 @@ fn parent_of(path: &Path) -> &Path {
 }
 
 /// Rejects a foreign directory. Runs before the lock file is created, so that such a directory is left untouched.
-fn refuse_foreign(disk: &SharedDisk, path: &Path) -> Result<(), DirectoryError> {
+fn reject_foreign(disk: &SharedDisk, path: &Path) -> Result<(), DirectoryError> {
     let entries = disk.read_dir(path)?;
     if entries.iter().any(|entry| entry.name == META_FILE) {
         return Ok(());
     }
-    match entries.into_iter().find(|entry| !NOBODYS.contains(&entry.name.as_str())) {
+    match entries.into_iter().find(|entry| !IGNORED_ENTRIES.contains(&entry.name.as_str())) {
         None => Ok(()),
         Some(entry) => Err(DirectoryError::Foreign { directory: path.to_path_buf(), found: entry.name }),
     }

@@ -7,6 +7,6 @@ use crate::{dir::small_files_round_trip, sealed_text};
 /// parsed.
 pub fn small_file(data: &[u8]) -> bool {
     let mut sealed = data.to_vec();
-    sealed.extend_from_slice(sealed_text::seal(data).as_bytes());
+    sealed.extend_from_slice(sealed_text::checksum_line(data).as_bytes());
     [data, &sealed].into_iter().filter(|bytes| small_files_round_trip(bytes)).count() > 0
 }

@@ -24,10 +24,10 @@ use std::{
 };
 
 /// Maximum attempts to open a directory while too many files are open, and the delay between them.
-const OPENINGS_MAX: usize = 100;
-const OPENING_RETRY: Duration = Duration::from_millis(50);
+const OPEN_ATTEMPTS_MAX: usize = 100;
+const OPEN_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Maximum concurrent blocking calls. The file system serves all waiting calls with one commit.
-const TOGETHER_MAX: usize = 8;
+const CONCURRENT_CALLS_MAX: usize = 8;
 
 /// The file system of this machine.
 #[derive(Debug)]
@@ -40,14 +40,14 @@ impl OsDisk {
     }
 }
 
-fn failed(operation: &'static str, path: &Path, error: Errno) -> DiskError {
+fn os_error(operation: &'static str, path: &Path, error: Errno) -> DiskError {
     DiskError::from_io(operation, path, &error.into())
 }
 
 /// Converts an error from opening a file. Too many open files is a retryable rejection: nothing has changed, and some
 /// files will be closed.
-fn not_opened(operation: &'static str, path: &Path, error: Errno) -> DiskError {
-    let failure = failed(operation, path, error);
+fn open_error(operation: &'static str, path: &Path, error: Errno) -> DiskError {
+    let failure = os_error(operation, path, error);
     let kind =
         if matches!(error, Errno::MFILE | Errno::NFILE) { DiskErrorKind::NoSpace } else { failure.kind };
     DiskError { kind, ..failure }
@@ -55,8 +55,8 @@ fn not_opened(operation: &'static str, path: &Path, error: Errno) -> DiskError {
 
 /// Converts any error from a directory sync to a failure. A rejection would be retried, and the second sync would
 /// falsely report success.
-fn names_lost(path: &Path, error: Errno) -> DiskError {
-    DiskError { kind: DiskErrorKind::Failed, ..failed("sync directory", path, error) }
+fn dir_sync_error(path: &Path, error: Errno) -> DiskError {
+    DiskError { kind: DiskErrorKind::Failed, ..os_error("sync directory", path, error) }
 }
 
 fn is_directory(path: &Path) -> bool {
@@ -70,10 +70,10 @@ fn open_file(path: &Path, flags: OFlags) -> Result<OwnedFd, Errno> {
 /// Opens a directory, retrying for a while if too many files are open. Nothing has changed at that point, and the
 /// callers cannot continue without the directory.
 fn open_directory<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
-    for _ in 1..OPENINGS_MAX {
+    for _ in 1..OPEN_ATTEMPTS_MAX {
         match open() {
             Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::MFILE | Errno::NFILE)) => {
-                thread::sleep(OPENING_RETRY);
+                thread::sleep(OPEN_RETRY_DELAY);
             }
             opened => return opened,
         }
@@ -86,7 +86,7 @@ impl Disk for OsDisk {
         match rustix::fs::mkdir(path, Mode::RWXU) {
             Ok(()) => Ok(()),
             Err(Errno::EXIST) if is_directory(path) => Ok(()),
-            Err(error) => Err(failed("create directory", path, error)),
+            Err(error) => Err(os_error("create directory", path, error)),
         }
     }
 
@@ -110,7 +110,7 @@ impl Disk for OsDisk {
         match rustix::fs::stat(path) {
             Ok(_) => Ok(true),
             Err(Errno::NOENT) => Ok(false),
-            Err(error) => Err(failed("look for", path, error)),
+            Err(error) => Err(os_error("look for", path, error)),
         }
     }
 
@@ -130,51 +130,51 @@ impl Disk for OsDisk {
                 other => (other, true),
             },
         };
-        let file = File::from(opened.map_err(|error| not_opened(operation, path, error))?);
+        let file = File::from(opened.map_err(|error| open_error(operation, path, error))?);
         Ok(Arc::new(OsFile::new(file, path, mode != OpenMode::Read, caching, direct)))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> DiskResult<()> {
-        rustix::fs::rename(from, to).map_err(|error| failed("rename", from, error))
+        rustix::fs::rename(from, to).map_err(|error| os_error("rename", from, error))
     }
 
     fn remove_file(&self, path: &Path) -> DiskResult<()> {
-        rustix::fs::unlink(path).map_err(|error| failed("remove", path, error))
+        rustix::fs::unlink(path).map_err(|error| os_error("remove", path, error))
     }
 
     fn remove_dir(&self, path: &Path) -> DiskResult<()> {
-        rustix::fs::rmdir(path).map_err(|error| failed("remove directory", path, error))
+        rustix::fs::rmdir(path).map_err(|error| os_error("remove directory", path, error))
     }
 
     fn sync_dir(&self, path: &Path) -> DiskResult<()> {
         let open = || open_file(path, OFlags::RDONLY | OFlags::DIRECTORY).map_err(io::Error::from);
         let directory =
             open_directory(open).map_err(|error| DiskError::from_io("open directory", path, &error))?;
-        rustix::fs::fsync(&directory).map_err(|error| names_lost(path, error))
+        rustix::fs::fsync(&directory).map_err(|error| dir_sync_error(path, error))
     }
 
     fn free_bytes(&self, path: &Path) -> DiskResult<u64> {
         let status =
-            rustix::fs::statvfs(path).map_err(|error| failed("ask the free space of", path, error))?;
+            rustix::fs::statvfs(path).map_err(|error| os_error("ask the free space of", path, error))?;
         Ok(status.f_bavail.saturating_mul(status.f_frsize))
     }
 
     fn total_bytes(&self, path: &Path) -> DiskResult<u64> {
-        let status = rustix::fs::statvfs(path).map_err(|error| failed("ask the size of", path, error))?;
+        let status = rustix::fs::statvfs(path).map_err(|error| os_error("ask the size of", path, error))?;
         Ok(status.f_blocks.saturating_mul(status.f_frsize))
     }
 
     fn lock_dir(&self, path: &Path) -> DiskResult<DirectoryLock> {
         let name = path.join(LOCK_FILE);
-        let file =
-            open_file(&name, OFlags::RDWR | OFlags::CREATE).map_err(|error| failed("open", &name, error))?;
+        let file = open_file(&name, OFlags::RDWR | OFlags::CREATE)
+            .map_err(|error| os_error("open", &name, error))?;
         match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {}
-            Err(Errno::WOULDBLOCK) => return Err(locked(&name, file)),
-            Err(error) => return Err(failed("lock", &name, error)),
+            Err(Errno::WOULDBLOCK) => return Err(locked_error(&name, file)),
+            Err(error) => return Err(os_error("lock", &name, error)),
         }
         let owner = format!("{}\n", std::process::id());
-        rustix::fs::ftruncate(&file, 0).map_err(|error| failed("write", &name, error))?;
+        rustix::fs::ftruncate(&file, 0).map_err(|error| os_error("write", &name, error))?;
         // The process id only helps an operator: a full disk must not keep a broker from starting.
         if let Err(error) = rustix::io::pwrite(&file, owner.as_bytes(), 0) {
             tracing::debug!(file = %name.display(), %error, "cannot note the process id in the lock file");
@@ -209,7 +209,7 @@ impl Disk for OsDisk {
 
     fn together(&self, calls: &[DiskCall<'_>]) -> DiskResult<()> {
         let next = AtomicUsize::new(0);
-        let take_turns = || {
+        let run_calls = || {
             while let Some(call) = calls.get(next.fetch_add(1, Ordering::Relaxed)) {
                 call()?;
             }
@@ -217,9 +217,9 @@ impl Disk for OsDisk {
         };
         thread::scope(|scope| {
             // If a thread cannot be spawned, the other threads do its share.
-            let helper = |_| thread::Builder::new().name("disk".into()).spawn_scoped(scope, take_turns).ok();
-            let helpers: Vec<_> = (1..calls.len().min(TOGETHER_MAX)).map_while(helper).collect();
-            let own = take_turns();
+            let helper = |_| thread::Builder::new().name("disk".into()).spawn_scoped(scope, run_calls).ok();
+            let helpers: Vec<_> = (1..calls.len().min(CONCURRENT_CALLS_MAX)).map_while(helper).collect();
+            let own = run_calls();
             let others =
                 helpers.into_iter().map(|helper| helper.join().unwrap_or_else(|panic| resume_unwind(panic)));
             others.fold(own, Result::and)
@@ -227,7 +227,7 @@ impl Disk for OsDisk {
     }
 }
 
-fn locked(name: &Path, file: OwnedFd) -> DiskError {
+fn locked_error(name: &Path, file: OwnedFd) -> DiskError {
     let mut buffer = [0; 32];
     let length = rustix::io::pread(&file, &mut buffer, 0).unwrap_or(0);
     let owner = String::from_utf8_lossy(buffer.get(..length).unwrap_or_default()).trim().to_string();
@@ -253,7 +253,7 @@ mod tests {
             (Errno::NOENT, DiskErrorKind::NotFound),
             (Errno::IO, DiskErrorKind::Failed),
         ] {
-            assert_eq!(not_opened("open", path, error).kind, kind);
+            assert_eq!(open_error("open", path, error).kind, kind);
         }
     }
 
@@ -270,9 +270,9 @@ mod tests {
     #[test]
     fn no_space_to_sync_a_directory_is_no_refusal() {
         let path = Path::new("logs");
-        assert_eq!(failed("create", path, Errno::NOSPC).kind, DiskErrorKind::NoSpace);
+        assert_eq!(os_error("create", path, Errno::NOSPC).kind, DiskErrorKind::NoSpace);
         for error in [Errno::NOSPC, Errno::DQUOT, Errno::IO] {
-            assert_eq!(names_lost(path, error).kind, DiskErrorKind::Failed);
+            assert_eq!(dir_sync_error(path, error).kind, DiskErrorKind::Failed);
         }
     }
 }

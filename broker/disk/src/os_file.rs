@@ -30,7 +30,7 @@ const BLOCK_BYTES_MIN: usize = 4096;
 /// Parts that one vectored write takes (IOV_MAX).
 const PARTS_MAX: usize = 1024;
 /// Parts that are gathered without an allocation.
-const PARTS_FEW: usize = 16;
+const INLINE_PARTS_MAX: usize = 16;
 /// A map of a file that may still grow covers at least this much address space (no memory); it doubles from there, so that
 /// a segment of 256 MiB needs at most three maps in its life.
 const MAP_BYTES_MIN: u64 = 64 << 20;
@@ -46,7 +46,7 @@ pub(crate) struct OsFile {
     block_bytes: usize,
     map: Mutex<Option<Arc<FileMap>>>,
     /// A lower bound for the file length. Raised by querying the kernel, and lowered before a truncation.
-    length_seen: AtomicU64,
+    known_length: AtomicU64,
 }
 
 impl OsFile {
@@ -60,7 +60,7 @@ impl OsFile {
             caching,
             direct: AtomicBool::new(direct),
             map: Mutex::new(None),
-            length_seen: AtomicU64::new(0),
+            known_length: AtomicU64::new(0),
         }
     }
 
@@ -68,7 +68,7 @@ impl OsFile {
         DiskError::from_io(operation, &self.path, &error.into())
     }
 
-    fn refused(&self, operation: &'static str, detail: String) -> DiskError {
+    fn invalid_access(&self, operation: &'static str, detail: String) -> DiskError {
         DiskError { kind: DiskErrorKind::Failed, operation, path: self.path.clone(), detail }
     }
 
@@ -76,27 +76,27 @@ impl OsFile {
     /// extends beyond the known length.
     fn map_covering(&self, position: u64, length: usize) -> DiskResult<(Arc<FileMap>, Range<usize>)> {
         if self.caching == Caching::Direct {
-            return Err(self.refused("map", "it is open for direct access".into()));
+            return Err(self.invalid_access("map", "it is open for direct access".into()));
         }
         let end = position.saturating_add(length as u64);
-        let mut length_seen = self.length_seen.load(Ordering::Acquire);
-        if end > length_seen {
-            length_seen = self.len()?;
-            self.length_seen.store(length_seen, Ordering::Release);
+        let mut known_length = self.known_length.load(Ordering::Acquire);
+        if end > known_length {
+            known_length = self.len()?;
+            self.known_length.store(known_length, Ordering::Release);
         }
-        if end > length_seen {
-            let detail = format!("bytes {position} to {end} are wanted, the file has {length_seen}");
-            return Err(self.refused("read", detail));
+        if end > known_length {
+            let detail = format!("bytes {position} to {end} are wanted, the file has {known_length}");
+            return Err(self.invalid_access("read", detail));
         }
-        let too_far = || self.refused("map", format!("byte {end} lies beyond the address space"));
-        let Ok(end_in_memory) = usize::try_from(end) else { return Err(too_far()) };
+        let out_of_range = || self.invalid_access("map", format!("byte {end} lies beyond the address space"));
+        let Ok(end_in_memory) = usize::try_from(end) else { return Err(out_of_range()) };
         let range = end_in_memory - length..end_in_memory;
         let mut slot = self.map.lock();
         if let Some(map) = slot.as_ref().filter(|map| range.end <= map.len()) {
             return Ok((Arc::clone(map), range));
         }
-        let covered = map_bytes(length_seen, self.writable);
-        let Ok(covered) = usize::try_from(covered) else { return Err(too_far()) };
+        let covered = map_bytes(known_length, self.writable);
+        let Ok(covered) = usize::try_from(covered) else { return Err(out_of_range()) };
         let map = FileMap::new(&self.file, &self.path, covered)?;
         *slot = Some(Arc::clone(&map));
         Ok((map, range))
@@ -104,7 +104,7 @@ impl OsFile {
 
     /// Some file systems accept `O_DIRECT` at open and reject it at the first access. Returns whether the caller may
     /// retry through the page cache.
-    fn gave_up_direct(&self, error: Errno) -> bool {
+    fn fall_back_to_buffered(&self, error: Errno) -> bool {
         if error != Errno::INVAL || !self.direct.swap(false, Ordering::AcqRel) {
             return false;
         }
@@ -114,11 +114,12 @@ impl OsFile {
 
     /// Reopens the file for direct writes. Uses the descriptor, because the name may now refer to another file. Returns
     /// `None` on any failure.
-    fn direct_twin(&self) -> Option<Self> {
-        let own = self.writable.then(|| format!("/proc/self/fd/{}", self.file.as_raw_fd()))?;
-        let twin =
-            rustix::fs::open(own, OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC, Mode::empty()).ok()?;
-        Some(Self::new(twin.into(), &self.path, true, Caching::Direct, true))
+    fn reopen_direct(&self) -> Option<Self> {
+        let fd_path = self.writable.then(|| format!("/proc/self/fd/{}", self.file.as_raw_fd()))?;
+        let reopened =
+            rustix::fs::open(fd_path, OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC, Mode::empty())
+                .ok()?;
+        Some(Self::new(reopened.into(), &self.path, true, Caching::Direct, true))
     }
 
     /// Writes all parts, consuming them as the kernel accepts them.
@@ -126,8 +127,8 @@ impl OsFile {
         let mut position = position;
         IoSlice::advance_slices(&mut rest, 0);
         while !rest.is_empty() {
-            let some = rest.get(..rest.len().min(PARTS_MAX)).unwrap_or_default();
-            match pwritev(&self.file, some, position) {
+            let chunk = rest.get(..rest.len().min(PARTS_MAX)).unwrap_or_default();
+            match pwritev(&self.file, chunk, position) {
                 Ok(0) => {
                     let error = std::io::Error::new(ErrorKind::WriteZero, "the system wrote nothing");
                     return Err(DiskError::from_io("write", &self.path, &error));
@@ -137,7 +138,7 @@ impl OsFile {
                     IoSlice::advance_slices(&mut rest, count);
                 }
                 Err(Errno::INTR) => {}
-                Err(error) if self.gave_up_direct(error) => {}
+                Err(error) if self.fall_back_to_buffered(error) => {}
                 Err(error) => return Err(self.error("write", error)),
             }
         }
@@ -171,7 +172,7 @@ impl DiskFile for OsFile {
                     }
                 }
                 Err(Errno::INTR) => {}
-                Err(error) if self.gave_up_direct(error) => {}
+                Err(error) if self.fall_back_to_buffered(error) => {}
                 Err(error) => return Err(self.error("read", error)),
             }
         }
@@ -184,8 +185,8 @@ impl DiskFile for OsFile {
                 check_alignment("write", &self.path, self.block_bytes, position, part)?;
             }
         }
-        if parts.len() <= PARTS_FEW {
-            let mut slices = [IoSlice::new(&[]); PARTS_FEW];
+        if parts.len() <= INLINE_PARTS_MAX {
+            let mut slices = [IoSlice::new(&[]); INLINE_PARTS_MAX];
             for (slice, part) in slices.iter_mut().zip(parts) {
                 *slice = IoSlice::new(part);
             }
@@ -197,7 +198,7 @@ impl DiskFile for OsFile {
 
     fn write_uncached(&self, position: u64, blocks: &[u8]) -> DiskResult<()> {
         check_alignment("write", &self.path, self.block_bytes, position, blocks)?;
-        self.direct_twin().as_ref().unwrap_or(self).write_all(position, &mut [IoSlice::new(blocks)])
+        self.reopen_direct().as_ref().unwrap_or(self).write_all(position, &mut [IoSlice::new(blocks)])
     }
 
     fn allocate(&self, position: u64, length: u64) -> DiskResult<()> {
@@ -227,7 +228,7 @@ impl DiskFile for OsFile {
     }
 
     fn set_len(&self, length: u64) -> DiskResult<()> {
-        self.length_seen.fetch_min(length, Ordering::AcqRel);
+        self.known_length.fetch_min(length, Ordering::AcqRel);
         retry_on_intr(|| rustix::fs::ftruncate(&self.file, length))
             .map_err(|error| self.error("resize", error))
     }
@@ -249,7 +250,7 @@ impl DiskFile for OsFile {
             return Ok(Bytes::new());
         }
         let (map, range) = self.map_covering(position, length)?;
-        map.slice(range).ok_or_else(|| self.refused("read", "the range lies beyond its map".into()))
+        map.slice(range).ok_or_else(|| self.invalid_access("read", "the range lies beyond its map".into()))
     }
 
     fn is_resident(&self, position: u64, length: usize) -> DiskResult<bool> {
@@ -297,7 +298,7 @@ fn map_bytes(length: u64, may_grow: bool) -> u64 {
 /// Returns the device's direct I/O alignment (statx), at least 4 KiB.
 fn direct_block_bytes(file: &File) -> usize {
     use rustix::fs::{AtFlags, StatxFlags, statx};
-    let said = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN)
+    let alignment = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN)
         .map_or(0, |status| status.stx_dio_offset_align.max(status.stx_dio_mem_align));
-    usize::try_from(said).unwrap_or(0).max(BLOCK_BYTES_MIN)
+    usize::try_from(alignment).unwrap_or(0).max(BLOCK_BYTES_MIN)
 }

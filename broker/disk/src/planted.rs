@@ -7,16 +7,16 @@ use std::{path::Path, sync::Arc};
 
 /// The bug to plant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Plant {
+pub enum DiskBug {
     /// `sync_data` reports success without a sync.
     SkipSync,
     /// Discards journal writes and all syncs, so that the broker is CPU-bound. Recovery finds nothing.
     DiscardJournal,
 }
 
-impl Plant {
+impl DiskBug {
     /// Parses a value of the environment variable `CAIRN_PLANTED_BUG`.
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         match name {
             "skip-sync" => Some(Self::SkipSync),
             "discard-journal" => Some(Self::DiscardJournal),
@@ -28,13 +28,13 @@ impl Plant {
 /// A disk with a bug.
 pub struct PlantedDisk {
     inner: SharedDisk,
-    plant: Plant,
+    bug: DiskBug,
 }
 
 impl PlantedDisk {
     /// Wraps a disk.
-    pub fn shared(inner: SharedDisk, plant: Plant) -> SharedDisk {
-        Arc::new(Self { inner, plant })
+    pub fn shared(inner: SharedDisk, bug: DiskBug) -> SharedDisk {
+        Arc::new(Self { inner, bug })
     }
 }
 
@@ -51,7 +51,7 @@ impl Disk for PlantedDisk {
     fn open(&self, path: &Path, mode: OpenMode, caching: Caching) -> DiskResult<Arc<dyn DiskFile>> {
         let inner = self.inner.open(path, mode, caching)?;
         let journal = path.extension().is_some_and(|extension| extension == "journal");
-        Ok(Arc::new(PlantedFile { inner, discard_writes: journal && self.plant == Plant::DiscardJournal }))
+        Ok(Arc::new(PlantedFile { inner, discard_writes: journal && self.bug == DiskBug::DiscardJournal }))
     }
     fn rename(&self, from: &Path, to: &Path) -> DiskResult<()> {
         self.inner.rename(from, to)

@@ -9,9 +9,9 @@
 
 use std::fmt;
 
-const SEAL: &str = "crc32 = ";
+const CHECKSUM_PREFIX: &str = "crc32 = ";
 /// `crc32 = `, eight digits, a newline.
-const SEAL_BYTES: usize = SEAL.len() + 9;
+const CHECKSUM_LINE_BYTES: usize = CHECKSUM_PREFIX.len() + 9;
 
 /// What is wrong with a sealed text, and at which byte of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ impl fmt::Display for Damage {
 
 /// The lines of a sealed text.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct SealedText {
+pub(crate) struct ChecksummedText {
     /// The format version of the content, starting at 1.
     pub(crate) format: u32,
     /// Names and values in the order of the lines, with the byte at which each line begins.
@@ -50,21 +50,21 @@ pub(crate) fn encode(kind: &str, format: u32, lines: &[(&str, String)]) -> Vec<u
     for (name, value) in lines {
         text.push_str(&format!("{name} = {value}\n"));
     }
-    let seal = seal(text.as_bytes());
-    text.push_str(&seal);
+    let checksum = checksum_line(text.as_bytes());
+    text.push_str(&checksum);
     text.into_bytes()
 }
 
 /// Decodes a file, which must be of the given kind.
-pub(crate) fn decode(kind: &str, bytes: &[u8]) -> Result<SealedText, Damage> {
+pub(crate) fn decode(kind: &str, bytes: &[u8]) -> Result<ChecksummedText, Damage> {
     let damage = |byte: usize, detail: &str| Damage { byte, detail: detail.to_string() };
-    let body_bytes = bytes.len().saturating_sub(SEAL_BYTES);
-    let (body, sealed) = bytes.split_at(body_bytes);
-    if sealed != seal(body).as_bytes() {
+    let body_bytes = bytes.len().saturating_sub(CHECKSUM_LINE_BYTES);
+    let (body, stored_checksum) = bytes.split_at(body_bytes);
+    if stored_checksum != checksum_line(body).as_bytes() {
         let detail = format!(
             "the checksum line of bytes 0 to {body_bytes} is {:?}, {:?} was expected",
-            String::from_utf8_lossy(sealed),
-            seal(body)
+            String::from_utf8_lossy(stored_checksum),
+            checksum_line(body)
         );
         return Err(Damage { byte: body_bytes, detail });
     }
@@ -73,12 +73,13 @@ pub(crate) fn decode(kind: &str, bytes: &[u8]) -> Result<SealedText, Damage> {
     let first = lines.next().unwrap_or_default();
     let format = first.strip_prefix(kind).and_then(|rest| rest.strip_prefix(" format "));
     // Accept only the canonical spelling: "+3" and "03" also parse as 3.
-    let written = |number: &str| number.parse().ok().filter(|parsed: &u32| parsed.to_string() == number);
-    let format = format.and_then(|number| written(number.strip_suffix('\n')?));
+    let parse_canonical =
+        |number: &str| number.parse().ok().filter(|parsed: &u32| parsed.to_string() == number);
+    let format = format.and_then(|number| parse_canonical(number.strip_suffix('\n')?));
     let Some(format) = format else {
         return Err(damage(0, &format!("not a {kind} file")));
     };
-    let mut found = SealedText { format, lines: Vec::new() };
+    let mut found = ChecksummedText { format, lines: Vec::new() };
     let mut byte = first.len();
     for line in lines {
         let pair = line.strip_suffix('\n').and_then(|line| line.split_once(" = "));
@@ -90,8 +91,8 @@ pub(crate) fn decode(kind: &str, bytes: &[u8]) -> Result<SealedText, Damage> {
 }
 
 /// The checksum line for `body`.
-pub(crate) fn seal(body: &[u8]) -> String {
-    format!("{SEAL}{:08x}\n", crc32fast::hash(body))
+pub(crate) fn checksum_line(body: &[u8]) -> String {
+    format!("{CHECKSUM_PREFIX}{:08x}\n", crc32fast::hash(body))
 }
 
 #[cfg(test)]
@@ -119,16 +120,16 @@ mod tests {
 
     #[test]
     fn every_bit_flip_and_truncation_is_detected() {
-        let sound = sample();
-        for byte in 0..sound.len() {
+        let intact = sample();
+        for byte in 0..intact.len() {
             for bit in 0..8 {
-                let mut damaged = sound.clone();
+                let mut damaged = intact.clone();
                 damaged[byte] ^= 1 << bit;
                 decode("sample", &damaged).expect_err("a flipped bit");
             }
-            decode("sample", &sound[..byte]).expect_err("a truncated file");
+            decode("sample", &intact[..byte]).expect_err("a truncated file");
         }
-        let mut longer = sound;
+        let mut longer = intact;
         longer.push(b'\n');
         decode("sample", &longer).expect_err("a byte too many");
     }
@@ -137,7 +138,8 @@ mod tests {
     fn non_canonical_format_number_is_rejected() {
         for format in ["+3", "03", "3 ", ""] {
             let body = format!("sample format {format}\n");
-            decode("sample", format!("{body}{}", seal(body.as_bytes())).as_bytes()).expect_err(format);
+            decode("sample", format!("{body}{}", checksum_line(body.as_bytes())).as_bytes())
+                .expect_err(format);
         }
     }
 

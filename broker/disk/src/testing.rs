@@ -12,7 +12,7 @@ use std::{
 
 /// The operation that is about to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum DiskOp {
     /// Opening or creating a file.
     Open(OpenMode),
     /// Allocating blocks of a file.
@@ -24,28 +24,28 @@ pub enum Step {
     /// Removing a file.
     Remove,
     /// A sync of a directory's entries.
-    SyncNames,
+    SyncDir,
 }
 
-type Ask = dyn Fn(Step, &Path) -> DiskResult<()> + Send + Sync;
+type Hook = dyn Fn(DiskOp, &Path) -> DiskResult<()> + Send + Sync;
 
 /// A disk with a hook. If the hook returns an error, the call returns it and does nothing.
-pub struct AskingDisk {
+pub struct HookedDisk {
     inner: SharedDisk,
-    ask: Arc<Ask>,
+    hook: Arc<Hook>,
 }
 
-impl AskingDisk {
+impl HookedDisk {
     /// Wraps a disk.
     pub fn shared(
         inner: SharedDisk,
-        ask: impl Fn(Step, &Path) -> DiskResult<()> + Send + Sync + 'static,
+        hook: impl Fn(DiskOp, &Path) -> DiskResult<()> + Send + Sync + 'static,
     ) -> SharedDisk {
-        Arc::new(Self { inner, ask: Arc::new(ask) })
+        Arc::new(Self { inner, hook: Arc::new(hook) })
     }
 }
 
-impl Disk for AskingDisk {
+impl Disk for HookedDisk {
     fn create_dir(&self, path: &Path) -> DiskResult<()> {
         self.inner.create_dir(path)
     }
@@ -56,22 +56,22 @@ impl Disk for AskingDisk {
         self.inner.exists(path)
     }
     fn open(&self, path: &Path, mode: OpenMode, caching: Caching) -> DiskResult<Arc<dyn DiskFile>> {
-        (self.ask)(Step::Open(mode), path)?;
+        (self.hook)(DiskOp::Open(mode), path)?;
         let inner = self.inner.open(path, mode, caching)?;
-        Ok(Arc::new(AskingFile { inner, ask: Arc::clone(&self.ask) }))
+        Ok(Arc::new(HookedFile { inner, hook: Arc::clone(&self.hook) }))
     }
     fn rename(&self, from: &Path, to: &Path) -> DiskResult<()> {
         self.inner.rename(from, to)
     }
     fn remove_file(&self, path: &Path) -> DiskResult<()> {
-        (self.ask)(Step::Remove, path)?;
+        (self.hook)(DiskOp::Remove, path)?;
         self.inner.remove_file(path)
     }
     fn remove_dir(&self, path: &Path) -> DiskResult<()> {
         self.inner.remove_dir(path)
     }
     fn sync_dir(&self, path: &Path) -> DiskResult<()> {
-        (self.ask)(Step::SyncNames, path)?;
+        (self.hook)(DiskOp::SyncDir, path)?;
         self.inner.sync_dir(path)
     }
     fn free_bytes(&self, path: &Path) -> DiskResult<u64> {
@@ -88,12 +88,12 @@ impl Disk for AskingDisk {
     }
 }
 
-struct AskingFile {
+struct HookedFile {
     inner: Arc<dyn DiskFile>,
-    ask: Arc<Ask>,
+    hook: Arc<Hook>,
 }
 
-impl DiskFile for AskingFile {
+impl DiskFile for HookedFile {
     fn path(&self) -> &Path {
         self.inner.path()
     }
@@ -104,18 +104,18 @@ impl DiskFile for AskingFile {
         self.inner.read_at(position, buffer)
     }
     fn write_at(&self, position: u64, parts: &[&[u8]]) -> DiskResult<()> {
-        (self.ask)(Step::Write, self.path())?;
+        (self.hook)(DiskOp::Write, self.path())?;
         self.inner.write_at(position, parts)
     }
     fn allocate(&self, position: u64, length: u64) -> DiskResult<()> {
-        (self.ask)(Step::Allocate, self.path())?;
+        (self.hook)(DiskOp::Allocate, self.path())?;
         self.inner.allocate(position, length)
     }
     fn set_len(&self, length: u64) -> DiskResult<()> {
         self.inner.set_len(length)
     }
     fn sync_data(&self) -> DiskResult<()> {
-        (self.ask)(Step::Sync, self.path())?;
+        (self.hook)(DiskOp::Sync, self.path())?;
         self.inner.sync_data()
     }
     fn start_writeback(&self, position: u64, length: u64) -> DiskResult<()> {
@@ -141,58 +141,58 @@ const STALL_MAX: Duration = Duration::from_secs(10);
 /// Stalls a disk at a chosen step.
 #[derive(Default)]
 pub struct Stall {
-    hangs: Mutex<Hangs>,
+    state: Mutex<StallState>,
     changed: Condvar,
 }
 
 #[derive(Default)]
-struct Hangs {
+struct StallState {
     /// The step to stall, and the directory whose files are affected.
-    at: Option<(Step, PathBuf)>,
-    is_met: bool,
+    at: Option<(DiskOp, PathBuf)>,
+    is_reached: bool,
 }
 
 impl Stall {
     /// Wraps a disk so that this `Stall` controls it.
     pub fn disk(self: &Arc<Self>, inner: SharedDisk) -> SharedDisk {
         let stall = Arc::clone(self);
-        let ask = move |step, path: &Path| {
-            stall.meet(step, path);
+        let hook = move |step, path: &Path| {
+            stall.block_if_stalled(step, path);
             Ok(())
         };
-        AskingDisk::shared(inner, ask)
+        HookedDisk::shared(inner, hook)
     }
 
-    fn meet(&self, step: Step, path: &Path) {
-        let mut hangs = self.hangs.lock();
-        while hangs.at.as_ref().is_some_and(|(at, below)| *at == step && path.starts_with(below)) {
-            hangs.is_met = true;
+    fn block_if_stalled(&self, step: DiskOp, path: &Path) {
+        let mut state = self.state.lock();
+        while state.at.as_ref().is_some_and(|(at, directory)| *at == step && path.starts_with(directory)) {
+            state.is_reached = true;
             self.changed.notify_all();
-            if self.changed.wait_for(&mut hangs, STALL_MAX).timed_out() {
-                hangs.at = None;
+            if self.changed.wait_for(&mut state, STALL_MAX).timed_out() {
+                state.at = None;
             }
         }
     }
 
-    /// Starts stalling `step` for files under `below`.
-    pub fn begin(&self, step: Step, below: &Path) {
-        *self.hangs.lock() = Hangs { at: Some((step, below.to_path_buf())), is_met: false };
+    /// Starts stalling `step` for files under `directory`.
+    pub fn begin(&self, step: DiskOp, directory: &Path) {
+        *self.state.lock() = StallState { at: Some((step, directory.to_path_buf())), is_reached: false };
     }
 
     /// Waits until a thread is stalled.
-    pub fn wait_until_met(&self) {
-        let mut hangs = self.hangs.lock();
-        while !hangs.is_met {
-            let is_late = self.changed.wait_for(&mut hangs, STALL_MAX).timed_out();
-            assert!(hangs.is_met || !is_late, "no thread reached the stalled step");
+    pub fn wait_until_stalled(&self) {
+        let mut state = self.state.lock();
+        while !state.is_reached {
+            let timed_out = self.changed.wait_for(&mut state, STALL_MAX).timed_out();
+            assert!(state.is_reached || !timed_out, "no thread reached the stalled step");
         }
     }
 
     /// Ends the stall. Returns `false` if it had already timed out, because a thread that should have continued was
     /// blocked too.
     pub fn end(&self) -> bool {
-        let still_hung = self.hangs.lock().at.take().is_some();
+        let was_stalled = self.state.lock().at.take().is_some();
         self.changed.notify_all();
-        still_hung
+        was_stalled
     }
 }

@@ -18,11 +18,11 @@ pub use apply::state::ClusterState;
 #[cfg(feature = "planted-bugs")]
 pub use apply::state::MetadataPlant;
 pub use controller::explain::{Reason, explain};
-pub use controller::liveness::{Heartbeat, Liveness, LivenessOptions, Presence};
+pub use controller::liveness::{Heartbeat, Liveness, LivenessOptions, SessionStatus};
 pub use controller::plan;
 pub use model::broker_set::BrokerSet;
-pub use model::command::{Command, CommandProblem, Rules};
-pub use model::leaderless::{Fitness, KnownLogEnd, Leaderless, LogEnd};
+pub use model::command::{Command, CommandDecodeError, Rules};
+pub use model::leaderless::{Leaderless, LogEnd, ReplicaHealth, ReportedLogEnd};
 pub use model::outcome::Outcome;
 pub use model::proposal::{Committed, MetadataFailure, ProposeError};
 pub use model::record::{

@@ -24,7 +24,7 @@ use std::{collections::BTreeMap, sync::Arc};
 /// The newest format that this build reads.
 pub const SNAPSHOT_FORMAT: u32 = format_at(FeatureLevel::LATEST);
 /// The first version's format, which has no position in the quorum's log.
-const FORMAT_WITHOUT_POINT: u32 = 1;
+const FORMAT_WITHOUT_POSITION: u32 = 1;
 
 const MAGIC: &[u8; 8] = b"CAIRNSNP";
 /// The size of the header before the JSON.
@@ -34,7 +34,7 @@ const EPOCH_MAX: i32 = i32::MAX / 2;
 const NUMBER_MAX: u64 = 1 << 62;
 
 #[derive(Serialize)]
-struct Outgoing<'a, P> {
+struct SnapshotRef<'a, P> {
     cluster: Option<ClusterId>,
     index: MetadataIndex,
     feature_level: FeatureLevel,
@@ -49,7 +49,7 @@ struct Outgoing<'a, P> {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Incoming<P> {
+struct SnapshotBody<P> {
     cluster: Option<ClusterId>,
     index: MetadataIndex,
     feature_level: FeatureLevel,
@@ -63,7 +63,7 @@ struct Incoming<P> {
 
 /// Why a snapshot cannot be decoded.
 #[derive(Debug, PartialEq, Eq)]
-pub enum SnapshotProblem {
+pub enum SnapshotDecodeError {
     /// The checksum is valid, but a newer version wrote the file.
     NewerFormat(u32),
     /// Any other problem, with a description.
@@ -71,13 +71,13 @@ pub enum SnapshotProblem {
 }
 
 /// Returns the snapshot format for this level, with or without a position in the quorum's log.
-fn format_of(level: FeatureLevel, has_point: bool) -> u32 {
-    if has_point || level > FeatureLevel::FIRST { format_at(level) } else { FORMAT_WITHOUT_POINT }
+fn format_of(level: FeatureLevel, has_position: bool) -> u32 {
+    if has_position || level > FeatureLevel::FIRST { format_at(level) } else { FORMAT_WITHOUT_POSITION }
 }
 
 /// Encodes a complete snapshot file.
-pub fn encode<P: LogPosition>(state: &ClusterState, log: Option<&P>) -> Vec<u8> {
-    let outgoing = Outgoing {
+pub fn encode<P: StoredPosition>(state: &ClusterState, log: Option<&P>) -> Vec<u8> {
+    let body = SnapshotRef {
         cluster: state.cluster,
         index: state.index,
         feature_level: state.feature_level,
@@ -89,14 +89,14 @@ pub fn encode<P: LogPosition>(state: &ClusterState, log: Option<&P>) -> Vec<u8> 
         log,
     };
     let mut json = Vec::new();
-    if let Err(error) = serde_json::to_writer(&mut json, &outgoing) {
+    if let Err(error) = serde_json::to_writer(&mut json, &body) {
         panic!("a state always has a JSON form: {error}");
     }
-    file_of(format_of(state.feature_level, log.is_some()), &json)
+    frame_file(format_of(state.feature_level, log.is_some()), &json)
 }
 
 /// Prepends the file header to the JSON.
-pub fn file_of(format: u32, json: &[u8]) -> Vec<u8> {
+pub fn frame_file(format: u32, json: &[u8]) -> Vec<u8> {
     let mut file = Vec::with_capacity(HEADER_BYTES + json.len());
     file.extend_from_slice(MAGIC);
     file.extend_from_slice(&format.to_be_bytes());
@@ -115,17 +115,17 @@ fn checksum(head: &[u8], json: &[u8]) -> u32 {
 }
 
 /// A position in the quorum's log, which a snapshot stores next to the state.
-pub trait LogPosition: Serialize + DeserializeOwned {
+pub trait StoredPosition: Serialize + DeserializeOwned {
     /// Whether the decoded values are consistent and in range.
-    fn is_possible(&self) -> bool;
+    fn is_valid_partition(&self) -> bool;
 }
 
 /// Decodes a snapshot file. Safe on arbitrary bytes.
 ///
 /// # Errors
 /// The file is damaged, or a newer version wrote it.
-pub fn decode<P: LogPosition>(file: &[u8]) -> Result<(ClusterState, Option<P>), SnapshotProblem> {
-    let damaged = |detail: &str| SnapshotProblem::Damaged(detail.to_string());
+pub fn decode<P: StoredPosition>(file: &[u8]) -> Result<(ClusterState, Option<P>), SnapshotDecodeError> {
+    let damaged = |detail: &str| SnapshotDecodeError::Damaged(detail.to_string());
     let (magic, rest) =
         file.split_first_chunk::<8>().ok_or_else(|| damaged("it is shorter than its header"))?;
     let (format, after) =
@@ -139,7 +139,7 @@ pub fn decode<P: LogPosition>(file: &[u8]) -> Result<(ClusterState, Option<P>), 
     }
     let (format, length) = (u32::from_be_bytes(*format), u64::from_be_bytes(*length));
     if length != json.len() as u64 {
-        return Err(SnapshotProblem::Damaged(format!(
+        return Err(SnapshotDecodeError::Damaged(format!(
             "byte 12: it says {length} bytes and has {}",
             json.len()
         )));
@@ -147,28 +147,37 @@ pub fn decode<P: LogPosition>(file: &[u8]) -> Result<(ClusterState, Option<P>), 
     if checksum(rest.get(..12).unwrap_or_default(), json) != u32::from_be_bytes(*crc) {
         return Err(damaged("byte 20: its checksum does not match its bytes"));
     }
-    if !(FORMAT_WITHOUT_POINT..=SNAPSHOT_FORMAT).contains(&format) {
-        return Err(SnapshotProblem::NewerFormat(format));
+    if !(FORMAT_WITHOUT_POSITION..=SNAPSHOT_FORMAT).contains(&format) {
+        return Err(SnapshotDecodeError::NewerFormat(format));
     }
-    let mut incoming: Incoming<P> =
-        serde_json::from_slice(json).map_err(|error| SnapshotProblem::Damaged(error.to_string()))?;
-    let log = incoming.log.take();
-    let level = incoming.feature_level;
+    let mut body: SnapshotBody<P> =
+        serde_json::from_slice(json).map_err(|error| SnapshotDecodeError::Damaged(error.to_string()))?;
+    let log = body.log.take();
+    let level = body.feature_level;
     if !(FeatureLevel::FIRST..=FeatureLevel::LATEST).contains(&level)
         || format != format_of(level, log.is_some())
     {
         return Err(damaged("its format does not match its feature level and its place in the log"));
     }
-    if log.as_ref().is_some_and(|log| !log.is_possible()) {
+    if log.as_ref().is_some_and(|log| !log.is_valid_partition()) {
         return Err(damaged("its log position is invalid"));
     }
-    Ok((build(incoming).map_err(SnapshotProblem::Damaged)?, log))
+    Ok((build(body).map_err(SnapshotDecodeError::Damaged)?, log))
 }
 
 /// Builds the state, and validates everything that the state machine would otherwise assert.
-fn build<P>(incoming: Incoming<P>) -> Result<ClusterState, String> {
-    let Incoming { cluster, index, feature_level, next_log, next_producer, brokers, topics, deleted, log: _ } =
-        incoming;
+fn build<P>(body: SnapshotBody<P>) -> Result<ClusterState, String> {
+    let SnapshotBody {
+        cluster,
+        index,
+        feature_level,
+        next_log,
+        next_producer,
+        brokers,
+        topics,
+        deleted,
+        log: _,
+    } = body;
     if next_log.get() > NUMBER_MAX || index.get() > NUMBER_MAX || next_producer.get() < 0 {
         return Err("a number is out of range".into());
     }
@@ -193,16 +202,16 @@ fn build<P>(incoming: Incoming<P>) -> Result<ClusterState, String> {
 fn check_topic(topic: &Topic, state: &ClusterState) -> Result<(), String> {
     topic_name::check(&topic.name).map_err(|error| error.to_string())?;
     TopicConfig::parse(&topic.configs).map_err(|error| format!("topic {}: {error}", topic.name))?;
-    if state.topics.contains_key(&topic.id) || state.colliding(&topic.name).is_some() {
+    if state.topics.contains_key(&topic.id) || state.colliding_topic(&topic.name).is_some() {
         return Err(format!("topic {:?} appears twice", topic.name));
     }
-    match topic.partitions.iter().find(|partition| !is_possible(partition, state)) {
+    match topic.partitions.iter().find(|partition| !is_valid_partition(partition, state)) {
         None => Ok(()),
         Some(partition) => Err(format!("a partition of topic {:?} is invalid: {partition:?}", topic.name)),
     }
 }
 
-fn is_possible(partition: &PartitionRecord, state: &ClusterState) -> bool {
+fn is_valid_partition(partition: &PartitionRecord, state: &ClusterState) -> bool {
     let PartitionRecord { replicas, isr, elr, leader, leader_epoch, partition_epoch, .. } = partition;
     let epochs =
         (0..EPOCH_MAX).contains(&leader_epoch.get()) && (0..EPOCH_MAX).contains(&partition_epoch.get());
@@ -218,8 +227,8 @@ fn is_possible(partition: &PartitionRecord, state: &ClusterState) -> bool {
 
 /// For unit tests, whose snapshots have no position.
 #[cfg(test)]
-impl LogPosition for () {
-    fn is_possible(&self) -> bool {
+impl StoredPosition for () {
+    fn is_valid_partition(&self) -> bool {
         true
     }
 }

@@ -38,13 +38,13 @@ pub fn set(brokers: &[u32]) -> BrokerSet {
 pub struct Cluster {
     /// The state after the last command.
     pub state: ClusterState,
-    lives: u128,
+    incarnations: u128,
 }
 
 impl Cluster {
     /// A formed cluster without brokers.
     pub fn formed() -> Self {
-        let mut cluster = Self { state: ClusterState::new(), lives: 0 };
+        let mut cluster = Self { state: ClusterState::new(), incarnations: 0 };
         cluster.apply(Command::FormCluster { cluster: ClusterId(uuid(7)) }).expect("the first command");
         cluster
     }
@@ -57,12 +57,12 @@ impl Cluster {
 
     /// A registration for a new incarnation of the broker.
     pub fn registration(&mut self, broker: u32) -> Registration {
-        self.lives += 1;
+        self.incarnations += 1;
         let known = self.state.broker(BrokerId(broker));
         Registration {
             broker: BrokerId(broker),
             follows: None,
-            incarnation: IncarnationId(uuid(1000 + self.lives)),
+            incarnation: IncarnationId(uuid(1000 + self.incarnations)),
             endpoints: Endpoints::default(),
             rack: None,
             directories: vec![DirectoryId(uuid(u128::from(broker)))],

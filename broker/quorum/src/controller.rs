@@ -3,7 +3,7 @@
 //! its local view of leadership: a majority confirms the term before each step, and commands are rejected in any other
 //! term.
 
-use crate::{ConversationKind, Handle, PeerTransport, heartbeat::Receiver};
+use crate::{Handle, PeerStreamKind, PeerTransport, heartbeat::Receiver};
 use cairn_base::{
     clock::{Monotonic, SharedClock},
     ids::{BrokerEpoch, BrokerId},
@@ -23,11 +23,11 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 /// The interval between partition reviews while no broker changes.
-const REVIEW_EVERY: Duration = Duration::from_secs(1);
+const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay after a failed step.
-const RETRY_AFTER: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The interval between probes of a suspect broker's port. An exiting process still listens briefly.
-const KNOCK_EVERY: Duration = Duration::from_millis(10);
+const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The controller's loop. It needs a runtime with timers.
 pub struct Controller {
@@ -36,7 +36,7 @@ pub struct Controller {
     options: LivenessOptions,
     clock: SharedClock,
     receiver: Arc<Receiver>,
-    reviewed: Monotonic,
+    last_review: Monotonic,
 }
 
 impl Controller {
@@ -52,19 +52,19 @@ impl Controller {
             quorum: metadata.quorum(),
             clock: Arc::clone(&clock),
             liveness: Mutex::new(None),
-            news: Notify::new(),
-            links: AtomicU64::new(0),
+            changed: Notify::new(),
+            next_stream_id: AtomicU64::new(0),
         });
-        metadata.answer_conversations(ConversationKind::Heartbeats, Arc::new(Arc::clone(&receiver)));
-        Self { metadata, transport, options, clock, receiver, reviewed: Monotonic::default() }
+        metadata.register_stream_server(PeerStreamKind::Heartbeats, Arc::new(Arc::clone(&receiver)));
+        Self { metadata, transport, options, clock, receiver, last_review: Monotonic::default() }
     }
 
     /// Runs until `stop` is cancelled or the metadata is closed.
     pub async fn run(mut self, stop: CancellationToken) {
-        let _ = stop.run_until_cancelled(self.lead_when_elected()).await;
+        let _ = stop.run_until_cancelled(self.run_while_leader()).await;
     }
 
-    async fn lead_when_elected(&mut self) {
+    async fn run_while_leader(&mut self) {
         let mut quorum = self.metadata.quorum();
         let mut images = self.metadata.watch();
         loop {
@@ -78,13 +78,13 @@ impl Controller {
                 return;
             }
             let Ok(term) = self.metadata.confirm_leadership().await else {
-                tokio::time::sleep(RETRY_AFTER).await;
+                tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             };
             *self.receiver.liveness.lock() = Some(Liveness::new(self.options, self.clock.now()));
             tracing::info!(term, "this broker is the controller");
             tokio::select! {
-                () = self.lead(term) => {}
+                () = self.run_term(term) => {}
                 _ = quorum.wait_for(|view| !view.is_leader || view.term != term) => {}
             }
             *self.receiver.liveness.lock() = None;
@@ -93,14 +93,14 @@ impl Controller {
     }
 
     /// Runs steps until one reports that the term has ended.
-    async fn lead(&mut self, term: u64) {
-        while let Ok(pause) = self.step(term).await {
+    async fn run_term(&mut self, term: u64) {
+        while let Ok(delay) = self.step(term).await {
             tokio::select! {
-                () = tokio::time::sleep(pause) => {}
-                () = self.receiver.news.notified() => {}
-                (broker, epoch) = self.closed() => {
+                () = tokio::time::sleep(delay) => {}
+                () = self.receiver.changed.notified() => {}
+                (broker, epoch) = self.wait_for_closed_port() => {
                     if let Some(liveness) = self.receiver.liveness.lock().as_mut() {
-                        liveness.closed(broker, epoch);
+                        liveness.record_port_closed(broker, epoch);
                     }
                 }
             }
@@ -108,39 +108,39 @@ impl Controller {
     }
 
     /// Resolves with the first suspect broker whose port refuses connections.
-    async fn closed(&self) -> (BrokerId, BrokerEpoch) {
+    async fn wait_for_closed_port(&self) -> (BrokerId, BrokerEpoch) {
         let image = self.metadata.image();
         // Never probe this broker: its advertised address may not be reachable from here.
-        let own = self.metadata.quorum().borrow().leader;
-        let doubtful = {
+        let own_id = self.metadata.quorum().borrow().leader;
+        let suspects = {
             let liveness = self.receiver.liveness.lock();
-            liveness.as_ref().map_or_else(Vec::new, |liveness| liveness.doubtful(&image, self.clock.now()))
+            liveness.as_ref().map_or_else(Vec::new, |liveness| liveness.suspects(&image, self.clock.now()))
         };
-        let others = doubtful.into_iter().filter(|(broker, _)| Some(*broker) != own);
-        let knocks = others.filter_map(|(broker, epoch)| {
+        let others = suspects.into_iter().filter(|(broker, _)| Some(*broker) != own_id);
+        let probes = others.filter_map(|(broker, epoch)| {
             let transport = self.transport.as_ref()?;
             let address = image.broker(broker)?.endpoints.internal.as_ref()?;
             Some(Box::pin(async move {
-                while !transport.is_closed(address).await {
-                    tokio::time::sleep(KNOCK_EVERY).await;
+                while !transport.is_port_closed(address).await {
+                    tokio::time::sleep(PROBE_INTERVAL).await;
                 }
                 (broker, epoch)
             }))
         });
-        let knocks: Vec<_> = knocks.collect();
-        if knocks.is_empty() {
+        let probes: Vec<_> = probes.collect();
+        if probes.is_empty() {
             return std::future::pending().await;
         }
-        select_all(knocks).await.0
+        select_all(probes).await.0
     }
 
     /// Proposes the commands that are due, and returns the delay until the next step. Fails if another broker may be
     /// the controller.
     async fn step(&mut self, term: u64) -> Result<Duration, ()> {
         let image = self.metadata.image();
-        let (commands, pause) = self.plan(&image);
+        let (commands, delay) = self.plan(&image);
         if commands.is_empty() {
-            return Ok(pause);
+            return Ok(delay);
         }
         // The image may be stale. Commands planned from a stale image are rejected by their epoch checks.
         if self.metadata.confirm_leadership().await.ok() != Some(term) {
@@ -148,13 +148,13 @@ impl Controller {
         }
         // Missing heartbeats may mean that this broker is the unreachable one.
         let fences = commands.iter().any(|command| matches!(command, Command::FenceBroker { .. }));
-        if fences && self.metadata.step_aside_if_unreachable(term).await {
+        if fences && self.metadata.step_down_if_unreachable(term).await {
             return Err(());
         }
-        commands.iter().for_each(tell);
+        commands.iter().for_each(log_command);
         // Propose all at once, so that a broker failure in the meantime is not detected late.
         let outcomes = self.metadata.propose_in_term(term, &commands).await;
-        let mut pause = Duration::ZERO;
+        let mut delay = Duration::ZERO;
         for error in outcomes.into_iter().filter_map(Result::err) {
             match error {
                 ProposeError::Deposed => return Err(()),
@@ -164,20 +164,20 @@ impl Controller {
                 }
                 error => tracing::warn!("a controller command failed, retrying: {error}"),
             }
-            pause = RETRY_AFTER;
+            delay = RETRY_DELAY;
         }
-        Ok(pause)
+        Ok(delay)
     }
 
     /// Returns the commands that are due, and how long to wait if there are none.
     fn plan(&mut self, image: &ClusterState) -> (Vec<Command>, Duration) {
         let (now, voters) = (self.clock.now(), self.metadata.voter_ids());
         let mut guard = self.receiver.liveness.lock();
-        let Some(liveness) = guard.as_mut() else { return (Vec::new(), RETRY_AFTER) };
-        liveness.look(image, now);
+        let Some(liveness) = guard.as_mut() else { return (Vec::new(), RETRY_DELAY) };
+        liveness.poll(image, now);
         let mut commands = plan_brokers(image, liveness, now);
-        if commands.is_empty() && now.since(self.reviewed) >= REVIEW_EVERY {
-            self.reviewed = now;
+        if commands.is_empty() && now.since(self.last_review) >= REVIEW_INTERVAL {
+            self.last_review = now;
             commands = plan_partitions(image, liveness, now);
             liveness.record_planned(image, &commands, now);
         }
@@ -185,14 +185,14 @@ impl Controller {
             // First, so that a new cluster is at its level by the time its last broker is unfenced.
             commands.insert(0, raise);
         }
-        let look_every = liveness.look_every();
-        let until = liveness.next_expiry(image).map_or(look_every, |expiry| expiry.since(now));
-        (commands, until.clamp(Duration::from_millis(1), look_every))
+        let poll_interval = liveness.poll_interval();
+        let until = liveness.next_expiry(image).map_or(poll_interval, |expiry| expiry.since(now));
+        (commands, until.clamp(Duration::from_millis(1), poll_interval))
     }
 }
 
 /// Logs the commands that matter to operators.
-fn tell(command: &Command) {
+fn log_command(command: &Command) {
     match command {
         Command::FenceBroker { broker, epoch } => {
             tracing::warn!(%broker, %epoch, "fencing an unresponsive broker; its leaderships move to other brokers");

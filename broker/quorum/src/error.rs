@@ -26,7 +26,7 @@ pub enum MembershipError {
     NotLeader,
     /// The change is not possible in the quorum's current state. The text gives the reason.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     /// The change started but was not seen to complete. Check the quorum view.
     #[error("outcome unknown: {0}")]
     Unknown(String),

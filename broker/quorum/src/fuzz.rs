@@ -1,7 +1,7 @@
 //! Entry points for fuzz targets and property tests. Each takes arbitrary bytes, must not panic, checks that decoded
 //! values survive a round trip, and returns whether anything decoded.
 
-use crate::{raft::LogPoint, snapshot};
+use crate::{raft::LogPosition, snapshot};
 use cairn_base::levels::FeatureLevel;
 use cairn_metadata::{ClusterState, Command};
 
@@ -9,10 +9,10 @@ use cairn_metadata::{ClusterState, Command};
 pub fn metadata_snapshot(data: &[u8]) -> bool {
     let mut decoded = false;
     let json = data.get(snapshot::HEADER_BYTES..).unwrap_or_default();
-    let reframed = (1..=snapshot::SNAPSHOT_FORMAT).map(|format| snapshot::file_of(format, json));
-    for file in reframed.chain([data.to_vec(), snapshot::file_of(1, data)]) {
+    let reframed = (1..=snapshot::SNAPSHOT_FORMAT).map(|format| snapshot::frame_file(format, json));
+    for file in reframed.chain([data.to_vec(), snapshot::frame_file(1, data)]) {
         if let Ok((state, log)) = snapshot::decode(&file) {
-            comes_back(&state, log.as_ref());
+            assert_round_trip(&state, log.as_ref());
             decoded = true;
         }
     }
@@ -22,19 +22,19 @@ pub fn metadata_snapshot(data: &[u8]) -> bool {
 /// Decodes the bytes as a logged command and applies it. If it is accepted, the resulting state must be storable.
 pub fn metadata_command(data: &[u8]) -> bool {
     let Ok(command) = Command::decode(data) else { return false };
-    let again = Command::decode(&command.encode(FeatureLevel::LATEST));
-    assert_eq!(again.ok().as_ref(), Some(&command), "a command survives a round trip");
+    let round_tripped = Command::decode(&command.encode(FeatureLevel::LATEST));
+    assert_eq!(round_tripped.ok().as_ref(), Some(&command), "a command survives a round trip");
     let mut state = sample_state();
     let index = state.index.next();
     if state.apply(index, &command).is_ok() {
-        comes_back(&state, None);
+        assert_round_trip(&state, None);
     }
     true
 }
 
 /// Returns a seed snapshot with a broker, a topic and a deleted topic, for tests to mutate.
 pub fn sample_snapshot() -> Vec<u8> {
-    snapshot::file_of(1, SAMPLE.as_bytes())
+    snapshot::frame_file(1, SAMPLE.as_bytes())
 }
 
 const SAMPLE: &str = r#"{
@@ -63,11 +63,11 @@ const SAMPLE: &str = r#"{
 fn sample_state() -> ClusterState {
     match snapshot::decode(&sample_snapshot()) {
         Ok((state, _)) => state,
-        Err(problem) => panic!("the sample is a state: {problem:?}"),
+        Err(error) => panic!("the sample is a state: {error:?}"),
     }
 }
 
-fn comes_back(state: &ClusterState, log: Option<&LogPoint>) {
-    let again = snapshot::decode(&snapshot::encode(state, log));
-    assert_eq!(again, Ok((state.clone(), log.cloned())), "a state survives a round trip");
+fn assert_round_trip(state: &ClusterState, log: Option<&LogPosition>) {
+    let round_tripped = snapshot::decode(&snapshot::encode(state, log));
+    assert_eq!(round_tripped, Ok((state.clone(), log.cloned())), "a state survives a round trip");
 }

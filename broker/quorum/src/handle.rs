@@ -2,10 +2,10 @@
 //! is implemented in `quorum/`.
 
 use crate::{
-    BoxStream, ConversationKind, ConversationServer, LeadershipError, MembershipError, MetadataError,
+    BoxStream, LeadershipError, MembershipError, MetadataError, PeerStreamKind, PeerStreamServer,
     PeerTransport, QuorumLoss, QuorumView, Voter,
-    peer_stream::{Conversation, Servers},
-    raft::{self, Proposal, RollCall, Shared, Started, Taken},
+    peer_stream::{PeerStream, Servers},
+    raft::{self, AcceptedMessages, Proposal, QuorumHealth, Shared, Started},
 };
 use bytes::Bytes;
 use cairn_base::{
@@ -42,7 +42,7 @@ pub struct MetadataOptions {
     /// A snapshot is also written once the log reaches this size.
     pub snapshot_after_bytes: u64,
     /// With several voters, the number of entries kept from before a snapshot, for followers that lag slightly.
-    pub kept_entries: u64,
+    pub retained_entries: u64,
     /// Voters start an election after one to two times this long without contact with a leader. Should be several times
     /// the worst sync latency of the metadata disk.
     pub election_timeout: Duration,
@@ -63,7 +63,7 @@ impl Default for MetadataOptions {
             proposals_max: 16_384,
             snapshot_after_commands: 10_000,
             snapshot_after_bytes: 16 << 20,
-            kept_entries: 1000,
+            retained_entries: 1000,
             election_timeout: Duration::from_secs(1),
             session_timeout: Duration::from_secs(2),
             proposal_timeout: Duration::from_secs(10),
@@ -104,11 +104,11 @@ pub struct Handle {
 
 struct Inner {
     shared: Arc<Shared>,
-    taken: Taken,
+    accepted: AcceptedMessages,
     failures: watch::Receiver<Option<MetadataFailure>>,
     closed: AtomicBool,
     /// Sending on this, or dropping it, stops the thread.
-    closing: Mutex<Option<oneshot::Sender<()>>>,
+    close_sender: Mutex<Option<oneshot::Sender<()>>>,
     thread: Mutex<Option<JoinHandle<()>>>,
     servers: Servers,
 }
@@ -127,7 +127,7 @@ impl std::fmt::Debug for Handle {
     }
 }
 
-type Answered = oneshot::Receiver<Result<Committed, ProposeError>>;
+type OutcomeReceiver = oneshot::Receiver<Result<Committed, ProposeError>>;
 
 impl Handle {
     /// Opens the metadata. Blocking. A single broker then has its complete state. In a cluster, the broker has its last
@@ -137,14 +137,14 @@ impl Handle {
     /// # Errors
     /// Damage, a newer format or a disk failure. Each names the file, and nothing was changed.
     pub fn open(setup: MetadataSetup) -> Result<Self, MetadataError> {
-        let (failures, failures_seen) = watch::channel(None);
-        let Started { shared, closing, thread } = raft::start(setup, failures)?;
+        let (failures, failure_receiver) = watch::channel(None);
+        let Started { shared, close_sender, thread } = raft::start(setup, failures)?;
         let inner = Inner {
             shared,
-            taken: Taken::default(),
-            failures: failures_seen,
+            accepted: AcceptedMessages::default(),
+            failures: failure_receiver,
             closed: AtomicBool::new(false),
-            closing: Mutex::new(Some(closing)),
+            close_sender: Mutex::new(Some(close_sender)),
             thread: Mutex::new(Some(thread)),
             servers: Servers::default(),
         };
@@ -153,12 +153,12 @@ impl Handle {
 
     /// Returns the current state. Everything in it is committed.
     pub fn image(&self) -> Arc<ClusterState> {
-        self.inner.shared.audience.images.borrow().clone()
+        self.inner.shared.publisher.images.borrow().clone()
     }
 
     /// Watches the state.
     pub fn watch(&self) -> watch::Receiver<Arc<ClusterState>> {
-        self.inner.shared.audience.images.subscribe()
+        self.inner.shared.publisher.images.subscribe()
     }
 
     /// Watches this broker's view of the quorum. The view may be stale, so never act on it alone: see [`QuorumView`].
@@ -182,17 +182,17 @@ impl Handle {
     }
 
     /// Records that the voter did not respond at this address.
-    pub(crate) fn pass_over(&self, voter: &Voter, address: &str) {
-        self.inner.shared.network.pass_over(voter, address);
+    pub(crate) fn mark_address_failed(&self, voter: &Voter, address: &str) {
+        self.inner.shared.network.mark_address_failed(voter, address);
     }
 
     /// Returns `Some` if this broker has lost contact with the quorum. Its image and view are then the last known ones.
     pub async fn quorum_loss(&self) -> Option<QuorumLoss> {
-        raft::loss(&self.inner.shared).await
+        raft::diagnose_loss(&self.inner.shared).await
     }
 
     /// Contacts every voter to find out whether the quorum works right now. Takes about one election timeout at most.
-    pub async fn roll_call(&self) -> RollCall {
+    pub async fn quorum_health(&self) -> QuorumHealth {
         raft::roll_call(&self.inner.shared).await
     }
 
@@ -207,8 +207,8 @@ impl Handle {
     }
 
     /// Whether this broker is in contact with a working quorum, judged from local state only.
-    pub fn hears_quorum(&self) -> bool {
-        raft::silence(&self.inner.shared).is_none()
+    pub fn has_quorum_contact(&self) -> bool {
+        raft::time_without_contact(&self.inner.shared).is_none()
     }
 
     /// Confirms with a majority of voters that this broker still leads, and returns the term. The image then contains
@@ -221,8 +221,8 @@ impl Handle {
     }
 
     /// Gives up this term's leadership if a majority of voters cannot connect to this broker. Returns whether it did.
-    pub(crate) async fn step_aside_if_unreachable(&self, term: u64) -> bool {
-        raft::step_aside_if_unreachable(&self.inner.shared, term).await
+    pub(crate) async fn step_down_if_unreachable(&self, term: u64) -> bool {
+        raft::step_down_if_unreachable(&self.inner.shared, term).await
     }
 
     /// Adds a voter, replacing any voter with the same id. Only on the leader.
@@ -250,33 +250,33 @@ impl Handle {
         if self.inner.closed.load(Ordering::Acquire) {
             return Err("this broker is shutting down".into());
         }
-        raft::answer(&self.inner.shared, &self.inner.taken, message).await
+        raft::handle_request(&self.inner.shared, &self.inner.accepted, message).await
     }
 
-    /// Serves a stream opened by another broker's [`PeerTransport::converse`]. The first message selects its kind.
-    pub fn serve_conversation(&self, incoming: BoxStream<Bytes>) -> BoxStream<Result<Bytes, String>> {
+    /// Serves a stream opened by another broker's [`PeerTransport::serve_stream`]. The first message selects its kind.
+    pub fn serve_peer_stream(&self, incoming: BoxStream<Bytes>) -> BoxStream<Result<Bytes, String>> {
         let (shared, servers) = (Arc::clone(&self.inner.shared), Arc::clone(&self.inner.servers));
-        let begin = move |first: Bytes, incoming| match ConversationKind::split(first) {
-            Some((ConversationKind::Follow, opening)) => raft::feed(&shared, opening),
-            Some((kind, opening)) => {
+        let start = move |first: Bytes, incoming| match PeerStreamKind::split(first) {
+            Some((PeerStreamKind::Follow, body)) => raft::feed(&shared, body),
+            Some((kind, body)) => {
                 let server = servers
                     .lock()
                     .iter()
                     .find(|(known, _)| *known == kind)
                     .map(|(_, server)| Arc::clone(server));
                 match server {
-                    Some(server) => server.converse(opening, incoming),
-                    None => refused("this broker does not serve this stream kind yet"),
+                    Some(server) => server.serve_stream(body, incoming),
+                    None => rejection_stream("this broker does not serve this stream kind yet"),
                 }
             }
-            None => refused("this build does not know this stream kind"),
+            None => rejection_stream("this build does not know this stream kind"),
         };
-        Box::pin(Conversation::Silent(Some((incoming, Box::new(begin)))))
+        Box::pin(PeerStream::AwaitingFirstMessage(Some((incoming, Box::new(start)))))
     }
 
     /// Registers the server for a stream kind that the metadata log does not serve itself (heartbeats to the
     /// controller). Replaces any earlier server for that kind.
-    pub fn answer_conversations(&self, kind: ConversationKind, server: Arc<dyn ConversationServer>) {
+    pub fn register_stream_server(&self, kind: PeerStreamKind, server: Arc<dyn PeerStreamServer>) {
         let mut servers = self.inner.servers.lock();
         servers.retain(|(known, _)| *known != kind);
         servers.push((kind, server));
@@ -294,8 +294,8 @@ impl Handle {
     /// The proposal was rejected or failed; each variant says whether the state may have changed. Dropping the future
     /// does not withdraw the proposal.
     pub async fn propose(&self, command: Command) -> Result<Committed, ProposeError> {
-        let answered = self.send(&command, None)?;
-        answered.await.unwrap_or_else(|_| Err(self.unanswered()))
+        let receiver = self.send(&command, None)?;
+        receiver.await.unwrap_or_else(|_| Err(self.closed_error()))
     }
 
     /// The blocking version of [`Handle::propose`].
@@ -303,8 +303,8 @@ impl Handle {
     /// # Errors
     /// As for `propose`.
     pub fn propose_blocking(&self, command: Command) -> Result<Committed, ProposeError> {
-        let answered = self.send(&command, None)?;
-        answered.blocking_recv().unwrap_or_else(|_| Err(self.unanswered()))
+        let receiver = self.send(&command, None)?;
+        receiver.blocking_recv().unwrap_or_else(|_| Err(self.closed_error()))
     }
 
     /// Proposes several commands in order, as [`Handle::propose`] does. They share syncs.
@@ -312,7 +312,7 @@ impl Handle {
     /// # Errors
     /// As for `propose`, per command.
     pub async fn propose_all(&self, commands: &[Command]) -> Vec<Result<Committed, ProposeError>> {
-        self.propose_together(None, commands).await
+        self.propose_batch(None, commands).await
     }
 
     /// Like [`Handle::propose_all`], for the controller: a command applies only if this broker leads the quorum in
@@ -325,26 +325,26 @@ impl Handle {
         term: u64,
         commands: &[Command],
     ) -> Vec<Result<Committed, ProposeError>> {
-        self.propose_together(Some(term), commands).await
+        self.propose_batch(Some(term), commands).await
     }
 
-    async fn propose_together(
+    async fn propose_batch(
         &self,
-        only_in: Option<u64>,
+        required_term: Option<u64>,
         commands: &[Command],
     ) -> Vec<Result<Committed, ProposeError>> {
-        let sent: Vec<_> = commands.iter().map(|command| self.send(command, only_in)).collect();
+        let sent: Vec<_> = commands.iter().map(|command| self.send(command, required_term)).collect();
         let mut outcomes = Vec::with_capacity(sent.len());
-        for one in sent {
-            outcomes.push(match one {
-                Ok(answered) => answered.await.unwrap_or_else(|_| Err(self.unanswered())),
+        for submitted in sent {
+            outcomes.push(match submitted {
+                Ok(receiver) => receiver.await.unwrap_or_else(|_| Err(self.closed_error())),
                 Err(error) => Err(error),
             });
         }
         outcomes
     }
 
-    fn send(&self, command: &Command, only_in: Option<u64>) -> Result<Answered, ProposeError> {
+    fn send(&self, command: &Command, required_term: Option<u64>) -> Result<OutcomeReceiver, ProposeError> {
         let Inner { shared, failures, closed, .. } = &*self.inner;
         if closed.load(Ordering::Acquire) {
             return Err(ProposeError::Closed);
@@ -357,18 +357,18 @@ impl Handle {
             return Err(ProposeError::TooLarge { bytes: bytes.len(), bytes_max: COMMAND_BYTES_MAX });
         }
         let deadline = Monotonic(shared.clock.now().0.saturating_add(shared.options.proposal_timeout));
-        let (answer, answered) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         shared
-            .audience
+            .publisher
             .proposals
             .lock()
-            .add(Proposal { command: bytes.into(), only_in, deadline }, answer)?;
-        shared.audience.errands.notify_one();
-        Ok(answered)
+            .add(Proposal { command: bytes.into(), required_term, deadline }, sender)?;
+        shared.publisher.forwarder_waker.notify_one();
+        Ok(receiver)
     }
 
     /// The error for a proposal that was pending when the thread exited, or that arrived after `close`.
-    fn unanswered(&self) -> ProposeError {
+    fn closed_error(&self) -> ProposeError {
         let failure = self.inner.failures.borrow().clone();
         match failure {
             Some(failure) => ProposeError::OutcomeUnknown(failure),
@@ -384,7 +384,7 @@ impl Handle {
     /// The metadata failed, now or earlier, so the shutdown was not clean.
     pub fn close(&self) -> Result<(), MetadataFailure> {
         self.inner.closed.store(true, Ordering::Release);
-        drop(self.inner.closing.lock().take());
+        drop(self.inner.close_sender.lock().take());
         let thread = self.inner.thread.lock().take();
         if thread.is_some_and(|thread| thread.join().is_err()) {
             return Err(MetadataFailure::Log("the metadata thread ended".into()));
@@ -396,8 +396,8 @@ impl Handle {
     }
 }
 
-fn refused(why: &str) -> BoxStream<Result<Bytes, String>> {
-    Box::pin(tokio_stream::once(Err(why.to_string())))
+fn rejection_stream(reason: &str) -> BoxStream<Result<Bytes, String>> {
+    Box::pin(tokio_stream::once(Err(reason.to_string())))
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 /// The controller's response to a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct HeartbeatAnswer {
+pub(crate) struct HeartbeatResponse {
     /// All live brokers have applied the metadata up to this index.
     pub(crate) applied_everywhere: MetadataIndex,
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// The delay between attempts.
-const RETRY_AFTER: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// A registration that was accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,8 +54,8 @@ pub enum JoinError {
     Propose(#[from] ProposeError),
 }
 
-/// Registers the broker, and forms the cluster if none exists. `known` is the data directory's cluster id, and `new` is
-/// a random id for a new cluster. Retries transient errors until `patience` expires; a retry keeps the same epoch.
+/// Registers the broker, and forms the cluster if none exists. `known` is the data directory's cluster id, and `new_cluster` is
+/// a random id for a new cluster. Retries transient errors until `max_wait` expires; a retry keeps the same epoch.
 ///
 /// # Errors
 /// See [`JoinError`].
@@ -63,36 +63,36 @@ pub async fn join(
     metadata: &Handle,
     registration: Registration,
     known: Option<ClusterId>,
-    new: ClusterId,
-    patience: Duration,
+    new_cluster: ClusterId,
+    max_wait: Duration,
 ) -> Result<Joined, JoinError> {
     if let Some(known) = known {
-        compare_cluster(metadata, known, patience).await?;
-        compare_generation(metadata, registration.disk_epoch, patience).await?;
+        check_cluster_id(metadata, known, max_wait).await?;
+        check_generation(metadata, registration.disk_epoch, max_wait).await?;
     }
-    let attempt = || try_to_join(metadata, registration.clone(), known.is_none(), new);
-    let registered = match repeat(attempt, patience).await {
+    let attempt = || try_to_join(metadata, registration.clone(), known.is_none(), new_cluster);
+    let registered = match retry(attempt, max_wait).await {
         // The quorum may have only just formed. Give it a full timeout to detect that the other process has exited.
-        Err(ProposeError::Rejected(Rejection::SessionActive { .. })) => repeat(attempt, patience).await,
+        Err(ProposeError::Rejected(Rejection::SessionActive { .. })) => retry(attempt, max_wait).await,
         registered => registered,
     };
     let committed = registered?;
     let Outcome::Registered { epoch } = committed.outcome else {
         unreachable!("a registration was answered with {:?}", committed.outcome)
     };
-    Ok(Joined { cluster: metadata.image().cluster.unwrap_or(new), epoch })
+    Ok(Joined { cluster: metadata.image().cluster.unwrap_or(new_cluster), epoch })
 }
 
 /// Checks the cluster id before registering, because a different cluster may have a broker with the same id.
-async fn compare_cluster(metadata: &Handle, known: ClusterId, patience: Duration) -> Result<(), JoinError> {
+async fn check_cluster_id(metadata: &Handle, known: ClusterId, max_wait: Duration) -> Result<(), JoinError> {
     if metadata.image().cluster.is_none() {
         // The image may just be stale. Propose a no-op: whatever the response, the image has caught up by then.
-        let asked = repeat(|| metadata.propose(Command::AllocateProducerIds { count: 0 }), patience).await;
-        match asked {
+        let probed = retry(|| metadata.propose(Command::AllocateProducerIds { count: 0 }), max_wait).await;
+        match probed {
             Err(ProposeError::Rejected(Rejection::NotFormed)) => {
                 return Err(JoinError::MetadataLost { known });
             }
-            asked => asked?,
+            probed => probed?,
         };
     }
     match metadata.image().cluster.filter(|found| *found != known) {
@@ -102,15 +102,15 @@ async fn compare_cluster(metadata: &Handle, known: ClusterId, patience: Duration
 }
 
 /// A broker of a recovered cluster must not register with old voters that have formed a quorum again.
-async fn compare_generation(
+async fn check_generation(
     metadata: &Handle,
     disk_epoch: Option<BrokerEpoch>,
-    patience: Duration,
+    max_wait: Duration,
 ) -> Result<(), JoinError> {
     let known = Generation::of(disk_epoch.map_or(0, BrokerEpoch::get));
     let mut images = metadata.watch();
     // The first image may come from a single stale voter. A timeout is handled below.
-    let _ = timeout(patience, images.wait_for(|image| Generation::of(image.index.get()) >= known)).await;
+    let _ = timeout(max_wait, images.wait_for(|image| Generation::of(image.index.get()) >= known)).await;
     match Generation::of(metadata.image().index.get()) {
         found if found < known => Err(JoinError::OlderQuorum { known, found }),
         _ => Ok(()),
@@ -121,14 +121,14 @@ async fn try_to_join(
     metadata: &Handle,
     mut registration: Registration,
     may_form: bool,
-    new: ClusterId,
+    new_cluster: ClusterId,
 ) -> Result<Committed, ProposeError> {
     let known = metadata.image().broker(registration.broker).map(|record| record.epoch);
     registration.follows = Some(known.unwrap_or(BrokerEpoch(0)));
     if metadata.image().cluster.is_some() || !may_form {
         return register(metadata, registration).await;
     }
-    let form = metadata.propose(Command::FormCluster { cluster: new });
+    let form = metadata.propose(Command::FormCluster { cluster: new_cluster });
     // Propose both in this order without waiting in between, so that they share a sync.
     let (formed, registered) = tokio::join!(biased; form, register(metadata, registration.clone()));
     match (formed, registered) {
@@ -151,7 +151,7 @@ async fn register(metadata: &Handle, mut registration: Registration) -> Result<C
             }
             // The cluster's level is higher than this broker's image showed. The image has caught up with the rejection.
             Err(ProposeError::Rejected(_)) if registration.level_max != level_max() => {}
-            answer => return answer,
+            result => return result,
         }
     }
 }
@@ -160,80 +160,81 @@ async fn register(metadata: &Handle, mut registration: Registration) -> Result<C
 /// controller unfences the broker when its heartbeats show that it has applied its registration.
 ///
 /// # Errors
-/// The proposal was rejected, or did not succeed within `patience`.
-pub async fn enter(
+/// The proposal was rejected, or did not succeed within `max_wait`.
+pub async fn unfence_if_single_broker(
     metadata: &Handle,
     broker: BrokerId,
     epoch: BrokerEpoch,
-    patience: Duration,
+    max_wait: Duration,
 ) -> Result<(), ProposeError> {
     if metadata.image().brokers.len() > 1 {
         return Ok(());
     }
-    repeat(|| metadata.propose(Command::UnfenceBroker { broker, epoch }), patience).await.map(|_| ())
+    retry(|| metadata.propose(Command::UnfenceBroker { broker, epoch }), max_wait).await.map(|_| ())
 }
 
 /// Performs a controlled shutdown: returns once other brokers lead this broker's partitions and all brokers know it.
 /// Clients can then be redirected and the process may exit. Does nothing for a single broker.
 ///
 /// # Errors
-/// The handover was rejected or did not finish within `patience`. Clients will see the exit as a crash.
-pub async fn drain(
+/// The handover was rejected or did not finish within `max_wait`. Clients will see the exit as a crash.
+pub async fn controlled_shutdown(
     metadata: &Handle,
     heartbeats: &Heartbeats,
     broker: BrokerId,
     epoch: BrokerEpoch,
-    patience: Duration,
-) -> Result<(), DrainError> {
+    max_wait: Duration,
+) -> Result<(), ControlledShutdownError> {
     if metadata.image().brokers.len() < 2 {
         return Ok(());
     }
-    let leave = async {
-        let begun = repeat(|| metadata.propose(Command::BeginShutdown { broker, epoch }), patience).await?;
+    let handover = async {
+        let committed =
+            retry(|| metadata.propose(Command::BeginShutdown { broker, epoch }), max_wait).await?;
         let mut applied = heartbeats.applied_everywhere();
-        match applied.wait_for(|applied| *applied >= begun.index).await {
+        match applied.wait_for(|applied| *applied >= committed.index).await {
             Ok(_) => Ok(()),
-            Err(_) => Err(DrainError::NotEverywhere),
+            Err(_) => Err(ControlledShutdownError::Unconfirmed),
         }
     };
-    timeout(patience, leave).await.unwrap_or(Err(DrainError::NotEverywhere))
+    timeout(max_wait, handover).await.unwrap_or(Err(ControlledShutdownError::Unconfirmed))
 }
 
 /// Why a controlled shutdown did not complete.
 #[derive(Clone, Debug, thiserror::Error)]
-pub enum DrainError {
+pub enum ControlledShutdownError {
     /// The shutdown could not be started.
     #[error(transparent)]
     Propose(#[from] ProposeError),
     /// Leadership has moved, but not every broker has confirmed that it applied the change.
     #[error("not every broker confirmed the new leaders in time")]
-    NotEverywhere,
+    Unconfirmed,
 }
 
-/// Retries until the attempt succeeds, fails permanently, or `patience` expires.
-async fn repeat<F: Future<Output = Result<Committed, ProposeError>>>(
+/// Retries until the attempt succeeds, fails permanently, or `max_wait` expires.
+async fn retry<F: Future<Output = Result<Committed, ProposeError>>>(
     attempt: impl Fn() -> F,
-    patience: Duration,
+    max_wait: Duration,
 ) -> Result<Committed, ProposeError> {
     let mut last = ProposeError::Unanswered;
     let attempts = async {
         loop {
             match attempt().await {
-                Err(error) if may_succeed_later(&error) => {
+                Err(error) if is_retryable(&error) => {
                     tracing::debug!("proposing again: {error}");
                     last = error;
                 }
                 result => return result,
             }
-            sleep(RETRY_AFTER).await;
+            sleep(RETRY_DELAY).await;
         }
     };
-    let result = timeout(patience, attempts).await;
+    let result = timeout(max_wait, attempts).await;
     result.unwrap_or(Err(last))
 }
 
 /// Includes unknown outcomes, because these commands are idempotent.
-fn may_succeed_later(error: &ProposeError) -> bool {
+fn is_retryable(error: &ProposeError) -> bool {
     match error {
         ProposeError::Rejected(rejection) => matches!(rejection, Rejection::SessionActive { .. }),
         ProposeError::Unanswered => true,

@@ -14,16 +14,16 @@ use tokio_stream::Stream;
 /// The kind of a peer stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub enum ConversationKind {
+pub enum PeerStreamKind {
     /// A broker outside the quorum follows the committed metadata.
     Follow = 1,
     /// A broker sends heartbeats to the controller.
     Heartbeats = 2,
 }
 
-impl ConversationKind {
+impl PeerStreamKind {
     /// Builds the first message of a stream of this kind.
-    pub fn opening(self, body: &[u8]) -> Bytes {
+    pub fn first_message(self, body: &[u8]) -> Bytes {
         let mut message = BytesMut::with_capacity(1 + body.len());
         message.put_u8(self as u8);
         message.put_slice(body);
@@ -42,41 +42,45 @@ impl ConversationKind {
 }
 
 /// Serves peer streams of one kind.
-pub trait ConversationServer: Send + Sync + 'static {
-    /// `opening` is the first message without its kind byte, and `incoming` yields the later messages. The peer stream
+pub trait PeerStreamServer: Send + Sync + 'static {
+    /// `first_message` is the first message without its kind byte, and `incoming` yields the later messages. The peer stream
     /// ends when either direction does; an `Err` ends it and sends the reason to the peer.
-    fn converse(&self, opening: Bytes, incoming: BoxStream<Bytes>) -> BoxStream<Result<Bytes, String>>;
+    fn serve_stream(
+        &self,
+        first_message: Bytes,
+        incoming: BoxStream<Bytes>,
+    ) -> BoxStream<Result<Bytes, String>>;
 }
 
 /// The registered server for each kind.
-pub(crate) type Servers = Arc<Mutex<Vec<(ConversationKind, Arc<dyn ConversationServer>)>>>;
+pub(crate) type Servers = Arc<Mutex<Vec<(PeerStreamKind, Arc<dyn PeerStreamServer>)>>>;
 /// Creates the response stream once the first message has arrived.
-type Begin = Box<dyn FnOnce(Bytes, BoxStream<Bytes>) -> BoxStream<Result<Bytes, String>> + Send>;
+type StartResponse = Box<dyn FnOnce(Bytes, BoxStream<Bytes>) -> BoxStream<Result<Bytes, String>> + Send>;
 
 /// The server side of a peer stream: waits for the first message, then delegates to the server for its kind.
-pub(crate) enum Conversation {
+pub(crate) enum PeerStream {
     /// No message has arrived yet.
-    Silent(Option<(BoxStream<Bytes>, Begin)>),
+    AwaitingFirstMessage(Option<(BoxStream<Bytes>, StartResponse)>),
     /// A server is responding.
-    Answered(BoxStream<Result<Bytes, String>>),
+    Responding(BoxStream<Result<Bytes, String>>),
 }
 
-impl Stream for Conversation {
+impl Stream for PeerStream {
     type Item = Result<Bytes, String>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         loop {
             match &mut *self {
-                Self::Answered(answers) => return answers.as_mut().poll_next(context),
-                Self::Silent(waiting) => {
-                    let Some((mut incoming, begin)) = waiting.take() else { return Poll::Ready(None) };
+                Self::Responding(responses) => return responses.as_mut().poll_next(context),
+                Self::AwaitingFirstMessage(waiting) => {
+                    let Some((mut incoming, start)) = waiting.take() else { return Poll::Ready(None) };
                     match incoming.as_mut().poll_next(context) {
                         Poll::Pending => {
-                            *waiting = Some((incoming, begin));
+                            *waiting = Some((incoming, start));
                             return Poll::Pending;
                         }
                         Poll::Ready(None) => return Poll::Ready(None),
-                        Poll::Ready(Some(first)) => *self = Self::Answered(begin(first, incoming)),
+                        Poll::Ready(Some(first)) => *self = Self::Responding(start(first, incoming)),
                     }
                 }
             }
@@ -85,4 +89,4 @@ impl Stream for Conversation {
 }
 
 /// The responses on a peer stream, as seen by the side that opened it.
-pub type Answers = BoxStream<Result<Bytes, TransportError>>;
+pub type ResponseStream = BoxStream<Result<Bytes, TransportError>>;

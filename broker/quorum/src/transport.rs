@@ -15,34 +15,34 @@ pub type BoxStream<T> = Pin<Box<dyn Stream<Item = T> + Send + 'static>>;
 /// which drives timers and sockets.
 pub trait PeerTransport: Send + Sync + 'static {
     /// Sends a request and returns the response from the peer's [`Handle::serve`](crate::Handle::serve). Fails if that
-    /// takes longer than `patience`.
+    /// takes longer than `timeout`.
     fn call(
         &self,
         address: &str,
         message: Bytes,
-        patience: Duration,
+        timeout: Duration,
     ) -> BoxFuture<Result<Bytes, TransportError>>;
 
     /// Opens a stream to the peer's [`Handle::serve_conversation`](crate::Handle::serve_conversation). It ends when
     /// `outgoing` is closed or the returned stream is dropped, and with an error when the connection is lost.
-    fn converse(
+    fn open_peer_stream(
         &self,
         address: &str,
         outgoing: mpsc::Receiver<Bytes>,
     ) -> BoxStream<Result<Bytes, TransportError>>;
 
-    /// Like [`PeerTransport::converse`], for bulk data that must not delay heartbeats and votes.
-    fn converse_bulk(
+    /// Like [`PeerTransport::open_peer_stream`], for bulk data that must not delay heartbeats and votes.
+    fn open_bulk_stream(
         &self,
         address: &str,
         outgoing: mpsc::Receiver<Bytes>,
     ) -> BoxStream<Result<Bytes, TransportError>> {
-        self.converse(address, outgoing)
+        self.open_peer_stream(address, outgoing)
     }
 
     /// Whether the host refuses connections to this address, which proves that the listening process has exited. No
     /// response counts as `false`.
-    fn is_closed(&self, address: &str) -> BoxFuture<bool>;
+    fn is_port_closed(&self, address: &str) -> BoxFuture<bool>;
 }
 
 /// Why a request failed.
@@ -58,7 +58,7 @@ pub enum TransportError {
     },
     /// The connection was lost or the response timed out: the message may have been delivered.
     #[error("no answer from {address}: {detail}")]
-    Unanswered {
+    NoResponse {
         /// The peer's address.
         address: String,
         /// The connection error.
@@ -66,5 +66,5 @@ pub enum TransportError {
     },
     /// The peer rejected the request, with this reason.
     #[error("refused: {0}")]
-    Refused(String),
+    Rejected(String),
 }

@@ -44,21 +44,21 @@ pub struct MetadataDamage {
     /// One entry per damaged file.
     pub problems: Vec<DamagedFile>,
     /// Whether the damage prevents a broker from starting on this directory.
-    pub refuses_start: bool,
+    pub prevents_start: bool,
 }
 
 /// Verifies both snapshot copies and the voter file. `directory` is the metadata store's directory; a missing directory
 /// counts as undamaged.
 pub fn verify(disk: &dyn Disk, directory: &Path) -> MetadataDamage {
     let mut damage = MetadataDamage::default();
-    let mut refuse = |error: MetadataError| {
+    let mut record_fatal = |error: MetadataError| {
         damage.problems.push(DamagedFile::of(error, directory));
-        damage.refuses_start = true;
+        damage.prevents_start = true;
     };
-    let voter = VoterRecord::read(disk, directory).map_err(&mut refuse).ok().flatten();
-    let found = snapshot::read(disk, directory).map_err(&mut refuse).unwrap_or_default();
-    let has_cut_log = voter.and_then(|voter| voter.purged).is_some_and(|purged| purged.index > 0);
-    damage.refuses_start |= has_cut_log && found.state.is_none();
-    damage.problems.extend(found.problems);
+    let voter = VoterRecord::read(disk, directory).map_err(&mut record_fatal).ok().flatten();
+    let copies = snapshot::read(disk, directory).map_err(&mut record_fatal).unwrap_or_default();
+    let has_purged_log = voter.and_then(|voter| voter.purged).is_some_and(|purged| purged.index > 0);
+    damage.prevents_start |= has_purged_log && copies.state.is_none();
+    damage.problems.extend(copies.problems);
     damage
 }

@@ -41,15 +41,15 @@ impl QuorumView {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumLoss {
     /// The reporting broker.
-    pub asked: BrokerId,
+    pub reporter: BrokerId,
     /// Time since its last contact with the quorum.
-    pub silent_for: Duration,
+    pub since_last_contact: Duration,
     /// Voters that do not respond to it.
-    pub silent: Vec<BrokerId>,
+    pub unresponsive: Vec<BrokerId>,
     /// Voters that respond but have an empty data directory. They cannot vote until the quorum has a leader again.
     pub empty: Vec<BrokerId>,
     /// If no broker that responds knows a cluster: why a new one cannot form.
-    pub unformed: Option<String>,
+    pub formation_blocker: Option<String>,
     /// All voters known to the reporting broker.
     pub voters: Vec<BrokerId>,
 }
@@ -57,15 +57,16 @@ pub struct QuorumLoss {
 impl QuorumLoss {
     /// Whether most voters respond and can vote.
     pub fn has_majority(&self) -> bool {
-        (self.silent.len() + self.empty.len()) * 2 < self.voters.len()
+        (self.unresponsive.len() + self.empty.len()) * 2 < self.voters.len()
     }
 
     /// Describes the problem.
     pub fn reason(&self) -> String {
-        let (asked, voters, seconds) = (self.asked, list(&self.voters), self.silent_for.as_secs());
-        if let Some(why) = &self.unformed {
+        let (reporter, voters, seconds) =
+            (self.reporter, format_ids(&self.voters), self.since_last_contact.as_secs());
+        if let Some(reason) = &self.formation_blocker {
             return format!(
-                "a new cluster forms only when all of its voters (brokers {voters}) are present: {why}"
+                "a new cluster forms only when all of its voters (brokers {voters}) are present: {reason}"
             );
         }
         if self.has_majority() {
@@ -75,13 +76,13 @@ impl QuorumLoss {
         if !self.empty.is_empty() {
             causes.push(format!(
                 "{} came back with an empty data directory and cannot vote",
-                named(&self.empty)
+                format_brokers(&self.empty)
             ));
         }
-        if !self.silent.is_empty() {
+        if !self.unresponsive.is_empty() {
             causes.push(format!(
-                "broker {asked} has had no answer from {} for {seconds} s",
-                list(&self.silent)
+                "broker {reporter} has had no answer from {} for {seconds} s",
+                format_ids(&self.unresponsive)
             ));
         }
         format!("the metadata quorum (brokers {voters}) has no majority: {}", causes.join(", and "))
@@ -90,30 +91,32 @@ impl QuorumLoss {
     /// Returns advice for the operator.
     pub fn advice(&self) -> String {
         let recover = "stop all brokers and run `cairn cluster recover --data-dir DIR` on a voter that kept its data (docs/recovery.md)";
-        if self.unformed.is_some() {
+        if self.formation_blocker.is_some() {
             return format!(
                 "Start every voter with the same --quorum. If a cluster existed and most voters lost their data, {recover}."
             );
         }
-        let what = if self.has_majority() {
+        let action = if self.has_majority() {
             "A majority responds: check that the voters can reach one another. With --log-level info,openraft=info their logs show why the election fails.".to_owned()
         } else if self.empty.len() * 2 >= self.voters.len() {
             format!("If the old directories still exist, restart these brokers on them. Otherwise {recover}.")
         } else {
             format!(
                 "Start {}, or repair the network between the brokers. If their data is lost permanently, {recover}.",
-                named(&self.silent)
+                format_brokers(&self.unresponsive)
             )
         };
-        format!("{what} Until then no partition gets another leader, and nothing can be created or changed.")
+        format!(
+            "{action} Until then no partition gets another leader, and nothing can be created or changed."
+        )
     }
 }
 
-fn named(brokers: &[BrokerId]) -> String {
-    format!("broker{} {}", if brokers.len() == 1 { "" } else { "s" }, list(brokers))
+fn format_brokers(brokers: &[BrokerId]) -> String {
+    format!("broker{} {}", if brokers.len() == 1 { "" } else { "s" }, format_ids(brokers))
 }
 
-fn list(brokers: &[BrokerId]) -> String {
+fn format_ids(brokers: &[BrokerId]) -> String {
     brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
@@ -125,24 +128,24 @@ mod tests {
     fn quorum_loss_names_missing_voters_and_gives_advice() {
         let brokers = |numbers: &[u32]| numbers.iter().copied().map(BrokerId).collect::<Vec<_>>();
         let mut loss = QuorumLoss {
-            asked: BrokerId(2),
-            silent_for: Duration::from_secs(31),
-            silent: brokers(&[3, 4]),
+            reporter: BrokerId(2),
+            since_last_contact: Duration::from_secs(31),
+            unresponsive: brokers(&[3, 4]),
             empty: Vec::new(),
-            unformed: None,
+            formation_blocker: None,
             voters: brokers(&[2, 3, 4]),
         };
         let reason = "the metadata quorum (brokers 2, 3, 4) has no majority: broker 2 has had no answer from 3, 4 for 31 s";
         assert_eq!(loss.reason(), reason);
         assert!(loss.advice().starts_with("Start brokers 3, 4, or "), "{}", loss.advice());
-        loss.silent.pop();
+        loss.unresponsive.pop();
         assert!(loss.has_majority() && loss.reason().ends_with("has had no leader for 31 s"));
 
         loss.empty = brokers(&[4]);
         let causes = "broker 4 came back with an empty data directory and cannot vote, and broker 2 has had no answer from 3";
         assert!(!loss.has_majority() && loss.reason().contains(causes), "{}", loss.reason());
         assert!(loss.advice().starts_with("Start broker 3, or "), "waiting is safe: {}", loss.advice());
-        (loss.silent, loss.empty) = (Vec::new(), brokers(&[3, 4]));
+        (loss.unresponsive, loss.empty) = (Vec::new(), brokers(&[3, 4]));
         assert!(loss.advice().contains("cairn cluster recover") && !loss.advice().contains("network"));
     }
 }

@@ -260,7 +260,7 @@ pub enum FetchError {
     #[error(
         "offsets {from} to {to} (exclusive) are corrupt on this replica, and another replica has them: retry"
     )]
-    Healing {
+    Repairing {
         /// The first corrupt offset.
         from: Offset,
         /// The first readable offset after the corrupt range.
@@ -319,7 +319,7 @@ pub enum DeleteRecordsError {
     #[error(
         "the topic keeps the newest record of each key (cleanup.policy=compact): send records without a value to delete keys, or set cleanup.policy=compact,delete"
     )]
-    KeepsNewest,
+    CompactOnly,
     /// The data directory has failed and is fenced. It is unknown whether the log start will have moved after a
     /// restart.
     #[error("{0}")]
@@ -344,7 +344,7 @@ pub enum DeleteRecordsError {
 impl DeleteRecordsError {
     /// Whether the same request may succeed later.
     pub fn retryable(&self) -> bool {
-        !matches!(self, Self::OutOfRange { .. } | Self::KeepsNewest)
+        !matches!(self, Self::OutOfRange { .. } | Self::CompactOnly)
     }
 }
 

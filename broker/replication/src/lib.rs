@@ -28,12 +28,14 @@ pub mod stream;
 pub use error::{DeleteRecordsError, FetchError, ProduceError, ReplicationError};
 pub use manager::repair::{Range, RangeRequest, RangeSource};
 pub use manager::{Replicas, feature_level::record_level};
-pub use partition::read::{OffsetAnswer, OffsetQuery, Read, ReadRequest};
+pub use partition::read::{OffsetLookup, OffsetQuery, Read, ReadRequest};
 pub use request::{Acks, FetchWaker, OnDeleted, OnProduced, ProduceRequest, Produced};
 #[cfg(feature = "planted-bugs")]
 pub use setup::ReplicationPlant;
-pub use setup::{Lanes, ReplicasOptions, ReplicasSetup};
+pub use setup::{AppendWorkers, ReplicasOptions, ReplicasSetup};
 pub use status::{PartitionStatus, ReplicasStatus};
 
 // Storage types that higher layers need, re-exported so that they do not import `storage`.
-pub use cairn_storage::{CommitDriver, ProducerFacts, RecoveryReport, Residency, StoreOptions, TailOptions};
+pub use cairn_storage::{
+    CommitDriver, ProducerInfo, RecoveryReport, Residency, StoreOptions, WriteBufferOptions,
+};

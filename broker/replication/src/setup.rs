@@ -7,7 +7,7 @@ use std::{path::PathBuf, time::Duration};
 
 /// Which threads validate and append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lanes {
+pub enum AppendWorkers {
     /// This many dedicated worker threads.
     Threads(usize),
     /// The thread that calls `produce`. For tests and simulations.
@@ -20,7 +20,7 @@ pub struct ReplicasOptions {
     /// Options of the store.
     pub store: StoreOptions,
     /// Queue capacity of one append worker. Further requests are rejected as overloaded.
-    pub lane_requests_max: usize,
+    pub worker_requests_max: usize,
     /// Maximum decompressed size of a batch. Batches are decompressed only to validate them.
     pub decompressed_bytes_max: usize,
     /// How often retention checks the logs that have records.
@@ -64,7 +64,7 @@ impl Default for ReplicasOptions {
     fn default() -> Self {
         Self {
             store: StoreOptions::default(),
-            lane_requests_max: 65_536,
+            worker_requests_max: 65_536,
             decompressed_bytes_max: 32 << 20,
             retention_interval: Duration::from_secs(30),
             lag_time: Duration::from_secs(10),
@@ -91,5 +91,5 @@ pub struct ReplicasSetup {
     /// Which thread commits the journal.
     pub driver: CommitDriver,
     /// Which threads append.
-    pub lanes: Lanes,
+    pub workers: AppendWorkers,
 }

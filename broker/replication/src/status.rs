@@ -13,7 +13,7 @@ pub struct PartitionStatus {
     pub leader_epoch: LeaderEpoch,
     /// The replicas that a leader waits for before it commits: the ISR and the proposed members. Empty on other
     /// brokers.
-    pub awaited: BrokerSet,
+    pub maximal_isr: BrokerSet,
     /// The first offset.
     pub log_start: Offset,
     /// The exclusive end of what is committed.
@@ -36,7 +36,7 @@ pub struct ReplicasStatus {
     /// How many of them this broker leads.
     pub leading: usize,
     /// Requests queued on the append workers.
-    pub lane_requests: usize,
+    pub worker_requests: usize,
     /// Batches that are appended and not yet acknowledged.
     pub parked_acks: usize,
     /// Why the directory is fenced, naming the file. Reads continue, and writes are rejected until a restart.

@@ -7,17 +7,17 @@ use std::ffi::OsString;
 
 /// The parsed command line.
 #[derive(Debug)]
-pub(super) struct Given {
+pub(super) struct Arguments {
     pub(super) config_file: Option<String>,
     pub(super) print_config: bool,
     pub(super) flags: Vec<(String, String)>,
 }
 
 /// Parses the arguments, the first of which is the program's name.
-pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Given, clap::Error> {
+pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Arguments, clap::Error> {
     let matches = command().try_get_matches_from(arguments)?;
     let flags = KEYS.iter().filter_map(|key| Some((key.name.to_owned(), flag(&matches, key)?))).collect();
-    Ok(Given {
+    Ok(Arguments {
         config_file: matches.get_one::<String>("config").cloned(),
         print_config: matches.get_flag("print-config"),
         flags,
@@ -79,27 +79,28 @@ fn argument(key: &'static Key) -> Arg {
 mod tests {
     use super::*;
 
-    fn given(arguments: &[&str]) -> Result<Given, clap::Error> {
+    fn parse_flags(arguments: &[&str]) -> Result<Arguments, clap::Error> {
         parse(std::iter::once("cairn-broker").chain(arguments.iter().copied()).map(OsString::from))
     }
 
     #[test]
     fn only_flags_that_were_given_are_returned() {
-        let flags = given(&["--listen-grpc", "off", "--insecure", "--broker-id=7"]).expect("valid").flags;
+        let flags =
+            parse_flags(&["--listen-grpc", "off", "--insecure", "--broker-id=7"]).expect("valid").flags;
         let expected = [("broker-id", "7"), ("listen-grpc", "off"), ("insecure", "true")];
         assert_eq!(flags, expected.map(|(name, value)| (name.to_owned(), value.to_owned())));
-        assert!(given(&[]).expect("valid").flags.is_empty());
+        assert!(parse_flags(&[]).expect("valid").flags.is_empty());
     }
 
     #[test]
     fn misspelled_flag_suggests_the_nearest_flag() {
-        let said = given(&["--listen-gprc", "off"]).expect_err("unknown").to_string();
-        assert!(said.contains("--listen-grpc"), "{said}");
+        let message = parse_flags(&["--listen-gprc", "off"]).expect_err("unknown").to_string();
+        assert!(message.contains("--listen-grpc"), "{message}");
     }
 
     #[test]
     fn help_lists_the_exit_codes() {
-        let said = given(&["--help"]).expect_err("help").to_string();
-        assert!(said.contains("Exit codes:") && said.contains("--listen-http"), "{said}");
+        let message = parse_flags(&["--help"]).expect_err("help").to_string();
+        assert!(message.contains("Exit codes:") && message.contains("--listen-http"), "{message}");
     }
 }

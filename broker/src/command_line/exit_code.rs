@@ -38,7 +38,7 @@ Flags override the environment, which overrides the file. --print-config shows t
 
 impl Exit {
     /// The exit code for a startup error.
-    pub(super) fn of_start(error: &StartError) -> Self {
+    pub(super) fn from_start_error(error: &StartError) -> Self {
         match error {
             StartError::Address(_) => Self::Usage,
             StartError::Bind { .. } => Self::Listener,
@@ -47,7 +47,7 @@ impl Exit {
             | StartError::Cluster(_)
             | StartError::Open(_)
             | StartError::Metadata(_) => Self::DataDirectory,
-            StartError::Register(error) if error.is_rivalry() => Self::Replaced,
+            StartError::Register(error) if error.is_duplicate_broker_id() => Self::Replaced,
             StartError::Register(_) => Self::Metadata,
             StartError::Process(_) => Self::Runtime,
         }
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn duplicate_broker_id_is_not_reported_as_a_metadata_failure() {
-        let code = |error| Exit::of_start(&StartError::Register(error));
+        let code = |error| Exit::from_start_error(&StartError::Register(error));
         assert_eq!(code(Rejection::SessionActive { broker: BrokerId(2) }.into()), Exit::Replaced);
         let rival = MetadataFailure::Rival("broker 2 is running already".into());
         assert_eq!(code(ProposeError::Failed(rival.clone())), Exit::Replaced);

@@ -5,14 +5,14 @@ use crate::node::Node;
 use std::{fmt::Write as _, io::Write as _, net::SocketAddr};
 
 /// Prints to stdout, ignoring a closed pipe.
-pub(super) fn say(text: &str) {
+pub(super) fn print(text: &str) {
     let mut stdout = std::io::stdout().lock();
     let _ = stdout.write_all(text.as_bytes());
     let _ = stdout.flush();
 }
 
 /// Prints one line to stderr. Used before tracing is initialized.
-pub(super) fn complain(text: &str) {
+pub(super) fn print_error(text: &str) {
     let _ = writeln!(std::io::stderr(), "cairn-broker: {text}");
 }
 

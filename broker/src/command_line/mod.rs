@@ -23,8 +23,8 @@ const CONFIG_FILE_BYTES_MAX: usize = 1 << 20;
 
 /// The broker's `main`. The first of `arguments` is the program name.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let given = match arguments::parse(arguments) {
-        Ok(given) => given,
+    let parsed = match arguments::parse(arguments) {
+        Ok(parsed) => parsed,
         Err(error) => {
             let exit = if error.use_stderr() { Exit::Usage } else { Exit::Clean };
             // Ignore a closed pipe.
@@ -32,15 +32,15 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
             return exit.into();
         }
     };
-    let resolved = match resolve(given.config_file.as_deref(), given.flags) {
+    let resolved = match resolve(parsed.config_file.as_deref(), parsed.flags) {
         Ok(resolved) => resolved,
         Err(error) => {
-            greeting::complain(&error.to_string());
+            greeting::print_error(&error.to_string());
             return Exit::Usage.into();
         }
     };
-    if given.print_config {
-        greeting::say(&resolved.to_toml());
+    if parsed.print_config {
+        greeting::print(&resolved.to_toml());
         return Exit::Clean.into();
     }
     serve(&resolved).into()
@@ -69,8 +69,8 @@ fn read_text(path: &str) -> Result<String, ConfigError> {
 
 fn serve(resolved: &Resolved) -> Exit {
     let config = &resolved.config;
-    if let Err(problem) = start_log(config) {
-        greeting::complain(&problem);
+    if let Err(problem) = init_tracing(config) {
+        greeting::print_error(&problem);
         return Exit::Usage;
     }
     descriptors::raise_limit();
@@ -83,7 +83,7 @@ fn serve(resolved: &Resolved) -> Exit {
     let runtime = match runtime {
         Ok(runtime) => runtime,
         Err(error) => {
-            greeting::complain(&format!("cannot start the threads that serve connections: {error}"));
+            greeting::print_error(&format!("cannot start the threads that serve connections: {error}"));
             return Exit::Runtime;
         }
     };
@@ -101,7 +101,7 @@ fn serve(resolved: &Resolved) -> Exit {
     exit
 }
 
-fn start_log(config: &Config) -> Result<(), String> {
+fn init_tracing(config: &Config) -> Result<(), String> {
     let format = match config.log_format {
         LogFormat::Text => telemetry::tracing::Format::Text,
         LogFormat::Json => telemetry::tracing::Format::Json,
@@ -112,15 +112,15 @@ fn start_log(config: &Config) -> Result<(), String> {
 async fn start_and_wait(resolved: &Resolved) -> Result<(), (Exit, String)> {
     let disk = disk().map_err(|problem| (Exit::Usage, problem))?;
     let mut signals =
-        Signals::catch(resolved.config.stop_with_stdin).map_err(|error| (Exit::Runtime, error))?;
+        Signals::install(resolved.config.stop_with_stdin).map_err(|error| (Exit::Runtime, error))?;
     let mut node = tokio::select! {
         started = Node::start_on(disk, resolved.config.clone()) => {
-            started.map_err(|error| (Exit::of_start(&error), error.to_string()))?
+            started.map_err(|error| (Exit::from_start_error(&error), error.to_string()))?
         }
         // Startup may be waiting for other brokers.
         name = signals.next() => return Err((Exit::Runtime, format!("{name}: stopped before the broker was ready"))),
     };
-    greeting::say(&greeting::ready(&node));
+    greeting::print(&greeting::ready(&node));
     tokio::select! {
         name = signals.next() => tracing::info!("{name}: shutting down"),
         failure = node.failed() => match failure {
@@ -143,10 +143,11 @@ fn disk() -> Result<SharedDisk, String> {
 
 #[cfg(feature = "planted-bugs")]
 fn disk() -> Result<SharedDisk, String> {
-    use cairn_disk::planted::{Plant, PlantedDisk};
+    use cairn_disk::planted::{DiskBug, PlantedDisk};
     let disk = OsDisk::shared();
     let Ok(name) = std::env::var("CAIRN_PLANTED_BUG") else { return Ok(disk) };
-    let plant = Plant::named(&name).ok_or_else(|| format!("CAIRN_PLANTED_BUG: there is no bug {name:?}"))?;
+    let plant =
+        DiskBug::from_name(&name).ok_or_else(|| format!("CAIRN_PLANTED_BUG: there is no bug {name:?}"))?;
     tracing::warn!("PLANTED BUG {name}: this broker LOSES DATA on purpose; it is for tests only");
     Ok(PlantedDisk::shared(disk, plant))
 }

@@ -88,6 +88,6 @@ pub(super) fn nearest(name: &str) -> Option<&'static Key> {
     KEYS.iter()
         .map(|key| (strsim::jaro_winkler(name, key.name), key))
         .max_by(|left, right| left.0.total_cmp(&right.0))
-        .filter(|(likeness, _)| *likeness > 0.75)
+        .filter(|(similarity, _)| *similarity > 0.75)
         .map(|(_, key)| key)
 }

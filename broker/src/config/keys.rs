@@ -184,12 +184,12 @@ impl Key {
 
 /// `ID@HOST:PORT`, with commas between them; an odd number of different brokers, five at most.
 pub(super) fn voters(text: &str) -> Option<Vec<(u32, String)>> {
-    let one = |part: &str| {
+    let parse_voter = |part: &str| {
         let (id, address) = part.trim().split_once('@')?;
         let id: u32 = id.parse().ok().filter(|id| i32::try_from(*id).is_ok())?;
         is_address(address).then(|| (id, address.to_owned()))
     };
-    let voters: Vec<(u32, String)> = text.split(',').map(one).collect::<Option<_>>()?;
+    let voters: Vec<(u32, String)> = text.split(',').map(parse_voter).collect::<Option<_>>()?;
     let distinct: BTreeSet<u32> = voters.iter().map(|(id, _)| *id).collect();
     (distinct.len() == voters.len() && matches!(voters.len(), 1 | 3 | 5)).then_some(voters)
 }

@@ -231,7 +231,7 @@ impl Config {
     }
 
     fn check(&self) -> Result<(), ConfigError> {
-        let not_above = [
+        let upper_bounds = [
             (
                 "request-bytes-max",
                 self.request_bytes_max,
@@ -252,20 +252,20 @@ impl Config {
             ),
             ("cold-reads-max", self.cold_reads_max + 1, "blocking-threads-max", self.blocking_threads_max),
         ];
-        for (smaller, value, larger, bound) in not_above {
+        for (smaller, value, larger, bound) in upper_bounds {
             if value > bound {
-                let said = format!(
+                let message = format!(
                     "{smaller} must not exceed {larger}: {value} > {bound}; raise {larger} or lower {smaller}"
                 );
-                return Err(ConfigError::Conflict(said));
+                return Err(ConfigError::Conflict(message));
             }
         }
         if self.journal_file_bytes_max * 4 > self.journal_ring_bytes_max {
-            let said = format!(
+            let message = format!(
                 "journal-ring-bytes-max must hold at least four files of journal-file-bytes-max: {} < 4 * {}",
                 self.journal_ring_bytes_max, self.journal_file_bytes_max
             );
-            return Err(ConfigError::Conflict(said));
+            return Err(ConfigError::Conflict(message));
         }
         Ok(())
     }

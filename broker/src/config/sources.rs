@@ -71,14 +71,14 @@ fn decimal(digits: &str, radix: u32) -> String {
 
 /// Whether this is a service discovery variable, which container platforms set for a service named "cairn",
 /// "cairn-kafka" or similar. No key has such a name.
-fn is_announcement(name: &str, text: &str) -> bool {
+fn is_service_discovery_variable(name: &str, text: &str) -> bool {
     let words: Vec<&str> = name.split('_').collect();
-    let is_of_service = |pair: &[&str]| match pair {
+    let is_service_pair = |pair: &[&str]| match pair {
         ["SERVICE", "HOST" | "PORT"] => true,
         ["PORT", number] => number.parse::<u16>().is_ok(),
         _ => false,
     };
-    words.windows(2).any(is_of_service) || (words.last() == Some(&"PORT") && text.contains("://"))
+    words.windows(2).any(is_service_pair) || (words.last() == Some(&"PORT") && text.contains("://"))
 }
 
 /// The settings of the environment: all variables that begin with `CAIRN_`.
@@ -88,7 +88,7 @@ pub(super) fn from_environment(
     let mut settings = Vec::new();
     for (variable, text) in variables {
         let Some(name) = variable.strip_prefix("CAIRN_") else { continue };
-        if is_announcement(name, &text) || OTHER_VARIABLES.contains(&variable.as_str()) {
+        if is_service_discovery_variable(name, &text) || OTHER_VARIABLES.contains(&variable.as_str()) {
             continue;
         }
         let name = name.to_lowercase().replace('_', "-");

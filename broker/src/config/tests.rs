@@ -15,7 +15,7 @@ fn resolve(
     Resolved::from_sources(Sources { file, environment: owned(environment), flags: owned(flags) })
 }
 
-fn refusal(file: &str, environment: &[(&str, &str)], flags: &[(&str, &str)]) -> String {
+fn error_message(file: &str, environment: &[(&str, &str)], flags: &[(&str, &str)]) -> String {
     resolve(file, environment, flags).expect_err("must be refused").to_string()
 }
 
@@ -46,27 +46,29 @@ fn flags_win_over_environment_over_file_over_defaults() {
 #[test]
 fn unknown_key_suggests_the_nearest_key() {
     assert_eq!(
-        refusal("broker-id = 1\n\nlisten-gprc = \"off\"\n", &[], &[]),
+        error_message("broker-id = 1\n\nlisten-gprc = \"off\"\n", &[], &[]),
         "broker.toml:3: unknown key \"listen-gprc\"; did you mean \"listen-grpc\"?"
     );
     assert_eq!(
-        refusal("", &[("CAIRN_DATADIR", "/x")], &[]),
+        error_message("", &[("CAIRN_DATADIR", "/x")], &[]),
         "environment variable CAIRN_DATADIR: unknown key \"CAIRN_DATADIR\"; did you mean \"CAIRN_DATA_DIR\"?"
     );
-    assert!(!refusal("zzz = 1\n", &[], &[]).contains("did you mean"));
+    assert!(!error_message("zzz = 1\n", &[], &[]).contains("did you mean"));
 }
 
 #[test]
 fn out_of_range_value_reports_the_range() {
-    let said = refusal("connections-max = 0\n", &[], &[]);
-    assert_eq!(said, "broker.toml:1: connections-max is \"0\"; expected a whole number from 1 to 1000000");
-    assert!(refusal("", &[], &[("listen-grpc", "9095")]).contains("HOST:PORT or off"));
-    assert!(refusal("", &[], &[("listen-grpc", "h:65536")]).contains("HOST:PORT or off"));
-    assert!(refusal("", &[("CAIRN_LOG_FORMAT", "xml")], &[]).contains("text or json"));
-    assert!(refusal("insecure = [1]\n", &[], &[]).contains("true or false"));
-    assert!(refusal("broker-id = -1\n", &[], &[]).contains("whole number from 0"));
-    assert!(refusal("broker-id = \n", &[], &[]).contains("not valid TOML"));
-    assert!(refusal("", &[], &[("request-bytes-max", "134217728")]).contains("request-memory-bytes-max"));
+    let message = error_message("connections-max = 0\n", &[], &[]);
+    assert_eq!(message, "broker.toml:1: connections-max is \"0\"; expected a whole number from 1 to 1000000");
+    assert!(error_message("", &[], &[("listen-grpc", "9095")]).contains("HOST:PORT or off"));
+    assert!(error_message("", &[], &[("listen-grpc", "h:65536")]).contains("HOST:PORT or off"));
+    assert!(error_message("", &[("CAIRN_LOG_FORMAT", "xml")], &[]).contains("text or json"));
+    assert!(error_message("insecure = [1]\n", &[], &[]).contains("true or false"));
+    assert!(error_message("broker-id = -1\n", &[], &[]).contains("whole number from 0"));
+    assert!(error_message("broker-id = \n", &[], &[]).contains("not valid TOML"));
+    assert!(
+        error_message("", &[], &[("request-bytes-max", "134217728")]).contains("request-memory-bytes-max")
+    );
 }
 
 #[test]
@@ -98,13 +100,13 @@ fn printed_configuration_round_trips() {
 #[test]
 fn text_values_require_quotes() {
     assert_eq!(
-        refusal("data-dir = 5\n", &[], &[]),
+        error_message("data-dir = 5\n", &[], &[]),
         "broker.toml:1: data-dir is 5 without quotes; expected a path, in quotes"
     );
     for key in KEYS.iter().filter(|key| key.takes_text()) {
         for bare in ["5", "true"] {
-            let said = refusal(&format!("{} = {bare}\n", key.name), &[], &[]);
-            assert!(said.contains("without quotes"), "{said}");
+            let message = error_message(&format!("{} = {bare}\n", key.name), &[], &[]);
+            assert!(message.contains("without quotes"), "{message}");
         }
     }
     assert_eq!(resolve("rack = \"5\"\n", &[], &[]).expect("valid").config.rack, "5");

@@ -59,11 +59,11 @@ async fn livez() -> &'static str {
 }
 
 async fn readyz(State(state): State<HttpState>) -> Response {
-    let obstacle = match state.broker.get() {
-        Some(broker) => broker.obstacle().await,
-        None => state.readiness.obstacle(),
+    let not_ready = match state.broker.get() {
+        Some(broker) => broker.not_ready_reason().await,
+        None => state.readiness.not_ready_reason(),
     };
-    match obstacle {
+    match not_ready {
         None => "ready\n".into_response(),
         Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")).into_response(),
     }
@@ -81,7 +81,7 @@ async fn safe_to_stop(
     Query(query): Query<StopQuery>,
 ) -> Response {
     let reasons = match (state.broker.get(), checks.try_acquire()) {
-        (None, _) => vec![state.readiness.obstacle().unwrap_or_else(|| "starting".into())],
+        (None, _) => vec![state.readiness.not_ready_reason().unwrap_or_else(|| "starting".into())],
         (Some(_), Err(_)) => vec![format!("{STOP_CHECKS_MAX} checks are running already: retry later")],
         (Some(broker), Ok(_permit)) => broker.reasons_not_to_stop(query.allow_downtime).await,
     };

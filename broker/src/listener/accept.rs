@@ -37,26 +37,26 @@ pub struct ConnectionLimits {
 }
 
 /// An endless stream of accepted connections.
-pub struct Accept {
+pub struct Acceptor {
     listeners: Vec<TcpListener>,
     limits: ConnectionLimits,
-    refusal: Vec<u8>,
+    rejection: Vec<u8>,
     permits: Arc<Semaphore>,
     has_warned: bool,
     metrics: Metrics,
     pause: Option<Pin<Box<Sleep>>>,
 }
 
-impl Accept {
-    /// Accepts from bound sockets. `refusal` is sent to each excess connection.
+impl Acceptor {
+    /// Accepts from bound sockets. `rejection` is sent to each excess connection.
     pub fn new(
         listeners: Vec<TcpListener>,
         limits: ConnectionLimits,
-        refusal: Vec<u8>,
+        rejection: Vec<u8>,
         metrics: Metrics,
     ) -> Self {
         let permits = Arc::new(Semaphore::new(limits.connections_max));
-        Self { listeners, limits, refusal, permits, has_warned: false, metrics, pause: None }
+        Self { listeners, limits, rejection, permits, has_warned: false, metrics, pause: None }
     }
 
     /// Polls each socket for a new connection.
@@ -67,7 +67,7 @@ impl Accept {
 
     /// Whether enough file descriptors remain with this connection open. The kernel assigns the lowest free descriptor,
     /// so at least that many files are open.
-    fn leaves_files(&mut self, stream: &TcpStream) -> bool {
+    fn has_spare_files(&mut self, stream: &TcpStream) -> bool {
         let is_enough =
             usize::try_from(stream.as_raw_fd()).is_ok_and(|number| number < self.limits.open_files_max);
         if !is_enough && !std::mem::replace(&mut self.has_warned, true) {
@@ -82,20 +82,20 @@ impl Accept {
 
 /// A connection slot. The connection counts against the limits while this is held.
 #[derive(Debug)]
-pub struct Place {
+pub struct ConnectionSlot {
     open: Gauge,
     /// From the listener and from the pool.
     _permits: (OwnedSemaphorePermit, OwnedSemaphorePermit),
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         self.open.dec();
     }
 }
 
-impl Stream for Accept {
-    type Item = io::Result<(TcpStream, Place)>;
+impl Stream for Acceptor {
+    type Item = io::Result<(TcpStream, ConnectionSlot)>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         loop {
@@ -111,14 +111,14 @@ impl Stream for Accept {
                     continue;
                 }
             };
-            let leaves_files = self.leaves_files(&stream);
+            let leaves_files = self.has_spare_files(&stream);
             let acquire = |permits: &Arc<Semaphore>| Arc::clone(permits).try_acquire_owned().ok();
             let permits = acquire(&self.permits).zip(acquire(&self.limits.pool));
             let Some(permits) = permits.filter(|_| leaves_files) else {
-                self.metrics.connections_refused.inc();
+                self.metrics.connections_rejected.inc();
                 // Best effort: write what the socket accepts at once. A client that has already sent data may not see
                 // it.
-                let _ = stream.try_write(&self.refusal);
+                let _ = stream.try_write(&self.rejection);
                 tracing::debug!(%peer, leaves_files, "connection rejected: this listener accepts at most {}", self.limits.connections_max);
                 continue;
             };
@@ -128,7 +128,7 @@ impl Stream for Accept {
             }
             let open = self.metrics.connections.clone();
             open.inc();
-            return Poll::Ready(Some(Ok((stream, Place { open, _permits: permits }))));
+            return Poll::Ready(Some(Ok((stream, ConnectionSlot { open, _permits: permits }))));
         }
     }
 }
@@ -149,17 +149,17 @@ mod tests {
             open_files_max: 0,
             handshake_timeout: ACCEPT_PAUSE,
         };
-        let mut accept = Accept::new(vec![listener], limits, b"too many".to_vec(), Metrics::new());
-        let mut refused = TcpStream::connect(address).await.expect("connected");
-        let mut told = Vec::new();
+        let mut accept = Acceptor::new(vec![listener], limits, b"too many".to_vec(), Metrics::new());
+        let mut rejected = TcpStream::connect(address).await.expect("connected");
+        let mut received = Vec::new();
         tokio::select! {
-            taken = accept.next() => panic!("{taken:?}"),
-            read = refused.read_to_end(&mut told) => assert_eq!(read.expect("closed"), 8),
+            accepted = accept.next() => panic!("{accepted:?}"),
+            read = rejected.read_to_end(&mut received) => assert_eq!(read.expect("closed"), 8),
         }
-        assert_eq!(told, b"too many");
+        assert_eq!(received, b"too many");
         accept.limits.open_files_max = usize::MAX;
         let _client = TcpStream::connect(address).await.expect("connected");
-        let taken = accept.next().await.expect("it has no end");
-        assert_eq!(taken.expect("taken").0.local_addr().expect("an address"), address);
+        let accepted = accept.next().await.expect("it has no end");
+        assert_eq!(accepted.expect("taken").0.local_addr().expect("an address"), address);
     }
 }

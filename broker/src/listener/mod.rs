@@ -8,4 +8,4 @@ mod accept;
 pub mod grpc;
 pub mod kafka;
 
-pub use accept::{Accept, ConnectionLimits, Place};
+pub use accept::{Acceptor, ConnectionLimits, ConnectionSlot};

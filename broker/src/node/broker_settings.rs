@@ -6,7 +6,7 @@ use crate::{
 };
 
 /// Returns all keys, in the order of the key table.
-pub(super) fn of(config: &Config) -> Vec<BrokerSetting> {
+pub(super) fn from_config(config: &Config) -> Vec<BrokerSetting> {
     // Reuse the serialization of the configuration file, so that values are formatted the same way.
     let values = serde_json::to_value(config).unwrap_or_default();
     let setting = |key: &'static Key| {
@@ -38,15 +38,15 @@ mod tests {
 
     #[test]
     fn every_key_is_reported_and_defaults_are_marked() {
-        let settings = of(&Config { default_partitions: 6, ..Config::default() });
+        let settings = from_config(&Config { default_partitions: 6, ..Config::default() });
         assert_eq!(settings.len(), KEYS.len());
         let changed: Vec<_> = settings.iter().filter(|setting| setting.value != setting.default).collect();
         let names: Vec<_> = changed.iter().map(|setting| (setting.name, setting.value.as_str())).collect();
         assert_eq!(names, [("default-partitions", "6")]);
-        let of_name = |name| settings.iter().find(|setting| setting.name == name).expect("a key");
-        assert_eq!(of_name("auto-create-topics").config_type, ConfigType::Boolean);
-        assert_eq!(of_name("producer-expiry-ms").config_type, ConfigType::Long);
-        assert_eq!((of_name("listen-kafka").value.as_str()), "127.0.0.1:9092");
+        let by_name = |name| settings.iter().find(|setting| setting.name == name).expect("a key");
+        assert_eq!(by_name("auto-create-topics").config_type, ConfigType::Boolean);
+        assert_eq!(by_name("producer-expiry-ms").config_type, ConfigType::Long);
+        assert_eq!((by_name("listen-kafka").value.as_str()), "127.0.0.1:9092");
     }
 
     #[test]

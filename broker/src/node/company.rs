@@ -1,12 +1,12 @@
 //! Starts the cluster tasks of a broker: the internal listener, the replication streams to other brokers, and the ISR
 //! changes that its leaders request. A single broker runs the same tasks, which stay idle.
 
-use super::{descriptors::Budget, registration::SAY_EVERY};
+use super::{descriptors::FileBudget, registration::WAIT_LOG_INTERVAL};
 use crate::{
     config::{Config, Listen},
     listener::grpc::internal::{self, InternalServices},
-    peers::{GrpcTransport, Links, Ranges},
-    service::{AppliedImages, DiskReports, Healing, IsrChanges},
+    peers::{GrpcRangeSource, GrpcTransport, ReplicationStreams},
+    service::{AppliedImages, DiskReporter, IsrProposer, Repair},
     telemetry::metrics::Metrics,
 };
 use cairn_base::{
@@ -25,7 +25,7 @@ use tokio::{net::TcpListener, task::JoinSet};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// The cluster tasks of one broker.
-pub(super) struct Company {
+pub(super) struct ClusterTasks {
     broker: BrokerId,
     liveness: LivenessOptions,
     transport: Option<Arc<dyn PeerTransport>>,
@@ -35,7 +35,7 @@ pub(super) struct Company {
     stop: CancellationToken,
 }
 
-impl Company {
+impl ClusterTasks {
     pub(super) fn new(broker: BrokerId, config: &Config, metrics: Metrics) -> Self {
         let liveness = LivenessOptions {
             session_timeout: Duration::from_millis(config.session_timeout_ms),
@@ -59,13 +59,13 @@ impl Company {
         &self,
         listener: TcpListener,
         metadata: Handle,
-        budget: Budget,
+        budget: FileBudget,
     ) -> impl Future<Output = Result<(), String>> + use<> {
         let services = InternalServices {
             broker: self.broker,
             metadata,
             replicas: Arc::clone(&self.replicas),
-            links: TaskTracker::new(),
+            streams: TaskTracker::new(),
         };
         let limits = internal::PeerLimits {
             connections_max: budget.peer_connections,
@@ -75,28 +75,28 @@ impl Company {
     }
 
     /// Starts accepting requests from followers.
-    pub(super) fn partitions_are_open(&self, replicas: &Replicas) {
+    pub(super) fn set_replicas(&self, replicas: &Replicas) {
         // This is the only place that sets it.
         let _ = self.replicas.set(replicas.clone());
     }
 
     /// Starts the controller, which is active while this broker leads the quorum. Call it before registering: when all
     /// brokers restart together, a controller has to fence their previous incarnations.
-    pub(super) fn watch_over(
+    pub(super) fn spawn_controller(
         &self,
-        followers: &mut JoinSet<()>,
+        tasks: &mut JoinSet<()>,
         metadata: &Handle,
         clock: &SharedClock,
         stop: &CancellationToken,
     ) {
         let controller =
             Controller::new(metadata.clone(), self.transport(), self.liveness, Arc::clone(clock));
-        followers.spawn(controller.run(stop.clone()));
+        tasks.spawn(controller.run(stop.clone()));
     }
 
     /// Starts the tasks for heartbeats, replication from other leaders, ISR changes and repair from intact replicas.
     /// Returns once the controller has unfenced this broker.
-    pub(super) async fn follow(&self, followers: &mut JoinSet<()>, member: Member<'_>) -> Heartbeats {
+    pub(super) async fn start(&self, tasks: &mut JoinSet<()>, member: Member<'_>) -> Heartbeats {
         let Member { metadata, replicas, epoch, images, stop } = member;
         let setup = HeartbeatsSetup {
             metadata: metadata.clone(),
@@ -106,36 +106,36 @@ impl Company {
             applied: images.clone(),
             options: self.liveness,
         };
-        let (heartbeats, beat) = Heartbeats::new(setup, stop.clone());
-        followers.spawn(beat);
-        let disk = DiskReports::new(replicas.clone(), heartbeats.clone());
-        followers.spawn(disk.run(images.clone(), stop.clone()));
-        let changes = IsrChanges::new(metadata.clone(), replicas.clone());
-        followers.spawn(changes.run(images.clone(), stop.clone()));
+        let (heartbeats, heartbeat_task) = Heartbeats::new(setup, stop.clone());
+        tasks.spawn(heartbeat_task);
+        let disk = DiskReporter::new(replicas.clone(), heartbeats.clone());
+        tasks.spawn(disk.run(images.clone(), stop.clone()));
+        let changes = IsrProposer::new(metadata.clone(), replicas.clone());
+        tasks.spawn(changes.run(images.clone(), stop.clone()));
         let cluster = images.borrow().cluster;
         if let Some(cluster) = cluster {
-            let links = Links::new(self.broker, epoch, cluster, replicas.clone());
-            followers.spawn(links.run(images.clone(), stop.clone()));
+            let streams = ReplicationStreams::new(self.broker, epoch, cluster, replicas.clone());
+            tasks.spawn(streams.run(images.clone(), stop.clone()));
         }
-        let healing = Healing::new(replicas.clone(), Arc::new(Ranges::new(images.clone())));
-        followers.spawn(healing.run(images.clone(), stop.clone()));
+        let repair = Repair::new(replicas.clone(), Arc::new(GrpcRangeSource::new(images.clone())));
+        tasks.spawn(repair.run(images.clone(), stop.clone()));
         // Also true if this registration was removed or replaced, which `Node::failed` reports.
-        let is_in = |image: &Arc<ClusterState>| {
+        let is_unfenced = |image: &Arc<ClusterState>| {
             image.broker(self.broker).is_none_or(|record| record.epoch != epoch || !record.fenced)
         };
         let mut images = metadata.watch();
         // An error means that the metadata is closed, which the next step detects.
-        while tokio::time::timeout(SAY_EVERY, images.wait_for(is_in)).await.is_err() {
+        while tokio::time::timeout(WAIT_LOG_INTERVAL, images.wait_for(is_unfenced)).await.is_err() {
             tracing::info!(
                 "waiting for the controller to unfence this broker, its heartbeats do not get through: {}",
-                heartbeats.trouble()
+                heartbeats.last_error()
             );
         }
         heartbeats
     }
 
     /// Stops the internal listener.
-    pub(super) fn leave(&self) {
+    pub(super) fn stop_listener(&self) {
         self.stop.cancel();
     }
 }

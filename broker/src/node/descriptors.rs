@@ -3,7 +3,7 @@
 
 use super::StartError;
 use crate::config::{Config, Listen};
-use cairn_replication::TailOptions;
+use cairn_replication::WriteBufferOptions;
 use rustix::process::{Resource, getrlimit};
 
 /// Standard streams, event queues, listening sockets, locks and reserve files.
@@ -22,17 +22,17 @@ const PEER_CONNECTIONS: std::ops::RangeInclusive<usize> = 16..=1000;
 /// A checkpoint keeps the segments that it syncs open while the cache replaces them, and so does a commit group.
 const FILES_PER_SEGMENT: usize = 3;
 /// A segment with a direct I/O write buffer stays open outside the cache and has a second descriptor.
-const FILES_PER_TAIL: usize = 2;
+const FILES_PER_WRITE_BUFFER: usize = 2;
 /// Eight segments, and as many descriptors for clients.
 const STORAGE_AND_CLIENT_FILES_MIN: usize = 2 * 8 * FILES_PER_SEGMENT;
 
 /// What each part of the broker may keep open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Budget {
+pub(super) struct FileBudget {
     /// The size of the segment cache.
     pub(super) segments: usize,
     /// Segments with a direct I/O write buffer.
-    pub(super) tails: usize,
+    pub(super) write_buffers: usize,
     /// Incoming connections of other brokers.
     pub(super) peer_connections: usize,
     /// Connections of both client listeners together.
@@ -54,9 +54,9 @@ struct LimitTooLow {
     needed: usize,
 }
 
-impl Budget {
+impl FileBudget {
     /// Divides the current soft limit, and logs a warning if that reduces a configured maximum.
-    pub(super) fn of_process(config: &Config) -> Result<Self, StartError> {
+    pub(super) fn for_process(config: &Config) -> Result<Self, StartError> {
         let limit = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
         let limit = limit.unwrap_or(usize::MAX);
         let budget = Self::divide(limit, config).map_err(|error| StartError::Process(error.to_string()))?;
@@ -93,14 +93,16 @@ impl Budget {
         // Storage gets half, or what the configured connections leave if that is more.
         let listeners = usize::from(is_on(&config.listen_grpc)) + usize::from(is_on(&config.listen_kafka));
         let storage = (available / 2).max(available.saturating_sub(listeners * config.connections_max));
-        let tails = TailOptions::default().files_max.min(storage / 32);
-        let segments = config.segment_open_max.min((storage - tails * FILES_PER_TAIL) / FILES_PER_SEGMENT);
-        let clients = available - tails * FILES_PER_TAIL - segments * FILES_PER_SEGMENT;
+        let write_buffers = WriteBufferOptions::default().files_max.min(storage / 32);
+        let segments = config
+            .segment_open_max
+            .min((storage - write_buffers * FILES_PER_WRITE_BUFFER) / FILES_PER_SEGMENT);
+        let clients = available - write_buffers * FILES_PER_WRITE_BUFFER - segments * FILES_PER_SEGMENT;
         let client_connections = clients.min(listeners * config.connections_max);
         let kept_for_other_listener = if listeners > 1 { (client_connections / 8).min(256) } else { 0 };
         Ok(Self {
             segments,
-            tails,
+            write_buffers,
             peer_connections,
             client_connections,
             connections_per_listener: config
@@ -132,8 +134,8 @@ mod tests {
     fn budgets_never_exceed_the_limit() {
         let config = Config::default();
         for limit in (203..30_000).chain([usize::MAX]) {
-            let budget = Budget::divide(limit, &config).unwrap();
-            let storage = budget.segments * FILES_PER_SEGMENT + budget.tails * FILES_PER_TAIL;
+            let budget = FileBudget::divide(limit, &config).unwrap();
+            let storage = budget.segments * FILES_PER_SEGMENT + budget.write_buffers * FILES_PER_WRITE_BUFFER;
             let connections = 2 * budget.peer_connections + budget.client_connections;
             assert!(fixed_files(&config) + storage + connections <= limit, "{limit}: {budget:?}");
             assert!(budget.segments >= 8 && budget.connections_per_listener >= 16, "{limit}: {budget:?}");
@@ -145,7 +147,7 @@ mod tests {
     #[test]
     fn default_configuration_under_common_limits() {
         let row = |limit| {
-            let budget = Budget::divide(limit, &Config::default()).unwrap();
+            let budget = FileBudget::divide(limit, &Config::default()).unwrap();
             (budget.segments, budget.client_connections, budget.connections_per_listener)
         };
         assert_eq!(
@@ -156,7 +158,7 @@ mod tests {
 
     #[test]
     fn configured_maximums_are_upper_bounds_and_free_the_rest() {
-        let divide = |config| Budget::divide(1024, &config).unwrap();
+        let divide = |config| FileBudget::divide(1024, &config).unwrap();
         let default = divide(Config::default());
         let few_segments = divide(Config { segment_open_max: 16, ..Config::default() });
         assert_eq!(few_segments.segments, 16);
@@ -169,7 +171,10 @@ mod tests {
     #[test]
     fn limit_below_the_minimum_is_rejected() {
         for limit in [0, 64, 202] {
-            assert_eq!(Budget::divide(limit, &Config::default()), Err(LimitTooLow { limit, needed: 203 }));
+            assert_eq!(
+                FileBudget::divide(limit, &Config::default()),
+                Err(LimitTooLow { limit, needed: 203 })
+            );
         }
     }
 }

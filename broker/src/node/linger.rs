@@ -20,19 +20,19 @@ const FENCE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Fences this broker, which removes it from Metadata responses, and keeps serving until no Kafka consumer is connected. Returns early
 /// after `limit`, or when no other broker is left for clients to move to.
-pub(super) async fn for_consumers(broker: &Broker, metadata: &Handle, limit: Duration) {
+pub(super) async fn wait_for_consumers(broker: &Broker, metadata: &Handle, limit: Duration) {
     let leaving = metadata.image().broker(broker.id()).filter(|own| own.shutting_down).map(|own| own.epoch);
     let Some(epoch) = leaving else { return };
     let mut images = metadata.watch();
     let is_last = |image: &Arc<ClusterState>| !image.brokers.values().any(BrokerRecord::is_live);
     tokio::select! {
-        () = leave(broker, metadata, epoch) => {}
+        () = fence_and_wait(broker, metadata, epoch) => {}
         _ = images.wait_for(is_last) => {}
         () = sleep(limit.min(LINGER_MAX)) => {}
     }
 }
 
-async fn leave(broker: &Broker, metadata: &Handle, epoch: BrokerEpoch) {
+async fn fence_and_wait(broker: &Broker, metadata: &Handle, epoch: BrokerEpoch) {
     sleep(LISTED_FOR).await;
     let fenced =
         timeout(FENCE_TIMEOUT, metadata.propose(Command::FenceBroker { broker: broker.id(), epoch }));

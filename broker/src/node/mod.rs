@@ -22,7 +22,7 @@ use crate::{
     config::Config,
     http::{self, HttpState},
     listener::{grpc, kafka},
-    service::{Applier, Broker, LevelFollower, MaintenanceThread, Phase, WaitingBroker},
+    service::{Applier, Broker, LevelRecorder, MaintenanceThread, Phase, WaitingBroker},
     telemetry::metrics::Metrics,
 };
 use cairn_base::{clock::SystemClock, ids::BrokerEpoch};
@@ -30,12 +30,12 @@ use cairn_disk::{CleanShutdown, DataDirectory, OsDisk, SharedDisk};
 use cairn_metadata::MetadataFailure;
 use cairn_quorum::{Handle, Heartbeats};
 use cairn_replication::Replicas;
-use company::{Company, Member};
-use descriptors::Budget;
-use registration::{Arrival, Registered};
+use company::{ClusterTasks, Member};
+use descriptors::FileBudget;
+use registration::{Registered, RegistrationSetup};
 use sockets::Sockets;
 use std::{convert::Infallible, net::SocketAddr, path::Path, sync::Arc, time::Duration};
-use stores::{Opened, Opening};
+use stores::{Stores, StoresSetup};
 use tokio::{
     net::TcpListener,
     task::{JoinError, JoinSet},
@@ -43,7 +43,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 /// How long sockets get to close after the shutdown timeout for requests.
-const CLOSE_WITHIN: Duration = Duration::from_millis(500);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A running broker. Dropping it acts like a crash: nothing is closed, and acknowledged records are safe.
 pub struct Node {
@@ -55,7 +55,7 @@ pub struct Node {
     epoch: BrokerEpoch,
     addresses: Addresses,
     maintenance: MaintenanceThread,
-    company: Company,
+    cluster_tasks: ClusterTasks,
     heartbeats: Heartbeats,
     /// Stops the client listeners.
     stop: CancellationToken,
@@ -63,8 +63,8 @@ pub struct Node {
     /// The internal listener, which runs until the metadata is closed.
     peers: JoinSet<Result<(), String>>,
     /// Stops the tasks that follow the metadata and the groups. Cancelled only after the last change has been answered.
-    follow: CancellationToken,
-    followers: JoinSet<()>,
+    stop_tasks: CancellationToken,
+    tasks: JoinSet<()>,
     shutdown_timeout: Duration,
 }
 
@@ -93,10 +93,11 @@ impl Node {
     #[expect(clippy::too_many_lines, reason = "the startup order is easier to check in one function")]
     pub async fn start_on(disk: SharedDisk, config: Config) -> Result<Self, StartError> {
         let config = Arc::new(config);
-        let budget = Budget::of_process(&config)?;
+        let budget = FileBudget::for_process(&config)?;
         let options = parts::listener_options(&config, budget);
-        let sockets = Sockets::of(&config).await?;
-        let (directory, last) = stores::open_directory(Arc::clone(&disk), Arc::clone(&config)).await?;
+        let sockets = Sockets::from_config(&config).await?;
+        let (directory, last_shutdown) =
+            stores::open_directory(Arc::clone(&disk), Arc::clone(&config)).await?;
         let mut bound = sockets.bind().await?;
         let addresses = bound.addresses();
         let stop = CancellationToken::new();
@@ -107,45 +108,51 @@ impl Node {
         }
         let (clock, metrics) = (SystemClock::shared(), Metrics::new());
         state.readiness.set(Phase::Starting("recovering the data directory".into()));
-        let company = Company::new(directory.meta().broker, &config, metrics.clone());
-        let opening = Opening {
+        let cluster_tasks = ClusterTasks::new(directory.meta().broker, &config, metrics.clone());
+        let store_setup = StoresSetup {
             disk: Arc::clone(&disk),
             config: &config,
             budget,
             clock: Arc::clone(&clock),
             directory: &directory,
             internal_address: bound.endpoints.internal.clone().unwrap_or_default(),
-            transport: company.transport(),
+            transport: cluster_tasks.transport(),
         };
         let mut peers = JoinSet::new();
-        let opened = stores::open_stores(opening, |metadata| {
+        let opened = stores::open_stores(store_setup, |metadata| {
             if let Some(listener) = bound.internal.take() {
-                peers.spawn(company.serve(listener, metadata.clone(), budget));
+                peers.spawn(cluster_tasks.serve(listener, metadata.clone(), budget));
             }
         })
         .await?;
-        company.partitions_are_open(&opened.replicas);
+        cluster_tasks.set_replicas(&opened.replicas);
         state.readiness.set(Phase::Starting("registering the broker".into()));
-        let (mut followers, follow) = (JoinSet::new(), CancellationToken::new());
-        company.watch_over(&mut followers, &opened.metadata, &clock, &follow);
+        let (mut tasks, stop_tasks) = (JoinSet::new(), CancellationToken::new());
+        cluster_tasks.spawn_controller(&mut tasks, &opened.metadata, &clock, &stop_tasks);
         let rack = Some(config.rack.clone()).filter(|rack| !rack.is_empty());
         let waiting = parts::waiting_broker(&opened, &directory, (&disk, &clock));
         let session_timeout = Duration::from_millis(config.session_timeout_ms);
-        let arrival = Arrival { directory, last, endpoints: bound.endpoints.clone(), rack, session_timeout };
+        let setup = RegistrationSetup {
+            directory,
+            last_shutdown,
+            endpoints: bound.endpoints.clone(),
+            rack,
+            session_timeout,
+        };
         let registered = tokio::select! {
-            registered = registration::register(&opened, arrival, &state.readiness) => registered?,
-            never = answer_meanwhile(bound.grpc.as_ref(), waiting, options.0.clone(), &metrics) => match never {},
+            registered = registration::register(&opened, setup, &state.readiness) => registered?,
+            never = serve_status_while_waiting(bound.grpc.as_ref(), waiting, options.0.clone(), &metrics) => match never {},
         };
         state.readiness.set(Phase::Starting("waiting for the controller to unfence the broker".into()));
-        let Opened { metadata, replicas, .. } = opened;
+        let Stores { metadata, replicas, .. } = opened;
         let Registered { directory, epoch, image } = registered;
-        let level = LevelFollower::new(directory.meta().broker, epoch, directory.level_file());
+        let level = LevelRecorder::new(directory.meta().broker, epoch, directory.level_file());
         let (applier, images) = Applier::start(metadata.clone(), replicas.clone(), level, image).await;
-        followers.spawn(applier.run(follow.clone()));
+        tasks.spawn(applier.run(stop_tasks.clone()));
         let member =
-            Member { metadata: &metadata, replicas: &replicas, epoch, images: &images, stop: &follow };
-        let heartbeats = company.follow(&mut followers, member).await;
-        let (broker, maintenance, groups) = parts::broker(parts::Foundation {
+            Member { metadata: &metadata, replicas: &replicas, epoch, images: &images, stop: &stop_tasks };
+        let heartbeats = cluster_tasks.start(&mut tasks, member).await;
+        let (broker, maintenance, groups) = parts::broker(parts::BrokerSetup {
             config: &config,
             clock,
             disk: Arc::clone(&disk),
@@ -156,8 +163,8 @@ impl Node {
             readiness: state.readiness.clone(),
             metrics,
         })?;
-        followers.spawn(groups.run(stop.clone(), follow.clone()));
-        followers.spawn(broker.clone().watch_catch_up(follow.clone()));
+        tasks.spawn(groups.run(stop.clone(), stop_tasks.clone()));
+        tasks.spawn(broker.clone().watch_catch_up(stop_tasks.clone()));
         serve_clients(&mut listeners, (bound.grpc, bound.kafka), &broker, options, &stop);
         // This is the only place that sets it.
         let _ = state.broker.set(broker.clone());
@@ -171,13 +178,13 @@ impl Node {
             epoch,
             addresses,
             maintenance,
-            company,
+            cluster_tasks,
             heartbeats,
             stop,
             listeners,
             peers,
-            follow,
-            followers,
+            stop_tasks,
+            tasks,
             shutdown_timeout: Duration::from_millis(config.shutdown_timeout_ms),
         })
     }
@@ -219,7 +226,7 @@ impl Node {
             failure = fatal.wait_for(Option::is_some) => {
                 metadata_failure(failure.ok().and_then(|failure| failure.clone()))
             }
-            reason = registration::replaced(&self.metadata, self.broker.id(), self.epoch) => {
+            reason = registration::wait_until_replaced(&self.metadata, self.broker.id(), self.epoch) => {
                 NodeFailure::Replaced(reason)
             }
             Some(ended) = self.listeners.join_next() => listener_failure(ended),
@@ -233,44 +240,49 @@ impl Node {
     /// # Errors
     /// Fails if the shutdown was not clean. The next startup then runs recovery.
     pub async fn shutdown(self) -> Result<(), ShutdownError> {
-        let Self { broker, metadata, replicas, directory, disk, mut listeners, mut followers, .. } = self;
+        let Self { broker, metadata, replicas, directory, disk, mut listeners, mut tasks, .. } = self;
         broker.readiness().set(Phase::ShuttingDown);
-        let left =
-            cairn_quorum::drain(&metadata, &self.heartbeats, broker.id(), self.epoch, self.shutdown_timeout);
-        match left.await {
-            Ok(()) => linger::for_consumers(&broker, &metadata, self.shutdown_timeout).await,
+        let handover = cairn_quorum::controlled_shutdown(
+            &metadata,
+            &self.heartbeats,
+            broker.id(),
+            self.epoch,
+            self.shutdown_timeout,
+        );
+        match handover.await {
+            Ok(()) => linger::wait_for_consumers(&broker, &metadata, self.shutdown_timeout).await,
             Err(error) => tracing::warn!("shutting down without handing over leadership: {error}"),
         }
         replicas.begin_shutdown();
         broker.admission().close();
         self.stop.cancel();
-        let served = tokio::time::timeout(self.shutdown_timeout, drain(&mut listeners)).await;
+        let served = tokio::time::timeout(self.shutdown_timeout, join_listeners(&mut listeners)).await;
         if served.is_err() {
             tracing::warn!(
                 "some clients did not finish in {:?} (shutdown-timeout-ms)",
                 self.shutdown_timeout
             );
             listeners.abort_all();
-            let _ = tokio::time::timeout(CLOSE_WITHIN, drain(&mut listeners)).await;
+            let _ = tokio::time::timeout(CLOSE_TIMEOUT, join_listeners(&mut listeners)).await;
         }
-        self.follow.cancel();
-        while followers.join_next().await.is_some() {}
+        self.stop_tasks.cancel();
+        while tasks.join_next().await.is_some() {}
         let clean = CleanShutdown { broker_epoch: self.epoch, boot_id: disk.boot_id() };
         let maintenance = self.maintenance;
         let closing = tokio::task::spawn_blocking(move || {
             // The close below reports a failure here.
             let _ = replicas.finish_appends();
             maintenance.stop();
-            let decided = metadata.close();
+            let metadata_closed = metadata.close();
             // Make the partitions durable even if the metadata failed.
             replicas.close().map_err(ShutdownError::Replicas)?;
-            decided.map_err(ShutdownError::Metadata)?;
+            metadata_closed.map_err(ShutdownError::Metadata)?;
             replicas.with_reserve(|| directory.write_clean_shutdown(&clean)).map_err(ShutdownError::CleanFile)
         });
         let closed = closing.await.unwrap_or_else(|error| Err(ShutdownError::Cut(error.to_string())));
-        self.company.leave();
+        self.cluster_tasks.stop_listener();
         let mut peers = self.peers;
-        let _ = tokio::time::timeout(CLOSE_WITHIN, drain(&mut peers)).await;
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, join_listeners(&mut peers)).await;
         closed
     }
 }
@@ -292,15 +304,15 @@ fn listener_failure(ended: Result<Result<(), String>, JoinError>) -> NodeFailure
 }
 
 /// Serves only cluster status requests while startup waits for a lost quorum.
-async fn answer_meanwhile(
+async fn serve_status_while_waiting(
     listener: Option<&TcpListener>,
     broker: WaitingBroker,
     options: grpc::GrpcOptions,
     metrics: &Metrics,
 ) -> Infallible {
     if let Some(listener) = listener {
-        tokio::time::sleep(registration::SAY_EVERY).await;
-        broker.lost_quorum().await;
+        tokio::time::sleep(registration::WAIT_LOG_INTERVAL).await;
+        broker.await_quorum_loss().await;
         if let Err(problem) = grpc::serve_waiting(listener, broker, options, metrics.clone()).await {
             tracing::warn!("{problem}");
         }
@@ -324,7 +336,7 @@ fn serve_clients(
     }
 }
 
-async fn drain(listeners: &mut JoinSet<Result<(), String>>) {
+async fn join_listeners(listeners: &mut JoinSet<Result<(), String>>) {
     while listeners.join_next().await.is_some() {}
 }
 

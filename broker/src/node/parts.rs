@@ -1,12 +1,12 @@
 //! Builds each component from the configuration and assigns it to a thread. Contains only wiring.
 
-use super::{StartError, broker_settings, descriptors::Budget, stores::Opened};
+use super::{StartError, broker_settings, descriptors::FileBudget, stores::Stores};
 use crate::{
     config::Config,
     listener::{ConnectionLimits, grpc::GrpcOptions, kafka::KafkaOptions},
     service::{
-        Admission, AppliedImages, Broker, BrokerParts, DirectoryFacts, Limits, Maintenance,
-        MaintenanceThread, Readiness, WaitingBroker,
+        Admission, AppliedImages, Broker, BrokerParts, DirectoryInfo, Limits, Maintenance, MaintenanceThread,
+        Readiness, WaitingBroker,
     },
     telemetry::metrics::Metrics,
 };
@@ -19,7 +19,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 
 /// The dependencies of a [`Broker`].
-pub(super) struct Foundation<'a> {
+pub(super) struct BrokerSetup<'a> {
     pub(super) config: &'a Config,
     pub(super) clock: SharedClock,
     pub(super) disk: SharedDisk,
@@ -32,35 +32,35 @@ pub(super) struct Foundation<'a> {
 }
 
 /// The broker, its background thread, and the task of its consumer groups.
-pub(super) fn broker(foundation: Foundation<'_>) -> Result<(Broker, MaintenanceThread, Worker), StartError> {
-    let meta = foundation.directory.meta();
+pub(super) fn broker(setup: BrokerSetup<'_>) -> Result<(Broker, MaintenanceThread, Worker), StartError> {
+    let meta = setup.directory.meta();
     let maintenance = Maintenance::default();
-    let (coordinator, worker) = coordinator(&foundation, &maintenance);
-    let (replicas, waker) = (foundation.replicas.clone(), maintenance.clone());
+    let (coordinator, worker) = coordinator(&setup, &maintenance);
+    let (replicas, waker) = (setup.replicas.clone(), maintenance.clone());
     replicas.wake_on_pushes(move || waker.wake());
     let thread = maintenance
         .start(move || replicas.maintain())
         .map_err(|error| StartError::Process(format!("cannot start the maintenance thread: {error}")))?;
     let broker = Broker::new(BrokerParts {
         id: meta.broker,
-        admission: Admission::new(limits(foundation.config), Arc::clone(&foundation.clock)),
-        clock: foundation.clock,
-        metadata: foundation.metadata,
-        images: foundation.images,
+        admission: Admission::new(limits(setup.config), Arc::clone(&setup.clock)),
+        clock: setup.clock,
+        metadata: setup.metadata,
+        images: setup.images,
         coordinator,
-        replicas: foundation.replicas,
+        replicas: setup.replicas,
         maintenance,
-        readiness: foundation.readiness,
-        metrics: foundation.metrics,
-        directory: directory_facts(foundation.directory, foundation.disk),
-        settings: broker_settings::of(foundation.config),
+        readiness: setup.readiness,
+        metrics: setup.metrics,
+        directory: directory_info(setup.directory, setup.disk),
+        settings: broker_settings::from_config(setup.config),
     });
     Ok((broker, thread, worker))
 }
 
 /// Builds the part of the broker that is available before registration.
 pub(super) fn waiting_broker(
-    opened: &Opened,
+    opened: &Stores,
     directory: &DataDirectory,
     (disk, clock): (&SharedDisk, &SharedClock),
 ) -> WaitingBroker {
@@ -70,17 +70,17 @@ pub(super) fn waiting_broker(
         since: clock.now(),
         metadata: opened.metadata.clone(),
         replicas: opened.replicas.clone(),
-        directory: directory_facts(directory, Arc::clone(disk)),
+        directory: directory_info(directory, Arc::clone(disk)),
     }
 }
 
-fn directory_facts(directory: &DataDirectory, disk: SharedDisk) -> DirectoryFacts {
-    DirectoryFacts { id: directory.meta().directory, path: directory.path().to_path_buf(), disk }
+fn directory_info(directory: &DataDirectory, disk: SharedDisk) -> DirectoryInfo {
+    DirectoryInfo { id: directory.meta().directory, path: directory.path().to_path_buf(), disk }
 }
 
 /// The coordinator of consumer groups, and its task.
-fn coordinator(foundation: &Foundation<'_>, maintenance: &Maintenance) -> (Coordinator, Worker) {
-    let config = foundation.config;
+fn coordinator(setup: &BrokerSetup<'_>, maintenance: &Maintenance) -> (Coordinator, Worker) {
+    let config = setup.config;
     let maintenance = maintenance.clone();
     let groups = GroupOptions {
         session_timeout_min: Duration::from_millis(config.group_session_timeout_min_ms),
@@ -89,10 +89,10 @@ fn coordinator(foundation: &Foundation<'_>, maintenance: &Maintenance) -> (Coord
         members_max: config.group_members_max,
     };
     Coordinator::new(CoordinatorParts {
-        broker: foundation.directory.meta().broker,
-        replicas: foundation.replicas.clone(),
-        clock: Arc::clone(&foundation.clock),
-        images: foundation.images.clone(),
+        broker: setup.directory.meta().broker,
+        replicas: setup.replicas.clone(),
+        clock: Arc::clone(&setup.clock),
+        images: setup.images.clone(),
         on_written: Arc::new(move || maintenance.wake()),
         groups,
         retention: Duration::from_millis(config.offsets_retention_ms),
@@ -121,7 +121,7 @@ fn limits(config: &Config) -> Limits {
 }
 
 /// The options of the two client listeners, which share one pool of connections.
-pub(super) fn listener_options(config: &Config, budget: Budget) -> (GrpcOptions, KafkaOptions) {
+pub(super) fn listener_options(config: &Config, budget: FileBudget) -> (GrpcOptions, KafkaOptions) {
     let limits = ConnectionLimits {
         connections_max: budget.connections_per_listener,
         pool: Arc::new(Semaphore::new(budget.client_connections)),
@@ -158,12 +158,12 @@ fn grpc_options(config: &Config, connections: ConnectionLimits) -> GrpcOptions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::{MemoryFor, Refusal};
+    use crate::service::{AdmissionError, MemoryPool};
 
     #[tokio::test]
     async fn large_requests_wait_only_for_each_other() {
         let admission = Admission::new(limits(&Config::default()), cairn_base::clock::SystemClock::shared());
-        let batches = |bytes| admission.memory(MemoryFor::Batches, bytes);
+        let batches = |bytes| admission.reserve_memory(MemoryPool::Batches, bytes);
         let (small, large) = (batches(16 << 20).await, batches(100 << 20).await);
         assert!(small.is_ok() && large.is_ok(), "what Kafka's clients send at most");
         assert_eq!(admission.request_memory_used(), 116 << 20);
@@ -173,6 +173,6 @@ mod tests {
         assert!(waits, "both do not fit");
         drop(large);
         assert!(another.await.is_ok());
-        assert!(matches!(batches((100 << 20) + 1).await, Err(Refusal::TooMuch { .. })));
+        assert!(matches!(batches((100 << 20) + 1).await, Err(AdmissionError::LimitExceeded { .. })));
     }
 }

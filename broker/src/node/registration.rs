@@ -2,7 +2,7 @@
 //! epoch at every startup. The epoch is durable before the broker uses it. With several voters, startup waits for the
 //! quorum and logs why.
 
-use super::{StartError, stores::Opened};
+use super::{StartError, stores::Stores};
 use crate::service::{Phase, Readiness};
 use cairn_base::ids::{BrokerEpoch, BrokerId, ClusterId, IncarnationId, LogId};
 use cairn_disk::{DataDirectory, DirectoryError, LastShutdown};
@@ -13,7 +13,7 @@ use std::{sync::Arc, time::Duration};
 use uuid::Uuid;
 
 /// The interval between log lines while startup waits for the quorum.
-pub(super) const SAY_EVERY: Duration = Duration::from_secs(5);
+pub(super) const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The broker is registered and may lead.
 pub(super) struct Registered {
@@ -24,9 +24,9 @@ pub(super) struct Registered {
 }
 
 /// The inputs of a registration, from the configuration and the data directory.
-pub(super) struct Arrival {
+pub(super) struct RegistrationSetup {
     pub(super) directory: DataDirectory,
-    pub(super) last: LastShutdown,
+    pub(super) last_shutdown: LastShutdown,
     pub(super) endpoints: Endpoints,
     pub(super) rack: Option<String>,
     /// The controller detects after this long that the broker's previous process has died.
@@ -35,11 +35,11 @@ pub(super) struct Arrival {
 
 /// Forms the cluster if necessary, registers, makes the epoch durable, and requests unfencing.
 pub(super) async fn register(
-    opened: &Opened,
-    arrival: Arrival,
+    opened: &Stores,
+    setup: RegistrationSetup,
     readiness: &Readiness,
 ) -> Result<Registered, StartError> {
-    let Arrival { mut directory, last, endpoints, rack, session_timeout } = arrival;
+    let RegistrationSetup { mut directory, last_shutdown, endpoints, rack, session_timeout } = setup;
     let broker = directory.meta().broker;
     let registration = Registration {
         broker,
@@ -48,7 +48,7 @@ pub(super) async fn register(
         endpoints,
         rack,
         directories: vec![directory.meta().directory],
-        clean_epoch: match last {
+        clean_epoch: match last_shutdown {
             LastShutdown::Clean(clean) => Some(clean.broker_epoch),
             LastShutdown::Unclean | LastShutdown::Damaged(_) => None,
         },
@@ -74,9 +74,10 @@ pub(super) async fn register(
         .map_err(StartError::Directory)?;
     opened.replicas.set_epoch(epoch);
     loop {
-        match cairn_quorum::enter(&opened.metadata, broker, epoch, SAY_EVERY).await {
+        match cairn_quorum::unfence_if_single_broker(&opened.metadata, broker, epoch, WAIT_LOG_INTERVAL).await
+        {
             Err(error) if may_succeed_later(&error) => {
-                tell_wait(&opened.metadata, readiness, &error).await;
+                report_wait(&opened.metadata, readiness, &error).await;
             }
             entered => break entered?,
         }
@@ -86,7 +87,7 @@ pub(super) async fn register(
 
 /// Waits until another process registers as this broker or the broker is removed, and returns the message for the
 /// operator.
-pub(super) async fn replaced(metadata: &Handle, broker: BrokerId, epoch: BrokerEpoch) -> String {
+pub(super) async fn wait_until_replaced(metadata: &Handle, broker: BrokerId, epoch: BrokerEpoch) -> String {
     let is_replaced = |image: &Arc<ClusterState>| image.has_ended(broker, epoch);
     if metadata.watch().wait_for(is_replaced).await.is_err() {
         // The metadata is closed. `Node::failed` reports that through another branch.
@@ -111,7 +112,7 @@ pub(super) async fn replaced(metadata: &Handle, broker: BrokerId, epoch: BrokerE
 }
 
 /// The logs that recovery could not verify, and those known to be damaged.
-fn suspect_logs(opened: &Opened) -> Vec<LogId> {
+fn suspect_logs(opened: &Stores) -> Vec<LogId> {
     let damaged = opened.replicas.status().store.damaged;
     let mut logs = opened.suspect_logs.clone();
     logs.extend(damaged.into_iter().map(|(log, _)| log));
@@ -131,18 +132,18 @@ async fn join(
 ) -> Result<Joined, StartError> {
     let (known, new) = (directory.meta().cluster, ClusterId(Uuid::new_v4()));
     // One call takes this long if another process holds the broker id.
-    let mut waited = SAY_EVERY * 2;
+    let mut waited = WAIT_LOG_INTERVAL * 2;
     loop {
-        match cairn_quorum::join(metadata, registration.clone(), known, new, SAY_EVERY).await {
+        match cairn_quorum::join(metadata, registration.clone(), known, new, WAIT_LOG_INTERVAL).await {
             Ok(joined) => return Ok(joined),
             Err(JoinError::Propose(error)) if may_succeed_later(&error) => {
-                tell_wait(metadata, readiness, &error).await;
+                report_wait(metadata, readiness, &error).await;
             }
             Err(JoinError::Propose(error @ ProposeError::Rejected(Rejection::SessionActive { .. })))
                 if waited <= session_timeout =>
             {
-                waited += SAY_EVERY * 2;
-                tell_wait(metadata, readiness, &error).await;
+                waited += WAIT_LOG_INTERVAL * 2;
+                report_wait(metadata, readiness, &error).await;
             }
             Err(JoinError::Propose(error)) => return Err(error.into()),
             Err(error @ JoinError::MetadataLost { .. }) => {
@@ -159,16 +160,16 @@ async fn join(
 }
 
 /// Logs what startup is waiting for, with advice, and sets it as the readiness phase.
-async fn tell_wait(metadata: &Handle, readiness: &Readiness, error: &ProposeError) {
-    let why = match (metadata.quorum_loss().await, error) {
+async fn report_wait(metadata: &Handle, readiness: &Readiness, error: &ProposeError) {
+    let cause = match (metadata.quorum_loss().await, error) {
         (Some(loss), _) => format!("{}. {}", loss.reason(), loss.advice()),
         // Registration is idempotent, so the operator need not check whether it was applied.
         (None, ProposeError::Unanswered) => "it has not responded yet".into(),
         (None, error) => error.to_string(),
     };
-    let what = format!("waiting for the quorum: {why}");
-    tracing::info!("{what}");
-    readiness.set(Phase::Starting(what.into()));
+    let message = format!("waiting for the quorum: {cause}");
+    tracing::info!("{message}");
+    readiness.set(Phase::Starting(message.into()));
 }
 
 fn may_succeed_later(error: &ProposeError) -> bool {

@@ -12,7 +12,7 @@ const LOCALHOST: &str = "localhost";
 
 /// One listener that is on: its configuration key, its address as configured, and what that resolves to.
 #[derive(Debug)]
-struct Wanted {
+struct ListenAddress {
     key: &'static str,
     address: String,
     resolved: Vec<SocketAddr>,
@@ -21,10 +21,10 @@ struct Wanted {
 /// The listeners that are on.
 #[derive(Debug)]
 pub(super) struct Sockets {
-    grpc: Option<Wanted>,
-    kafka: Option<Wanted>,
-    internal: Option<Wanted>,
-    http: Option<Wanted>,
+    grpc: Option<ListenAddress>,
+    kafka: Option<ListenAddress>,
+    internal: Option<ListenAddress>,
+    http: Option<ListenAddress>,
     advertise_grpc: String,
     advertise_kafka: String,
     advertise_internal: String,
@@ -46,14 +46,14 @@ impl Sockets {
     ///
     /// # Errors
     /// Fails if an address does not resolve, is not loopback without `--insecure`, or cannot be advertised.
-    pub(super) async fn of(config: &Config) -> Result<Self, StartError> {
-        let grpc = wanted("listen-grpc", &config.listen_grpc, config.insecure).await?;
-        let http = wanted("listen-http", &config.listen_http, config.insecure).await?;
-        let kafka = wanted("listen-kafka", &config.listen_kafka, config.insecure).await?;
-        let internal = wanted("listen-internal", &config.listen_internal, config.insecure).await?;
-        tellable(grpc.as_ref(), "advertise-grpc", &config.advertise_grpc)?;
-        tellable(kafka.as_ref(), "advertise-kafka", &config.advertise_kafka)?;
-        tellable(internal.as_ref(), "advertise-internal", &config.advertise_internal)?;
+    pub(super) async fn from_config(config: &Config) -> Result<Self, StartError> {
+        let grpc = resolve("listen-grpc", &config.listen_grpc, config.insecure).await?;
+        let http = resolve("listen-http", &config.listen_http, config.insecure).await?;
+        let kafka = resolve("listen-kafka", &config.listen_kafka, config.insecure).await?;
+        let internal = resolve("listen-internal", &config.listen_internal, config.insecure).await?;
+        check_advertised(grpc.as_ref(), "advertise-grpc", &config.advertise_grpc)?;
+        check_advertised(kafka.as_ref(), "advertise-kafka", &config.advertise_kafka)?;
+        check_advertised(internal.as_ref(), "advertise-internal", &config.advertise_internal)?;
         Ok(Self {
             grpc,
             kafka,
@@ -74,27 +74,28 @@ impl Sockets {
         let kafka = bind_all(self.kafka.as_ref()).await?;
         let http = bind(self.http.as_ref()).await?;
         let internal = bind(self.internal.as_ref()).await?;
-        let own = |listener: &Option<TcpListener>| Some(listener.as_ref()?.local_addr().ok()?.to_string());
+        let local = |listener: &Option<TcpListener>| Some(listener.as_ref()?.local_addr().ok()?.to_string());
         let endpoints = Endpoints {
-            grpc: own(&grpc).map(|own| told(self.advertise_grpc, own)),
-            kafka: kafka_address(self.kafka.as_ref(), &kafka).map(|own| told(self.advertise_kafka, own)),
-            internal: own(&internal).map(|own| told(self.advertise_internal, own)),
+            grpc: local(&grpc).map(|local| advertised_or(self.advertise_grpc, local)),
+            kafka: kafka_address(self.kafka.as_ref(), &kafka)
+                .map(|local| advertised_or(self.advertise_kafka, local)),
+            internal: local(&internal).map(|local| advertised_or(self.advertise_internal, local)),
         };
         Ok(Bound { grpc, kafka, internal, http, endpoints })
     }
 }
 
 /// The advertised address: the configured one, or else the bound one.
-fn told(advertised: String, own: String) -> String {
-    if advertised.is_empty() { own } else { advertised }
+fn advertised_or(advertised: String, local: String) -> String {
+    if advertised.is_empty() { local } else { advertised }
 }
 
 /// Advertises `localhost` by name, because it may have two sockets. Other names are advertised as the resolved address.
-fn kafka_address(wanted: Option<&Wanted>, bound: &[TcpListener]) -> Option<String> {
-    let own = bound.first()?.local_addr().ok()?;
-    match wanted?.address.rsplit_once(':') {
-        Some((LOCALHOST, _)) => Some(format!("{LOCALHOST}:{}", own.port())),
-        _ => Some(own.to_string()),
+fn kafka_address(target: Option<&ListenAddress>, bound: &[TcpListener]) -> Option<String> {
+    let local = bound.first()?.local_addr().ok()?;
+    match target?.address.rsplit_once(':') {
+        Some((LOCALHOST, _)) => Some(format!("{LOCALHOST}:{}", local.port())),
+        _ => Some(local.to_string()),
     }
 }
 
@@ -102,8 +103,8 @@ impl Bound {
     /// Returns the bound addresses.
     pub(super) fn addresses(&self) -> Addresses {
         let address =
-            |listener: &Option<TcpListener>| listener.as_ref().and_then(|one| one.local_addr().ok());
-        let kafka = self.kafka.first().and_then(|one| one.local_addr().ok());
+            |listener: &Option<TcpListener>| listener.as_ref().and_then(|socket| socket.local_addr().ok());
+        let kafka = self.kafka.first().and_then(|socket| socket.local_addr().ok());
         Addresses {
             grpc: address(&self.grpc),
             kafka,
@@ -113,7 +114,11 @@ impl Bound {
     }
 }
 
-async fn wanted(key: &'static str, listen: &Listen, insecure: bool) -> Result<Option<Wanted>, StartError> {
+async fn resolve(
+    key: &'static str,
+    listen: &Listen,
+    insecure: bool,
+) -> Result<Option<ListenAddress>, StartError> {
     let Listen::At(address) = listen else { return Ok(None) };
     let resolved: Vec<SocketAddr> = lookup_host(address)
         .await
@@ -129,35 +134,36 @@ async fn wanted(key: &'static str, listen: &Listen, insecure: bool) -> Result<Op
             "{key} {address} is reachable beyond this machine, and nobody is authenticated (--insecure)"
         );
     }
-    Ok(Some(Wanted { key, address: address.clone(), resolved }))
+    Ok(Some(ListenAddress { key, address: address.clone(), resolved }))
 }
 
 /// Rejects a wildcard listener that has no advertised address.
-fn tellable(wanted: Option<&Wanted>, key: &str, advertised: &str) -> Result<(), StartError> {
-    let everywhere = |wanted: &&Wanted| wanted.resolved.iter().any(|address| address.ip().is_unspecified());
-    match wanted.filter(everywhere) {
-        Some(wanted) if advertised.is_empty() => Err(StartError::Address(format!(
+fn check_advertised(target: Option<&ListenAddress>, key: &str, advertised: &str) -> Result<(), StartError> {
+    let is_wildcard =
+        |target: &&ListenAddress| target.resolved.iter().any(|address| address.ip().is_unspecified());
+    match target.filter(is_wildcard) {
+        Some(target) if advertised.is_empty() => Err(StartError::Address(format!(
             "{} is {}, which is every address of this machine: set the address for clients with --{key} HOST:PORT",
-            wanted.key, wanted.address
+            target.key, target.address
         ))),
         _ => Ok(()),
     }
 }
 
 /// Binds the first resolved address that is available.
-async fn bind(wanted: Option<&Wanted>) -> Result<Option<TcpListener>, StartError> {
-    let Some(wanted) = wanted else { return Ok(None) };
-    let bound = TcpListener::bind(wanted.resolved.as_slice()).await;
-    bound.map(Some).map_err(|error| refused(wanted, &error))
+async fn bind(target: Option<&ListenAddress>) -> Result<Option<TcpListener>, StartError> {
+    let Some(target) = target else { return Ok(None) };
+    let bound = TcpListener::bind(target.resolved.as_slice()).await;
+    bound.map(Some).map_err(|error| bind_error(target, &error))
 }
 
 /// Binds all resolved addresses on one port. Skips addresses that this machine lacks, such as IPv6, but fails if none
 /// is left.
-async fn bind_all(wanted: Option<&Wanted>) -> Result<Vec<TcpListener>, StartError> {
-    let Some(wanted) = wanted else { return Ok(Vec::new()) };
+async fn bind_all(target: Option<&ListenAddress>) -> Result<Vec<TcpListener>, StartError> {
+    let Some(target) = target else { return Ok(Vec::new()) };
     let mut bound: Vec<TcpListener> = Vec::new();
     let mut missing = None;
-    for address in &wanted.resolved {
+    for address in &target.resolved {
         let mut address = *address;
         if let Some(first) = bound.first().and_then(|first| first.local_addr().ok()) {
             address.set_port(first.port());
@@ -165,11 +171,11 @@ async fn bind_all(wanted: Option<&Wanted>) -> Result<Vec<TcpListener>, StartErro
         match TcpListener::bind(address).await {
             Ok(listener) => bound.push(listener),
             Err(error) if is_absent(&error) => missing = Some(error),
-            Err(error) => return Err(refused(wanted, &error)),
+            Err(error) => return Err(bind_error(target, &error)),
         }
     }
     match missing {
-        Some(error) if bound.is_empty() => Err(refused(wanted, &error)),
+        Some(error) if bound.is_empty() => Err(bind_error(target, &error)),
         _ => Ok(bound),
     }
 }
@@ -180,16 +186,16 @@ fn is_absent(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::AddrNotAvailable || code == Some(libc::EAFNOSUPPORT)
 }
 
-fn refused(wanted: &Wanted, error: &io::Error) -> StartError {
-    let todo = match error.kind() {
+fn bind_error(target: &ListenAddress, error: &io::Error) -> StartError {
+    let advice = match error.kind() {
         io::ErrorKind::AddrInUse => "stop the process that uses it, or choose another address",
         io::ErrorKind::PermissionDenied => "choose a port above 1023",
         io::ErrorKind::AddrNotAvailable => "choose an address of this machine",
         _ => "choose another address",
     };
-    let key = wanted.key;
-    let detail = format!("{error}; {todo} with --{key} HOST:PORT, or turn it off with --{key} off");
-    StartError::Bind { listener: key, address: wanted.address.clone(), detail }
+    let key = target.key;
+    let detail = format!("{error}; {advice} with --{key} HOST:PORT, or turn it off with --{key} off");
+    StartError::Bind { listener: key, address: target.address.clone(), detail }
 }
 
 #[cfg(test)]
@@ -201,25 +207,25 @@ mod tests {
     async fn trap_18_every_address_of_a_name_is_listened_on_at_one_port() {
         let every: [SocketAddr; 3] =
             ["127.0.0.1:0", "[::1]:0", "127.0.0.2:0"].map(|address| address.parse().expect("an address"));
-        let mut there = Vec::new();
+        let mut available = Vec::new();
         for address in every {
             // Skip addresses that this machine lacks, such as IPv6.
             if TcpListener::bind(address).await.is_ok() {
-                there.push(address.ip());
+                available.push(address.ip());
             }
         }
-        assert!(there.len() > 1, "{there:?}");
+        assert!(available.len() > 1, "{available:?}");
         let address = format!("{LOCALHOST}:0");
-        let wanted = Wanted { key: "listen-kafka", address, resolved: every.to_vec() };
-        let bound = bind_all(Some(&wanted)).await.expect("bound");
+        let target = ListenAddress { key: "listen-kafka", address, resolved: every.to_vec() };
+        let bound = bind_all(Some(&target)).await.expect("bound");
         let addresses: Vec<SocketAddr> =
             bound.iter().map(|listener| listener.local_addr().expect("bound")).collect();
-        assert_eq!(addresses.iter().map(SocketAddr::ip).collect::<Vec<_>>(), there);
+        assert_eq!(addresses.iter().map(SocketAddr::ip).collect::<Vec<_>>(), available);
         let port = addresses[0].port();
         assert!(addresses.iter().all(|address| address.port() == port), "{addresses:?}");
         for address in addresses {
             tokio::net::TcpStream::connect(address).await.expect("somebody listens there");
         }
-        assert_eq!(kafka_address(Some(&wanted), &bound), Some(format!("{LOCALHOST}:{port}")));
+        assert_eq!(kafka_address(Some(&target), &bound), Some(format!("{LOCALHOST}:{port}")));
     }
 }

@@ -1,6 +1,6 @@
 //! Opens the data directory, the metadata store and the partitions at startup.
 
-use super::{StartError, descriptors::Budget};
+use super::{StartError, descriptors::FileBudget};
 use crate::config::{CacheBypass, Config};
 use cairn_base::{
     clock::SharedClock,
@@ -10,14 +10,15 @@ use cairn_base::{
 use cairn_disk::{DataDirectory, LastShutdown, SharedDisk};
 use cairn_quorum::{Handle, METADATA_DIRECTORY, MetadataOptions, MetadataSetup, PeerTransport, Voter};
 use cairn_replication::{
-    CommitDriver, Lanes, RecoveryReport, Replicas, ReplicasOptions, ReplicasSetup, StoreOptions, TailOptions,
+    AppendWorkers, CommitDriver, RecoveryReport, Replicas, ReplicasOptions, ReplicasSetup, StoreOptions,
+    WriteBufferOptions,
 };
 use cairn_storage::{CompactorOptions, JournalOptions, ScrubOptions};
 use std::{sync::Arc, time::Duration};
 use uuid::Uuid;
 
 /// The result of recovery.
-pub(super) struct Opened {
+pub(super) struct Stores {
     pub(super) metadata: Handle,
     pub(super) replicas: Replicas,
     pub(super) suspect_logs: Vec<LogId>,
@@ -39,10 +40,10 @@ pub(super) async fn open_directory(
     blocking(move || {
         let path = &config.data_dir;
         let identity = DirectoryId(Uuid::new_v4());
-        let refused = |error| StartError::directory(path.clone(), error);
+        let start_error = |error| StartError::directory(path.clone(), error);
         let directory = DataDirectory::open_or_create(disk, path, BrokerId(config.broker_id), identity)
-            .map_err(refused)?;
-        let last = directory.last_shutdown().map_err(refused)?;
+            .map_err(start_error)?;
+        let last = directory.last_shutdown().map_err(start_error)?;
         if let LastShutdown::Damaged(error) = &last {
             tracing::warn!("treated as an unclean shutdown: {error}");
         }
@@ -52,10 +53,10 @@ pub(super) async fn open_directory(
 }
 
 /// The inputs for opening the stores.
-pub(super) struct Opening<'a> {
+pub(super) struct StoresSetup<'a> {
     pub(super) disk: SharedDisk,
     pub(super) config: &'a Config,
-    pub(super) budget: Budget,
+    pub(super) budget: FileBudget,
     pub(super) clock: SharedClock,
     pub(super) directory: &'a DataDirectory,
     /// Where other brokers reach this one; empty where they cannot.
@@ -64,15 +65,15 @@ pub(super) struct Opening<'a> {
     pub(super) transport: Option<Arc<dyn PeerTransport>>,
 }
 
-/// Recovers both stores concurrently, since they are independent. Calls `metadata_is_open` as soon as the metadata can
+/// Recovers both stores concurrently, since they are independent. Calls `on_metadata_open` as soon as the metadata can
 /// serve other brokers, which may be waiting for this voter.
 pub(super) async fn open_stores(
-    opening: Opening<'_>,
-    metadata_is_open: impl FnOnce(&Handle),
-) -> Result<Opened, StartError> {
-    let boot_id = opening.disk.boot_id();
-    let metadata = metadata_setup(&opening);
-    let Opening { disk, config, budget, clock, directory, .. } = opening;
+    setup: StoresSetup<'_>,
+    on_metadata_open: impl FnOnce(&Handle),
+) -> Result<Stores, StartError> {
+    let boot_id = setup.disk.boot_id();
+    let metadata = metadata_setup(&setup);
+    let StoresSetup { disk, config, budget, clock, directory, .. } = setup;
     let replicas = ReplicasSetup {
         disk,
         path: directory.path().join("data"),
@@ -80,21 +81,21 @@ pub(super) async fn open_stores(
         options: replicas_options(config, budget, directory.meta().level),
         clock,
         driver: CommitDriver::Thread,
-        lanes: Lanes::Threads(config.append_lanes),
+        workers: AppendWorkers::Threads(config.append_lanes),
     };
     let metadata = async {
         let metadata = blocking(move || Ok(Handle::open(metadata)?)).await?;
-        metadata_is_open(&metadata);
+        on_metadata_open(&metadata);
         Ok::<_, StartError>(metadata)
     };
     // Wait for both even if one fails, so that nothing is still opening when the directory lock is released.
     let (metadata, replicas) = tokio::join!(metadata, open_replicas(replicas));
     let (metadata, (replicas, report)) = (metadata?, replicas?);
-    Ok(Opened { metadata, replicas, suspect_logs: report.suspect_logs, boot_id })
+    Ok(Stores { metadata, replicas, suspect_logs: report.suspect_logs, boot_id })
 }
 
-fn metadata_setup(opening: &Opening<'_>) -> MetadataSetup {
-    let Opening { disk, config, clock, directory, internal_address, transport, .. } = opening;
+fn metadata_setup(setup: &StoresSetup<'_>) -> MetadataSetup {
+    let StoresSetup { disk, config, clock, directory, internal_address, transport, .. } = setup;
     let voter = |(broker, address)| Voter { broker: BrokerId(broker), address };
     MetadataSetup {
         disk: Arc::clone(disk),
@@ -141,8 +142,9 @@ async fn open_replicas(setup: ReplicasSetup) -> Result<(Replicas, RecoveryReport
     .await
 }
 
-fn replicas_options(config: &Config, budget: Budget, feature_level: FeatureLevel) -> ReplicasOptions {
-    let tails = TailOptions { files_max: budget.tails, ..TailOptions::default() };
+fn replicas_options(config: &Config, budget: FileBudget, feature_level: FeatureLevel) -> ReplicasOptions {
+    let write_buffers =
+        WriteBufferOptions { files_max: budget.write_buffers, ..WriteBufferOptions::default() };
     ReplicasOptions {
         store: StoreOptions {
             journal: JournalOptions {
@@ -155,10 +157,10 @@ fn replicas_options(config: &Config, budget: Budget, feature_level: FeatureLevel
             },
             checkpoint_after_bytes: config.checkpoint_after_bytes,
             index_interval_bytes: config.index_interval_bytes,
-            tail: match config.cache_bypass {
-                CacheBypass::Followers => tails,
-                CacheBypass::Unread => TailOptions { for_leaders: true, ..tails },
-                CacheBypass::Off => TailOptions::none(),
+            write_buffer: match config.cache_bypass {
+                CacheBypass::Followers => write_buffers,
+                CacheBypass::Unread => WriteBufferOptions { for_leaders: true, ..write_buffers },
+                CacheBypass::Off => WriteBufferOptions::none(),
             },
             open_segments_max: budget.segments,
             reserve_bytes: config.reserve_bytes,

@@ -10,7 +10,7 @@ mod slow_line;
 
 use super::{Node, StartError};
 use crate::config::{Config, Listen};
-use client::Connected;
+use client::TestClient;
 use std::path::Path;
 
 /// The defaults, on free ports and with stores small enough for many brokers on one machine.
@@ -27,9 +27,9 @@ fn config(data_dir: &Path) -> Config {
 }
 
 /// Starts a broker on a directory and connects a client.
-async fn start(data_dir: &Path) -> (Node, Connected) {
+async fn start(data_dir: &Path) -> (Node, TestClient) {
     let node = Node::start(config(data_dir)).await.expect("starts");
-    let client = Connected::to(&node).await;
+    let client = TestClient::connect(&node).await;
     (node, client)
 }
 

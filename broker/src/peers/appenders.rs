@@ -26,7 +26,7 @@ struct Shared {
     tail_work: Condvar,
     backlog_work: Condvar,
     /// One permit for each further push that may be queued.
-    room: Semaphore,
+    capacity: Semaphore,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -50,22 +50,22 @@ impl Appenders {
     /// Starts the threads. Each calls `take` with the pushes that have accumulated for it.
     pub(super) fn start(
         leader: BrokerId,
-        take: impl Fn(Vec<Push>) + Clone + Send + 'static,
+        apply: impl Fn(Vec<Push>) + Clone + Send + 'static,
     ) -> io::Result<Self> {
         let appenders = Self(Arc::new(Shared {
             queues: Mutex::default(),
             tail_work: Condvar::new(),
             backlog_work: Condvar::new(),
-            room: Semaphore::new(PUSHES_MAX as usize),
+            capacity: Semaphore::new(PUSHES_MAX as usize),
         }));
         for (kind, name) in [(Kind::Tail, "follow"), (Kind::Backlog, "catch-up")] {
-            let (shared, take) = (Arc::clone(&appenders.0), take.clone());
+            let (shared, apply) = (Arc::clone(&appenders.0), apply.clone());
             thread::Builder::new().name(format!("{name}-{leader}")).spawn(move || {
                 while let Some((partitions, pushes)) = shared.next(kind) {
                     let count = pushes.len();
-                    take(pushes);
-                    shared.give_back(partitions);
-                    shared.room.add_permits(count);
+                    apply(pushes);
+                    shared.release(partitions);
+                    shared.capacity.add_permits(count);
                 }
             })?;
         }
@@ -73,17 +73,17 @@ impl Appenders {
     }
 
     /// Queues a push, waiting for room if necessary.
-    pub(super) async fn give(&self, push: Push) {
+    pub(super) async fn enqueue(&self, push: Push) {
         // The semaphore is never closed.
-        let Ok(room) = self.0.room.acquire().await else { return };
-        room.forget();
-        let (partition, kind) = (push.stretch().partition, Kind::of(&push));
+        let Ok(permit) = self.0.capacity.acquire().await else { return };
+        permit.forget();
+        let (partition, kind) = (push.stream_id().partition, Kind::of(&push));
         let mut queues = self.0.queues.lock();
         match queues.pushes.entry(partition) {
             Entry::Occupied(mut waiting) => waiting.get_mut().push_back(push),
-            Entry::Vacant(place) => {
-                place.insert([push].into());
-                queues.of(kind).push(partition);
+            Entry::Vacant(entry) => {
+                entry.insert([push].into());
+                queues.queue_for(kind).push(partition);
                 self.0.work(kind).notify_one();
             }
         }
@@ -91,7 +91,7 @@ impl Appenders {
 
     /// Waits until all queued pushes have been applied.
     pub(super) async fn finish(self) {
-        drop(self.0.room.acquire_many(PUSHES_MAX).await);
+        drop(self.0.capacity.acquire_many(PUSHES_MAX).await);
     }
 }
 
@@ -114,8 +114,8 @@ impl Shared {
     /// Waits for partitions whose next pushes are of this kind, and takes those pushes. Returns `None` after shutdown.
     fn next(&self, kind: Kind) -> Option<(Vec<TopicPartition>, Vec<Push>)> {
         let mut queues = self.queues.lock();
-        self.work(kind).wait_while(&mut queues, |queues| !queues.ended && queues.of(kind).is_empty());
-        let (partitions, mut pushes) = (std::mem::take(queues.of(kind)), Vec::new());
+        self.work(kind).wait_while(&mut queues, |queues| !queues.ended && queues.queue_for(kind).is_empty());
+        let (partitions, mut pushes) = (std::mem::take(queues.queue_for(kind)), Vec::new());
         for partition in &partitions {
             let Some(waiting) = queues.pushes.get_mut(partition) else { continue };
             pushes.extend(std::iter::from_fn(|| waiting.pop_front_if(|push| Kind::of(push) == kind)));
@@ -124,12 +124,12 @@ impl Shared {
     }
 
     /// Releases these partitions after their pushes are applied, and queues each for the thread of its next push.
-    fn give_back(&self, partitions: Vec<TopicPartition>) {
+    fn release(&self, partitions: Vec<TopicPartition>) {
         let mut queues = self.queues.lock();
         for partition in partitions {
             match queues.pushes.get(&partition).and_then(VecDeque::front).map(Kind::of) {
                 Some(kind) => {
-                    queues.of(kind).push(partition);
+                    queues.queue_for(kind).push(partition);
                     self.work(kind).notify_one();
                 }
                 None => drop(queues.pushes.remove(&partition)),
@@ -149,7 +149,7 @@ impl Kind {
 }
 
 impl Queues {
-    fn of(&mut self, kind: Kind) -> &mut Vec<TopicPartition> {
+    fn queue_for(&mut self, kind: Kind) -> &mut Vec<TopicPartition> {
         match kind {
             Kind::Tail => &mut self.tail,
             Kind::Backlog => &mut self.backlog,

@@ -46,7 +46,7 @@ impl Channels {
     ///
     /// # Errors
     /// A description of the problem, if the address is invalid.
-    pub(super) fn to(&self, address: &str, purpose: Purpose) -> Result<Channel, String> {
+    pub(super) fn get(&self, address: &str, purpose: Purpose) -> Result<Channel, String> {
         let mut open = self.open.lock();
         let key = (address.to_owned(), purpose);
         if let Some(channel) = open.get(&key) {
@@ -67,7 +67,7 @@ impl Channels {
     }
 
     /// Drops a failed channel. The next use resolves the address again and reconnects.
-    pub(super) fn forget(&self, address: &str, purpose: Purpose) {
+    pub(super) fn evict(&self, address: &str, purpose: Purpose) {
         self.open.lock().remove(&(address.to_owned(), purpose));
     }
 }

@@ -3,116 +3,119 @@
 
 use cairn_base::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use cairn_proto::internal_v1::{self as wire, StartCause};
-use cairn_replication::stream::{Position, Push, PushedRecords, Refusal, Report, Stretch};
+use cairn_replication::stream::{Position, PositionRejection, Push, PushedRecords, Report, StreamId};
 use cairn_storage::{Cleaning, DeletionCause};
 
 /// A message that no peer of this version sends.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a peer's message has no valid {0}")]
-pub(crate) struct Invalid(&'static str);
+pub(crate) struct InvalidMessage(&'static str);
 
-fn offset(field: &'static str, value: i64) -> Result<Offset, Invalid> {
-    if value < 0 { Err(Invalid(field)) } else { Ok(Offset(value)) }
+fn offset(field: &'static str, value: i64) -> Result<Offset, InvalidMessage> {
+    if value < 0 { Err(InvalidMessage(field)) } else { Ok(Offset(value)) }
 }
 
-fn epoch(field: &'static str, value: i32) -> Result<LeaderEpoch, Invalid> {
-    if value < 0 { Err(Invalid(field)) } else { Ok(LeaderEpoch(value)) }
+fn epoch(field: &'static str, value: i32) -> Result<LeaderEpoch, InvalidMessage> {
+    if value < 0 { Err(InvalidMessage(field)) } else { Ok(LeaderEpoch(value)) }
 }
 
-fn stretch(message: Option<wire::Stretch>) -> Result<Stretch, Invalid> {
-    let wire::Stretch { topic_id, partition, leader_epoch, number } = message.ok_or(Invalid("stretch"))?;
-    let topic = TopicId::from_slice(&topic_id).ok_or(Invalid("topic_id"))?;
+fn decode_stream_id(message: Option<wire::Stretch>) -> Result<StreamId, InvalidMessage> {
+    let wire::Stretch { topic_id, partition, leader_epoch, number } =
+        message.ok_or(InvalidMessage("stretch"))?;
+    let topic = TopicId::from_slice(&topic_id).ok_or(InvalidMessage("topic_id"))?;
     let partition = TopicPartition { topic, partition: PartitionIndex(partition) };
-    Ok(Stretch { partition, leader_epoch: epoch("leader_epoch", leader_epoch)?, number })
+    Ok(StreamId { partition, leader_epoch: epoch("leader_epoch", leader_epoch)?, number })
 }
 
-fn stretch_message(stretch: &Stretch) -> wire::Stretch {
+fn encode_stream_id(stream_id: &StreamId) -> wire::Stretch {
     wire::Stretch {
-        topic_id: bytes::Bytes::copy_from_slice(stretch.partition.topic.as_bytes()),
-        partition: stretch.partition.partition.get(),
-        leader_epoch: stretch.leader_epoch.get(),
-        number: stretch.number,
+        topic_id: bytes::Bytes::copy_from_slice(stream_id.partition.topic.as_bytes()),
+        partition: stream_id.partition.partition.get(),
+        leader_epoch: stream_id.leader_epoch.get(),
+        number: stream_id.number,
     }
 }
 
 /// Encodes a follower's report.
-pub(crate) fn report_message(report: Report) -> wire::Report {
+pub(crate) fn encode_report(report: Report) -> wire::Report {
     let position = |position: Position| wire::Position {
-        stretch: Some(stretch_message(&position.stretch)),
+        stretch: Some(encode_stream_id(&position.stream_id)),
         next_offset: position.next_offset.get(),
         last_epoch: position.last_epoch.map_or(-1, LeaderEpoch::get),
-        counted: position.counted.get(),
+        counted: position.replicated.get(),
         log_start: position.log_start.get(),
-        pauses: position.pauses,
+        pauses: position.is_paused,
         compacted_to: position.compacted_to.get(),
     };
     let positions = report.positions.into_iter().map(position).collect();
-    wire::Report { opening: None, bytes_taken: report.bytes_taken, positions }
+    wire::Report { opening: None, bytes_taken: report.bytes_consumed, positions }
 }
 
 /// Decodes and validates a follower's report.
 ///
 /// # Errors
-/// See [`Invalid`].
-pub(crate) fn report(message: wire::Report) -> Result<Report, Invalid> {
+/// See [`InvalidMessage`].
+pub(crate) fn decode_report(message: wire::Report) -> Result<Report, InvalidMessage> {
     let position = |position: wire::Position| {
         let last_epoch = match position.last_epoch {
             -1 => None,
             known => Some(epoch("last_epoch", known)?),
         };
         Ok(Position {
-            stretch: stretch(position.stretch)?,
+            stream_id: decode_stream_id(position.stretch)?,
             next_offset: offset("next_offset", position.next_offset)?,
             last_epoch,
-            counted: offset("counted", position.counted)?,
+            replicated: offset("counted", position.counted)?,
             log_start: offset("log_start", position.log_start)?,
-            pauses: position.pauses,
+            is_paused: position.pauses,
             compacted_to: offset("compacted_to", position.compacted_to)?,
         })
     };
-    let positions = message.positions.into_iter().map(position).collect::<Result<_, Invalid>>()?;
-    Ok(Report { bytes_taken: message.bytes_taken, positions })
+    let positions = message.positions.into_iter().map(position).collect::<Result<_, InvalidMessage>>()?;
+    Ok(Report { bytes_consumed: message.bytes_taken, positions })
 }
 
 /// Encodes a leader's push.
-pub(crate) fn push_message(push: Push) -> wire::Push {
+pub(crate) fn encode_push(push: Push) -> wire::Push {
     use wire::push::What;
-    let (stretch, what, batches) = match push {
+    let (stream_id, content, batches) = match push {
         Push::Records(records) => {
-            let what = wire::Records {
+            let content = wire::Records {
                 from: records.from.get(),
                 next_offset: records.next_offset.get(),
                 high_watermark: records.high_watermark.get(),
                 log_start: records.log_start.get(),
-                start_cause: cause_message(records.start_cause).into(),
+                start_cause: encode_cause(records.start_cause).into(),
                 cleaning_floor: records.cleaning.floor.get(),
                 cleaning_target: records.cleaning.target.get(),
                 tombstones_dropped_below: records.cleaning.dropped_below.get(),
             };
-            (records.stretch, What::Records(what), records.batches)
+            (records.stream_id, What::Records(content), records.batches)
         }
-        Push::Diverging { stretch, epoch, end } => {
-            let what = wire::Diverging { epoch: epoch.get(), end: end.get() };
-            (stretch, What::Diverging(what), bytes::Bytes::new())
+        Push::Diverging { stream_id, epoch, end } => {
+            let content = wire::Diverging { epoch: epoch.get(), end: end.get() };
+            (stream_id, What::Diverging(content), bytes::Bytes::new())
         }
-        Push::Refused { stretch, reason } => {
-            (stretch, What::Refused(refused_message(reason)), bytes::Bytes::new())
+        Push::Rejected { stream_id, reason } => {
+            (stream_id, What::Refused(encode_rejection(reason)), bytes::Bytes::new())
         }
     };
-    wire::Push { stretch: Some(stretch_message(&stretch)), what: Some(what), batches }
+    wire::Push { stretch: Some(encode_stream_id(&stream_id)), what: Some(content), batches }
 }
 
-fn refused_message(reason: Refusal) -> wire::Refused {
+fn encode_rejection(reason: PositionRejection) -> wire::Refused {
     use wire::refused::Reason;
     let reason = match reason {
-        Refusal::FencedLeaderEpoch { current } => Reason::CurrentLeaderEpoch(current.get()),
-        Refusal::NotReplica => Reason::NotReplica(true),
-        Refusal::Unreadable => Reason::Unreadable(true),
-        Refusal::OutOfRange { log_start, start_cause, producers } => Reason::OutOfRange(wire::OutOfRange {
-            log_start: log_start.get(),
-            start_cause: cause_message(start_cause).into(),
-            producers,
-        }),
+        PositionRejection::FencedLeaderEpoch { current } => Reason::CurrentLeaderEpoch(current.get()),
+        PositionRejection::NotReplica => Reason::NotReplica(true),
+        PositionRejection::Unreadable => Reason::Unreadable(true),
+        PositionRejection::OutOfRange { log_start, start_cause, producers } => {
+            Reason::OutOfRange(wire::OutOfRange {
+                log_start: log_start.get(),
+                start_cause: encode_cause(start_cause).into(),
+                producers,
+            })
+        }
     };
     wire::Refused { reason: Some(reason) }
 }
@@ -120,19 +123,19 @@ fn refused_message(reason: Refusal) -> wire::Refused {
 /// Decodes and validates a leader's push.
 ///
 /// # Errors
-/// See [`Invalid`].
-pub(crate) fn push(message: wire::Push) -> Result<Push, Invalid> {
+/// See [`InvalidMessage`].
+pub(crate) fn decode_push(message: wire::Push) -> Result<Push, InvalidMessage> {
     use wire::push::What;
-    let stretch = stretch(message.stretch)?;
-    Ok(match message.what.ok_or(Invalid("content"))? {
+    let stream_id = decode_stream_id(message.stretch)?;
+    Ok(match message.what.ok_or(InvalidMessage("content"))? {
         What::Records(records) => Push::Records(PushedRecords {
-            stretch,
+            stream_id,
             from: offset("from", records.from)?,
             next_offset: offset("next_offset", records.next_offset)?,
             batches: message.batches,
             high_watermark: offset("high_watermark", records.high_watermark)?,
             log_start: offset("log_start", records.log_start)?,
-            start_cause: cause(records.start_cause())?,
+            start_cause: decode_cause(records.start_cause())?,
             cleaning: Cleaning {
                 floor: offset("cleaning_floor", records.cleaning_floor)?,
                 target: offset("cleaning_target", records.cleaning_target)?,
@@ -140,32 +143,32 @@ pub(crate) fn push(message: wire::Push) -> Result<Push, Invalid> {
             },
         }),
         What::Diverging(diverging) => Push::Diverging {
-            stretch,
+            stream_id,
             // -1 is below every epoch: the follower has no records, or the leader knows no epoch.
             epoch: if diverging.epoch == -1 { LeaderEpoch(-1) } else { epoch("epoch", diverging.epoch)? },
             end: offset("end", diverging.end)?,
         },
-        What::Refused(refused) => Push::Refused { stretch, reason: refusal(refused)? },
+        What::Refused(rejection) => Push::Rejected { stream_id, reason: decode_rejection(rejection)? },
     })
 }
 
-fn refusal(message: wire::Refused) -> Result<Refusal, Invalid> {
+fn decode_rejection(message: wire::Refused) -> Result<PositionRejection, InvalidMessage> {
     use wire::refused::Reason;
-    Ok(match message.reason.ok_or(Invalid("reason"))? {
+    Ok(match message.reason.ok_or(InvalidMessage("reason"))? {
         Reason::CurrentLeaderEpoch(current) => {
-            Refusal::FencedLeaderEpoch { current: epoch("current_leader_epoch", current)? }
+            PositionRejection::FencedLeaderEpoch { current: epoch("current_leader_epoch", current)? }
         }
-        Reason::NotReplica(_) => Refusal::NotReplica,
-        Reason::Unreadable(_) => Refusal::Unreadable,
-        Reason::OutOfRange(range) => Refusal::OutOfRange {
+        Reason::NotReplica(_) => PositionRejection::NotReplica,
+        Reason::Unreadable(_) => PositionRejection::Unreadable,
+        Reason::OutOfRange(range) => PositionRejection::OutOfRange {
             log_start: offset("log_start", range.log_start)?,
-            start_cause: cause(range.start_cause())?,
+            start_cause: decode_cause(range.start_cause())?,
             producers: range.producers,
         },
     })
 }
 
-fn cause_message(cause: Option<DeletionCause>) -> StartCause {
+fn encode_cause(cause: Option<DeletionCause>) -> StartCause {
     match cause {
         None => StartCause::None,
         Some(DeletionCause::Retention) => StartCause::Retention,
@@ -175,7 +178,7 @@ fn cause_message(cause: Option<DeletionCause>) -> StartCause {
     }
 }
 
-fn cause(message: StartCause) -> Result<Option<DeletionCause>, Invalid> {
+fn decode_cause(message: StartCause) -> Result<Option<DeletionCause>, InvalidMessage> {
     Ok(match message {
         StartCause::None => None,
         StartCause::Retention => Some(DeletionCause::Retention),
@@ -189,7 +192,7 @@ fn cause(message: StartCause) -> Result<Option<DeletionCause>, Invalid> {
 mod tests {
     use super::*;
 
-    const STRETCH: Stretch = Stretch {
+    const STREAM_ID: StreamId = StreamId {
         partition: TopicPartition { topic: TopicId(uuid::Uuid::nil()), partition: PartitionIndex(3) },
         leader_epoch: LeaderEpoch(5),
         number: 7,
@@ -198,36 +201,41 @@ mod tests {
     #[test]
     fn report_round_trips() {
         let position = Position {
-            stretch: STRETCH,
+            stream_id: STREAM_ID,
             next_offset: Offset(9),
             last_epoch: Some(LeaderEpoch(4)),
-            counted: Offset(8),
+            replicated: Offset(8),
             log_start: Offset(2),
-            pauses: true,
+            is_paused: true,
             compacted_to: Offset(6),
         };
-        let sent = Report { bytes_taken: 100, positions: vec![position] };
-        assert_eq!(report(report_message(sent.clone())), Ok(sent));
+        let sent = Report { bytes_consumed: 100, positions: vec![position] };
+        assert_eq!(decode_report(encode_report(sent.clone())), Ok(sent));
     }
 
     #[test]
     fn cleaning_offsets_arrive_as_sent_and_are_zero_when_absent() {
         let records = wire::Records::default();
-        let what = Some(wire::push::What::Records(records));
-        let old = wire::Push { stretch: Some(stretch_message(&STRETCH)), what, batches: bytes::Bytes::new() };
-        let Ok(Push::Records(received)) = push(old) else { panic!("records were sent") };
+        let content = Some(wire::push::What::Records(records));
+        let old = wire::Push {
+            stretch: Some(encode_stream_id(&STREAM_ID)),
+            what: content,
+            batches: bytes::Bytes::new(),
+        };
+        let Ok(Push::Records(received)) = decode_push(old) else { panic!("records were sent") };
         assert_eq!(received.cleaning, Cleaning::default());
         let cleaning = Cleaning { floor: Offset(3), target: Offset(4), dropped_below: Offset(5) };
         let sent = Push::Records(PushedRecords { cleaning, ..received });
-        assert_eq!(push(push_message(sent.clone())), Ok(sent));
+        assert_eq!(decode_push(encode_push(sent.clone())), Ok(sent));
     }
 
     #[test]
     fn diverging_push_allows_epoch_minus_one_but_no_lower() {
-        let told = |epoch| Push::Diverging { stretch: STRETCH, epoch: LeaderEpoch(epoch), end: Offset(1) };
+        let diverging =
+            |epoch| Push::Diverging { stream_id: STREAM_ID, epoch: LeaderEpoch(epoch), end: Offset(1) };
         for epoch in [-1, 0, 4] {
-            assert_eq!(push(push_message(told(epoch))), Ok(told(epoch)));
+            assert_eq!(decode_push(encode_push(diverging(epoch))), Ok(diverging(epoch)));
         }
-        assert_eq!(push(push_message(told(-2))), Err(Invalid("epoch")));
+        assert_eq!(decode_push(encode_push(diverging(-2))), Err(InvalidMessage("epoch")));
     }
 }

@@ -9,7 +9,7 @@
 use super::{
     Messages,
     appenders::Appenders,
-    bell::LinkBell,
+    bell::NotifyWaker,
     channels::{Channels, Purpose},
     convert,
 };
@@ -17,7 +17,7 @@ use bytes::Bytes;
 use cairn_base::ids::{BrokerEpoch, BrokerId, ClusterId};
 use cairn_metadata::ClusterState;
 use cairn_proto::internal_v1 as wire;
-use cairn_replication::{Replicas, stream::Following};
+use cairn_replication::{Replicas, stream::ReplicaReceiver};
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::poll_fn,
@@ -49,7 +49,7 @@ const PUSH_BYTES_MAX: usize = 64 << 20;
 
 /// Opens and maintains this broker's links to leaders.
 #[derive(Clone, Debug)]
-pub struct Links {
+pub struct ReplicationStreams {
     /// This broker's id.
     pub broker: BrokerId,
     /// This process's broker epoch.
@@ -70,7 +70,7 @@ struct Peer {
     address: String,
 }
 
-impl Links {
+impl ReplicationStreams {
     /// Creates the links for this incarnation of the broker.
     pub fn new(broker: BrokerId, epoch: BrokerEpoch, cluster: ClusterId, replicas: Replicas) -> Self {
         Self { broker, epoch, cluster, replicas, channels: Channels::default() }
@@ -79,7 +79,7 @@ impl Links {
     /// Maintains the links that the current image requires, until `stop` is cancelled.
     pub async fn run(self, mut images: watch::Receiver<Arc<ClusterState>>, stop: CancellationToken) {
         let mut tasks = JoinSet::new();
-        let mut links: BTreeMap<Peer, AbortHandle> = BTreeMap::new();
+        let mut streams: BTreeMap<Peer, AbortHandle> = BTreeMap::new();
         let mut was_fenced = true;
         images.mark_changed();
         loop {
@@ -88,29 +88,31 @@ impl Links {
                 changed = images.changed() => if changed.is_err() { return },
             }
             let image = Arc::clone(&images.borrow_and_update());
-            let wanted = self.wanted(&image);
+            let wanted = self.wanted_peers(&image);
             let is_fenced = image.broker(self.broker).is_some_and(|record| record.fenced);
             // This broker's heartbeats were lost for a while, so any of its connections may be dead too.
             let was_cut_off = is_fenced && !was_fenced;
             was_fenced = is_fenced;
-            links.retain(|peer, task| {
+            streams.retain(|peer, task| {
                 let keep = wanted.contains(peer) && !was_cut_off;
                 if !keep {
                     task.abort();
                     // The connection may have died silently, and the next link must not wait for that to be detected.
-                    self.channels.forget(&peer.address, Purpose::Records);
+                    self.channels.evict(&peer.address, Purpose::Records);
                 }
                 keep
             });
             for peer in wanted {
-                links.entry(peer).or_insert_with_key(|peer| tasks.spawn(self.clone().keep(peer.clone())));
+                streams
+                    .entry(peer)
+                    .or_insert_with_key(|peer| tasks.spawn(self.clone().maintain(peer.clone())));
             }
             while tasks.try_join_next().is_some() {}
         }
     }
 
     /// Returns every other broker that may be a leader.
-    fn wanted(&self, image: &ClusterState) -> BTreeSet<Peer> {
+    fn wanted_peers(&self, image: &ClusterState) -> BTreeSet<Peer> {
         let others = image.brokers.iter().filter(|(id, record)| **id != self.broker && !record.fenced);
         let peer = |(id, record): (&BrokerId, &cairn_metadata::BrokerRecord)| {
             let address = record.endpoints.internal.clone()?;
@@ -120,22 +122,22 @@ impl Links {
     }
 
     /// Runs one link, and reopens it whenever it ends.
-    async fn keep(self, peer: Peer) {
+    async fn maintain(self, peer: Peer) {
         let mut wait = RETRY_AFTER_MIN;
         loop {
-            let mut lived = false;
-            if let Err(status) = self.link(&peer, &mut lived).await {
+            let mut was_open = false;
+            if let Err(status) = self.run_stream(&peer, &mut was_open).await {
                 tracing::debug!("the link to broker {} ended: {status}", peer.broker);
             }
-            wait = if lived { RETRY_AFTER_MIN } else { (wait * 2).min(RETRY_AFTER_MAX) };
-            if !lived {
-                self.channels.forget(&peer.address, Purpose::Records);
+            wait = if was_open { RETRY_AFTER_MIN } else { (wait * 2).min(RETRY_AFTER_MAX) };
+            if !was_open {
+                self.channels.evict(&peer.address, Purpose::Records);
             }
             tokio::time::sleep(wait).await;
         }
     }
 
-    async fn link(&self, peer: &Peer, lived: &mut bool) -> Result<(), Status> {
+    async fn run_stream(&self, peer: &Peer, was_open: &mut bool) -> Result<(), Status> {
         let (reports, outgoing) = mpsc::channel(1);
         let opening = wire::Opening {
             cluster_id: Bytes::copy_from_slice(self.cluster.as_bytes()),
@@ -147,17 +149,17 @@ impl Links {
         // The channel has room for it.
         let _ = reports.try_send(first);
         let mut pushes = self.open(&peer.address, outgoing).await?;
-        let bell = Arc::new(LinkBell::default());
-        let (replicas, leader, waker) = (self.replicas.clone(), peer.broker, Arc::clone(&bell));
-        let following = tokio::task::spawn_blocking(move || replicas.follow(leader, waker)).await;
-        let following = Arc::new(following.map_err(failed)?);
-        let taker = Arc::clone(&following);
-        let appenders = Appenders::start(peer.broker, move |pushes| taker.receive(pushes))
+        let notify = Arc::new(NotifyWaker::default());
+        let (replicas, leader, waker) = (self.replicas.clone(), peer.broker, Arc::clone(&notify));
+        let receiver = tokio::task::spawn_blocking(move || replicas.open_receiver(leader, waker)).await;
+        let receiver = Arc::new(receiver.map_err(to_status)?);
+        let applier = Arc::clone(&receiver);
+        let appenders = Appenders::start(peer.broker, move |pushes| applier.receive(pushes))
             .map_err(|error| Status::resource_exhausted(format!("cannot start an append thread: {error}")))?;
-        *lived = true;
+        *was_open = true;
         let ended = tokio::select! {
             ended = receive(&mut pushes, &appenders) => ended,
-            ended = report(&following, &bell, &reports) => ended,
+            ended = report(&receiver, &notify, &reports) => ended,
         };
         // Finish the queued appends before a new link reads the log ends.
         appenders.finish().await;
@@ -169,8 +171,8 @@ impl Links {
         address: &str,
         reports: mpsc::Receiver<wire::Report>,
     ) -> Result<Messages<wire::Push>, Status> {
-        let mut channel = self.channels.to(address, Purpose::Records).map_err(Status::unavailable)?;
-        poll_fn(|context| channel.poll_ready(context)).await.map_err(failed)?;
+        let mut channel = self.channels.get(address, Purpose::Records).map_err(Status::unavailable)?;
+        poll_fn(|context| channel.poll_ready(context)).await.map_err(to_status)?;
         let encoder = ProstEncoder::new(BufferSettings::default());
         let reports = ReceiverStream::new(reports).map(Ok);
         let request = http::Request::post(REPLICATE_PATH)
@@ -178,8 +180,8 @@ impl Links {
             .header(http::header::TE, "trailers")
             .header(http::header::CONTENT_TYPE, "application/grpc")
             .body(Body::new(EncodeBody::new_client(encoder, reports, None, None)))
-            .map_err(failed)?;
-        let response = channel.call(request).await.map_err(failed)?;
+            .map_err(to_status)?;
+        let response = channel.call(request).await.map_err(to_status)?;
         match Status::from_header_map(response.headers()) {
             Some(status) if status.code() != tonic::Code::Ok => Err(status),
             _ => Ok(Messages::new(response.into_body(), PUSH_BYTES_MAX)),
@@ -187,32 +189,32 @@ impl Links {
     }
 }
 
-fn failed(error: impl Into<tonic::codegen::StdError>) -> Status {
+fn to_status(error: impl Into<tonic::codegen::StdError>) -> Status {
     Status::from_error(error.into())
 }
 
 async fn receive(pushes: &mut Messages<wire::Push>, appenders: &Appenders) -> Result<(), Status> {
     while let Some(push) = pushes.message().await? {
-        let push = convert::push(push).map_err(|error| Status::internal(error.to_string()))?;
-        appenders.give(push).await;
+        let push = convert::decode_push(push).map_err(|error| Status::internal(error.to_string()))?;
+        appenders.enqueue(push).await;
     }
     Err(Status::unavailable("the leader closed the link"))
 }
 
 async fn report(
-    following: &Following,
-    bell: &LinkBell,
+    receiver: &ReplicaReceiver,
+    notify: &NotifyWaker,
     reports: &mpsc::Sender<wire::Report>,
 ) -> Result<(), Status> {
     loop {
         // Reserve the slot first, so that changes made while waiting for it go into the same report.
-        let room = reports.reserve().await.map_err(|_gone| Status::unavailable("the leader is gone"))?;
+        let permit = reports.reserve().await.map_err(|_gone| Status::unavailable("the leader is gone"))?;
         let report = loop {
-            match following.report() {
+            match receiver.report() {
                 Some(report) => break report,
-                None => bell.rung().await,
+                None => notify.notified().await,
             }
         };
-        room.send(convert::report_message(report));
+        permit.send(convert::encode_report(report));
     }
 }

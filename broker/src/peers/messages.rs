@@ -28,13 +28,13 @@ impl<M: Message + Default> Messages<M> {
     /// afterwards.
     pub(crate) async fn message(&mut self) -> Result<Option<M>, Status> {
         loop {
-            if let Some(message) = self.chunks.next_message(self.bytes_max).map_err(refused)? {
+            if let Some(message) = self.chunks.next_message(self.bytes_max).map_err(framing_status)? {
                 return Ok(Some(message));
             }
             match poll_fn(|context| Pin::new(&mut self.body).poll_frame(context)).await {
                 Some(Ok(frame)) => match frame.into_data() {
                     Ok(data) => self.chunks.push(data),
-                    Err(frame) => refuse_failure(frame)?,
+                    Err(frame) => check_trailers(frame)?,
                 },
                 Some(Err(status)) if status.code() == Code::Cancelled => return Ok(None),
                 Some(Err(status)) => return Err(status),
@@ -46,14 +46,14 @@ impl<M: Message + Default> Messages<M> {
 }
 
 /// Fails if a response's trailers have an error status. A request's trailers have no status.
-fn refuse_failure(frame: http_body::Frame<Bytes>) -> Result<(), Status> {
+fn check_trailers(frame: http_body::Frame<Bytes>) -> Result<(), Status> {
     match frame.into_trailers().ok().and_then(|trailers| Status::from_header_map(&trailers)) {
         Some(status) if status.code() != Code::Ok => Err(status),
         _ => Ok(()),
     }
 }
 
-fn refused(error: FramingError) -> Status {
+fn framing_status(error: FramingError) -> Status {
     match error {
         FramingError::Compressed => Status::unimplemented(error.to_string()),
         FramingError::TooLong { .. } => Status::out_of_range(error.to_string()),

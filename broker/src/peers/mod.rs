@@ -14,11 +14,11 @@ mod messages;
 mod ranges;
 mod transport;
 
-pub(crate) use bell::LinkBell;
-pub(crate) use convert::{push_message, report};
-pub use following::Links;
+pub(crate) use bell::NotifyWaker;
+pub(crate) use convert::{decode_report, encode_push};
 pub(crate) use following::REPLICATE_PATH;
+pub use following::ReplicationStreams;
 pub(crate) use messages::Messages;
-pub use ranges::Ranges;
-pub(crate) use ranges::range_request;
+pub use ranges::GrpcRangeSource;
+pub(crate) use ranges::decode_range_request;
 pub use transport::GrpcTransport;

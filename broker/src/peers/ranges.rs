@@ -11,26 +11,26 @@ use std::{sync::Arc, time::Duration};
 use tokio::{runtime::Handle, sync::watch};
 
 /// Request timeout. Reading a range from a cold disk can be slow.
-const PATIENCE: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Room for the requested bytes plus one batch of maximum size.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 /// A [`RangeSource`] over gRPC.
 #[derive(Clone, Debug)]
-pub struct Ranges {
+pub struct GrpcRangeSource {
     images: watch::Receiver<Arc<ClusterState>>,
     channels: Channels,
     runtime: Handle,
 }
 
-impl Ranges {
+impl GrpcRangeSource {
     /// Looks up broker addresses in `images`. Must be called within the async runtime.
     pub fn new(images: watch::Receiver<Arc<ClusterState>>) -> Self {
         Self { images, channels: Channels::default(), runtime: Handle::current() }
     }
 }
 
-impl RangeSource for Ranges {
+impl RangeSource for GrpcRangeSource {
     fn range(&self, broker: BrokerId, request: RangeRequest) -> Result<Range, String> {
         let address = {
             let image = self.images.borrow();
@@ -39,12 +39,12 @@ impl RangeSource for Ranges {
                 .and_then(|record| record.endpoints.internal.clone())
                 .ok_or("the broker is fenced or has no known address")?
         };
-        let channel = self.channels.to(&address, Purpose::Records)?;
+        let channel = self.channels.get(&address, Purpose::Records)?;
         let mut client = PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let call = client.read_range(message(&request));
-        let answer = self.runtime.block_on(async { tokio::time::timeout(PATIENCE, call).await });
-        let answer = answer.map_err(|_late| format!("no response within {PATIENCE:?}"))?;
-        let range = answer.map_err(|status| status.message().to_owned())?.into_inner();
+        let call = client.read_range(encode_range_request(&request));
+        let response = self.runtime.block_on(async { tokio::time::timeout(REQUEST_TIMEOUT, call).await });
+        let response = response.map_err(|_late| format!("no response within {REQUEST_TIMEOUT:?}"))?;
+        let range = response.map_err(|status| status.message().to_owned())?.into_inner();
         if range.next_offset < request.from.get() {
             return Err("the response ends before the requested offset".into());
         }
@@ -53,7 +53,7 @@ impl RangeSource for Ranges {
     }
 }
 
-fn message(request: &RangeRequest) -> wire::RangeRequest {
+fn encode_range_request(request: &RangeRequest) -> wire::RangeRequest {
     wire::RangeRequest {
         topic_id: Bytes::copy_from_slice(request.partition.topic.as_bytes()),
         partition: request.partition.partition.get(),
@@ -65,7 +65,7 @@ fn message(request: &RangeRequest) -> wire::RangeRequest {
 }
 
 /// Decodes another broker's range request. Returns `None` if it is invalid.
-pub(crate) fn range_request(message: &wire::RangeRequest) -> Option<RangeRequest> {
+pub(crate) fn decode_range_request(message: &wire::RangeRequest) -> Option<RangeRequest> {
     let wire::RangeRequest { topic_id, partition, leader_epoch, from, to, bytes_max } = message;
     let topic = TopicId::from_slice(topic_id)?;
     let bytes_max = usize::try_from(*bytes_max).ok()?.min(MESSAGE_BYTES_MAX / 2);

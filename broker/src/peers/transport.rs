@@ -24,7 +24,7 @@ pub struct GrpcTransport {
 
 impl GrpcTransport {
     fn client(&self, address: &str, purpose: Purpose) -> Result<PeerClient<Channel>, TransportError> {
-        let channel = self.channels.to(address, purpose).map_err(|detail| unreachable(address, detail))?;
+        let channel = self.channels.get(address, purpose).map_err(|detail| unreachable(address, detail))?;
         Ok(PeerClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
@@ -40,12 +40,12 @@ impl GrpcTransport {
         let opened = async move {
             let mut client = this.client(&address, purpose)?;
             let outgoing = ReceiverStream::new(outgoing).map(|payload| Envelope { payload });
-            let answers = client.converse(outgoing).await.map_err(|status| failure(&address, &status))?;
-            let answers = answers.into_inner().map(move |answer| match answer {
+            let responses = client.converse(outgoing).await.map_err(|status| failure(&address, &status))?;
+            let responses = responses.into_inner().map(move |response| match response {
                 Ok(envelope) => Ok(envelope.payload),
                 Err(status) => Err(failure(&address, &status)),
             });
-            Ok(answers)
+            Ok(responses)
         };
         Box::pin(stream::once(opened).try_flatten())
     }
@@ -56,26 +56,26 @@ impl PeerTransport for GrpcTransport {
         &self,
         address: &str,
         message: Bytes,
-        patience: Duration,
+        timeout: Duration,
     ) -> BoxFuture<Result<Bytes, TransportError>> {
         let (this, address) = (self.clone(), address.to_owned());
         Box::pin(async move {
             let is_small = message.len() <= SMALL_MESSAGE_BYTES_MAX;
             let purpose = if is_small { Purpose::Metadata } else { Purpose::BulkMetadata };
             let mut client = this.client(&address, purpose)?;
-            let answer = client.call(Envelope { payload: message });
-            match tokio::time::timeout(patience, answer).await {
-                Ok(Ok(answer)) => Ok(answer.into_inner().payload),
+            let response = client.call(Envelope { payload: message });
+            match tokio::time::timeout(timeout, response).await {
+                Ok(Ok(response)) => Ok(response.into_inner().payload),
                 Ok(Err(status)) => Err(failure(&address, &status)),
                 Err(_) => {
-                    let detail = format!("no response within {patience:?}");
-                    Err(TransportError::Unanswered { address, detail })
+                    let detail = format!("no response within {timeout:?}");
+                    Err(TransportError::NoResponse { address, detail })
                 }
             }
         })
     }
 
-    fn converse(
+    fn open_peer_stream(
         &self,
         address: &str,
         outgoing: mpsc::Receiver<Bytes>,
@@ -83,7 +83,7 @@ impl PeerTransport for GrpcTransport {
         self.open_stream(address, Purpose::Metadata, outgoing)
     }
 
-    fn converse_bulk(
+    fn open_bulk_stream(
         &self,
         address: &str,
         outgoing: mpsc::Receiver<Bytes>,
@@ -91,7 +91,7 @@ impl PeerTransport for GrpcTransport {
         self.open_stream(address, Purpose::BulkMetadata, outgoing)
     }
 
-    fn is_closed(&self, address: &str) -> BoxFuture<bool> {
+    fn is_port_closed(&self, address: &str) -> BoxFuture<bool> {
         let address = address.to_owned();
         Box::pin(async move {
             let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
@@ -115,7 +115,7 @@ fn failure(address: &str, status: &Status) -> TransportError {
         source = error.source();
     }
     match status.code() {
-        Code::FailedPrecondition => TransportError::Refused(status.message().to_owned()),
-        _ => TransportError::Unanswered { address: address.to_owned(), detail },
+        Code::FailedPrecondition => TransportError::Rejected(status.message().to_owned()),
+        _ => TransportError::NoResponse { address: address.to_owned(), detail },
     }
 }

@@ -61,17 +61,17 @@ pub struct Limits {
 
 /// Why admission control rejected a call. The call had no effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum AdmissionError {
     /// The broker is shutting down.
     #[error("the broker is shutting down; nothing was done: reconnect and retry")]
     ShuttingDown,
     /// The request exceeds a per-request limit.
-    #[error("{given} {what}, at most {max} are allowed ({limit})")]
-    TooMuch {
+    #[error("{actual} {subject}, at most {max} are allowed ({limit})")]
+    LimitExceeded {
         /// The quantity that exceeds the limit.
-        what: &'static str,
+        subject: &'static str,
         /// The amount in the request.
-        given: usize,
+        actual: usize,
         /// The maximum allowed.
         max: usize,
         /// The configuration key.
@@ -79,7 +79,7 @@ pub enum Refusal {
     },
 }
 
-impl Refusal {
+impl AdmissionError {
     /// Whether the same request may succeed later.
     pub fn retryable(&self) -> bool {
         matches!(self, Self::ShuttingDown)
@@ -95,17 +95,17 @@ pub struct MemoryPermit {
 impl MemoryPermit {
     /// Attaches the permit to `bytes`, so that it is released when the last slice of them is dropped. A batch that is
     /// already in a log and only awaits acknowledgement therefore holds no request memory.
-    pub fn cover(self, bytes: Bytes) -> Bytes {
-        Bytes::from_owner(Covered { bytes, _permit: self })
+    pub fn attach(self, bytes: Bytes) -> Bytes {
+        Bytes::from_owner(PermitBytes { bytes, _permit: self })
     }
 }
 
-struct Covered {
+struct PermitBytes {
     bytes: Bytes,
     _permit: MemoryPermit,
 }
 
-impl AsRef<[u8]> for Covered {
+impl AsRef<[u8]> for PermitBytes {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -113,7 +113,7 @@ impl AsRef<[u8]> for Covered {
 
 /// The memory pool that a request draws from. Each pool has the full limit, so waiting calls cannot block batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MemoryFor {
+pub enum MemoryPool {
     /// Batches to append.
     Batches,
     /// All other requests.
@@ -164,9 +164,9 @@ impl Admission {
     ///
     /// # Errors
     /// The broker is shutting down.
-    pub fn admit(&self, context: &Context) -> Result<Duration, Refusal> {
+    pub fn admit(&self, context: &Context) -> Result<Duration, AdmissionError> {
         if self.draining.is_cancelled() {
-            return Err(Refusal::ShuttingDown);
+            return Err(AdmissionError::ShuttingDown);
         }
         Ok(context.deadline.map_or(self.limits.request_timeout, |deadline| deadline.since(self.clock.now())))
     }
@@ -175,34 +175,38 @@ impl Admission {
     ///
     /// # Errors
     /// `bytes` exceeds the limit, or the broker is shutting down.
-    pub async fn request_memory(&self, bytes: usize) -> Result<MemoryPermit, Refusal> {
-        self.memory(MemoryFor::Batches, bytes).await
+    pub async fn request_memory(&self, bytes: usize) -> Result<MemoryPermit, AdmissionError> {
+        self.reserve_memory(MemoryPool::Batches, bytes).await
     }
 
-    /// Waits until `bytes` are available in the pool for `purpose`, and reserves them.
+    /// Waits until `bytes` are available in the pool for `pool`, and reserves them.
     ///
     /// # Errors
     /// `bytes` exceeds the limit, or the broker is shutting down.
-    pub async fn memory(&self, purpose: MemoryFor, bytes: usize) -> Result<MemoryPermit, Refusal> {
+    pub async fn reserve_memory(
+        &self,
+        pool: MemoryPool,
+        bytes: usize,
+    ) -> Result<MemoryPermit, AdmissionError> {
         let max = self.limits.request_memory_bytes_max;
-        let (semaphore, max) = match purpose {
-            MemoryFor::Batches if bytes > max / 2 => {
+        let (semaphore, max) = match pool {
+            MemoryPool::Batches if bytes > max / 2 => {
                 (&self.large_request_memory, large_request_memory_max(&self.limits))
             }
-            MemoryFor::Batches => (&self.request_memory, max),
-            MemoryFor::Calls => (&self.call_memory, max),
+            MemoryPool::Batches => (&self.request_memory, max),
+            MemoryPool::Calls => (&self.call_memory, max),
         };
-        let global = take(semaphore, bytes, max);
+        let global = acquire_bytes(semaphore, bytes, max);
         // Poll the permit first: when memory is available, the call does not register as a shutdown waiter.
         tokio::select! {
             biased;
             permit = global => Ok(MemoryPermit { _global: permit? }),
-            () = self.draining.cancelled() => Err(Refusal::ShuttingDown),
+            () = self.draining.cancelled() => Err(AdmissionError::ShuttingDown),
         }
     }
 
     /// Waits for a permit for a read that may block on disk. Never returns `None` while the broker runs.
-    pub async fn cold_read(&self) -> Option<OwnedSemaphorePermit> {
+    pub async fn acquire_cold_read(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.cold_reads).acquire_owned().await.ok()
     }
 
@@ -240,20 +244,24 @@ fn large_request_memory_max(limits: &Limits) -> usize {
 }
 
 /// Acquires `bytes` permits from a semaphore with `max` permits in total. The fast path does not queue.
-pub(super) async fn take(
+pub(super) async fn acquire_bytes(
     semaphore: &Arc<Semaphore>,
     bytes: usize,
     max: usize,
-) -> Result<OwnedSemaphorePermit, Refusal> {
-    let refusal =
-        Refusal::TooMuch { what: "batch bytes", given: bytes, max, limit: "request-memory-bytes-max" };
-    let wanted = u32::try_from(bytes).ok().filter(|_| bytes <= max).ok_or(refusal)?;
-    match Arc::clone(semaphore).try_acquire_many_owned(wanted) {
+) -> Result<OwnedSemaphorePermit, AdmissionError> {
+    let rejection = AdmissionError::LimitExceeded {
+        subject: "batch bytes",
+        actual: bytes,
+        max,
+        limit: "request-memory-bytes-max",
+    };
+    let permits = u32::try_from(bytes).ok().filter(|_| bytes <= max).ok_or(rejection)?;
+    match Arc::clone(semaphore).try_acquire_many_owned(permits) {
         Ok(permit) => Ok(permit),
-        Err(TryAcquireError::Closed) => Err(Refusal::ShuttingDown),
-        Err(TryAcquireError::NoPermits) => match Arc::clone(semaphore).acquire_many_owned(wanted).await {
+        Err(TryAcquireError::Closed) => Err(AdmissionError::ShuttingDown),
+        Err(TryAcquireError::NoPermits) => match Arc::clone(semaphore).acquire_many_owned(permits).await {
             Ok(permit) => Ok(permit),
-            Err(_closed) => Err(Refusal::ShuttingDown),
+            Err(_closed) => Err(AdmissionError::ShuttingDown),
         },
     }
 }

@@ -4,13 +4,15 @@
 //! same name. A request that waits for other members releases its request memory, which their requests may need. By
 //! then the group holds its data, under the group's own limit.
 
-use super::{Broker, Context, MemoryPermit, NewTopic, Refusal, TopicError, offsets_topic, within};
+use super::{
+    AdmissionError, Broker, Context, MemoryPermit, NewTopic, TopicError, offsets_topic, with_timeout,
+};
 use cairn_base::ids::BrokerId;
 use cairn_coordinator::{
-    CoordinatorError, ForgottenOffsets, FoundOffsets, OFFSETS_TOPIC,
-    group::{Description, GroupError, JoinRequest, Joined, Leaver, SyncRequest, Synced},
-    groups::{Committer, NativeCommit, Place},
-    native::{Beat, Directive},
+    CommittedOffsets, CoordinatorError, DeletedOffsets, OFFSETS_TOPIC,
+    group::{Description, GroupError, JoinRequest, Joined, LeavingMember, SyncRequest, Synced},
+    groups::{MemberRef, NativeCommit, PartitionKey},
+    native::{AssignmentUpdate, NativeHeartbeat},
     record::CommittedOffset,
 };
 use cairn_metadata::ProposeError;
@@ -21,14 +23,14 @@ use std::{
 };
 
 /// How long a call waits for the coordinator to load the group's partition. Clients retry afterwards.
-const READY_WITHIN: Duration = Duration::from_secs(5);
+const READY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a group operation failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum GroupCallError {
     /// Admission control rejected the call.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Rejected(#[from] AdmissionError),
     /// The internal offsets topic could not be created.
     #[error("cannot create the internal offsets topic: {0}")]
     Topic(#[from] TopicError),
@@ -43,11 +45,11 @@ impl Broker {
     /// # Errors
     /// See [`GroupCallError`].
     pub async fn find_coordinator(&self, context: &Context, group: &str) -> Result<BrokerId, GroupCallError> {
-        let patience = self.admission().admit(context)?;
+        let timeout = self.admission().admit(context)?;
         self.coordinator().partition_of(group)?;
-        self.make_offsets_topic(patience).await?;
+        self.ensure_offsets_topic(timeout).await?;
         // Name the coordinator even if it is another broker or not ready. A client that arrives too early retries.
-        let _ = within(patience.min(READY_WITHIN), self.coordinator().ready(group)).await;
+        let _ = with_timeout(timeout.min(READY_TIMEOUT), self.coordinator().ready(group)).await;
         let partition = self.coordinator().partition_of(group)?;
         let image = self.image();
         let topic = image.topic_by_name(OFFSETS_TOPIC);
@@ -67,9 +69,9 @@ impl Broker {
         (request, memory): (JoinRequest, Option<MemoryPermit>),
     ) -> Result<Joined, GroupCallError> {
         self.prepare_group(context, group).await?;
-        let answer = self.coordinator().join(group, request)?;
+        let response = self.coordinator().join(group, request)?;
         drop(memory);
-        Ok(answer.await?)
+        Ok(response.await?)
     }
 
     /// Returns a member's assignment once the group leader has provided it. `memory` is the request's permit.
@@ -83,18 +85,23 @@ impl Broker {
         (request, memory): (SyncRequest, Option<MemoryPermit>),
     ) -> Result<Synced, GroupCallError> {
         self.admission().admit(context)?;
-        let answer = self.coordinator().sync(group, request)?;
+        let response = self.coordinator().sync(group, request)?;
         drop(memory);
-        Ok(answer.await?)
+        Ok(response.await?)
     }
 
     /// Handles a member's heartbeat.
     ///
     /// # Errors
     /// See [`GroupCallError`].
-    pub fn heartbeat(&self, context: &Context, group: &str, who: &Committer) -> Result<(), GroupCallError> {
+    pub fn heartbeat(
+        &self,
+        context: &Context,
+        group: &str,
+        member: &MemberRef,
+    ) -> Result<(), GroupCallError> {
         self.admission().admit(context)?;
-        Ok(self.coordinator().heartbeat(group, who)?)
+        Ok(self.coordinator().heartbeat(group, member)?)
     }
 
     /// Removes members from a group. Returns one result per member.
@@ -105,10 +112,10 @@ impl Broker {
         &self,
         context: &Context,
         group: &str,
-        leavers: &[Leaver],
+        members: &[LeavingMember],
     ) -> Result<Vec<Result<(), GroupError>>, GroupCallError> {
         self.admission().admit(context)?;
-        Ok(self.coordinator().leave(group, leavers)?)
+        Ok(self.coordinator().leave(group, members)?)
     }
 
     /// Commits offsets; they are durable when this returns.
@@ -118,12 +125,12 @@ impl Broker {
     pub async fn commit_offsets(
         &self,
         context: &Context,
-        (group, who): (&str, &Committer),
-        offsets: FoundOffsets,
+        (group, member): (&str, &MemberRef),
+        offsets: CommittedOffsets,
     ) -> Result<(), GroupCallError> {
-        let patience = self.prepare_group(context, group).await?;
-        let committed = within(patience, self.coordinator().commit(group, who, offsets)).await;
-        Ok(committed.unwrap_or_else(|| Err(too_slow()))?)
+        let timeout = self.prepare_group(context, group).await?;
+        let committed = with_timeout(timeout, self.coordinator().commit(group, member, offsets)).await;
+        Ok(committed.unwrap_or_else(|| Err(timeout_error()))?)
     }
 
     /// Handles a gRPC member's heartbeat. Returns when there is an update for the member, or its wait time ends.
@@ -134,10 +141,10 @@ impl Broker {
         &self,
         context: &Context,
         group: &str,
-        beat: Beat,
-    ) -> Result<Directive, GroupCallError> {
+        heartbeat: NativeHeartbeat,
+    ) -> Result<AssignmentUpdate, GroupCallError> {
         self.prepare_group(context, group).await?;
-        Ok(self.coordinator().native_heartbeat(group, beat).await?)
+        Ok(self.coordinator().native_heartbeat(group, heartbeat).await?)
     }
 
     /// Removes a gRPC member from its group.
@@ -163,10 +170,10 @@ impl Broker {
         context: &Context,
         group: &str,
         commit: NativeCommit,
-    ) -> Result<BTreeSet<Place>, GroupCallError> {
-        let patience = self.prepare_group(context, group).await?;
-        let committed = within(patience, self.coordinator().native_commit(group, commit)).await;
-        Ok(committed.unwrap_or_else(|| Err(too_slow()))?)
+    ) -> Result<BTreeSet<PartitionKey>, GroupCallError> {
+        let timeout = self.prepare_group(context, group).await?;
+        let committed = with_timeout(timeout, self.coordinator().native_commit(group, commit)).await;
+        Ok(committed.unwrap_or_else(|| Err(timeout_error()))?)
     }
 
     /// Sets the offsets of an empty group. They are durable when this returns.
@@ -177,14 +184,14 @@ impl Broker {
         &self,
         context: &Context,
         group: &str,
-        offsets: FoundOffsets,
+        offsets: CommittedOffsets,
     ) -> Result<(), GroupCallError> {
-        let patience = self.prepare_group(context, group).await?;
-        let set = within(patience, self.coordinator().set_offsets(group, offsets)).await;
-        Ok(set.unwrap_or_else(|| Err(too_slow()))?)
+        let timeout = self.prepare_group(context, group).await?;
+        let set = with_timeout(timeout, self.coordinator().set_offsets(group, offsets)).await;
+        Ok(set.unwrap_or_else(|| Err(timeout_error()))?)
     }
 
-    /// Returns a group's committed offsets for the `wanted` partitions, or for all partitions if that is `None`.
+    /// Returns a group's committed offsets for the `partitions` partitions, or for all partitions if that is `None`.
     ///
     /// # Errors
     /// See [`GroupCallError`].
@@ -192,12 +199,12 @@ impl Broker {
         &self,
         context: &Context,
         group: &str,
-        wanted: Option<&[Place]>,
-    ) -> Result<FoundOffsets, GroupCallError> {
+        partitions: Option<&[PartitionKey]>,
+    ) -> Result<CommittedOffsets, GroupCallError> {
         self.admission().admit(context)?;
-        let mut found = self.coordinator().offsets(group, wanted)?;
+        let mut found = self.coordinator().offsets(group, partitions)?;
         let image = self.image();
-        let is_present = |(topic, _): &Place, committed: &mut CommittedOffset| {
+        let is_present = |(topic, _): &PartitionKey, committed: &mut CommittedOffset| {
             image.topic_by_name(topic).is_some_and(|topic| topic.id == committed.topic)
         };
         found.retain(is_present);
@@ -231,9 +238,9 @@ impl Broker {
     /// # Errors
     /// See [`GroupCallError`].
     pub async fn delete_group(&self, context: &Context, group: &str) -> Result<(), GroupCallError> {
-        let patience = self.admission().admit(context)?;
-        let deleted = within(patience, self.coordinator().delete(group)).await;
-        Ok(deleted.unwrap_or_else(|| Err(too_slow()))?)
+        let timeout = self.admission().admit(context)?;
+        let deleted = with_timeout(timeout, self.coordinator().delete(group)).await;
+        Ok(deleted.unwrap_or_else(|| Err(timeout_error()))?)
     }
 
     /// Deletes a group's committed offsets for some partitions, except those of topics that its members subscribe to.
@@ -244,22 +251,22 @@ impl Broker {
         &self,
         context: &Context,
         group: &str,
-        places: Vec<Place>,
-    ) -> Result<ForgottenOffsets, GroupCallError> {
-        let patience = self.admission().admit(context)?;
-        let deleted = within(patience, self.coordinator().delete_offsets(group, places)).await;
-        Ok(deleted.unwrap_or_else(|| Err(too_slow()))?)
+        partitions: Vec<PartitionKey>,
+    ) -> Result<DeletedOffsets, GroupCallError> {
+        let timeout = self.admission().admit(context)?;
+        let deleted = with_timeout(timeout, self.coordinator().delete_offsets(group, partitions)).await;
+        Ok(deleted.unwrap_or_else(|| Err(timeout_error()))?)
     }
 
     /// Checks the number of topics or partitions in one request.
     ///
     /// # Errors
     /// `given` exceeds `offset-queries-max`.
-    pub fn check_places(&self, given: usize) -> Result<(), Refusal> {
+    pub fn check_item_count(&self, count: usize) -> Result<(), AdmissionError> {
         let max = self.limits().offset_queries_max;
-        if given > max {
-            let (what, limit) = ("topics or partitions in one request", "offset-queries-max");
-            return Err(Refusal::TooMuch { what, given, max, limit });
+        if count > max {
+            let (subject, limit) = ("topics or partitions in one request", "offset-queries-max");
+            return Err(AdmissionError::LimitExceeded { subject, actual: count, max, limit });
         }
         Ok(())
     }
@@ -268,12 +275,12 @@ impl Broker {
     ///
     /// # Errors
     /// `given` exceeds `subscriptions-per-stream-max`.
-    pub fn check_consumed(&self, given: usize) -> Result<(), Refusal> {
+    pub fn check_subscription_count(&self, count: usize) -> Result<(), AdmissionError> {
         let max = self.limits().subscriptions_per_stream_max;
-        if given > max {
-            return Err(Refusal::TooMuch {
-                what: "partitions",
-                given,
+        if count > max {
+            return Err(AdmissionError::LimitExceeded {
+                subject: "partitions",
+                actual: count,
                 max,
                 limit: "subscriptions-per-stream-max",
             });
@@ -291,19 +298,20 @@ impl Broker {
 
     /// Ensures that the group has a coordinator and waits for it to load. Returns the timeout of the whole call.
     async fn prepare_group(&self, context: &Context, group: &str) -> Result<Duration, GroupCallError> {
-        let patience = self.admission().admit(context)?;
+        let timeout = self.admission().admit(context)?;
         if self.coordinator().partition_of(group)?.is_none() {
-            self.make_offsets_topic(patience).await?;
+            self.ensure_offsets_topic(timeout).await?;
         }
         // If the wait times out, the caller's next coordinator call reports that it is not ready.
-        if let Some(outcome) = within(patience.min(READY_WITHIN), self.coordinator().ready(group)).await {
+        if let Some(outcome) = with_timeout(timeout.min(READY_TIMEOUT), self.coordinator().ready(group)).await
+        {
             outcome?;
         }
-        Ok(patience)
+        Ok(timeout)
     }
 
     /// Creates the internal offsets topic unless it exists.
-    pub(super) async fn make_offsets_topic(&self, patience: Duration) -> Result<(), TopicError> {
+    pub(super) async fn ensure_offsets_topic(&self, timeout: Duration) -> Result<(), TopicError> {
         if self.image().topic_by_name(OFFSETS_TOPIC).is_some() {
             return Ok(());
         }
@@ -315,7 +323,7 @@ impl Broker {
             configs: offsets_topic::configs(),
             validate_only: false,
         };
-        match self.make_topic(patience, new, true).await {
+        match self.propose_topic(timeout, new, true).await {
             // Another request created it first.
             Ok(_) | Err(TopicError::Propose(ProposeError::Rejected(Rejection::TopicExists { .. }))) => Ok(()),
             Err(error) => Err(error),
@@ -323,6 +331,6 @@ impl Broker {
     }
 }
 
-fn too_slow() -> CoordinatorError {
+fn timeout_error() -> CoordinatorError {
     CoordinatorError::OutcomeUnknown("timed out waiting for the record to become durable".into())
 }

@@ -17,30 +17,32 @@ pub use admin::config_changes::{ConfigChange, ConfigChangeError, ConfigChanges};
 pub use admin::configs::{
     ConfigSource, ConfigSynonym, ConfigType, DescribedConfig, is_topic_setting, topic_configs,
 };
-pub use admin::elections::{ElectionError, LossyElection, NamedPartition};
-pub use admin::partitions::{DeleteError, Deletion, DirectorySize, MorePartitions};
+pub use admin::elections::{ElectionError, NamedPartition, UncleanElection};
+pub use admin::partitions::{DeleteError, Deletion, DirectorySize, NewPartitions};
 pub use admin::quorum::{QuorumDescription, VoterError};
-pub use admin::reassignments::{DrainProgress, Move, Placement};
+pub use admin::reassignments::{DrainProgress, Placement, Reassignment};
 pub use admin::topics::{CreatedTopic, DescribedTopic, NewTopic, TopicChange, TopicError};
-pub use admission::{Admission, Context, Limits, ListenerKind, MemoryFor, MemoryPermit, Principal, Refusal};
+pub use admission::{
+    Admission, AdmissionError, Context, Limits, ListenerKind, MemoryPermit, MemoryPool, Principal,
+};
 pub use fetch::offsets::{EpochEnd, EpochRequest, ListOffsetsError, OffsetRequest};
 pub use fetch::once::FetchOnce;
 pub use fetch::{FetchSession, Push, Subscription};
 pub use groups::GroupCallError;
 pub use produce::once::PendingBatches;
 pub use produce::producer_ids::{InitProducerError, ProducerIdentity};
-pub use produce::{ProduceSession, ReplyPlace};
-pub use status::leadership::{CurrentLeader, Misdirected};
+pub use produce::{ProduceSession, ReplySlot};
+pub use status::leadership::{CurrentLeader, NotLeader};
 pub use status::readiness::{Phase, Readiness};
 pub use status::waiting::WaitingBroker;
-pub use status::watch::{News, WatchSession};
-pub use status::{ClusterStatus, Degraded, DirectoryFacts};
+pub use status::watch::{MetadataUpdate, WatchSession};
+pub use status::{ClusterStatus, Degraded, DirectoryInfo};
 pub use tasks::applier::{AppliedImages, Applier};
-pub use tasks::disk_reports::DiskReports;
-pub use tasks::feature_level::LevelFollower;
-pub use tasks::isr_changes::IsrChanges;
+pub use tasks::disk_reports::DiskReporter;
+pub use tasks::feature_level::LevelRecorder;
+pub use tasks::isr_changes::IsrProposer;
 pub use tasks::maintenance::{Maintenance, MaintenanceThread};
-pub use tasks::repair::Healing;
+pub use tasks::repair::Repair;
 
 use crate::telemetry::metrics::Metrics;
 use cairn_base::{
@@ -77,7 +79,7 @@ pub struct BrokerParts {
     /// The broker's metrics.
     pub metrics: Metrics,
     /// The data directory, for status reports.
-    pub directory: DirectoryFacts,
+    pub directory: DirectoryInfo,
     /// The effective configuration, for describing it to clients.
     pub settings: Vec<BrokerSetting>,
 }
@@ -160,7 +162,7 @@ impl Broker {
         &self.inner.parts.maintenance
     }
 
-    fn directory(&self) -> &DirectoryFacts {
+    fn directory(&self) -> &DirectoryInfo {
         &self.inner.parts.directory
     }
 
@@ -178,6 +180,6 @@ impl Broker {
 }
 
 /// Returns the future's output, or `None` on timeout.
-async fn within<T>(patience: Duration, future: impl Future<Output = T>) -> Option<T> {
-    tokio::time::timeout(patience, future).await.ok()
+async fn with_timeout<T>(timeout: Duration, future: impl Future<Output = T>) -> Option<T> {
+    tokio::time::timeout(timeout, future).await.ok()
 }

@@ -21,7 +21,7 @@ pub(super) fn configs() -> BTreeMap<String, String> {
 }
 
 /// Returns the command that enables compaction on the existing offsets topic, if it is needed.
-pub(super) fn correction(image: &ClusterState) -> Option<Command> {
+pub(super) fn config_correction(image: &ClusterState) -> Option<Command> {
     let topic = image.topic_by_name(OFFSETS_TOPIC)?;
     let is_compacted = TopicConfig::parse(&topic.configs).is_ok_and(|config| config.cleanup.compact);
     (!is_compacted).then(|| Command::AlterTopic {
@@ -43,6 +43,6 @@ mod tests {
         let config = TopicConfig::parse(&configs()).expect("valid");
         assert_eq!(config.cleanup, CleanupPolicy { delete: false, compact: true });
         assert_eq!((config.retention_ms, config.segment_bytes), (None, 100 << 20));
-        assert!(correction(&ClusterState::new()).is_none(), "there is none to correct");
+        assert!(config_correction(&ClusterState::new()).is_none(), "there is none to correct");
     }
 }

@@ -45,7 +45,7 @@ pub struct Metrics {
     /// Open connections, including those of other brokers.
     pub connections: Gauge,
     /// Connections closed because there were too many.
-    pub connections_refused: Counter,
+    pub connections_rejected: Counter,
     /// Open produce and fetch streams.
     pub streams: Gauge,
 }
@@ -89,7 +89,7 @@ impl Metrics {
             self.connections.clone(),
         );
         let help = "Connections rejected because connections-max or the limit of open files was reached";
-        registry.register("connections_refused", help, self.connections_refused.clone());
+        registry.register("connections_refused", help, self.connections_rejected.clone());
         registry.register("streams", "Produce and fetch streams", self.streams.clone());
     }
 
@@ -115,7 +115,7 @@ pub struct Scrape {
     /// Whether the data directory accepts appends.
     pub directory_healthy: bool,
     /// Whether the broker is in contact with the metadata quorum.
-    pub hears_quorum: bool,
+    pub has_quorum_contact: bool,
     /// Milliseconds since startup.
     pub uptime_ms: u64,
     /// Index of the newest applied metadata command.
@@ -137,7 +137,7 @@ pub struct Scrape {
     /// Bytes that compaction has freed.
     pub compaction_freed_bytes: u64,
     /// Segments that compaction skipped because they are damaged.
-    pub compaction_segments_left_alone: u64,
+    pub compaction_segments_skipped: u64,
     /// Partitions that may be due for compaction.
     pub compaction_waiting: u64,
     /// Completed scrub passes over all records.
@@ -200,7 +200,11 @@ impl Collector for Scrape {
                 "1 when the data directory accepts appends",
                 i64::from(self.directory_healthy),
             ),
-            ("quorum_contact", "1 while in contact with the metadata quorum", i64::from(self.hears_quorum)),
+            (
+                "quorum_contact",
+                "1 while in contact with the metadata quorum",
+                i64::from(self.has_quorum_contact),
+            ),
             ("uptime_ms", "Milliseconds since startup", signed(self.uptime_ms)),
             ("metadata_index", "Newest applied metadata command", signed(self.metadata_index)),
             ("directory_free_bytes", "Space left on the file system", signed(self.free_bytes)),
@@ -244,7 +248,7 @@ impl Collector for Scrape {
             (
                 "compaction_segments_left_alone",
                 "Segments that compaction skipped because they are damaged",
-                self.compaction_segments_left_alone,
+                self.compaction_segments_skipped,
             ),
             ("scrub_passes", "Completed scrub passes over all records", self.scrub_passes),
             ("scrub_read_bytes", "Bytes read by the scrubber", self.scrub_read_bytes),

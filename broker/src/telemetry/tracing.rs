@@ -15,7 +15,7 @@ pub enum Format {
 
 /// This target is off unless the filter names it. openraft logs routine events, such as a peer being down, as errors,
 /// and the metadata layer logs the ones that matter.
-const QUIET: &str = "openraft";
+const MUTED_TARGET: &str = "openraft";
 
 /// Initializes tracing for this process.
 ///
@@ -28,8 +28,8 @@ pub fn start(format: Format, directives: &str) -> Result<(), String> {
             target=level,…"
         )
     })?;
-    let filter = match format!("{QUIET}=off").parse() {
-        Ok(quiet) if !directives.contains(QUIET) => filter.add_directive(quiet),
+    let filter = match format!("{MUTED_TARGET}=off").parse() {
+        Ok(quiet) if !directives.contains(MUTED_TARGET) => filter.add_directive(quiet),
         _ => filter,
     };
     let log = fmt().with_env_filter(filter).with_writer(stderr).with_target(false).with_ansi(has_colours());

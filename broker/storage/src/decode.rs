@@ -114,19 +114,19 @@ impl<'a> Cursor<'a> {
 }
 
 /// Completes a file by appending the CRC-32 of `content`.
-pub(crate) fn seal(mut content: Vec<u8>) -> Vec<u8> {
+pub(crate) fn append_checksum(mut content: Vec<u8>) -> Vec<u8> {
     let checksum = crc32fast::hash(&content);
     content.extend_from_slice(&checksum.to_le_bytes());
     content
 }
 
-/// Verifies the checksum that [`seal`] appended and returns the content before it.
+/// Verifies the checksum that [`append_checksum`] appended and returns the content before it.
 ///
 /// # Errors
 /// The checksum is missing or does not match.
-pub(crate) fn unseal(sealed: &[u8]) -> Result<&[u8], DecodeError> {
-    let Some((content, checksum)) = sealed.split_last_chunk::<4>() else {
-        return Err(DecodeError { at: sealed.len(), detail: "the data is too short for a checksum" });
+pub(crate) fn verify_checksum(checksummed: &[u8]) -> Result<&[u8], DecodeError> {
+    let Some((content, checksum)) = checksummed.split_last_chunk::<4>() else {
+        return Err(DecodeError { at: checksummed.len(), detail: "the data is too short for a checksum" });
     };
     if crc32fast::hash(content) == u32::from_le_bytes(*checksum) {
         Ok(content)
@@ -136,7 +136,7 @@ pub(crate) fn unseal(sealed: &[u8]) -> Result<&[u8], DecodeError> {
 }
 
 /// Encodes a count. Panics above `u32::MAX`, which would be a bug: no persisted collection grows that large.
-pub(crate) fn count_of(items: usize) -> [u8; 4] {
+pub(crate) fn encode_count(items: usize) -> [u8; 4] {
     match u32::try_from(items) {
         Ok(count) => count.to_le_bytes(),
         Err(_) => panic!("{items} items do not fit a persisted count"),

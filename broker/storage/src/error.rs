@@ -144,7 +144,7 @@ pub enum TruncateError {
 
 /// The reason why a corrupt segment was not repaired. The log is unchanged.
 #[derive(Clone, Debug, thiserror::Error)]
-pub enum HealError {
+pub enum RepairError {
     /// The directory is fenced.
     #[error(transparent)]
     Failed(#[from] StoreFailure),
@@ -153,7 +153,7 @@ pub enum HealError {
     NoSpace(Arc<DiskError>),
     /// The supplied batches are not the missing ones. Another replica may have them.
     #[error("the supplied batches do not match the missing ones at offset {offset}: {detail}")]
-    Refused {
+    Rejected {
         /// The offset of the mismatch.
         offset: Offset,
         /// Description of the mismatch.
@@ -164,13 +164,13 @@ pub enum HealError {
     Disk(Arc<DiskError>),
     /// The segment changed concurrently. Restart the repair.
     #[error("the segment changed during the repair")]
-    Overtaken,
+    Stale,
     /// The log was deleted, or the store is closed.
     #[error("the log is closed")]
     Closed,
 }
 
-impl HealError {
+impl RepairError {
     /// Returns whether the repair may succeed later, or with batches from another replica.
     pub fn retryable(&self) -> bool {
         !matches!(self, Self::Failed(_) | Self::Closed)

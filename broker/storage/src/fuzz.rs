@@ -8,7 +8,7 @@ pub use crate::journal::fuzz_journal_frame;
 
 use crate::{
     LogOptions,
-    decode::{Cursor, seal},
+    decode::{Cursor, append_checksum},
     segment::index::{ENTRY_BYTES, Index},
     state::{LogState, checkpoint::Checkpoint, producers::Producers},
 };
@@ -25,7 +25,7 @@ const OFFSETS: std::ops::Range<i64> = 0..1 << 62;
 /// Decodes `data` as an index file.
 pub fn index(data: &[u8]) -> bool {
     let mut decoded = false;
-    for file in [data.to_vec(), repaired(INDEX_HEAD, data)] {
+    for file in [data.to_vec(), with_valid_checksum(INDEX_HEAD, data)] {
         let Some(base) = offset_of(&file) else { continue };
         let Ok((index, segment_bytes)) = Index::decode_file(&file, base, INDEX_INTERVAL_BYTES) else {
             continue;
@@ -52,11 +52,11 @@ pub fn index(data: &[u8]) -> bool {
 /// Decodes `data` as a producer snapshot.
 pub fn producer_snapshot(data: &[u8]) -> bool {
     let mut decoded = false;
-    for file in [data.to_vec(), repaired(PRODUCERS_HEAD, data)] {
+    for file in [data.to_vec(), with_valid_checksum(PRODUCERS_HEAD, data)] {
         let Some(end) = offset_of(&file) else { continue };
         let Ok(producers) = Producers::decode_snapshot(&file, end) else { continue };
-        let again = Producers::decode_snapshot(&producers.encode_snapshot(end), end);
-        assert_eq!(again, Ok(producers), "a producer snapshot must survive a round trip");
+        let round_tripped = Producers::decode_snapshot(&producers.encode_snapshot(end), end);
+        assert_eq!(round_tripped, Ok(producers), "a producer snapshot must survive a round trip");
         decoded = true;
     }
     decoded
@@ -67,14 +67,18 @@ pub fn checkpoint(data: &[u8]) -> bool {
     let mut decoded = log_entry(data);
     // Half of the file is one copy: a header, then the content.
     let content = data.get(24..data.len() / 2).unwrap_or_default();
-    for file in [data.to_vec(), Checkpoint::file_of(data), Checkpoint::file_of(content)] {
+    for file in [data.to_vec(), Checkpoint::encode_copies(data), Checkpoint::encode_copies(content)] {
         let path = Path::new("checkpoint");
         let Ok(found) = Checkpoint::decode_file(path, &file) else { continue };
         let checkpoint = found.checkpoint;
         assert!(checkpoint.logs.len() * 12 <= file.len(), "a checkpoint holds more logs than bytes");
         decoded |= checkpoint.logs.values().filter(|entry| log_entry(entry)).count() > 0;
-        let again = Checkpoint::decode_file(path, &checkpoint.encode_file()).map(|found| found.checkpoint);
-        assert!(again.is_ok_and(|again| again == checkpoint), "a checkpoint must survive a round trip");
+        let round_tripped =
+            Checkpoint::decode_file(path, &checkpoint.encode_file()).map(|found| found.checkpoint);
+        assert!(
+            round_tripped.is_ok_and(|round_tripped| round_tripped == checkpoint),
+            "a checkpoint must survive a round trip"
+        );
     }
     decoded
 }
@@ -83,17 +87,17 @@ pub fn checkpoint(data: &[u8]) -> bool {
 fn log_entry(entry: &[u8]) -> bool {
     let Some(state) = log_state(entry) else { return false };
     let written = state.encode();
-    let again = log_state(&written).map(|again| again.encode());
-    assert_eq!(again, Some(written), "a log's entry must survive a round trip");
+    let round_tripped = log_state(&written).map(|round_tripped| round_tripped.encode());
+    assert_eq!(round_tripped, Some(written), "a log's entry must survive a round trip");
     true
 }
 
 /// Decodes an entry and applies its producers to an empty snapshot.
 fn log_state(entry: &[u8]) -> Option<LogState> {
-    let (mut state, over_snapshot) =
+    let (mut state, producer_delta) =
         LogState::decode(entry, LogOptions::default(), INDEX_INTERVAL_BYTES).ok()?;
     if state.snapshot_base.is_some() {
-        let mut bytes = Cursor::new(&over_snapshot);
+        let mut bytes = Cursor::new(&producer_delta);
         state.producers.decode_onto(&mut bytes).ok()?;
         bytes.finish().ok()?;
     }
@@ -101,9 +105,9 @@ fn log_state(entry: &[u8]) -> Option<LogState> {
 }
 
 /// Returns `data` with the given magic and version and a valid checksum.
-fn repaired(head: &[u8; 5], data: &[u8]) -> Vec<u8> {
+fn with_valid_checksum(head: &[u8; 5], data: &[u8]) -> Vec<u8> {
     let without_checksum = data.get(head.len()..data.len().saturating_sub(4)).unwrap_or_default();
-    seal([head.as_slice(), without_checksum].concat())
+    append_checksum([head.as_slice(), without_checksum].concat())
 }
 
 /// Returns the offset stored in the file, which must match the file's name.

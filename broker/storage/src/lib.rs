@@ -34,13 +34,14 @@ mod verify;
 mod tests;
 
 pub use engine::clock_errors::ClockErrors;
-pub use error::{AppendError, HealError, OpenError, ReadError, StoreFailure, TruncateError};
-pub use log::{Healing, Lacking, Log, Residency, Urgency};
+pub use error::{AppendError, OpenError, ReadError, RepairError, StoreFailure, TruncateError};
+pub use log::{Log, MissingRange, Repair, Residency, Urgency};
 pub use options::{
-    CompactionOptions, CompactorOptions, JournalOptions, LogOptions, ScrubOptions, StoreOptions, TailOptions,
+    CompactionOptions, CompactorOptions, JournalOptions, LogOptions, ScrubOptions, StoreOptions,
+    WriteBufferOptions,
 };
 pub use state::cleaning::Cleaning;
-pub use state::producers::ProducerFacts;
+pub use state::producers::ProducerInfo;
 pub use status::{
     CompactionStatus, DamagedRange, RecoveryReport, ScrubStatus, StoreStatus, VerifyDamage, VerifyProgress,
     VerifyReport,
@@ -112,7 +113,7 @@ pub trait StoreListener: Send + Sync + 'static {
     fn damage_found(&self, _log: LogId, _range: &DamagedRange) {}
     /// Some or all corruption was repaired, deleted or truncated, or became readable again. Must not take a lock that
     /// any thread holds while accessing a log.
-    fn damage_gone(&self, _log: LogId) {}
+    fn damage_cleared(&self, _log: LogId) {}
     /// [`Log::checkpointed_compacted_to`] or [`Log::floor_wanted`] may have changed. Called by the thread that compacts or
     /// writes a checkpoint, without the log's state locked.
     fn cleaning_changed(&self, _log: LogId) {}

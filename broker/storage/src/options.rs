@@ -25,7 +25,7 @@ pub struct JournalOptions {
     pub queue_bytes_max: usize,
     /// If no commit group follows within this time, the journal writes a sync marker (a `Synced` frame) after the last
     /// one.
-    pub witness_after: Duration,
+    pub sync_marker_delay: Duration,
 }
 
 impl Default for JournalOptions {
@@ -38,7 +38,7 @@ impl Default for JournalOptions {
             group_bytes_max: 8 << 20,
             in_place_bytes_min: 1 << 20,
             queue_bytes_max: 32 << 20,
-            witness_after: Duration::from_millis(5),
+            sync_marker_delay: Duration::from_millis(5),
         }
     }
 }
@@ -78,7 +78,7 @@ impl Default for ScrubOptions {
 
 /// Options for appends that bypass the page cache. They collect in a direct I/O write buffer, the segment's tail.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TailOptions {
+pub struct WriteBufferOptions {
     /// Maximum number of segments with a tail at a time, each with at most two buffers. 0 disables tails.
     pub files_max: usize,
     /// Size of one buffer.
@@ -92,14 +92,14 @@ pub struct TailOptions {
     pub for_leaders: bool,
 }
 
-impl TailOptions {
+impl WriteBufferOptions {
     /// Returns options that send all appends through the page cache.
     pub fn none() -> Self {
         Self { files_max: 0, ..Self::default() }
     }
 }
 
-impl Default for TailOptions {
+impl Default for WriteBufferOptions {
     fn default() -> Self {
         Self {
             files_max: 32,
@@ -132,7 +132,7 @@ pub struct StoreOptions {
     /// compared with single pages. At most [`WINDOW_BYTES_MAX`]; 0 disables this.
     pub window_bytes: usize,
     /// Options for appends that bypass the page cache.
-    pub tail: TailOptions,
+    pub write_buffer: WriteBufferOptions,
     /// Maximum number of segment files (and their maps) kept open.
     pub open_segments_max: usize,
     /// Size of the reserve file, whose space a checkpoint, a truncation or startup may use on a full disk.
@@ -149,33 +149,33 @@ pub struct StoreOptions {
     pub feature_level: FeatureLevel,
     /// The planted bug to enable.
     #[cfg(feature = "planted-bugs")]
-    pub plant: Option<StorePlant>,
+    pub planted_bug: Option<StoreBug>,
 }
 
 /// Planted bugs, which show that the checkers detect them. Never part of a release build.
 #[cfg(feature = "planted-bugs")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StorePlant {
+pub enum StoreBug {
     /// A truncation queues a frame that has no effect.
     TruncateNotJournaled,
     /// Compaction removes replaced segments immediately instead of after a checkpoint records the swap.
-    ReplacedRemovedAtOnce,
+    ReplacedRemovedEarly,
     /// Compaction swaps in its output without syncing it.
     CompactedNotSynced,
     /// A repair accepts the supplied batches whatever their offsets.
-    HealedUnchecked,
+    RepairUnchecked,
     /// Compaction occasionally drops the last record of a key.
     LastOfKeyDropped,
     /// The segment of an in-place batch is not synced.
     InPlaceNotSynced,
     /// The directory entry of an in-place batch's segment is not synced.
-    InPlaceNotNamed,
+    InPlaceDirNotSynced,
     /// A batch is kept in place at a position where recovery may rewrite an older batch.
     InPlaceReused,
     /// A follower's backlog is treated as durable in its segment without a sync.
     BacklogNotSynced,
     /// Syncing a segment does not flush its direct I/O write buffer.
-    TailNotSynced,
+    WriteBufferNotSynced,
     /// The log caches four batches per idempotent producer instead of five.
     FourBatchesKnown,
 }
@@ -189,7 +189,7 @@ impl Default for StoreOptions {
             allocate_bytes_min: 64 << 10,
             allocate_bytes_max: 16 << 20,
             window_bytes: WINDOW_BYTES_MAX,
-            tail: TailOptions::default(),
+            write_buffer: WriteBufferOptions::default(),
             open_segments_max: 400,
             reserve_bytes: 4 << 20,
             reserve_for_appends: false,
@@ -198,7 +198,7 @@ impl Default for StoreOptions {
             compaction: CompactorOptions::default(),
             scrub: ScrubOptions::default(),
             #[cfg(feature = "planted-bugs")]
-            plant: None,
+            planted_bug: None,
         }
     }
 }
@@ -235,7 +235,7 @@ pub struct LogOptions {
     pub stamp_append_time: bool,
     /// Whether appends are synced as soon as they are written, even if no caller waits for the sync
     /// ([`Log::count_written`](crate::Log::count_written)).
-    pub syncs_at_once: bool,
+    pub syncs_immediately: bool,
 }
 
 impl Default for LogOptions {
@@ -248,7 +248,7 @@ impl Default for LogOptions {
             compaction: None,
             batch_bytes_max: 1 << 20,
             stamp_append_time: false,
-            syncs_at_once: false,
+            syncs_immediately: false,
         }
     }
 }

@@ -130,7 +130,7 @@ pub struct VerifyReport {
     /// Findings that are not corruption, such as a torn write at the end of the journal.
     pub notes: Vec<String>,
     /// Stores in which a log may have lost synced records undetectably.
-    pub doubtful_stores: BTreeSet<PathBuf>,
+    pub suspect_stores: BTreeSet<PathBuf>,
     /// Whether a broker would fail to start on this directory.
     pub refuses_start: bool,
 }

@@ -3,7 +3,7 @@
 use crate::{
     AppendError, ClockErrors, DeletionCause, Log, LogOptions, OpenError, RecoveryReport, StoreFailure,
     StoreListener, StoreOptions, StoreStatus, TruncateError,
-    engine::{Doomed, Engine, LogCore},
+    engine::{Engine, LogCore, PendingDeletion},
     journal::frame::FrameBody,
     state::LogState,
 };
@@ -133,7 +133,7 @@ impl Store {
     pub fn delete_log(&self, id: LogId, cause: DeletionCause) -> Result<(), TruncateError> {
         let engine = &self.engine;
         let Some(core) = engine.logs.read().get(&id).cloned() else { return Ok(()) };
-        let _changing = core.changing.lock();
+        let _write_guard = core.write_lock.lock();
         let mut state = core.state.lock();
         if state.closed {
             return Ok(());
@@ -144,7 +144,7 @@ impl Store {
         let sequence = engine.enqueue(id, &mut state, FrameBody::Delete { cause })?;
         state.closed = true;
         for open in state.segments.iter().filter_map(|segment| segment.open.upgrade()) {
-            engine.files.forget(&open);
+            engine.files.evict(&open);
         }
         // Checkpoints rely on this order: a log is in `deleted` before one can cover its delete frame, and before it
         // leaves the table.
@@ -152,7 +152,7 @@ impl Store {
         drop(state);
         engine.logs.write().remove(&id);
         engine.commits.remove(id);
-        engine.doomed.lock().push(Doomed { sequence, log: id, file: None });
+        engine.pending_deletions.lock().push(PendingDeletion { sequence, log: id, file: None });
         Ok(())
     }
 
@@ -189,12 +189,12 @@ impl Store {
 
     /// Clears a log's suspect flag. Call it when any records that the log lost are restored, or exist on no replica.
     /// Until then every recovery report lists the log as suspect, however the previous process ended.
-    pub fn trust(&self, log: LogId) {
+    pub fn clear_suspect(&self, log: LogId) {
         let engine = &self.engine;
         let Some(core) = engine.logs.read().get(&log).cloned() else { return };
         let mut state = core.state.lock();
         if std::mem::take(&mut state.suspect) {
-            engine.touch(log, &mut state);
+            engine.mark_dirty(log, &mut state);
             engine.checkpoint_wanted.store(true, Ordering::Release);
         }
     }
@@ -209,8 +209,8 @@ impl Store {
     }
 
     /// Returns the journal's batch size limit if `bytes` exceeds it.
-    pub fn beyond_journal(&self, bytes: usize) -> Option<usize> {
-        self.engine.too_large(bytes)
+    pub fn exceeded_journal_limit(&self, bytes: usize) -> Option<usize> {
+        self.engine.exceeded_batch_limit(bytes)
     }
 
     /// Returns the failure that fenced the directory, if any.
@@ -234,8 +234,8 @@ impl Store {
     }
 
     /// Returns when an append was last rejected for lack of space.
-    pub fn refused_at(&self) -> Option<Monotonic> {
-        self.engine.refusals.last()
+    pub fn last_rejected_at(&self) -> Option<Monotonic> {
+        self.engine.disk_full.last_rejection()
     }
 
     /// Returns whether the disk has room for a segment's largest allocation step, on top of a full reserve. Queries the
@@ -277,10 +277,10 @@ impl Store {
     pub fn close(&self) -> Result<(), StoreFailure> {
         let engine = &self.engine;
         engine.closed.store(true, Ordering::Release);
-        // A writer that saw the store open queues its frame before it releases the log's `changing` lock.
+        // A writer that saw the store open queues its frame before it releases the log's `write_lock` lock.
         let cores: Vec<_> = engine.logs.read().values().cloned().collect();
         for core in cores {
-            drop(core.changing.lock());
+            drop(core.write_lock.lock());
         }
         engine.wait_synced(engine.journal.next_sequence())?;
         engine.write_checkpoint()?;

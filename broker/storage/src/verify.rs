@@ -58,13 +58,13 @@ pub fn verify(
     let mut verification =
         Verification { disk, progress, report: VerifyReport::default(), bytes_total: 0, clean };
     for error in check_small_files(disk, data_directory) {
-        let said = error.to_string();
-        verification.report.refuses_start |= refuses_start(&error);
+        let message = error.to_string();
+        verification.report.refuses_start |= prevents_startup(&error);
         match error {
             DirectoryError::Corrupt { file, byte, detail } => verification.damage(&file, byte as u64, detail),
-            DirectoryError::NewerFormat { file, .. } => verification.damage(&file, 0, said),
-            DirectoryError::Disk(error) => verification.damage(&error.path, 0, said),
-            _ => verification.note(said),
+            DirectoryError::NewerFormat { file, .. } => verification.damage(&file, 0, message),
+            DirectoryError::Disk(error) => verification.damage(&error.path, 0, message),
+            _ => verification.note(message),
         }
     }
     if stores.is_empty() {
@@ -81,7 +81,7 @@ pub fn verify(
 
 /// Returns whether this error prevents startup. Startup treats a corrupt clean-shutdown file as absent, and fails on
 /// any other problem with the small files.
-fn refuses_start(error: &DirectoryError) -> bool {
+fn prevents_startup(error: &DirectoryError) -> bool {
     let is_ignored = |file: &Path| file.ends_with(CLEAN_SHUTDOWN_FILE);
     !matches!(error, DirectoryError::Corrupt { file, .. } if is_ignored(file))
 }

@@ -5,15 +5,15 @@ use cairn_client::{AdminError, ConnectError, ConsumeError, GroupError, ProduceEr
 
 /// Advice for when no broker responds. It insists on the original options because a cluster's broker that is started
 /// without them creates a new, empty cluster.
-const START_THE_BROKER: &str = "\
+const START_BROKER_ADVICE: &str = "\
 restart the broker with its original options, or connect to another with --broker HOST:PORT
 if you have no broker yet, run `cairn-broker` to start one on this machine";
 
 /// Advice for when some brokers respond but the one that the request needs does not.
-const LOOK_AT_THE_CLUSTER: &str = "check the brokers with: cairn cluster status";
+const CHECK_CLUSTER_ADVICE: &str = "check the brokers with: cairn cluster status";
 
 fn unreachable(message: String) -> Failure {
-    Failure::new(Exit::Unreachable, message).advise(LOOK_AT_THE_CLUSTER)
+    Failure::new(Exit::Unreachable, message).advise(CHECK_CLUSTER_ADVICE)
 }
 
 /// The failure for an unknown topic. `Session::explain` adds the advice, because it can list the existing topics.
@@ -30,7 +30,7 @@ fn unknown_partition(topic: &str, partition: u32, partitions: u32) -> Failure {
 impl From<ConnectError> for Failure {
     fn from(error: ConnectError) -> Self {
         match error {
-            ConnectError::Unreachable { .. } => unreachable(error.to_string()).advise(START_THE_BROKER),
+            ConnectError::Unreachable { .. } => unreachable(error.to_string()).advise(START_BROKER_ADVICE),
             _ => Failure::usage(error.to_string()),
         }
     }
@@ -181,15 +181,16 @@ mod tests {
     #[test]
     fn advice_to_start_a_broker_appears_only_when_none_is_reachable() {
         let reason = || "broker 7 is the controller, and takes no clients like this one".to_owned();
-        let nobody = Failure::from(ConnectError::Unreachable { attempts: "10.0.0.1:9095: refused".into() });
-        assert!(nobody.text().contains("with its original options"), "{}", nobody.text());
-        let answered: [Failure; 4] = [
+        let no_broker =
+            Failure::from(ConnectError::Unreachable { attempts: "10.0.0.1:9095: refused".into() });
+        assert!(no_broker.text().contains("with its original options"), "{}", no_broker.text());
+        let failures: [Failure; 4] = [
             AdminError::Unreachable(reason()).into(),
             ProduceError::Unreachable(reason()).into(),
             ConsumeError::Unreachable(reason()).into(),
             GroupError::Unreachable(reason()).into(),
         ];
-        for failure in answered {
+        for failure in failures {
             let text = failure.text();
             assert!(text.contains("cairn cluster status") && !text.contains("cairn-broker"), "{text}");
         }

@@ -11,17 +11,17 @@ use std::{
 use tokio::sync::oneshot;
 
 /// Resolves once standard output is a pipe or socket without a reader. Never resolves for other kinds of file.
-pub(crate) async fn reader_is_gone() {
+pub(crate) async fn stdout_closed() {
     match io::stdout().as_fd().try_clone_to_owned() {
-        Ok(duplicate) => reader_of(duplicate).await,
+        Ok(duplicate) => wait_for_hangup(duplicate).await,
         Err(_) => std::future::pending().await,
     }
 }
 
 /// Resolves when the other end is closed. A dedicated thread waits for that, possibly until the process exits:
 /// registering the descriptor with the runtime would make it non-blocking for every process that shares it.
-async fn reader_of(descriptor: OwnedFd) {
-    let (sender, gone) = oneshot::channel();
+async fn wait_for_hangup(descriptor: OwnedFd) {
+    let (sender, closed) = oneshot::channel();
     thread::spawn(move || {
         loop {
             // No events are requested: `poll` always reports errors and hang-ups.
@@ -36,7 +36,7 @@ async fn reader_of(descriptor: OwnedFd) {
         // The command may have finished already.
         let _ = sender.send(());
     });
-    let _ = gone.await;
+    let _ = closed.await;
 }
 
 /// The failure for a closed pipe. It sets the exit code and prints nothing.
@@ -52,15 +52,15 @@ mod tests {
     #[tokio::test]
     async fn closed_pipe_is_detected_only_after_the_reader_closes() {
         let (reader, writer) = io::pipe().unwrap();
-        let mut gone = std::pin::pin!(reader_of(writer.into()));
-        assert!(tokio::time::timeout(Duration::from_millis(50), &mut gone).await.is_err());
+        let mut closed = std::pin::pin!(wait_for_hangup(writer.into()));
+        assert!(tokio::time::timeout(Duration::from_millis(50), &mut closed).await.is_err());
         drop(reader);
-        tokio::time::timeout(Duration::from_secs(10), gone).await.unwrap();
+        tokio::time::timeout(Duration::from_secs(10), closed).await.unwrap();
     }
 
     #[tokio::test]
     async fn regular_file_is_never_reported_as_closed() {
         let file = tempfile::tempfile().unwrap();
-        assert!(tokio::time::timeout(Duration::from_millis(20), reader_of(file.into())).await.is_err());
+        assert!(tokio::time::timeout(Duration::from_millis(20), wait_for_hangup(file.into())).await.is_err());
     }
 }

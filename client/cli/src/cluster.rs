@@ -204,11 +204,11 @@ fn loss_text(loss: &QuorumLoss) -> String {
 /// Groups degraded partitions as (reason, advice, names), so that one stopped broker does not fill the screen.
 fn causes(status: &ClusterStatus) -> Vec<(&str, &str, Vec<String>)> {
     let mut causes: Vec<(&str, &str, Vec<String>)> = Vec::new();
-    for one in &status.degraded {
-        let name = format!("{}/{}", one.topic, one.partition);
-        match causes.iter_mut().find(|(reason, ..)| *reason == one.reason) {
+    for degraded in &status.degraded {
+        let name = format!("{}/{}", degraded.topic, degraded.partition);
+        match causes.iter_mut().find(|(reason, ..)| *reason == degraded.reason) {
             Some((.., names)) => names.push(name),
-            None => causes.push((&one.reason, &one.advice, vec![name])),
+            None => causes.push((&degraded.reason, &degraded.advice, vec![name])),
         }
     }
     causes

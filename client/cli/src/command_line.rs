@@ -2,7 +2,7 @@
 
 use crate::{
     bench::BenchCommand, cluster::ClusterCommand, consume::ConsumeArgs, exit, group::GroupCommand,
-    output::OutputFormat, produce::ProduceArgs, span::Span, topic::TopicCommand, verify::VerifyArgs,
+    output::OutputFormat, produce::ProduceArgs, span::DurationArg, topic::TopicCommand, verify::VerifyArgs,
 };
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
@@ -54,13 +54,13 @@ pub(crate) struct GlobalArgs {
     pub(crate) output: OutputFormat,
     /// Timeout for establishing a TCP connection [default: 3s]
     #[arg(long, global = true, help_heading = "Global options", value_name = "DURATION")]
-    pub(crate) connect_timeout: Option<Span>,
+    pub(crate) connect_timeout: Option<DurationArg>,
     /// Reconnect after receiving nothing from a broker for this long [default: 2.5 seconds, more on links with a long round trip]
     #[arg(long, global = true, help_heading = "Global options", value_name = "DURATION")]
-    pub(crate) silence_timeout: Option<Span>,
+    pub(crate) silence_timeout: Option<DurationArg>,
     /// Timeout for each request [default: 30s]
     #[arg(long, global = true, help_heading = "Global options", value_name = "DURATION")]
-    pub(crate) request_timeout: Option<Span>,
+    pub(crate) request_timeout: Option<DurationArg>,
 }
 
 /// The top-level commands.
@@ -111,7 +111,7 @@ pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
 }
 
 /// Returns whether the arguments contain `--output json`, so that a parse error can also be printed as JSON.
-pub(crate) fn asks_for_json(arguments: impl Iterator<Item = String>) -> bool {
+pub(crate) fn requests_json(arguments: impl Iterator<Item = String>) -> bool {
     let mut previous = String::new();
     for argument in arguments {
         if argument == "--output=json" || (previous == "--output" && argument == "json") {

@@ -17,7 +17,7 @@ use cairn_client::{ConsumeError, Consumer, RecordRun, StartAt};
 use clap::Args;
 use render::Renderer;
 use std::{future::poll_fn, pin::pin, task::Poll};
-use until::Until;
+use until::ReadLimit;
 
 /// The buffer is flushed at this size, or earlier if no record is ready.
 const BUFFER_BYTES: usize = 64 * 1024;
@@ -89,24 +89,24 @@ pub(crate) async fn run(args: &ConsumeArgs, session: &Session) -> Result<(), Fai
     let consumer =
         session.client.consumer().assign(&args.topic, partitions.clone()).from(start_at(args.from));
     let consumer = session.unless_interrupted(async { Ok(consumer.build().await?) }).await?;
-    let mut until = Until::records(args.count);
+    let mut limit = ReadLimit::records(args.count);
     if args.exit_at_end {
         let ends = partitions.map(|partition| consumer.high_watermark(&args.topic, partition));
-        until = until.ends(args.partition.unwrap_or(0), ends.map(Option::unwrap_or_default));
+        limit = limit.ends(args.partition.unwrap_or(0), ends.map(Option::unwrap_or_default));
         for (partition, position) in positions(&consumer) {
             require_in_range(&consumer, &args.topic, partition, position)?;
-            until.reached(partition, position);
+            limit.reached(partition, position);
         }
     }
     let renderer = Renderer::new(session.output, args.format.clone());
-    let mut printer = Printer { consumer, until, renderer, buffer: Vec::with_capacity(2 * BUFFER_BYTES) };
+    let mut printer = Printer { consumer, limit, renderer, buffer: Vec::with_capacity(2 * BUFFER_BYTES) };
     let printed = tokio::select! {
         printed = printer.print() => printed,
         () = session.interrupt.pressed() => Err(Failure::interrupted()),
-        () = closed_pipe::reader_is_gone() => Err(closed_pipe::failure()),
+        () = closed_pipe::stdout_closed() => Err(closed_pipe::failure()),
     };
     // Flush the records that arrived before a failure, then report the failure.
-    write_out(&mut printer.buffer).and(printed)
+    flush(&mut printer.buffer).and(printed)
 }
 
 fn start_at(start: Start) -> StartAt {
@@ -144,24 +144,24 @@ fn positions(consumer: &Consumer) -> Vec<(u32, i64)> {
 
 struct Printer {
     consumer: Consumer,
-    until: Until,
+    limit: ReadLimit,
     renderer: Renderer,
     buffer: Vec<u8>,
 }
 
 impl Printer {
     async fn print(&mut self) -> Result<(), Failure> {
-        while !self.until.is_done() {
+        while !self.limit.is_done() {
             let run = match ready_now(self.consumer.next_batch()).await {
                 Some(run) => run,
                 None => {
-                    write_out(&mut self.buffer)?;
+                    flush(&mut self.buffer)?;
                     self.consumer.next_batch().await
                 }
             };
             self.print_run(run.ok_or(ConsumeError::Closed)??)?;
             if self.buffer.len() >= BUFFER_BYTES {
-                write_out(&mut self.buffer)?;
+                flush(&mut self.buffer)?;
                 // Yield so that Ctrl-C is handled even if records are always ready.
                 tokio::task::yield_now().await;
             }
@@ -171,24 +171,24 @@ impl Printer {
 
     fn print_run(&mut self, run: RecordRun) -> Result<(), Failure> {
         let (partition, next_offset) = (run.partition_number(), run.next_offset());
-        let end = self.until.end_of(partition);
+        let end = self.limit.end_of(partition);
         for record in run {
             let record = record?;
-            if record.offset >= end || !self.until.take_record() {
+            if record.offset >= end || !self.limit.take_record() {
                 break;
             }
             self.renderer.render(&record, &mut self.buffer)?;
             if self.buffer.len() >= BUFFER_BYTES {
-                write_out(&mut self.buffer)?;
+                flush(&mut self.buffer)?;
             }
         }
-        self.until.reached(partition, next_offset);
+        self.limit.reached(partition, next_offset);
         Ok(())
     }
 }
 
 /// Flushes the buffer. Clears it even if the write fails, so that nothing is printed twice.
-fn write_out(buffer: &mut Vec<u8>) -> Result<(), Failure> {
+fn flush(buffer: &mut Vec<u8>) -> Result<(), Failure> {
     if buffer.is_empty() {
         return Ok(());
     }

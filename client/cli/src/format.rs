@@ -9,7 +9,7 @@ use std::io::Write;
 
 /// The fields of a record that a template can print. A null key or value prints as empty, and its size as -1.
 #[derive(Debug)]
-pub(crate) struct Shown<'a, H> {
+pub(crate) struct RecordFields<'a, H> {
     /// The topic's name.
     pub(crate) topic: &'a str,
     /// The partition's number.
@@ -81,9 +81,9 @@ impl std::str::FromStr for Template {
     fn from_str(text: &str) -> Result<Self, TemplateError> {
         let mut parts = Vec::new();
         let mut rest = text;
-        while let Some((literal, behind)) = rest.split_once('%') {
+        while let Some((literal, after)) = rest.split_once('%') {
             push_literal(&mut parts, escape::unescape(literal)?);
-            let mut letters = behind.chars();
+            let mut letters = after.chars();
             match letters.next() {
                 Some('%') => push_literal(&mut parts, vec![b'%']),
                 letter => {
@@ -117,7 +117,7 @@ impl Template {
     }
 
     /// Appends one record.
-    pub(crate) fn render<H>(&self, record: &Shown<'_, H>, into: &mut Vec<u8>)
+    pub(crate) fn render<H>(&self, record: &RecordFields<'_, H>, into: &mut Vec<u8>)
     where
         H: Iterator<Item = (Bytes, Option<Bytes>)> + Clone,
     {
@@ -174,18 +174,18 @@ mod tests {
 
     const HEADERS: [Pair; 3] = [(b"a", Some(b"1")), (b"a", Some(b"\xff")), (b"n", None)];
 
-    fn shown(
+    fn fields(
         headers: &'static [Pair],
-    ) -> Shown<'static, impl Iterator<Item = (Bytes, Option<Bytes>)> + Clone> {
+    ) -> RecordFields<'static, impl Iterator<Item = (Bytes, Option<Bytes>)> + Clone> {
         let headers =
             headers.iter().map(|(key, value)| (Bytes::from_static(key), value.map(Bytes::from_static)));
         let (key, value) = (Some(&b"k"[..]), Some(&b"va\0\xfel"[..]));
-        Shown { topic: "orders", partition: 3, offset: 42, timestamp_ms: 1_000, key, value, headers }
+        RecordFields { topic: "orders", partition: 3, offset: 42, timestamp_ms: 1_000, key, value, headers }
     }
 
     fn render(template: &str) -> Vec<u8> {
         let mut into = b">".to_vec();
-        template.parse::<Template>().unwrap().render(&shown(&HEADERS), &mut into);
+        template.parse::<Template>().unwrap().render(&fields(&HEADERS), &mut into);
         into
     }
 
@@ -202,7 +202,7 @@ mod tests {
 
     #[test]
     fn null_prints_as_empty_with_size_minus_one() {
-        let record = Shown { key: None, value: None, ..shown(&[]) };
+        let record = RecordFields { key: None, value: None, ..fields(&[]) };
         let mut into = Vec::new();
         "[%k %v %h] %K %s".parse::<Template>().unwrap().render(&record, &mut into);
         assert_eq!(into, b"[  ] -1 -1");

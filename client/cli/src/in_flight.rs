@@ -27,76 +27,76 @@ impl<Tag, Outcome: Future + Unpin> InFlight<Tag, Outcome> {
     }
 
     /// Completes ready futures from the front. The first pending future registers the caller's waker.
-    pub(crate) fn poll_settle(
+    pub(crate) fn poll_complete(
         &mut self,
         context: &mut Context<'_>,
-        mut settled: impl FnMut(Tag, Outcome::Output),
+        mut on_done: impl FnMut(Tag, Outcome::Output),
     ) -> Poll<()> {
         while let Some((_, outcome)) = self.queue.front_mut() {
             let Poll::Ready(output) = Pin::new(outcome).poll(context) else { return Poll::Pending };
             if let Some((tag, _)) = self.queue.pop_front() {
-                settled(tag, output);
+                on_done(tag, output);
             }
         }
         Poll::Ready(())
     }
 
     /// Runs `work`, and completes futures from the front while it is pending.
-    pub(crate) async fn meanwhile<Work: Future>(
+    pub(crate) async fn drive<Work: Future>(
         &mut self,
         work: Work,
-        mut settled: impl FnMut(Tag, Outcome::Output),
+        mut on_done: impl FnMut(Tag, Outcome::Output),
     ) -> Work::Output {
         let mut work = pin!(work);
         poll_fn(|context| {
             let done = work.as_mut().poll(context);
             if done.is_pending() {
                 // The result is irrelevant here, because `work` has registered the waker.
-                let _ = self.poll_settle(context, &mut settled);
+                let _ = self.poll_complete(context, &mut on_done);
             }
             done
         })
         .await
     }
 
-    /// Like [`meanwhile`](Self::meanwhile), but abandons `work` as soon as the callback returns `Break`.
-    pub(crate) async fn meanwhile_unless<Work: Future>(
+    /// Like [`drive`](Self::meanwhile), but abandons `work` as soon as the callback returns `Break`.
+    pub(crate) async fn drive_until_break<Work: Future>(
         &mut self,
         work: Work,
-        mut settled: impl FnMut(Tag, Outcome::Output) -> ControlFlow<()>,
+        mut on_done: impl FnMut(Tag, Outcome::Output) -> ControlFlow<()>,
     ) -> ControlFlow<(), Work::Output> {
         let mut work = pin!(work);
         poll_fn(|context| {
             if let Poll::Ready(output) = work.as_mut().poll(context) {
                 return Poll::Ready(ControlFlow::Continue(output));
             }
-            let mut verdict = ControlFlow::Continue(());
-            let _ = self.poll_settle(context, |tag, output| {
-                if settled(tag, output).is_break() {
-                    verdict = ControlFlow::Break(());
+            let mut flow = ControlFlow::Continue(());
+            let _ = self.poll_complete(context, |tag, output| {
+                if on_done(tag, output).is_break() {
+                    flow = ControlFlow::Break(());
                 }
             });
-            if verdict.is_break() { Poll::Ready(ControlFlow::Break(())) } else { Poll::Pending }
+            if flow.is_break() { Poll::Ready(ControlFlow::Break(())) } else { Poll::Pending }
         })
         .await
     }
 
     /// Completes the ready futures at the front without waiting.
-    pub(crate) async fn settle_ready(&mut self, mut settled: impl FnMut(Tag, Outcome::Output)) {
+    pub(crate) async fn complete_ready(&mut self, mut on_done: impl FnMut(Tag, Outcome::Output)) {
         poll_fn(|context| {
-            let _ = self.poll_settle(context, &mut settled);
+            let _ = self.poll_complete(context, &mut on_done);
             Poll::Ready(())
         })
         .await;
     }
 
     /// Waits until at most `count` are in flight.
-    pub(crate) async fn settle_down_to(
+    pub(crate) async fn complete_down_to(
         &mut self,
         count: usize,
-        mut settled: impl FnMut(Tag, Outcome::Output),
+        mut on_done: impl FnMut(Tag, Outcome::Output),
     ) {
-        poll_fn(|context| match self.poll_settle(context, &mut settled) {
+        poll_fn(|context| match self.poll_complete(context, &mut on_done) {
             Poll::Pending if self.queue.len() > count => Poll::Pending,
             _ => Poll::Ready(()),
         })
@@ -118,7 +118,7 @@ mod tests {
         in_flight.push(2, outcome);
         let mut seen = Vec::new();
         second.send("b").unwrap();
-        in_flight.settle_ready(|tag, output| seen.push((tag, output.unwrap()))).await;
+        in_flight.complete_ready(|tag, output| seen.push((tag, output.unwrap()))).await;
         assert_eq!(seen, [], "the second waits for the first");
         let work = async {
             tokio::task::yield_now().await;
@@ -126,7 +126,7 @@ mod tests {
             tokio::task::yield_now().await;
             7
         };
-        assert_eq!(in_flight.meanwhile(work, |tag, output| seen.push((tag, output.unwrap()))).await, 7);
+        assert_eq!(in_flight.drive(work, |tag, output| seen.push((tag, output.unwrap()))).await, 7);
         assert_eq!(seen, [(1, "a"), (2, "b")]);
         assert_eq!(in_flight.queue.len(), 0);
     }
@@ -137,11 +137,11 @@ mod tests {
         let (sender, outcome) = oneshot::channel();
         in_flight.push((), outcome);
         sender.send("bad").unwrap();
-        let given_up = in_flight.meanwhile_unless(std::future::pending::<()>(), |(), output| {
+        let abandoned = in_flight.drive_until_break(std::future::pending::<()>(), |(), output| {
             if output == Ok("bad") { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
-        assert_eq!(given_up.await, ControlFlow::Break(()));
-        let done = in_flight.meanwhile_unless(async { 7 }, |(), _| ControlFlow::Break(()));
+        assert_eq!(abandoned.await, ControlFlow::Break(()));
+        let done = in_flight.drive_until_break(async { 7 }, |(), _| ControlFlow::Break(()));
         assert_eq!(done.await, ControlFlow::Continue(7));
     }
 
@@ -154,15 +154,15 @@ mod tests {
             in_flight.push(tag, outcome);
             senders.push(sender);
         }
-        in_flight.settle_down_to(3, |_, _: Result<(), _>| panic!("nothing is ready")).await;
+        in_flight.complete_down_to(3, |_, _: Result<(), _>| panic!("nothing is ready")).await;
         for sender in senders.drain(..2) {
             sender.send(()).unwrap();
         }
         let mut count = 0;
-        in_flight.settle_down_to(1, |_, _| count += 1).await;
+        in_flight.complete_down_to(1, |_, _| count += 1).await;
         assert_eq!((count, in_flight.queue.len()), (2, 1));
         drop(senders);
-        in_flight.settle_down_to(0, |tag, output| assert!(tag == 2 && output.is_err())).await;
+        in_flight.complete_down_to(0, |tag, output| assert!(tag == 2 && output.is_err())).await;
         assert_eq!(in_flight.queue.len(), 0);
     }
 }

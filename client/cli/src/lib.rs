@@ -50,7 +50,7 @@ use tokio::task::JoinSet;
 pub fn run() -> ExitCode {
     let line = match CommandLine::try_parse() {
         Ok(line) => line,
-        Err(error) => return answer(&error).into(),
+        Err(error) => return print_clap_output(&error).into(),
     };
     let output = Output::new(line.global.output);
     match execute(&line, output) {
@@ -63,10 +63,10 @@ pub fn run() -> ExitCode {
 }
 
 /// Prints help and version on standard output, and usage errors on standard error.
-fn answer(error: &clap::Error) -> Exit {
+fn print_clap_output(error: &clap::Error) -> Exit {
     let exit = if error.use_stderr() { Exit::Usage } else { Exit::Done };
     let arguments = std::env::args_os().skip(1).map(|argument| argument.to_string_lossy().into_owned());
-    if exit == Exit::Usage && command_line::asks_for_json(arguments) {
+    if exit == Exit::Usage && command_line::requests_json(arguments) {
         let text = error.render().to_string();
         let message = text.trim().trim_start_matches("error: ");
         Output::new(OutputFormat::Json).print_failure(&Failure::usage(message));
@@ -98,13 +98,13 @@ fn completions(shell: clap_complete::Shell) -> Result<(), Failure> {
 fn with_runtime(line: &CommandLine) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::failed(format!("cannot start threads: {error}")))?;
-    let done = runtime.block_on(connected(line));
+    let done = runtime.block_on(run_async(line));
     // Do not wait for threads: one may be blocked indefinitely reading standard input.
     runtime.shutdown_background();
     done
 }
 
-async fn connected(line: &CommandLine) -> Result<(), Failure> {
+async fn run_async(line: &CommandLine) -> Result<(), Failure> {
     if let Command::Cluster(ClusterCommand::Up(args)) = &line.command {
         return cluster::up::run(args, Output::new(line.global.output)).await;
     }

@@ -6,53 +6,57 @@ use serde_json::json;
 use std::time::Duration;
 
 /// How often the command polls for progress.
-const LOOK_EVERY: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// How many times the replicas are checked before a partition counts as placed elsewhere. A broker's metadata may lag
 /// briefly.
-const LOOKS: usize = 4;
+const PLACEMENT_CHECKS: usize = 4;
 
 /// Waits until none of these partitions is being reassigned. Returns the partitions that did not end up on the requested
 /// brokers, with their actual replicas: their reassignments were cancelled or replaced. Fails if only leaderless
 /// partitions remain, because they may never finish.
-pub(crate) async fn wait_until_moved(
+pub(crate) async fn wait_until_reassigned(
     session: &Session,
     topic: &str,
-    begun: &[PartitionOutcome],
+    started: &[PartitionOutcome],
 ) -> Result<Vec<(u32, Vec<u32>)>, Failure> {
-    let wanted: Vec<u32> =
-        begun.iter().filter(|one| one.refused.is_none()).map(|one| one.partition).collect();
-    let total = u64::try_from(wanted.len()).unwrap_or(u64::MAX);
+    let accepted: Vec<u32> =
+        started.iter().filter(|entry| entry.refused.is_none()).map(|entry| entry.partition).collect();
+    let total = u64::try_from(accepted.len()).unwrap_or(u64::MAX);
     let bar = Progress::partitions(total);
-    let mut looks = 0;
+    let mut checks = 0;
     loop {
-        let moving = until_answered(session, async |admin| admin.reassignments(Some(topic)).await).await?;
+        let ongoing = with_retries(session, async |admin| admin.reassignments(Some(topic)).await).await?;
         let left: Vec<&OngoingReassignment> =
-            moving.iter().filter(|one| wanted.contains(&one.partition)).collect();
+            ongoing.iter().filter(|entry| accepted.contains(&entry.partition)).collect();
         let count = u64::try_from(left.len()).unwrap_or(u64::MAX);
         bar.set(total.saturating_sub(count), total);
         if left.is_empty() {
-            let now = until_answered(session, async |admin| admin.describe_topic(topic).await).await?;
-            let elsewhere = elsewhere(begun, &now.partitions);
-            looks += 1;
-            if elsewhere.is_empty() || looks == LOOKS {
-                return Ok(elsewhere);
+            let current = with_retries(session, async |admin| admin.describe_topic(topic).await).await?;
+            let misplaced = misplaced(started, &current.partitions);
+            checks += 1;
+            if misplaced.is_empty() || checks == PLACEMENT_CHECKS {
+                return Ok(misplaced);
             }
-        } else if left.iter().all(|one| one.isr.is_empty()) {
+        } else if left.iter().all(|entry| entry.isr.is_empty()) {
             // A leader is always in the ISR, so there is no replica to copy from.
-            let now = until_answered(session, async |admin| admin.describe_topic(topic).await).await?;
-            if let Some(failure) = standstill(topic, &left, &now.partitions) {
+            let current = with_retries(session, async |admin| admin.describe_topic(topic).await).await?;
+            if let Some(failure) = stall_failure(topic, &left, &current.partitions) {
                 return Err(failure);
             }
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Returns a failure if any remaining reassignment is stalled because its partition has no leader.
-fn standstill(topic: &str, left: &[&OngoingReassignment], now: &[PartitionDescription]) -> Option<Failure> {
-    let is_left = |one: &PartitionDescription| left.iter().any(|left| left.partition == one.partition);
-    let waiting: Vec<_> = now.iter().filter(|one| one.leader.is_none() && is_left(one)).collect();
+fn stall_failure(
+    topic: &str,
+    left: &[&OngoingReassignment],
+    current: &[PartitionDescription],
+) -> Option<Failure> {
+    let is_left = |entry: &PartitionDescription| left.iter().any(|left| left.partition == entry.partition);
+    let waiting: Vec<_> = current.iter().filter(|entry| entry.leader.is_none() && is_left(entry)).collect();
     let first = waiting.first()?;
     let more = match waiting.len() {
         1 => String::new(),
@@ -62,23 +66,23 @@ fn standstill(topic: &str, left: &[&OngoingReassignment], now: &[PartitionDescri
         "{topic}/{} has no leader; its reassignment will resume automatically once it has one{more}",
         first.partition
     );
-    let why = first.problems.first().cloned().unwrap_or_default();
-    Some(Failure::failed(text).advise(why))
+    let advice = first.problems.first().cloned().unwrap_or_default();
+    Some(Failure::failed(text).advise(advice))
 }
 
-fn elsewhere(begun: &[PartitionOutcome], now: &[PartitionDescription]) -> Vec<(u32, Vec<u32>)> {
-    let accepted = begun.iter().filter(|one| one.refused.is_none());
-    let strayed = accepted.filter_map(|one| {
-        let found = now.iter().find(|found| found.partition == one.partition)?;
-        (found.replicas != one.brokers).then(|| (one.partition, found.replicas.clone()))
+fn misplaced(started: &[PartitionOutcome], current: &[PartitionDescription]) -> Vec<(u32, Vec<u32>)> {
+    let accepted = started.iter().filter(|entry| entry.refused.is_none());
+    let mismatched = accepted.filter_map(|entry| {
+        let found = current.iter().find(|found| found.partition == entry.partition)?;
+        (found.replicas != entry.brokers).then(|| (entry.partition, found.replicas.clone()))
     });
-    strayed.collect()
+    mismatched.collect()
 }
 
 /// Returns a failure for partitions whose reassignment was cancelled or replaced by another client.
-pub(crate) fn not_moved(topic: &str, elsewhere: &[(u32, Vec<u32>)]) -> Option<Failure> {
-    let (partition, brokers) = elsewhere.first()?;
-    let more = match elsewhere.len() {
+pub(crate) fn misplaced_failure(topic: &str, misplaced: &[(u32, Vec<u32>)]) -> Option<Failure> {
+    let (partition, brokers) = misplaced.first()?;
+    let more = match misplaced.len() {
         1 => String::new(),
         count => format!(" ({count} partitions in total)"),
     };
@@ -86,7 +90,7 @@ pub(crate) fn not_moved(topic: &str, elsewhere: &[(u32, Vec<u32>)]) -> Option<Fa
         "{topic}/{partition} was not moved: its reassignment was cancelled or replaced; it is on brokers {}{more}",
         list(brokers)
     );
-    let all: Vec<_> = elsewhere
+    let all: Vec<_> = misplaced
         .iter()
         .map(|(partition, brokers)| json!({ "partition": partition, "replicas": brokers }))
         .collect();
@@ -94,35 +98,35 @@ pub(crate) fn not_moved(topic: &str, elsewhere: &[(u32, Vec<u32>)]) -> Option<Fa
 }
 
 /// Retries a request on retryable errors, so that a wait survives a failover.
-pub(crate) async fn until_answered<T>(
+pub(crate) async fn with_retries<T>(
     session: &Session,
-    ask: impl AsyncFn(&cairn_client::Admin) -> Result<T, AdminError>,
+    request: impl AsyncFn(&cairn_client::Admin) -> Result<T, AdminError>,
 ) -> Result<T, Failure> {
     const ATTEMPTS: usize = 20;
     let admin = session.client.admin();
     for _ in 1..ATTEMPTS {
-        match ask(&admin).await {
-            Err(error) if error.retryable() => tokio::time::sleep(LOOK_EVERY).await,
-            decided => return Ok(decided?),
+        match request(&admin).await {
+            Err(error) if error.retryable() => tokio::time::sleep(POLL_INTERVAL).await,
+            result => return Ok(result?),
         }
     }
-    Ok(ask(&admin).await?)
+    Ok(request(&admin).await?)
 }
 
 /// Combines all rejected partitions into one failure. The accepted partitions are not affected.
-pub(crate) fn refusal(outcomes: &[PartitionOutcome]) -> Option<Failure> {
-    let refused: Vec<(&PartitionOutcome, &AdminError)> =
-        outcomes.iter().filter_map(|one| Some((one, one.refused.as_ref()?))).collect();
-    let (first, error) = refused.first()?;
-    let text = match refused.len() {
+pub(crate) fn rejection_failure(outcomes: &[PartitionOutcome]) -> Option<Failure> {
+    let rejected: Vec<(&PartitionOutcome, &AdminError)> =
+        outcomes.iter().filter_map(|entry| Some((entry, entry.refused.as_ref()?))).collect();
+    let (first, error) = rejected.first()?;
+    let text = match rejected.len() {
         1 => format!("{}/{}: {error}", first.topic, first.partition),
         count => format!(
             "{count} partitions were rejected; first error: {}/{}: {error}",
             first.topic, first.partition
         ),
     };
-    let one = |(one, error): &(&PartitionOutcome, &AdminError)| json!({ "topic": one.topic, "partition": one.partition, "message": error.to_string() });
-    let all: Vec<_> = refused.iter().map(one).collect();
+    let entry = |(entry, error): &(&PartitionOutcome, &AdminError)| json!({ "topic": entry.topic, "partition": entry.partition, "message": error.to_string() });
+    let all: Vec<_> = rejected.iter().map(entry).collect();
     Some(Failure::failed(text).detail("refused", all))
 }
 
@@ -157,7 +161,7 @@ mod tests {
 
     #[test]
     fn reassignment_without_a_leader_is_reported_as_stalled() {
-        let moving = |partition| OngoingReassignment {
+        let ongoing = |partition| OngoingReassignment {
             topic: "t".into(),
             partition,
             replicas: vec![3, 1],
@@ -165,45 +169,46 @@ mod tests {
             removing: vec![3],
             isr: vec![],
         };
-        let (first, second) = (moving(0), moving(1));
+        let (first, second) = (ongoing(0), ongoing(1));
         let led = PartitionDescription { leader: Some(3), ..found(0, &[3, 1]) };
-        let unled = PartitionDescription { problems: vec!["no leader".into()], ..found(1, &[3, 1]) };
-        let now = [led, unled];
-        assert!(standstill("t", &[&first], &now).is_none(), "the partition has a leader again");
-        let failure = standstill("t", &[&first, &second], &now).unwrap();
+        let leaderless = PartitionDescription { problems: vec!["no leader".into()], ..found(1, &[3, 1]) };
+        let current = [led, leaderless];
+        assert!(stall_failure("t", &[&first], &current).is_none(), "the partition has a leader again");
+        let failure = stall_failure("t", &[&first, &second], &current).unwrap();
         assert!(failure.message.starts_with("t/1 has no leader"), "{}", failure.message);
         assert_eq!(failure.advice.as_deref(), Some("no leader"));
     }
 
     #[test]
     fn partition_on_other_brokers_is_reported_as_not_moved() {
-        let outcome = |partition, refused| PartitionOutcome {
+        let outcome = |partition, rejected| PartitionOutcome {
             topic: "t".into(),
             partition,
             brokers: vec![3, 4, 2],
-            refused,
+            refused: rejected,
         };
-        let begun =
+        let started =
             [outcome(0, None), outcome(1, None), outcome(2, Some(AdminError::Unreachable("nobody".into())))];
-        let now = [found(0, &[3, 4, 2]), found(1, &[3, 5, 1]), found(2, &[1])];
-        let elsewhere = elsewhere(&begun, &now);
-        assert_eq!(elsewhere, [(1, vec![3, 5, 1])]);
-        let failure = not_moved("t", &elsewhere).unwrap();
+        let current = [found(0, &[3, 4, 2]), found(1, &[3, 5, 1]), found(2, &[1])];
+        let misplaced = misplaced(&started, &current);
+        assert_eq!(misplaced, [(1, vec![3, 5, 1])]);
+        let failure = misplaced_failure("t", &misplaced).unwrap();
         assert!(failure.message.ends_with("it is on brokers 3,5,1"), "{}", failure.message);
-        assert!(not_moved("t", &[]).is_none());
+        assert!(misplaced_failure("t", &[]).is_none());
     }
 
     #[test]
     fn rejections_are_combined_into_one_failure() {
-        let outcome = |partition, refused| PartitionOutcome {
+        let outcome = |partition, rejected| PartitionOutcome {
             topic: "t".into(),
             partition,
             brokers: vec![1, 2],
-            refused,
+            refused: rejected,
         };
-        let no = || Some(AdminError::Unreachable("nobody".into()));
-        assert!(refusal(&[outcome(0, None)]).is_none());
-        let failure = refusal(&[outcome(0, None), outcome(1, no()), outcome(2, no())]).unwrap();
+        let error = || Some(AdminError::Unreachable("nobody".into()));
+        assert!(rejection_failure(&[outcome(0, None)]).is_none());
+        let failure =
+            rejection_failure(&[outcome(0, None), outcome(1, error()), outcome(2, error())]).unwrap();
         assert!(
             failure.message.starts_with("2 partitions were rejected; first error: t/1"),
             "{}",

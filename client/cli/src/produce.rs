@@ -26,17 +26,17 @@ use clap::Args;
 use input::Input;
 use record::LineParser;
 use std::{ops::ControlFlow, path::PathBuf, time::Duration};
-use tally::{Stop, Tally};
+use tally::{StopReason, Tally};
 use window::Window;
 
 /// The limit on pending deliveries, so that a stream of empty lines cannot exhaust memory.
-const UNSETTLED_MAX: usize = 256 * 1024;
+const PENDING_DELIVERIES_MAX: usize = 256 * 1024;
 /// The number of lines between checks for acknowledgements.
-const SETTLE_EVERY_LINES: u64 = 256;
+const LINES_PER_ACK_CHECK: u64 = 256;
 /// The approximate size of a record's framing in a batch.
 const RECORD_FRAMING_BYTES: usize = 10;
 /// How long to wait for outstanding acknowledgements after Ctrl-C.
-const INTERRUPTED_WAIT: Duration = Duration::from_secs(5);
+const INTERRUPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Arguments of `produce`.
 #[derive(Debug, Args)]
@@ -101,8 +101,8 @@ pub(crate) async fn run(args: &ProduceArgs, session: &Session) -> Result<(), Fai
         progress,
     };
     let stop = tokio::select! {
-        stop = run.pump(input) => stop,
-        () = session.interrupt.pressed() => Stop::Interrupted,
+        stop = run.send_all(input) => stop,
+        () = session.interrupt.pressed() => StopReason::Interrupted,
     };
     let (stop, tally) = run.finish(stop, &session.interrupt).await;
     report(args, &stop, &tally, started.elapsed(), session.output)
@@ -130,19 +130,19 @@ struct Run {
 
 impl Run {
     /// Sends lines until the input ends or an error occurs.
-    async fn pump(&mut self, mut input: Input) -> Stop {
+    async fn send_all(&mut self, mut input: Input) -> StopReason {
         loop {
             let Self { in_flight, tally, .. } = self;
             // With slow or interactive input, report a failure immediately instead of at the next line.
-            let next = in_flight.meanwhile_unless(input.next_block(), |line, outcome| {
-                tally.settle(line, outcome);
-                if tally.is_all_well() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            let next = in_flight.drive_until_break(input.next_block(), |line, outcome| {
+                tally.record(line, outcome);
+                if tally.is_all_acked() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             });
             let block = match next.await {
                 ControlFlow::Continue(Ok(Some(block))) => block,
-                ControlFlow::Continue(Ok(None)) => return Stop::End,
+                ControlFlow::Continue(Ok(None)) => return StopReason::End,
                 ControlFlow::Continue(Err(error)) => return self.input_stop(error),
-                ControlFlow::Break(()) => return Stop::Undelivered,
+                ControlFlow::Break(()) => return StopReason::Undelivered,
             };
             let block_bytes = block.len();
             if let Err(stop) = self.send_block(block).await {
@@ -154,83 +154,83 @@ impl Run {
         }
     }
 
-    async fn send_block(&mut self, block: Bytes) -> Result<(), Stop> {
+    async fn send_block(&mut self, block: Bytes) -> Result<(), StopReason> {
         let mut wire_bytes = block.len();
         for line in Lines::new(block, self.line_bytes_max) {
             wire_bytes += self.record_overhead_bytes;
             let line = line.map_err(|error| self.input_stop(error))?;
             let number = self.tally.lines_sent + 1;
-            let record = self.parser.record(line).map_err(|error| Stop::BadLine { number, error })?;
+            let record = self.parser.record(line).map_err(|error| StopReason::BadLine { number, error })?;
             let Self { in_flight, tally, producer, .. } = self;
             let sent =
-                in_flight.meanwhile(producer.send(record), |line, outcome| tally.settle(line, outcome)).await;
-            let delivery = sent.map_err(|error| Stop::NotSent { number, error })?;
+                in_flight.drive(producer.send(record), |line, outcome| tally.record(line, outcome)).await;
+            let delivery = sent.map_err(|error| StopReason::NotSent { number, error })?;
             self.tally.lines_sent = number;
             self.in_flight.push(number, delivery);
-            if number.is_multiple_of(SETTLE_EVERY_LINES) {
-                self.settle().await?;
+            if number.is_multiple_of(LINES_PER_ACK_CHECK) {
+                self.collect_outcomes().await?;
             }
         }
         self.wait_for_window(wire_bytes).await;
-        self.settle().await
+        self.collect_outcomes().await
     }
 
     /// Adds the block that was just sent to the window, and waits until there is room for another or a delivery has failed.
     async fn wait_for_window(&mut self, block_bytes: usize) {
         let Self { window: Some(window), in_flight, tally, started, .. } = self else { return };
         window.sent(tally.lines_sent, block_bytes);
-        while tally.is_all_well()
+        while tally.is_all_acked()
             && let Some(line) = window.line_to_await(started.elapsed())
         {
             let later_lines = usize::try_from(tally.lines_sent - line).unwrap_or(usize::MAX);
-            in_flight.settle_down_to(later_lines, |line, outcome| tally.settle(line, outcome)).await;
+            in_flight.complete_down_to(later_lines, |line, outcome| tally.record(line, outcome)).await;
             window.acknowledged(started.elapsed());
         }
     }
 
     /// Counts the completed deliveries, and waits if too many are pending.
-    async fn settle(&mut self) -> Result<(), Stop> {
+    async fn collect_outcomes(&mut self) -> Result<(), StopReason> {
         let Self { in_flight, tally, .. } = self;
-        in_flight.settle_ready(|line, outcome| tally.settle(line, outcome)).await;
-        in_flight.settle_down_to(UNSETTLED_MAX, |line, outcome| tally.settle(line, outcome)).await;
-        if tally.is_all_well() { Ok(()) } else { Err(Stop::Undelivered) }
+        in_flight.complete_ready(|line, outcome| tally.record(line, outcome)).await;
+        in_flight.complete_down_to(PENDING_DELIVERIES_MAX, |line, outcome| tally.record(line, outcome)).await;
+        if tally.is_all_acked() { Ok(()) } else { Err(StopReason::Undelivered) }
     }
 
-    fn input_stop(&self, error: InputError) -> Stop {
-        Stop::Input { number: self.tally.lines_sent + 1, error }
+    fn input_stop(&self, error: InputError) -> StopReason {
+        StopReason::Input { number: self.tally.lines_sent + 1, error }
     }
 
-    /// Waits for all pending deliveries, or at most `INTERRUPTED_WAIT` after Ctrl-C.
-    async fn finish(mut self, mut stop: Stop, interrupt: &Interrupt) -> (Stop, Tally) {
+    /// Waits for all pending deliveries, or at most `INTERRUPT_TIMEOUT` after Ctrl-C.
+    async fn finish(mut self, mut stop: StopReason, interrupt: &Interrupt) -> (StopReason, Tally) {
         let Self { in_flight, tally, producer, .. } = &mut self;
-        let mut settled = |line, outcome| tally.settle(line, outcome);
-        if !matches!(stop, Stop::Interrupted) {
+        let mut on_done = |line, outcome| tally.record(line, outcome);
+        if !matches!(stop, StopReason::Interrupted) {
             tokio::select! {
-                () = in_flight.meanwhile(producer.flush(), &mut settled) => {}
-                () = interrupt.pressed() => stop = Stop::Interrupted,
+                () = in_flight.drive(producer.flush(), &mut on_done) => {}
+                () = interrupt.pressed() => stop = StopReason::Interrupted,
             }
         }
-        if matches!(stop, Stop::Interrupted) {
+        if matches!(stop, StopReason::Interrupted) {
             // Deliveries that are still pending at the timeout resolve as unknown or as never sent.
-            let _ = in_flight.meanwhile(producer.close(INTERRUPTED_WAIT), &mut settled).await;
+            let _ = in_flight.drive(producer.close(INTERRUPT_TIMEOUT), &mut on_done).await;
         }
-        in_flight.settle_down_to(0, &mut settled).await;
+        in_flight.complete_down_to(0, &mut on_done).await;
         (stop, self.tally)
     }
 }
 
 fn report(
     args: &ProduceArgs,
-    stop: &Stop,
+    stop: &StopReason,
     tally: &Tally,
-    took: Duration,
+    elapsed: Duration,
     output: Output,
 ) -> Result<(), Failure> {
     if let Some(failure) = tally.failure(&args.topic, stop) {
         return Err(failure);
     }
     assert_eq!(tally.acknowledged, tally.lines_sent, "every line sent has one outcome");
-    let (seconds, acknowledges) = (took.as_secs_f64(), args.sending.acks != AcksOption::None);
+    let (seconds, acknowledges) = (elapsed.as_secs_f64(), args.sending.acks != AcksOption::None);
     let value = serde_json::json!({
         "topic": args.topic,
         "records": tally.lines_sent,

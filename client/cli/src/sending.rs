@@ -1,6 +1,6 @@
 //! Producer options shared by `produce` and `bench produce`, and the code that builds a producer from them.
 
-use crate::{failure::Failure, span::Span};
+use crate::{failure::Failure, span::DurationArg};
 use cairn_client::{Acks, Client, Compression, Producer};
 use clap::{Args, ValueEnum};
 use std::time::Duration;
@@ -55,7 +55,7 @@ pub(crate) struct BatchingArgs {
     pub(crate) batch_bytes: Option<u32>,
     /// Time limit from reading a record to its acknowledgement, including retries [default: 2m]
     #[arg(long, value_name = "DURATION")]
-    pub(crate) delivery_timeout: Option<Span>,
+    pub(crate) delivery_timeout: Option<DurationArg>,
 }
 
 impl SendingArgs {
@@ -85,7 +85,7 @@ impl SendingArgs {
         if let Some(batch_bytes) = batching.batch_bytes.and_then(|bytes| usize::try_from(bytes).ok()) {
             builder = builder.batch_bytes(batch_bytes);
         }
-        if let Some(Span(timeout)) = batching.delivery_timeout {
+        if let Some(DurationArg(timeout)) = batching.delivery_timeout {
             builder = builder.delivery_timeout(timeout);
         }
         Ok(builder.build().await?)

@@ -1,15 +1,15 @@
 //! The context of every command that talks to a broker: the client, the output and the Ctrl-C handler.
 
 use crate::{
-    command_line::GlobalArgs, exit::Exit, failure::Failure, interrupt::Interrupt, output::Output, span::Span,
-    suggest,
+    command_line::GlobalArgs, exit::Exit, failure::Failure, interrupt::Interrupt, output::Output,
+    span::DurationArg, suggest,
 };
 use cairn_client::{Client, TopicDescription};
 use serde_json::Value;
 use std::time::Duration;
 
 /// How long to wait for the topic list that an error's suggestion needs.
-const SUGGESTION_WAIT: Duration = Duration::from_secs(2);
+const SUGGESTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A connected client, with the output and Ctrl-C handler of the command.
 #[derive(Debug)]
@@ -74,8 +74,8 @@ impl Session {
             (Exit::NotFound, Some(Value::String(topic)), None) => topic.clone(),
             _ => return failure,
         };
-        let asked = tokio::time::timeout(SUGGESTION_WAIT, self.client.admin().list_topics()).await;
-        let topics = asked.ok().and_then(Result::ok).unwrap_or_default();
+        let listed = tokio::time::timeout(SUGGESTION_TIMEOUT, self.client.admin().list_topics()).await;
+        let topics = listed.ok().and_then(Result::ok).unwrap_or_default();
         let advice = advice_for(&topic, topics.iter().map(|topic| topic.name.as_str()));
         failure.advise(advice)
     }
@@ -84,13 +84,13 @@ impl Session {
 /// Connects a client to the first of the given brokers that responds.
 pub(crate) async fn connect(global: &GlobalArgs) -> Result<Client, Failure> {
     let mut builder = Client::builder(global.broker.as_slice()).client_id("cairn-cli");
-    if let Some(Span(timeout)) = global.connect_timeout {
+    if let Some(DurationArg(timeout)) = global.connect_timeout {
         builder = builder.connect_timeout(timeout);
     }
-    if let Some(Span(timeout)) = global.silence_timeout {
+    if let Some(DurationArg(timeout)) = global.silence_timeout {
         builder = builder.silence_timeout(timeout);
     }
-    if let Some(Span(timeout)) = global.request_timeout {
+    if let Some(DurationArg(timeout)) = global.request_timeout {
         builder = builder.request_timeout(timeout);
     }
     Ok(builder.build().await?)

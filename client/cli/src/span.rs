@@ -4,9 +4,9 @@ use std::{str::FromStr, time::Duration};
 
 /// A duration of at least one second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Span(pub(crate) Duration);
+pub(crate) struct DurationArg(pub(crate) Duration);
 
-impl FromStr for Span {
+impl FromStr for DurationArg {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -32,11 +32,11 @@ mod tests {
 
     #[test]
     fn span_requires_a_unit_and_a_positive_count() {
-        assert_eq!("90s".parse(), Ok(Span(Duration::from_secs(90))));
-        assert_eq!("5m".parse(), Ok(Span(Duration::from_secs(300))));
-        assert_eq!("2h".parse(), Ok(Span(Duration::from_secs(7200))));
+        assert_eq!("90s".parse(), Ok(DurationArg(Duration::from_secs(90))));
+        assert_eq!("5m".parse(), Ok(DurationArg(Duration::from_secs(300))));
+        assert_eq!("2h".parse(), Ok(DurationArg(Duration::from_secs(7200))));
         for text in ["", "s", "90", "0s", "-1s", "1.5h", "1d", "é", "99999999999s"] {
-            assert!(text.parse::<Span>().is_err(), "{text}");
+            assert!(text.parse::<DurationArg>().is_err(), "{text}");
         }
     }
 }

@@ -58,7 +58,7 @@ pub(crate) fn run(args: &VerifyArgs, output: Output) -> Result<(), Failure> {
         // A broker needs write access, so it cannot be using a directory that is not writable.
         Err(_) => None,
     };
-    let report = read_everything(&*disk, directory)?;
+    let report = verify_directory(&*disk, directory)?;
     drop(lock);
     output.print(&report_json(&report), || report_text(&report))?;
     match report.damage.len() {
@@ -67,12 +67,12 @@ pub(crate) fn run(args: &VerifyArgs, output: Output) -> Result<(), Failure> {
             "corruption found in '{}' (locations: {damaged})",
             directory.display()
         ))
-        .advise(what_follows(&report))
+        .advise(advice_for(&report))
         .detail("damaged", damaged)),
     }
 }
 
-fn what_follows(report: &VerifyReport) -> &'static str {
+fn advice_for(report: &VerifyReport) -> &'static str {
     match report.refuses_start {
         true => "a broker refuses to start on this directory until it is repaired; no files were modified",
         false if report.damage.iter().any(|damage| damage.offsets.is_some()) => {
@@ -98,7 +98,7 @@ pub(crate) fn require_data_directory(disk: &dyn Disk, directory: &Path) -> Resul
     }
 }
 
-fn read_everything(disk: &dyn Disk, directory: &Path) -> Result<VerifyReport, Failure> {
+fn verify_directory(disk: &dyn Disk, directory: &Path) -> Result<VerifyReport, Failure> {
     let progress = Progress::bytes(Some(0));
     let verified = storage::verify(disk, directory, &mut |at| {
         progress.set(at.bytes_done, at.bytes_total);
@@ -114,11 +114,11 @@ fn read_everything(disk: &dyn Disk, directory: &Path) -> Result<VerifyReport, Fa
             _ => failure,
         }
     })?;
-    let beside = metadata::verify(disk, &directory.join(METADATA_DIRECTORY));
-    report.refuses_start |= beside.refuses_start;
-    report.refuses_start |= report.doubtful_stores.iter().any(|store| store.ends_with(METADATA_DIRECTORY));
+    let metadata_report = metadata::verify(disk, &directory.join(METADATA_DIRECTORY));
+    report.refuses_start |= metadata_report.prevents_start;
+    report.refuses_start |= report.suspect_stores.iter().any(|store| store.ends_with(METADATA_DIRECTORY));
     let damage = |DamagedFile { file, detail }| VerifyDamage { file, position: 0, offsets: None, detail };
-    report.damage.extend(beside.problems.into_iter().map(damage));
+    report.damage.extend(metadata_report.problems.into_iter().map(damage));
     Ok(report)
 }
 
@@ -208,11 +208,11 @@ mod tests {
         let (disk, metadata) = (OsDisk::shared(), directory.path().join(METADATA_DIRECTORY));
         disk.create_dir(&metadata).unwrap();
         replace_file(&*disk, &metadata, "snapshot", b"nonsense").unwrap();
-        let report = read_everything(&*disk, directory.path()).unwrap();
+        let report = verify_directory(&*disk, directory.path()).unwrap();
         let files: Vec<_> = report.damage.iter().map(|damage| damage.file.clone()).collect();
         assert_eq!(files, [metadata.join("snapshot")]);
-        assert!(!what_follows(&report).contains("offsets"), "{}", what_follows(&report));
-        assert!(what_follows(&damaged()).contains("offsets"), "{}", what_follows(&damaged()));
+        assert!(!advice_for(&report).contains("offsets"), "{}", advice_for(&report));
+        assert!(advice_for(&damaged()).contains("offsets"), "{}", advice_for(&damaged()));
     }
 
     #[test]

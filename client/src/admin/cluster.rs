@@ -2,12 +2,13 @@
 //! all brokers concurrently. A broker that does not respond in time is reported without those details.
 
 use super::{
-    Admin, ClusterStatus, FeatureLevelStatus, QuorumDescription, convert, decided, feature_level, unanswered,
+    Admin, ClusterStatus, FeatureLevelStatus, QuorumDescription, call_error, check_code, convert,
+    feature_level,
 };
 use crate::{
     AdminError, clock,
     connection::{CallError, admin_client, call, cluster_client},
-    hedge::all,
+    hedge::join_all,
     retry::{Backoff, code_of},
 };
 use cairn_proto::v1::{
@@ -18,7 +19,7 @@ use std::time::Duration;
 use tonic::{Request, Response, Status, metadata::MetadataValue, transport::Channel};
 
 /// How long to wait for each remaining broker after the first has responded.
-const OTHERS_WITHIN: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Makes the broker contact every voter before it responds, instead of reporting the last known leader.
 const CHECK_QUORUM_HEADER: &str = "cairn-check-quorum";
 
@@ -37,19 +38,20 @@ impl Admin {
     /// See [`AdminError`].
     pub async fn cluster_status_and_level(&self) -> Result<(ClusterStatus, FeatureLevelStatus), AdminError> {
         let status = self.merged_status().await?;
-        let level = feature_level::of(&status);
+        let level = feature_level::from_status(&status);
         Ok((convert::cluster(status), level))
     }
 
     async fn merged_status(&self) -> Result<v1::StatusResponse, AdminError> {
         let core = &self.handle.core;
-        let ask = core
-            .ask_any(true, |channel| async move { cluster_client(channel).status(checked_status()).await });
+        let request = core.request_any(true, |channel| async move {
+            cluster_client(channel).status(quorum_check_request()).await
+        });
         let mut status = tokio::select! {
             () = core.stop.cancelled() => return Err(AdminError::Closed),
-            reply = ask => reply.map_err(|error| unanswered(&error))?,
+            reply = request => reply.map_err(|error| call_error(&error))?,
         };
-        decided("", status.error, status.message.clone())?;
+        check_code("", status.error, status.message.clone())?;
         if status.is_waiting && status.quorum_loss.is_none() {
             status.problems.push(
                 "the broker that responded is still starting, so its metadata may be out of date".into(),
@@ -61,11 +63,11 @@ impl Admin {
         };
         let silent: Vec<String> =
             status.brokers.iter().filter(is_silent).map(|broker| broker.grpc_address.clone()).collect();
-        for (address, told) in
-            silent.iter().zip(all(silent.iter().map(|address| self.ask_status(address))).await)
+        for (address, report) in
+            silent.iter().zip(join_all(silent.iter().map(|address| self.fetch_status(address))).await)
         {
-            match told {
-                Some(told) => merge(&mut status, told),
+            match report {
+                Some(report) => merge(&mut status, report),
                 None => status.problems.push(format!(
                     "the broker at {address} does not answer clients: check its log, and that {address} is reachable \
                      from here"
@@ -75,10 +77,10 @@ impl Admin {
         Ok(status)
     }
 
-    async fn ask_status(&self, address: &str) -> Option<v1::StatusResponse> {
+    async fn fetch_status(&self, address: &str) -> Option<v1::StatusResponse> {
         let channel = self.handle.core.connections.channel(address).ok()?;
         let mut client = cluster_client(channel);
-        call(address, OTHERS_WITHIN, client.status(checked_status())).await.ok()
+        call(address, STATUS_TIMEOUT, client.status(quorum_check_request())).await.ok()
     }
 
     /// Returns the voters and observers of the metadata quorum.
@@ -86,11 +88,11 @@ impl Admin {
     /// # Errors
     /// See [`AdminError`].
     pub async fn describe_quorum(&self) -> Result<QuorumDescription, AdminError> {
-        let ask = |mut client: AdminClient<Channel>| async move {
+        let request = |mut client: AdminClient<Channel>| async move {
             client.describe_quorum(DescribeQuorumRequest {}).await
         };
-        let reply = self.ask(true, ask).await?;
-        decided("", reply.error, reply.message)?;
+        let reply = self.request(true, request).await?;
+        check_code("", reply.error, reply.message)?;
         let (quorum, observers) = (reply.quorum.unwrap_or_default(), reply.observers);
         Ok(QuorumDescription { observers, metadata_index: reply.metadata_index, ..convert::quorum(quorum) })
     }
@@ -101,7 +103,7 @@ impl Admin {
     /// See [`AdminError`].
     pub async fn add_voter(&self, broker_id: u32) -> Result<QuorumDescription, AdminError> {
         let request = AddVoterRequest { broker_id };
-        self.at_controller(|mut client| async move { client.add_voter(request).await }).await
+        self.call_controller(|mut client| async move { client.add_voter(request).await }).await
     }
 
     /// Removes a broker from the metadata quorum.
@@ -110,12 +112,12 @@ impl Admin {
     /// See [`AdminError`].
     pub async fn remove_voter(&self, broker_id: u32) -> Result<QuorumDescription, AdminError> {
         let request = RemoveVoterRequest { broker_id };
-        self.at_controller(|mut client| async move { client.remove_voter(request).await }).await
+        self.call_controller(|mut client| async move { client.remove_voter(request).await }).await
     }
 
     /// Sends a request to the controller, the only broker that can change the voters. Looks the controller up again and
     /// retries if it has changed, which is safe because any other broker rejects the request without effect.
-    async fn at_controller<F>(
+    async fn call_controller<F>(
         &self,
         request: impl Fn(AdminClient<Channel>) -> F,
     ) -> Result<QuorumDescription, AdminError>
@@ -123,7 +125,7 @@ impl Admin {
         F: Future<Output = Result<Response<ChangeVotersResponse>, Status>>,
     {
         let core = &self.handle.core;
-        let give_up = clock::after(core.options.request_timeout);
+        let deadline = clock::after(core.options.request_timeout);
         let mut backoff = Backoff::retrying();
         loop {
             let reply = match self.controller_address().await? {
@@ -137,14 +139,14 @@ impl Admin {
             let reason = match reply {
                 Ok(reply) if code_of(reply.error) == ErrorCode::NotLeader => reply.message,
                 Ok(reply) => {
-                    decided("", reply.error, reply.message)?;
+                    check_code("", reply.error, reply.message)?;
                     return Ok(convert::quorum(reply.quorum.unwrap_or_default()));
                 }
                 Err(CallError::NotSent(reason)) => reason,
-                Err(error) => return Err(unanswered(&error)),
+                Err(error) => return Err(call_error(&error)),
             };
             let wait = backoff.wait(rand::random());
-            if clock::now() + wait >= give_up {
+            if clock::now() + wait >= deadline {
                 return Err(AdminError::Unreachable(reason));
             }
             tokio::select! {
@@ -156,14 +158,14 @@ impl Admin {
 
     /// Returns the controller's gRPC address, or `None` if there is no controller.
     async fn controller_address(&self) -> Result<Option<String>, AdminError> {
-        let ask = |channel| async move { cluster_client(channel).status(StatusRequest {}).await };
-        let status = self.handle.core.ask_any(true, ask).await.map_err(|error| unanswered(&error))?;
+        let request = |channel| async move { cluster_client(channel).status(StatusRequest {}).await };
+        let status = self.handle.core.request_any(true, request).await.map_err(|error| call_error(&error))?;
         let controller = u32::try_from(status.controller).ok();
         let known = status.brokers.into_iter().find(|broker| Some(broker.broker_id) == controller);
         match known {
             Some(broker) if broker.grpc_address.is_empty() => {
-                let what = format!("broker {} is the controller", broker.broker_id);
-                Err(AdminError::Unreachable(takes_no_clients(&what)))
+                let subject = format!("broker {} is the controller", broker.broker_id);
+                Err(AdminError::Unreachable(no_grpc_message(&subject)))
             }
             known => Ok(known.map(|broker| broker.grpc_address)),
         }
@@ -171,11 +173,11 @@ impl Admin {
 }
 
 /// The error message for a request that only a broker without a gRPC address could serve.
-pub(super) fn takes_no_clients(what: &str) -> String {
-    format!("{what}, and its gRPC listener is off: restart it with listen-grpc")
+pub(super) fn no_grpc_message(subject: &str) -> String {
+    format!("{subject}, and its gRPC listener is off: restart it with listen-grpc")
 }
 
-fn checked_status() -> Request<StatusRequest> {
+fn quorum_check_request() -> Request<StatusRequest> {
     let mut request = Request::new(StatusRequest {});
     request.metadata_mut().insert(CHECK_QUORUM_HEADER, MetadataValue::from_static("1"));
     request
@@ -183,27 +185,27 @@ fn checked_status() -> Request<StatusRequest> {
 
 /// Adds what a broker reports about itself. Its view of the cluster replaces the current one if it is in contact with the quorum and
 /// the current view is either older or from a broker that is not.
-fn merge(status: &mut v1::StatusResponse, mut told: v1::StatusResponse) {
-    if code_of(told.error) != ErrorCode::None {
-        return status.problems.push(format!("a broker did not report its status: {}", told.message));
+fn merge(status: &mut v1::StatusResponse, mut report: v1::StatusResponse) {
+    if code_of(report.error) != ErrorCode::None {
+        return status.problems.push(format!("a broker did not report its status: {}", report.message));
     }
-    let is_better = status.quorum_loss.is_some() || told.metadata_index > status.metadata_index;
-    if told.quorum_loss.is_none() && is_better {
-        std::mem::swap(status, &mut told);
+    let is_better = status.quorum_loss.is_some() || report.metadata_index > status.metadata_index;
+    if report.quorum_loss.is_none() && is_better {
+        std::mem::swap(status, &mut report);
     }
-    if let Some(loss) = told.quorum_loss.take().filter(|_| status.quorum_loss.is_none()) {
-        told.problems.push(format!("{}. {}", loss.reason, loss.advice));
+    if let Some(loss) = report.quorum_loss.take().filter(|_| status.quorum_loss.is_none()) {
+        report.problems.push(format!("{}. {}", loss.reason, loss.advice));
     }
-    for own in told.brokers.into_iter().filter(|broker| !broker.version.is_empty()) {
-        if let Some(known) = status.brokers.iter_mut().find(|known| known.broker_id == own.broker_id) {
-            known.version = own.version;
-            known.uptime_ms = own.uptime_ms;
-            known.directories = own.directories;
-            known.feature_level_supported = own.feature_level_supported;
-            known.feature_level_max = own.feature_level_max;
+    for reported in report.brokers.into_iter().filter(|broker| !broker.version.is_empty()) {
+        if let Some(known) = status.brokers.iter_mut().find(|known| known.broker_id == reported.broker_id) {
+            known.version = reported.version;
+            known.uptime_ms = reported.uptime_ms;
+            known.directories = reported.directories;
+            known.feature_level_supported = reported.feature_level_supported;
+            known.feature_level_max = reported.feature_level_max;
         }
     }
-    for problem in told.problems {
+    for problem in report.problems {
         if !status.problems.contains(&problem) {
             status.problems.push(problem);
         }

@@ -35,7 +35,7 @@ pub(super) fn config(entry: v1::ConfigEntry) -> ConfigEntry {
     }
 }
 
-pub(super) fn known(offset: i64) -> Option<i64> {
+pub(super) fn non_negative(offset: i64) -> Option<i64> {
     (offset >= 0).then_some(offset)
 }
 
@@ -48,9 +48,9 @@ pub(super) fn partition(partition: v1::PartitionDescription) -> PartitionDescrip
         replicas: partition.replicas,
         isr: partition.isr,
         elr: partition.elr,
-        log_start_offset: known(partition.log_start_offset),
-        high_watermark: known(partition.high_watermark),
-        log_end_offset: known(partition.log_end_offset),
+        log_start_offset: non_negative(partition.log_start_offset),
+        high_watermark: non_negative(partition.high_watermark),
+        log_end_offset: non_negative(partition.log_end_offset),
         size_bytes: partition.size_bytes,
         adding: partition.adding,
         removing: partition.removing,

@@ -29,13 +29,13 @@ pub enum LevelHold {
 }
 
 /// Evaluates a status into which each broker's own report has been merged. Brokers of level 1 leave all levels at 0.
-pub(super) fn of(status: &v1::StatusResponse) -> FeatureLevelStatus {
+pub(super) fn from_status(status: &v1::StatusResponse) -> FeatureLevelStatus {
     let level = status.feature_level.max(1);
     let supported = status.brokers.iter().map(|broker| broker.feature_level_supported).fold(level, u32::max);
     let mut held_by = Vec::new();
     if supported > level {
         held_by.extend(
-            status.brokers.iter().filter_map(|broker| Some((broker.broker_id, hold(broker, level)?))),
+            status.brokers.iter().filter_map(|broker| Some((broker.broker_id, hold_reason(broker, level)?))),
         );
         let voters = status.quorum.iter().flat_map(|quorum| &quorum.voters).map(|voter| voter.broker_id);
         let unregistered =
@@ -46,7 +46,7 @@ pub(super) fn of(status: &v1::StatusResponse) -> FeatureLevelStatus {
     FeatureLevelStatus { level, supported, held_by }
 }
 
-fn hold(broker: &v1::BrokerStatus, level: u32) -> Option<LevelHold> {
+fn hold_reason(broker: &v1::BrokerStatus, level: u32) -> Option<LevelHold> {
     if broker.fenced || broker.shutting_down {
         Some(LevelHold::NotRunning)
     } else if broker.version.is_empty() {
@@ -92,8 +92,8 @@ mod tests {
             (5, LevelHold::NotRunning),
             (6, LevelHold::NoResponse),
         ];
-        assert_eq!(of(&status), FeatureLevelStatus { level: 1, supported: 2, held_by });
+        assert_eq!(from_status(&status), FeatureLevelStatus { level: 1, supported: 2, held_by });
         status.feature_level = 2;
-        assert_eq!(of(&status), FeatureLevelStatus { level: 2, supported: 2, held_by: Vec::new() });
+        assert_eq!(from_status(&status), FeatureLevelStatus { level: 2, supported: 2, held_by: Vec::new() });
     }
 }

@@ -1,13 +1,13 @@
 //! Consumer group administration: listing, describing and deleting groups, and setting their offsets. Consumer lag is
 //! computed in `lag`.
 
-use super::{Admin, cluster::takes_no_clients};
+use super::{Admin, cluster::no_grpc_message};
 use crate::{
     GroupError,
     answer::Answer,
     clock,
     connection::groups_client,
-    coordinator::{Attempt, Coordinator, decided},
+    coordinator::{AttemptError, Coordinator, classify},
     retry::{Backoff, code_name},
 };
 use cairn_proto::v1::{
@@ -102,37 +102,37 @@ impl Admin {
         let mut groups = BTreeMap::new();
         for broker in status.brokers.into_iter().filter(|broker| !broker.fenced) {
             if broker.grpc_address.is_empty() {
-                let what = format!("broker {} may coordinate groups", broker.broker_id);
-                return Err(GroupError::Unreachable(takes_no_clients(&what)));
+                let subject = format!("broker {} may coordinate groups", broker.broker_id);
+                return Err(GroupError::Unreachable(no_grpc_message(&subject)));
             }
-            let answer = self.list_at(&broker.grpc_address).await?;
-            groups.extend(answer.groups.into_iter().map(|group| (group.group.clone(), summary(group))));
+            let response = self.list_groups_at(&broker.grpc_address).await?;
+            groups.extend(response.groups.into_iter().map(|group| (group.group.clone(), summary(group))));
         }
         Ok(groups.into_values().collect())
     }
 
     /// Lists the groups that one broker coordinates.
-    async fn list_at(&self, address: &str) -> Result<ListGroupsResponse, GroupError> {
+    async fn list_groups_at(&self, address: &str) -> Result<ListGroupsResponse, GroupError> {
         let core = &self.handle.core;
-        let give_up = clock::after(core.options.request_timeout);
+        let deadline = clock::after(core.options.request_timeout);
         let mut backoff = Backoff::retrying();
         loop {
             let channel = core.connections.channel(address);
             let channel = channel.map_err(|error| GroupError::Unreachable(error.to_string()))?;
             let call = async { groups_client(channel).list_groups(ListGroupsRequest {}).await };
-            let answered = tokio::select! {
+            let result = tokio::select! {
                 () = core.stop.cancelled() => return Err(GroupError::Closed),
-                answered = crate::connection::call(address, core.options.request_timeout, call) => answered,
+                result = crate::connection::call(address, core.options.request_timeout, call) => result,
             };
-            let reason = match decided(answered) {
-                Ok(answer) => return Ok(answer),
-                Err(Attempt::Refused(code, reason)) => {
+            let reason = match classify(result) {
+                Ok(response) => return Ok(response),
+                Err(AttemptError::Rejected(code, reason)) => {
                     return Err(GroupError::Refused { code: code_name(code), reason });
                 }
-                Err(Attempt::Again(reason)) => reason,
+                Err(AttemptError::Retry(reason)) => reason,
             };
             let wait = backoff.wait(rand::random());
-            if clock::now() + wait >= give_up {
+            if clock::now() + wait >= deadline {
                 return Err(GroupError::Unreachable(reason));
             }
             tokio::time::sleep(wait).await;
@@ -144,17 +144,17 @@ impl Admin {
     /// # Errors
     /// See [`GroupError`].
     pub async fn describe_group(&self, name: &str) -> Result<GroupDescription, GroupError> {
-        let answer: DescribeGroupResponse = self
-            .ask_group(name, |mut client| {
+        let response: DescribeGroupResponse = self
+            .call_coordinator(name, |mut client| {
                 let request = DescribeGroupRequest { group: name.to_owned() };
                 async move { client.describe_group(request).await }
             })
             .await?;
         Ok(GroupDescription {
-            summary: summary(answer.summary.unwrap_or_default()),
-            coordinator: answer.coordinator,
-            members: answer.members.into_iter().map(member).collect(),
-            offsets: answer.offsets.into_iter().map(offset).collect(),
+            summary: summary(response.summary.unwrap_or_default()),
+            coordinator: response.coordinator,
+            members: response.members.into_iter().map(member).collect(),
+            offsets: response.offsets.into_iter().map(offset).collect(),
         })
     }
 
@@ -166,17 +166,17 @@ impl Admin {
     /// # Errors
     /// See [`GroupError`].
     pub async fn delete_group(&self, name: &str) -> Result<(), GroupError> {
-        let (coordinator, give_up) = self.coordinator(name);
-        let answer: Result<DeleteGroupResponse, GroupError> = coordinator
-            .ask(give_up, |mut client| {
+        let (coordinator, deadline) = self.coordinator(name);
+        let response: Result<DeleteGroupResponse, GroupError> = coordinator
+            .request(deadline, |mut client| {
                 let request = DeleteGroupRequest { group: name.to_owned() };
                 async move { client.delete_group(request).await }
             })
             .await;
-        match answer {
+        match response {
             // An earlier attempt deleted the group.
-            Err(GroupError::Unknown { .. }) if coordinator.has_lost() => Ok(()),
-            answer => answer.map(drop),
+            Err(GroupError::Unknown { .. }) if coordinator.had_unknown_outcome() => Ok(()),
+            response => response.map(drop),
         }
     }
 
@@ -198,23 +198,23 @@ impl Admin {
             ..OffsetToCommit::default()
         };
         let offsets: Vec<OffsetToCommit> = offsets.into_iter().map(to_commit).collect();
-        let answer: CommitOffsetsResponse = self
-            .ask_group(name, |mut client| {
+        let response: CommitOffsetsResponse = self
+            .call_coordinator(name, |mut client| {
                 let (group, offsets) = (name.to_owned(), offsets.clone());
                 let request = CommitOffsetsRequest { group, offsets, ..CommitOffsetsRequest::default() };
                 async move { client.commit_offsets(request).await }
             })
             .await?;
-        match answer.refused.into_iter().next() {
+        match response.refused.into_iter().next() {
             None => Ok(()),
-            Some(one) => Err(GroupError::Refused {
-                code: code_name(crate::retry::code_of(one.error)),
-                reason: one.message,
+            Some(entry) => Err(GroupError::Refused {
+                code: code_name(crate::retry::code_of(entry.error)),
+                reason: entry.message,
             }),
         }
     }
 
-    async fn ask_group<T: Answer, F>(
+    async fn call_coordinator<T: Answer, F>(
         &self,
         name: &str,
         request: impl FnMut(GroupsClient<Channel>) -> F,
@@ -222,15 +222,15 @@ impl Admin {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let (coordinator, give_up) = self.coordinator(name);
-        coordinator.ask(give_up, request).await
+        let (coordinator, deadline) = self.coordinator(name);
+        coordinator.request(deadline, request).await
     }
 
     /// Returns a handle for the group's coordinator and the deadline for requests to it.
     fn coordinator(&self, name: &str) -> (Coordinator, Instant) {
         let core = &self.handle.core;
-        let give_up = clock::after(core.options.request_timeout);
-        (Coordinator::new(Arc::clone(core), name.to_owned()), give_up)
+        let deadline = clock::after(core.options.request_timeout);
+        (Coordinator::new(Arc::clone(core), name.to_owned()), deadline)
     }
 }
 
@@ -250,9 +250,9 @@ fn summary(group: v1::GroupSummary) -> GroupSummary {
 }
 
 fn member(member: v1::GroupMember) -> GroupMember {
-    let partitions = member.assigned.into_iter().flat_map(|one| {
-        let topic = one.topic;
-        one.partitions.into_iter().map(move |partition| (topic.clone(), partition))
+    let partitions = member.assigned.into_iter().flat_map(|entry| {
+        let topic = entry.topic;
+        entry.partitions.into_iter().map(move |partition| (topic.clone(), partition))
     });
     GroupMember {
         member_id: member.member_id,
@@ -264,13 +264,13 @@ fn member(member: v1::GroupMember) -> GroupMember {
     }
 }
 
-fn offset(one: v1::FetchedOffset) -> GroupOffset {
+fn offset(entry: v1::FetchedOffset) -> GroupOffset {
     GroupOffset {
-        topic: one.topic,
-        partition: one.partition,
-        offset: one.offset,
-        leader_epoch: Some(one.leader_epoch).filter(|epoch| *epoch >= 0),
-        metadata: one.metadata,
-        committed_ms: one.committed_ms,
+        topic: entry.topic,
+        partition: entry.partition,
+        offset: entry.offset,
+        leader_epoch: Some(entry.leader_epoch).filter(|epoch| *epoch >= 0),
+        metadata: entry.metadata,
+        committed_ms: entry.committed_ms,
     }
 }

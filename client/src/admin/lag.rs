@@ -1,19 +1,21 @@
 //! Consumer lag in records and in time, computed from a group's committed offsets and the partition leaders' end
 //! offsets.
 
-use super::{Admin, GroupDescription, GroupOffset, OffsetAt, OffsetsError, PartitionOffset, offsets_within};
+use super::{
+    Admin, GroupDescription, GroupOffset, OffsetAt, OffsetsError, PartitionOffset, offsets_with_timeout,
+};
 use crate::{
     ConsumeError, clock,
-    consumer::{first_timestamps, no_offset},
+    consumer::{first_timestamps, offsets_error},
     routing::RouteError,
 };
 use std::{collections::BTreeMap, time::Duration};
 
 /// Timeout for reading the timestamps of the oldest unconsumed records.
-const TIMES_WITHIN: Duration = Duration::from_secs(5);
+const TIMESTAMPS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for getting the start and end offsets from a topic's leaders.
-const ENDS_WITHIN: Duration = Duration::from_secs(2);
+const OFFSETS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A group's lag in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,8 +53,8 @@ impl Admin {
         for (topic, _) in group.members.iter().flat_map(|member| &member.partitions) {
             committed.entry(topic).or_default();
         }
-        for one in &group.offsets {
-            committed.entry(&one.topic).or_default().insert(one.partition, one);
+        for entry in &group.offsets {
+            committed.entry(&entry.topic).or_default().insert(entry.partition, entry);
         }
         let mut lags = Vec::new();
         for (topic, offsets) in committed {
@@ -60,10 +62,10 @@ impl Admin {
                 Ok(found) => lags.extend(found),
                 // The topic was deleted in the meantime.
                 Err(OffsetsError::Route(RouteError::Missing)) => {}
-                Err(error) => return Err(no_offset(topic, &[], error)),
+                Err(error) => return Err(offsets_error(topic, &[], error)),
             }
         }
-        self.find_times(&mut lags).await?;
+        self.fill_time_lags(&mut lags).await?;
         Ok(lags)
     }
 
@@ -77,39 +79,39 @@ impl Admin {
         let partitions = 0..core.route(topic).await.map_err(OffsetsError::Route)?.partition_count();
         // Three queries per partition: the start offset, the end offset, and the end of the committed leader epoch.
         let queries = partitions.clone().flat_map(|partition| {
-            let epoch = offsets.get(&partition).and_then(|one| one.leader_epoch);
-            let history = epoch.map_or(OffsetAt::Latest, OffsetAt::EpochEnd);
-            [OffsetAt::Earliest, OffsetAt::Latest, history].map(|at| (partition, at))
+            let epoch = offsets.get(&partition).and_then(|entry| entry.leader_epoch);
+            let epoch_end = epoch.map_or(OffsetAt::Latest, OffsetAt::EpochEnd);
+            [OffsetAt::Earliest, OffsetAt::Latest, epoch_end].map(|at| (partition, at))
         });
         let queries: Vec<(u32, OffsetAt)> = queries.collect();
-        let (answers, _) = offsets_within(core, topic, &queries, ENDS_WITHIN).await?;
-        let mut answers = answers.into_iter();
-        let mut next = || answers.next().flatten().map(|answer: PartitionOffset| answer.offset);
+        let (results, _) = offsets_with_timeout(core, topic, &queries, OFFSETS_TIMEOUT).await?;
+        let mut results = results.into_iter();
+        let mut next = || results.next().flatten().map(|result: PartitionOffset| result.offset);
         let lags = partitions.map(|partition| {
-            let committed = offsets.get(&partition).map(|one| one.offset);
-            let places = match (next(), next(), next()) {
-                (Some(start), Some(end), Some(history)) => {
+            let committed = offsets.get(&partition).map(|entry| entry.offset);
+            let bounds = match (next(), next(), next()) {
+                (Some(start), Some(end), Some(epoch_end)) => {
                     let end = end.unwrap_or(0);
-                    Some((start.unwrap_or(0), end, history.unwrap_or(end)))
+                    Some((start.unwrap_or(0), end, epoch_end.unwrap_or(end)))
                 }
                 _ => None,
             };
-            lag(topic, partition, committed, places)
+            lag(topic, partition, committed, bounds)
         });
         Ok(lags.collect())
     }
 
     /// Sets the time lag of each lagging partition from the timestamp of its oldest unconsumed record.
-    async fn find_times(&self, lags: &mut [GroupLag]) -> Result<(), ConsumeError> {
-        let is_behind = |lag: &&GroupLag| lag.records.is_some_and(|records| records > 0);
-        let spots: Vec<_> = lags
+    async fn fill_time_lags(&self, lags: &mut [GroupLag]) -> Result<(), ConsumeError> {
+        let is_lagging = |lag: &&GroupLag| lag.records.is_some_and(|records| records > 0);
+        let positions: Vec<_> = lags
             .iter()
-            .filter(is_behind)
+            .filter(is_lagging)
             .filter_map(|lag| {
                 Some((lag.topic.clone(), lag.partition, lag.cut_at.or(lag.committed)?.max(lag.start)))
             })
             .collect();
-        let times = first_timestamps(&self.handle, &spots, TIMES_WITHIN).await?;
+        let times = first_timestamps(&self.handle, &positions, TIMESTAMPS_TIMEOUT).await?;
         let now_ms = clock::wall_ms();
         for lag in lags {
             let time_ms = times.get(&(lag.topic.clone(), lag.partition)).filter(|time_ms| **time_ms >= 0);
@@ -123,11 +125,11 @@ impl Admin {
     }
 }
 
-/// Computes one partition's lag. `places` holds the start offset, the end offset and the end of the committed leader
+/// Computes one partition's lag. `bounds` holds the start offset, the end offset and the end of the committed leader
 /// epoch, or is `None` if no leader responded. An epoch that ends before the committed offset means that the log was
 /// truncated there.
-fn lag(topic: &str, partition: u32, committed: Option<i64>, places: Option<(i64, i64, i64)>) -> GroupLag {
-    let Some((start, end, history)) = places else {
+fn lag(topic: &str, partition: u32, committed: Option<i64>, bounds: Option<(i64, i64, i64)>) -> GroupLag {
+    let Some((start, end, epoch_end)) = bounds else {
         let topic = topic.to_owned();
         return GroupLag {
             topic,
@@ -140,7 +142,7 @@ fn lag(topic: &str, partition: u32, committed: Option<i64>, places: Option<(i64,
             behind: None,
         };
     };
-    let cut_at = committed.filter(|offset| *offset > history).map(|_| history.max(start));
+    let cut_at = committed.filter(|offset| *offset > epoch_end).map(|_| epoch_end.max(start));
     let next = cut_at.or(committed);
     let records = next.map(|offset| end.saturating_sub(offset.max(start)).max(0).unsigned_abs());
     let behind = records.filter(|records| *records == 0).map(|_| Duration::ZERO);
@@ -153,14 +155,14 @@ mod tests {
 
     #[test]
     fn lag_counts_records_that_replaced_truncated_ones() {
-        let of = |committed, places| {
-            let lag = lag("t", 0, committed, Some(places));
+        let lag_of = |committed, bounds| {
+            let lag = lag("t", 0, committed, Some(bounds));
             (lag.cut_at, lag.records)
         };
-        assert_eq!(of(Some(200), (0, 310, 310)), (None, Some(110)));
-        assert_eq!(of(Some(200), (0, 310, 100)), (Some(100), Some(210)));
-        assert_eq!(of(Some(200), (0, 110, 110)), (Some(110), Some(0)), "nothing has replaced them yet");
-        assert_eq!(of(Some(200), (150, 310, 100)), (Some(150), Some(160)));
-        assert_eq!(of(None, (0, 310, 310)), (None, None));
+        assert_eq!(lag_of(Some(200), (0, 310, 310)), (None, Some(110)));
+        assert_eq!(lag_of(Some(200), (0, 310, 100)), (Some(100), Some(210)));
+        assert_eq!(lag_of(Some(200), (0, 110, 110)), (Some(110), Some(0)), "nothing has replaced them yet");
+        assert_eq!(lag_of(Some(200), (150, 310, 100)), (Some(150), Some(160)));
+        assert_eq!(lag_of(None, (0, 310, 310)), (None, None));
     }
 }

@@ -1,11 +1,11 @@
 //! Admin requests that only a partition's leader can serve. The routing table locates the leader and is refreshed when
 //! leadership moves.
 
-use super::{Admin, unanswered};
+use super::{Admin, call_error};
 use crate::{
     AdminError, clock,
     connection::{CallError, admin_client, call},
-    hedge::all,
+    hedge::join_all,
     retry::{Backoff, code_of},
     routing::RouteError,
 };
@@ -15,38 +15,39 @@ use cairn_proto::v1::{
 use std::{collections::BTreeSet, time::Duration};
 
 /// Timeout for a leader's description of its partitions.
-const LEADERS_WITHIN: Duration = Duration::from_secs(2);
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Admin {
     /// Replaces descriptions that came from a follower or a non-replica with the leader's. If a leader does not
     /// respond, adds a problem to each of its partitions so that they do not appear healthy.
-    pub(super) async fn ask_leaders(
+    pub(super) async fn describe_at_leaders(
         &self,
         topic: &str,
-        mut told: Vec<PartitionDescription>,
+        mut partitions: Vec<PartitionDescription>,
     ) -> Vec<PartitionDescription> {
-        let is_alone = |one: &PartitionDescription| one.replicas.len() <= 1 && one.log_end_offset >= 0;
-        let leaders: BTreeSet<u32> = told
+        let is_unreplicated =
+            |entry: &PartitionDescription| entry.replicas.len() <= 1 && entry.log_end_offset >= 0;
+        let leaders: BTreeSet<u32> = partitions
             .iter()
-            .filter(|one| !is_alone(one))
-            .filter_map(|one| u32::try_from(one.leader).ok())
+            .filter(|entry| !is_unreplicated(entry))
+            .filter_map(|entry| u32::try_from(entry.leader).ok())
             .collect();
         if leaders.is_empty() || self.handle.core.route(topic).await.is_err() {
-            return told;
+            return partitions;
         }
-        let answers = all(leaders.iter().map(|leader| self.describe_at(*leader, topic))).await;
-        for (leader, answer) in leaders.into_iter().zip(answers) {
-            let Some(described) = answer else {
-                note_silence(&mut told, leader);
+        let responses = join_all(leaders.iter().map(|leader| self.describe_at(*leader, topic))).await;
+        for (leader, response) in leaders.into_iter().zip(responses) {
+            let Some(described) = response else {
+                mark_unresponsive(&mut partitions, leader);
                 continue;
             };
-            for one in described {
-                if let Some(known) = told.iter_mut().find(|known| known.partition == one.partition) {
-                    *known = one;
+            for entry in described {
+                if let Some(known) = partitions.iter_mut().find(|known| known.partition == entry.partition) {
+                    *known = entry;
                 }
             }
         }
-        told
+        partitions
     }
 
     /// Returns this broker's description of the topic's partitions that it leads. The list is empty if the broker has
@@ -56,8 +57,8 @@ impl Admin {
         let Some(address) = core.routing.table().address(broker).cloned() else { return Some(Vec::new()) };
         let mut client = admin_client(core.connections.channel(&address).ok()?);
         let request = DescribeTopicRequest { name: topic.to_owned() };
-        let reply = call(&address, LEADERS_WITHIN, client.describe_topic(request)).await.ok()?;
-        Some(reply.partitions.into_iter().filter(|one| is_led_by(one, broker)).collect())
+        let reply = call(&address, DESCRIBE_TIMEOUT, client.describe_topic(request)).await.ok()?;
+        Some(reply.partitions.into_iter().filter(|entry| is_led_by(entry, broker)).collect())
     }
 
     /// Sends a `DeleteRecords` request to the partition's leader. Retries only if the request had no effect: it was not
@@ -67,21 +68,21 @@ impl Admin {
         request: &DeleteRecordsRequest,
     ) -> Result<DeleteRecordsResponse, AdminError> {
         let core = &self.handle.core;
-        let give_up = clock::after(core.options.request_timeout);
+        let deadline = clock::after(core.options.request_timeout);
         let mut backoff = Backoff::retrying();
         loop {
             let reason = match self.delete_once(request).await {
                 Ok(reply) if code_of(reply.error) == ErrorCode::NotLeader => reply.message,
                 Err(CallError::NotSent(reason)) => reason,
-                decided => return decided.map_err(|error| unanswered(&error)),
+                result => return result.map_err(|error| call_error(&error)),
             };
             let wait = backoff.wait(rand::random());
-            if clock::now() + wait >= give_up {
+            if clock::now() + wait >= deadline {
                 return Err(AdminError::Unreachable(reason));
             }
             tokio::select! {
                 () = core.stop.cancelled() => return Err(AdminError::Closed),
-                _ = tokio::time::timeout(wait, core.routing.refresh_and_hear()) => {}
+                _ = tokio::time::timeout(wait, core.routing.refresh_and_wait()) => {}
             }
         }
     }
@@ -92,10 +93,10 @@ impl Admin {
             Ok(route) => route,
             Err(RouteError::Unreachable(reason)) => return Err(CallError::NotSent(reason)),
             // Let any broker produce the error message.
-            Err(RouteError::Missing | RouteError::Closed) => return self.delete_anywhere(request).await,
+            Err(RouteError::Missing | RouteError::Closed) => return self.delete_at_any_broker(request).await,
         };
         let Some(partition) = route.partition(request.partition) else {
-            return self.delete_anywhere(request).await;
+            return self.delete_at_any_broker(request).await;
         };
         let no_leader =
             || CallError::NotSent(format!("{}/{} has no leader", request.name, request.partition));
@@ -106,15 +107,15 @@ impl Admin {
         call(&address, core.options.request_timeout, client.delete_records(request.clone())).await
     }
 
-    async fn delete_anywhere(
+    async fn delete_at_any_broker(
         &self,
         request: &DeleteRecordsRequest,
     ) -> Result<DeleteRecordsResponse, CallError> {
-        let ask = |channel| {
+        let send = |channel| {
             let request = request.clone();
             async move { admin_client(channel).delete_records(request).await }
         };
-        self.handle.core.ask_any(false, ask).await
+        self.handle.core.request_any(false, send).await
     }
 }
 
@@ -122,8 +123,8 @@ fn is_led_by(partition: &PartitionDescription, broker: u32) -> bool {
     u32::try_from(partition.leader) == Ok(broker)
 }
 
-fn note_silence(told: &mut [PartitionDescription], leader: u32) {
-    for partition in told.iter_mut().filter(|partition| is_led_by(partition, leader)) {
+fn mark_unresponsive(partitions: &mut [PartitionDescription], leader: u32) {
+    for partition in partitions.iter_mut().filter(|partition| is_led_by(partition, leader)) {
         let problem = format!("its leader, broker {leader}, does not respond: run `cairn cluster status`");
         partition.problems.push(problem);
     }

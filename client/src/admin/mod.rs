@@ -29,7 +29,7 @@ use crate::{
     answer::Answer,
     client::Handle,
     connection::{CallError, admin_client},
-    retry::{code_name, code_of, refused_for_now},
+    retry::{code_name, code_of, is_retryable},
     routing::RouteError,
 };
 use cairn_proto::v1::{
@@ -39,7 +39,7 @@ use cairn_proto::v1::{
 use std::sync::Arc;
 use tonic::{Response, Status, transport::Channel};
 
-pub(crate) use offsets::{OffsetsError, leader_offsets, offsets_now, offsets_within};
+pub(crate) use offsets::{OffsetsError, leader_offsets, offsets_with_timeout, query_offsets};
 
 /// The admin client. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -52,9 +52,9 @@ impl Admin {
         Self { handle }
     }
 
-    async fn ask<T, F>(
+    async fn request<T, F>(
         &self,
-        repeatable: bool,
+        idempotent: bool,
         mut request: impl FnMut(AdminClient<Channel>) -> F,
     ) -> Result<T, AdminError>
     where
@@ -62,10 +62,10 @@ impl Admin {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let core = &self.handle.core;
-        let call = core.ask_any(repeatable, |channel| request(admin_client(channel)));
+        let call = core.request_any(idempotent, |channel| request(admin_client(channel)));
         tokio::select! {
             () = core.stop.cancelled() => Err(AdminError::Closed),
-            reply = call => reply.map_err(|error| unanswered(&error)),
+            reply = call => reply.map_err(|error| call_error(&error)),
         }
     }
 
@@ -83,13 +83,13 @@ impl Admin {
             validate_only: topic.validate_only,
         };
         let reply = self
-            .ask(false, |mut client| {
+            .request(false, |mut client| {
                 let request = request.clone();
                 async move { client.create_topic(request).await }
             })
             .await?;
-        decided(&name, reply.error, reply.message)?;
-        self.changed(&name, reply.metadata_index).await;
+        check_code(&name, reply.error, reply.message)?;
+        self.refresh_route(&name, reply.metadata_index).await;
         Ok(CreatedTopic {
             topic_id: convert::topic_id(&reply.topic_id),
             partitions: reply.partitions,
@@ -103,12 +103,12 @@ impl Admin {
     /// See [`AdminError`].
     pub async fn delete_topic(&self, name: &str) -> Result<(), AdminError> {
         let reply = self
-            .ask(false, |mut client| {
+            .request(false, |mut client| {
                 let request = DeleteTopicRequest { name: name.to_owned() };
                 async move { client.delete_topic(request).await }
             })
             .await?;
-        decided(name, reply.error, reply.message)
+        check_code(name, reply.error, reply.message)
     }
 
     /// Alters a topic atomically. New partitions are ready for use when this returns.
@@ -124,21 +124,21 @@ impl Admin {
             reset: alteration.reset,
         };
         let reply = self
-            .ask(false, |mut client| {
+            .request(false, |mut client| {
                 let request = request.clone();
                 async move { client.alter_topic(request).await }
             })
             .await?;
-        decided(&name, reply.error, reply.message)?;
-        self.changed(&name, reply.metadata_index).await;
+        check_code(&name, reply.error, reply.message)?;
+        self.refresh_route(&name, reply.metadata_index).await;
         Ok(())
     }
 
-    async fn changed(&self, topic: &str, metadata_index: u64) {
+    async fn refresh_route(&self, topic: &str, metadata_index: u64) {
         let core = &self.handle.core;
         tokio::select! {
             () = core.stop.cancelled() => {}
-            () = core.routing.changed(topic, metadata_index, core.options.request_timeout) => {}
+            () = core.routing.refresh_topic(topic, metadata_index, core.options.request_timeout) => {}
         }
     }
 
@@ -151,15 +151,15 @@ impl Admin {
         loop {
             let after = topics.last().map(|topic| topic.name.clone()).unwrap_or_default();
             let page = self
-                .ask(true, |mut client| {
+                .request(true, |mut client| {
                     let request = ListTopicsRequest { after: after.clone(), limit: 0 };
                     async move { client.list_topics(request).await }
                 })
                 .await?;
             // Stop at a page that makes no progress, or the loop would never end.
-            let gets_on = page.topics.last().is_some_and(|last| last.name > after);
+            let has_advanced = page.topics.last().is_some_and(|last| last.name > after);
             topics.extend(page.topics.into_iter().map(convert::summary));
-            if !page.more || !gets_on {
+            if !page.more || !has_advanced {
                 return Ok(topics);
             }
         }
@@ -171,13 +171,13 @@ impl Admin {
     /// See [`AdminError`].
     pub async fn describe_topic(&self, name: &str) -> Result<TopicDescription, AdminError> {
         let reply = self
-            .ask(true, |mut client| {
+            .request(true, |mut client| {
                 let request = DescribeTopicRequest { name: name.to_owned() };
                 async move { client.describe_topic(request).await }
             })
             .await?;
-        decided(name, reply.error, reply.message)?;
-        let partitions = self.ask_leaders(name, reply.partitions).await;
+        check_code(name, reply.error, reply.message)?;
+        let partitions = self.describe_at_leaders(name, reply.partitions).await;
         Ok(TopicDescription {
             summary: convert::summary(reply.topic.unwrap_or_default()),
             configs: reply.configs.into_iter().map(convert::config).collect(),
@@ -214,7 +214,7 @@ impl Admin {
             let (topic, partitions) = (name.to_owned(), route.partition_count());
             return Err(AdminError::UnknownPartition { topic, partition, partitions });
         }
-        decided(name, reply.error, reply.message)?;
+        check_code(name, reply.error, reply.message)?;
         Ok(reply.log_start_offset)
     }
 
@@ -238,7 +238,7 @@ impl Admin {
             OffsetsError::UnknownPartition { partition, partitions } => {
                 AdminError::UnknownPartition { topic: name.to_owned(), partition, partitions }
             }
-            OffsetsError::Refused { code, reason } => refusal(name, code, reason),
+            OffsetsError::Rejected { code, reason } => rejection(name, code, reason),
             OffsetsError::Unreachable(reason) => AdminError::Unreachable(reason),
         })
     }
@@ -257,27 +257,27 @@ fn invalid(reason: String) -> AdminError {
     AdminError::Refused { code: code_name(ErrorCode::InvalidRequest), reason, retryable: false }
 }
 
-fn unanswered(error: &CallError) -> AdminError {
+fn call_error(error: &CallError) -> AdminError {
     match error {
         CallError::NotSent(reason) => AdminError::Unreachable(reason.clone()),
-        CallError::TurnedAway(reason) => invalid(reason.clone()),
-        CallError::Lost(reason) => AdminError::OutcomeUnknown { reason: reason.clone() },
+        CallError::Rejected(reason) => invalid(reason.clone()),
+        CallError::OutcomeUnknown(reason) => AdminError::OutcomeUnknown { reason: reason.clone() },
     }
 }
 
-fn decided(topic: &str, error: i32, reason: String) -> Result<(), AdminError> {
+fn check_code(topic: &str, error: i32, reason: String) -> Result<(), AdminError> {
     match code_of(error) {
         ErrorCode::None => Ok(()),
-        code => Err(refusal(topic, code, reason)),
+        code => Err(rejection(topic, code, reason)),
     }
 }
 
-fn refusal(topic: &str, code: ErrorCode, reason: String) -> AdminError {
+fn rejection(topic: &str, code: ErrorCode, reason: String) -> AdminError {
     let topic = topic.to_owned();
     match code {
         ErrorCode::UnknownTopicOrPartition => AdminError::UnknownTopic { topic, reason },
         ErrorCode::TopicExists => AdminError::TopicExists { topic },
         ErrorCode::OutcomeUnknown | ErrorCode::TimedOut => AdminError::OutcomeUnknown { reason },
-        code => AdminError::Refused { code: code_name(code), reason, retryable: refused_for_now(code) },
+        code => AdminError::Refused { code: code_name(code), reason, retryable: is_retryable(code) },
     }
 }

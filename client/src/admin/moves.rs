@@ -1,10 +1,10 @@
 //! Partition reassignment, broker draining and leader election. These operations start immediately and continue in the
 //! background; [`Admin::reassignments`] reports their progress.
 
-use super::{Admin, decided, invalid};
+use super::{Admin, check_code, invalid};
 use crate::{
     AdminError,
-    retry::{code_name, code_of, refused_for_now},
+    retry::{code_name, code_of, is_retryable},
 };
 use cairn_proto::v1::{
     self, AlterReassignmentsRequest, DrainBrokerRequest, ElectLeadersRequest, ErrorCode,
@@ -107,8 +107,8 @@ impl Admin {
         reassignments: &[Reassignment],
         limits: &PlacementLimits,
     ) -> Result<Vec<PartitionOutcome>, AdminError> {
-        let one = |wanted: &Reassignment| {
-            let (replicas, cancel) = match &wanted.to {
+        let convert = |target: &Reassignment| {
+            let (replicas, cancel) = match &target.to {
                 Placement::On(brokers) if brokers.is_empty() => {
                     return Err(invalid("the replica list is empty: specify at least one broker".to_owned()));
                 }
@@ -116,21 +116,21 @@ impl Admin {
                 Placement::Automatic => (Vec::new(), false),
                 Placement::AsBefore => (Vec::new(), true),
             };
-            let (topic, partition) = (wanted.topic.clone(), wanted.partition);
+            let (topic, partition) = (target.topic.clone(), target.partition);
             Ok(v1::Reassignment { topic, partition, replicas, cancel })
         };
         let request = AlterReassignmentsRequest {
-            reassignments: reassignments.iter().map(one).collect::<Result<_, _>>()?,
+            reassignments: reassignments.iter().map(convert).collect::<Result<_, _>>()?,
             brokers: limits.brokers.clone(),
             replication_factor: limits.replication_factor.unwrap_or(0),
         };
         let reply = self
-            .ask(false, |mut client| {
+            .request(false, |mut client| {
                 let request = request.clone();
                 async move { client.alter_reassignments(request).await }
             })
             .await?;
-        decided("", reply.error, reply.message)?;
+        check_code("", reply.error, reply.message)?;
         Ok(reply.outcomes.into_iter().map(outcome).collect())
     }
 
@@ -141,21 +141,21 @@ impl Admin {
     pub async fn reassignments(&self, topic: Option<&str>) -> Result<Vec<OngoingReassignment>, AdminError> {
         let topic = topic.unwrap_or_default();
         let reply = self
-            .ask(true, |mut client| {
+            .request(true, |mut client| {
                 let request = ListReassignmentsRequest { topic: topic.to_owned() };
                 async move { client.list_reassignments(request).await }
             })
             .await?;
-        decided(topic, reply.error, reply.message)?;
-        let one = |moving: v1::OngoingReassignment| OngoingReassignment {
-            topic: moving.topic,
-            partition: moving.partition,
-            replicas: moving.replicas,
-            adding: moving.adding,
-            removing: moving.removing,
-            isr: moving.isr,
+        check_code(topic, reply.error, reply.message)?;
+        let convert = |ongoing: v1::OngoingReassignment| OngoingReassignment {
+            topic: ongoing.topic,
+            partition: ongoing.partition,
+            replicas: ongoing.replicas,
+            adding: ongoing.adding,
+            removing: ongoing.removing,
+            isr: ongoing.isr,
         };
-        Ok(reply.reassignments.into_iter().map(one).collect())
+        Ok(reply.reassignments.into_iter().map(convert).collect())
     }
 
     /// Starts draining a broker so that it can be removed, or cancels the drain if `drain` is false. Returns the
@@ -167,13 +167,14 @@ impl Admin {
     /// See [`AdminError`].
     pub async fn drain_broker(&self, broker_id: u32, drain: bool) -> Result<DrainProgress, AdminError> {
         let request = DrainBrokerRequest { broker_id, cancel: !drain };
-        let reply = self.ask(true, |mut client| async move { client.drain_broker(request).await }).await?;
-        decided("", reply.error, reply.message)?;
+        let reply =
+            self.request(true, |mut client| async move { client.drain_broker(request).await }).await?;
+        check_code("", reply.error, reply.message)?;
         // Older brokers list the stuck partitions but do not send a count.
-        let named = u64::try_from(reply.refused.len()).unwrap_or(u64::MAX);
+        let listed = u64::try_from(reply.refused.len()).unwrap_or(u64::MAX);
         Ok(DrainProgress {
             held: reply.moving,
-            stuck: reply.stuck.max(named),
+            stuck: reply.stuck.max(listed),
             refused: reply.refused.into_iter().map(outcome).collect(),
         })
     }
@@ -184,8 +185,9 @@ impl Admin {
     /// See [`AdminError`].
     pub async fn remove_broker(&self, broker_id: u32) -> Result<(), AdminError> {
         let request = RemoveBrokerRequest { broker_id };
-        let reply = self.ask(false, |mut client| async move { client.remove_broker(request).await }).await?;
-        decided("", reply.error, reply.message)
+        let reply =
+            self.request(false, |mut client| async move { client.remove_broker(request).await }).await?;
+        check_code("", reply.error, reply.message)
     }
 
     /// Elects the preferred leader (the first replica) of each given partition, or of all partitions if the list is
@@ -197,12 +199,12 @@ impl Admin {
         &self,
         partitions: &[(String, u32)],
     ) -> Result<Vec<PartitionOutcome>, AdminError> {
-        let one = |(topic, partition): &(String, u32)| v1::PartitionElection {
+        let convert = |(topic, partition): &(String, u32)| v1::PartitionElection {
             topic: topic.clone(),
             partition: *partition,
             ..v1::PartitionElection::default()
         };
-        self.elect(v1::Election::Preferred, partitions.iter().map(one).collect()).await
+        self.elect(v1::Election::Preferred, partitions.iter().map(convert).collect()).await
     }
 
     /// Elects a leader that may lack acknowledged records.
@@ -216,14 +218,14 @@ impl Admin {
         &self,
         election: &LossyElection,
     ) -> Result<PartitionOutcome, AdminError> {
-        let wanted = v1::PartitionElection {
+        let target = v1::PartitionElection {
             topic: election.topic.clone(),
             partition: election.partition,
             replica: election.replica,
             partition_epoch: election.partition_epoch,
             accept_data_loss: true,
         };
-        let outcomes = self.elect(v1::Election::Unclean, vec![wanted]).await?;
+        let outcomes = self.elect(v1::Election::Unclean, vec![target]).await?;
         outcomes
             .into_iter()
             .next()
@@ -237,37 +239,37 @@ impl Admin {
     ) -> Result<Vec<PartitionOutcome>, AdminError> {
         let request = ElectLeadersRequest { election: election.into(), partitions };
         let reply = self
-            .ask(false, |mut client| {
+            .request(false, |mut client| {
                 let request = request.clone();
                 async move { client.elect_leaders(request).await }
             })
             .await?;
-        decided("", reply.error, reply.message)?;
-        let one = |one: v1::ElectionOutcome| PartitionOutcome {
-            refused: refused(&one.topic, one.error, one.message),
-            topic: one.topic,
-            partition: one.partition,
-            brokers: u32::try_from(one.leader).into_iter().collect(),
+        check_code("", reply.error, reply.message)?;
+        let entry = |entry: v1::ElectionOutcome| PartitionOutcome {
+            refused: rejection(&entry.topic, entry.error, entry.message),
+            topic: entry.topic,
+            partition: entry.partition,
+            brokers: u32::try_from(entry.leader).into_iter().collect(),
         };
-        Ok(reply.outcomes.into_iter().map(one).collect())
+        Ok(reply.outcomes.into_iter().map(entry).collect())
     }
 }
 
-fn outcome(one: v1::ReassignmentOutcome) -> PartitionOutcome {
+fn outcome(entry: v1::ReassignmentOutcome) -> PartitionOutcome {
     PartitionOutcome {
-        refused: refused(&one.topic, one.error, one.message),
-        topic: one.topic,
-        partition: one.partition,
-        brokers: one.replicas,
+        refused: rejection(&entry.topic, entry.error, entry.message),
+        topic: entry.topic,
+        partition: entry.partition,
+        brokers: entry.replicas,
     }
 }
 
-fn refused(topic: &str, error: i32, reason: String) -> Option<AdminError> {
+fn rejection(topic: &str, error: i32, reason: String) -> Option<AdminError> {
     match code_of(error) {
         ErrorCode::None => None,
         ErrorCode::UnknownTopicOrPartition => {
             Some(AdminError::UnknownTopic { topic: topic.to_owned(), reason })
         }
-        code => Some(AdminError::Refused { code: code_name(code), reason, retryable: refused_for_now(code) }),
+        code => Some(AdminError::Refused { code: code_name(code), reason, retryable: is_retryable(code) }),
     }
 }

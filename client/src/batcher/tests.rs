@@ -22,7 +22,7 @@ impl Fixture {
         }
     }
 
-    fn append(&mut self, value: &'static [u8]) -> Result<Placed, ProduceError> {
+    fn append(&mut self, value: &'static [u8]) -> Result<BatchPosition, ProduceError> {
         let (now, opened) = (self.now, &mut self.opened);
         self.batcher.append(&Record::to("t").value(value), (5, 10), &self.limits, || {
             *opened += 1;
@@ -79,11 +79,11 @@ fn record_over_topic_limit_is_rejected_without_side_effects() {
     let mut fixture = Fixture::new(100);
     fixture.append(b"a").unwrap();
     let error = fixture.append(&[0; 10_000]).unwrap_err();
-    let is_said = matches!(
+    let names_limit = matches!(
         error,
         ProduceError::RecordTooLarge { limit: ProduceError::TOPIC_LIMIT, limit_bytes: 10_000, .. }
     );
-    assert!(is_said, "{error}");
+    assert!(names_limit, "{error}");
     assert!(error.to_string().contains("max.message.bytes"));
     assert_eq!(fixture.batcher.take_all().len(), 1);
     // Larger than a batch, within the topic's limit: a batch of its own.
@@ -99,7 +99,7 @@ fn take_older_removes_only_expired_batches() {
     fixture.now = start + Duration::from_secs(5);
     fixture.append(&[1; 90]).unwrap();
     fixture.append(b"open").unwrap();
-    assert_eq!(fixture.batcher.take_older(start + Duration::from_secs(1)).len(), 1);
+    assert_eq!(fixture.batcher.take_expired(start + Duration::from_secs(1)).len(), 1);
     assert_eq!(fixture.batcher.outcomes().count(), 2);
-    assert_eq!(fixture.batcher.take_older(start + Duration::from_secs(9)).len(), 2);
+    assert_eq!(fixture.batcher.take_expired(start + Duration::from_secs(9)).len(), 2);
 }

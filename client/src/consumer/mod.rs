@@ -19,7 +19,7 @@ mod session;
 mod state;
 
 pub use builder::ConsumerBuilder;
-pub(crate) use builder::no_offset;
+pub(crate) use builder::offsets_error;
 pub(crate) use peek::first_timestamps;
 pub use run::{ConsumedRecord, RecordRun};
 
@@ -30,9 +30,9 @@ use crate::{
 use cairn_proto::record::Batch;
 use futures_core::Stream;
 use parking_lot::Mutex;
-use pauses::in_turn;
+use pauses::poll_cooperatively;
 use position::{Position, Progress};
-use state::{Assigned, Event, State};
+use state::{AssignedPartition, Event, State};
 use std::{
     future::poll_fn,
     pin::Pin,
@@ -65,7 +65,7 @@ pub struct Consumer {
 
 impl Drop for Consumer {
     fn drop(&mut self) {
-        self.shared.end();
+        self.shared.close();
     }
 }
 
@@ -84,7 +84,7 @@ pub(crate) struct ReadOptions {
 struct Shared {
     core: Arc<Core>,
     state: Mutex<State>,
-    lanes: Mutex<session::Lanes>,
+    wakers: Mutex<session::FetchWakers>,
     /// A partition was added.
     installed: Notify,
     /// The consumer returns no more records. Set under the state lock, so that no poll can start waiting afterwards.
@@ -93,10 +93,10 @@ struct Shared {
 }
 
 impl Shared {
-    fn new(core: Arc<Core>, partitions: Vec<Assigned>, options: ReadOptions) -> Self {
+    fn new(core: Arc<Core>, partitions: Vec<AssignedPartition>, options: ReadOptions) -> Self {
         Self {
             state: Mutex::new(State::new(partitions, options)),
-            lanes: Mutex::new(session::Lanes::new()),
+            wakers: Mutex::new(session::FetchWakers::new()),
             installed: Notify::new(),
             closed: AtomicBool::new(false),
             stop: core.stop.child_token(),
@@ -105,16 +105,16 @@ impl Shared {
     }
 
     fn notify(&self, broker: u32) {
-        if let Some(changed) = self.lanes.lock().get(&broker) {
+        if let Some(changed) = self.wakers.lock().get(&broker) {
             changed.notify_one();
         }
     }
 
     fn notify_all(&self) {
-        self.lanes.lock().values().for_each(|changed| changed.notify_one());
+        self.wakers.lock().values().for_each(|changed| changed.notify_one());
     }
 
-    fn end(&self) {
+    fn close(&self) {
         let waker = {
             let mut state = self.state.lock();
             self.closed.store(true, Ordering::Relaxed);
@@ -141,18 +141,18 @@ impl Consumer {
     /// This is the most efficient way to read many records. The position advances past the whole run.
     pub async fn next_batch(&mut self) -> Option<Result<RecordRun, ConsumeError>> {
         if let Some(run) = self.current.take_if(|_| !self.shared.is_closed()) {
-            self.moved(run.index, run.next_offset());
+            self.set_offset(run.index, run.next_offset());
             return Some(Ok(run));
         }
-        let run = poll_fn(|context| in_turn(context, |context| self.poll_run(context))).await?;
-        Some(run.inspect(|run| self.moved(run.index, run.next_offset())))
+        let run = poll_fn(|context| poll_cooperatively(context, |context| self.poll_run(context))).await?;
+        Some(run.inspect(|run| self.set_offset(run.index, run.next_offset())))
     }
 
     fn poll_record(
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<ConsumedRecord, ConsumeError>>> {
-        in_turn(context, |context| self.take_record(context))
+        poll_cooperatively(context, |context| self.take_record(context))
     }
 
     fn take_record(
@@ -177,7 +177,7 @@ impl Consumer {
             let (index, position, end) = (run.index, run.next_position(), run.next_offset());
             match &next {
                 Some(Ok(_)) => {
-                    self.moved(index, position);
+                    self.set_offset(index, position);
                     return Poll::Ready(next);
                 }
                 Some(Err(_)) => {
@@ -188,7 +188,7 @@ impl Consumer {
                     return Poll::Ready(next);
                 }
                 None => {
-                    self.moved(index, end);
+                    self.set_offset(index, end);
                     self.current = None;
                 }
             }
@@ -205,21 +205,24 @@ impl Consumer {
                 state.waker = Some(context.waker().clone());
                 return Poll::Pending;
             };
-            let named =
-                |index: usize| state.partitions.get(index).map(|one| (Arc::clone(&one.topic), one.partition));
+            let name_of = |index: usize| {
+                state.partitions.get(index).map(|entry| (Arc::clone(&entry.topic), entry.partition))
+            };
             match event {
-                Event::Moved { index, offset } => {
+                Event::Reset { index, offset } => {
                     drop(state);
-                    self.place(index, Position { offset, last_epoch: -1 });
+                    self.reset_progress(index, Position { offset, last_epoch: -1 });
                 }
                 Event::Failed { error, .. } => return Poll::Ready(Some(Err(error))),
                 Event::Records { index, batches, offsets, .. } => {
-                    let Some((topic, partition)) = named(index) else { continue };
+                    let Some((topic, partition)) = name_of(index) else { continue };
                     drop(state);
                     credit.into_iter().for_each(|broker| self.shared.notify(broker));
                     if let Some(progress) = self.positions.get_mut(index) {
                         let headers = batches.iter().map(Batch::header);
-                        headers.for_each(|header| progress.reads(header.base_offset, header.leader_epoch));
+                        headers.for_each(|header| {
+                            progress.record_batch(header.base_offset, header.leader_epoch)
+                        });
                     }
                     return Poll::Ready(Some(Ok(RecordRun::new(topic, partition, index, batches, offsets))));
                 }
@@ -227,14 +230,14 @@ impl Consumer {
         }
     }
 
-    fn moved(&mut self, index: usize, offset: i64) {
+    fn set_offset(&mut self, index: usize, offset: i64) {
         if let Some(progress) = self.positions.get_mut(index) {
             progress.offset = offset;
         }
     }
 
     /// Resets a partition's progress to `position`.
-    fn place(&mut self, index: usize, position: Position) {
+    fn reset_progress(&mut self, index: usize, position: Position) {
         if let Some(progress) = self.positions.get_mut(index) {
             *progress = Progress::starting_at(position);
         }
@@ -242,31 +245,33 @@ impl Consumer {
 
     fn find(&self, topic: &str, partition: u32) -> Option<usize> {
         let state = self.shared.state.lock();
-        let is_meant = |one: &Assigned| !one.removed && &*one.topic == topic && one.partition == partition;
-        state.partitions.iter().position(is_meant)
+        let is_match = |entry: &AssignedPartition| {
+            !entry.removed && &*entry.topic == topic && entry.partition == partition
+        };
+        state.partitions.iter().position(is_match)
     }
 
     /// Starts reading these partitions, each from its own position.
-    fn start(client: Arc<Handle>, partitions: Vec<Assigned>, options: ReadOptions) -> Self {
+    fn start(client: Arc<Handle>, partitions: Vec<AssignedPartition>, options: ReadOptions) -> Self {
         let core = &client.core;
         // Copy the start positions before the session task can advance them.
-        let positions = partitions.iter().map(|one| Progress::starting_at(one.position())).collect();
+        let positions = partitions.iter().map(|entry| Progress::starting_at(entry.position())).collect();
         let shared = Arc::new(Shared::new(Arc::clone(core), partitions, options));
         core.spawn(session::run(Arc::clone(&shared)));
         Self { shared, _client: client, positions, current: None }
     }
 
     /// Adds a partition to the assignment.
-    fn install(&mut self, assigned: Assigned) {
+    fn install(&mut self, assigned: AssignedPartition) {
         let position = assigned.position();
         let index = self.shared.state.lock().install(assigned);
         self.positions.resize(self.positions.len().max(index + 1), Progress::default());
-        self.place(index, position);
+        self.reset_progress(index, position);
         self.shared.installed.notify_one();
     }
 
     /// Stops a partition until the next seek and queues `error` for the application.
-    fn refuse(&mut self, topic: &str, partition: u32, error: ConsumeError) {
+    fn fail(&mut self, topic: &str, partition: u32, error: ConsumeError) {
         if let Some(index) = self.find(topic, partition) {
             self.shared.state.lock().fail(index, error);
         }
@@ -275,20 +280,20 @@ impl Consumer {
     /// Removes a partition and discards its buffered records. Returns its position if it was assigned.
     fn uninstall(&mut self, topic: &str, partition: u32) -> Option<Position> {
         let index = self.find(topic, partition)?;
-        self.leave(index);
+        self.drop_current_run(index);
         self.shared.state.lock().remove(index);
         self.shared.notify_all();
         self.positions.get(index)?.position()
     }
 
-    fn assigned(&self, topic: &str, partition: u32) -> Result<usize, ConsumeError> {
+    fn assigned_index(&self, topic: &str, partition: u32) -> Result<usize, ConsumeError> {
         self.find(topic, partition).ok_or_else(|| {
             ConsumeError::InvalidOptions(format!("{topic}/{partition} is not assigned to this consumer"))
         })
     }
 
     /// Drops the rest of the current run if it belongs to this partition.
-    fn leave(&mut self, index: usize) {
+    fn drop_current_run(&mut self, index: usize) {
         if self.current.as_ref().is_some_and(|run| run.index == index) {
             self.current = None;
         }
@@ -301,26 +306,26 @@ impl Consumer {
     /// # Errors
     /// Fails if the partition is not assigned or the offset lookup fails.
     pub async fn seek(&mut self, topic: &str, partition: u32, at: StartAt) -> Result<(), ConsumeError> {
-        let index = self.assigned(topic, partition)?;
-        let places = builder::resolve(&self.shared.core, topic, &[partition], at).await?;
-        let Some(place) = places.first().copied() else { return Ok(()) };
+        let index = self.assigned_index(topic, partition)?;
+        let starts = builder::resolve_start(&self.shared.core, topic, &[partition], at).await?;
+        let Some(start) = starts.first().copied() else { return Ok(()) };
         if let Some(route) = self.shared.core.routing.table().topic(topic) {
             self.shared.state.lock().adopt(index, route);
         }
-        self.go_on(index, place);
+        self.seek_to(index, start);
         // A recreated topic may be on a broker that has no fetch task yet.
         self.shared.installed.notify_one();
         Ok(())
     }
 
-    fn go_on(&mut self, index: usize, (offset, high_watermark): (i64, i64)) {
-        self.leave(index);
-        self.place(index, Position { offset, last_epoch: -1 });
+    fn seek_to(&mut self, index: usize, (offset, high_watermark): (i64, i64)) {
+        self.drop_current_run(index);
+        self.reset_progress(index, Position { offset, last_epoch: -1 });
         {
             let mut state = self.shared.state.lock();
             state.seek(index, offset);
-            if let Some(one) = state.partitions.get_mut(index) {
-                one.high_watermark = high_watermark;
+            if let Some(entry) = state.partitions.get_mut(index) {
+                entry.high_watermark = high_watermark;
             }
         }
         self.shared.notify_all();
@@ -331,10 +336,10 @@ impl Consumer {
     /// # Errors
     /// Fails if the partition is not assigned.
     pub fn pause(&mut self, topic: &str, partition: u32) -> Result<(), ConsumeError> {
-        let index = self.assigned(topic, partition)?;
-        self.leave(index);
+        let index = self.assigned_index(topic, partition)?;
+        self.drop_current_run(index);
         let position = self.positions.get(index).and_then(Progress::position);
-        self.shared.state.lock().pause(index, position.unwrap_or(Position::NOWHERE));
+        self.shared.state.lock().pause(index, position.unwrap_or(Position::UNSET));
         self.shared.notify_all();
         Ok(())
     }
@@ -344,7 +349,7 @@ impl Consumer {
     /// # Errors
     /// Fails if the partition is not assigned.
     pub fn resume(&mut self, topic: &str, partition: u32) -> Result<(), ConsumeError> {
-        let index = self.assigned(topic, partition)?;
+        let index = self.assigned_index(topic, partition)?;
         self.shared.state.lock().resume(index);
         self.shared.notify_all();
         Ok(())
@@ -365,15 +370,15 @@ impl Consumer {
     #[must_use]
     pub fn high_watermark(&self, topic: &str, partition: u32) -> Option<i64> {
         let index = self.find(topic, partition)?;
-        self.shared.state.lock().partitions.get(index).map(|one| one.high_watermark)
+        self.shared.state.lock().partitions.get(index).map(|entry| entry.high_watermark)
     }
 
     /// Returns all assigned partitions, by topic and partition number.
     #[must_use]
     pub fn assignment(&self) -> Vec<(Arc<str>, u32)> {
         let state = self.shared.state.lock();
-        let present = state.partitions.iter().filter(|one| !one.removed);
-        present.map(|one| (Arc::clone(&one.topic), one.partition)).collect()
+        let present = state.partitions.iter().filter(|entry| !entry.removed);
+        present.map(|entry| (Arc::clone(&entry.topic), entry.partition)).collect()
     }
 }
 

@@ -1,38 +1,38 @@
 //! Reads the timestamps of individual records, to compute a group's lag in time.
 
-use super::{Consumer, ReadOptions, state::Assigned};
-use crate::{ConsumeError, OutOfRange, client::Handle, clock, consumer::builder::no_route};
+use super::{Consumer, ReadOptions, state::AssignedPartition};
+use crate::{ConsumeError, OutOfRange, client::Handle, clock, consumer::builder::route_error};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// The fetch buffer is small because only the first batch of each partition is needed.
 const BUFFER_BYTES: usize = 64 * 1024;
 /// Maximum partitions read concurrently.
-const AT_A_TIME: usize = 64;
+const CONCURRENT_PARTITIONS_MAX: usize = 64;
 
 /// A topic, partition and offset.
-pub(crate) type Spot = (String, u32, i64);
+pub(crate) type RecordPosition = (String, u32, i64);
 
 /// Returns the timestamp of the first record at or after each offset. Omits partitions that have no such record or
 /// cannot be read in time.
 pub(crate) async fn first_timestamps(
     client: &Arc<Handle>,
-    spots: &[Spot],
-    within: Duration,
+    positions: &[RecordPosition],
+    timeout: Duration,
 ) -> Result<BTreeMap<(String, u32), i64>, ConsumeError> {
-    let give_up = clock::after(within);
+    let deadline = clock::after(timeout);
     let mut found = BTreeMap::new();
-    for some in spots.chunks(AT_A_TIME) {
-        let mut partitions = Vec::with_capacity(some.len());
-        for (topic, partition, offset) in some {
-            let route = client.core.route(topic).await.map_err(|error| no_route(topic, error))?;
-            partitions.push(Assigned::new(&route, *partition, *offset, 0));
+    for chunk in positions.chunks(CONCURRENT_PARTITIONS_MAX) {
+        let mut partitions = Vec::with_capacity(chunk.len());
+        for (topic, partition, offset) in chunk {
+            let route = client.core.route(topic).await.map_err(|error| route_error(topic, error))?;
+            partitions.push(AssignedPartition::new(&route, *partition, *offset, 0));
         }
         let options =
             ReadOptions { buffer_bytes: BUFFER_BYTES, policy: OutOfRange::Earliest, rack: String::new() };
         let mut consumer = Consumer::start(Arc::clone(client), partitions, options);
-        let mut left = some.len();
+        let mut left = chunk.len();
         while left > 0 {
-            let next = tokio::time::timeout_at(give_up.into(), consumer.next_record()).await;
+            let next = tokio::time::timeout_at(deadline.into(), consumer.next_record()).await;
             let record = match next {
                 Ok(Some(Ok(record))) => record,
                 // An unreadable record has no timestamp to report.

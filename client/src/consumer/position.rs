@@ -13,55 +13,55 @@ pub(super) struct Position {
 
 impl Position {
     /// The position of a partition that has no start offset yet. Such a partition is neither read nor committed.
-    pub(super) const NOWHERE: Self = Self { offset: -1, last_epoch: -1 };
+    pub(super) const UNSET: Self = Self { offset: -1, last_epoch: -1 };
 }
 
 /// The leader epochs of the consumed records, each with its first consumed offset, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Epochs {
-    firsts: Vec<(i64, i32)>,
+pub(super) struct EpochHistory {
+    starts: Vec<(i64, i32)>,
     /// Records before the first entry were consumed too, but their epochs are unknown.
     is_partial: bool,
 }
 
-impl Epochs {
+impl EpochHistory {
     /// Creates a history that knows only the epoch of the record before the position.
-    pub(super) fn behind(Position { offset, last_epoch }: Position) -> Self {
+    pub(super) fn from_position(Position { offset, last_epoch }: Position) -> Self {
         let known = (last_epoch >= 0).then_some((offset.saturating_sub(1), last_epoch));
-        Self { is_partial: known.is_some(), firsts: known.into_iter().collect() }
+        Self { is_partial: known.is_some(), starts: known.into_iter().collect() }
     }
 
     /// Records a batch that continues the history or replaces its end.
-    pub(super) fn reads(&mut self, base_offset: i64, leader_epoch: i32) {
-        if self.firsts.last().is_some_and(|(first, epoch)| *epoch == leader_epoch && *first <= base_offset) {
+    pub(super) fn record_batch(&mut self, base_offset: i64, leader_epoch: i32) {
+        if self.starts.last().is_some_and(|(first, epoch)| *epoch == leader_epoch && *first <= base_offset) {
             return;
         }
-        while self.firsts.pop_if(|(first, _)| *first >= base_offset).is_some() {}
-        self.firsts.push((base_offset, leader_epoch));
-        if self.firsts.len() > EPOCHS_MAX {
-            self.firsts.remove(0);
+        while self.starts.pop_if(|(first, _)| *first >= base_offset).is_some() {}
+        self.starts.push((base_offset, leader_epoch));
+        if self.starts.len() > EPOCHS_MAX {
+            self.starts.remove(0);
             self.is_partial = true;
         }
     }
 
     /// Returns the epoch of the last record, or -1 if unknown.
     pub(super) fn last(&self) -> i32 {
-        self.firsts.last().map_or(-1, |(_, epoch)| *epoch)
+        self.starts.last().map_or(-1, |(_, epoch)| *epoch)
     }
 
     /// Returns the part of the history before `offset`.
     pub(super) fn before(&self, offset: i64) -> Self {
-        let firsts = self.firsts.iter().copied().take_while(|(first, _)| *first < offset).collect();
-        Self { firsts, is_partial: self.is_partial }
+        let starts = self.starts.iter().copied().take_while(|(first, _)| *first < offset).collect();
+        Self { starts, is_partial: self.is_partial }
     }
 
     /// Returns the first consumed offset of any epoch after `epoch`, or `None` if there is none or it is unknown.
-    pub(super) fn first_behind(&self, epoch: i32) -> Option<i64> {
-        let known = self.firsts.partition_point(|(_, read)| *read <= epoch);
+    pub(super) fn first_offset_after(&self, epoch: i32) -> Option<i64> {
+        let known = self.starts.partition_point(|(_, read)| *read <= epoch);
         if known == 0 && self.is_partial {
             return None;
         }
-        self.firsts.get(known).map(|(first, _)| *first)
+        self.starts.get(known).map(|(first, _)| *first)
     }
 }
 
@@ -70,29 +70,29 @@ impl Epochs {
 pub(super) struct Progress {
     /// The offset of the next record to return.
     pub(super) offset: i64,
-    epochs: Epochs,
+    epochs: EpochHistory,
 }
 
 impl Progress {
     pub(super) fn starting_at(position: Position) -> Self {
-        Self { offset: position.offset, epochs: Epochs::behind(position) }
+        Self { offset: position.offset, epochs: EpochHistory::from_position(position) }
     }
 
     /// Returns the current position, if there is one.
     pub(super) fn position(&self) -> Option<Position> {
-        (self.offset != Position::NOWHERE.offset).then(|| self.at(self.offset))
+        (self.offset != Position::UNSET.offset).then(|| self.at(self.offset))
     }
 
     /// Records a batch that is about to be returned.
-    pub(super) fn reads(&mut self, base_offset: i64, leader_epoch: i32) {
-        self.epochs.reads(base_offset, leader_epoch);
+    pub(super) fn record_batch(&mut self, base_offset: i64, leader_epoch: i32) {
+        self.epochs.record_batch(base_offset, leader_epoch);
     }
 
     /// Returns the position to commit for `offset`, including the leader epoch if known.
     pub(super) fn at(&self, offset: i64) -> Position {
-        let firsts = &self.epochs.firsts;
-        let before = firsts.partition_point(|(first, _)| *first < offset);
-        let epoch = before.checked_sub(1).and_then(|index| firsts.get(index));
+        let starts = &self.epochs.starts;
+        let before = starts.partition_point(|(first, _)| *first < offset);
+        let epoch = before.checked_sub(1).and_then(|index| starts.get(index));
         let last_epoch = epoch.filter(|_| offset <= self.offset).map_or(-1, |(_, epoch)| *epoch);
         Position { offset, last_epoch }
     }
@@ -111,7 +111,7 @@ mod tests {
         let mut progress = Progress::starting_at(Position { offset: 10, last_epoch: 2 });
         assert_eq!(epochs(&progress, &[9, 10, 11]), [-1, 2, -1], "only the start position has a known epoch");
         for (base_offset, epoch) in [(10, 2), (20, 2), (30, 5), (40, 5)] {
-            progress.reads(base_offset, epoch);
+            progress.record_batch(base_offset, epoch);
         }
         progress.offset = 50;
         assert_eq!(epochs(&progress, &[10, 30, 31, 50, 51]), [2, 2, 5, 5, -1]);
@@ -120,24 +120,30 @@ mod tests {
     #[test]
     fn reread_batch_replaces_end_of_epoch_history() {
         let mut progress = Progress::starting_at(Position { offset: 0, last_epoch: -1 });
-        (0..40).for_each(|number| progress.reads(i64::from(number) * 10, number));
+        (0..40).for_each(|number| progress.record_batch(i64::from(number) * 10, number));
         progress.offset = 400;
         assert_eq!(epochs(&progress, &[10, 400]), [-1, 39], "the oldest is forgotten");
-        progress.reads(350, 50);
+        progress.record_batch(350, 50);
         assert_eq!(epochs(&progress, &[350, 400]), [34, 50]);
     }
 
     #[test]
     fn first_offset_of_later_epoch_is_known_only_within_history() {
-        let mut whole = Epochs::default();
-        let mut resumed = Epochs::behind(Position { offset: 30, last_epoch: 4 });
-        for epochs in [&mut whole, &mut resumed] {
+        let mut complete = EpochHistory::default();
+        let mut resumed = EpochHistory::from_position(Position { offset: 30, last_epoch: 4 });
+        for epochs in [&mut complete, &mut resumed] {
             for (base_offset, epoch) in [(30, 4), (40, 4), (50, 6)] {
-                epochs.reads(base_offset, epoch);
+                epochs.record_batch(base_offset, epoch);
             }
-            assert_eq!((epochs.last(), epochs.first_behind(4), epochs.first_behind(6)), (6, Some(50), None));
+            assert_eq!(
+                (epochs.last(), epochs.first_offset_after(4), epochs.first_offset_after(6)),
+                (6, Some(50), None)
+            );
         }
-        assert_eq!((whole.first_behind(3), resumed.first_behind(3)), (Some(30), None));
-        assert_eq!((whole.before(50).last(), whole.before(51).last(), whole.before(30).last()), (4, 6, -1));
+        assert_eq!((complete.first_offset_after(3), resumed.first_offset_after(3)), (Some(30), None));
+        assert_eq!(
+            (complete.before(50).last(), complete.before(51).last(), complete.before(30).last()),
+            (4, 6, -1)
+        );
     }
 }

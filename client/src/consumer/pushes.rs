@@ -25,28 +25,28 @@ use tonic_prost::ProstEncoder;
 const FETCH_PATH: &str = "/cairn.v1.Log/Fetch";
 
 /// The stream of responses that a broker pushes.
-pub(super) struct Pushes {
+pub(super) struct FetchResponses {
     body: Body,
     chunks: Chunks,
 }
 
-impl Pushes {
+impl FetchResponses {
     /// Opens the stream and sends `requests` on it.
     pub(super) async fn open(
         mut channel: Channel,
         requests: UnboundedReceiver<FetchRequest>,
     ) -> Result<Self, Status> {
-        poll_fn(|context| channel.poll_ready(context)).await.map_err(failed)?;
+        poll_fn(|context| channel.poll_ready(context)).await.map_err(to_status)?;
         let encoder = ProstEncoder::new(BufferSettings::default());
         let requests = UnboundedReceiverStream::new(requests).map(Ok);
         let mut request = Request::new(Body::new(EncodeBody::new_client(encoder, requests, None, None)));
         *request.method_mut() = Method::POST;
         *request.version_mut() = Version::HTTP_2;
-        *request.uri_mut() = FETCH_PATH.parse().map_err(failed)?;
+        *request.uri_mut() = FETCH_PATH.parse().map_err(to_status)?;
         request.headers_mut().insert(header::TE, HeaderValue::from_static("trailers"));
         let content_type = HeaderValue::from_static("application/grpc");
         request.headers_mut().insert(header::CONTENT_TYPE, content_type);
-        let response = channel.call(request).await.map_err(failed)?;
+        let response = channel.call(request).await.map_err(to_status)?;
         match Status::from_header_map(response.headers()) {
             Some(status) if status.code() != Code::Ok => return Err(status),
             _ => {}
@@ -80,6 +80,6 @@ impl Pushes {
     }
 }
 
-fn failed(error: impl Into<tonic::codegen::StdError>) -> Status {
+fn to_status(error: impl Into<tonic::codegen::StdError>) -> Status {
     Status::from_error(error.into())
 }

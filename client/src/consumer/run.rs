@@ -85,7 +85,7 @@ impl RecordRun {
         self.position
     }
 
-    fn open(&mut self) -> Option<Result<(), BatchError>> {
+    fn open_next_batch(&mut self) -> Option<Result<(), BatchError>> {
         loop {
             let batch = self.batches.next()?;
             // Control batches hold transaction markers and no application data.
@@ -107,7 +107,7 @@ impl RecordRun {
         }
     }
 
-    fn give(&mut self, record: Record) -> ConsumedRecord {
+    fn emit(&mut self, record: Record) -> ConsumedRecord {
         self.position = record.offset.saturating_add(1);
         ConsumedRecord {
             topic: Arc::clone(&self.topic),
@@ -128,9 +128,9 @@ impl Iterator for RecordRun {
         loop {
             match self.records.as_mut().and_then(RecordIter::next) {
                 Some(Ok(record)) if record.offset < self.position => {}
-                Some(Ok(record)) => return Some(Ok(self.give(record))),
+                Some(Ok(record)) => return Some(Ok(self.emit(record))),
                 Some(Err(error)) => return Some(Err(self.fail(&error))),
-                None => match self.open() {
+                None => match self.open_next_batch() {
                     Some(Ok(())) => {}
                     Some(Err(error)) => return Some(Err(self.fail(&error))),
                     None => return None,

@@ -3,9 +3,9 @@
 
 use super::{
     Shared, cut,
-    pushes::Pushes,
+    pushes::FetchResponses,
     received::{Received, parse},
-    state::Then,
+    state::FetchAction,
 };
 use crate::{
     clock,
@@ -27,7 +27,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs until the consumer stops, then ends the record stream.
 pub(super) async fn run(shared: Arc<Shared>) {
-    let _ends = EndsWithDriver(Arc::clone(&shared));
+    let _guard = CloseGuard(Arc::clone(&shared));
     let stop = shared.stop.clone();
     tokio::select! {
         () = stop.cancelled() => {}
@@ -36,11 +36,11 @@ pub(super) async fn run(shared: Arc<Shared>) {
 }
 
 /// Ends the record stream on drop, which also covers the runtime dropping the task.
-struct EndsWithDriver(Arc<Shared>);
+struct CloseGuard(Arc<Shared>);
 
-impl Drop for EndsWithDriver {
+impl Drop for CloseGuard {
     fn drop(&mut self) {
-        self.0.end();
+        self.0.close();
     }
 }
 
@@ -48,18 +48,18 @@ async fn drive(shared: &Arc<Shared>) {
     let mut tables = shared.core.routing.subscribe();
     loop {
         tables.mark_unchanged();
-        let leaders = {
+        let sources = {
             let mut state = shared.state.lock();
             // Read the table under the lock, so that an older table is never applied after a newer one.
             state.reroute(&shared.core.routing.table());
-            state.readers()
+            state.sources()
         };
-        for broker in leaders {
-            let started = shared.lanes.lock().contains_key(&broker);
+        for broker in sources {
+            let started = shared.wakers.lock().contains_key(&broker);
             if !started {
                 let changed = Arc::new(Notify::new());
-                shared.lanes.lock().insert(broker, Arc::clone(&changed));
-                shared.core.spawn(lane(Arc::clone(shared), broker, changed));
+                shared.wakers.lock().insert(broker, Arc::clone(&changed));
+                shared.core.spawn(fetch_task(Arc::clone(shared), broker, changed));
             }
         }
         shared.notify_all();
@@ -72,7 +72,7 @@ async fn drive(shared: &Arc<Shared>) {
     }
 }
 
-async fn lane(shared: Arc<Shared>, broker: u32, changed: Arc<Notify>) {
+async fn fetch_task(shared: Arc<Shared>, broker: u32, changed: Arc<Notify>) {
     let stop = shared.stop.clone();
     tokio::select! {
         () = stop.cancelled() => {}
@@ -83,36 +83,39 @@ async fn lane(shared: Arc<Shared>, broker: u32, changed: Arc<Notify>) {
 async fn serve(shared: &Arc<Shared>, broker: u32, changed: &Notify) {
     let (mut backoff, mut log) = (Backoff::connecting(), ReconnectLog::default());
     loop {
-        while !shared.state.lock().is_wanted(broker) {
+        while !shared.state.lock().is_needed(broker) {
             changed.notified().await;
         }
         let reason = connect(shared, broker, changed, &mut backoff, &mut log).await;
         log.failed("fetch", &reason);
-        let news = shared.core.routing.refresh_and_hear();
+        let update = shared.core.routing.refresh_and_wait();
         // A routing update may show that the broker is back or is no longer needed.
-        let _ = tokio::time::timeout(backoff.wait(rand::random()), news).await;
+        let _ = tokio::time::timeout(backoff.wait(rand::random()), update).await;
     }
 }
 
 impl Shared {
     /// Handles a message from a broker and runs the resulting action.
-    fn take(self: &Arc<Self>, broker: u32, push: &FetchResponse, batches: Received) {
-        let (then, place) = {
+    fn handle_response(self: &Arc<Self>, broker: u32, response: &FetchResponse, batches: Received) {
+        let (action, subscribed) = {
             let mut state = self.state.lock();
-            let place = push.current_leader.as_ref().and_then(|_| state.place(broker, push.subscription_id));
-            (state.received(broker, push, batches, clock::now()), place)
+            let subscribed = response
+                .current_leader
+                .as_ref()
+                .and_then(|_| state.subscribed_partition(broker, response.subscription_id));
+            (state.on_response(broker, response, batches, clock::now()), subscribed)
         };
-        if let (Some((topic_id, partition)), Some(leader)) = (place, &push.current_leader) {
-            self.core.routing.correct(&topic_id, partition, leader);
+        if let (Some((topic_id, partition)), Some(leader)) = (subscribed, &response.current_leader) {
+            self.core.routing.apply_leader_hint(&topic_id, partition, leader);
         }
-        match then {
-            Then::GoOn => {}
-            Then::AskWhoLeads => drop(self.core.routing.refresh(None)),
+        match action {
+            FetchAction::Continue => {}
+            FetchAction::RefreshRouting => drop(self.core.routing.refresh(None)),
             // The leader may not have a fetch task yet.
-            Then::ReadFromLeader => self.installed.notify_one(),
-            Then::AskWhereItParts(cut) => {
+            FetchAction::ReadFromLeader => self.installed.notify_one(),
+            FetchAction::FindDivergence(truncation) => {
                 let policy = self.state.lock().policy();
-                self.core.spawn(cut::go_on(Arc::clone(self), cut, policy));
+                self.core.spawn(cut::recover(Arc::clone(self), truncation, policy));
             }
         }
     }
@@ -136,10 +139,10 @@ async fn connect(
     // Bounded in practice: there is one message per subscription change or per quarter of the credit.
     let (requests, stream) = mpsc::unbounded_channel::<FetchRequest>();
     shared.state.lock().begin_session(broker);
-    let first = shared.state.lock().plan(broker, clock::now());
+    let first = shared.state.lock().next_request(broker, clock::now());
     first.into_iter().for_each(|request| drop(requests.send(request)));
-    let mut pushes = match Pushes::open(Channel::clone(&channel), stream).await {
-        Ok(pushes) => pushes,
+    let mut responses = match FetchResponses::open(Channel::clone(&channel), stream).await {
+        Ok(responses) => responses,
         Err(status) => return describe(&address, &status),
     };
     let mut keepalive = interval_at(clock::after(KEEPALIVE_INTERVAL).into(), KEEPALIVE_INTERVAL);
@@ -153,12 +156,12 @@ async fn connect(
             }
         };
         tokio::select! {
-            push = pushes.message() => match push {
-                Ok(Some(push)) => {
+            response = responses.message() => match response {
+                Ok(Some(response)) => {
                     backoff.reset();
                     log.recovered();
-                    let batches = parse(push.batches.clone());
-                    shared.take(broker, &push, batches);
+                    let batches = parse(response.batches.clone());
+                    shared.handle_response(broker, &response, batches);
                 }
                 Ok(None) => return format!("{address} ended the stream"),
                 Err(status) => return describe(&address, &status),
@@ -168,7 +171,7 @@ async fn connect(
             // If the stream has ended, the next read returns the reason.
             _ = keepalive.tick() => drop(requests.send(FetchRequest::default())),
         }
-        let request = shared.state.lock().plan(broker, clock::now());
+        let request = shared.state.lock().next_request(broker, clock::now());
         if let Some(request) = request
             && requests.send(request).is_err()
         {
@@ -178,4 +181,4 @@ async fn connect(
 }
 
 /// The waker of each broker's fetch task.
-pub(super) type Lanes = HashMap<u32, Arc<Notify>>;
+pub(super) type FetchWakers = HashMap<u32, Arc<Notify>>;

@@ -11,8 +11,8 @@ mod arrived;
 mod assigned;
 mod control;
 
-pub(super) use arrived::Then;
-pub(super) use assigned::Assigned;
+pub(super) use arrived::FetchAction;
+pub(super) use assigned::AssignedPartition;
 
 use super::ReadOptions;
 use crate::{ConsumeError, OutOfRange, routing::RoutingTable};
@@ -38,7 +38,7 @@ pub(super) enum Event {
         broker: u32,
     },
     /// The out-of-range policy moved the partition to this offset.
-    Moved {
+    Reset {
         index: usize,
         offset: i64,
     },
@@ -51,14 +51,14 @@ pub(super) enum Event {
 impl Event {
     fn index(&self) -> usize {
         match self {
-            Self::Records { index, .. } | Self::Moved { index, .. } | Self::Failed { index, .. } => *index,
+            Self::Records { index, .. } | Self::Reset { index, .. } | Self::Failed { index, .. } => *index,
         }
     }
 }
 
 /// The state of the fetch stream to one broker.
 #[derive(Debug, Default)]
-struct Lane {
+struct FetchStream {
     /// Maps the subscription ids on the current connection to partition indexes.
     subscriptions: HashMap<u32, usize>,
     /// Bytes granted and not yet pushed, counted as the broker counts them: it pushes whole batches and deducts any
@@ -73,11 +73,11 @@ struct Lane {
 /// A consumer's partitions, buffered events and fetch streams.
 #[derive(Debug)]
 pub(super) struct State {
-    pub(super) partitions: Vec<Assigned>,
+    pub(super) partitions: Vec<AssignedPartition>,
     events: VecDeque<Event>,
-    lanes: HashMap<u32, Lane>,
+    streams: HashMap<u32, FetchStream>,
     /// The number of brokers that share the buffer.
-    reader_count: usize,
+    source_count: usize,
     /// Some partition may be waiting to resubscribe.
     retrying: bool,
     next_subscription: u32,
@@ -89,13 +89,13 @@ pub(super) struct State {
 }
 
 impl State {
-    pub(super) fn new(partitions: Vec<Assigned>, options: ReadOptions) -> Self {
+    pub(super) fn new(partitions: Vec<AssignedPartition>, options: ReadOptions) -> Self {
         let ReadOptions { buffer_bytes, policy, rack } = options;
         let mut state = Self {
             partitions,
             events: VecDeque::new(),
-            lanes: HashMap::new(),
-            reader_count: 1,
+            streams: HashMap::new(),
+            source_count: 1,
             retrying: false,
             next_subscription: 1,
             buffer_bytes,
@@ -103,7 +103,7 @@ impl State {
             rack,
             waker: None,
         };
-        state.reader_count = state.readers().len().max(1);
+        state.source_count = state.sources().len().max(1);
         state
     }
 
@@ -112,76 +112,76 @@ impl State {
     }
 
     /// Returns the brokers that serve at least one assigned partition.
-    pub(super) fn readers(&self) -> Vec<u32> {
-        let mut leaders: Vec<u32> = self.partitions.iter().filter_map(|one| one.reader).collect();
-        leaders.sort_unstable();
-        leaders.dedup();
-        leaders
+    pub(super) fn sources(&self) -> Vec<u32> {
+        let mut brokers: Vec<u32> = self.partitions.iter().filter_map(|entry| entry.source).collect();
+        brokers.sort_unstable();
+        brokers.dedup();
+        brokers
     }
 
     /// Whether this broker serves any active partition.
-    pub(super) fn is_wanted(&self, broker: u32) -> bool {
-        self.partitions.iter().any(|one| one.reader == Some(broker) && !one.paused && !one.stopped)
+    pub(super) fn is_needed(&self, broker: u32) -> bool {
+        self.partitions.iter().any(|entry| entry.source == Some(broker) && !entry.paused && !entry.stopped)
     }
 
     /// Resets the subscriptions and credit for a new connection to this broker.
     pub(super) fn begin_session(&mut self, broker: u32) {
-        let lane = self.lanes.entry(broker).or_default();
-        lane.credit_bytes = 0;
-        lane.stale = true;
-        for (subscription, index) in lane.subscriptions.drain() {
-            if let Some(one) = self.partitions.get_mut(index)
-                && one.subscription == subscription
+        let stream = self.streams.entry(broker).or_default();
+        stream.credit_bytes = 0;
+        stream.stale = true;
+        for (subscription, index) in stream.subscriptions.drain() {
+            if let Some(entry) = self.partitions.get_mut(index)
+                && entry.subscription == subscription
             {
-                one.subscription = 0;
+                entry.subscription = 0;
             }
         }
     }
 
     /// Returns the next request for this broker, if one is needed.
-    pub(super) fn plan(&mut self, broker: u32, now: Instant) -> Option<FetchRequest> {
+    pub(super) fn next_request(&mut self, broker: u32, now: Instant) -> Option<FetchRequest> {
         // Grant at least one byte: a broker pushes nothing without credit.
-        let share_bytes = signed(self.buffer_bytes / self.reader_count).max(1);
-        let lane = self.lanes.entry(broker).or_default();
+        let share_bytes = signed(self.buffer_bytes / self.source_count).max(1);
+        let stream = self.streams.entry(broker).or_default();
         let mut request = FetchRequest::default();
-        if std::mem::take(&mut lane.stale) {
+        if std::mem::take(&mut stream.stale) {
             let partitions = &self.partitions;
-            lane.subscriptions.retain(|subscription, index| {
-                let serves = partitions.get(*index).is_some_and(|one| one.subscription == *subscription);
+            stream.subscriptions.retain(|subscription, index| {
+                let serves = partitions.get(*index).is_some_and(|entry| entry.subscription == *subscription);
                 if !serves {
                     request.unsubscribe.push(*subscription);
                 }
                 serves
             });
-            for (index, one) in self.partitions.iter_mut().enumerate() {
-                if one.wants(broker, now) {
-                    one.subscription = self.next_subscription;
-                    one.subscribed_at = one.route;
-                    one.retry_at = None;
+            for (index, entry) in self.partitions.iter_mut().enumerate() {
+                if entry.needs_subscription(broker, now) {
+                    entry.subscription = self.next_subscription;
+                    entry.subscribed_route = entry.route;
+                    entry.retry_at = None;
                     self.next_subscription = self.next_subscription.checked_add(1).unwrap_or(1);
-                    lane.subscriptions.insert(one.subscription, index);
+                    stream.subscriptions.insert(entry.subscription, index);
                     request.subscribe.push(Subscribe {
-                        subscription_id: one.subscription,
-                        topic_id: one.topic_id.clone(),
-                        partition: one.partition,
-                        offset: one.fetch_offset,
-                        leader_epoch: one.route.leader_epoch,
-                        last_epoch: one.epochs.last(),
-                        from_follower: one.reader != one.route.leader,
+                        subscription_id: entry.subscription,
+                        topic_id: entry.topic_id.clone(),
+                        partition: entry.partition,
+                        offset: entry.fetch_offset,
+                        leader_epoch: entry.route.leader_epoch,
+                        last_epoch: entry.epochs.last(),
+                        from_follower: entry.source != entry.route.leader,
                         ..Subscribe::default()
                     });
                 }
             }
         }
-        let missing_bytes = share_bytes - lane.credit_bytes - signed(lane.buffered_bytes);
+        let missing_bytes = share_bytes - stream.credit_bytes - signed(stream.buffered_bytes);
         // Accumulate small grants, because each one costs a message.
         if missing_bytes > 0 && missing_bytes >= share_bytes / 4 {
-            lane.credit_bytes += missing_bytes;
+            stream.credit_bytes += missing_bytes;
             request.add_credit_bytes = missing_bytes.unsigned_abs();
         }
-        let silent =
+        let is_empty =
             request.subscribe.is_empty() && request.unsubscribe.is_empty() && request.add_credit_bytes == 0;
-        (!silent).then_some(request)
+        (!is_empty).then_some(request)
     }
 
     /// Returns the earliest time at which one of this broker's partitions is due to resubscribe.
@@ -189,14 +189,14 @@ impl State {
         if !self.retrying {
             return None;
         }
-        self.retrying = self.partitions.iter().any(|one| one.retry_at.is_some());
-        let mine = self.partitions.iter().filter(|one| one.reader == Some(broker));
-        mine.filter_map(|one| one.retry_at).min()
+        self.retrying = self.partitions.iter().any(|entry| entry.retry_at.is_some());
+        let served = self.partitions.iter().filter(|entry| entry.source == Some(broker));
+        served.filter_map(|entry| entry.retry_at).min()
     }
 
     /// Handles the expiry of the time from [`next_retry`](Self::next_retry).
     pub(super) fn retry(&mut self, broker: u32) {
-        self.lanes.entry(broker).or_default().stale = true;
+        self.streams.entry(broker).or_default().stale = true;
     }
 
     /// Removes the next event. Also returns the broker whose credit this frees, if any.
@@ -205,40 +205,40 @@ impl State {
         let Event::Records { batches, broker, .. } = &event else { return Some((event, None)) };
         let broker = *broker;
         let bytes: usize = batches.iter().map(Batch::total_bytes).sum();
-        self.give_back(broker, bytes);
+        self.release_buffer(broker, bytes);
         Some((event, Some(broker)))
     }
 
-    fn give_back(&mut self, broker: u32, bytes: usize) {
-        let lane = self.lanes.entry(broker).or_default();
-        lane.buffered_bytes = lane.buffered_bytes.saturating_sub(bytes);
+    fn release_buffer(&mut self, broker: u32, bytes: usize) {
+        let stream = self.streams.entry(broker).or_default();
+        stream.buffered_bytes = stream.buffered_bytes.saturating_sub(bytes);
     }
 
     /// Applies leader and topic changes from the routing table.
     pub(super) fn reroute(&mut self, table: &RoutingTable) {
         for index in 0..self.partitions.len() {
-            let Some(one) = self.partitions.get_mut(index).filter(|one| !one.removed) else { continue };
-            let gone = match table.topic(&one.topic) {
-                Some(topic) if topic.topic_id != one.topic_id => true,
+            let Some(entry) = self.partitions.get_mut(index).filter(|entry| !entry.removed) else { continue };
+            let gone = match table.topic(&entry.topic) {
+                Some(topic) if topic.topic_id != entry.topic_id => true,
                 Some(topic) => {
-                    let route = topic.partition(one.partition).unwrap_or(one.route);
-                    let reader = table.reader(topic, one.partition, &self.rack);
-                    if one.moved(route, reader) {
-                        self.touch(index);
+                    let route = topic.partition(entry.partition).unwrap_or(entry.route);
+                    let source = table.fetch_source(topic, entry.partition, &self.rack);
+                    if entry.update_route(route, source) {
+                        self.mark_stale(index);
                     }
                     false
                 }
-                None => table.is_missing(&one.topic),
+                None => table.is_missing(&entry.topic),
             };
             if gone
-                && let Some(one) = self.partitions.get(index)
-                && !one.stopped
+                && let Some(entry) = self.partitions.get(index)
+                && !entry.stopped
             {
-                let error = ConsumeError::UnknownTopic { topic: one.topic.to_string() };
+                let error = ConsumeError::UnknownTopic { topic: entry.topic.to_string() };
                 self.fail(index, error);
             }
         }
-        self.reader_count = self.readers().len().max(1);
+        self.source_count = self.sources().len().max(1);
     }
 }
 

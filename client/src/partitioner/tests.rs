@@ -34,7 +34,7 @@ fn negative_hash_has_sign_bit_masked() {
 
 #[test]
 fn sticky_partition_changes_after_one_batch_of_bytes() {
-    let mut sticky = Sticky::default();
+    let mut sticky = StickyPartitioner::default();
     let mut seen = Vec::new();
     for step in 0..12 {
         seen.push(sticky.next((100, 400), 4, |_| true, || step));
@@ -44,7 +44,7 @@ fn sticky_partition_changes_after_one_batch_of_bytes() {
 
 #[test]
 fn sticky_partitioner_prefers_partitions_with_a_leader() {
-    let mut sticky = Sticky::default();
+    let mut sticky = StickyPartitioner::default();
     assert_eq!(sticky.next((1, 10), 4, |partition| partition == 2, || 0), 2);
     assert_eq!(
         sticky.next((1, 10), 4, |partition| partition == 3, || 0),
@@ -52,7 +52,7 @@ fn sticky_partitioner_prefers_partitions_with_a_leader() {
         "the current one lost its leader"
     );
     assert_eq!(
-        Sticky::default().next((1, 10), 4, |_| false, || 5),
+        StickyPartitioner::default().next((1, 10), 4, |_| false, || 5),
         1,
         "without any leader, any partition is used"
     );
@@ -60,6 +60,6 @@ fn sticky_partitioner_prefers_partitions_with_a_leader() {
 
 #[test]
 fn single_partition_is_always_chosen() {
-    let mut sticky = Sticky::default();
+    let mut sticky = StickyPartitioner::default();
     assert!((0..9).all(|step| sticky.next((10, 10), 1, |_| true, || step) == 0));
 }

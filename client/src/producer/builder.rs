@@ -110,7 +110,7 @@ impl ProducerBuilder {
         let Self { client, options } = self;
         check(&options)?;
         let core = Arc::clone(&client.core);
-        let identity = if options.idempotent { Some(identity::first(&core).await?) } else { None };
+        let identity = if options.idempotent { Some(identity::allocate(&core).await?) } else { None };
         let shared = Arc::new(Shared::new(core, options, identity));
         let core = &shared.core;
         core.spawn(driver::run(Arc::clone(&shared)));

@@ -47,16 +47,16 @@ pub(crate) struct BatchOutcome {
 #[derive(Debug, Default)]
 struct State {
     /// One entry per partial rejection, with the indexes of the rejected records in the batch as it was sent that time.
-    refused: Vec<(Vec<i32>, ProduceError)>,
+    rejected: Vec<(Vec<i32>, ProduceError)>,
     outcome: Option<Result<Appended, ProduceError>>,
     waiters: Vec<Waiter>,
 }
 
 impl State {
     /// Returns the result for the record originally at `index`, with its index among the appended records.
-    fn of(&self, mut index: i32) -> Option<Result<(Appended, i32), ProduceError>> {
-        for (refused, error) in &self.refused {
-            match refused.binary_search(&index) {
+    fn result_at(&self, mut index: i32) -> Option<Result<(Appended, i32), ProduceError>> {
+        for (rejected, error) in &self.rejected {
+            match rejected.binary_search(&index) {
                 Ok(_) => return Some(Err(error.clone())),
                 Err(before) => index = index.saturating_sub(i32::try_from(before).unwrap_or(i32::MAX)),
             }
@@ -92,23 +92,23 @@ impl BatchOutcome {
     }
 
     /// Fails the records at these indexes of the last sent batch; the others are resent. Returns the wakers to wake.
-    pub(crate) fn refuse(&self, records: Vec<i32>, error: ProduceError) -> Vec<Waker> {
+    pub(crate) fn reject(&self, records: Vec<i32>, error: ProduceError) -> Vec<Waker> {
         let mut state = self.state.lock();
-        state.refused.push((records, error));
+        state.rejected.push((records, error));
         // Keep all waiters, because each delivery refers to its waker by index.
         state.waiters.iter().map(|waiter| waiter.waker.clone()).collect()
     }
 
-    /// Polls with `look`. `slot` holds the index of the caller's waker, so that the next poll can replace it.
+    /// Polls with `check`. `slot` holds the index of the caller's waker, so that the next poll can replace it.
     fn poll<T>(
         &self,
         slot: &mut Option<usize>,
         context: &Context<'_>,
-        look: impl FnOnce(&State) -> Option<T>,
+        check: impl FnOnce(&State) -> Option<T>,
     ) -> Poll<T> {
         let mut state = self.state.lock();
-        if let Some(known) = look(&state) {
-            return Poll::Ready(known);
+        if let Some(result) = check(&state) {
+            return Poll::Ready(result);
         }
         let (waiters, waker) = (&mut state.waiters, context.waker());
         match slot.and_then(|slot| waiters.get_mut(slot)) {
@@ -166,13 +166,13 @@ impl Future for Delivery {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
         let (outcome, index) = (&this.outcome, this.index);
-        let known = ready!(outcome.poll(&mut this.waker_slot, context, |state| state.of(index)));
-        Poll::Ready(known.map(|(appended, place)| Delivered {
+        let result = ready!(outcome.poll(&mut this.waker_slot, context, |state| state.result_at(index)));
+        Poll::Ready(result.map(|(appended, position)| Delivered {
             topic: Arc::clone(&outcome.topic),
             partition: outcome.partition,
             offset: match appended.base_offset {
                 -1 => -1,
-                base => base.saturating_add(i64::from(place)),
+                base => base.saturating_add(i64::from(position)),
             },
             timestamp_ms: appended.append_time_ms.unwrap_or(this.timestamp_ms),
         }))
@@ -211,13 +211,13 @@ mod tests {
     async fn partial_rejection_fails_only_the_rejected_records() {
         let outcome = outcome();
         let deliveries: Vec<_> = (0..6).map(|index| Delivery::new(Arc::clone(&outcome), index, 0)).collect();
-        let refuse = |records| {
+        let reject = |records| {
             let error = ProduceError::InvalidRecord { reason: "rejected".to_owned() };
-            assert!(outcome.refuse(records, error).is_empty(), "there are no waiters yet");
+            assert!(outcome.reject(records, error).is_empty(), "there are no waiters yet");
         };
-        refuse(vec![1, 4]);
+        reject(vec![1, 4]);
         // Index 2 of the remaining records 0, 2, 3 and 5.
-        refuse(vec![2]);
+        reject(vec![2]);
         outcome.resolve(Ok(Appended { base_offset: 40, append_time_ms: None }));
         let mut offsets = Vec::new();
         for delivery in deliveries {

@@ -7,7 +7,7 @@ use std::{future::pending, sync::Arc};
 
 /// Runs until the producer stops. However it stops, all pending deliveries are resolved.
 pub(super) async fn run(shared: Arc<Shared>) {
-    let _ends = EndsWithDriver(Arc::clone(&shared));
+    let _guard = StopGuard(Arc::clone(&shared));
     let stop = shared.stop.clone();
     tokio::select! {
         () = stop.cancelled() => {}
@@ -16,11 +16,11 @@ pub(super) async fn run(shared: Arc<Shared>) {
 }
 
 /// Stops the producer on drop, which also covers the runtime dropping the task.
-struct EndsWithDriver(Arc<Shared>);
+struct StopGuard(Arc<Shared>);
 
-impl Drop for EndsWithDriver {
+impl Drop for StopGuard {
     fn drop(&mut self) {
-        self.0.end();
+        self.0.abort();
     }
 }
 
@@ -28,20 +28,20 @@ async fn drive(shared: &Arc<Shared>) {
     let mut tables = shared.core.routing.subscribe();
     let identity = renewal(shared, None);
     tokio::pin!(identity);
-    let mut asking = false;
+    let mut is_renewing = false;
     loop {
-        let mut lanes = Vec::new();
-        let (next, used_up) = shared.change(|state, effects| {
-            lanes.append(&mut state.lanes_to_start);
-            (state.on_time(clock::now(), effects), state.identity_used_up)
+        let mut brokers = Vec::new();
+        let (next, exhausted) = shared.change(|state, effects| {
+            brokers.append(&mut state.brokers_to_start);
+            (state.run_timers(clock::now(), effects), state.exhausted_identity)
         });
-        for broker in lanes {
+        for broker in brokers {
             let session = shared.sessions.track_future(session::run(Arc::clone(shared), broker));
             shared.core.spawn(session);
         }
-        if !asking && used_up.is_some() {
-            identity.set(renewal(shared, used_up));
-            asking = true;
+        if !is_renewing && exhausted.is_some() {
+            identity.set(renewal(shared, exhausted));
+            is_renewing = true;
         }
         let timer = async {
             match next {
@@ -52,24 +52,24 @@ async fn drive(shared: &Arc<Shared>) {
         tokio::select! {
             () = shared.driver.notified() => {}
             () = timer => {}
-            news = tables.changed() => {
-                if news.is_err() {
+            update = tables.changed() => {
+                if update.is_err() {
                     return;
                 }
                 // Read the table under the lock, so that an older table is never applied after a newer one.
                 shared.change(|state, effects| state.reroute(&shared.core.routing.table(), effects));
             }
-            identity = &mut identity, if asking => {
-                asking = false;
+            identity = &mut identity, if is_renewing => {
+                is_renewing = false;
                 shared.change(|state, effects| state.renew(identity, effects));
             }
         }
     }
 }
 
-async fn renewal(shared: &Arc<Shared>, used_up: Option<Identity>) -> Identity {
-    match used_up {
-        Some(used_up) => identity::next(&shared.core, used_up).await,
+async fn renewal(shared: &Arc<Shared>, exhausted: Option<Identity>) -> Identity {
+    match exhausted {
+        Some(exhausted) => identity::renew(&shared.core, exhausted).await,
         None => pending().await,
     }
 }

@@ -34,22 +34,22 @@ enum Encoding {
     Busy,
     Bytes(Bytes, Stamp),
     /// The encoded batch and the indexes of the records to omit when it is resent.
-    Without(Bytes, Vec<i32>),
+    Filtered(Bytes, Vec<i32>),
 }
 
 /// Encoding work to run outside the lock before the batch can be sent.
 #[derive(Debug)]
-pub(crate) enum Work {
+pub(crate) enum EncodeJob {
     Encode(Box<BatchBuilder>, Stamp),
     Restamp(Bytes, Stamp),
-    LeaveOut(Bytes, Vec<i32>, Stamp),
+    Omit(Bytes, Vec<i32>, Stamp),
 }
 
 /// Whether a batch can be sent.
 #[derive(Debug)]
 pub(crate) enum Prepared {
     Bytes(Bytes),
-    Work(Work),
+    Work(EncodeJob),
     Busy,
 }
 
@@ -72,29 +72,29 @@ impl InFlight {
             return Prepared::Bytes(bytes.clone());
         }
         match mem::replace(&mut self.encoding, Encoding::Busy) {
-            Encoding::Builder(builder) => Prepared::Work(Work::Encode(builder, stamp)),
-            Encoding::Bytes(bytes, _) => Prepared::Work(Work::Restamp(bytes, stamp)),
-            Encoding::Without(bytes, records) => Prepared::Work(Work::LeaveOut(bytes, records, stamp)),
+            Encoding::Builder(builder) => Prepared::Work(EncodeJob::Encode(builder, stamp)),
+            Encoding::Bytes(bytes, _) => Prepared::Work(EncodeJob::Restamp(bytes, stamp)),
+            Encoding::Filtered(bytes, records) => Prepared::Work(EncodeJob::Omit(bytes, records, stamp)),
             Encoding::Busy => Prepared::Busy,
         }
     }
 
     /// Marks records of a sent batch to be omitted when it is resent.
-    pub(crate) fn leave_out(&mut self, records: Vec<i32>) {
+    pub(crate) fn omit_records(&mut self, records: Vec<i32>) {
         self.encoding = match mem::replace(&mut self.encoding, Encoding::Busy) {
-            Encoding::Bytes(bytes, _) => Encoding::Without(bytes, records),
+            Encoding::Bytes(bytes, _) => Encoding::Filtered(bytes, records),
             // Not reached: a batch that was sent is encoded.
             other => other,
         };
     }
 
     /// Stores the result of the encoding work.
-    pub(crate) fn prepared(&mut self, bytes: Bytes, stamp: Stamp) {
+    pub(crate) fn set_encoded(&mut self, bytes: Bytes, stamp: Stamp) {
         self.encoding = Encoding::Bytes(bytes, stamp);
     }
 }
 
-impl Work {
+impl EncodeJob {
     /// Encodes the batch.
     pub(crate) fn run(self) -> Result<(Bytes, Stamp), BatchError> {
         match self {
@@ -105,22 +105,22 @@ impl Work {
                 builder.finish_smallest().map(|bytes| (bytes, stamp))
             }
             Self::Restamp(bytes, stamp) => restamp(&bytes, stamp).map(|bytes| (bytes, stamp)),
-            Self::LeaveOut(bytes, records, stamp) => {
-                Self::Encode(Box::new(without(bytes, &records)?), stamp).run()
+            Self::Omit(bytes, records, stamp) => {
+                Self::Encode(Box::new(omit_from_batch(bytes, &records)?), stamp).run()
             }
         }
     }
 }
 
-/// Returns a builder with the batch's records except those at the `left_out` indexes.
-fn without(bytes: Bytes, left_out: &[i32]) -> Result<BatchBuilder, BatchError> {
+/// Returns a builder with the batch's records except those at the `omitted` indexes.
+fn omit_from_batch(bytes: Bytes, omitted: &[i32]) -> Result<BatchBuilder, BatchError> {
     let batch = Batch::parse(bytes)?;
     let compression = batch.header().compression()?;
     let mut rest = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
     let limit = DecompressLimit { bytes_max: DECOMPRESSED_BATCH_BYTES_MAX };
     for (index, record) in (0..).zip(batch.records(limit)?) {
         let record = record?;
-        if left_out.binary_search(&index).is_ok() {
+        if omitted.binary_search(&index).is_ok() {
             continue;
         }
         let headers: Vec<Header> = record.headers.iter().collect();
@@ -168,8 +168,8 @@ mod tests {
                 .unwrap();
         }
         let stamp = Stamp { identity: None, sequence: -1 };
-        let (bytes, _) = Work::Encode(Box::new(builder), stamp).run().unwrap();
-        let (rest, _) = Work::LeaveOut(bytes.clone(), vec![0, 2], stamp).run().unwrap();
+        let (bytes, _) = EncodeJob::Encode(Box::new(builder), stamp).run().unwrap();
+        let (rest, _) = EncodeJob::Omit(bytes.clone(), vec![0, 2], stamp).run().unwrap();
         let limit = DecompressLimit { bytes_max: 1_000 };
         let records = |bytes| {
             let batch = Batch::parse(bytes).unwrap();
@@ -190,9 +190,9 @@ mod tests {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.append(7, Some(b"k"), Some(b"v"), &[]).unwrap();
         let first = Stamp { identity: identity(5, 0), sequence: 40 };
-        let (bytes, _) = Work::Encode(Box::new(builder), first).run().unwrap();
+        let (bytes, _) = EncodeJob::Encode(Box::new(builder), first).run().unwrap();
         let second = Stamp { identity: identity(6, 2), sequence: 0 };
-        let (again, stamp) = Work::Restamp(bytes.clone(), second).run().unwrap();
+        let (again, stamp) = EncodeJob::Restamp(bytes.clone(), second).run().unwrap();
         assert_eq!(stamp, second);
         let (old, new) = (Batch::parse(bytes).unwrap(), Batch::parse(again).unwrap());
         new.validate_produced(DecompressLimit { bytes_max: 1_000 }).unwrap();

@@ -6,21 +6,21 @@ use crate::{
     client::Core,
     clock,
     connection::{CallError, log_client},
-    retry::{Backoff, code_name, code_of, refused_for_now},
+    retry::{Backoff, code_name, code_of, is_retryable},
 };
 use cairn_proto::v1::{ErrorCode, InitProducerIdRequest};
 
 /// Requests the identity of a new producer, retrying until the request timeout.
-pub(super) async fn first(core: &Core) -> Result<Identity, ProduceError> {
-    let give_up = clock::after(core.options.request_timeout);
+pub(super) async fn allocate(core: &Core) -> Result<Identity, ProduceError> {
+    let deadline = clock::after(core.options.request_timeout);
     let mut backoff = Backoff::retrying();
     loop {
-        let error = match ask(core, None, 1).await {
+        let error = match init_producer_id(core, None, 1).await {
             Err(error) if error.retryable() => error,
-            decided => return decided,
+            result => return result,
         };
         let wait = backoff.wait(rand::random());
-        if clock::now() + wait >= give_up {
+        if clock::now() + wait >= deadline {
             return Err(error);
         }
         tokio::select! {
@@ -31,52 +31,58 @@ pub(super) async fn first(core: &Core) -> Result<Identity, ProduceError> {
 }
 
 /// Requests the identity that succeeds `used`, retrying indefinitely.
-pub(super) async fn next(core: &Core, used: Identity) -> Identity {
+pub(super) async fn renew(core: &Core, used: Identity) -> Identity {
     let mut backoff = Backoff::retrying();
     // If the broker cannot bump the epoch, a new producer id works equally well.
-    let mut of = Some(used);
+    let mut current = Some(used);
     loop {
-        match ask(core, of, used.generation + 1).await {
+        match init_producer_id(core, current, used.generation + 1).await {
             Ok(identity) => return identity,
             Err(error) if error.retryable() => {}
             Err(error) => {
                 tracing::debug!(%error, "cannot bump the producer epoch; requesting a new producer id");
-                of = None;
+                current = None;
             }
         }
         tokio::time::sleep(backoff.wait(rand::random())).await;
     }
 }
 
-async fn ask(core: &Core, of: Option<Identity>, generation: u64) -> Result<Identity, ProduceError> {
+async fn init_producer_id(
+    core: &Core,
+    current: Option<Identity>,
+    generation: u64,
+) -> Result<Identity, ProduceError> {
     let request = InitProducerIdRequest {
-        producer_id: of.map_or(-1, |identity| identity.producer_id),
-        producer_epoch: of.map_or(-1, |identity| i32::from(identity.epoch)),
+        producer_id: current.map_or(-1, |identity| identity.producer_id),
+        producer_epoch: current.map_or(-1, |identity| i32::from(identity.epoch)),
     };
     // The request is safe to repeat, because an unused producer id costs nothing.
     let reply = core
-        .ask_any(true, |channel| async move { log_client(channel).init_producer_id(request).await })
+        .request_any(true, |channel| async move { log_client(channel).init_producer_id(request).await })
         .await
         .map_err(|error| match error {
-            CallError::NotSent(reason) | CallError::Lost(reason) => ProduceError::Unreachable(reason),
-            CallError::TurnedAway(reason) => refused(ErrorCode::InvalidRequest, reason),
+            CallError::NotSent(reason) | CallError::OutcomeUnknown(reason) => {
+                ProduceError::Unreachable(reason)
+            }
+            CallError::Rejected(reason) => rejection(ErrorCode::InvalidRequest, reason),
         })?;
     match code_of(reply.error) {
         ErrorCode::None => {}
-        code => return Err(refused(code, reply.message)),
+        code => return Err(rejection(code, reply.message)),
     }
     let epoch = i16::try_from(reply.producer_epoch);
     match (reply.producer_id, epoch) {
         (producer_id @ 0.., Ok(epoch @ 0..)) => Ok(Identity { producer_id, epoch, generation }),
-        (producer_id, _) => Err(refused(
+        (producer_id, _) => Err(rejection(
             ErrorCode::Unknown,
             format!("received invalid producer id {producer_id} with epoch {}", reply.producer_epoch),
         )),
     }
 }
 
-fn refused(code: ErrorCode, reason: String) -> ProduceError {
+fn rejection(code: ErrorCode, reason: String) -> ProduceError {
     // An unknown outcome is retryable, because allocating an unused id is harmless.
-    let retryable = refused_for_now(code) || code == ErrorCode::OutcomeUnknown;
+    let retryable = is_retryable(code) || code == ErrorCode::OutcomeUnknown;
     ProduceError::Refused { code: code_name(code), reason, retryable }
 }

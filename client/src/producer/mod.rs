@@ -58,7 +58,7 @@ struct Guard {
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        self.shared.end();
+        self.shared.abort();
     }
 }
 
@@ -110,7 +110,7 @@ impl Shared {
             self.driver.notify_one();
         }
         for (topic_id, partition, leader) in effects.leaders {
-            self.core.routing.correct(&topic_id, partition, &leader);
+            self.core.routing.apply_leader_hint(&topic_id, partition, &leader);
         }
         if effects.reroute {
             self.core.routing.refresh(None);
@@ -118,7 +118,7 @@ impl Shared {
     }
 
     /// Stops the producer immediately and fails all pending records.
-    fn end(&self) {
+    fn abort(&self) {
         self.buffer.close();
         self.change(State::abandon);
         self.stop.cancel();
@@ -145,7 +145,7 @@ impl Producer {
             Err(TryAcquireError::Closed) => return Err(ProduceError::Closed),
             Err(TryAcquireError::NoPermits) => {
                 // Stop lingering: no more records can join a batch while the buffer is full.
-                shared.change(State::hurry);
+                shared.change(State::end_linger);
                 shared.buffer.acquire_many(bytes).await.or(Err(ProduceError::Closed))?
             }
         };
@@ -168,7 +168,7 @@ impl Producer {
                 RouteError::Unreachable(reason) => ProduceError::Unreachable(reason),
                 RouteError::Closed => ProduceError::Closed,
             })?;
-            shared.learn(&record.topic);
+            shared.load_route(&record.topic);
         }
     }
 
@@ -184,13 +184,13 @@ impl Producer {
             Ok(permit) => permit,
             Err(TryAcquireError::Closed) => return Err(ProduceError::Closed),
             Err(TryAcquireError::NoPermits) => {
-                shared.change(State::hurry);
+                shared.change(State::end_linger);
                 return Err(ProduceError::BufferFull { buffer_bytes: shared.options.buffer_bytes });
             }
         };
         let mut delivery = shared.append(&record, &permit);
         if matches!(delivery, Ok(None) | Err(ProduceError::UnknownPartition { .. })) {
-            if !shared.learn(&record.topic) {
+            if !shared.load_route(&record.topic) {
                 let (routing, topic) = (&shared.core.routing, record.topic.to_string());
                 let is_missing = routing.table().is_missing(&topic);
                 // Refresh even if the topic is known to be missing, because it may have been created since.
@@ -211,7 +211,7 @@ impl Producer {
     /// failed. The deliveries report the individual results.
     pub async fn flush(&self) {
         let outcomes = self.guard.shared.change(|state, effects| {
-            state.hurry(effects);
+            state.end_linger(effects);
             state.outcomes()
         });
         for outcome in outcomes {
@@ -239,7 +239,7 @@ impl Producer {
             }
         })
         .await;
-        shared.end();
+        shared.abort();
         let reason = "some records were still pending at the deadline; check their deliveries".to_owned();
         flushed.map_err(|_elapsed| ProduceError::TimedOut { timeout: deadline, reason })
     }
@@ -247,9 +247,9 @@ impl Producer {
 
 impl Shared {
     /// Applies a topic's current route without waiting for the driver. Returns false if there is no route.
-    fn learn(&self, topic: &str) -> bool {
+    fn load_route(&self, topic: &str) -> bool {
         // Read the table under the lock, so that an older table is never applied after a newer one.
-        self.change(|state, effects| state.learn(topic, &self.core.routing.table(), effects))
+        self.change(|state, effects| state.load_route(topic, &self.core.routing.table(), effects))
     }
 
     /// Returns the buffer space that a record needs.

@@ -48,9 +48,9 @@ async fn serve(shared: &Arc<Shared>, broker: u32) {
             return;
         }
         log.failed("produce", &reason);
-        let news = shared.core.routing.refresh_and_hear();
+        let update = shared.core.routing.refresh_and_wait();
         // A routing update may show that the broker is back or has no more work.
-        let _ = tokio::time::timeout(backoff.wait(rand::random()), news).await;
+        let _ = tokio::time::timeout(backoff.wait(rand::random()), update).await;
     }
 }
 
@@ -74,17 +74,17 @@ async fn connect(
     requests
         .metadata_mut()
         .insert(keepalive::INTERVAL_HEADER, u64::try_from(interval_ms).unwrap_or(u64::MAX).into());
-    let mut answers = match log_client(Channel::clone(&channel)).produce(requests).await {
+    let mut responses = match log_client(Channel::clone(&channel)).produce(requests).await {
         Ok(response) => response.into_inner(),
         Err(status) => return describe(&address, &status),
     };
     loop {
-        match answers.message().await {
-            Ok(Some(answer)) if answer.request_id == keepalive::REQUEST_ID => {}
-            Ok(Some(answer)) => {
+        match responses.message().await {
+            Ok(Some(response)) if response.request_id == keepalive::REQUEST_ID => {}
+            Ok(Some(response)) => {
                 backoff.reset();
                 log.recovered();
-                shared.change(|state, effects| state.answered(broker, answer, clock::now(), effects));
+                shared.change(|state, effects| state.on_response(broker, response, clock::now(), effects));
             }
             Ok(None) => return format!("{address} ended the stream"),
             Err(status) => return describe(&address, &status),
@@ -117,7 +117,7 @@ impl Stream for Requests {
                 Ok(Some(Job::Send(request))) => return Poll::Ready(Some(request)),
                 Ok(Some(Job::Work(index, number, work))) => {
                     let result = work.run();
-                    self.shared.change(|state, effects| state.worked(index, number, result, effects));
+                    self.shared.change(|state, effects| state.on_encoded(index, number, result, effects));
                 }
             }
         }

@@ -3,14 +3,14 @@
 
 use super::{
     Appended, BatchOutcome,
-    encode::{InFlight, Prepared, Stamp, Work},
+    encode::{EncodeJob, InFlight, Prepared, Stamp},
     window::{Entry, Identity, OutOfOrder, Window},
 };
 use crate::{
     ProduceError,
     batcher::{BatchLimits, Batcher, PendingBatch},
     config::IN_FLIGHT_BATCHES_MAX,
-    retry::{Backoff, Verdict, code_name, code_of, verdict},
+    retry::{Backoff, ProduceOutcome, code_name, code_of, produce_outcome},
     routing::{PartitionRoute, TopicRoute},
 };
 use bytes::Bytes;
@@ -18,7 +18,7 @@ use cairn_proto::v1::{ErrorCode, ProduceResponse};
 use std::{sync::Arc, task::Waker, time::Duration, time::Instant};
 
 /// After this much idle time, a broker may have expired the producer. It is half the minimum `producer-expiry-ms`.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
+const PRODUCER_EXPIRY_IDLE: Duration = Duration::from_secs(30);
 
 /// A completed batch and its result.
 #[derive(Debug)]
@@ -33,8 +33,8 @@ pub(crate) struct Finished {
 pub(crate) enum Step {
     Send(Bytes),
     /// Encoding work for the batch with this number.
-    Work(u64, Work),
-    Nothing,
+    Work(u64, EncodeJob),
+    Idle,
 }
 
 /// The batches, route and retry state of one partition.
@@ -54,10 +54,10 @@ pub(crate) struct Slot {
     /// The partition is in its leader's queue.
     pub(crate) queued: bool,
     /// The partition is backing off before a retry.
-    pub(crate) waiting: bool,
+    pub(crate) backing_off: bool,
     pub(crate) backoff: Backoff,
     /// The last error, reported to the application if the batch eventually fails.
-    trouble: String,
+    last_error: String,
 }
 
 impl Slot {
@@ -79,42 +79,42 @@ impl Slot {
             session: 0,
             sent_to: PartitionRoute::UNKNOWN,
             queued: false,
-            waiting: false,
+            backing_off: false,
             backoff: Backoff::retrying(),
-            trouble: String::new(),
+            last_error: String::new(),
         }
     }
 
     /// Whether the partition has a batch to encode or send.
     pub(crate) fn is_ready(&mut self) -> bool {
-        !self.waiting
+        !self.backing_off
             && ((self.window.has_room() && self.batcher.is_due()) || self.window.next_to_send().is_some())
     }
 
     /// Returns the next action for this connection. After `Send`, the caller must call [`sent`](Self::sent).
     pub(crate) fn step(&mut self, session: u64) -> Step {
         // Batches in flight on another connection must complete first, because two connections have no common order.
-        if self.waiting || (self.session != session && self.window.is_sending()) {
-            return Step::Nothing;
+        if self.backing_off || (self.session != session && self.window.is_sending()) {
+            return Step::Idle;
         }
         if self.window.has_room()
             && let Some(batch) = self.batcher.take()
         {
             let records = batch.builder.record_count();
-            let pause =
+            let idle =
                 self.last_opened_at.replace(batch.opened_at).map(|last| batch.opened_at.duration_since(last));
             self.window.admit(InFlight::new(batch), records);
-            if pause.is_some_and(|pause| pause >= FORGOTTEN_AFTER) {
-                self.window.assume_forgotten();
+            if idle.is_some_and(|idle| idle >= PRODUCER_EXPIRY_IDLE) {
+                self.window.assume_expired();
             }
         }
         let identity = self.window.identity();
-        let Some(entry) = self.window.next_to_send() else { return Step::Nothing };
+        let Some(entry) = self.window.next_to_send() else { return Step::Idle };
         let stamp = Stamp { identity, sequence: entry.sequence };
         match entry.batch.prepare(stamp) {
             Prepared::Bytes(bytes) => Step::Send(bytes),
             Prepared::Work(work) => Step::Work(entry.batch.number, work),
-            Prepared::Busy => Step::Nothing,
+            Prepared::Busy => Step::Idle,
         }
     }
 
@@ -132,7 +132,7 @@ impl Slot {
     }
 
     /// Stores the encoding result of batch `number`. Returns the batch if it failed.
-    pub(crate) fn worked(
+    pub(crate) fn on_encoded(
         &mut self,
         number: u64,
         result: Result<(Bytes, Stamp), cairn_proto::record::BatchError>,
@@ -145,65 +145,67 @@ impl Slot {
         match checked {
             Ok((bytes, stamp)) => {
                 if let Some(batch) = self.window.find(|batch| batch.number == number) {
-                    batch.prepared(bytes, stamp);
+                    batch.set_encoded(bytes, stamp);
                 }
                 None
             }
             Err(error) => {
-                let mut failed = self.window.give_up(|entry| entry.batch.number == number);
+                let mut failed = self.window.abandon(|entry| entry.batch.number == number);
                 let entry = failed.pop()?;
-                let error = unsent(&entry, error);
+                let error = error_or_unknown(&entry, error);
                 Some(finished(entry, Err(error)))
             }
         }
     }
 
     /// Handles a response. Returns the batch that it completed, if any, and whether the leader may have changed.
-    pub(crate) fn answered(&mut self, response: ProduceResponse) -> (Option<Finished>, bool) {
+    pub(crate) fn on_response(&mut self, response: ProduceResponse) -> (Option<Finished>, bool) {
         let code = code_of(response.error);
         let request = response.request_id;
-        let verdict = verdict(code);
-        let trouble = || format!("{}: {}", code_name(code), response.message);
-        if !matches!(verdict, Verdict::Appended | Verdict::OutOfOrder) {
-            self.trouble = trouble();
+        let outcome = produce_outcome(code);
+        let last_error = || format!("{}: {}", code_name(code), response.message);
+        if !matches!(outcome, ProduceOutcome::Appended | ProduceOutcome::OutOfOrder) {
+            self.last_error = last_error();
         }
-        match verdict {
-            Verdict::Appended => {
+        match outcome {
+            ProduceOutcome::Appended => {
                 let entry = self.window.appended(request);
                 if entry.is_some() {
                     self.backoff.reset();
-                    self.trouble.clear();
+                    self.last_error.clear();
                 }
                 let append_time_ms = (response.append_time_ms >= 0).then_some(response.append_time_ms);
                 let appended = Appended { base_offset: response.base_offset, append_time_ms };
                 (entry.map(|entry| finished(entry, Ok(appended))), false)
             }
-            Verdict::NotNow { reroute } => (None, self.window.repeat(request, false) && reroute),
-            Verdict::Unclear => {
-                self.window.repeat(request, true);
+            ProduceOutcome::Retryable { reroute } => {
+                (None, self.window.mark_for_retry(request, false) && reroute)
+            }
+            ProduceOutcome::Unknown => {
+                self.window.mark_for_retry(request, true);
                 (None, false)
             }
-            Verdict::OutOfOrder => {
+            ProduceOutcome::OutOfOrder => {
                 // The other cases are caused by an earlier batch, whose error is the one to report.
-                if self.window.out_of_order(request) == OutOfOrder::Forgotten {
-                    self.trouble = trouble();
+                if self.window.out_of_order(request) == OutOfOrder::UnknownProducer {
+                    self.last_error = last_error();
                     tracing::debug!(partition = self.partition, "the broker has no state for this producer");
                 }
                 (None, false)
             }
-            Verdict::Fenced => {
+            ProduceOutcome::Fenced => {
                 self.window.fenced(request);
                 (None, false)
             }
-            Verdict::Never => {
+            ProduceOutcome::Rejected => {
                 // The backoff was for this batch, which is now complete.
                 self.backoff.reset();
-                let entry = self.window.refused(request);
+                let entry = self.window.on_rejection(request);
                 let finish = |entry: Entry<InFlight>| {
                     let error = if entry.ambiguous {
-                        ProduceError::OutcomeUnknown { reason: self.trouble.clone() }
+                        ProduceError::OutcomeUnknown { reason: self.last_error.clone() }
                     } else {
-                        refusal(code, &response.message)
+                        rejection(code, &response.message)
                     };
                     finished(entry, Err(error))
                 };
@@ -214,37 +216,37 @@ impl Slot {
 
     /// Handles a rejection of individual records: fails those records and resends the rest of the batch. Returns the
     /// wakers to wake, or `None` if the response is not a partial rejection.
-    pub(crate) fn refused_in_part(&mut self, response: &ProduceResponse) -> Option<Vec<Waker>> {
+    pub(crate) fn on_partial_rejection(&mut self, response: &ProduceResponse) -> Option<Vec<Waker>> {
         let code = code_of(response.error);
-        if verdict(code) != Verdict::Never {
+        if produce_outcome(code) != ProduceOutcome::Rejected {
             return None;
         }
         let records = &response.refused_records;
-        let batch = self.window.refused_in_part(response.request_id, records)?;
+        let batch = self.window.on_partial_rejection(response.request_id, records)?;
         self.backoff.reset();
-        batch.leave_out(records.clone());
-        let waiting = batch.outcome.refuse(records.clone(), refusal(code, &response.message));
-        self.trouble = format!("{}: {}", code_name(code), response.message);
-        Some(waiting)
+        batch.omit_records(records.clone());
+        let wakers = batch.outcome.reject(records.clone(), rejection(code, &response.message));
+        self.last_error = format!("{}: {}", code_name(code), response.message);
+        Some(wakers)
     }
 
     /// Fails all batches, sent or not, that were opened at or before `limit`.
     pub(crate) fn expire(&mut self, limit: Instant, timeout: Duration) -> Vec<Finished> {
-        let late = ProduceError::TimedOut { timeout, reason: self.reason() };
-        let sent = self.window.give_up(|entry| entry.batch.opened_at <= limit);
+        let timed_out = ProduceError::TimedOut { timeout, reason: self.reason() };
+        let sent = self.window.abandon(|entry| entry.batch.opened_at <= limit);
         let sent = sent.into_iter().map(|entry| {
-            let error = unsent(&entry, late.clone());
+            let error = error_or_unknown(&entry, timed_out.clone());
             finished(entry, Err(error))
         });
         let mut all: Vec<Finished> = sent.collect();
-        let collected = self.batcher.take_older(limit);
-        all.extend(collected.into_iter().map(|batch| never_sent(batch, late.clone())));
+        let collected = self.batcher.take_expired(limit);
+        all.extend(collected.into_iter().map(|batch| never_sent(batch, timed_out.clone())));
         all
     }
 
     fn reason(&self) -> String {
-        match (&self.trouble, self.route.leader) {
-            (trouble, _) if !trouble.is_empty() => trouble.clone(),
+        match (&self.last_error, self.route.leader) {
+            (last_error, _) if !last_error.is_empty() => last_error.clone(),
             (_, None) => "the partition has no leader".to_owned(),
             _ => "the broker did not respond in time".to_owned(),
         }
@@ -252,8 +254,8 @@ impl Slot {
 
     /// Fails all batches. Those that were definitely not appended get `error`.
     pub(crate) fn abandon(&mut self, error: &ProduceError) -> Vec<Finished> {
-        let sent = self.window.give_up(|_| true).into_iter().map(|entry| {
-            let error = unsent(&entry, error.clone());
+        let sent = self.window.abandon(|_| true).into_iter().map(|entry| {
+            let error = error_or_unknown(&entry, error.clone());
             finished(entry, Err(error))
         });
         let mut all: Vec<Finished> = sent.collect();
@@ -272,17 +274,17 @@ impl Slot {
     /// Handles the loss of the connection.
     pub(crate) fn disconnected(&mut self, reason: &str) {
         self.window.disconnected();
-        reason.clone_into(&mut self.trouble);
+        reason.clone_into(&mut self.last_error);
     }
 
     /// Whether the route changed since the last batch was sent. If so, a rejected batch is retried without backoff.
-    pub(crate) fn has_moved(&self) -> bool {
+    pub(crate) fn is_rerouted(&self) -> bool {
         self.sent_to != self.route
     }
 
     /// Applies a route change and cancels any backoff. An idempotent producer immediately resends in-flight batches to
     /// the new leader, because the old one may never respond.
-    pub(crate) fn moved(&mut self, route: PartitionRoute) {
+    pub(crate) fn update_route(&mut self, route: PartitionRoute) {
         if self.route == route {
             return;
         }
@@ -290,10 +292,10 @@ impl Slot {
             self.queued = false;
         }
         self.route = route;
-        self.waiting = false;
+        self.backing_off = false;
         self.backoff.reset();
-        let elsewhere = route.leader.is_some() && route.leader != self.sent_to.leader;
-        if elsewhere && self.window.is_sending() && self.window.identity().is_some() {
+        let has_new_leader = route.leader.is_some() && route.leader != self.sent_to.leader;
+        if has_new_leader && self.window.is_sending() && self.window.identity().is_some() {
             self.disconnected("the partition's leader changed");
         }
     }
@@ -314,7 +316,7 @@ fn never_sent(batch: PendingBatch, error: ProduceError) -> Finished {
 }
 
 /// Returns `error`, or `OutcomeUnknown` if the batch may have been appended.
-fn unsent(entry: &Entry<InFlight>, error: ProduceError) -> ProduceError {
+fn error_or_unknown(entry: &Entry<InFlight>, error: ProduceError) -> ProduceError {
     if !entry.may_be_appended() {
         return error;
     }
@@ -326,7 +328,7 @@ fn unsent(entry: &Entry<InFlight>, error: ProduceError) -> ProduceError {
     ProduceError::OutcomeUnknown { reason }
 }
 
-fn refusal(code: ErrorCode, message: &str) -> ProduceError {
+fn rejection(code: ErrorCode, message: &str) -> ProduceError {
     match code {
         ErrorCode::InvalidRecord | ErrorCode::InvalidTimestamp => {
             ProduceError::InvalidRecord { reason: message.to_owned() }

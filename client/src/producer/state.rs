@@ -18,14 +18,14 @@ use super::{
 use crate::{ProduceError, Record, clock};
 use bytes::Bytes;
 use cairn_proto::v1::CurrentLeader;
-use sessions::Lane;
+use sessions::SendQueue;
 use std::{
     collections::{BTreeSet, HashMap, VecDeque},
     sync::Arc,
     task::Waker,
     time::Instant,
 };
-use topics::{Topic, choose};
+use topics::{Topic, choose_partition};
 
 /// Work to do after the lock is released.
 #[derive(Debug, Default)]
@@ -47,29 +47,29 @@ pub(crate) struct State {
     slots: Vec<Slot>,
     /// Reusable slots of deleted topics.
     vacant: Vec<usize>,
-    lanes: HashMap<u32, Lane>,
+    queues: HashMap<u32, SendQueue>,
     /// Lingering batches, ordered by the time they become due.
     lingering: VecDeque<(Instant, usize, u64)>,
     /// Partitions that are backing off before a retry.
     retries: BTreeSet<(Instant, usize)>,
     /// Brokers that need a task started.
-    pub(crate) lanes_to_start: Vec<u32>,
+    pub(crate) brokers_to_start: Vec<u32>,
     identity: Option<Identity>,
     /// Identities up to this generation were used for topics that have disappeared. If such a topic reappears, its
     /// brokers would treat new batches with the same sequence numbers as duplicates.
     retired_generation: u64,
     /// A partition is waiting for an identity newer than this one.
-    pub(crate) identity_used_up: Option<Identity>,
+    pub(crate) exhausted_identity: Option<Identity>,
     /// The driver's next wakeup.
-    armed: Option<Instant>,
+    next_wakeup: Option<Instant>,
     /// The next check of the delivery timeout.
     expire_at: Option<Instant>,
     next_number: u64,
     next_request: u64,
     next_session: u64,
-    unanswered_batches: usize,
+    pending_batches: usize,
     /// The producer accepts no more records.
-    refusing: bool,
+    rejecting: bool,
     /// The producer has stopped completely.
     closed: bool,
 }
@@ -81,20 +81,20 @@ impl State {
             topics: HashMap::new(),
             slots: Vec::new(),
             vacant: Vec::new(),
-            lanes: HashMap::new(),
+            queues: HashMap::new(),
             lingering: VecDeque::new(),
             retries: BTreeSet::new(),
-            lanes_to_start: Vec::new(),
+            brokers_to_start: Vec::new(),
             identity,
             retired_generation: 0,
-            identity_used_up: None,
-            armed: None,
+            exhausted_identity: None,
+            next_wakeup: None,
             expire_at: None,
             next_number: 0,
             next_request: 0,
             next_session: 1,
-            unanswered_batches: 0,
-            refusing: false,
+            pending_batches: 0,
+            rejecting: false,
             closed: false,
         }
     }
@@ -107,12 +107,13 @@ impl State {
         reserved_bytes: usize,
         effects: &mut Effects,
     ) -> Result<Option<Delivery>, ProduceError> {
-        if self.refusing {
+        if self.rejecting {
             return Err(ProduceError::Closed);
         }
         let Some(topic) = self.topics.get_mut(&record.topic) else { return Ok(None) };
-        let partition = choose(topic, record, reserved_bytes, self.options.batch_bytes);
-        let Some(index) = usize::try_from(partition).ok().and_then(|place| topic.slots.get(place).copied())
+        let partition = choose_partition(topic, record, reserved_bytes, self.options.batch_bytes);
+        let Some(index) =
+            usize::try_from(partition).ok().and_then(|position| topic.slots.get(position).copied())
         else {
             let partitions = topic.route.partition_count();
             return Err(ProduceError::UnknownPartition {
@@ -129,7 +130,7 @@ impl State {
             (*next_number, *now.insert(clock::now()))
         })?;
         if let (Some(number), Some(now)) = (placed.opened, *now) {
-            self.opened(index, number, now, effects);
+            self.on_batch_opened(index, number, now, effects);
         }
         self.enqueue(index, effects);
         Ok(Some(Delivery::new(placed.outcome, placed.index, timestamp_ms)))
@@ -138,11 +139,11 @@ impl State {
     fn finish(&mut self, finished: impl IntoIterator<Item = Finished>, effects: &mut Effects) {
         let before = effects.finished.len();
         effects.finished.extend(finished);
-        self.unanswered_batches = self.unanswered_batches.saturating_sub(effects.finished.len() - before);
+        self.pending_batches = self.pending_batches.saturating_sub(effects.finished.len() - before);
     }
 
     /// Runs after every change to a partition: renews its identity, ends lingering and queues it, as needed.
-    fn after(&mut self, index: usize, effects: &mut Effects) {
+    fn advance(&mut self, index: usize, effects: &mut Effects) {
         let Some(slot) = self.slots.get_mut(index) else { return };
         if slot.window.needs_renewal() && !slot.window.is_sending() {
             match (slot.window.identity(), self.identity) {
@@ -151,7 +152,7 @@ impl State {
                     self.finish(ambiguous, effects);
                 }
                 (old, _) => {
-                    self.identity_used_up = old;
+                    self.exhausted_identity = old;
                     effects.driver = true;
                 }
             }
@@ -168,8 +169,8 @@ impl State {
     /// Installs a newly received identity.
     pub(crate) fn renew(&mut self, identity: Identity, effects: &mut Effects) {
         self.identity = Some(identity);
-        self.identity_used_up = None;
-        (0..self.slots.len()).for_each(|index| self.after(index, effects));
+        self.exhausted_identity = None;
+        (0..self.slots.len()).for_each(|index| self.advance(index, effects));
     }
 
     /// Returns the outcomes of all pending batches.
@@ -179,7 +180,7 @@ impl State {
 
     /// Rejects all further records.
     pub(crate) fn close(&mut self) {
-        self.refusing = true;
+        self.rejecting = true;
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -188,13 +189,13 @@ impl State {
 
     /// Fails all pending batches and stops the producer permanently.
     pub(crate) fn abandon(&mut self, effects: &mut Effects) {
-        self.refusing = true;
+        self.rejecting = true;
         self.closed = true;
         for index in 0..self.slots.len() {
-            let given_up = self.slots.get_mut(index).map(|slot| slot.abandon(&ProduceError::Closed));
-            self.finish(given_up.into_iter().flatten(), effects);
+            let abandoned = self.slots.get_mut(index).map(|slot| slot.abandon(&ProduceError::Closed));
+            self.finish(abandoned.into_iter().flatten(), effects);
         }
-        effects.wake.extend(self.lanes.values_mut().filter_map(|lane| lane.waker.take()));
+        effects.wake.extend(self.queues.values_mut().filter_map(|queue| queue.waker.take()));
         effects.driver = true;
     }
 }

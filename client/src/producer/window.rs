@@ -59,9 +59,9 @@ impl<B> Entry<B> {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum OutOfOrder {
     /// An earlier batch must be retried first or was abandoned. This batch will be resent.
-    Repeat,
+    Retry,
     /// This was the oldest batch, so the broker has lost this producer's sequence state.
-    Forgotten,
+    UnknownProducer,
     /// The request is no longer in flight.
     Stale,
 }
@@ -95,12 +95,12 @@ impl<B> Window<B> {
     }
 
     /// Assumes that the broker has expired the identity. Only one batch is in flight at a time until one is appended.
-    pub(crate) fn assume_forgotten(&mut self) {
+    pub(crate) fn assume_expired(&mut self) {
         self.is_known = false;
     }
 
     /// Whether a batch may be sent while an earlier one is unacknowledged.
-    fn may_follow(&self) -> bool {
+    fn may_pipeline(&self) -> bool {
         self.is_known || self.identity.is_none()
     }
 
@@ -117,8 +117,8 @@ impl<B> Window<B> {
     }
 
     /// Returns the first batch that matches the predicate.
-    pub(crate) fn find(&mut self, is_it: impl Fn(&B) -> bool) -> Option<&mut B> {
-        self.entries.iter_mut().map(|entry| &mut entry.batch).find(|batch| is_it(batch))
+    pub(crate) fn find(&mut self, predicate: impl Fn(&B) -> bool) -> Option<&mut B> {
+        self.entries.iter_mut().map(|entry| &mut entry.batch).find(|batch| predicate(batch))
     }
 
     /// Whether another batch can be admitted.
@@ -130,7 +130,7 @@ impl<B> Window<B> {
         let oldest = self.entries.front().map_or(self.next_ordinal, |entry| entry.ordinal);
         !self.renewal
             && self.next_ordinal - oldest < self.batches_max
-            && (self.may_follow() || self.entries.is_empty())
+            && (self.may_pipeline() || self.entries.is_empty())
             && self.entries.iter().all(|entry| entry.sent.is_some())
     }
 
@@ -161,7 +161,7 @@ impl<B> Window<B> {
             return None;
         }
         let first = self.entries.iter().position(|entry| entry.sent.is_none())?;
-        let is_early = first > 0 && !self.may_follow();
+        let is_early = first > 0 && !self.may_pipeline();
         if is_early || self.entries.iter().skip(first).any(|entry| entry.sent.is_some()) {
             return None;
         }
@@ -182,7 +182,7 @@ impl<B> Window<B> {
     }
 
     /// Whether this request is still in flight.
-    pub(crate) fn awaits(&self, request: u64) -> bool {
+    pub(crate) fn is_in_flight(&self, request: u64) -> bool {
         self.position(request).is_some()
     }
 
@@ -201,7 +201,7 @@ impl<B> Window<B> {
 
     /// Marks a batch for retry. `ambiguous` means that this attempt may have appended it. Returns false for a stale
     /// request.
-    pub(crate) fn repeat(&mut self, request: u64, ambiguous: bool) -> bool {
+    pub(crate) fn mark_for_retry(&mut self, request: u64, ambiguous: bool) -> bool {
         let Some(position) = self.position(request) else { return false };
         if let Some(entry) = self.entries.get_mut(position) {
             entry.sent = None;
@@ -215,26 +215,26 @@ impl<B> Window<B> {
         match self.position(request) {
             None => OutOfOrder::Stale,
             Some(0) if !self.renewal => {
-                self.repeat(request, false);
+                self.mark_for_retry(request, false);
                 self.renewal = self.identity.is_some();
-                OutOfOrder::Forgotten
+                OutOfOrder::UnknownProducer
             }
             Some(_) => {
-                self.repeat(request, false);
-                OutOfOrder::Repeat
+                self.mark_for_retry(request, false);
+                OutOfOrder::Retry
             }
         }
     }
 
     /// Handles a fencing error: the broker knows a newer epoch of this producer id. Returns false for a stale request.
     pub(crate) fn fenced(&mut self, request: u64) -> bool {
-        let known = self.repeat(request, false);
+        let known = self.mark_for_retry(request, false);
         self.renewal |= known && self.identity.is_some();
         known
     }
 
     /// Removes a batch that the broker rejected permanently.
-    pub(crate) fn refused(&mut self, request: u64) -> Option<Entry<B>> {
+    pub(crate) fn on_rejection(&mut self, request: u64) -> Option<Entry<B>> {
         let entry = self.acknowledged(request)?;
         self.require_renewal();
         Some(entry)
@@ -242,13 +242,13 @@ impl<B> Window<B> {
 
     /// Handles the permanent rejection of the records at these indexes. The others are resent as a new batch. Returns
     /// `None` if that is impossible: no record remains, or an earlier attempt may have appended the whole batch.
-    pub(crate) fn refused_in_part(&mut self, request: u64, records: &[i32]) -> Option<&mut B> {
+    pub(crate) fn on_partial_rejection(&mut self, request: u64, records: &[i32]) -> Option<&mut B> {
         let position = self.position(request)?;
         let entry = self.entries.get_mut(position)?;
         let left = entry.records.checked_sub(i32::try_from(records.len()).ok()?)?;
-        let are_its_own = records.is_sorted_by(|one, next| one < next)
+        let are_valid = records.is_sorted_by(|previous, next| previous < next)
             && records.iter().all(|record| (0..entry.records).contains(record));
-        if records.is_empty() || left == 0 || !are_its_own || entry.ambiguous {
+        if records.is_empty() || left == 0 || !are_valid || entry.ambiguous {
             return None;
         }
         (entry.records, entry.sent) = (left, None);
@@ -256,22 +256,22 @@ impl<B> Window<B> {
         Some(&mut entry.batch)
     }
 
-    /// Removes all batches that match `give_up`, without waiting to learn whether they were appended.
-    pub(crate) fn give_up(&mut self, mut give_up: impl FnMut(&Entry<B>) -> bool) -> Vec<Entry<B>> {
-        let mut left = Vec::new();
+    /// Removes all batches that match `abandon`, without waiting to learn whether they were appended.
+    pub(crate) fn abandon(&mut self, mut abandon: impl FnMut(&Entry<B>) -> bool) -> Vec<Entry<B>> {
+        let mut removed = Vec::new();
         let mut kept = VecDeque::with_capacity(self.entries.len());
         for entry in self.entries.drain(..) {
-            if give_up(&entry) {
-                left.push(entry);
+            if abandon(&entry) {
+                removed.push(entry);
             } else {
                 kept.push_back(entry);
             }
         }
         self.entries = kept;
-        if !left.is_empty() {
+        if !removed.is_empty() {
             self.require_renewal();
         }
-        left
+        removed
     }
 
     /// Marks all in-flight batches as ambiguous and due for a retry, which reveals whether they were appended.
@@ -293,7 +293,7 @@ impl<B> Window<B> {
         if !self.renewal || self.is_sending() || !newer {
             return None;
         }
-        let ambiguous = self.give_up(|entry| entry.ambiguous);
+        let ambiguous = self.abandon(|entry| entry.ambiguous);
         self.identity = Some(identity);
         (self.renewal, self.is_known) = (false, false);
         self.next_sequence = 0;

@@ -50,23 +50,23 @@ struct BrokerRoute {
     address: Arc<str>,
     rack: String,
     /// The broker is fenced or shutting down, so other brokers are tried first.
-    leaving: bool,
+    is_down: bool,
 }
 
 /// A snapshot of the cluster's brokers and of the watched topics.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RoutingTable {
     /// The highest wish version that this table covers.
-    pub(super) covers: u64,
+    pub(super) spec_version: u64,
     pub(crate) metadata_index: u64,
     pub(super) cluster_id: String,
     brokers: BTreeMap<u32, BrokerRoute>,
     topics: HashMap<Arc<str>, Arc<TopicRoute>>,
     missing: BTreeSet<String>,
     /// The table covers all topics, so a topic that it lacks does not exist.
-    pub(super) has_everything: bool,
+    pub(super) has_all_topics: bool,
     /// Why the table is currently not being updated.
-    pub(super) trouble: Option<String>,
+    pub(super) last_error: Option<String>,
 }
 
 impl RoutingTable {
@@ -75,7 +75,7 @@ impl RoutingTable {
     }
 
     pub(crate) fn is_missing(&self, name: &str) -> bool {
-        self.missing.contains(name) || (self.has_everything && !self.topics.contains_key(name))
+        self.missing.contains(name) || (self.has_all_topics && !self.topics.contains_key(name))
     }
 
     pub(crate) fn address(&self, broker: u32) -> Option<&Arc<str>> {
@@ -84,27 +84,27 @@ impl RoutingTable {
 
     /// Returns all brokers' addresses, with fenced and stopping brokers last.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = &Arc<str>> {
-        let staying = self.brokers.values().filter(|broker| !broker.leaving);
-        let leaving = self.brokers.values().filter(|broker| broker.leaving);
-        staying.chain(leaving).map(|broker| &broker.address).filter(|address| !address.is_empty())
+        let alive = self.brokers.values().filter(|broker| !broker.is_down);
+        let down = self.brokers.values().filter(|broker| broker.is_down);
+        alive.chain(down).map(|broker| &broker.address).filter(|address| !address.is_empty())
     }
 
     /// Whether the broker at this address is fenced or shutting down.
-    pub(crate) fn is_gone(&self, address: &str) -> bool {
-        self.brokers.values().any(|broker| broker.leaving && *broker.address == *address)
+    pub(crate) fn is_down(&self, address: &str) -> bool {
+        self.brokers.values().any(|broker| broker.is_down && *broker.address == *address)
     }
 
     /// Returns the number of brokers that are neither fenced nor shutting down.
     pub(crate) fn brokers_alive(&self) -> usize {
-        self.brokers.values().filter(|broker| !broker.leaving).count()
+        self.brokers.values().filter(|broker| !broker.is_down).count()
     }
 
     /// Returns the broker that a consumer in `rack` reads from: the leader, unless only an in-sync follower is in that
     /// rack.
-    pub(crate) fn reader(&self, topic: &TopicRoute, partition: u32, rack: &str) -> Option<u32> {
+    pub(crate) fn fetch_source(&self, topic: &TopicRoute, partition: u32, rack: &str) -> Option<u32> {
         let leader = topic.partition(partition)?.leader?;
         let is_near =
-            |broker: u32| self.brokers.get(&broker).is_some_and(|known| known.rack == rack && !known.leaving);
+            |broker: u32| self.brokers.get(&broker).is_some_and(|known| known.rack == rack && !known.is_down);
         if rack.is_empty() || is_near(leader) {
             return Some(leader);
         }
@@ -121,21 +121,22 @@ impl RoutingTable {
     }
 
     /// Whether this table describes a different cluster that used the same addresses.
-    pub(super) fn is_of_another_cluster(&self, image: &WatchResponse) -> bool {
+    pub(super) fn is_other_cluster(&self, image: &WatchResponse) -> bool {
         !self.cluster_id.is_empty() && self.cluster_id != image.cluster_id
     }
 
-    /// Applies a watch response. `covers` is set for the first response, which is a full image.
-    pub(crate) fn apply(&mut self, response: WatchResponse, covers: Option<u64>) {
-        let before = covers.map(|covers| std::mem::replace(self, Self { covers, ..Self::default() }));
+    /// Applies a watch response. `spec_version` is set for the first response, which is a full image.
+    pub(crate) fn apply(&mut self, response: WatchResponse, spec_version: Option<u64>) {
+        let before = spec_version
+            .map(|spec_version| std::mem::replace(self, Self { spec_version, ..Self::default() }));
         let same_cluster = before.as_ref().is_some_and(|before| before.cluster_id == response.cluster_id);
         self.cluster_id = response.cluster_id;
         self.metadata_index = response.metadata_index;
-        self.trouble = None;
+        self.last_error = None;
         self.brokers.extend(response.brokers.into_iter().map(broker));
         for name in response.missing {
             self.topics.remove(name.as_str());
-            if !self.has_everything {
+            if !self.has_all_topics {
                 self.missing.insert(name);
             }
         }
@@ -157,39 +158,47 @@ impl RoutingTable {
     }
 
     /// Applies the leader hint from a rejection. Returns whether the table changed.
-    pub(super) fn correct(&mut self, topic_id: &[u8], partition: u32, told: &CurrentLeader) -> bool {
+    pub(super) fn apply_leader_hint(
+        &mut self,
+        topic_id: &[u8],
+        partition: u32,
+        hint: &CurrentLeader,
+    ) -> bool {
         let Some(topic) = self.topics.values_mut().find(|topic| topic.topic_id == topic_id) else {
             return false;
         };
         let Ok(index) = usize::try_from(partition) else { return false };
-        let leader = u32::try_from(told.leader).ok();
+        let leader = u32::try_from(hint.leader).ok();
         match topic.partitions.get(index) {
-            Some(known) if told.leader_epoch > known.leader_epoch => {}
+            Some(known) if hint.leader_epoch > known.leader_epoch => {}
             // The table has this epoch, but no leader for it yet.
             Some(PartitionRoute { leader: None, leader_epoch })
-                if told.leader_epoch == *leader_epoch && leader.is_some() => {}
+                if hint.leader_epoch == *leader_epoch && leader.is_some() => {}
             _ => return false,
         }
         if let Some(known) = Arc::make_mut(topic).partitions.get_mut(index) {
-            *known = PartitionRoute { leader, leader_epoch: told.leader_epoch };
+            *known = PartitionRoute { leader, leader_epoch: hint.leader_epoch };
         }
-        if let Some(leader) = leader.filter(|_| !told.grpc_address.is_empty()) {
-            let address: Arc<str> = told.grpc_address.as_str().into();
+        if let Some(leader) = leader.filter(|_| !hint.grpc_address.is_empty()) {
+            let address: Arc<str> = hint.grpc_address.as_str().into();
             let known = self.brokers.entry(leader);
             let known = known.or_insert(BrokerRoute {
                 address: Arc::clone(&address),
                 rack: String::new(),
-                leaving: false,
+                is_down: false,
             });
-            (known.address, known.leaving) = (address, false);
+            (known.address, known.is_down) = (address, false);
         }
         true
     }
 }
 
-fn broker(told: BrokerEndpoint) -> (u32, BrokerRoute) {
-    let leaving = told.fenced || told.shutting_down;
-    (told.broker_id, BrokerRoute { address: told.grpc_address.into(), rack: told.rack, leaving })
+fn broker(endpoint: BrokerEndpoint) -> (u32, BrokerRoute) {
+    let down = endpoint.fenced || endpoint.shutting_down;
+    (
+        endpoint.broker_id,
+        BrokerRoute { address: endpoint.grpc_address.into(), rack: endpoint.rack, is_down: down },
+    )
 }
 
 /// Keeps known leaders with a higher epoch, so that a lagging broker cannot revert them.
@@ -264,17 +273,17 @@ mod tests {
             ..image(&[broker(1, "a:1")], &[topic("t", &[1, -1], 4)])
         };
         table.apply(first, Some(3));
-        assert_eq!(table.covers, 3);
+        assert_eq!(table.spec_version, 3);
         assert_eq!(table.topic("t").unwrap().partition(0).unwrap().leader, Some(1));
         assert_eq!(table.topic("t").unwrap().partition(1).unwrap().leader, None);
         assert!(table.topic("t").unwrap().partition(2).is_none());
         assert!(table.is_missing("u"));
 
-        let news = WatchResponse {
+        let update = WatchResponse {
             missing: vec!["t".to_owned()],
             ..image(&[broker(2, "b:1")], &[topic("u", &[2], 4)])
         };
-        table.apply(news, None);
+        table.apply(update, None);
         assert!(table.topic("t").is_none() && table.is_missing("t") && !table.is_missing("u"));
         assert_eq!(table.addresses().map(|address| &**address).collect::<Vec<_>>(), ["a:1", "b:1"]);
 
@@ -303,13 +312,15 @@ mod tests {
     fn leader_hint_changes_the_table_once() {
         let mut table = RoutingTable::default();
         table.apply(image(&[broker(1, "a:1")], &[topic("t", &[1], 4)]), Some(1));
-        let told = |leader, leader_epoch| CurrentLeader { leader, leader_epoch, grpc_address: "b:1".into() };
-        assert!(!table.correct(b"", 0, &told(2, 4)), "the same epoch has the same leader");
-        assert!(table.correct(b"", 0, &told(2, 5)));
-        assert!(!table.correct(b"", 0, &told(2, 5)));
+        let hint = |leader, leader_epoch| CurrentLeader { leader, leader_epoch, grpc_address: "b:1".into() };
+        assert!(!table.apply_leader_hint(b"", 0, &hint(2, 4)), "the same epoch has the same leader");
+        assert!(table.apply_leader_hint(b"", 0, &hint(2, 5)));
+        assert!(!table.apply_leader_hint(b"", 0, &hint(2, 5)));
         assert_eq!(table.topic("t").unwrap().partition(0).unwrap().leader, Some(2));
         assert_eq!(table.address(2).map(|address| &**address), Some("b:1"));
-        assert!(!table.correct(b"", 9, &told(2, 6)) && !table.correct(b"x", 0, &told(2, 6)));
+        assert!(
+            !table.apply_leader_hint(b"", 9, &hint(2, 6)) && !table.apply_leader_hint(b"x", 0, &hint(2, 6))
+        );
     }
 
     #[test]
@@ -318,16 +329,16 @@ mod tests {
         let brokers = [broker(1, "a:1"), broker(2, "b:1"), broker(3, "c:1")];
         table.apply(image(&brokers, &[topic("t", &[1, -1], 4)]), Some(1));
         let route = Arc::clone(table.topic("t").unwrap());
-        let reader = |table: &RoutingTable, rack| table.reader(&route, 0, rack);
+        let reader = |table: &RoutingTable, rack| table.fetch_source(&route, 0, rack);
         assert_eq!(reader(&table, ""), Some(1));
         assert_eq!(reader(&table, "rack-1"), Some(1));
         assert_eq!(reader(&table, "rack-3"), Some(3));
         assert_eq!(reader(&table, "elsewhere"), Some(1));
-        assert_eq!(table.reader(&route, 1, "rack-3"), None, "the partition has no leader");
+        assert_eq!(table.fetch_source(&route, 1, "rack-3"), None, "the partition has no leader");
         let gone = BrokerEndpoint { fenced: true, ..broker(3, "c:1") };
         table.apply(image(&[gone], &[]), None);
         assert_eq!(reader(&table, "rack-3"), Some(1));
-        assert!(table.is_gone("c:1") && !table.is_gone("a:1"));
+        assert!(table.is_down("c:1") && !table.is_down("a:1"));
         assert_eq!(table.brokers_alive(), 2);
     }
 

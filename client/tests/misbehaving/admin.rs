@@ -42,10 +42,10 @@ async fn wait_for_broker_connects_once_the_broker_starts() {
 #[tokio::test]
 async fn maximum_durations_do_not_overflow() {
     let broker = FakeBroker::start(&[("t", 1)]);
-    let for_ever = Duration::MAX;
-    let builder = Client::builder(broker.address()).wait_for_broker(for_ever).request_timeout(for_ever);
+    let forever = Duration::MAX;
+    let builder = Client::builder(broker.address()).wait_for_broker(forever).request_timeout(forever);
     let client = builder.build().await.unwrap();
-    let producer = client.producer().delivery_timeout(for_ever).linger(for_ever / 2).build().await.unwrap();
+    let producer = client.producer().delivery_timeout(forever).linger(forever / 2).build().await.unwrap();
     let delivery = producer.send(Record::to("t").value("v")).await.unwrap();
     producer.flush().await;
     assert_eq!(delivery.await.unwrap().offset, 0);
@@ -68,13 +68,13 @@ async fn topics_are_created_listed_page_by_page_and_deleted() {
     assert!(matches!(admin.delete_topic("a").await, Err(AdminError::UnknownTopic { .. })));
     let offsets = admin.list_offsets("b", &[2, 0], OffsetAt::Latest).await.unwrap();
     assert_eq!(
-        offsets.iter().map(|one| (one.partition, one.offset)).collect::<Vec<_>>(),
+        offsets.iter().map(|entry| (entry.partition, entry.offset)).collect::<Vec<_>>(),
         [(2, Some(0)), (0, Some(0))]
     );
     assert!(admin.list_offsets("b", &[3], OffsetAt::Latest).await.unwrap_err().to_string().contains("has 3"));
     assert!(admin.list_offsets("a", &[0], OffsetAt::Latest).await.is_err());
-    let refused = admin.alter_topic(TopicAlteration::of("b").config("retention.ms", "x")).await.unwrap_err();
-    assert!(refused.to_string().contains("allowed is"), "{refused}");
+    let rejected = admin.alter_topic(TopicAlteration::of("b").config("retention.ms", "x")).await.unwrap_err();
+    assert!(rejected.to_string().contains("allowed is"), "{rejected}");
     assert!(admin.create_topic(NewTopic::named("z").partitions(0)).await.is_err(), "0 is not the default");
 }
 
@@ -82,16 +82,16 @@ async fn topics_are_created_listed_page_by_page_and_deleted() {
 async fn list_offsets_splits_large_requests() {
     let broker = FakeBroker::start(&[("t", 2_500)]);
     {
-        let mut memory = broker.memory.lock();
-        let logs = memory.topics.get_mut("t").unwrap();
+        let mut state = broker.state.lock();
+        let logs = state.topics.get_mut("t").unwrap();
         logs.iter_mut().zip(0..).for_each(|(log, end)| log.end = end);
     }
     let client = Client::connect(broker.address()).await.unwrap();
     let partitions: Vec<u32> = (0..2_500).rev().collect();
     let offsets = client.admin().list_offsets("t", &partitions, OffsetAt::Latest).await.unwrap();
-    let told: Vec<_> = offsets.iter().map(|one| (one.partition, one.offset)).collect();
+    let actual: Vec<_> = offsets.iter().map(|entry| (entry.partition, entry.offset)).collect();
     let ends: Vec<_> = partitions.iter().map(|end| (*end, Some(i64::from(*end)))).collect();
-    assert_eq!(told, ends);
+    assert_eq!(actual, ends);
 }
 
 #[tokio::test]
@@ -101,7 +101,7 @@ async fn added_partition_is_usable_immediately() {
     let producer = client.producer().build().await.unwrap();
     producer.send(Record::to("t").value("v")).await.unwrap().await.unwrap();
     // The broker pushes no updates, so the client must refresh.
-    broker.memory.lock().tells_no_news = true;
+    broker.state.lock().mute_watches = true;
     let added = async |client: &Client, partition: u32| {
         let alteration = TopicAlteration::of("t").partitions(partition + 1);
         client.admin().alter_topic(alteration).await.unwrap();
@@ -126,15 +126,15 @@ async fn added_partition_is_usable_immediately() {
 async fn broker_without_grpc_address_is_named_and_not_reported_silent() {
     let broker = FakeBroker::start(&[]);
     let controller = BrokerStatus { broker_id: 7, ..BrokerStatus::default() };
-    broker.memory.lock().status =
+    broker.state.lock().status =
         StatusResponse { controller: 7, brokers: vec![controller], ..StatusResponse::default() };
     let client = Client::connect(broker.address()).await.unwrap();
     let admin = client.admin();
     assert_eq!(admin.cluster_status().await.unwrap().problems, Vec::<String>::new());
     let changed = admin.add_voter(1).await.unwrap_err().to_string();
     let listed = admin.list_groups().await.unwrap_err().to_string();
-    for told in [changed, listed] {
-        assert!(told.contains("broker 7") && told.contains("listen-grpc"), "{told}");
+    for actual in [changed, listed] {
+        assert!(actual.contains("broker 7") && actual.contains("listen-grpc"), "{actual}");
     }
 }
 

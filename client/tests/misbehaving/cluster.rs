@@ -10,9 +10,9 @@ use std::{
 };
 use tokio::time::timeout;
 
-const SOON: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// The delay that the client may add to the cluster's election time.
-const AT_ONCE: Duration = Duration::from_millis(400);
+const FAILOVER_DELAY_MAX: Duration = Duration::from_millis(400);
 
 #[expect(clippy::disallowed_methods, reason = "tests of real time")]
 fn now() -> Instant {
@@ -31,9 +31,9 @@ fn record(number: usize) -> Record {
     Record::to("t").partition(0).value(number.to_string())
 }
 
-async fn resolved(deliveries: Vec<Delivery>) {
+async fn assert_delivered(deliveries: Vec<Delivery>) {
     for (number, delivery) in deliveries.into_iter().enumerate() {
-        let delivered = timeout(SOON, delivery).await.expect("every delivery resolves").unwrap();
+        let delivered = timeout(TIMEOUT, delivery).await.expect("every delivery resolves").unwrap();
         assert_eq!(delivered.offset, i64::try_from(number).unwrap());
     }
 }
@@ -53,7 +53,7 @@ async fn sends_stay_ordered_and_unique_across_leader_changes() {
         match number {
             // The leader crashes with up to five batches in flight, some of them appended.
             100 => {
-                brokers[1].next_faults(&[Fault::None, Fault::AppendAndCut]);
+                brokers[1].queue_faults(&[Fault::None, Fault::AppendAndDisconnect]);
                 brokers[0].kill();
                 brokers[1].move_leader("t", 0, 1);
             }
@@ -63,7 +63,7 @@ async fn sends_stay_ordered_and_unique_across_leader_changes() {
         }
         tokio::task::yield_now().await;
     }
-    resolved(deliveries).await;
+    assert_delivered(deliveries).await;
     assert_eq!(brokers[2].values("t", 0), texts(300));
     client.close().await;
 }
@@ -73,15 +73,15 @@ async fn routing_update_cancels_backoff() {
     let mut brokers = FakeBroker::cluster(3, &[("t", 1)]);
     let client = client(addresses(&brokers)).await;
     let producer = client.producer().build().await.unwrap();
-    resolved(vec![producer.send(record(0)).await.unwrap()]).await;
+    assert_delivered(vec![producer.send(record(0)).await.unwrap()]).await;
     brokers[0].kill();
     let delivery = producer.send(record(1)).await.unwrap();
     // Long enough for the backoff to grow.
     tokio::time::sleep(Duration::from_millis(1500)).await;
     let moved = now();
     brokers[1].move_leader("t", 0, 2);
-    assert_eq!(timeout(SOON, delivery).await.unwrap().unwrap().offset, 1);
-    assert!(moved.elapsed() < AT_ONCE, "{:?}", moved.elapsed());
+    assert_eq!(timeout(TIMEOUT, delivery).await.unwrap().unwrap().offset, 1);
+    assert!(moved.elapsed() < FAILOVER_DELAY_MAX, "{:?}", moved.elapsed());
     client.close().await;
 }
 
@@ -90,17 +90,17 @@ async fn leader_hint_is_followed_immediately() {
     let brokers = FakeBroker::cluster(2, &[("t", 1)]);
     let client = client(addresses(&brokers)).await;
     let producer = client.producer().build().await.unwrap();
-    resolved(vec![producer.send(record(0)).await.unwrap()]).await;
+    assert_delivered(vec![producer.send(record(0)).await.unwrap()]).await;
     let mut consumer = client.consumer().assign("t", [0]).from(StartAt::Beginning).build().await.unwrap();
-    assert_eq!(timeout(SOON, consumer.next_record()).await.unwrap().unwrap().unwrap().offset, 0);
+    assert_eq!(timeout(TIMEOUT, consumer.next_record()).await.unwrap().unwrap().unwrap().offset, 0);
     // The broker pushes no updates, so only the hint names the new leader.
-    brokers[0].memory.lock().tells_no_news = true;
+    brokers[0].state.lock().mute_watches = true;
     brokers[0].move_leader("t", 0, 1);
     let moved = now();
     let delivery = producer.send(record(1)).await.unwrap();
-    assert_eq!(timeout(SOON, delivery).await.unwrap().unwrap().offset, 1);
-    assert_eq!(timeout(SOON, consumer.next_record()).await.unwrap().unwrap().unwrap().offset, 1);
-    assert!(moved.elapsed() < AT_ONCE, "{:?}", moved.elapsed());
+    assert_eq!(timeout(TIMEOUT, delivery).await.unwrap().unwrap().offset, 1);
+    assert_eq!(timeout(TIMEOUT, consumer.next_record()).await.unwrap().unwrap().unwrap().offset, 1);
+    assert!(moved.elapsed() < FAILOVER_DELAY_MAX, "{:?}", moved.elapsed());
     client.close().await;
 }
 
@@ -109,14 +109,14 @@ async fn producer_leaves_silent_leader_after_leader_change() {
     let brokers = FakeBroker::cluster(3, &[("t", 1)]);
     let client = client(addresses(&brokers)).await;
     let producer = client.producer().build().await.unwrap();
-    resolved(vec![producer.send(record(0)).await.unwrap()]).await;
-    brokers[0].memory.lock().silent.insert(0);
+    assert_delivered(vec![producer.send(record(0)).await.unwrap()]).await;
+    brokers[0].state.lock().silent.insert(0);
     let delivery = producer.send(record(1)).await.unwrap();
     tokio::time::sleep(Duration::from_millis(50)).await;
     let moved = now();
     brokers[0].move_leader("t", 0, 1);
-    assert_eq!(timeout(SOON, delivery).await.unwrap().unwrap().offset, 1);
-    assert!(moved.elapsed() < AT_ONCE, "{:?}", moved.elapsed());
+    assert_eq!(timeout(TIMEOUT, delivery).await.unwrap().unwrap().offset, 1);
+    assert!(moved.elapsed() < FAILOVER_DELAY_MAX, "{:?}", moved.elapsed());
     assert_eq!(brokers[0].values("t", 0), texts(2));
     client.close().await;
 }
@@ -127,31 +127,31 @@ async fn silent_bootstrap_host_does_not_block_the_client() {
     // The kernel accepts connections, but nothing ever responds.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let silent = silent.local_addr().unwrap().to_string();
-    let begun = now();
+    let started = now();
     let client = client(format!("{silent},{}", addresses(&brokers))).await;
     let producer = client.producer().build().await.unwrap();
-    resolved(vec![producer.send(record(0)).await.unwrap()]).await;
-    assert!(begun.elapsed() < Duration::from_secs(2), "{:?}", begun.elapsed());
+    assert_delivered(vec![producer.send(record(0)).await.unwrap()]).await;
+    assert!(started.elapsed() < Duration::from_secs(2), "{:?}", started.elapsed());
     client.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connection_outlives_runtime_of_first_caller() {
-    async fn ask_the_leader(client: Client) {
+    async fn connect_to_leader(client: Client) {
         client.consumer().assign("t", [0]).build().await.unwrap();
     }
     let brokers = FakeBroker::cluster(2, &[("t", 1)]);
     brokers[0].move_leader("t", 0, 1);
     let client = client(brokers[0].address()).await;
-    let elsewhere = std::thread::spawn({
+    let thread = std::thread::spawn({
         let client = client.clone();
         move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-            runtime.block_on(ask_the_leader(client));
+            runtime.block_on(connect_to_leader(client));
         }
     });
-    tokio::task::block_in_place(|| elsewhere.join()).unwrap();
-    ask_the_leader(client.clone()).await;
+    tokio::task::block_in_place(|| thread.join()).unwrap();
+    connect_to_leader(client.clone()).await;
     client.close().await;
 }
 
@@ -171,7 +171,7 @@ async fn consumer_resumes_at_new_leader() {
             }
         }
         drop(producer.send(record(number)).await.unwrap());
-        let next = timeout(SOON, consumer.next_record()).await.expect("records arrive");
+        let next = timeout(TIMEOUT, consumer.next_record()).await.expect("records arrive");
         assert_eq!(next.unwrap().unwrap().offset, i64::try_from(number).unwrap());
     }
     client.close().await;
@@ -182,19 +182,19 @@ async fn consumer_reads_in_its_rack_and_falls_back_to_leader() {
     let brokers = FakeBroker::cluster(3, &[("t", 1)]);
     let client = client(addresses(&brokers)).await;
     let producer = client.producer().build().await.unwrap();
-    resolved(vec![producer.send(record(0)).await.unwrap()]).await;
+    assert_delivered(vec![producer.send(record(0)).await.unwrap()]).await;
     let consumer = client.consumer().assign("t", [0]).from(StartAt::Beginning).rack("rack-2");
     let mut consumer = consumer.build().await.unwrap();
-    assert_eq!(timeout(SOON, consumer.next_record()).await.unwrap().unwrap().unwrap().offset, 0);
-    let served = brokers[0].memory.lock().served.clone();
+    assert_eq!(timeout(TIMEOUT, consumer.next_record()).await.unwrap().unwrap().unwrap().offset, 0);
+    let served = brokers[0].state.lock().served.clone();
     assert!(served.contains_key(&2), "{served:?}");
     // The follower stops serving the partition.
-    brokers[0].memory.lock().fetch_fault = Some(cairn_proto::v1::FetchResponse {
+    brokers[0].state.lock().fetch_fault = Some(cairn_proto::v1::FetchResponse {
         error: ErrorCode::NotLeader.into(),
         ..cairn_proto::v1::FetchResponse::default()
     });
     drop(producer.send(record(1)).await.unwrap());
-    assert_eq!(timeout(SOON, consumer.next_record()).await.unwrap().unwrap().unwrap().offset, 1);
+    assert_eq!(timeout(TIMEOUT, consumer.next_record()).await.unwrap().unwrap().unwrap().offset, 1);
     client.close().await;
 }
 
@@ -204,16 +204,16 @@ async fn stale_image_does_not_remove_a_topic() {
     let client = client(addresses(&brokers)).await;
     let producer = client.producer().build().await.unwrap();
     assert!(producer.send(record(0)).await.is_err(), "there is no such topic yet");
-    let go_on = brokers[0].hold_watches();
+    let release = brokers[0].hold_watches();
     let other = async {
         client.consumer().assign("other", [0]).build().await.unwrap();
     };
     let meanwhile = async {
-        while brokers[0].memory.lock().late_watches == 0 {
+        while brokers[0].state.lock().delayed_watches == 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        let somebody = Client::connect(brokers[0].address()).await.unwrap();
-        somebody.admin().create_topic(cairn_client::NewTopic::named("t")).await.unwrap();
+        let other_client = Client::connect(brokers[0].address()).await.unwrap();
+        other_client.admin().create_topic(cairn_client::NewTopic::named("t")).await.unwrap();
         // The existing watch reports the new topic.
         let first = loop {
             match producer.try_send(record(0)) {
@@ -222,11 +222,11 @@ async fn stale_image_does_not_remove_a_topic() {
             }
         };
         assert_eq!(first.await.unwrap().offset, 0);
-        go_on();
+        release();
     };
-    timeout(SOON, Box::pin(async { tokio::join!(other, meanwhile) })).await.unwrap();
+    timeout(TIMEOUT, Box::pin(async { tokio::join!(other, meanwhile) })).await.unwrap();
     let second = producer.send(record(1)).await.unwrap();
-    assert_eq!(timeout(SOON, second).await.unwrap().unwrap().offset, 1);
+    assert_eq!(timeout(TIMEOUT, second).await.unwrap().unwrap().offset, 1);
     assert_eq!(brokers[0].values("t", 0), texts(2));
     client.close().await;
 }

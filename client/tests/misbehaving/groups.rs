@@ -1,6 +1,6 @@
 //! Tests group consumers and group administration against a coordinator with injected faults.
 
-use crate::fake::{Deed, FakeBroker};
+use crate::fake::{FakeBroker, MemberAction};
 use cairn_client::{
     Client, GroupConsumer, GroupDescription, GroupError, GroupEvent, GroupKind, GroupOffset, GroupSummary,
     Record,
@@ -8,7 +8,7 @@ use cairn_client::{
 use std::{pin::pin, time::Duration};
 use tokio::{sync::watch, time::timeout};
 
-const SOON: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn client(broker: &FakeBroker) -> Client {
     Client::builder(broker.address()).request_timeout(Duration::from_secs(5)).build().await.unwrap()
@@ -17,20 +17,20 @@ async fn client(broker: &FakeBroker) -> Client {
 async fn send(client: &Client, topic: &str, partition: u32) {
     let producer = client.producer().build().await.unwrap();
     let delivery = producer.send(Record::to(topic).partition(partition).value("v")).await.unwrap();
-    timeout(SOON, delivery).await.unwrap().unwrap();
+    timeout(TIMEOUT, delivery).await.unwrap().unwrap();
 }
 
 async fn next(member: &mut GroupConsumer) -> (String, u32, i64) {
-    let record = timeout(SOON, member.next_record()).await.expect("records arrive").unwrap().unwrap();
+    let record = timeout(TIMEOUT, member.next_record()).await.expect("records arrive").unwrap().unwrap();
     (record.topic.to_string(), record.partition, record.offset)
 }
 
 async fn next_event(member: &mut GroupConsumer) -> GroupEvent {
-    timeout(SOON, member.next_event()).await.expect("an event arrives").unwrap().unwrap()
+    timeout(TIMEOUT, member.next_event()).await.expect("an event arrives").unwrap().unwrap()
 }
 
 /// Polls briefly for the next event, as an application's loop does.
-async fn come_back(member: &mut GroupConsumer) -> Option<GroupEvent> {
+async fn poll_briefly(member: &mut GroupConsumer) -> Option<GroupEvent> {
     let event = timeout(Duration::from_millis(5), member.next_event()).await.ok().flatten();
     event.map(Result::unwrap)
 }
@@ -38,35 +38,35 @@ async fn come_back(member: &mut GroupConsumer) -> Option<GroupEvent> {
 /// Holds all commits until the returned sender is set to true.
 fn hold_commits(broker: &FakeBroker) -> watch::Sender<bool> {
     let open = watch::Sender::new(false);
-    broker.memory.lock().groups.commits_open = Some(open.subscribe());
+    broker.state.lock().groups.commits_open = Some(open.subscribe());
     open
 }
 
 /// Asserts that the member confirms epoch 2, which revokes a partition, only after the held commit completes.
-async fn gives_up_after_the_commit(
+async fn assert_release_after_commit(
     broker: &FakeBroker,
     member: &mut GroupConsumer,
     commits_open: &watch::Sender<bool>,
 ) {
     for _ in 0..40 {
-        assert_eq!(come_back(member).await, None);
-        assert!(!has_done(broker, &Deed::Confirmed(2)), "the commit is still in flight");
+        assert_eq!(poll_briefly(member).await, None);
+        assert!(!has_action(broker, &MemberAction::Confirmed(2)), "the commit is still in flight");
     }
     commits_open.send_replace(true);
-    until(|| has_done(broker, &Deed::Confirmed(2))).await;
+    wait_until(|| has_action(broker, &MemberAction::Confirmed(2))).await;
 }
 
-async fn until(is_so: impl Fn() -> bool) {
-    let waited = timeout(SOON, async {
-        while !is_so() {
+async fn wait_until(condition: impl Fn() -> bool) {
+    let waited = timeout(TIMEOUT, async {
+        while !condition() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     });
     waited.await.expect("the condition becomes true");
 }
 
-fn has_done(broker: &FakeBroker, deed: &Deed) -> bool {
-    broker.memory.lock().groups.deeds.contains(deed)
+fn has_action(broker: &FakeBroker, action: &MemberAction) -> bool {
+    broker.state.lock().groups.actions.contains(action)
 }
 
 #[tokio::test]
@@ -77,7 +77,7 @@ async fn leaderless_partition_does_not_block_other_partitions() {
         send(&client, topic, partition).await;
     }
     broker.set_leaderless("a", 0, true);
-    broker.share(&[("a", &[0, 1]), ("b", &[0])]);
+    broker.assign(&[("a", &[0, 1]), ("b", &[0])]);
     let mut member = client.consumer().group("g").topics(["a", "b"]).build().await.unwrap();
     let mut read = [next(&mut member).await, next(&mut member).await];
     read.sort();
@@ -112,8 +112,8 @@ async fn lag_is_reported_for_partitions_with_a_leader() {
     let offsets = vec![offset(0), offset(1)];
     let group = GroupDescription { summary, coordinator: 0, members: Vec::new(), offsets };
     let lags = client.admin().group_lag(&group).await.unwrap();
-    let told: Vec<_> = lags.iter().map(|lag| (lag.start, lag.end, lag.records)).collect();
-    assert_eq!(told, [(-1, -1, None), (0, 1, Some(1))]);
+    let actual: Vec<_> = lags.iter().map(|lag| (lag.start, lag.end, lag.records)).collect();
+    assert_eq!(actual, [(-1, -1, None), (0, 1, Some(1))]);
 }
 
 #[tokio::test]
@@ -121,23 +121,23 @@ async fn member_dropped_with_its_client_leaves_the_group() {
     let broker = FakeBroker::start(&[("a", 1)]);
     let client = client(&broker).await;
     send(&client, "a", 0).await;
-    broker.share(&[("a", &[0])]);
+    broker.assign(&[("a", &[0])]);
     let mut member = client.consumer().group("g").topics(["a"]).build().await.unwrap();
     next(&mut member).await;
     drop(client);
     drop(member);
-    until(|| has_done(&broker, &Deed::Left)).await;
+    wait_until(|| has_action(&broker, &MemberAction::Left)).await;
 }
 
 #[tokio::test]
 async fn delete_group_succeeds_after_lost_or_unclear_response() {
     let broker = FakeBroker::start(&[]);
     let client = client(&broker).await;
-    for (lost, unclear) in [(1, 0), (0, 1)] {
+    for (lost, ambiguous) in [(1, 0), (0, 1)] {
         {
-            let groups = &mut broker.memory.lock().groups;
+            let groups = &mut broker.state.lock().groups;
             groups.names.insert("g".to_owned());
-            (groups.lost_deletions, groups.unclear_deletions) = (lost, unclear);
+            (groups.lost_deletions, groups.ambiguous_deletions) = (lost, ambiguous);
         }
         client.admin().delete_group("g").await.unwrap();
         let missing = client.admin().delete_group("g").await.unwrap_err();
@@ -149,22 +149,22 @@ async fn delete_group_succeeds_after_lost_or_unclear_response() {
 async fn revoked_partition_is_released_after_auto_commit_completes() {
     let broker = FakeBroker::start(&[("a", 2)]);
     let client = client(&broker).await;
-    broker.share(&[("a", &[0, 1])]);
+    broker.assign(&[("a", &[0, 1])]);
     let builder = client.consumer().group("g").topics(["a"]).auto_commit(Duration::from_millis(20));
     let mut member = builder.build().await.unwrap();
-    let committed = || broker.memory.lock().groups.committed.get(&("a".to_owned(), 1)).copied();
+    let committed = || broker.state.lock().groups.committed.get(&("a".to_owned(), 1)).copied();
     while committed() != Some(0) {
-        come_back(&mut member).await;
+        poll_briefly(&mut member).await;
     }
     let commits_open = hold_commits(&broker);
-    let commits = broker.memory.lock().groups.commits;
+    let commits = broker.state.lock().groups.commits;
     send(&client, "a", 1).await;
-    while broker.memory.lock().groups.commits == commits {
-        come_back(&mut member).await;
+    while broker.state.lock().groups.commits == commits {
+        poll_briefly(&mut member).await;
     }
-    broker.share(&[("a", &[0])]);
+    broker.assign(&[("a", &[0])]);
     assert!(matches!(next_event(&mut member).await, GroupEvent::Revoked(_)));
-    gives_up_after_the_commit(&broker, &mut member, &commits_open).await;
+    assert_release_after_commit(&broker, &mut member, &commits_open).await;
     assert_eq!(committed(), Some(1));
 }
 
@@ -172,24 +172,24 @@ async fn revoked_partition_is_released_after_auto_commit_completes() {
 async fn revoked_partition_is_released_after_manual_commit_completes() {
     let broker = FakeBroker::start(&[("a", 2)]);
     let client = client(&broker).await;
-    broker.share(&[("a", &[0, 1])]);
+    broker.assign(&[("a", &[0, 1])]);
     let mut member = client.consumer().group("g").topics(["a"]).manual_commit().build().await.unwrap();
     while member.assignment().len() < 2 {
         next_event(&mut member).await;
     }
     let commits_open = hold_commits(&broker);
-    broker.share(&[("a", &[0])]);
+    broker.assign(&[("a", &[0])]);
     assert!(matches!(next_event(&mut member).await, GroupEvent::Revoked(_)));
     drop(member.commit());
-    gives_up_after_the_commit(&broker, &mut member, &commits_open).await;
-    assert_eq!(broker.memory.lock().groups.committed.len(), 2);
+    assert_release_after_commit(&broker, &mut member, &commits_open).await;
+    assert_eq!(broker.state.lock().groups.committed.len(), 2);
 }
 
 #[tokio::test]
 async fn static_member_close_waits_for_manual_commit() {
     let broker = FakeBroker::start(&[("a", 1)]);
     let client = client(&broker).await;
-    broker.share(&[("a", &[0])]);
+    broker.assign(&[("a", &[0])]);
     let builder = client.consumer().group("g").topics(["a"]).manual_commit().instance_id("i");
     let mut member = builder.build().await.unwrap();
     assert!(matches!(next_event(&mut member).await, GroupEvent::Assigned(_)));
@@ -198,8 +198,8 @@ async fn static_member_close_waits_for_manual_commit() {
     let mut end = pin!(member.close());
     assert!(timeout(Duration::from_millis(50), end.as_mut()).await.is_err(), "the commit is still in flight");
     commits_open.send_replace(true);
-    timeout(SOON, end).await.unwrap().unwrap();
-    assert_eq!(broker.memory.lock().groups.committed.len(), 1);
+    timeout(TIMEOUT, end).await.unwrap().unwrap();
+    assert_eq!(broker.state.lock().groups.committed.len(), 1);
 }
 
 #[tokio::test]
@@ -211,11 +211,11 @@ async fn auto_commit_runs_while_buffered_records_are_processed() {
     for _ in 0..RECORDS {
         drop(producer.send(Record::to("a").value("v")).await.unwrap());
     }
-    producer.close(SOON).await.unwrap();
-    broker.share(&[("a", &[0])]);
+    producer.close(TIMEOUT).await.unwrap();
+    broker.assign(&[("a", &[0])]);
     let builder = client.consumer().group("g").topics(["a"]).auto_commit(Duration::from_millis(20));
     let mut member = builder.build().await.unwrap();
-    let committed = || broker.memory.lock().groups.committed.get(&("a".to_owned(), 0)).copied();
+    let committed = || broker.state.lock().groups.committed.get(&("a".to_owned(), 0)).copied();
     let mut handled = 0;
     while committed().unwrap_or(0) == 0 {
         assert!(handled < RECORDS, "no commit happened before all records were processed");
@@ -230,13 +230,13 @@ async fn large_assignment_is_committed_in_several_requests() {
     let broker = FakeBroker::start(&[("a", 1_100)]);
     let client = client(&broker).await;
     let partitions: Vec<u32> = (0..1_100).collect();
-    broker.share(&[("a", &partitions)]);
+    broker.assign(&[("a", &partitions)]);
     let mut member = client.consumer().group("g").topics(["a"]).manual_commit().build().await.unwrap();
     while member.assignment().len() < partitions.len() {
         next_event(&mut member).await;
     }
-    timeout(SOON, member.commit()).await.unwrap().unwrap();
-    assert_eq!(broker.memory.lock().groups.committed.len(), partitions.len());
+    timeout(TIMEOUT, member.commit()).await.unwrap().unwrap();
+    assert_eq!(broker.state.lock().groups.committed.len(), partitions.len());
 }
 
 #[tokio::test]
@@ -244,8 +244,8 @@ async fn coordinator_without_address_is_looked_up_again() {
     let broker = FakeBroker::start(&[("a", 1)]);
     let client = client(&broker).await;
     send(&client, "a", 0).await;
-    broker.share(&[("a", &[0])]);
-    broker.memory.lock().groups.addresses.extend([String::new(), String::new()]);
+    broker.assign(&[("a", &[0])]);
+    broker.state.lock().groups.addresses.extend([String::new(), String::new()]);
     let mut member = client.consumer().group("g").topics(["a"]).build().await.unwrap();
     next(&mut member).await;
 }

@@ -7,7 +7,7 @@ use cairn_proto::v1::ErrorCode;
 use std::time::Duration;
 use tokio::time::timeout;
 
-const SOON: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn client(broker: &FakeBroker) -> Client {
     Client::builder(broker.address()).request_timeout(Duration::from_secs(5)).build().await.unwrap()
@@ -22,16 +22,16 @@ fn texts(count: usize) -> Vec<String> {
 }
 
 /// Sends one record in its own batch, so that each fault affects a single record.
-async fn single(producer: &Producer, number: usize) -> Delivery {
+async fn send_one(producer: &Producer, number: usize) -> Delivery {
     let delivery = producer.send(record(number)).await.unwrap();
     tokio::task::yield_now().await;
     delivery
 }
 
-async fn all(deliveries: Vec<Delivery>) -> Vec<Result<Delivered, ProduceError>> {
+async fn await_all(deliveries: Vec<Delivery>) -> Vec<Result<Delivered, ProduceError>> {
     let mut results = Vec::new();
     for delivery in deliveries {
-        results.push(timeout(SOON, delivery).await.expect("every delivery resolves"));
+        results.push(timeout(TIMEOUT, delivery).await.expect("every delivery resolves"));
     }
     results
 }
@@ -47,13 +47,13 @@ async fn records_are_appended_in_order_and_report_their_offsets() {
         for number in 0..1_000 {
             deliveries.push(producer.send(record(number)).await.unwrap());
         }
-        for (number, result) in all(deliveries).await.into_iter().enumerate() {
+        for (number, result) in await_all(deliveries).await.into_iter().enumerate() {
             let delivered = result.unwrap();
             assert_eq!(delivered.offset, i64::try_from(before + number).unwrap());
             assert_eq!((&*delivered.topic, delivered.partition), ("t", 0));
         }
         assert_eq!(broker.values("t", 0)[before..], texts(1_000));
-        producer.close(SOON).await.unwrap();
+        producer.close(TIMEOUT).await.unwrap();
     }
     client.close().await;
 }
@@ -63,25 +63,25 @@ async fn transient_faults_cause_no_loss_duplicates_or_reordering() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = client(&broker).await;
     let producer = client.producer().batch_bytes(1).build().await.unwrap();
-    broker.next_faults(&[
+    broker.queue_faults(&[
         Fault::None,
-        Fault::Refuse(ErrorCode::NotEnoughReplicas),
+        Fault::Reject(ErrorCode::NotEnoughReplicas),
         Fault::None,
-        Fault::AppendAndCut,
-        Fault::AppendAndSay(ErrorCode::OutcomeUnknown),
-        Fault::Cut,
-        Fault::Refuse(ErrorCode::StorageFull),
-        Fault::AppendAndSay(ErrorCode::NotEnoughReplicasAfterAppend),
-        Fault::Refuse(ErrorCode::NotLeader),
+        Fault::AppendAndDisconnect,
+        Fault::AppendAndFail(ErrorCode::OutcomeUnknown),
+        Fault::Disconnect,
+        Fault::Reject(ErrorCode::StorageFull),
+        Fault::AppendAndFail(ErrorCode::NotEnoughReplicasAfterAppend),
+        Fault::Reject(ErrorCode::NotLeader),
         Fault::None,
-        Fault::AppendAndCut,
+        Fault::AppendAndDisconnect,
     ]);
     let mut deliveries = Vec::new();
     for number in 0..200 {
-        deliveries.push(single(&producer, number).await);
+        deliveries.push(send_one(&producer, number).await);
         tokio::time::sleep(Duration::from_micros(300)).await;
     }
-    for (number, result) in all(deliveries).await.into_iter().enumerate() {
+    for (number, result) in await_all(deliveries).await.into_iter().enumerate() {
         assert_eq!(
             result.unwrap().offset,
             i64::try_from(number).unwrap(),
@@ -106,7 +106,7 @@ async fn broker_restart_causes_no_errors() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
-    for (number, result) in all(deliveries).await.into_iter().enumerate() {
+    for (number, result) in await_all(deliveries).await.into_iter().enumerate() {
         assert_eq!(result.unwrap().offset, i64::try_from(number).unwrap());
     }
     assert_eq!(broker.values("t", 0), texts(3_000));
@@ -118,28 +118,28 @@ async fn delivery_timeout_reports_sent_as_unknown_and_unsent_as_not_appended() {
     let client = client(&broker).await;
     let options = client.producer().batch_bytes(1).delivery_timeout(Duration::from_millis(300));
     let producer = options.build().await.unwrap();
-    single(&producer, 0).await.await.unwrap();
-    broker.standing_fault(Some(Fault::Swallow));
+    send_one(&producer, 0).await.await.unwrap();
+    broker.set_persistent_fault(Some(Fault::Ignore));
     let mut deliveries = Vec::new();
     for number in 1..20 {
-        deliveries.push(single(&producer, number).await);
+        deliveries.push(send_one(&producer, number).await);
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
-    let results = all(deliveries).await;
+    let results = await_all(deliveries).await;
     let is_unknown = |result: &Result<_, _>| matches!(result, Err(ProduceError::OutcomeUnknown { .. }));
     assert!(results[..5].iter().all(is_unknown), "five batches were in flight: {results:?}");
     // The other batches are sent as these expire, or are never sent.
     let unknown = results.iter().filter(|result| is_unknown(result)).count();
     assert!(unknown >= broker.requests() - 1, "every batch that the broker saw is unknown: {results:?}");
-    for late in results.iter().filter(|result| !is_unknown(result)) {
+    for timed_out in results.iter().filter(|result| !is_unknown(result)) {
         assert!(
-            matches!(late, Err(error @ ProduceError::TimedOut { .. }) if error.nothing_appended()),
-            "{late:?}"
+            matches!(timed_out, Err(error @ ProduceError::TimedOut { .. }) if error.nothing_appended()),
+            "{timed_out:?}"
         );
     }
     // The unused sequences leave no gap, because a new epoch starts at 0.
-    broker.standing_fault(None);
-    assert_eq!(timeout(SOON, single(&producer, 99).await).await.unwrap().unwrap().offset, 1);
+    broker.set_persistent_fault(None);
+    assert_eq!(timeout(TIMEOUT, send_one(&producer, 99).await).await.unwrap().unwrap().offset, 1);
     assert_eq!(broker.values("t", 0), ["0", "99"]);
 }
 
@@ -153,11 +153,11 @@ async fn unsent_record_times_out_as_not_appended() {
     broker.kill();
     // Wait for the client to notice.
     tokio::time::sleep(Duration::from_millis(200)).await;
-    let late = timeout(SOON, producer.send(record(1)).await.unwrap()).await.unwrap().unwrap_err();
-    assert!(matches!(late, ProduceError::TimedOut { .. }) && late.retryable(), "{late}");
-    assert!(late.to_string().contains("not appended"), "{late}");
+    let timed_out = timeout(TIMEOUT, producer.send(record(1)).await.unwrap()).await.unwrap().unwrap_err();
+    assert!(matches!(timed_out, ProduceError::TimedOut { .. }) && timed_out.retryable(), "{timed_out}");
+    assert!(timed_out.to_string().contains("not appended"), "{timed_out}");
     broker.restart();
-    assert_eq!(timeout(SOON, producer.send(record(2)).await.unwrap()).await.unwrap().unwrap().offset, 1);
+    assert_eq!(timeout(TIMEOUT, producer.send(record(2)).await.unwrap()).await.unwrap().unwrap().offset, 1);
 }
 
 #[tokio::test]
@@ -165,13 +165,13 @@ async fn permanently_rejected_batch_does_not_fail_later_batches() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = client(&broker).await;
     let producer = client.producer().batch_bytes(1).build().await.unwrap();
-    broker.next_faults(&[Fault::None, Fault::Refuse(ErrorCode::InvalidTimestamp)]);
+    broker.queue_faults(&[Fault::None, Fault::Reject(ErrorCode::InvalidTimestamp)]);
     let mut deliveries = Vec::new();
     for number in 0..6 {
-        deliveries.push(single(&producer, number).await);
+        deliveries.push(send_one(&producer, number).await);
         tokio::time::sleep(Duration::from_micros(300)).await;
     }
-    let results = all(deliveries).await;
+    let results = await_all(deliveries).await;
     assert!(matches!(&results[1], Err(ProduceError::InvalidRecord { .. })), "{results:?}");
     assert_eq!(results.iter().filter(|result| result.is_ok()).count(), 5, "{results:?}");
     assert_eq!(broker.values("t", 0), ["0", "2", "3", "4", "5"]);
@@ -181,7 +181,7 @@ async fn permanently_rejected_batch_does_not_fail_later_batches() {
 async fn invalid_record_does_not_fail_rest_of_its_batch() {
     for is_idempotent in [true, false] {
         let broker = FakeBroker::start(&[("t", 1)]);
-        broker.memory.lock().keys_required = true;
+        broker.state.lock().keys_required = true;
         let client = client(&broker).await;
         let options = client.producer().linger(Duration::from_secs(60)).idempotent(is_idempotent);
         let producer = options.build().await.unwrap();
@@ -191,9 +191,9 @@ async fn invalid_record_does_not_fail_rest_of_its_batch() {
             deliveries.push(producer.send(record).await.unwrap());
         }
         // All records stay in one batch until the flush.
-        timeout(SOON, producer.flush()).await.unwrap();
+        timeout(TIMEOUT, producer.flush()).await.unwrap();
         let mut next_offset = 0;
-        for (number, result) in all(deliveries).await.into_iter().enumerate() {
+        for (number, result) in await_all(deliveries).await.into_iter().enumerate() {
             if number % 10 == 3 {
                 assert!(matches!(result, Err(ProduceError::InvalidRecord { .. })), "{number}: {result:?}");
             } else {
@@ -211,7 +211,7 @@ async fn invalid_record_does_not_fail_rest_of_its_batch() {
 async fn dropping_producer_resolves_all_deliveries() {
     let broker = FakeBroker::start(&[("t", 1), ("never", 1)]);
     let client = client(&broker).await;
-    broker.standing_fault(Some(Fault::Swallow));
+    broker.set_persistent_fault(Some(Fault::Ignore));
     let producer = client.producer().linger(Duration::from_secs(60)).build().await.unwrap();
     let unsent = producer.send(record(1)).await.unwrap();
     let other = client.producer().batch_bytes(1).build().await.unwrap();
@@ -220,8 +220,8 @@ async fn dropping_producer_resolves_all_deliveries() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     drop((producer, other));
-    assert_eq!(timeout(SOON, unsent).await.unwrap(), Err(ProduceError::Closed));
-    let sent = timeout(SOON, sent).await.unwrap();
+    assert_eq!(timeout(TIMEOUT, unsent).await.unwrap(), Err(ProduceError::Closed));
+    let sent = timeout(TIMEOUT, sent).await.unwrap();
     assert!(matches!(sent, Err(ProduceError::OutcomeUnknown { .. })), "{sent:?}");
     assert!(broker.values("t", 0).is_empty());
 }
@@ -232,16 +232,16 @@ async fn close_waits_until_deadline_and_rejects_later_sends() {
     let client = client(&broker).await;
     let producer = client.producer().linger(Duration::from_secs(60)).build().await.unwrap();
     let delivery = producer.send(record(1)).await.unwrap();
-    producer.close(SOON).await.unwrap();
+    producer.close(TIMEOUT).await.unwrap();
     assert_eq!(timeout(Duration::ZERO, delivery).await.expect("resolved by close").unwrap().offset, 0);
     assert_eq!(producer.send(record(2)).await.unwrap_err(), ProduceError::Closed);
     assert_eq!(producer.try_send(record(2)).unwrap_err(), ProduceError::Closed);
 
-    broker.standing_fault(Some(Fault::Swallow));
+    broker.set_persistent_fault(Some(Fault::Ignore));
     let producer = client.producer().build().await.unwrap();
     let delivery = producer.send(record(3)).await.unwrap();
-    let late = producer.close(Duration::from_millis(50)).await;
-    assert!(matches!(late, Err(ProduceError::TimedOut { .. })), "{late:?}");
+    let timed_out = producer.close(Duration::from_millis(50)).await;
+    assert!(matches!(timed_out, Err(ProduceError::TimedOut { .. })), "{timed_out:?}");
     assert!(timeout(Duration::ZERO, delivery).await.expect("resolved by close").is_err());
 }
 
@@ -250,15 +250,15 @@ async fn full_buffer_blocks_send_and_fails_try_send() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = client(&broker).await;
     let producer = client.producer().buffer_bytes(1_000).build().await.unwrap();
-    broker.standing_fault(Some(Fault::Refuse(ErrorCode::StorageFull)));
+    broker.set_persistent_fault(Some(Fault::Reject(ErrorCode::StorageFull)));
     let large = || Record::to("t").value(vec![b'x'; 600]);
     let first = producer.send(large()).await.unwrap();
     assert!(
         matches!(producer.try_send(large()), Err(error @ ProduceError::BufferFull { .. }) if error.retryable())
     );
     assert!(timeout(Duration::from_millis(50), producer.send(large())).await.is_err(), "send waits");
-    broker.standing_fault(None);
-    let second = timeout(SOON, producer.send(large())).await.unwrap().unwrap();
+    broker.set_persistent_fault(None);
+    let second = timeout(TIMEOUT, producer.send(large())).await.unwrap().unwrap();
     assert_eq!((first.await.unwrap().offset, second.await.unwrap().offset), (0, 1));
     let error = producer.send(Record::to("t").value(vec![0; 1_001])).await.unwrap_err();
     assert!(error.to_string().contains("buffer_bytes = 1000"), "{error}");
@@ -272,7 +272,7 @@ async fn invalid_sends_fail_immediately_with_a_reason() {
     assert!(options.to_string().contains("idempotent(false)"), "{options}");
 
     let producer = client.producer().build().await.unwrap();
-    let missing = timeout(SOON, producer.send(Record::to("nowhere"))).await.unwrap().unwrap_err();
+    let missing = timeout(TIMEOUT, producer.send(Record::to("nowhere"))).await.unwrap().unwrap_err();
     assert_eq!(missing, ProduceError::UnknownTopic { topic: "nowhere".to_owned() });
     let partition = producer.send(Record::to("t").partition(2)).await.unwrap_err();
     assert!(matches!(partition, ProduceError::UnknownPartition { partitions: 2, .. }), "{partition}");
@@ -282,13 +282,14 @@ async fn invalid_sends_fail_immediately_with_a_reason() {
     assert!(large.to_string().contains("max.message.bytes = 1048576"), "{large}");
     // A topic that is created after a failed lookup is found.
     client.admin().create_topic(cairn_client::NewTopic::named("nowhere")).await.unwrap();
-    let delivery = timeout(SOON, producer.send(Record::to("nowhere").value("here"))).await.unwrap().unwrap();
+    let delivery =
+        timeout(TIMEOUT, producer.send(Record::to("nowhere").value("here"))).await.unwrap().unwrap();
     assert_eq!(delivery.await.unwrap().offset, 0);
     // Deleting a topic fails its pending records.
-    broker.standing_fault(Some(Fault::Refuse(ErrorCode::UnknownTopicOrPartition)));
+    broker.set_persistent_fault(Some(Fault::Reject(ErrorCode::UnknownTopicOrPartition)));
     let delivery = producer.send(Record::to("nowhere").value("gone")).await.unwrap();
     client.admin().delete_topic("nowhere").await.unwrap();
-    let gone = timeout(SOON, delivery).await.unwrap().unwrap_err();
+    let gone = timeout(TIMEOUT, delivery).await.unwrap().unwrap_err();
     // The outcome is unknown if a retry was in flight.
     assert!(
         matches!(gone, ProduceError::UnknownTopic { .. } | ProduceError::OutcomeUnknown { .. }),
@@ -303,11 +304,11 @@ async fn record_too_large_after_compression_is_not_sent() {
     let producer = client.producer().compression(Compression::Lz4).build().await.unwrap();
     let noise: Vec<u8> = std::iter::repeat_with(rand::random::<u8>).take(2 << 20).collect();
     let large = producer.send(Record::to("t").value(noise)).await.unwrap();
-    let refused = timeout(SOON, large).await.unwrap().unwrap_err();
-    assert!(matches!(refused, ProduceError::RecordTooLarge { limit_bytes: 1_048_576, .. }), "{refused}");
+    let rejected = timeout(TIMEOUT, large).await.unwrap().unwrap_err();
+    assert!(matches!(rejected, ProduceError::RecordTooLarge { limit_bytes: 1_048_576, .. }), "{rejected}");
     let small = producer.send(Record::to("t").value(vec![0; 2 << 20])).await.unwrap();
     assert_eq!(
-        timeout(SOON, small).await.unwrap().unwrap().offset,
+        timeout(TIMEOUT, small).await.unwrap().unwrap().offset,
         0,
         "this record compresses below the limit"
     );
@@ -319,14 +320,14 @@ async fn try_send_eventually_reports_unknown_topic() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = client(&broker).await;
     let producer = client.producer().build().await.unwrap();
-    let decided = async |topic: &'static str| loop {
+    let try_send = async |topic: &'static str| loop {
         match producer.try_send(Record::to(topic)) {
             Err(ProduceError::RoutingUnknown { .. }) => tokio::time::sleep(Duration::from_millis(5)).await,
-            decided => return decided,
+            result => return result,
         }
     };
-    assert!(timeout(SOON, decided("t")).await.unwrap().is_ok());
-    let missing = timeout(SOON, decided("later")).await.expect("the lookup completes").unwrap_err();
+    assert!(timeout(TIMEOUT, try_send("t")).await.unwrap().is_ok());
+    let missing = timeout(TIMEOUT, try_send("later")).await.expect("the lookup completes").unwrap_err();
     assert_eq!(missing, ProduceError::UnknownTopic { topic: "later".to_owned() });
     client.admin().create_topic(cairn_client::NewTopic::named("later")).await.unwrap();
     producer.try_send(Record::to("later")).unwrap().await.unwrap();
@@ -339,8 +340,8 @@ async fn weaker_acknowledgements_work_without_idempotence() {
     for (acks, offset) in [(Acks::Leader, 0), (Acks::None, -1)] {
         let producer = client.producer().acks(acks).idempotent(false).build().await.unwrap();
         let delivery = producer.send(record(0)).await.unwrap();
-        assert_eq!(timeout(SOON, delivery).await.unwrap().unwrap().offset, offset);
-        producer.close(SOON).await.unwrap();
+        assert_eq!(timeout(TIMEOUT, delivery).await.unwrap().unwrap().offset, offset);
+        producer.close(TIMEOUT).await.unwrap();
     }
     assert_eq!(
         broker.values("t", 0).len(),
@@ -353,13 +354,13 @@ async fn weaker_acknowledgements_work_without_idempotence() {
 async fn client_close_stops_its_producers() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = client(&broker).await;
-    broker.standing_fault(Some(Fault::Swallow));
+    broker.set_persistent_fault(Some(Fault::Ignore));
     let producer = client.producer().build().await.unwrap();
     let pending = producer.send(record(0)).await.unwrap();
-    timeout(SOON, client.close()).await.expect("close waits for its own tasks only");
-    assert!(timeout(SOON, pending).await.unwrap().is_err());
-    let refused = timeout(SOON, producer.send(record(1))).await.unwrap().unwrap_err();
-    assert_eq!(refused, ProduceError::Closed);
+    timeout(TIMEOUT, client.close()).await.expect("close waits for its own tasks only");
+    assert!(timeout(TIMEOUT, pending).await.unwrap().is_err());
+    let rejected = timeout(TIMEOUT, producer.send(record(1))).await.unwrap().unwrap_err();
+    assert_eq!(rejected, ProduceError::Closed);
 }
 
 #[tokio::test]
@@ -376,15 +377,15 @@ async fn key_always_maps_to_same_partition() {
 #[tokio::test]
 async fn client_handles_more_topics_than_the_watch_limit() {
     let broker = FakeBroker::start(&[("t", 1)]);
-    broker.memory.lock().watch_topics_max = Some(5);
+    broker.state.lock().watch_topics_max = Some(5);
     let client = client(&broker).await;
     let producer = client.producer().build().await.unwrap();
     for number in 0..8 {
         let topic = format!("nowhere-{number}");
-        let missing = timeout(SOON, producer.send(Record::to(topic.as_str()))).await.unwrap().unwrap_err();
+        let missing = timeout(TIMEOUT, producer.send(Record::to(topic.as_str()))).await.unwrap().unwrap_err();
         assert_eq!(missing, ProduceError::UnknownTopic { topic });
     }
-    assert_eq!(timeout(SOON, producer.send(record(0))).await.unwrap().unwrap().await.unwrap().offset, 0);
+    assert_eq!(timeout(TIMEOUT, producer.send(record(0))).await.unwrap().unwrap().await.unwrap().offset, 0);
     // The client still sees topics being created and deleted.
     client.admin().create_topic(cairn_client::NewTopic::named("nowhere-7")).await.unwrap();
     let later = || Record::to("nowhere-7").value("here");
@@ -395,7 +396,7 @@ async fn client_handles_more_topics_than_the_watch_limit() {
             assert!(delivery.await.is_err(), "it was deleted");
         }
     };
-    timeout(SOON, gone).await.unwrap();
+    timeout(TIMEOUT, gone).await.unwrap();
 }
 
 #[tokio::test]
@@ -403,7 +404,7 @@ async fn producer_build_retries_until_id_is_allocated() {
     let broker = FakeBroker::start(&[("t", 1)]);
     let client = client(&broker).await;
     let errors = [ErrorCode::OutcomeUnknown, ErrorCode::TimedOut, ErrorCode::OutcomeUnknown];
-    broker.memory.lock().producer_id_errors.extend(errors);
+    broker.state.lock().producer_id_errors.extend(errors);
     let producer = client.producer().build().await.unwrap();
     assert_eq!(producer.send(record(0)).await.unwrap().await.unwrap().offset, 0);
 }

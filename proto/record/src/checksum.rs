@@ -43,14 +43,14 @@ impl Default for Crc32c {
     }
 }
 
-/// Computes the checksum of `new_prefix ++ tail` from `whole`, the checksum of `old_prefix ++ tail`, and the tail's
+/// Computes the checksum of `new_prefix ++ tail` from `crc`, the checksum of `old_prefix ++ tail`, and the tail's
 /// length. The prefixes must have the same length.
 ///
-/// A CRC is linear, so the tail is not read. If `whole` did not match the tail, neither does the result: changing the
+/// A CRC is linear, so the tail is not read. If `crc` did not match the tail, neither does the result: changing the
 /// prefix never hides corruption.
 #[must_use]
-pub(crate) fn replace_prefix(whole: u32, old_prefix: &[u8], new_prefix: &[u8], tail_bytes: usize) -> u32 {
-    whole ^ shift(crc32c(old_prefix) ^ crc32c(new_prefix), tail_bytes)
+pub(crate) fn replace_prefix(crc: u32, old_prefix: &[u8], new_prefix: &[u8], tail_bytes: usize) -> u32 {
+    crc ^ shift(crc32c(old_prefix) ^ crc32c(new_prefix), tail_bytes)
 }
 
 /// Advances the XOR of two checksums over `tail_bytes` identical bytes.

@@ -100,17 +100,17 @@ impl Compression {
         Ok(packed)
     }
 
-    pub(crate) fn problem(self, unpack: Unpack, bytes_max: usize) -> BatchError {
-        match unpack {
-            Unpack::TooLarge => BatchError::DecompressedTooLarge { compression: self, bytes_max },
-            Unpack::Invalid(reason) => BatchError::Decompress { compression: self, reason },
+    pub(crate) fn to_batch_error(self, error: CodecError, bytes_max: usize) -> BatchError {
+        match error {
+            CodecError::TooLarge => BatchError::DecompressedTooLarge { compression: self, bytes_max },
+            CodecError::Invalid(reason) => BatchError::Decompress { compression: self, reason },
         }
     }
 
     /// Decompresses `packed` to at most `limit` bytes.
     pub(crate) fn decompress(self, packed: &Bytes, limit: DecompressLimit) -> Result<Bytes, BatchError> {
         let result = match self {
-            Self::None if packed.len() > limit.bytes_max => Err(Unpack::TooLarge),
+            Self::None if packed.len() > limit.bytes_max => Err(CodecError::TooLarge),
             Self::None => return Ok(packed.clone()),
             Self::Gzip => {
                 read_all(flate2::bufread::MultiGzDecoder::new(packed.as_ref()), packed.len(), limit)
@@ -119,7 +119,7 @@ impl Compression {
             Self::Lz4 => lz4::decompress(packed, limit.bytes_max),
             Self::Zstd => zstd_decompress(packed, limit),
         };
-        result.map(Bytes::from).map_err(|unpack| self.problem(unpack, limit.bytes_max))
+        result.map(Bytes::from).map_err(|error| self.to_batch_error(error, limit.bytes_max))
     }
 }
 
@@ -139,24 +139,24 @@ impl FromStr for Compression {
 }
 
 /// Why decompression failed.
-pub(crate) enum Unpack {
+pub(crate) enum CodecError {
     /// The output exceeded the limit.
     TooLarge,
     /// The input is malformed.
     Invalid(String),
 }
 
-impl Unpack {
+impl CodecError {
     pub(crate) fn invalid(reason: impl fmt::Display) -> Self {
         Self::Invalid(reason.to_string())
     }
 }
 
 /// Reserves `more_bytes` in `out` without growing its capacity beyond `bytes_max`.
-pub(crate) fn reserve(out: &mut Vec<u8>, more_bytes: usize, bytes_max: usize) -> Result<(), Unpack> {
+pub(crate) fn reserve(out: &mut Vec<u8>, more_bytes: usize, bytes_max: usize) -> Result<(), CodecError> {
     let needed = out.len().saturating_add(more_bytes);
     if needed > bytes_max {
-        return Err(Unpack::TooLarge);
+        return Err(CodecError::TooLarge);
     }
     if needed > out.capacity() {
         let wanted = needed.max(out.capacity().saturating_mul(2)).min(bytes_max);
@@ -170,12 +170,12 @@ pub(crate) fn read_all(
     mut decoder: impl Read,
     packed_bytes: usize,
     limit: DecompressLimit,
-) -> Result<Vec<u8>, Unpack> {
+) -> Result<Vec<u8>, CodecError> {
     let mut out = Vec::new();
     reserve(&mut out, packed_bytes.saturating_mul(4).min(limit.bytes_max), limit.bytes_max)?;
     let mut chunk = [0; 16 * 1024];
     loop {
-        let count = decoder.read(&mut chunk).map_err(Unpack::invalid)?;
+        let count = decoder.read(&mut chunk).map_err(CodecError::invalid)?;
         let Some(read) = chunk.get(..count).filter(|read| !read.is_empty()) else {
             return Ok(out);
         };
@@ -199,23 +199,23 @@ fn zstd_compress(plain: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
 
 /// Decompresses in one pass directly into the output, so no window is allocated regardless of the declared size. If the
 /// output is too small, retries with twice the capacity, up to the limit.
-pub(crate) fn zstd_decompress(packed: &[u8], limit: DecompressLimit) -> Result<Vec<u8>, Unpack> {
+pub(crate) fn zstd_decompress(packed: &[u8], limit: DecompressLimit) -> Result<Vec<u8>, CodecError> {
     check_zstd_frames(packed)?;
-    let mut context = zstd_safe::DCtx::try_create().ok_or_else(|| Unpack::invalid("out of memory"))?;
+    let mut context = zstd_safe::DCtx::try_create().ok_or_else(|| CodecError::invalid("out of memory"))?;
     let mut capacity = zstd_first_guess(packed).min(limit.bytes_max);
     loop {
         let mut out = Vec::with_capacity(capacity);
         match context.decompress(&mut out, packed) {
-            Ok(_) if out.len() > limit.bytes_max => return Err(Unpack::TooLarge),
+            Ok(_) if out.len() > limit.bytes_max => return Err(CodecError::TooLarge),
             Ok(_) => return Ok(out),
             Err(code) if is_output_too_small(code) => {
                 if capacity >= limit.bytes_max {
-                    return Err(Unpack::TooLarge);
+                    return Err(CodecError::TooLarge);
                 }
                 capacity =
                     capacity.saturating_mul(2).clamp(1024, limit.bytes_max.max(1024)).min(limit.bytes_max);
             }
-            Err(code) => return Err(Unpack::invalid(zstd_safe::get_error_name(code))),
+            Err(code) => return Err(CodecError::invalid(zstd_safe::get_error_name(code))),
         }
     }
 }
@@ -232,18 +232,18 @@ fn zstd_first_guess(packed: &[u8]) -> usize {
 }
 
 /// Checks that every frame has the standard format. The library would also accept legacy pre-release formats.
-fn check_zstd_frames(packed: &[u8]) -> Result<(), Unpack> {
+fn check_zstd_frames(packed: &[u8]) -> Result<(), CodecError> {
     let mut rest = packed;
     while !rest.is_empty() {
         if !rest.starts_with(&ZSTD_MAGIC) {
-            return Err(Unpack::invalid("the frame's magic number is missing"));
+            return Err(CodecError::invalid("the frame's magic number is missing"));
         }
         let frame_bytes = zstd_safe::find_frame_compressed_size(rest)
-            .map_err(|code| Unpack::invalid(zstd_safe::get_error_name(code)))?;
+            .map_err(|code| CodecError::invalid(zstd_safe::get_error_name(code)))?;
         rest = rest
             .get(frame_bytes..)
             .filter(|_| frame_bytes > 0)
-            .ok_or_else(|| Unpack::invalid("a frame is truncated"))?;
+            .ok_or_else(|| CodecError::invalid("a frame is truncated"))?;
     }
     Ok(())
 }
@@ -268,7 +268,7 @@ fn snappy_compress(plain: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
     Ok(())
 }
 
-pub(crate) fn snappy_decompress(packed: &[u8], limit: DecompressLimit) -> Result<Vec<u8>, Unpack> {
+pub(crate) fn snappy_decompress(packed: &[u8], limit: DecompressLimit) -> Result<Vec<u8>, CodecError> {
     let mut out = Vec::new();
     let Some(framed) = packed.strip_prefix(&XERIAL_MAGIC) else {
         snappy_block(packed, &mut out, limit)?;
@@ -276,32 +276,33 @@ pub(crate) fn snappy_decompress(packed: &[u8], limit: DecompressLimit) -> Result
     };
     let mut rest = framed
         .get(XERIAL_VERSIONS.len()..)
-        .ok_or_else(|| Unpack::invalid("the xerial header is truncated"))?;
+        .ok_or_else(|| CodecError::invalid("the xerial header is truncated"))?;
     while !rest.is_empty() {
-        let (length, behind) =
-            rest.split_first_chunk::<4>().ok_or_else(|| Unpack::invalid("a block length is truncated"))?;
+        let (length, after) = rest
+            .split_first_chunk::<4>()
+            .ok_or_else(|| CodecError::invalid("a block length is truncated"))?;
         let length = u32::from_be_bytes(*length) as usize;
-        let (block, behind) = behind
+        let (block, after) = after
             .split_at_checked(length)
-            .ok_or_else(|| Unpack::invalid("a block is longer than the input"))?;
+            .ok_or_else(|| CodecError::invalid("a block is longer than the input"))?;
         snappy_block(block, &mut out, limit)?;
-        rest = behind;
+        rest = after;
     }
     Ok(out)
 }
 
 /// Decompresses one raw block and appends it to `out`. Rejects a declared length that the block is too short to
 /// produce.
-fn snappy_block(block: &[u8], out: &mut Vec<u8>, limit: DecompressLimit) -> Result<(), Unpack> {
-    let declared = snap::raw::decompress_len(block).map_err(Unpack::invalid)?;
+fn snappy_block(block: &[u8], out: &mut Vec<u8>, limit: DecompressLimit) -> Result<(), CodecError> {
+    let declared = snap::raw::decompress_len(block).map_err(CodecError::invalid)?;
     if declared > block.len().saturating_mul(SNAPPY_EXPANSION_MAX) {
-        return Err(Unpack::invalid("a block declares more bytes than it can hold"));
+        return Err(CodecError::invalid("a block declares more bytes than it can hold"));
     }
     reserve(out, declared, limit.bytes_max)?;
     let start = out.len();
     out.resize(start + declared, 0);
     let target = out.get_mut(start..).unwrap_or_default();
-    let written = snap::raw::Decoder::new().decompress(block, target).map_err(Unpack::invalid)?;
+    let written = snap::raw::Decoder::new().decompress(block, target).map_err(CodecError::invalid)?;
     out.truncate(start + written);
     Ok(())
 }

@@ -10,9 +10,9 @@ const LIMIT: DecompressLimit = DecompressLimit { bytes_max: 64 * 1024 };
 /// Decodes the bytes as a run of batches. Then decodes them as one batch with the magic, length and checksum corrected,
 /// so that the input also reaches the code after those checks.
 pub fn batch(data: &[u8]) {
-    run_of_batches(data);
+    check_batches(data);
     if let Some(repaired) = repair(data) {
-        run_of_batches(&repaired);
+        check_batches(&repaired);
     }
 }
 
@@ -37,7 +37,7 @@ pub fn records(codec: Compression, data: &[u8]) {
         };
         let bytes = [header.encode().as_slice(), data].concat();
         if let Some(repaired) = repair(&bytes) {
-            run_of_batches(&repaired);
+            check_batches(&repaired);
         }
     }
 }
@@ -53,14 +53,14 @@ fn repair(data: &[u8]) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-fn run_of_batches(data: &[u8]) {
+fn check_batches(data: &[u8]) {
     let mut rest = Bytes::copy_from_slice(data);
     loop {
         let before = rest.clone();
         match Batch::split_first(&mut rest) {
             Ok(Some(batch)) => {
                 assert_eq!(before.len(), batch.total_bytes() + rest.len(), "a split preserves all bytes");
-                one_batch(&batch);
+                check_batch(&batch);
             }
             Ok(None) => return assert!(before.is_empty(), "only empty input yields no batch"),
             Err(_) => return assert_eq!(rest, before, "a failed split consumes nothing"),
@@ -68,7 +68,7 @@ fn run_of_batches(data: &[u8]) {
     }
 }
 
-fn one_batch(batch: &Batch) {
+fn check_batch(batch: &Batch) {
     let header = batch.header();
     assert_eq!(batch.bytes().get(..HEADER_BYTES), Some(header.encode().as_slice()), "parse inverts encode");
     assert_eq!(Batch::parse(batch.bytes().clone()).as_ref(), Ok(batch), "a split batch parses on its own");

@@ -2,7 +2,7 @@
 //! decompressed straight into the output, so that no size in the frame header reserves memory. The frame's own
 //! checksums are verified on produce only: once a batch is stored, its CRC-32C covers every byte of the frame.
 
-use crate::compression::{Unpack, reserve};
+use crate::compression::{CodecError, reserve};
 use lz4_flex::{
     block::{DecompressError, decompress_into, decompress_into_with_dict},
     frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo},
@@ -37,28 +37,28 @@ pub(crate) fn compress(plain: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
 }
 
 /// Decompresses the single frame in `packed` to at most `bytes_max` bytes.
-pub(crate) fn decompress(packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, Unpack> {
+pub(crate) fn decompress(packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, CodecError> {
     let (frame, blocks) = Frame::parse(packed)?;
     frame.unpack(blocks, bytes_max, Checks::Stored)
 }
 
 /// Like [`decompress`], but also rejects frames that liblz4 or the Java client cannot read.
-pub(crate) fn decompress_portable(packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, Unpack> {
+pub(crate) fn decompress_portable(packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, CodecError> {
     let (frame, blocks) = Frame::parse(packed)?;
     if frame.linked {
-        return Err(Unpack::invalid(
+        return Err(CodecError::invalid(
             "the frame's blocks are linked, which not every client can read: send independent ones",
         ));
     }
     let header = packed.get(MAGIC.len()..packed.len() - blocks.len()).unwrap_or_default();
-    let (stored, descriptor) = header.split_last().ok_or_else(cut)?;
-    let [flags, block_descriptor] = *descriptor.first_chunk().ok_or_else(cut)?;
+    let (stored, descriptor) = header.split_last().ok_or_else(truncated)?;
+    let [flags, block_descriptor] = *descriptor.first_chunk().ok_or_else(truncated)?;
     if flags & RESERVED_FLAG_BIT != 0 || block_descriptor & RESERVED_DESCRIPTOR_BITS != 0 {
-        return Err(Unpack::invalid("the frame's header has reserved bits set"));
+        return Err(CodecError::invalid("the frame's header has reserved bits set"));
     }
     let [_, computed, ..] = XxHash32::oneshot(0, descriptor).to_le_bytes();
     if *stored != computed {
-        return Err(Unpack::invalid("the frame's header checksum is wrong"));
+        return Err(CodecError::invalid("the frame's header checksum is wrong"));
     }
     frame.unpack(blocks, bytes_max, Checks::Portable)
 }
@@ -74,21 +74,21 @@ enum Checks {
 
 impl Checks {
     /// Consumes the checksum of `data` from `rest`.
-    fn checksum(self, rest: &mut &[u8], data: &[u8], name: &str) -> Result<(), Unpack> {
+    fn checksum(self, rest: &mut &[u8], data: &[u8], name: &str) -> Result<(), CodecError> {
         let stored = u32::from_le_bytes(*chunk(rest)?);
         if self == Self::Portable && stored != XxHash32::oneshot(0, data) {
-            return Err(Unpack::invalid(format!("the frame's {name} checksum is wrong")));
+            return Err(CodecError::invalid(format!("the frame's {name} checksum is wrong")));
         }
         Ok(())
     }
 
     /// Checks one block against its content. `rest` is the input after the block and its checksum.
-    fn block(self, block: &[u8], content: &[u8], rest: &[u8]) -> Result<(), Unpack> {
+    fn block(self, block: &[u8], content: &[u8], rest: &[u8]) -> Result<(), CodecError> {
         if self == Self::Stored {
             return Ok(());
         }
         if content.is_empty() && !rest.starts_with(&[0; 4]) {
-            return Err(Unpack::invalid(
+            return Err(CodecError::invalid(
                 "data follows an empty block, which the Java client treats as the end",
             ));
         }
@@ -96,7 +96,7 @@ impl Checks {
         // the block's sequences.
         let last_literals = content.get(content.len().saturating_sub(LAST_LITERALS)..).unwrap_or_default();
         if !block.ends_with(last_literals) {
-            return Err(Unpack::invalid("a block does not end with five literals"));
+            return Err(CodecError::invalid("a block does not end with five literals"));
         }
         Ok(())
     }
@@ -113,24 +113,24 @@ struct Frame {
 
 impl Frame {
     /// Parses the header and returns it with the remaining bytes.
-    fn parse(packed: &[u8]) -> Result<(Self, &[u8]), Unpack> {
+    fn parse(packed: &[u8]) -> Result<(Self, &[u8]), CodecError> {
         let mut rest = packed;
         if *chunk(&mut rest)? != MAGIC {
-            return Err(Unpack::invalid("the frame's magic number is missing"));
+            return Err(CodecError::invalid("the frame's magic number is missing"));
         }
         let [flags, block_descriptor] = *chunk(&mut rest)?;
         if flags & VERSION_MASK != VERSION_1 {
-            return Err(Unpack::invalid("the frame's version is not 1"));
+            return Err(CodecError::invalid("the frame's version is not 1"));
         }
         if flags & DICTIONARY_BIT != 0 {
-            return Err(Unpack::invalid("the frame needs a dictionary"));
+            return Err(CodecError::invalid("the frame needs a dictionary"));
         }
         let block_bytes_max = match block_descriptor >> 4 {
             4 => 64 * 1024,
             5 => 256 * 1024,
             6 => 1024 * 1024,
             7 => 4 * 1024 * 1024,
-            _ => return Err(Unpack::invalid("the frame's block size is unknown")),
+            _ => return Err(CodecError::invalid("the frame's block size is unknown")),
         };
         let content_bytes = match flags & CONTENT_SIZE_BIT {
             0 => None,
@@ -149,7 +149,7 @@ impl Frame {
     }
 
     /// Decompresses the blocks in `rest`, which must end with the frame.
-    fn unpack(&self, mut rest: &[u8], bytes_max: usize, checks: Checks) -> Result<Vec<u8>, Unpack> {
+    fn unpack(&self, mut rest: &[u8], bytes_max: usize, checks: Checks) -> Result<Vec<u8>, CodecError> {
         let mut out = Vec::new();
         loop {
             let size = u32::from_le_bytes(*chunk(&mut rest)?);
@@ -158,7 +158,7 @@ impl Frame {
             }
             let length = (size & !UNCOMPRESSED_BIT) as usize;
             if length > self.block_bytes_max {
-                return Err(Unpack::invalid("a block is larger than the frame allows"));
+                return Err(CodecError::invalid("a block is larger than the frame allows"));
             }
             let (block, start) = (slice(&mut rest, length)?, out.len());
             if size & UNCOMPRESSED_BIT == 0 {
@@ -176,16 +176,18 @@ impl Frame {
             checks.checksum(&mut rest, &out, "content")?;
         }
         if !rest.is_empty() {
-            return Err(Unpack::invalid(format!("{} bytes follow the frame", rest.len())));
+            return Err(CodecError::invalid(format!("{} bytes follow the frame", rest.len())));
         }
         if self.content_bytes.is_some_and(|declared| declared != out.len() as u64) {
-            return Err(Unpack::invalid("the content length differs from the size that the frame declares"));
+            return Err(CodecError::invalid(
+                "the content length differs from the size that the frame declares",
+            ));
         }
         Ok(out)
     }
 
     /// Decompresses one block and appends it to `out`, whose contents a linked block can refer to.
-    fn unpack_block(&self, block: &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<(), Unpack> {
+    fn unpack_block(&self, block: &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<(), CodecError> {
         let start = out.len();
         let possible = self.block_bytes_max.min(block.len().saturating_mul(EXPANSION_MAX));
         let room = possible.min(bytes_max.saturating_sub(start));
@@ -203,24 +205,24 @@ impl Frame {
                 out.truncate(start + written);
                 Ok(())
             }
-            Err(DecompressError::OutputTooSmall { .. }) if room < possible => Err(Unpack::TooLarge),
-            Err(error) => Err(Unpack::invalid(error)),
+            Err(DecompressError::OutputTooSmall { .. }) if room < possible => Err(CodecError::TooLarge),
+            Err(error) => Err(CodecError::invalid(error)),
         }
     }
 }
 
-fn chunk<'a, const N: usize>(rest: &mut &'a [u8]) -> Result<&'a [u8; N], Unpack> {
-    let (first, behind) = rest.split_first_chunk().ok_or_else(cut)?;
-    *rest = behind;
+fn chunk<'a, const N: usize>(rest: &mut &'a [u8]) -> Result<&'a [u8; N], CodecError> {
+    let (first, after) = rest.split_first_chunk().ok_or_else(truncated)?;
+    *rest = after;
     Ok(first)
 }
 
-fn slice<'a>(rest: &mut &'a [u8], length: usize) -> Result<&'a [u8], Unpack> {
-    let (first, behind) = rest.split_at_checked(length).ok_or_else(cut)?;
-    *rest = behind;
+fn slice<'a>(rest: &mut &'a [u8], length: usize) -> Result<&'a [u8], CodecError> {
+    let (first, after) = rest.split_at_checked(length).ok_or_else(truncated)?;
+    *rest = after;
     Ok(first)
 }
 
-fn cut() -> Unpack {
-    Unpack::invalid("the frame is truncated")
+fn truncated() -> CodecError {
+    CodecError::invalid("the frame is truncated")
 }

@@ -5,7 +5,7 @@
 
 use crate::{
     BatchError, Compression, DecompressLimit,
-    compression::{Unpack, XERIAL_MAGIC, XERIAL_VERSIONS, read_all, snappy_decompress, zstd_decompress},
+    compression::{CodecError, XERIAL_MAGIC, XERIAL_VERSIONS, read_all, snappy_decompress, zstd_decompress},
     lz4,
 };
 use bytes::Bytes;
@@ -31,39 +31,39 @@ impl Compression {
             Self::Lz4 => lz4::decompress_portable(packed, limit.bytes_max),
             Self::Zstd => zstd(packed, limit),
         };
-        result.map(Bytes::from).map_err(|unpack| self.problem(unpack, limit.bytes_max))
+        result.map(Bytes::from).map_err(|error| self.to_batch_error(error, limit.bytes_max))
     }
 }
 
 /// librdkafka stops after the first member.
-fn gzip(packed: &[u8], limit: DecompressLimit) -> Result<Vec<u8>, Unpack> {
+fn gzip(packed: &[u8], limit: DecompressLimit) -> Result<Vec<u8>, CodecError> {
     let mut decoder = flate2::bufread::GzDecoder::new(packed);
     let plain = read_all(&mut decoder, packed.len(), limit)?;
     match decoder.into_inner().len() {
         0 => Ok(plain),
-        extra => {
-            Err(Unpack::invalid(format!("{extra} bytes follow the first member: send exactly one member")))
-        }
+        extra => Err(CodecError::invalid(format!(
+            "{extra} bytes follow the first member: send exactly one member"
+        ))),
     }
 }
 
 /// Clients check the versions of the xerial framing, or recognize the framing by its whole header.
-fn snappy(packed: &[u8], limit: DecompressLimit) -> Result<Vec<u8>, Unpack> {
+fn snappy(packed: &[u8], limit: DecompressLimit) -> Result<Vec<u8>, CodecError> {
     if packed.strip_prefix(&XERIAL_MAGIC).is_some_and(|framed| !framed.starts_with(&XERIAL_VERSIONS)) {
-        return Err(Unpack::invalid("the xerial header must have version 1 and compatible version 1"));
+        return Err(CodecError::invalid("the xerial header must have version 1 and compatible version 1"));
     }
     snappy_decompress(packed, limit)
 }
 
-fn zstd(packed: &[u8], limit: DecompressLimit) -> Result<Vec<u8>, Unpack> {
+fn zstd(packed: &[u8], limit: DecompressLimit) -> Result<Vec<u8>, CodecError> {
     let plain = zstd_decompress(packed, limit)?;
     // Some bindings return the first frame and drop the others.
     if zstd_safe::find_frame_compressed_size(packed) != Ok(packed.len()) {
-        return Err(Unpack::invalid("the records must be exactly one frame"));
+        return Err(CodecError::invalid("the records must be exactly one frame"));
     }
     let Some(window_bytes) = zstd_window_bytes(packed) else { return Ok(plain) };
     if window_bytes > ZSTD_WINDOW_BYTES_MAX {
-        return Err(Unpack::invalid(format!(
+        return Err(CodecError::invalid(format!(
             "the frame declares a window of {window_bytes} bytes, and consumers accept at most \
              {ZSTD_WINDOW_BYTES_MAX}: use a window log of 27 or less"
         )));
@@ -83,10 +83,10 @@ fn zstd_window_bytes(frame: &[u8]) -> Option<u64> {
 
 /// The one-pass decoder resolves matches that reach beyond the declared window. A streaming decoder has overwritten those bytes,
 /// and fails or returns other data. The window is smaller than `plain` here, so the caller's limit bounds its allocation.
-fn check_zstd_streams(packed: &[u8], plain: &[u8]) -> Result<(), Unpack> {
+fn check_zstd_streams(packed: &[u8], plain: &[u8]) -> Result<(), CodecError> {
     use io::Read as _;
-    let mismatch = || Unpack::invalid("the frame refers to data beyond its declared window");
-    let mut decoder = zstd::stream::read::Decoder::with_buffer(packed).map_err(Unpack::invalid)?;
+    let mismatch = || CodecError::invalid("the frame refers to data beyond its declared window");
+    let mut decoder = zstd::stream::read::Decoder::with_buffer(packed).map_err(CodecError::invalid)?;
     let mut buffer = [0; 16 * 1024];
     for expected in plain.chunks(buffer.len()) {
         let actual = buffer.get_mut(..expected.len()).unwrap_or_default();

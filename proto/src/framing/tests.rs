@@ -74,16 +74,16 @@ fn oversized_message_is_rejected_from_its_prefix() {
     assert_eq!(chunks.next_message::<ProduceRequest>(10), Ok(None));
     chunks.push(Bytes::from_static(&[0xff]));
     let bytes = usize::try_from(u32::MAX).unwrap();
-    let refusal = FramingError::TooLong { bytes, bytes_max: 10 };
-    assert_eq!(chunks.next_message::<ProduceRequest>(10), Err(refusal));
+    let error = FramingError::TooLong { bytes, bytes_max: 10 };
+    assert_eq!(chunks.next_message::<ProduceRequest>(10), Err(error));
 }
 
 #[test]
 fn nonzero_compression_flag_is_rejected() {
-    for (flag, refusal) in [(1, FramingError::Compressed), (7, FramingError::Flag(7))] {
+    for (flag, error) in [(1, FramingError::Compressed), (7, FramingError::Flag(7))] {
         let mut chunks = Chunks::default();
         chunks.push(Bytes::copy_from_slice(&[flag, 0, 0, 0, 0]));
-        assert_eq!(chunks.next_message::<ProduceRequest>(10), Err(refusal));
+        assert_eq!(chunks.next_message::<ProduceRequest>(10), Err(error));
     }
 }
 
@@ -95,8 +95,8 @@ fn last_field_can_be_sent_separately() {
         let mut chunks = Chunks::default();
         chunks.push(encode_before_last_field(&rest, BATCHES_TAG, length).unwrap());
         chunks.push(batches.clone());
-        let whole = chunks.next_message::<FetchResponse>(BYTES_MAX).unwrap().unwrap();
-        assert_eq!(whole, FetchResponse { batches, ..rest });
+        let decoded = chunks.next_message::<FetchResponse>(BYTES_MAX).unwrap().unwrap();
+        assert_eq!(decoded, FetchResponse { batches, ..rest });
         assert!(chunks.is_empty());
     }
 }

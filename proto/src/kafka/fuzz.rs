@@ -80,21 +80,21 @@ fn content(mut frame: Frame) -> Bytes {
 fn read_request(frame: Bytes, memory_bytes_max: usize) -> Option<(RequestHeader, RequestBody)> {
     let length = frame.len();
     let mut reader = Reader::new(frame, memory_bytes_max);
-    let header = located(length, RequestHeader::decode(&mut reader))?;
+    let header = check_error_location(length, RequestHeader::decode(&mut reader))?;
     let body = RequestBody::decode(header.api()?, header.api_version, &mut reader);
-    Some((header, located(length, body)?))
+    Some((header, check_error_location(length, body)?))
 }
 
 fn read_response(api: ApiKey, version: i16, frame: Bytes) -> Option<(ResponseHeader, ResponseBody)> {
     let length = frame.len();
     let mut reader = Reader::new(frame, usize::MAX);
-    let header = located(length, ResponseHeader::decode(&mut reader, api, version))?;
+    let header = check_error_location(length, ResponseHeader::decode(&mut reader, api, version))?;
     let body = ResponseBody::decode(api, version, &mut reader);
-    Some((header, located(length, body)?))
+    Some((header, check_error_location(length, body)?))
 }
 
 /// Asserts that an error names a field and a position within the frame.
-fn located<T>(frame_bytes: usize, result: Result<T, DecodeError>) -> Option<T> {
+fn check_error_location<T>(frame_bytes: usize, result: Result<T, DecodeError>) -> Option<T> {
     result
         .inspect_err(|error| {
             assert!(

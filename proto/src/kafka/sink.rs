@@ -24,7 +24,7 @@ pub struct Sink {
     /// The bytes after the last large chunk.
     tail: BytesMut,
     /// Total size of `head` and `chunks`.
-    settled_bytes: usize,
+    sealed_bytes: usize,
     field: &'static str,
 }
 
@@ -37,7 +37,7 @@ impl Sink {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.settled_bytes + self.tail.len()
+        self.sealed_bytes + self.tail.len()
     }
 
     /// Writes one field. Errors carry its name.
@@ -65,7 +65,7 @@ impl Sink {
             return self.put(&bytes);
         }
         let before = self.tail.split();
-        self.settled_bytes += before.len() + bytes.len();
+        self.sealed_bytes += before.len() + bytes.len();
         if self.head.is_none() {
             self.head = Some(before);
         } else if !before.is_empty() {

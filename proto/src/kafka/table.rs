@@ -30,7 +30,7 @@ pub(super) struct Field {
     /// The tag, if this is a tagged field.
     pub(super) tag: Option<u32>,
     /// Whether encoding a non-default value fails in versions that lack the field.
-    pub(super) refused_elsewhere: bool,
+    pub(super) rejected_in_other_versions: bool,
 }
 
 impl Field {
@@ -41,7 +41,7 @@ impl Field {
             version_max: i16::MAX,
             nullable_from: 0,
             tag: None,
-            refused_elsewhere: false,
+            rejected_in_other_versions: false,
         }
     }
 
@@ -66,7 +66,7 @@ impl Field {
     }
 
     pub(super) const fn refuse(mut self) -> Self {
-        self.refused_elsewhere = true;
+        self.rejected_in_other_versions = true;
         self
     }
 
@@ -84,7 +84,7 @@ impl Field {
 
     /// Whether encoding a non-default value must fail in this version.
     pub(super) fn refuses(&self, of_struct: Form) -> bool {
-        self.refused_elsewhere && self.form(of_struct).is_none()
+        self.rejected_in_other_versions && self.form(of_struct).is_none()
     }
 }
 

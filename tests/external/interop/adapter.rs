@@ -17,14 +17,14 @@ use std::{
 };
 
 /// Longer than any command takes on a busy machine.
-const ENDS_WITHIN: Duration = Duration::from_secs(90);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(90);
 /// How much of an adapter's error output is shown.
-const COMPLAINT_BYTES_MAX: usize = 3000;
+const STDERR_BYTES_MAX: usize = 3000;
 
 /// An adapter's self-description.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct About {
+pub(crate) struct ClientInfo {
     /// The client's common name.
     pub(crate) client: String,
     pub(crate) version: String,
@@ -41,15 +41,15 @@ pub(crate) struct About {
 pub(crate) struct Adapter {
     /// Used in topic and group names.
     pub(crate) id: &'static str,
-    words: Vec<String>,
+    command: Vec<String>,
     home: String,
-    pub(crate) about: About,
+    pub(crate) info: ClientInfo,
 }
 
 impl Adapter {
     /// Queries the adapter for its self-description.
-    pub(crate) fn new(id: &'static str, words: Vec<String>, home: &Path) -> Result<Self> {
-        let about = About {
+    pub(crate) fn new(id: &'static str, command: Vec<String>, home: &Path) -> Result<Self> {
+        let info = ClientInfo {
             client: id.into(),
             version: String::new(),
             language: String::new(),
@@ -57,17 +57,17 @@ impl Adapter {
             tools: Vec::new(),
         };
         let home = home.to_str().context("a path that is text")?.to_owned();
-        let mut adapter = Self { id, words, home, about };
+        let mut adapter = Self { id, command, home, info };
         let lines = adapter.run(&["about"], Vec::new())?;
-        adapter.about = serde_json::from_str(lines.first().context("it says nothing of itself")?)?;
+        adapter.info = serde_json::from_str(lines.first().context("it says nothing of itself")?)?;
         Ok(adapter)
     }
 
     /// Starts a command.
-    pub(crate) fn start(&self, arguments: &[&str]) -> Result<Running> {
-        let (program, words) = self.words.split_first().context("no program")?;
+    pub(crate) fn start(&self, arguments: &[&str]) -> Result<AdapterProcess> {
+        let (program, command) = self.command.split_first().context("no program")?;
         let mut child = Command::new(program)
-            .args(words)
+            .args(command)
             .args(arguments)
             .env("INTEROP_HOME", &self.home)
             .env("PYTHONDONTWRITEBYTECODE", "1")
@@ -77,44 +77,44 @@ impl Adapter {
             .stderr(Stdio::piped())
             .spawn()
             .with_context(|| format!("starting {program}; has tests/interop/install been run?"))?;
-        let (to_lines, lines) = channel();
+        let (sender, lines) = channel();
         let output = BufReader::new(child.stdout.take().context("its output")?);
-        let mut complaints = child.stderr.take().context("its complaints")?;
+        let mut stderr = child.stderr.take().context("its complaints")?;
         std::thread::spawn(move || {
             for line in output.lines().map_while(Result::ok) {
-                if to_lines.send(line).is_err() {
+                if sender.send(line).is_err() {
                     break;
                 }
             }
         });
-        let complaints = std::thread::spawn(move || {
-            let mut said = Vec::new();
-            let _ = complaints.read_to_end(&mut said);
-            String::from_utf8_lossy(&said).into_owned()
+        let stderr = std::thread::spawn(move || {
+            let mut bytes = Vec::new();
+            let _ = stderr.read_to_end(&mut bytes);
+            String::from_utf8_lossy(&bytes).into_owned()
         });
-        let what = format!("{} {}", self.about.client, arguments.join(" "));
+        let label = format!("{} {}", self.info.client, arguments.join(" "));
         let input = child.stdin.take();
-        Ok(Running {
-            what,
+        Ok(AdapterProcess {
+            label,
             child,
             input,
             lines,
-            complaints: Some(complaints),
-            deadline: Instant::now() + ENDS_WITHIN,
+            stderr: Some(stderr),
+            deadline: Instant::now() + EXIT_TIMEOUT,
         })
     }
 
     /// Runs a command to completion and returns its output.
     pub(crate) fn run(&self, arguments: &[&str], input: Vec<u8>) -> Result<Vec<String>> {
         let mut running = self.start(arguments)?;
-        let mut to = running.input.take().context("its input")?;
+        let mut stdin = running.input.take().context("its input")?;
         // Write on another thread, because the adapter may print a lot before it has read all input.
-        let writing = std::thread::spawn(move || to.write_all(&input));
-        let said = running.finish();
+        let writing = std::thread::spawn(move || stdin.write_all(&input));
+        let output = running.finish();
         let written = writing.join().expect("no panic");
-        let said = said?;
+        let output = output?;
         written.context("writing its input")?;
-        Ok(said)
+        Ok(output)
     }
 
     /// Runs a command that must print exactly `count` records. Its input stays open meanwhile.
@@ -132,28 +132,28 @@ impl Adapter {
 }
 
 /// A running adapter. Dropping it kills the adapter and its child processes.
-pub(crate) struct Running {
-    what: String,
+pub(crate) struct AdapterProcess {
+    label: String,
     child: Child,
     input: Option<ChildStdin>,
     lines: Receiver<String>,
     /// Collects error output. `None` once the adapter has ended.
-    complaints: Option<JoinHandle<String>>,
+    stderr: Option<JoinHandle<String>>,
     deadline: Instant,
 }
 
-impl Running {
+impl AdapterProcess {
     /// The next record, if one comes in this time.
     ///
     /// # Errors
     /// The adapter exited or printed something other than a record.
-    pub(crate) fn record_within(&mut self, within: Duration) -> Result<Option<Record>> {
-        match self.lines.recv_timeout(within) {
+    pub(crate) fn next_record(&mut self, timeout: Duration) -> Result<Option<Record>> {
+        match self.lines.recv_timeout(timeout) {
             Ok(line) => Record::parse(&line).map(Some),
             Err(RecvTimeoutError::Timeout) => Ok(None),
             Err(RecvTimeoutError::Disconnected) => {
-                let said = self.end();
-                bail!("{} ended: {said}", self.what)
+                let stderr = self.terminate();
+                bail!("{} ended: {stderr}", self.label)
             }
         }
     }
@@ -161,15 +161,15 @@ impl Running {
     /// Kills the adapter and returns the records that it had printed.
     pub(crate) fn kill(mut self) -> Result<Vec<Record>> {
         let ended = self.child.try_wait()?;
-        let said = self.end();
-        ensure!(ended.is_none(), "{} had ended by itself: {said}", self.what);
+        let stderr = self.terminate();
+        ensure!(ended.is_none(), "{} had ended by itself: {stderr}", self.label);
         self.lines.iter().filter_map(|line| Record::parse(&line).ok()).map(Ok).collect()
     }
 
     /// Closes the adapter's standard input.
     pub(crate) fn close_input(&mut self) {
         drop(self.input.take());
-        self.deadline = Instant::now() + ENDS_WITHIN;
+        self.deadline = Instant::now() + EXIT_TIMEOUT;
     }
 
     /// Waits for the adapter to exit and returns its remaining output.
@@ -179,35 +179,35 @@ impl Running {
     pub(crate) fn finish(mut self) -> Result<Vec<String>> {
         loop {
             if let Some(status) = self.child.try_wait()? {
-                let complaints = self.end();
+                let stderr = self.terminate();
                 let lines = self.lines.iter().collect();
-                ensure!(status.success(), "{}: {status}: {complaints}", self.what);
+                ensure!(status.success(), "{}: {status}: {stderr}", self.label);
                 return Ok(lines);
             }
             if Instant::now() > self.deadline {
-                let said = self.lines.try_iter().count();
-                let complaints = self.end();
-                bail!("{} did not end; it said {said} lines, and complained: {complaints}", self.what);
+                let line_count = self.lines.try_iter().count();
+                let stderr = self.terminate();
+                bail!("{} did not end; it said {line_count} lines, and complained: {stderr}", self.label);
             }
             std::thread::sleep(Duration::from_millis(10));
         }
     }
 
     /// Kills the process group and returns its error output.
-    fn end(&mut self) -> String {
-        let Some(complaints) = self.complaints.take() else { return String::new() };
+    fn terminate(&mut self) -> String {
+        let Some(stderr) = self.stderr.take() else { return String::new() };
         if let Some(group) = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw) {
             let _ = kill_process_group(group, Signal::KILL);
         }
         let _ = self.child.wait();
-        let complaints = complaints.join().expect("no panic");
-        let from = complaints.ceil_char_boundary(complaints.len().saturating_sub(COMPLAINT_BYTES_MAX));
-        complaints[from..].to_owned()
+        let stderr = stderr.join().expect("no panic");
+        let from = stderr.ceil_char_boundary(stderr.len().saturating_sub(STDERR_BYTES_MAX));
+        stderr[from..].to_owned()
     }
 }
 
-impl Drop for Running {
+impl Drop for AdapterProcess {
     fn drop(&mut self) {
-        self.end();
+        self.terminate();
     }
 }

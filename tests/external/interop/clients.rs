@@ -52,11 +52,11 @@ fn commands(home: &Path) -> Vec<(&'static str, Vec<String>)> {
 pub(crate) fn clients() -> Result<(Vec<Adapter>, bool)> {
     let home = home()?;
     let only = std::env::var(ONLY).ok();
-    let wanted = |id: &str| only.as_ref().is_none_or(|only| only.split(',').any(|name| name == id));
+    let is_selected = |id: &str| only.as_ref().is_none_or(|only| only.split(',').any(|name| name == id));
     let adapters = commands(&home)
         .into_iter()
-        .filter(|(id, _)| wanted(id))
-        .map(|(id, words)| Adapter::new(id, words, &home))
+        .filter(|(id, _)| is_selected(id))
+        .map(|(id, command)| Adapter::new(id, command, &home))
         .collect::<Result<_>>()?;
     Ok((adapters, only.is_none()))
 }

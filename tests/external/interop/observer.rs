@@ -25,7 +25,7 @@ const LATEST: i64 = -1;
 
 /// A batch's header fields.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stored {
+pub(crate) struct BatchInfo {
     pub(crate) compression: Compression,
     /// -1 if the producer is not idempotent.
     pub(crate) producer_id: i64,
@@ -81,7 +81,7 @@ impl Observer {
     }
 
     /// Returns the offset after the last record.
-    pub(crate) fn end(&mut self, topic: &str, partition: i32) -> Result<i64> {
+    pub(crate) fn end_offset(&mut self, topic: &str, partition: i32) -> Result<i64> {
         let partitions = vec![ListOffsetsPartition {
             partition_index: partition,
             timestamp: LATEST,
@@ -96,15 +96,20 @@ impl Observer {
     }
 
     /// What a partition holds from an offset on.
-    pub(crate) fn read(&mut self, topic: &str, partition: i32, from: i64) -> Result<Vec<(Record, Stored)>> {
-        let end = self.end(topic, partition)?;
+    pub(crate) fn read(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        from: i64,
+    ) -> Result<Vec<(Record, BatchInfo)>> {
+        let end = self.end_offset(topic, partition)?;
         let mut read = Vec::new();
         let mut offset = from;
         while offset < end {
             let mut bytes = self.fetch(topic, partition, offset)?;
             while let Some(batch) = Batch::split_first(&mut bytes)? {
                 offset = batch.header().next_offset();
-                read.extend(records_of(&batch, partition)?);
+                read.extend(decode_records(&batch, partition)?);
             }
         }
         Ok(read)
@@ -161,10 +166,10 @@ impl Observer {
     }
 }
 
-fn records_of(batch: &Batch, partition: i32) -> Result<Vec<(Record, Stored)>> {
+fn decode_records(batch: &Batch, partition: i32) -> Result<Vec<(Record, BatchInfo)>> {
     batch.check_crc()?;
     let header = batch.header();
-    let stored = Stored { compression: header.compression()?, producer_id: header.producer_id };
+    let stored = BatchInfo { compression: header.compression()?, producer_id: header.producer_id };
     let records = batch.records(DecompressLimit { bytes_max: BYTES_MAX })?;
     let bytes = |data: Option<Bytes>| data.map(|data| data.to_vec());
     let converted = |record: cairn_proto::record::Record| {

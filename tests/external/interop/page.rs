@@ -29,9 +29,9 @@ struct Reasons(Vec<String>);
 impl Reasons {
     fn cell(&mut self, client: &str, outcome: Option<&Outcome>) -> String {
         match outcome {
-            Some(Outcome::Yes) => "yes".into(),
-            Some(Outcome::Cannot(why)) => {
-                let reason = format!("{client}: {why}");
+            Some(Outcome::Passed) => "yes".into(),
+            Some(Outcome::Unsupported(cause)) => {
+                let reason = format!("{client}: {cause}");
                 let known = self.0.iter().position(|known| *known == reason);
                 let number = known.unwrap_or_else(|| {
                     self.0.push(reason);
@@ -46,16 +46,16 @@ impl Reasons {
 }
 
 /// Renders the page.
-pub(crate) fn page(reports: &[Report]) -> String {
+pub(crate) fn render(reports: &[Report]) -> String {
     let mut page = String::from(HEAD);
     page += "\n## The clients\n\n| client | version | language |\n|---|---|---|\n";
-    for Report { about, .. } in reports {
-        let _ = writeln!(page, "| {} | {} | {} |", about.client, about.version, about.language);
+    for Report { info, .. } in reports {
+        let _ = writeln!(page, "| {} | {} | {} |", info.client, info.version, info.language);
     }
     page += "\n## What they do\n\n";
     let mut reasons = Reasons::default();
-    page += &table(reports, "", &capabilities(), |report, name| {
-        reasons.cell(&report.about.client, report.capabilities.get(name))
+    page += &render_table(reports, "", &capabilities(), |report, name| {
+        reasons.cell(&report.info.client, report.capabilities.get(name))
     });
     page.push('\n');
     for (index, reason) in reasons.0.iter().enumerate() {
@@ -65,14 +65,14 @@ pub(crate) fn page(reports: &[Report]) -> String {
     page += NOTES;
     page += "\n## Who reads what whom\n\nEvery client reads what every client has written (rows: who wrote). What the reader cannot tell \
              apart, by the table above, it may.\n\n";
-    let writers: Vec<String> = reports.iter().map(|report| report.about.client.clone()).collect();
-    page += &table(reports, "written by", &writers, |report, writer| {
-        Reasons::default().cell(&report.about.client, report.reads.get(writer))
+    let writers: Vec<String> = reports.iter().map(|report| report.info.client.clone()).collect();
+    page += &render_table(reports, "written by", &writers, |report, writer| {
+        Reasons::default().cell(&report.info.client, report.reads.get(writer))
     });
-    for report in reports.iter().filter(|report| !report.about.tools.is_empty()) {
-        let _ = writeln!(page, "\n## {}\n\n| tool | |\n|---|---|", report.about.client);
-        for tool in &report.about.tools {
-            let cell = Reasons::default().cell(&report.about.client, report.tools.get(tool));
+    for report in reports.iter().filter(|report| !report.info.tools.is_empty()) {
+        let _ = writeln!(page, "\n## {}\n\n| tool | |\n|---|---|", report.info.client);
+        for tool in &report.info.tools {
+            let cell = Reasons::default().cell(&report.info.client, report.tools.get(tool));
             let _ = writeln!(page, "| {tool} | {cell} |");
         }
     }
@@ -80,13 +80,13 @@ pub(crate) fn page(reports: &[Report]) -> String {
 }
 
 /// Renders a table with one column per client.
-fn table(
+fn render_table(
     reports: &[Report],
     corner: &str,
     rows: &[String],
     mut cell: impl FnMut(&Report, &str) -> String,
 ) -> String {
-    let clients: Vec<_> = reports.iter().map(|report| report.about.client.as_str()).collect();
+    let clients: Vec<_> = reports.iter().map(|report| report.info.client.as_str()).collect();
     let mut table =
         format!("| {corner} | {} |\n|---|{}\n", clients.join(" | "), "---|".repeat(clients.len()));
     for row in rows {

@@ -21,12 +21,12 @@ pub(crate) struct Record {
 
 impl fmt::Debug for Record {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let shown = |data: &Option<Vec<u8>>| {
+        let describe = |data: &Option<Vec<u8>>| {
             data.as_ref()
                 .map(|data| format!("{} bytes {}", data.len(), data[..data.len().min(60)].escape_ascii()))
         };
-        let headers: Vec<_> = self.headers.iter().map(|(name, value)| (name, shown(value))).collect();
-        let (key, value) = (shown(&self.key), shown(&self.value));
+        let headers: Vec<_> = self.headers.iter().map(|(name, value)| (name, describe(value))).collect();
+        let (key, value) = (describe(&self.key), describe(&self.value));
         write!(f, "{}/{}: key {key:?}, value {value:?}, headers {headers:?}", self.partition, self.offset)
     }
 }
@@ -38,12 +38,12 @@ impl Record {
 
     fn from_json(line: &Value) -> Result<Self> {
         let headers = line["headers"].as_array().context("headers")?;
-        let header = |pair: &Value| Ok((pair[0].as_str().context("a name")?.to_owned(), decoded(&pair[1])?));
+        let header = |pair: &Value| Ok((pair[0].as_str().context("a name")?.to_owned(), decode(&pair[1])?));
         Ok(Self {
             partition: i32::try_from(line["partition"].as_i64().context("a partition")?)?,
             offset: line["offset"].as_i64().context("an offset")?,
-            key: decoded(&line["key"])?,
-            value: decoded(&line["value"])?,
+            key: decode(&line["key"])?,
+            value: decode(&line["value"])?,
             headers: headers.iter().map(header).collect::<Result<_>>()?,
         })
     }
@@ -60,18 +60,20 @@ impl Record {
 
     /// Returns the record as a limited client reports it: one that conflates null and empty, drops repeated header
     /// names, or loses part of a header's value.
-    pub(crate) fn as_seen_by_a_client_that_cannot(&self, kind: Kind) -> Self {
+    pub(crate) fn normalize(&self, kind: RecordKind) -> Self {
         let without_empty = |data: &Option<Vec<u8>>| data.clone().filter(|data| !data.is_empty());
         let headers = match kind {
-            Kind::RepeatedHeaderNames => Vec::new(),
-            Kind::BinaryHeaderValues => self.headers.iter().map(|(name, _)| (name.clone(), None)).collect(),
+            RecordKind::RepeatedHeaderNames => Vec::new(),
+            RecordKind::BinaryHeaderValues => {
+                self.headers.iter().map(|(name, _)| (name.clone(), None)).collect()
+            }
             _ => self.headers.iter().map(|(name, value)| (name.clone(), without_empty(value))).collect(),
         };
         Self { key: without_empty(&self.key), value: without_empty(&self.value), headers, ..*self }
     }
 }
 
-fn decoded(text: &Value) -> Result<Option<Vec<u8>>> {
+fn decode(text: &Value) -> Result<Option<Vec<u8>>> {
     if text.is_null() {
         return Ok(None);
     }
@@ -80,7 +82,7 @@ fn decoded(text: &Value) -> Result<Option<Vec<u8>>> {
 
 /// The special case that a record covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Kind {
+pub(crate) enum RecordKind {
     Text,
     Large,
     Binary,
@@ -95,7 +97,7 @@ pub(crate) enum Kind {
     RepeatedHeaderNames,
 }
 
-impl Kind {
+impl RecordKind {
     pub(crate) const ALL: [Self; 12] = [
         Self::Text,
         Self::Large,
@@ -129,16 +131,16 @@ impl Kind {
         }
     }
 
-    pub(crate) fn write(self) -> String {
+    pub(crate) fn write_capability(self) -> String {
         format!("write {}", self.name())
     }
 
-    pub(crate) fn read(self) -> String {
+    pub(crate) fn read_capability(self) -> String {
         format!("read {}", self.name())
     }
 
-    /// The record of this kind; `mark` tells the writers and codecs apart.
-    pub(crate) fn record(self, partition: i32, mark: &str) -> Record {
+    /// The record of this kind; `tag` tells the writers and codecs apart.
+    pub(crate) fn record(self, partition: i32, tag: &str) -> Record {
         let (text, header) = (
             |text: String| Some(text.into_bytes()),
             |name: &str, value: Option<&[u8]>| (name.to_owned(), value.map(<[u8]>::to_vec)),
@@ -146,15 +148,15 @@ impl Kind {
         let plain = Record {
             partition,
             offset: -1,
-            key: text(format!("key of {mark}")),
-            value: text(format!("{} by {mark}, as ever: 1 = 1", self.name())),
+            key: text(format!("key of {tag}")),
+            value: text(format!("{} by {tag}, as ever: 1 = 1", self.name())),
             headers: Vec::new(),
         };
         let every_byte = || (0..=u8::MAX).chain((0..=u8::MAX).rev()).collect::<Vec<_>>();
         match self {
             Self::Text => plain,
             // Large enough to need a longer varint and to be worth compressing.
-            Self::Large => Record { value: text(format!("{mark}, again and again. ").repeat(1000)), ..plain },
+            Self::Large => Record { value: text(format!("{tag}, again and again. ").repeat(1000)), ..plain },
             Self::Binary => Record { key: Some(every_byte()), value: Some(every_byte()), ..plain },
             Self::NullKey => Record { key: None, ..plain },
             Self::EmptyKey => Record { key: Some(Vec::new()), ..plain },

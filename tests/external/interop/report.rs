@@ -1,6 +1,6 @@
 //! One client's results: an outcome for every capability.
 
-use super::{adapter::About, records::Kind};
+use super::{adapter::ClientInfo, records::RecordKind};
 use anyhow::Result;
 use std::collections::BTreeMap;
 
@@ -30,9 +30,9 @@ pub(crate) fn capabilities() -> Vec<String> {
     [
         owned(&[METADATA, CREATE]),
         owned(&PRODUCE.map(|(name, _, _)| name)),
-        Kind::ALL.map(Kind::write).to_vec(),
+        RecordKind::ALL.map(RecordKind::write_capability).to_vec(),
         owned(&[ASSIGNED]),
-        Kind::ALL.map(Kind::read).to_vec(),
+        RecordKind::ALL.map(RecordKind::read_capability).to_vec(),
         owned(&[CONTINUE, GROUP, LIST_GROUPS, DELETE_GROUP, DELETE_TOPIC]),
     ]
     .concat()
@@ -41,16 +41,16 @@ pub(crate) fn capabilities() -> Vec<String> {
 /// The result of testing one capability.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    Yes,
+    Passed,
     /// The client lacks this capability, for the given reason.
-    Cannot(String),
+    Unsupported(String),
     Failed(String),
 }
 
 impl Outcome {
-    pub(crate) fn of(result: Result<()>) -> Self {
+    pub(crate) fn from_result(result: Result<()>) -> Self {
         match result {
-            Ok(()) => Self::Yes,
+            Ok(()) => Self::Passed,
             Err(error) => Self::Failed(format!("{error:#}")),
         }
     }
@@ -59,7 +59,7 @@ impl Outcome {
 /// One client's outcomes.
 #[derive(Clone, Debug)]
 pub(crate) struct Report {
-    pub(crate) about: About,
+    pub(crate) info: ClientInfo,
     pub(crate) capabilities: BTreeMap<String, Outcome>,
     /// For each writing client, whether this client read its records correctly.
     pub(crate) reads: BTreeMap<String, Outcome>,
@@ -67,19 +67,22 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    pub(crate) fn new(about: About) -> Self {
-        let capabilities =
-            about.cannot.iter().map(|(name, why)| (name.clone(), Outcome::Cannot(why.clone()))).collect();
-        Self { about, capabilities, reads: BTreeMap::new(), tools: BTreeMap::new() }
+    pub(crate) fn new(info: ClientInfo) -> Self {
+        let capabilities = info
+            .cannot
+            .iter()
+            .map(|(name, reason)| (name.clone(), Outcome::Unsupported(reason.clone())))
+            .collect();
+        Self { info, capabilities, reads: BTreeMap::new(), tools: BTreeMap::new() }
     }
 
-    pub(crate) fn cannot(&self, capability: &str) -> bool {
-        self.about.cannot.contains_key(capability)
+    pub(crate) fn is_unsupported(&self, capability: &str) -> bool {
+        self.info.cannot.contains_key(capability)
     }
 
     /// Records a result. The first failure is kept.
-    pub(crate) fn note(&mut self, capability: &str, result: Result<()>) {
-        let outcome = Outcome::of(result);
+    pub(crate) fn record(&mut self, capability: &str, result: Result<()>) {
+        let outcome = Outcome::from_result(result);
         let known = self.capabilities.entry(capability.to_owned()).or_insert_with(|| outcome.clone());
         if matches!(outcome, Outcome::Failed(_)) && !matches!(known, Outcome::Failed(_)) {
             *known = outcome;
@@ -89,7 +92,7 @@ impl Report {
     /// Returns all failures, including capabilities that were never tested.
     pub(crate) fn failures(&self) -> Vec<String> {
         let all = capabilities();
-        let client = &self.about.client;
+        let client = &self.info.client;
         let mut failures = Vec::new();
         for name in self.capabilities.keys().filter(|name| !all.contains(name)) {
             failures.push(format!("{client}: there is no capability {name:?}"));
@@ -98,9 +101,9 @@ impl Report {
             failures.push(format!("{client}: {name}: not tried"));
         }
         for (name, outcome) in [&self.capabilities, &self.reads, &self.tools].into_iter().flatten() {
-            if let Outcome::Failed(why) = outcome {
-                let why: String = why.chars().take(CHARACTERS_MAX).collect();
-                failures.push(format!("{client}: {name}: {why}"));
+            if let Outcome::Failed(reason) = outcome {
+                let reason: String = reason.chars().take(CHARACTERS_MAX).collect();
+                failures.push(format!("{client}: {name}: {reason}"));
             }
         }
         failures

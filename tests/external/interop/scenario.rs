@@ -3,8 +3,8 @@
 use super::{
     adapter::Adapter,
     group,
-    observer::{Observer, Stored},
-    records::{Kind, Record},
+    observer::{BatchInfo, Observer},
+    records::{Record, RecordKind},
     report::{
         ASSIGNED, CONTINUE, CREATE, DELETE_GROUP, DELETE_TOPIC, GROUP, LIST_GROUPS, METADATA, Outcome,
         PRODUCE, Report,
@@ -21,12 +21,12 @@ pub(crate) const SHARED: &str = "shared";
 pub(crate) const SHARED_NULL_HEADERS: &str = "shared-null-headers";
 
 /// Records that a topic for consuming is filled with.
-const FILLED: i64 = 20;
+const FILL_RECORDS: i64 = 20;
 /// How many of them are read before the restart.
 const BEFORE_RESTART: usize = 8;
 
 /// Stored records and their kinds, by topic and partition.
-pub(crate) type Written = BTreeMap<(&'static str, i32), Vec<(Kind, Record)>>;
+pub(crate) type Written = BTreeMap<(&'static str, i32), Vec<(RecordKind, Record)>>;
 
 /// The test run of one client.
 pub(crate) struct Scenario<'a> {
@@ -52,20 +52,20 @@ impl<'a> Scenario<'a> {
             observer: Observer::connect(bootstrap)?,
             partition: partition.try_into()?,
             partitions: partitions.try_into()?,
-            report: Report::new(adapter.about.clone()),
+            report: Report::new(adapter.info.clone()),
         })
     }
 
     /// A name for this client's own topics and groups.
-    fn own(&self, what: &str) -> String {
-        format!("{what}-{}", self.adapter.id)
+    fn unique_name(&self, prefix: &str) -> String {
+        format!("{prefix}-{}", self.adapter.id)
     }
 
     /// Tries a capability, unless the client says that it does not have it.
     fn attempt(&mut self, capability: &str, attempt: impl FnOnce(&mut Self) -> Result<()>) {
-        if !self.report.cannot(capability) {
+        if !self.report.is_unsupported(capability) {
             let result = attempt(self);
-            self.report.note(capability, result);
+            self.report.record(capability, result);
         }
     }
 
@@ -74,18 +74,18 @@ impl<'a> Scenario<'a> {
     }
 
     /// Runs a command and parses its single line of output.
-    fn answer(&self, command: &str) -> Result<Value> {
+    fn run_json(&self, command: &str) -> Result<Value> {
         let lines = self.run(command, &[])?;
         ensure!(lines.len() == 1, "{lines:?}");
         Ok(serde_json::from_str(&lines[0])?)
     }
 
     /// Runs the steps that do not depend on other clients. Returns the records written.
-    pub(crate) fn alone(&mut self) -> Written {
+    pub(crate) fn run_independent(&mut self) -> Written {
         self.attempt(METADATA, Self::metadata);
         self.attempt(CREATE, Self::create);
         let written = self.produce();
-        self.attempt(ASSIGNED, Self::assigned);
+        self.attempt(ASSIGNED, Self::consume_assigned);
         self.attempt(CONTINUE, Self::commit_and_continue);
         self.attempt(LIST_GROUPS, Self::list_groups);
         self.attempt(DELETE_GROUP, Self::delete_group);
@@ -94,29 +94,29 @@ impl<'a> Scenario<'a> {
     }
 
     /// Reads all clients' records and runs the group scenario.
-    pub(crate) fn together(&mut self, written: &Written, writers: &[&str]) {
+    pub(crate) fn run_shared(&mut self, written: &Written, writers: &[&str]) {
         self.read(written, writers);
         self.attempt(GROUP, |this| {
-            let topic = this.own("group");
-            group::one_of_three_is_killed(this.adapter, this.bootstrap, &mut this.observer, &topic)
+            let topic = this.unique_name("group");
+            group::check_member_failure(this.adapter, this.bootstrap, &mut this.observer, &topic)
         });
-        for tool in self.report.about.tools.clone() {
-            let outcome = Outcome::of(self.tool(&tool));
+        for tool in self.report.info.tools.clone() {
+            let outcome = Outcome::from_result(self.run_tool(&tool));
             self.report.tools.insert(tool, outcome);
         }
     }
 
     fn metadata(&mut self) -> Result<()> {
-        let answer = self.answer("metadata")?;
-        let partitions = &answer["topics"][SHARED];
+        let output = self.run_json("metadata")?;
+        let partitions = &output["topics"][SHARED];
         ensure!(partitions.as_i64() == Some(self.partitions.into()), "{SHARED} with {partitions} partitions");
         // Some clients do not report the number of brokers.
-        ensure!(answer["brokers"].is_null() || answer["brokers"] == 1, "{answer}");
+        ensure!(output["brokers"].is_null() || output["brokers"] == 1, "{output}");
         Ok(())
     }
 
     fn create(&mut self) -> Result<()> {
-        let topic = self.own("created");
+        let topic = self.unique_name("created");
         self.run("create", &["--topic", &topic, "--partitions", "3"])?;
         let partitions = self.observer.partitions(&topic)?;
         ensure!(partitions == Some(3), "{partitions:?} partitions");
@@ -124,26 +124,29 @@ impl<'a> Scenario<'a> {
     }
 
     fn produce(&mut self) -> Written {
-        let kinds: Vec<Kind> =
-            Kind::ALL.into_iter().filter(|kind| !self.report.cannot(&kind.write())).collect();
-        let (null_headers, others): (Vec<Kind>, Vec<Kind>) =
-            kinds.iter().copied().partition(|kind| *kind == Kind::NullHeaderValues);
+        let kinds: Vec<RecordKind> = RecordKind::ALL
+            .into_iter()
+            .filter(|kind| !self.report.is_unsupported(&kind.write_capability()))
+            .collect();
+        let (null_headers, others): (Vec<RecordKind>, Vec<RecordKind>) =
+            kinds.iter().copied().partition(|kind| *kind == RecordKind::NullHeaderValues);
         let mut written = Written::new();
         for (capability, codec, idempotent) in PRODUCE {
-            if self.report.cannot(capability) {
+            if self.report.is_unsupported(capability) {
                 continue;
             }
             let result = self.produce_with(SHARED, &others, (codec, idempotent), &mut written);
-            self.report.note(capability, result);
+            self.report.record(capability, result);
         }
         if !null_headers.is_empty() {
             let result = self.produce_with(SHARED_NULL_HEADERS, &null_headers, ("none", false), &mut written);
-            self.report.note(PRODUCE[0].0, result);
+            self.report.record(PRODUCE[0].0, result);
         }
         for kind in kinds {
-            let of_kind = |records: &Vec<(Kind, Record)>| records.iter().any(|(other, _)| *other == kind);
+            let of_kind =
+                |records: &Vec<(RecordKind, Record)>| records.iter().any(|(other, _)| *other == kind);
             let found = written.values().any(of_kind);
-            self.report.note(&kind.write(), found.then_some(()).context("none is stored"));
+            self.report.record(&kind.write_capability(), found.then_some(()).context("none is stored"));
         }
         written
     }
@@ -152,26 +155,28 @@ impl<'a> Scenario<'a> {
     fn produce_with(
         &mut self,
         topic: &'static str,
-        kinds: &[Kind],
+        kinds: &[RecordKind],
         (codec, idempotent): (&str, bool),
         written: &mut Written,
     ) -> Result<()> {
         let idempotent_text = idempotent.to_string();
-        let mark = format!("{} with {codec}, idempotent: {idempotent}", self.adapter.about.client);
-        let records: Vec<Record> = kinds.iter().map(|kind| kind.record(self.partition, &mark)).collect();
+        let tag = format!("{} with {codec}, idempotent: {idempotent}", self.adapter.info.client);
+        let records: Vec<Record> = kinds.iter().map(|kind| kind.record(self.partition, &tag)).collect();
         let input: String = records.iter().map(Record::line).collect();
-        let from = self.observer.end(topic, self.partition)?;
+        let from = self.observer.end_offset(topic, self.partition)?;
         let arguments = ["--topic", topic, "--codec", codec, "--idempotent", &idempotent_text];
-        let words = [&["produce", "--bootstrap", self.bootstrap], &arguments[..]].concat();
-        self.adapter.run(&words, input.into_bytes())?;
+        let args = [&["produce", "--bootstrap", self.bootstrap], &arguments[..]].concat();
+        self.adapter.run(&args, input.into_bytes())?;
         let stored = self.observer.read(topic, self.partition, from)?;
         ensure!(stored.len() == records.len(), "{} records are stored, not {}", stored.len(), records.len());
         check_batches(&stored, codec, idempotent)?;
         let to = written.entry((topic, self.partition)).or_default();
-        for ((kind, wanted), (offset, (found, _))) in kinds.iter().zip(records).zip((from..).zip(stored)) {
-            let same = found == Record { offset, ..wanted };
-            self.report
-                .note(&kind.write(), same.then_some(()).with_context(|| format!("stored is {found:?}")));
+        for ((kind, expected), (offset, (found, _))) in kinds.iter().zip(records).zip((from..).zip(stored)) {
+            let same = found == Record { offset, ..expected };
+            self.report.record(
+                &kind.write_capability(),
+                same.then_some(()).with_context(|| format!("stored is {found:?}")),
+            );
             // The other clients must read what was stored, even if the writer intended something else.
             to.push((*kind, found));
         }
@@ -179,30 +184,30 @@ impl<'a> Scenario<'a> {
     }
 
     /// A topic of one partition with these records.
-    fn filled(&mut self, what: &str) -> Result<String> {
-        let topic = self.own(what);
+    fn create_filled_topic(&mut self, prefix: &str) -> Result<String> {
+        let topic = self.unique_name(prefix);
         self.observer.create_topic(&topic, 1)?;
-        for number in 0..FILLED {
+        for number in 0..FILL_RECORDS {
             self.observer.produce(&topic, &[(0, number.to_string())])?;
         }
         Ok(topic)
     }
 
-    fn assigned(&mut self) -> Result<()> {
-        let topic = self.filled("assigned")?;
-        let words = ["consume", "--bootstrap", self.bootstrap, "--topic", &topic, "--partitions", "1"];
-        expect_filled(&self.adapter.records(&words, usize::try_from(FILLED)?)?, 0..FILLED)
+    fn consume_assigned(&mut self) -> Result<()> {
+        let topic = self.create_filled_topic("assigned")?;
+        let args = ["consume", "--bootstrap", self.bootstrap, "--topic", &topic, "--partitions", "1"];
+        expect_filled(&self.adapter.records(&args, usize::try_from(FILL_RECORDS)?)?, 0..FILL_RECORDS)
     }
 
     fn commit_and_continue(&mut self) -> Result<()> {
-        let topic = self.filled("continued")?;
-        let group = self.own("continuing");
-        let words = ["group", "--bootstrap", self.bootstrap, "--topic", &topic, "--group", &group];
+        let topic = self.create_filled_topic("continued")?;
+        let group = self.unique_name("continuing");
+        let args = ["group", "--bootstrap", self.bootstrap, "--topic", &topic, "--group", &group];
         let restart_at = i64::try_from(BEFORE_RESTART)?;
-        for range in [0..restart_at, restart_at..FILLED] {
+        for range in [0..restart_at, restart_at..FILL_RECORDS] {
             let end = range.end;
             let count = usize::try_from(range.end - range.start)?;
-            expect_filled(&self.adapter.records(&words, count)?, range)?;
+            expect_filled(&self.adapter.records(&args, count)?, range)?;
             let committed = self.observer.committed(&group, &topic, 0)?;
             ensure!(committed == end, "{committed} is committed, not {end}");
         }
@@ -210,26 +215,26 @@ impl<'a> Scenario<'a> {
     }
 
     /// A group that only the broker knows so far.
-    fn quiet_group(&mut self, what: &str) -> Result<String> {
-        let (group, topic) = (self.own(what), self.own(what));
+    fn create_empty_group(&mut self, prefix: &str) -> Result<String> {
+        let (group, topic) = (self.unique_name(prefix), self.unique_name(prefix));
         self.observer.create_topic(&topic, 1)?;
         self.observer.commit(&group, &topic, 0)?;
         Ok(group)
     }
 
     fn list_groups(&mut self) -> Result<()> {
-        let group = self.quiet_group("listed")?;
-        let answer = self.answer("groups")?;
-        let groups = answer["groups"].as_array().context("groups")?;
+        let group = self.create_empty_group("listed")?;
+        let output = self.run_json("groups")?;
+        let groups = output["groups"].as_array().context("groups")?;
         ensure!(
             groups.iter().filter(|name| **name == group.as_str()).count() == 1,
-            "{group} once in {answer}"
+            "{group} once in {output}"
         );
         Ok(())
     }
 
     fn delete_group(&mut self) -> Result<()> {
-        let group = self.quiet_group("deleted-group")?;
+        let group = self.create_empty_group("deleted-group")?;
         let before = self.observer.group(&group)?.group_state;
         self.run("delete-group", &["--group", &group])?;
         let after = self.observer.group(&group)?.group_state;
@@ -238,7 +243,7 @@ impl<'a> Scenario<'a> {
     }
 
     fn delete_topic(&mut self) -> Result<()> {
-        let topic = self.own("deleted");
+        let topic = self.unique_name("deleted");
         self.observer.create_topic(&topic, 2)?;
         self.run("delete-topic", &["--topic", &topic])?;
         let partitions = self.observer.partitions(&topic)?;
@@ -251,13 +256,15 @@ impl<'a> Scenario<'a> {
         let mut by_writer: BTreeMap<&str, Result<()>> =
             writers.iter().map(|writer| (*writer, Ok(()))).collect();
         for topic in [SHARED, SHARED_NULL_HEADERS] {
-            if topic == SHARED_NULL_HEADERS && self.report.cannot(&Kind::NullHeaderValues.read()) {
+            if topic == SHARED_NULL_HEADERS
+                && self.report.is_unsupported(&RecordKind::NullHeaderValues.read_capability())
+            {
                 continue;
             }
             let of_topic = written.iter().filter(|((name, _), _)| *name == topic);
-            let wanted: Vec<_> = of_topic.flat_map(|(_, records)| records).collect();
-            let found = self.read_all(topic, wanted.len());
-            for (kind, record) in wanted {
+            let expected: Vec<_> = of_topic.flat_map(|(_, records)| records).collect();
+            let found = self.read_all(topic, expected.len());
+            for (kind, record) in expected {
                 let result = match &found {
                     Ok(found) => self.compare(*kind, record, found),
                     Err(error) => Err(anyhow::anyhow!("{error:#}")),
@@ -269,20 +276,23 @@ impl<'a> Scenario<'a> {
                 {
                     *by_writer = Err(anyhow::anyhow!("{}: {error:#}", kind.name()));
                 }
-                self.report.note(&kind.read(), result.with_context(|| format!("written by {writer}")));
+                self.report
+                    .record(&kind.read_capability(), result.with_context(|| format!("written by {writer}")));
             }
         }
-        self.report.reads =
-            by_writer.into_iter().map(|(writer, result)| (writer.to_owned(), Outcome::of(result))).collect();
+        self.report.reads = by_writer
+            .into_iter()
+            .map(|(writer, result)| (writer.to_owned(), Outcome::from_result(result)))
+            .collect();
     }
 
     /// What the client reads of a shared topic, by partition and offset.
     fn read_all(&self, topic: &str, count: usize) -> Result<BTreeMap<(i32, i64), Record>> {
         let partitions = self.partitions.to_string();
-        let words = ["consume", "--bootstrap", self.bootstrap, "--topic", topic, "--partitions", &partitions];
+        let args = ["consume", "--bootstrap", self.bootstrap, "--topic", topic, "--partitions", &partitions];
         let mut next: BTreeMap<i32, i64> = BTreeMap::new();
         let mut found = BTreeMap::new();
-        for record in self.adapter.records(&words, count)? {
+        for record in self.adapter.records(&args, count)? {
             let next = next.entry(record.partition).or_default();
             ensure!(record.offset == *next, "offset {} where {next} is next: {record:?}", record.offset);
             *next += 1;
@@ -291,67 +301,72 @@ impl<'a> Scenario<'a> {
         Ok(found)
     }
 
-    fn compare(&self, kind: Kind, wanted: &Record, found: &BTreeMap<(i32, i64), Record>) -> Result<()> {
-        let (partition, offset) = (wanted.partition, wanted.offset);
+    fn compare(
+        &self,
+        kind: RecordKind,
+        expected: &Record,
+        found: &BTreeMap<(i32, i64), Record>,
+    ) -> Result<()> {
+        let (partition, offset) = (expected.partition, expected.offset);
         let found =
             found.get(&(partition, offset)).with_context(|| format!("{offset} of {partition} is missing"))?;
-        let same = if self.report.cannot(&kind.read()) {
-            let seen = |record: &Record| record.as_seen_by_a_client_that_cannot(kind);
-            seen(found) == seen(wanted)
+        let same = if self.report.is_unsupported(&kind.read_capability()) {
+            let normalize = |record: &Record| record.normalize(kind);
+            normalize(found) == normalize(expected)
         } else {
-            found == wanted
+            found == expected
         };
-        ensure!(same, "{found:?} where {wanted:?} is stored");
+        ensure!(same, "{found:?} where {expected:?} is stored");
         Ok(())
     }
 
     /// Runs one of Kafka's tools, which reports how many records it transferred.
-    fn tool(&mut self, name: &str) -> Result<()> {
+    fn run_tool(&mut self, name: &str) -> Result<()> {
         const COUNT: i64 = 1000;
         // The end-to-end latency tool reads what it writes.
         let topic = if name == "end-to-end latency" { "tools-end-to-end" } else { "tools" };
         if self.observer.partitions(topic)?.is_none() {
             self.observer.create_topic(topic, 1)?;
         }
-        let before = self.observer.end(topic, 0)?;
+        let before = self.observer.end_offset(topic, 0)?;
         let count = COUNT.to_string();
         let arguments = ["--topic", topic, "--group", "tools", "--count", &count, "--name", name];
         let lines = self.run("tool", &arguments)?;
-        let answer: Value = serde_json::from_str(lines.first().context("an answer")?)?;
-        let said = answer["records"].as_i64().context("a number of records")?;
-        let after = self.observer.end(topic, 0)?;
-        let (wanted_said, wanted_written) = match name {
+        let output: Value = serde_json::from_str(lines.first().context("an answer")?)?;
+        let reported = output["records"].as_i64().context("a number of records")?;
+        let after = self.observer.end_offset(topic, 0)?;
+        let (expected_reported, expected_written) = match name {
             "producer performance" | "verifiable producer" | "end-to-end latency" => (COUNT, COUNT),
             "consumer performance" | "verifiable consumer" => (COUNT, 0),
             "offsets" => (after, 0),
             other => anyhow::bail!("nobody knows what {other} has to do"),
         };
         ensure!(
-            after - before == wanted_written,
-            "{} records are written, not {wanted_written}",
+            after - before == expected_written,
+            "{} records are written, not {expected_written}",
             after - before
         );
-        ensure!(said == wanted_said, "it says {said}, not {wanted_said}");
+        ensure!(reported == expected_reported, "it says {reported}, not {expected_reported}");
         Ok(())
     }
 }
 
 /// Checks that batches use the requested codec, at least where compression pays off, and have sequence numbers if and
 /// only if the producer is idempotent.
-fn check_batches(stored: &[(Record, Stored)], codec: &str, idempotent: bool) -> Result<()> {
-    let wanted: Compression = codec.parse()?;
-    let compressed = stored.iter().any(|(_, batch)| batch.compression == wanted);
+fn check_batches(stored: &[(Record, BatchInfo)], codec: &str, idempotent: bool) -> Result<()> {
+    let expected: Compression = codec.parse()?;
+    let compressed = stored.iter().any(|(_, batch)| batch.compression == expected);
     ensure!(compressed, "no batch is stored with {codec}");
     for (_, batch) in stored {
         let compression = batch.compression;
-        ensure!(compression == wanted || compression == Compression::None, "a batch with {compression:?}");
+        ensure!(compression == expected || compression == Compression::None, "a batch with {compression:?}");
         ensure!((batch.producer_id >= 0) == idempotent, "a batch of producer {}", batch.producer_id);
     }
     Ok(())
 }
 
 fn expect_filled(found: &[Record], numbers: std::ops::Range<i64>) -> Result<()> {
-    let wanted: Vec<Record> = numbers
+    let expected: Vec<Record> = numbers
         .map(|number| Record {
             partition: 0,
             offset: number,
@@ -360,6 +375,6 @@ fn expect_filled(found: &[Record], numbers: std::ops::Range<i64>) -> Result<()> 
             headers: Vec::new(),
         })
         .collect();
-    ensure!(found == wanted, "read {found:?}");
+    ensure!(found == expected, "read {found:?}");
     Ok(())
 }

@@ -30,26 +30,26 @@ pub(crate) const STOPPED: &str = "stopped";
 macro_rules! scenes {
     ($side:ident: $($module:ident::$scene:ident),* $(,)?) => {$(
         let name = stringify!($scene).replace('_', " ");
-        $side.begin(&name);
-        if !is_left_out(&name)
+        $side.begin_scenario(&name);
+        if !is_filtered_out(&name)
             && let Err(error) = Box::pin($module::$scene($side)).await
         {
-            $side.note(STOPPED, [("error".to_owned(), format!("{error:#}"))]);
+            $side.record(STOPPED, [("error".to_owned(), format!("{error:#}"))]);
         }
     )*};
 }
 
 /// Returns `KAFKA_ORACLE_ONLY`, a development aid that runs only the scenarios whose names contain it.
-pub(crate) fn only() -> Option<String> {
+pub(crate) fn scenario_filter() -> Option<String> {
     std::env::var("KAFKA_ORACLE_ONLY").ok()
 }
 
-fn is_left_out(scene: &str) -> bool {
-    only().is_some_and(|only| !only.split(',').any(|part| scene.contains(part)))
+fn is_filtered_out(scenario: &str) -> bool {
+    scenario_filter().is_some_and(|only| !only.split(',').any(|part| scenario.contains(part)))
 }
 
 /// Runs all scenarios, ordered so that the internal group and transaction topics are created late.
-pub(crate) async fn ask_all(side: &mut Side) -> Result<()> {
+pub(crate) async fn run_all(side: &mut Side) -> Result<()> {
     scenes! { side:
         versions::advertised_versions,
         versions::connections,
@@ -93,6 +93,6 @@ pub(crate) async fn ask_all(side: &mut Side) -> Result<()> {
 }
 
 /// Returns the nearest supported version of an API.
-fn nearest(api: ApiKey, version: i16) -> i16 {
+fn clamp_version(api: ApiKey, version: i16) -> i16 {
     version.clamp(*api.served().start(), *api.served().end())
 }

@@ -12,7 +12,7 @@ pub(crate) const ABSENT: &str = "absent";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Difference {
-    pub(crate) asked: String,
+    pub(crate) label: String,
     pub(crate) field: String,
     pub(crate) apache: String,
     pub(crate) cairn: String,
@@ -20,41 +20,46 @@ pub(crate) struct Difference {
 
 impl fmt::Display for Difference {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}: {}: {} | {}", self.asked, self.field, self.apache, self.cairn)
+        write!(out, "{}: {}: {} | {}", self.label, self.field, self.apache, self.cairn)
     }
 }
 
 /// Returns all differences, in request order.
 pub(crate) fn differences(apache: &[Entry], cairn: &[Entry]) -> Vec<Difference> {
-    let ours: BTreeMap<&str, &Fields> =
-        cairn.iter().map(|entry| (entry.asked.as_str(), &entry.answered)).collect();
-    let theirs: BTreeMap<&str, &Fields> =
-        apache.iter().map(|entry| (entry.asked.as_str(), &entry.answered)).collect();
-    assert_eq!(theirs.len(), apache.len(), "every question has a name of its own: {:?}", repeated(apache));
-    let missing = |asked: &str, apache: &str, cairn: &str| Difference {
-        asked: asked.into(),
+    let cairn_fields: BTreeMap<&str, &Fields> =
+        cairn.iter().map(|entry| (entry.label.as_str(), &entry.fields)).collect();
+    let apache_fields: BTreeMap<&str, &Fields> =
+        apache.iter().map(|entry| (entry.label.as_str(), &entry.fields)).collect();
+    assert_eq!(
+        apache_fields.len(),
+        apache.len(),
+        "every question has a name of its own: {:?}",
+        repeated(apache)
+    );
+    let missing = |label: &str, apache: &str, cairn: &str| Difference {
+        label: label.into(),
         field: "(asked)".into(),
         apache: apache.into(),
         cairn: cairn.into(),
     };
     let mut found = Vec::new();
-    for Entry { asked, answered } in apache {
-        match ours.get(asked.as_str()) {
-            Some(ours) => found.extend(of_fields(asked, answered, ours)),
-            None => found.push(missing(asked, "yes", "no")),
+    for Entry { label, fields } in apache {
+        match cairn_fields.get(label.as_str()) {
+            Some(cairn_fields) => found.extend(field_differences(label, fields, cairn_fields)),
+            None => found.push(missing(label, "yes", "no")),
         }
     }
-    let only_ours = cairn.iter().filter(|entry| !theirs.contains_key(entry.asked.as_str()));
-    found.extend(only_ours.map(|entry| missing(&entry.asked, "no", "yes")));
+    let cairn_only = cairn.iter().filter(|entry| !apache_fields.contains_key(entry.label.as_str()));
+    found.extend(cairn_only.map(|entry| missing(&entry.label, "no", "yes")));
     found
 }
 
-fn of_fields(asked: &str, apache: &Fields, cairn: &Fields) -> Vec<Difference> {
+fn field_differences(label: &str, apache: &Fields, cairn: &Fields) -> Vec<Difference> {
     let names: BTreeSet<&String> = apache.keys().chain(cairn.keys()).collect();
     let value = |fields: &Fields, name: &str| fields.get(name).cloned().unwrap_or_else(|| ABSENT.into());
     let differs = |name: &&String| apache.get(*name) != cairn.get(*name);
     let difference = |name: &String| Difference {
-        asked: asked.into(),
+        label: label.into(),
         field: name.clone(),
         apache: value(apache, name),
         cairn: value(cairn, name),
@@ -64,32 +69,32 @@ fn of_fields(asked: &str, apache: &Fields, cairn: &Fields) -> Vec<Difference> {
 
 fn repeated(transcript: &[Entry]) -> Vec<&str> {
     let mut seen = BTreeSet::new();
-    transcript.iter().map(|entry| entry.asked.as_str()).filter(|asked| !seen.insert(*asked)).collect()
+    transcript.iter().map(|entry| entry.label.as_str()).filter(|label| !seen.insert(*label)).collect()
 }
 
 /// Returns the supported API versions that no request used, as `API version`.
-pub(crate) fn never_asked(transcript: &[Entry]) -> Vec<String> {
-    let asked: BTreeSet<&str> =
-        transcript.iter().filter_map(|entry| entry.asked.split_once(" / ").map(|(asked, _)| asked)).collect();
+pub(crate) fn untested_versions(transcript: &[Entry]) -> Vec<String> {
+    let tested: BTreeSet<&str> =
+        transcript.iter().filter_map(|entry| entry.label.split_once(" / ").map(|(label, _)| label)).collect();
     let served =
         ApiKey::ALL.iter().flat_map(|api| api.served().map(move |version| format!("{api} {version}")));
-    served.filter(|served| !asked.contains(served.as_str())).collect()
+    served.filter(|served| !tested.contains(served.as_str())).collect()
 }
 
 /// Formats differences for reading. Identical differences in several versions share one line.
 pub(crate) fn summary(found: &[Difference]) -> String {
-    let mut alike: Vec<(String, Vec<&str>)> = Vec::new();
+    let mut grouped: Vec<(String, Vec<&str>)> = Vec::new();
     for difference in found {
-        let (api, rest) = difference.asked.split_once(' ').unwrap_or(("", &difference.asked));
+        let (api, rest) = difference.label.split_once(' ').unwrap_or(("", &difference.label));
         let (version, case) = rest.split_once(" / ").unwrap_or(("", rest));
         let Difference { field, apache, cairn, .. } = difference;
         let line = format!("{api} / {case}: {field}: {apache} | {cairn}");
-        match alike.iter_mut().find(|(other, _)| *other == line) {
+        match grouped.iter_mut().find(|(other, _)| *other == line) {
             Some((_, versions)) => versions.push(version),
-            None => alike.push((line, vec![version])),
+            None => grouped.push((line, vec![version])),
         }
     }
-    let lines = alike.into_iter().map(|(line, versions)| format!("{line}   [{}]", versions.join(" ")));
+    let lines = grouped.into_iter().map(|(line, versions)| format!("{line}   [{}]", versions.join(" ")));
     lines.collect::<Vec<_>>().join("\n")
 }
 
@@ -97,9 +102,9 @@ pub(crate) fn summary(found: &[Difference]) -> String {
 mod tests {
     use super::*;
 
-    fn entry(asked: &str, rows: &[(&str, &str)]) -> Entry {
+    fn entry(label: &str, rows: &[(&str, &str)]) -> Entry {
         let row = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-        Entry { asked: asked.into(), answered: rows.iter().map(row).collect() }
+        Entry { label: label.into(), fields: rows.iter().map(row).collect() }
     }
 
     #[test]
@@ -126,9 +131,9 @@ mod tests {
     }
     #[test]
     fn untested_api_versions_are_found() {
-        let asked = [entry("Metadata 12 / s / case", &[]), entry("- - / s / Metadata 11", &[])];
-        let missing = never_asked(&asked);
-        let has = |what: &str| missing.iter().any(|one| one == what);
+        let transcript = [entry("Metadata 12 / s / case", &[]), entry("- - / s / Metadata 11", &[])];
+        let missing = untested_versions(&transcript);
+        let has = |version: &str| missing.iter().any(|name| name == version);
         assert!(has("Metadata 11") && has("DescribeQuorum 0") && !has("Metadata 12"), "{missing:?}");
     }
 }

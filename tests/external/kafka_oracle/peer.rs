@@ -31,11 +31,11 @@ impl ApacheKafka {
         share_jars(&program, directory.path())?;
         for _ in 0..ATTEMPTS {
             if let Some(address) = start_at(&program, directory.path(), two_free_ports()?)? {
-                let watchdog = watch(directory.path())?;
+                let watchdog = spawn_watchdog(directory.path())?;
                 return Ok(Self { address, watchdog, directory });
             }
         }
-        bail!("Apache Kafka does not start: {}", said(directory.path()))
+        bail!("Apache Kafka does not start: {}", read_output(directory.path()))
     }
 
     pub(crate) fn address(&self) -> &str {
@@ -48,7 +48,7 @@ impl Drop for ApacheKafka {
         drop(self.watchdog.stdin.take());
         let _ = self.watchdog.wait();
         if std::thread::panicking() {
-            println!("Apache Kafka said:\n{}", said(self.directory.path()));
+            println!("Apache Kafka said:\n{}", read_output(self.directory.path()));
         }
     }
 }
@@ -58,9 +58,9 @@ fn share_jars(program: &Path, directory: &Path) -> Result<()> {
     let status = Command::new(program).arg("install").stdin(Stdio::null()).status()?;
     ensure!(status.success(), "{} install: {status}", program.display());
     let temporary = std::env::var_os("TMPDIR").map_or_else(|| "/tmp".into(), PathBuf::from);
-    let usual = std::env::var_os("KAFKA_PEER_DIR").map(PathBuf::from);
-    let usual = usual.unwrap_or_else(|| temporary.join("cairn-peers/kafka"));
-    Ok(std::os::unix::fs::symlink(usual.join("jars"), directory.join("jars"))?)
+    let shared = std::env::var_os("KAFKA_PEER_DIR").map(PathBuf::from);
+    let shared = shared.unwrap_or_else(|| temporary.join("cairn-peers/kafka"));
+    Ok(std::os::unix::fs::symlink(shared.join("jars"), directory.join("jars"))?)
 }
 
 /// Returns Kafka's address, or `None` if it exited before it was ready.
@@ -94,7 +94,7 @@ fn two_free_ports() -> Result<u16> {
 }
 
 /// Spawns a watchdog that outlives this process long enough to stop the broker.
-fn watch(directory: &Path) -> Result<Child> {
+fn spawn_watchdog(directory: &Path) -> Result<Child> {
     let id = std::fs::read_to_string(directory.join("run/1/pid"))?.trim().parse::<u32>()?;
     let watchdog = Command::new("sh")
         .args(["-c", "trap '' INT TERM HUP; read -r _; kill -KILL \"$0\"", &id.to_string()])
@@ -103,6 +103,6 @@ fn watch(directory: &Path) -> Result<Child> {
     Ok(watchdog)
 }
 
-fn said(directory: &Path) -> String {
+fn read_output(directory: &Path) -> String {
     std::fs::read_to_string(directory.join("run/1/out")).unwrap_or_default()
 }

@@ -34,7 +34,7 @@ const IDENTITIES: [&str; 19] = [
     "first_offset",
 ];
 /// Broker-generated ids, which must recur in the same places. Fields in one row share their placeholders.
-const MADE_UP: [(&str, &[&str]); 5] = [
+const GENERATED_IDS: [(&str, &[&str]); 5] = [
     ("topic", &["topic_id"]),
     ("producer", &["producer_id"]),
     ("member", &["member_id", "leader"]),
@@ -59,7 +59,7 @@ const TIME_MS_MIN: i64 = 1_000_000_000_000;
 
 /// The placeholders assigned so far to broker-generated values, by kind and value.
 #[derive(Debug, Default)]
-pub(crate) struct Names(HashMap<(&'static str, String), String>);
+pub(crate) struct Placeholders(HashMap<(&'static str, String), String>);
 
 #[derive(Debug)]
 enum Tree {
@@ -69,20 +69,20 @@ enum Tree {
 }
 
 /// The fields of a reply.
-pub(crate) fn fields(reply: &impl std::fmt::Debug, names: &mut Names) -> Fields {
+pub(crate) fn fields(reply: &impl std::fmt::Debug, ids: &mut Placeholders) -> Fields {
     let text = format!("{reply:#?}");
     let mut lines = text.lines().map(str::trim_start);
     let first = lines.next().unwrap_or_default();
     let tree = parse(first, &mut lines);
     let mut fields = Fields::new();
-    flatten("", "", &tree, names, &mut fields);
+    flatten("", "", &tree, ids, &mut fields);
     fields
 }
 
 /// Parses a value from its first line, consuming the following lines that belong to it.
 fn parse<'a>(first: &str, lines: &mut impl Iterator<Item = &'a str>) -> Tree {
     match first {
-        opens if opens.ends_with('{') => {
+        opening if opening.ends_with('{') => {
             let mut rows = Vec::new();
             while let Some(line) = lines.next().filter(|line| !line.starts_with('}')) {
                 if let Some((name, value)) = line.split_once(": ") {
@@ -91,14 +91,14 @@ fn parse<'a>(first: &str, lines: &mut impl Iterator<Item = &'a str>) -> Tree {
             }
             Tree::Struct(rows)
         }
-        opens if opens.ends_with('[') => {
+        opening if opening.ends_with('[') => {
             let mut elements = Vec::new();
             while let Some(line) = lines.next().filter(|line| !line.starts_with(']')) {
                 elements.push(parse(line, lines));
             }
             Tree::List(elements)
         }
-        opens if opens.ends_with('(') => {
+        opening if opening.ends_with('(') => {
             let value = lines.next().map(|line| parse(line, lines));
             lines.next();
             value.unwrap_or(Tree::Leaf(String::new()))
@@ -107,24 +107,24 @@ fn parse<'a>(first: &str, lines: &mut impl Iterator<Item = &'a str>) -> Tree {
     }
 }
 
-fn flatten(path: &str, name: &str, tree: &Tree, names: &mut Names, out: &mut Fields) {
+fn flatten(path: &str, name: &str, tree: &Tree, ids: &mut Placeholders, out: &mut Fields) {
     match tree {
         Tree::Leaf(value) => {
-            if let Some(value) = said(name, value, names) {
+            if let Some(value) = normalize(name, value, ids) {
                 out.insert(path.to_owned(), value);
             }
         }
         Tree::Struct(rows) => {
             for (name, value) in rows {
                 let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
-                flatten(&path, name, value, names, out);
+                flatten(&path, name, value, ids, out);
             }
         }
-        Tree::List(elements) => list(path, elements, names, out),
+        Tree::List(elements) => flatten_list(path, elements, ids, out),
     }
 }
 
-fn list(path: &str, elements: &[Tree], names: &mut Names, out: &mut Fields) {
+fn flatten_list(path: &str, elements: &[Tree], ids: &mut Placeholders, out: &mut Fields) {
     if elements.iter().all(|element| matches!(element, Tree::Leaf(_))) {
         let leaves = elements.iter().filter_map(|element| match element {
             Tree::Leaf(value) => Some(value.as_str()),
@@ -134,36 +134,39 @@ fn list(path: &str, elements: &[Tree], names: &mut Names, out: &mut Fields) {
         return;
     }
     let mut keyed: Vec<(String, &Tree)> =
-        elements.iter().map(|element| (key(element, names), element)).collect();
+        elements.iter().map(|element| (key(element, ids), element)).collect();
     // Sort elements that have an identity, so that both sides encounter ids in the same order.
-    keyed.sort_by(|(one, _), (other, _)| one.cmp(other));
+    keyed.sort_by(|(left, _), (right, _)| left.cmp(right));
     let mut seen: BTreeMap<String, usize> = BTreeMap::new();
     for (key, element) in keyed {
         let count = seen.entry(key.clone()).or_default();
         *count += 1;
         let mut fields = Fields::new();
-        flatten(&format!("{path}[{key}]"), "", element, names, &mut fields);
+        flatten(&format!("{path}[{key}]"), "", element, ids, &mut fields);
         // Merge two elements of one topic that have different partitions. An exact repeat stays a separate element.
         let adds = fields.keys().any(|field| !out.contains_key(field));
         if *count > 1
-            && (!adds || fields.iter().any(|(field, value)| out.get(field).is_some_and(|it| it != value)))
+            && (!adds
+                || fields
+                    .iter()
+                    .any(|(field, value)| out.get(field).is_some_and(|existing| existing != value)))
         {
             fields.clear();
-            flatten(&format!("{path}[{key} #{count}]"), "", element, names, &mut fields);
+            flatten(&format!("{path}[{key} #{count}]"), "", element, ids, &mut fields);
         }
         out.extend(fields);
     }
 }
 
-fn key(element: &Tree, names: &mut Names) -> String {
+fn key(element: &Tree, ids: &mut Placeholders) -> String {
     let Tree::Struct(rows) = element else { return "element".into() };
-    let says = |wanted: &&str| {
-        let (name, value) = rows.iter().find(|(name, _)| name == wanted)?;
+    let identity = |field: &&str| {
+        let (name, value) = rows.iter().find(|(name, _)| name == field)?;
         let Tree::Leaf(value) = value else { return None };
         let empty = matches!(value.as_str(), "None" | "\"\"") || is_nil(value);
-        (!empty).then(|| said(name, value, names)).flatten()
+        (!empty).then(|| normalize(name, value, ids)).flatten()
     };
-    let found = IDENTITIES.iter().find_map(says);
+    let found = IDENTITIES.iter().find_map(identity);
     found.map_or_else(|| "nameless".into(), |found| found.trim_matches('"').to_owned())
 }
 
@@ -172,12 +175,12 @@ fn is_nil(value: &str) -> bool {
 }
 
 /// Returns whether a test case generated this value.
-fn is_of_a_case(value: &str) -> bool {
+fn is_test_uuid(value: &str) -> bool {
     value.starts_with("00000000-0000-0000-0000-")
 }
 
 /// Returns a field's normalised value, or `None` if the field is not compared.
-fn said(name: &str, value: &str, names: &mut Names) -> Option<String> {
+fn normalize(name: &str, value: &str, ids: &mut Placeholders) -> Option<String> {
     if DROPPED.contains(&name) {
         return None;
     }
@@ -195,24 +198,24 @@ fn said(name: &str, value: &str, names: &mut Names) -> Option<String> {
     if number.is_some_and(|number| number >= TIME_MS_MIN) {
         return Some("(a time)".into());
     }
-    let kind = MADE_UP.iter().find(|(_, fields)| fields.contains(&name)).map(|(kind, _)| *kind);
-    let made_up = match number {
+    let kind = GENERATED_IDS.iter().find(|(_, fields)| fields.contains(&name)).map(|(kind, _)| *kind);
+    let is_generated = match number {
         Some(number) => number > 0 || kind == Some("producer") && number == 0,
-        None => value.len() >= 22 && !is_of_a_case(value),
+        None => value.len() >= 22 && !is_test_uuid(value),
     };
-    match kind.filter(|_| made_up) {
-        Some(kind) => Some(names.of(kind, value)),
+    match kind.filter(|_| is_generated) {
+        Some(kind) => Some(ids.placeholder(kind, value)),
         None => Some(value.to_owned()),
     }
 }
 
-impl Names {
+impl Placeholders {
     /// Uses a topic's name as the placeholder for its id.
-    pub(crate) fn topic(&mut self, id: uuid::Uuid, name: &str) {
+    pub(crate) fn register_topic(&mut self, id: uuid::Uuid, name: &str) {
         self.0.insert(("topic", id.to_string()), format!("(id of {name})"));
     }
 
-    fn of(&mut self, kind: &'static str, value: &str) -> String {
+    fn placeholder(&mut self, kind: &'static str, value: &str) -> String {
         let number = self.0.keys().filter(|(other, _)| *other == kind).count() + 1;
         self.0.entry((kind, value.to_owned())).or_insert_with(|| format!("({kind} {number})")).clone()
     }
@@ -239,7 +242,7 @@ mod tests {
         };
         let topics = vec![topic("b", ErrorCode::NONE), topic("a", ErrorCode::UNKNOWN_TOPIC_ID)];
         let response = MetadataResponse { topics, cluster_id: None, ..Default::default() };
-        let fields = fields(&response, &mut Names::default());
+        let fields = fields(&response, &mut Placeholders::default());
         assert_eq!(fields["topics[a].error_code"], "UNKNOWN_TOPIC_ID (100)");
         assert_eq!(fields["topics[a].topic_id"], "(topic 1)");
         assert_eq!(fields["topics[b].topic_id"], "(topic 2)");
@@ -250,18 +253,18 @@ mod tests {
 
     #[test]
     fn generated_value_keeps_its_placeholder() {
-        let mut names = Names::default();
+        let mut ids = Placeholders::default();
         let topic_id = Uuid::new_v4();
         let partitions =
             vec![PartitionData { records: Some(Bytes::from_static(b"x")), ..Default::default() }];
         let topic = FetchableTopicResponse { topic_id, partitions, ..Default::default() };
         let response = FetchResponse { session_id: 77, responses: vec![topic], ..Default::default() };
-        let first = fields(&response, &mut names);
+        let first = fields(&response, &mut ids);
         assert_eq!(first["session_id"], "(session 1)");
         assert_eq!(first["responses[(topic 1)].partitions[0].records"], "batches");
-        assert_eq!(fields(&response, &mut names), first);
+        assert_eq!(fields(&response, &mut ids), first);
         let other = FetchResponse { session_id: 78, ..Default::default() };
-        assert_eq!(fields(&other, &mut names)["session_id"], "(session 2)");
-        assert_eq!(fields(&FetchResponse::default(), &mut names)["session_id"], "0");
+        assert_eq!(fields(&other, &mut ids)["session_id"], "(session 2)");
+        assert_eq!(fields(&FetchResponse::default(), &mut ids)["session_id"], "0");
     }
 }

@@ -1,6 +1,6 @@
 //! One of the two brokers under comparison, and the transcript of its responses.
 
-use super::reply::{Fields, Names, fields};
+use super::reply::{Fields, Placeholders, fields};
 use anyhow::{Context as _, Result, bail};
 use bytes::{BufMut as _, Bytes, BytesMut};
 use cairn_proto::{
@@ -16,22 +16,22 @@ use std::time::{Duration, Instant};
 use uuid::Uuid;
 
 /// How long to wait for a completed change to become visible.
-const KNOWN_WITHIN: Duration = Duration::from_secs(20);
+const VISIBLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One response and the label of its request.
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     /// `Metadata 12 / topics / a bad name`: API, version, scene, case.
-    pub(crate) asked: String,
-    pub(crate) answered: Fields,
+    pub(crate) label: String,
+    pub(crate) fields: Fields,
 }
 
 pub(crate) struct Side {
     name: &'static str,
     address: String,
     pub(crate) kafka: KafkaConnection,
-    scene: String,
-    names: Names,
+    scenario: String,
+    ids: Placeholders,
     transcript: Vec<Entry>,
 }
 
@@ -43,8 +43,8 @@ impl Side {
             name,
             address,
             kafka,
-            scene: String::new(),
-            names: Names::default(),
+            scenario: String::new(),
+            ids: Placeholders::default(),
             transcript: Vec::new(),
         })
     }
@@ -54,40 +54,40 @@ impl Side {
     }
 
     /// Starts a scenario and forgets the ids seen so far.
-    pub(crate) fn begin(&mut self, scene: &str) {
-        (self.scene, self.names) = (scene.to_owned(), Names::default());
+    pub(crate) fn begin_scenario(&mut self, scenario: &str) {
+        (self.scenario, self.ids) = (scenario.to_owned(), Placeholders::default());
     }
 
     /// Forgets the ids seen so far, so that a difference in one response does not affect later ones.
     pub(crate) fn forget_ids(&mut self) {
-        self.names = Names::default();
+        self.ids = Placeholders::default();
     }
 
     /// Sends a request and records the response. Returns `None` if the broker closed the connection, which is also
     /// recorded.
-    pub(crate) async fn ask<R: Request>(
+    pub(crate) async fn call<R: Request>(
         &mut self,
         case: &str,
         version: i16,
         request: &R,
     ) -> Result<Option<R::Response>> {
-        self.ask_with(case, version, request, |_| {}).await
+        self.call_with(case, version, request, |_| {}).await
     }
 
-    /// Like `ask`, but `prepare` first removes the parts of the response that cannot be compared.
-    pub(crate) async fn ask_with<R: Request>(
+    /// Like `call`, but `prepare` first removes the parts of the response that cannot be compared.
+    pub(crate) async fn call_with<R: Request>(
         &mut self,
         case: &str,
         version: i16,
         request: &R,
         prepare: impl Fn(&mut R::Response),
     ) -> Result<Option<R::Response>> {
-        let asked = format!("{} {version} / {} / {case}", R::API, self.scene);
-        let mut answered = self.kafka.call(version, request).await;
-        if let Ok(answer) = &mut answered {
-            prepare(answer);
+        let label = format!("{} {version} / {} / {case}", R::API, self.scenario);
+        let mut result = self.kafka.call(version, request).await;
+        if let Ok(response) = &mut result {
+            prepare(response);
         }
-        self.keep(asked, answered).await
+        self.record_result(label, result).await
     }
 
     /// Records the response to a request that was sent earlier on another connection.
@@ -97,47 +97,51 @@ impl Side {
         version: i16,
         connection: &mut KafkaConnection,
     ) -> Result<Option<R::Response>> {
-        let asked = format!("{} {version} / {} / {case}", R::API, self.scene);
-        let answered = connection.receive::<R>(version).await.map(|(_, response)| response);
-        self.keep(asked, answered).await
+        let label = format!("{} {version} / {} / {case}", R::API, self.scenario);
+        let result = connection.receive::<R>(version).await.map(|(_, response)| response);
+        self.record_result(label, result).await
     }
 
-    async fn keep<T: std::fmt::Debug>(&mut self, asked: String, answered: Result<T>) -> Result<Option<T>> {
-        match answered {
+    async fn record_result<T: std::fmt::Debug>(
+        &mut self,
+        label: String,
+        result: Result<T>,
+    ) -> Result<Option<T>> {
+        match result {
             Ok(response) => {
-                let answered = fields(&response, &mut self.names);
-                self.transcript.push(Entry { asked, answered });
+                let flattened = fields(&response, &mut self.ids);
+                self.transcript.push(Entry { label, fields: flattened });
                 Ok(Some(response))
             }
             Err(error) => {
                 let is_closed = error.downcast_ref::<std::io::Error>().is_some();
-                let what = if is_closed { "closed".into() } else { format!("{error:#}") };
-                self.transcript.push(Entry { asked, answered: connection_field(what) });
-                self.kafka = self.another().await.with_context(|| format!("{} is gone", self.name))?;
+                let outcome = if is_closed { "closed".into() } else { format!("{error:#}") };
+                self.transcript.push(Entry { label, fields: connection_field(outcome) });
+                self.kafka = self.connect().await.with_context(|| format!("{} is gone", self.name))?;
                 Ok(None)
             }
         }
     }
 
     /// Records values to compare that are not a response.
-    pub(crate) fn note(&mut self, case: &str, rows: impl IntoIterator<Item = (String, String)>) {
-        let asked = format!("- - / {} / {case}", self.scene);
-        self.transcript.push(Entry { asked, answered: rows.into_iter().collect() });
+    pub(crate) fn record(&mut self, case: &str, rows: impl IntoIterator<Item = (String, String)>) {
+        let label = format!("- - / {} / {case}", self.scenario);
+        self.transcript.push(Entry { label, fields: rows.into_iter().collect() });
     }
 
     /// Sends arbitrary bytes on a new connection, and records the response's length or that the connection closed.
     pub(crate) async fn send_bytes(&mut self, case: &str, bytes: &[u8]) -> Result<Option<Bytes>> {
-        let mut connection = self.another().await?;
+        let mut connection = self.connect().await?;
         connection.send_bytes(bytes).await?;
-        let answer = connection.receive_bytes().await;
-        let what = match &answer {
+        let response = connection.receive_bytes().await;
+        let outcome = match &response {
             Ok(_) => "an answer".to_owned(),
             Err(error) if error.downcast_ref::<std::io::Error>().is_some() => "closed".to_owned(),
             Err(error) => format!("{error:#}"),
         };
-        let asked = format!("- - / {} / {case}", self.scene);
-        self.transcript.push(Entry { asked, answered: connection_field(what) });
-        Ok(answer.ok())
+        let label = format!("- - / {} / {case}", self.scenario);
+        self.transcript.push(Entry { label, fields: connection_field(outcome) });
+        Ok(response.ok())
     }
 
     /// A request with this header, no client id, and these bytes for a body.
@@ -160,12 +164,12 @@ impl Side {
     }
 
     /// Opens another connection.
-    pub(crate) async fn another(&self) -> Result<KafkaConnection> {
+    pub(crate) async fn connect(&self) -> Result<KafkaConnection> {
         KafkaConnection::open(&self.address).await
     }
 
     /// Creates a topic, waits until it is usable, and returns its id.
-    pub(crate) async fn topic(
+    pub(crate) async fn create_topic(
         &mut self,
         name: &str,
         partitions: i32,
@@ -188,24 +192,25 @@ impl Side {
         if !created.error_code.is_none() {
             bail!("{created:?}");
         }
-        self.settled(name, partitions).await?;
-        self.names.topic(created.topic_id, name);
+        self.wait_until_ready(name, partitions).await?;
+        self.ids.register_topic(created.topic_id, name);
         Ok(created.topic_id)
     }
 
     /// Waits until every partition of a topic answers.
-    pub(crate) async fn settled(&mut self, name: &str, partitions: i32) -> Result<()> {
-        let one =
+    pub(crate) async fn wait_until_ready(&mut self, name: &str, partitions: i32) -> Result<()> {
+        let entry =
             |partition_index| ListOffsetsPartition { partition_index, timestamp: -1, ..Default::default() };
-        let asked = ListOffsetsTopic { name: name.into(), partitions: (0..partitions).map(one).collect() };
-        let request = ListOffsetsRequest { replica_id: -1, topics: vec![asked], ..Default::default() };
-        let deadline = Instant::now() + KNOWN_WITHIN;
+        let topic_query =
+            ListOffsetsTopic { name: name.into(), partitions: (0..partitions).map(entry).collect() };
+        let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic_query], ..Default::default() };
+        let deadline = Instant::now() + VISIBLE_TIMEOUT;
         loop {
             let metadata = self.kafka.call(12, &metadata_request(name, false)).await?;
             let offsets = self.kafka.call(9, &request).await?;
             let known = metadata.topics.iter().all(|topic| topic.error_code.is_none());
-            let mut answers = offsets.topics.iter().flat_map(|topic| &topic.partitions);
-            if known && answers.all(|answer| answer.error_code.is_none()) {
+            let mut results = offsets.topics.iter().flat_map(|topic| &topic.partitions);
+            if known && results.all(|response| response.error_code.is_none()) {
                 return Ok(());
             }
             if Instant::now() > deadline {
@@ -216,8 +221,8 @@ impl Side {
     }
 
     /// Waits until a deleted topic is no longer visible.
-    pub(crate) async fn gone(&mut self, name: &str) -> Result<()> {
-        let deadline = Instant::now() + KNOWN_WITHIN;
+    pub(crate) async fn wait_until_deleted(&mut self, name: &str) -> Result<()> {
+        let deadline = Instant::now() + VISIBLE_TIMEOUT;
         loop {
             let metadata = self.kafka.call(12, &metadata_request(name, false)).await?;
             if metadata.topics.iter().all(|topic| !topic.error_code.is_none()) {
@@ -231,7 +236,7 @@ impl Side {
     }
 
     /// Records batch headers for comparison, and whether they match the batches' contents.
-    pub(crate) fn note_batches(&mut self, case: &str, records: Option<&Bytes>) {
+    pub(crate) fn record_batches(&mut self, case: &str, records: Option<&Bytes>) {
         let mut rest = records.cloned().unwrap_or_default();
         let mut rows = Vec::new();
         while !rest.is_empty() {
@@ -240,7 +245,7 @@ impl Side {
                 break;
             };
             let header = batch.header();
-            let what = format!(
+            let outcome = format!(
                 "length {} attributes {} epoch {} last delta {} count {} sequence {}@{} checksum {}",
                 header.batch_length,
                 header.attributes,
@@ -251,23 +256,23 @@ impl Side {
                 header.producer_epoch,
                 batch.crc_ok(),
             );
-            rows.push((format!("batch at {}", header.base_offset), what));
+            rows.push((format!("batch at {}", header.base_offset), outcome));
         }
-        self.note(case, rows);
+        self.record(case, rows);
     }
 }
 
-fn connection_field(what: String) -> Fields {
-    [("connection".to_owned(), what)].into()
+fn connection_field(outcome: String) -> Fields {
+    [("connection".to_owned(), outcome)].into()
 }
 
 /// Formats a transcript for reading.
-pub(crate) fn as_text(transcript: &[Entry]) -> String {
+pub(crate) fn format_transcript(transcript: &[Entry]) -> String {
     let mut text = String::new();
     for entry in transcript {
-        text.push_str(&entry.asked);
+        text.push_str(&entry.label);
         text.push('\n');
-        for (field, value) in &entry.answered {
+        for (field, value) in &entry.fields {
             text.push_str(&format!("    {field} = {value}\n"));
         }
     }

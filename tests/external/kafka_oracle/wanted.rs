@@ -1,15 +1,15 @@
-//! Checks differences against the list of intended ones, `wanted.txt`.
+//! Checks differences against the list of intended ones, `allowed.txt`.
 
 use super::comparison::Difference;
 use anyhow::{Context as _, Result, bail, ensure};
 
 /// Intended differences of one API that share a reason.
 #[derive(Debug, Default)]
-pub(crate) struct Wanted {
+pub(crate) struct Allowance {
     /// The API's name, or `-` for what concerns connections.
     pub(crate) api: String,
     /// The reason for the differences.
-    pub(crate) because: String,
+    pub(crate) reason: String,
     pub(crate) rows: Vec<Row>,
 }
 
@@ -26,22 +26,22 @@ pub(crate) struct Row {
 }
 
 /// The list next to this file.
-pub(crate) fn list() -> Result<Vec<Wanted>> {
+pub(crate) fn load() -> Result<Vec<Allowance>> {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/external/kafka_oracle/wanted.txt");
     parse(&std::fs::read_to_string(path).context(path)?)
 }
 
 /// Parses the list. The file's header describes the format.
-fn parse(text: &str) -> Result<Vec<Wanted>> {
-    let mut wanted: Vec<Wanted> = Vec::new();
+fn parse(text: &str) -> Result<Vec<Allowance>> {
+    let mut allowed: Vec<Allowance> = Vec::new();
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with("# ") && *line != "#") {
         if let Some(api) = line.strip_prefix("## ") {
-            wanted.push(Wanted { api: api.to_owned(), ..Default::default() });
+            allowed.push(Allowance { api: api.to_owned(), ..Default::default() });
             continue;
         }
-        let last = wanted.last_mut().context("an API comes first")?;
-        if last.because.is_empty() {
-            line.clone_into(&mut last.because);
+        let last = allowed.last_mut().context("an API comes first")?;
+        if last.reason.is_empty() {
+            line.clone_into(&mut last.reason);
             continue;
         }
         let cells: Vec<&str> = line.split(" | ").collect();
@@ -51,36 +51,36 @@ fn parse(text: &str) -> Result<Vec<Wanted>> {
         ensure!(versions == "*" || bounds(&versions).is_some(), "no versions: {line}");
         last.rows.push(Row { versions, case, field, apache, cairn });
     }
-    Ok(wanted)
+    Ok(allowed)
 }
 
 /// The result of checking differences against the list.
 #[derive(Debug)]
-pub(crate) struct Judged {
-    pub(crate) unwanted: Vec<Difference>,
+pub(crate) struct CheckResult {
+    pub(crate) unexpected: Vec<Difference>,
     /// Rows that do not occur, or not in all of their versions.
     pub(crate) stale: Vec<String>,
 }
 
 /// Checks the differences found against the list. Each difference counts for the first row that matches it.
-pub(crate) fn judge(found: &[Difference], wanted: &[Wanted]) -> Judged {
+pub(crate) fn check(found: &[Difference], allowed: &[Allowance]) -> CheckResult {
     let rows: Vec<(&str, &Row)> =
-        wanted.iter().flat_map(|one| one.rows.iter().map(|row| (one.api.as_str(), row))).collect();
+        allowed.iter().flat_map(|entry| entry.rows.iter().map(|row| (entry.api.as_str(), row))).collect();
     let mut seen: Vec<Vec<i16>> = vec![Vec::new(); rows.len()];
-    let mut unwanted = Vec::new();
+    let mut unexpected = Vec::new();
     for difference in found {
-        let (api, version, case) = parts(&difference.asked);
-        let place = rows.iter().position(|(wanted_api, row)| {
-            *wanted_api == api
-                && within(&row.versions, version)
+        let (api, version, case) = parse_label(&difference.label);
+        let index = rows.iter().position(|(row_api, row)| {
+            *row_api == api
+                && in_range(&row.versions, version)
                 && matches(&row.case, case)
                 && matches(&row.field, &difference.field)
                 && matches(&row.apache, &difference.apache)
                 && matches(&row.cairn, &difference.cairn)
         });
-        match place {
-            Some(place) => seen[place].push(version),
-            None => unwanted.push(difference.clone()),
+        match index {
+            Some(index) => seen[index].push(version),
+            None => unexpected.push(difference.clone()),
         }
     }
     let occurs = |row: &Row, seen: &[i16]| {
@@ -89,12 +89,12 @@ pub(crate) fn judge(found: &[Difference], wanted: &[Wanted]) -> Judged {
     };
     let stale = rows.iter().zip(&seen).filter(|((_, row), seen)| !occurs(row, seen));
     let stale = stale.map(|((api, row), seen)| format!("{api} {row:?}, seen in {seen:?}")).collect();
-    Judged { unwanted, stale }
+    CheckResult { unexpected, stale }
 }
 
 /// API, version and case of `Metadata 12 / topics / a bad name`.
-fn parts(asked: &str) -> (&str, i16, &str) {
-    let (head, case) = asked.split_once(" / ").unwrap_or((asked, ""));
+fn parse_label(label: &str) -> (&str, i16, &str) {
+    let (head, case) = label.split_once(" / ").unwrap_or((label, ""));
     let (api, version) = head.split_once(' ').unwrap_or((head, ""));
     (api, version.parse().unwrap_or(-1), case)
 }
@@ -104,7 +104,7 @@ fn bounds(versions: &str) -> Option<(i16, i16)> {
     Some((first.parse().ok()?, last.parse().ok()?))
 }
 
-fn within(versions: &str, version: i16) -> bool {
+fn in_range(versions: &str, version: i16) -> bool {
     versions == "*" || bounds(versions).is_some_and(|(first, last)| (first..=last).contains(&version))
 }
 
@@ -122,24 +122,24 @@ fn matches(pattern: &str, text: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn difference(asked: &str, apache: &str, cairn: &str) -> Difference {
+    fn difference(label: &str, apache: &str, cairn: &str) -> Difference {
         Difference {
-            asked: asked.into(),
+            label: label.into(),
             field: "x.error_code".into(),
             apache: apache.into(),
             cairn: cairn.into(),
         }
     }
 
-    fn list() -> Vec<Wanted> {
+    fn sample_list() -> Vec<Allowance> {
         parse("# A comment\n\n## A\nit is better\n1-3 | s / * | *.error_code | 1 | 2\n").unwrap()
     }
 
     #[test]
     fn only_listed_differences_are_accepted() {
         let all = [1, 2, 3].map(|version| difference(&format!("A {version} / s / case"), "1", "2"));
-        let judged = judge(&all, &list());
-        assert!(judged.unwanted.is_empty() && judged.stale.is_empty(), "{judged:?}");
+        let result = check(&all, &sample_list());
+        assert!(result.unexpected.is_empty() && result.stale.is_empty(), "{result:?}");
         for other in [
             difference("B 1 / s / case", "1", "2"),
             difference("A 4 / s / case", "1", "2"),
@@ -148,15 +148,15 @@ mod tests {
             difference("A 1 / s / case", "0", "2"),
         ] {
             let found = [&all[..], std::slice::from_ref(&other)].concat();
-            assert_eq!(judge(&found, &list()).unwanted, [other]);
+            assert_eq!(check(&found, &sample_list()).unexpected, [other]);
         }
     }
 
     #[test]
     fn stale_rows_are_found() {
-        assert_eq!(judge(&[], &list()).stale.len(), 1);
+        assert_eq!(check(&[], &sample_list()).stale.len(), 1);
         let some = [1, 2].map(|version| difference(&format!("A {version} / s / case"), "1", "2"));
-        assert_eq!(judge(&some, &list()).stale.len(), 1, "not in version 3");
+        assert_eq!(check(&some, &sample_list()).stale.len(), 1, "not in version 3");
     }
 
     #[test]

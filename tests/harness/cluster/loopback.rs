@@ -32,7 +32,7 @@ impl Loopback {
     }
 
     /// The address of one member.
-    pub(super) fn of_member(&self, number: u8) -> IpAddr {
+    pub(super) fn member_address(&self, number: u8) -> IpAddr {
         let [first, second] = self.subnet;
         Ipv4Addr::new(127, first, second, number).into()
     }
@@ -45,7 +45,7 @@ mod tests {
     #[test]
     fn two_clusters_have_different_addresses() {
         let (one, two) = (Loopback::claim().expect("free"), Loopback::claim().expect("free"));
-        assert_ne!(one.of_member(1), two.of_member(1));
-        assert!(one.of_member(1).is_loopback());
+        assert_ne!(one.member_address(1), two.member_address(1));
+        assert!(one.member_address(1).is_loopback());
     }
 }

@@ -12,8 +12,8 @@ pub use network::Host;
 use crate::{
     process::{BrokerCommand, BrokerProcess},
     relay::Relay,
-    sandbox::tool,
-    scene::{ENDS_WITHIN, SMALL, Scene},
+    sandbox::run_tool,
+    scene::{Fixture, SHUTDOWN_TIMEOUT, SMALL_JOURNAL_FLAGS},
 };
 use anyhow::{Context as _, ensure};
 use cairn_client::Client;
@@ -23,7 +23,7 @@ use rustix::process::Signal;
 use std::{fs, io::Write as _, net::IpAddr, path::PathBuf, time::Duration};
 
 /// How long clients may wait for a cluster that is being formed.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The configuration of a test cluster.
 #[derive(Clone, Debug)]
@@ -41,7 +41,7 @@ pub struct ClusterOptions {
     /// Flags for every broker: `("--checkpoint-after-bytes", "1048576")`.
     pub arguments: Vec<(String, String)>,
     /// Warnings and errors that brokers may log without failing the test.
-    pub complaints: Vec<String>,
+    pub expected_warnings: Vec<String>,
 }
 
 impl ClusterOptions {
@@ -53,8 +53,8 @@ impl ClusterOptions {
             disk_bytes: None,
             racks: false,
             round_trip: None,
-            arguments: SMALL.map(|(name, value)| (name.into(), value.into())).into(),
-            complaints: Vec::new(),
+            arguments: SMALL_JOURNAL_FLAGS.map(|(name, value)| (name.into(), value.into())).into(),
+            expected_warnings: Vec::new(),
         }
     }
 
@@ -68,22 +68,22 @@ impl ClusterOptions {
     /// Allows brokers to log warnings about injected faults. An ERROR still fails the test.
     #[must_use]
     pub fn expecting_warnings(mut self) -> Self {
-        self.complaints.push(r#""level":"WARN""#.into());
+        self.expected_warnings.push(r#""level":"WARN""#.into());
         self
     }
 }
 
 #[derive(Debug)]
-enum Place {
+enum Topology {
     Loopback(Loopback),
     Hosts(Network),
 }
 
-impl Place {
+impl Topology {
     fn address(&self, id: u8) -> IpAddr {
         match self {
-            Self::Loopback(loopback) => loopback.of_member(id),
-            Self::Hosts(_) => Network::of_member(id),
+            Self::Loopback(loopback) => loopback.member_address(id),
+            Self::Hosts(_) => Network::member_address(id),
         }
     }
 }
@@ -101,7 +101,7 @@ struct Member {
 pub struct Cluster {
     // Declared before the network, so that a broker is dropped before its host.
     members: Vec<Member>,
-    place: Place,
+    topology: Topology,
     relays: Vec<Relay>,
 }
 
@@ -110,8 +110,8 @@ impl Cluster {
     ///
     /// # Errors
     /// A broker does not become ready. The error includes its output.
-    pub fn start(scene: &Scene, options: &ClusterOptions) -> anyhow::Result<Self> {
-        let mut cluster = Self::stopped(scene, options)?;
+    pub fn start(fixture: &Fixture, options: &ClusterOptions) -> anyhow::Result<Self> {
+        let mut cluster = Self::stopped(fixture, options)?;
         cluster.start_all()?;
         Ok(cluster)
     }
@@ -120,20 +120,20 @@ impl Cluster {
     ///
     /// # Errors
     /// The addresses or disks cannot be set up.
-    pub fn stopped(scene: &Scene, options: &ClusterOptions) -> anyhow::Result<Self> {
-        let place = match options.hosts {
-            true => Place::Hosts(Network::with_hosts(options.brokers)?),
-            false => Place::Loopback(Loopback::claim()?),
+    pub fn stopped(fixture: &Fixture, options: &ClusterOptions) -> anyhow::Result<Self> {
+        let topology = match options.hosts {
+            true => Topology::Hosts(Network::with_hosts(options.brokers)?),
+            false => Topology::Loopback(Loopback::claim()?),
         };
         let ids = 1..=options.brokers;
-        let mut cluster = Self { members: Vec::new(), place, relays: Vec::new() };
+        let mut cluster = Self { members: Vec::new(), topology, relays: Vec::new() };
         let advertised = ids.clone().map(|id| cluster.advertised_internal(id, options.round_trip));
         let advertised = advertised.collect::<anyhow::Result<Vec<_>>>()?;
         let voters: Vec<_> = ids.clone().zip(&advertised).map(|(id, at)| format!("{id}@{at}")).collect();
         for (id, advertised) in ids.zip(advertised) {
-            let address = cluster.place.address(id);
+            let address = cluster.topology.address(id);
             let mut command = cluster
-                .command(scene, options, id)?
+                .command(fixture, options, id)?
                 .http_address(format!("{address}:9644"))
                 .kafka_address(format!("{address}:9092"));
             if options.brokers > 1 {
@@ -151,7 +151,7 @@ impl Cluster {
 
     /// Returns where other brokers reach broker `id`. Starts a relay for it if there is a round trip to simulate.
     fn advertised_internal(&mut self, id: u8, round_trip: Option<Duration>) -> anyhow::Result<String> {
-        let direct = format!("{}:9096", self.place.address(id));
+        let direct = format!("{}:9096", self.topology.address(id));
         let Some(round_trip) = round_trip else { return Ok(direct) };
         let relay = Relay::start()?;
         relay.set_target(&direct)?;
@@ -161,26 +161,28 @@ impl Cluster {
         Ok(address)
     }
 
-    fn command(&self, scene: &Scene, options: &ClusterOptions, id: u8) -> anyhow::Result<BrokerCommand> {
-        let disk = scene.path().join(format!("disk-of-broker-{id}"));
+    fn command(&self, fixture: &Fixture, options: &ClusterOptions, id: u8) -> anyhow::Result<BrokerCommand> {
+        let disk = fixture.path().join(format!("disk-of-broker-{id}"));
         fs::create_dir(&disk)?;
         if let Some(bytes) = options.disk_bytes {
-            tool(&format!("mount -t tmpfs -o size={bytes} cairn-test {}", disk.display()))?;
+            run_tool(&format!("mount -t tmpfs -o size={bytes} cairn-test {}", disk.display()))?;
         }
-        let mut command = scene.broker_on(disk.join("data")).argument("--broker-id").argument(id.to_string());
+        let mut command =
+            fixture.broker_on(disk.join("data")).argument("--broker-id").argument(id.to_string());
         if options.racks {
             command = command.argument("--rack").argument(format!("rack-{id}"));
         }
         for (name, value) in &options.arguments {
             command = command.argument(name).argument(value);
         }
-        command = options.complaints.iter().fold(command, |command, text| command.expecting_complaint(text));
-        Ok(match &self.place {
-            Place::Loopback(_) => command,
-            Place::Hosts(network) => command
-                .wrapped_in(network.enter(id)?)
+        command =
+            options.expected_warnings.iter().fold(command, |command, text| command.expecting_warning(text));
+        Ok(match &self.topology {
+            Topology::Loopback(_) => command,
+            Topology::Hosts(network) => command
+                .wrapped_in(network.nsenter_prefix(id)?)
                 .argument("--insecure")
-                .expecting_complaint("nobody is authenticated"),
+                .expecting_warning("nobody is authenticated"),
         })
     }
 
@@ -228,7 +230,7 @@ impl Cluster {
     /// # Errors
     /// No broker answers.
     pub async fn client(&self) -> anyhow::Result<Client> {
-        Ok(Client::builder(self.addresses()).wait_for_broker(ANSWERS_WITHIN).build().await?)
+        Ok(Client::builder(self.addresses()).wait_for_broker(CONNECT_TIMEOUT).build().await?)
     }
 
     /// Starts a stopped broker.
@@ -266,7 +268,7 @@ impl Cluster {
     pub fn kill_all(&mut self) -> anyhow::Result<()> {
         let running: Vec<_> = self.members.iter_mut().filter_map(|member| member.process.take()).collect();
         running.iter().try_for_each(|process| process.signal(Signal::KILL))?;
-        running.into_iter().try_for_each(BrokerProcess::killed)
+        running.into_iter().try_for_each(BrokerProcess::wait_killed)
     }
 
     /// Sends SIGTERM and waits for the broker's controlled shutdown.
@@ -274,7 +276,7 @@ impl Cluster {
     /// # Errors
     /// The broker did not exit in time with code 0, or logged an unexpected warning or error.
     pub fn stop(&mut self, id: u8) -> anyhow::Result<()> {
-        let status = self.take(id)?.stop(Signal::TERM, ENDS_WITHIN)?;
+        let status = self.take(id)?.stop(Signal::TERM, SHUTDOWN_TIMEOUT)?;
         ensure!(status.code() == Some(0), "broker {id} ended with {status}");
         Ok(())
     }
@@ -301,8 +303,8 @@ impl Cluster {
     ///
     /// # Errors
     /// The brokers have no hosts of their own.
-    pub fn link(&self, id: u8, up: bool) -> anyhow::Result<()> {
-        self.network()?.link(id, up)
+    pub fn set_link_up(&self, id: u8, up: bool) -> anyhow::Result<()> {
+        self.network()?.set_link_up(id, up)
     }
 
     /// Fills a broker's disk with a file next to its data. Returns that file's path.
@@ -312,10 +314,10 @@ impl Cluster {
     pub fn fill_disk(&self, id: u8) -> anyhow::Result<PathBuf> {
         let path = self.data(id)?.with_file_name("ballast");
         let mut file = fs::File::create(&path)?;
-        let mut piece = 1 << 20;
-        while piece >= 512 {
-            if file.write_all(&vec![1; piece]).is_err() {
-                piece /= 2;
+        let mut chunk_bytes = 1 << 20;
+        while chunk_bytes >= 512 {
+            if file.write_all(&vec![1; chunk_bytes]).is_err() {
+                chunk_bytes /= 2;
             }
         }
         Ok(path)
@@ -342,7 +344,7 @@ impl Cluster {
     ///
     /// # Errors
     /// There is no such broker.
-    pub fn move_internal_port(&mut self, id: u8, port: u16) -> anyhow::Result<()> {
+    pub fn set_internal_port(&mut self, id: u8, port: u16) -> anyhow::Result<()> {
         let member = self.member_mut(id)?;
         member.command = member.command.clone().internal_address(format!("{}:{port}", member.address));
         Ok(())
@@ -352,9 +354,9 @@ impl Cluster {
     ///
     /// # Errors
     /// The brokers have no hosts of their own.
-    pub fn one_way(&self, from: Host, to: Host, arrives: bool) -> anyhow::Result<()> {
+    pub fn set_reachable(&self, from: Host, to: Host, reachable: bool) -> anyhow::Result<()> {
         let network = self.network()?;
-        if arrives { network.deliver(from, to) } else { network.lose(from, to) }
+        if reachable { network.unblock(from, to) } else { network.block(from, to) }
     }
 
     /// Starts dropping, delaying, reordering and duplicating the brokers' packets, as determined by the seed.
@@ -374,9 +376,9 @@ impl Cluster {
     }
 
     fn network(&self) -> anyhow::Result<&Network> {
-        match &self.place {
-            Place::Hosts(network) => Ok(network),
-            Place::Loopback(_) => None.context("these brokers have no hosts of their own"),
+        match &self.topology {
+            Topology::Hosts(network) => Ok(network),
+            Topology::Loopback(_) => None.context("these brokers have no hosts of their own"),
         }
     }
 

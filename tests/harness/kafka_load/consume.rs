@@ -12,11 +12,11 @@ use std::time::Duration;
 use tokio::{sync::watch, time::timeout};
 
 const VERSION: i16 = 12;
-const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 const WAIT_MS: i32 = 300;
 const FETCH_BYTES: i32 = 1 << 20;
-const AGAIN_AFTER: Duration = Duration::from_millis(30);
-const BATCH: DecompressLimit = DecompressLimit { bytes_max: 1 << 20 };
+const RETRY_BACKOFF: Duration = Duration::from_millis(30);
+const DECOMPRESS_LIMIT: DecompressLimit = DecompressLimit { bytes_max: 1 << 20 };
 
 pub(super) async fn run(
     shared: Shared,
@@ -25,22 +25,22 @@ pub(super) async fn run(
     phase: watch::Receiver<Phase>,
 ) -> Result<()> {
     let mut leader = shared.leader(partition);
-    let mut reading = Reading::begin(Reader::Alone(number), partition, 0);
+    let mut reading = Reading::begin(Reader::Standalone(number), partition, 0);
     loop {
-        let now = *phase.borrow();
+        let current_phase = *phase.borrow();
         let (read_to, end) = (reading.read_to, shared.recorder.known_end(partition));
-        if now != Phase::Sending && read_to >= end {
-            shared.recorder.read(reading);
+        if current_phase != Phase::Sending && read_to >= end {
+            shared.recorder.add_reading(reading);
             return Ok(());
         }
         ensure!(
-            !now.has_given_up(),
+            !current_phase.is_past_deadline(),
             "partition {partition} ends at {end}, and a Kafka consumer got no further than {read_to}"
         );
         match fetch(&shared.topic, partition, reading.read_to, &mut leader).await {
             Ok(data) if data.error_code.is_none() => {
-                take(data.records.unwrap_or_default(), &mut reading)?;
-                reading.hear_end(data.high_watermark);
+                observe_records(data.records.unwrap_or_default(), &mut reading)?;
+                reading.record_high_watermark(data.high_watermark);
             }
             Ok(data) if !data.error_code.retriable() => {
                 bail!(
@@ -49,8 +49,8 @@ pub(super) async fn run(
                 )
             }
             Ok(_) | Err(_) => {
-                leader.is_lost();
-                tokio::time::sleep(AGAIN_AFTER).await;
+                leader.disconnect();
+                tokio::time::sleep(RETRY_BACKOFF).await;
             }
         }
     }
@@ -73,20 +73,20 @@ async fn fetch(topic: &str, partition: u32, offset: i64, leader: &mut Leader) ->
         topics: vec![FetchTopic { topic: topic.into(), partitions: vec![wanted], ..Default::default() }],
         ..Default::default()
     };
-    let response = timeout(ANSWERED_WITHIN, leader.connection().await?.call(VERSION, &request)).await??;
+    let response = timeout(RESPONSE_TIMEOUT, leader.connection().await?.call(VERSION, &request)).await??;
     let topic = response.responses.into_iter().next().context("a topic")?;
     topic.partitions.into_iter().next().context("a partition")
 }
 
 /// The broker returns whole batches, so this skips the records before the fetch offset.
-fn take(mut records: Bytes, reading: &mut Reading) -> Result<()> {
+fn observe_records(mut records: Bytes, reading: &mut Reading) -> Result<()> {
     let from = reading.read_to;
     while let Some(batch) = Batch::split_first(&mut records)? {
         batch.check_crc()?;
-        for record in batch.records(BATCH)? {
+        for record in batch.records(DECOMPRESS_LIMIT)? {
             let record = record?;
             if record.offset >= from {
-                reading.see(record.offset, record.key.as_deref(), record.value.as_deref());
+                reading.record_read(record.offset, record.key.as_deref(), record.value.as_deref());
             }
         }
     }

@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::timeout;
 
 /// After this timeout the client tries another broker. That is safe because requests can be retried.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 const VERSION: i16 = 12;
 
 /// The last known leader of one partition.
@@ -31,7 +31,7 @@ impl Leader {
     /// Returns the current connection, or looks up the leader and connects to it.
     pub(super) async fn connection(&mut self) -> Result<&mut KafkaConnection> {
         if self.connection.is_none() {
-            self.connection = Some(timeout(ANSWERS_WITHIN, self.find()).await.context("no response")??);
+            self.connection = Some(timeout(LOOKUP_TIMEOUT, self.find()).await.context("no response")??);
         }
         self.connection.as_mut().context("just made")
     }
@@ -42,15 +42,15 @@ impl Leader {
     }
 
     /// Drops the connection, so that the next request looks up the leader again.
-    pub(super) fn is_lost(&mut self) {
+    pub(super) fn disconnect(&mut self) {
         self.connection = None;
     }
 
     async fn find(&mut self) -> Result<KafkaConnection> {
         let address = self.addresses.get(self.next % self.addresses.len()).context("no address")?;
         self.next += 1;
-        let mut any = KafkaConnection::open(address).await?;
-        let known: MetadataResponse = any.call(VERSION, &metadata_request(&self.topic, false)).await?;
+        let mut bootstrap = KafkaConnection::open(address).await?;
+        let known: MetadataResponse = bootstrap.call(VERSION, &metadata_request(&self.topic, false)).await?;
         let partitions = known.topics.iter().flat_map(|topic| &topic.partitions);
         let wanted = i32::try_from(self.partition)?;
         let partition = partitions.into_iter().find(|partition| partition.partition_index == wanted);

@@ -21,8 +21,8 @@ const INIT_VERSION: i16 = 4;
 const IN_FLIGHT: usize = 4;
 const RECORDS: u32 = 3;
 const VALUE_BYTES: usize = 100;
-const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
-const AGAIN_AFTER: Duration = Duration::from_millis(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_BACKOFF: Duration = Duration::from_millis(30);
 const PAUSE: Duration = Duration::from_millis(4);
 
 /// An unacknowledged batch.
@@ -38,7 +38,7 @@ struct Producer {
     next: u32,
     identity: (i64, i16),
     /// Oldest first.
-    unanswered: VecDeque<Batch>,
+    unacknowledged: VecDeque<Batch>,
     /// Number of unacknowledged batches in flight to the current leader.
     sent: usize,
 }
@@ -51,45 +51,45 @@ pub(super) async fn run(
 ) -> Result<()> {
     let mut leader = shared.leader(partition);
     let identity = loop {
-        match identity(&mut leader).await {
+        match init_producer_id(&mut leader).await {
             Ok(identity) => break identity,
-            Err(error) if phase.borrow().has_given_up() => return Err(error),
+            Err(error) if phase.borrow().is_past_deadline() => return Err(error),
             Err(_) => {
-                leader.is_lost();
-                tokio::time::sleep(AGAIN_AFTER).await;
+                leader.disconnect();
+                tokio::time::sleep(RETRY_BACKOFF).await;
             }
         }
     };
-    let unanswered = VecDeque::new();
-    let mut producer = Producer { shared, partition, number, next: 0, identity, unanswered, sent: 0 };
+    let unacknowledged = VecDeque::new();
+    let mut producer = Producer { shared, partition, number, next: 0, identity, unacknowledged, sent: 0 };
     loop {
-        let now = *phase.borrow();
-        let is_sending = now == Phase::Sending;
-        let waiting = producer.unanswered.len();
+        let current_phase = *phase.borrow();
+        let is_sending = current_phase == Phase::Sending;
+        let waiting = producer.unacknowledged.len();
         if !is_sending && waiting == 0 {
             return Ok(());
         }
         ensure!(
-            !now.has_given_up(),
+            !current_phase.is_past_deadline(),
             "partition {partition}: {waiting} batches of a Kafka producer are unacknowledged"
         );
         match producer.step(&mut leader, is_sending).await? {
             true => tokio::time::sleep(PAUSE).await,
             false => {
-                leader.is_lost();
+                leader.disconnect();
                 producer.sent = 0;
-                tokio::time::sleep(AGAIN_AFTER).await;
+                tokio::time::sleep(RETRY_BACKOFF).await;
             }
         }
     }
 }
 
-async fn identity(leader: &mut Leader) -> Result<(i64, i16)> {
+async fn init_producer_id(leader: &mut Leader) -> Result<(i64, i16)> {
     let request = InitProducerIdRequest { transaction_timeout_ms: 60_000, ..Default::default() };
-    let asked = leader.connection().await?.call(INIT_VERSION, &request);
-    let given = timeout(ANSWERED_WITHIN, asked).await??;
-    ensure!(given.error_code.is_none(), "{given:?}");
-    Ok((given.producer_id, given.producer_epoch))
+    let call = leader.connection().await?.call(INIT_VERSION, &request);
+    let response = timeout(RESPONSE_TIMEOUT, call).await??;
+    ensure!(response.error_code.is_none(), "{response:?}");
+    Ok((response.producer_id, response.producer_epoch))
 }
 
 impl Producer {
@@ -100,17 +100,17 @@ impl Producer {
         if self.fill(connection, is_sending).await.is_err() {
             return Ok(false);
         }
-        let answer = timeout(ANSWERED_WITHIN, connection.receive::<ProduceRequest>(VERSION)).await;
-        let Ok(Ok((_, response))) = answer else { return Ok(false) };
+        let received = timeout(RESPONSE_TIMEOUT, connection.receive::<ProduceRequest>(VERSION)).await;
+        let Ok(Ok((_, response))) = received else { return Ok(false) };
         let result = response.responses.into_iter().next().context("a topic")?;
         let result = result.partition_responses.into_iter().next().context("a partition")?;
         let code = result.error_code;
         if code.is_none() {
-            let batch = self.unanswered.pop_front().context("a response without a pending batch")?;
+            let batch = self.unacknowledged.pop_front().context("a response without a pending batch")?;
             self.sent -= 1;
             for (send, offset) in batch.sends.into_iter().zip(result.base_offset..) {
                 let outcome = Outcome::Acknowledged { partition: self.partition, offset };
-                self.shared.recorder.resolved(send, outcome);
+                self.shared.recorder.record_outcome(send, outcome);
             }
             return Ok(true);
         }
@@ -123,19 +123,19 @@ impl Producer {
 
     async fn fill(&mut self, connection: &mut KafkaConnection, is_sending: bool) -> Result<()> {
         while self.sent < IN_FLIGHT {
-            if self.unanswered.len() == self.sent {
+            if self.unacknowledged.len() == self.sent {
                 if !is_sending {
                     break;
                 }
                 let batch = self.batch()?;
-                self.unanswered.push_back(batch);
+                self.unacknowledged.push_back(batch);
             }
-            let records = self.unanswered.get(self.sent).context("a batch")?.records.clone();
+            let records = self.unacknowledged.get(self.sent).context("a batch")?.records.clone();
             let index = i32::try_from(self.partition)?;
             let partition_data = vec![PartitionProduceData { index, records: Some(records) }];
             let topic_data = vec![TopicProduceData { name: self.shared.topic.to_string(), partition_data }];
             let request = ProduceRequest { acks: -1, timeout_ms: 2000, topic_data, ..Default::default() };
-            timeout(ANSWERED_WITHIN, connection.send(VERSION, &request)).await??;
+            timeout(RESPONSE_TIMEOUT, connection.send(VERSION, &request)).await??;
             self.sent += 1;
         }
         Ok(())
@@ -152,7 +152,8 @@ impl Producer {
         let records = wire::batch(options, &bytes)?.into();
         let route = Route::Partition(self.partition);
         let recorder = &self.shared.recorder;
-        let sends = values.iter().map(|(id, value)| recorder.sending(*id, route, digest(None, Some(value))));
+        let sends =
+            values.iter().map(|(id, value)| recorder.record_send(*id, route, digest(None, Some(value))));
         Ok(Batch { sends: sends.collect(), records })
     }
 }

@@ -57,24 +57,24 @@ impl Fault {
     }
 
     /// Whether the fault destroys a replica, so that the next fault must wait until all replicas are in sync.
-    pub(super) fn costs_a_copy(self) -> bool {
+    pub(super) fn destroys_replica(self) -> bool {
         self == Self::Wipe
     }
 
     /// Whether the cluster detects the fault immediately, at least through closed connections, and the other brokers
     /// keep working.
-    pub(super) fn is_noticed_at_once(self) -> bool {
+    pub(super) fn is_detected_immediately(self) -> bool {
         matches!(self, Self::KillOne | Self::RollingRestart)
     }
 
     /// Whether applications may see errors from this fault. All other faults may only delay them.
-    pub(super) fn may_be_told(self) -> bool {
+    pub(super) fn may_cause_errors(self) -> bool {
         self == Self::DiskFull
     }
 }
 
 /// Applies the fault, waits, and reverts it.
-pub(super) fn strike(
+pub(super) fn inject(
     cluster: &mut Cluster,
     fault: Fault,
     controller: Option<u8>,
@@ -82,42 +82,42 @@ pub(super) fn strike(
 ) -> Result<()> {
     let ids = cluster.ids();
     let victim = *ids.choose(random).context("a broker")?;
-    let moment = Duration::from_millis(random.random_range(0..2500));
-    let while_away = Duration::from_millis(random.random_range(1000..6000));
+    let downtime = Duration::from_millis(random.random_range(0..2500));
+    let duration = Duration::from_millis(random.random_range(1000..6000));
     match fault {
-        Fault::KillOne => kill(cluster, victim, moment),
-        Fault::KillController => kill(cluster, controller.unwrap_or(victim), moment),
+        Fault::KillOne => kill(cluster, victim, downtime),
+        Fault::KillController => kill(cluster, controller.unwrap_or(victim), downtime),
         Fault::KillAll => {
             cluster.kill_all()?;
-            sleep(moment / 4);
+            sleep(downtime / 4);
             cluster.start_all()
         }
         Fault::Pause => {
             cluster.pause(victim, true)?;
-            sleep(while_away);
+            sleep(duration);
             cluster.pause(victim, false)
         }
         Fault::LinkDown => {
-            cluster.link(victim, false)?;
-            sleep(while_away);
-            cluster.link(victim, true)
+            cluster.set_link_up(victim, false)?;
+            sleep(duration);
+            cluster.set_link_up(victim, true)
         }
-        Fault::OneWay => one_way(cluster, victim, while_away, random),
+        Fault::OneWay => one_way(cluster, victim, duration, random),
         Fault::BadLinks => {
             let links = cluster.begin_bad_links(random.random())?;
-            sleep(while_away);
+            sleep(duration);
             cluster.end_bad_links(links)
         }
         Fault::DiskFull => {
             let victims = if random.random_bool(0.3) { ids } else { vec![victim] };
             let full: Vec<_> = victims.iter().map(|id| cluster.fill_disk(*id)).collect::<Result<_>>()?;
-            sleep(while_away);
+            sleep(duration);
             Ok(full.iter().try_for_each(fs::remove_file)?)
         }
         Fault::Wipe => {
             cluster.kill(victim)?;
             cluster.wipe(victim)?;
-            sleep(moment);
+            sleep(downtime);
             cluster.start_one(victim)
         }
         Fault::RollingRestart => ids.into_iter().try_for_each(|id| {
@@ -127,18 +127,18 @@ pub(super) fn strike(
     }
 }
 
-fn kill(cluster: &mut Cluster, id: u8, moment: Duration) -> Result<()> {
+fn kill(cluster: &mut Cluster, id: u8, downtime: Duration) -> Result<()> {
     cluster.kill(id)?;
-    sleep(moment);
+    sleep(downtime);
     cluster.start_one(id)
 }
 
-fn one_way(cluster: &Cluster, victim: u8, while_away: Duration, random: &mut ChaCha8Rng) -> Result<()> {
+fn one_way(cluster: &Cluster, victim: u8, duration: Duration, random: &mut ChaCha8Rng) -> Result<()> {
     let others = cluster.ids().into_iter().filter(|id| *id != victim).map(Host::Broker);
     let others: Vec<Host> = others.chain([Host::Clients]).collect();
     let (victim, other) = (Host::Broker(victim), *others.choose(random).context("a host")?);
     let (from, to) = if random.random_bool(0.5) { (victim, other) } else { (other, victim) };
-    cluster.one_way(from, to, false)?;
-    sleep(while_away);
-    cluster.one_way(from, to, true)
+    cluster.set_reachable(from, to, false)?;
+    sleep(duration);
+    cluster.set_reachable(from, to, true)
 }

@@ -9,7 +9,7 @@ use prost::Message as _;
 use std::collections::BTreeMap;
 
 /// The lowest id of a marked request. It is large so that no other message decodes as a response to one.
-pub const MARKED_REQUEST: u64 = 0x00ca_1a00_0000_0000;
+pub const FIRST_MARKED_REQUEST: u64 = 0x00ca_1a00_0000_0000;
 
 /// What the record of a marked request must contain.
 pub fn marker(request_id: u64) -> String {
@@ -22,20 +22,20 @@ pub enum Finding {
     /// A completed sync covers it.
     Covered,
     /// The response was sent before any covering sync completed.
-    BeforeItsSync,
+    BeforeSync,
     /// The response was sent before the record was written to a journal file.
     NeverWritten,
 }
 
 /// A finding for each acknowledged marked request, by id.
-pub fn judge(calls: &[Call]) -> BTreeMap<u64, Finding> {
-    acknowledged(calls).into_iter().map(|(id, left)| (id, finding(calls, id, left))).collect()
+pub fn check_acknowledgements(calls: &[Call]) -> BTreeMap<u64, Finding> {
+    acknowledged(calls).into_iter().map(|(id, sent_at)| (id, finding(calls, id, sent_at))).collect()
 }
 
-fn finding(calls: &[Call], request_id: u64, left: usize) -> Finding {
+fn finding(calls: &[Call], request_id: u64, sent_at: usize) -> Finding {
     let marker = marker(request_id);
     let writes = calls.iter().filter(|call| {
-        is_journal(call) && call.result >= 0 && call.ended.is_some_and(|ended| ended < left) && {
+        is_journal(call) && call.result >= 0 && call.end_line.is_some_and(|ended| ended < sent_at) && {
             call.data.windows(marker.len()).any(|window| window == marker.as_bytes())
         }
     });
@@ -46,14 +46,14 @@ fn finding(calls: &[Call], request_id: u64, left: usize) -> Finding {
             is_sync(sync)
                 && sync.target == write.target
                 && sync.result == 0
-                && write.ended.is_some_and(|ended| sync.begun > ended)
-                && sync.ended.is_some_and(|ended| ended < left)
+                && write.end_line.is_some_and(|ended| sync.start_line > ended)
+                && sync.end_line.is_some_and(|ended| ended < sent_at)
         };
         if calls.iter().any(covers) {
             return Finding::Covered;
         }
     }
-    if written { Finding::BeforeItsSync } else { Finding::NeverWritten }
+    if written { Finding::BeforeSync } else { Finding::NeverWritten }
 }
 
 fn is_journal(call: &Call) -> bool {
@@ -72,13 +72,13 @@ fn acknowledged(calls: &[Call]) -> BTreeMap<u64, usize> {
         sockets
             .entry(&call.target)
             .or_default()
-            .push((call.begun, call.data.get(..sent).unwrap_or_default()));
+            .push((call.start_line, call.data.get(..sent).unwrap_or_default()));
     }
     let mut replies = BTreeMap::new();
-    for (left, message) in sockets.values().flat_map(|writes| http2::messages(writes)) {
+    for (sent_at, message) in sockets.values().flat_map(|writes| http2::messages(writes)) {
         let Ok(reply) = ProduceResponse::decode(message.as_slice()) else { continue };
-        if reply.request_id >= MARKED_REQUEST && reply.error() == ErrorCode::None {
-            replies.entry(reply.request_id).or_insert(left);
+        if reply.request_id >= FIRST_MARKED_REQUEST && reply.error() == ErrorCode::None {
+            replies.entry(reply.request_id).or_insert(sent_at);
         }
     }
     replies
@@ -88,7 +88,7 @@ fn acknowledged(calls: &[Call]) -> BTreeMap<u64, usize> {
 mod tests {
     use super::*;
 
-    const ID: u64 = MARKED_REQUEST + 5;
+    const ID: u64 = FIRST_MARKED_REQUEST + 5;
 
     fn call(name: &str, target: &str, data: &[u8], lines: (usize, usize)) -> Call {
         let (begun, ended) = lines;
@@ -97,8 +97,8 @@ mod tests {
             name: name.into(),
             target: target.into(),
             data: data.into(),
-            begun,
-            ended: Some(ended),
+            start_line: begun,
+            end_line: Some(ended),
             result,
         }
     }
@@ -119,35 +119,35 @@ mod tests {
         call("fdatasync", "/d/journal/0001.journal", b"", lines)
     }
 
-    fn verdict(calls: &[Call]) -> Finding {
-        judge(calls).remove(&ID).expect("the reply is found")
+    fn check(calls: &[Call]) -> Finding {
+        check_acknowledgements(calls).remove(&ID).expect("the reply is found")
     }
 
     #[test]
     fn a_reply_after_its_sync_is_covered() {
-        assert_eq!(verdict(&[write((1, 2)), sync((3, 4)), reply(5)]), Finding::Covered);
+        assert_eq!(check(&[write((1, 2)), sync((3, 4)), reply(5)]), Finding::Covered);
     }
 
     #[test]
     fn a_reply_before_or_during_its_sync_is_found() {
-        assert_eq!(verdict(&[write((1, 2)), reply(3), sync((4, 5))]), Finding::BeforeItsSync);
-        assert_eq!(verdict(&[write((1, 2)), sync((3, 6)), reply(5)]), Finding::BeforeItsSync);
-        assert_eq!(verdict(&[write((1, 2)), reply(5)]), Finding::BeforeItsSync);
+        assert_eq!(check(&[write((1, 2)), reply(3), sync((4, 5))]), Finding::BeforeSync);
+        assert_eq!(check(&[write((1, 2)), sync((3, 6)), reply(5)]), Finding::BeforeSync);
+        assert_eq!(check(&[write((1, 2)), reply(5)]), Finding::BeforeSync);
     }
 
     #[test]
     fn early_failed_or_unrelated_sync_does_not_cover_a_reply() {
-        assert_eq!(verdict(&[sync((1, 4)), write((2, 3)), reply(5)]), Finding::BeforeItsSync);
+        assert_eq!(check(&[sync((1, 4)), write((2, 3)), reply(5)]), Finding::BeforeSync);
         let failed = Call { result: -1, ..sync((3, 4)) };
-        assert_eq!(verdict(&[write((1, 2)), failed, reply(5)]), Finding::BeforeItsSync);
-        let elsewhere = Call { target: "/d/journal/0002.journal".into(), ..sync((3, 4)) };
-        assert_eq!(verdict(&[write((1, 2)), elsewhere, reply(5)]), Finding::BeforeItsSync);
+        assert_eq!(check(&[write((1, 2)), failed, reply(5)]), Finding::BeforeSync);
+        let other_file = Call { target: "/d/journal/0002.journal".into(), ..sync((3, 4)) };
+        assert_eq!(check(&[write((1, 2)), other_file, reply(5)]), Finding::BeforeSync);
     }
 
     #[test]
     fn a_reply_without_a_write_is_found() {
-        assert_eq!(verdict(&[sync((3, 4)), reply(5)]), Finding::NeverWritten);
+        assert_eq!(check(&[sync((3, 4)), reply(5)]), Finding::NeverWritten);
         let segment = Call { target: "/d/logs/1/0.log".into(), ..write((1, 2)) };
-        assert_eq!(verdict(&[segment, sync((3, 4)), reply(5)]), Finding::NeverWritten);
+        assert_eq!(check(&[segment, sync((3, 4)), reply(5)]), Finding::NeverWritten);
     }
 }

@@ -14,14 +14,14 @@ pub(super) fn messages(writes: &[(usize, &[u8])]) -> Vec<(usize, Vec<u8>)> {
         writes.iter().flat_map(|(when, data)| data.iter().map(move |byte| (*when, *byte))).collect();
     let mut streams: HashMap<u32, Vec<(usize, u8)>> = HashMap::new();
     let mut rest = bytes.as_slice();
-    while let Some((frame, payload, behind)) = first_frame(rest) {
+    while let Some((frame, payload, remaining)) = first_frame(rest) {
         if frame.kind == DATA {
             let padded = usize::from(frame.flags & PADDED != 0);
             let padding = payload.first().map_or(0, |(_, length)| usize::from(*length) * padded);
             let end = payload.len().saturating_sub(padding);
             streams.entry(frame.stream).or_default().extend(payload.get(padded..end).unwrap_or_default());
         }
-        rest = behind;
+        rest = remaining;
     }
     let mut messages: Vec<_> = streams.values().flat_map(|stream| split_messages(stream)).collect();
     messages.sort();
@@ -34,9 +34,9 @@ struct Frame {
     stream: u32,
 }
 
-type Timed = [(usize, u8)];
+type TimedBytes = [(usize, u8)];
 
-fn first_frame(bytes: &Timed) -> Option<(Frame, &Timed, &Timed)> {
+fn first_frame(bytes: &TimedBytes) -> Option<(Frame, &TimedBytes, &TimedBytes)> {
     let header: Vec<u8> = bytes.get(..FRAME_HEADER_BYTES)?.iter().map(|(_, byte)| *byte).collect();
     let [high, middle, low, kind, flags, stream @ ..] = header.as_slice() else { return None };
     let length = usize::from(*high) << 16 | usize::from(*middle) << 8 | usize::from(*low);
@@ -45,13 +45,13 @@ fn first_frame(bytes: &Timed) -> Option<(Frame, &Timed, &Timed)> {
     Some((Frame { kind: *kind, flags: *flags, stream }, payload, bytes.get(FRAME_HEADER_BYTES + length..)?))
 }
 
-fn split_messages(mut stream: &Timed) -> Vec<(usize, Vec<u8>)> {
+fn split_messages(mut stream: &TimedBytes) -> Vec<(usize, Vec<u8>)> {
     let mut messages = Vec::new();
     while let Some(header) = stream.get(..MESSAGE_HEADER_BYTES) {
         let length = header.iter().skip(1).fold(0, |length, (_, byte)| length << 8 | usize::from(*byte));
         let Some(body) = stream.get(MESSAGE_HEADER_BYTES..MESSAGE_HEADER_BYTES + length) else { break };
-        let left = header.first().map_or(0, |(when, _)| *when);
-        messages.push((left, body.iter().map(|(_, byte)| *byte).collect()));
+        let sent_at = header.first().map_or(0, |(when, _)| *when);
+        messages.push((sent_at, body.iter().map(|(_, byte)| *byte).collect()));
         stream = stream.get(MESSAGE_HEADER_BYTES + length..).unwrap_or_default();
     }
     messages

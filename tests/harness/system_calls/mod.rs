@@ -5,7 +5,7 @@ mod acknowledgements;
 mod http2;
 mod trace;
 
-pub use acknowledgements::{Finding, MARKED_REQUEST, judge, marker};
+pub use acknowledgements::{FIRST_MARKED_REQUEST, Finding, check_acknowledgements, marker};
 pub use trace::{Call, parse};
 
 /// Returns the `strace` command prefix whose output [`parse`] accepts. The tracer runs detached, so the broker remains

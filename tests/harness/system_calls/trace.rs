@@ -13,9 +13,9 @@ pub struct Call {
     /// All buffers passed to the call, concatenated.
     pub data: Vec<u8>,
     /// The line at which it began.
-    pub begun: usize,
+    pub start_line: usize,
     /// The line at which it had ended; `None` if it never did.
-    pub ended: Option<usize>,
+    pub end_line: Option<usize>,
     /// What it returned; -1 if it failed or never ended.
     pub result: i64,
 }
@@ -31,14 +31,14 @@ pub fn parse(trace: &str) -> Vec<Call> {
             let Some(call) = unfinished.remove(thread).and_then(|index| calls.get_mut(index)) else {
                 continue;
             };
-            call.ended = Some(number);
-            call.result = result_in(resumed);
-        } else if let Some(mut call) = begin(rest, number) {
+            call.end_line = Some(number);
+            call.result = parse_result(resumed);
+        } else if let Some(mut call) = parse_call(rest, number) {
             if rest.ends_with("<unfinished ...>") {
                 unfinished.insert(thread, calls.len());
             } else {
-                call.ended = Some(number);
-                call.result = result_in(rest);
+                call.end_line = Some(number);
+                call.result = parse_result(rest);
             }
             calls.push(call);
         }
@@ -46,7 +46,7 @@ pub fn parse(trace: &str) -> Vec<Call> {
     calls
 }
 
-fn begin(line: &str, number: usize) -> Option<Call> {
+fn parse_call(line: &str, number: usize) -> Option<Call> {
     let (name, arguments) = line.split_once('(')?;
     let after_descriptor = arguments.trim_start_matches(|c: char| c.is_ascii_digit());
     let (target, rest) = after_descriptor.strip_prefix('<')?.split_once('>')?;
@@ -56,7 +56,7 @@ fn begin(line: &str, number: usize) -> Option<Call> {
     for quoted in rest.split('"').skip(1).step_by(2) {
         data.extend(unescape(quoted));
     }
-    Some(Call { name: name.into(), target, data, begun: number, ended: None, result: -1 })
+    Some(Call { name: name.into(), target, data, start_line: number, end_line: None, result: -1 })
 }
 
 /// `\x48\x69` is `Hi`.
@@ -64,7 +64,7 @@ fn unescape(text: &str) -> Vec<u8> {
     text.split("\\x").skip(1).filter_map(|hex| u8::from_str_radix(hex.get(..2)?, 16).ok()).collect()
 }
 
-fn result_in(line: &str) -> i64 {
+fn parse_result(line: &str) -> i64 {
     let result = line.rsplit_once(" = ").and_then(|(_, result)| result.split_whitespace().next());
     result.and_then(|result| result.parse().ok()).unwrap_or(-1)
 }
@@ -85,12 +85,12 @@ mod tests {
 9 --- SIGCHLD {si_signo=SIGCHLD} ---
 7 fdatasync(3<\\x2f\\x61> <unfinished ...>
 ";
-        let call = |name: &str, target: &str, data: &[u8], begun, ended, result| Call {
+        let call = |name: &str, target: &str, data: &[u8], start_line, end_line, result| Call {
             name: name.into(),
             target: target.into(),
             data: data.into(),
-            begun,
-            ended,
+            start_line,
+            end_line,
             result,
         };
         let expected = [

@@ -9,8 +9,8 @@ const VARIABLE: &str = "TEST_SEED";
 
 /// A random generator for this test. Its seed is new at every run, or that of the environment variable `TEST_SEED`.
 pub fn random() -> ChaCha8Rng {
-    let given = std::env::var(VARIABLE).ok().and_then(|text| text.parse().ok());
-    let seed = given.unwrap_or_else(|| {
+    let replay_seed = std::env::var(VARIABLE).ok().and_then(|text| text.parse().ok());
+    let seed = replay_seed.unwrap_or_else(|| {
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         since_epoch.as_secs() ^ u64::from(since_epoch.subsec_nanos()) << 20
     });

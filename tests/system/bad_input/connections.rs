@@ -1,6 +1,6 @@
 //! Connections that violate the protocol or stall. The broker must close them within its timeout.
 
-use super::Attack;
+use super::TestServer;
 use anyhow::{Context as _, Result, ensure};
 use rand::RngCore as _;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio::{
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const SETTINGS: &[u8] = b"\0\0\0\x04\0\0\0\0\0";
 /// The HTTP/2 client preface and an empty SETTINGS frame.
-pub(super) fn hello() -> Vec<u8> {
+pub(super) fn client_preface() -> Vec<u8> {
     [PREFACE, SETTINGS].concat()
 }
 
@@ -20,20 +20,20 @@ pub(super) fn hello() -> Vec<u8> {
 const CLOSED_WITHIN: Duration = Duration::from_secs(15);
 
 /// Sends `bytes`, reads any response, and expects the broker to close the connection.
-async fn is_closed(address: &str, what: &str, bytes: &[u8]) -> Result<()> {
+async fn expect_closed(address: &str, label: &str, bytes: &[u8]) -> Result<()> {
     let mut connection = TcpStream::connect(address).await?;
     // The broker may close the connection during the write.
     let _ = connection.write_all(bytes).await;
-    let mut answer = Vec::new();
-    let closed = tokio::time::timeout(CLOSED_WITHIN, connection.read_to_end(&mut answer)).await;
-    closed.with_context(|| format!("{what}: still open after {CLOSED_WITHIN:?}"))?.ok();
-    ensure!(answer.len() < 100_000, "{what}: {} response bytes", answer.len());
+    let mut response = Vec::new();
+    let closed = tokio::time::timeout(CLOSED_WITHIN, connection.read_to_end(&mut response)).await;
+    closed.with_context(|| format!("{label}: still open after {CLOSED_WITHIN:?}"))?.ok();
+    ensure!(response.len() < 100_000, "{label}: {} response bytes", response.len());
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_protocol_bytes_close_the_connection() -> Result<()> {
-    let attack = Attack::begin().await?;
+    let server = TestServer::start().await?;
     let mut random = cairn_sim::seed::random();
     let mut noise = vec![0; 100_000];
     random.fill_bytes(&mut noise);
@@ -55,41 +55,41 @@ async fn invalid_protocol_bytes_close_the_connection() -> Result<()> {
         ("headers that cannot be decoded", &bad_headers),
         ("data on stream 0", &data_without_stream),
     ];
-    for (what, bytes) in rows {
-        is_closed(attack.address(), what, bytes).await?;
+    for (label, bytes) in rows {
+        expect_closed(server.address(), label, bytes).await?;
     }
-    attack.end().await
+    server.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn silent_connections_are_closed() -> Result<()> {
-    let attack = Attack::begin().await?;
+    let server = TestServer::start().await?;
     let mut tasks = tokio::task::JoinSet::new();
     for number in 0..300 {
-        let address = attack.address().to_owned();
+        let address = server.address().to_owned();
         let bytes = if number % 2 == 0 { b"".as_slice() } else { &PREFACE[..5] };
-        tasks.spawn(async move { is_closed(&address, "silence", bytes).await });
+        tasks.spawn(async move { expect_closed(&address, "silence", bytes).await });
     }
     while let Some(closed) = tasks.join_next().await {
         closed??;
     }
-    attack.end().await
+    server.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_handshake_times_out() -> Result<()> {
-    let attack = Attack::begin().await?;
-    let mut connection = TcpStream::connect(attack.address()).await?;
-    let slowly = async {
+    let server = TestServer::start().await?;
+    let mut connection = TcpStream::connect(server.address()).await?;
+    let slow_write = async {
         for byte in PREFACE {
             connection.write_all(&[*byte]).await?;
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
         Ok::<_, std::io::Error>(())
     };
-    let written = tokio::time::timeout(CLOSED_WITHIN, slowly).await;
+    let written = tokio::time::timeout(CLOSED_WITHIN, slow_write).await;
     ensure!(matches!(written, Ok(Err(_))), "a connection of one byte every 500 ms was kept: {written:?}");
-    attack.end().await
+    server.stop().await
 }
 
 /// Builds the HEADERS frame of a call to `path`, without Huffman coding or the HPACK table.
@@ -115,7 +115,7 @@ fn call_headers(path: &str) -> Result<Vec<u8>> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn message_with_4_gib_length_prefix_is_rejected() -> Result<()> {
-    let attack = Attack::begin().await?;
+    let server = TestServer::start().await?;
     for path in ["/cairn.v1.Log/Produce", "/cairn.v1.Admin/CreateTopic", "/cairn.v1.Log/ListOffsets"] {
         for claim in [[0xff_u8; 4], [0x7f, 0xff, 0xff, 0xff], [0x40, 0, 0, 0]] {
             let mut bytes = [PREFACE, SETTINGS].concat();
@@ -123,14 +123,14 @@ async fn message_with_4_gib_length_prefix_is_rejected() -> Result<()> {
             bytes.extend([0, 0, 10, 0, 0, 0, 0, 0, 1, 0]);
             bytes.extend(claim);
             bytes.extend(b"short");
-            let mut connection = TcpStream::connect(attack.address()).await?;
+            let mut connection = TcpStream::connect(server.address()).await?;
             connection.write_all(&bytes).await?;
             // The status arrives in the stream's trailers; the connection may stay open.
-            let mut answer = vec![0; 10_000];
+            let mut response = vec![0; 10_000];
             let mut length = 0;
-            let answered = tokio::time::timeout(CLOSED_WITHIN, async {
-                while !has_trailers(&answer[..length]) {
-                    let read = connection.read(&mut answer[length..]).await?;
+            let responded = tokio::time::timeout(CLOSED_WITHIN, async {
+                while !has_trailers(&response[..length]) {
+                    let read = connection.read(&mut response[length..]).await?;
                     if read == 0 {
                         break;
                     }
@@ -138,10 +138,10 @@ async fn message_with_4_gib_length_prefix_is_rejected() -> Result<()> {
                 }
                 Ok::<_, std::io::Error>(())
             });
-            answered.await.with_context(|| format!("{path} {claim:?}: no response"))?.ok();
+            responded.await.with_context(|| format!("{path} {claim:?}: no response"))?.ok();
         }
     }
-    attack.end().await
+    server.stop().await
 }
 
 /// Whether the frames so far end a stream: HEADERS with END_STREAM, or RST_STREAM, or GOAWAY.

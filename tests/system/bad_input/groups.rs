@@ -1,6 +1,6 @@
 //! Group requests with invalid fields. The broker must return a descriptive error and keep no state for them.
 
-use super::{Attack, TOPIC};
+use super::{TOPIC, TestServer};
 use anyhow::{Result, ensure};
 use cairn_proto::v1::{
     CommitOffsetsRequest, DeleteGroupRequest, DeleteOffsetsRequest, DescribeGroupRequest, ErrorCode,
@@ -22,7 +22,7 @@ fn heartbeat() -> GroupHeartbeatRequest {
     }
 }
 
-fn wrong_heartbeats() -> Vec<GroupHeartbeatRequest> {
+fn invalid_heartbeats() -> Vec<GroupHeartbeatRequest> {
     let long = "x".repeat(250);
     let many = (0..1001).map(|number| format!("t{number}")).collect();
     vec![
@@ -47,47 +47,55 @@ fn commit(offset: OffsetToCommit) -> CommitOffsetsRequest {
     CommitOffsetsRequest { group: GROUP.into(), offsets: vec![offset], ..Default::default() }
 }
 
-async fn wrong_commits(groups: &mut GroupsClient<Channel>) -> Result<()> {
+async fn check_invalid_commits(groups: &mut GroupsClient<Channel>) -> Result<()> {
     let good = || OffsetToCommit { topic: TOPIC.into(), offset: 1, leader_epoch: -1, ..Default::default() };
-    let by_nobody = CommitOffsetsRequest { member_id: "nobody".into(), commit_number: 1, ..commit(good()) };
+    let unknown_member =
+        CommitOffsetsRequest { member_id: "nobody".into(), commit_number: 1, ..commit(good()) };
     let many = vec![good(); 200_000 / 8];
-    for wrong in [
+    for request in [
         commit(OffsetToCommit { offset: -1, ..good() }),
         commit(OffsetToCommit { leader_epoch: -2, ..good() }),
         commit(OffsetToCommit { partition: u32::MAX, ..good() }),
         commit(OffsetToCommit { metadata: "x".repeat(4097), ..good() }),
         CommitOffsetsRequest { group: String::new(), ..commit(good()) },
         CommitOffsetsRequest { offsets: many, ..commit(good()) },
-        by_nobody,
+        unknown_member,
     ] {
-        let what: String = format!("{wrong:?}").chars().take(200).collect();
-        let answer = groups.commit_offsets(wrong).await?.into_inner();
-        ensure!(answer.error() != ErrorCode::None && !answer.message.is_empty(), "{what}: {answer:?}");
+        let label: String = format!("{request:?}").chars().take(200).collect();
+        let response = groups.commit_offsets(request).await?.into_inner();
+        ensure!(response.error() != ErrorCode::None && !response.message.is_empty(), "{label}: {response:?}");
     }
-    for refused in [
+    for offset in [
         OffsetToCommit { partition: 2_000_000, ..good() },
         OffsetToCommit { topic: "no-such-topic".into(), ..good() },
         OffsetToCommit { topic_id: vec![7; 16].into(), ..good() },
         OffsetToCommit { topic_id: vec![7; 1000].into(), ..good() },
     ] {
-        let answer = groups.commit_offsets(commit(refused)).await?.into_inner();
-        let [one] = &answer.refused[..] else { anyhow::bail!("{answer:?}") };
-        ensure!(one.error() == ErrorCode::UnknownTopicOrPartition && !one.message.is_empty(), "{answer:?}");
+        let response = groups.commit_offsets(commit(offset)).await?.into_inner();
+        let [rejection] = &response.refused[..] else { anyhow::bail!("{response:?}") };
+        ensure!(
+            rejection.error() == ErrorCode::UnknownTopicOrPartition && !rejection.message.is_empty(),
+            "{response:?}"
+        );
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_group_requests_are_rejected() -> Result<()> {
-    let attack = Attack::begin().await?;
-    let mut groups = GroupsClient::new(attack.channel.clone());
-    for wrong in wrong_heartbeats() {
-        let what: String = format!("{wrong:?}").chars().take(300).collect();
-        let answer = groups.heartbeat(wrong).await?.into_inner();
-        ensure!(answer.error() != ErrorCode::None && !answer.message.is_empty(), "{what}: {answer:?}");
-        ensure!(answer.message.len() < 2000, "{what}: the message repeats {} bytes", answer.message.len());
+    let server = TestServer::start().await?;
+    let mut groups = GroupsClient::new(server.channel.clone());
+    for request in invalid_heartbeats() {
+        let label: String = format!("{request:?}").chars().take(300).collect();
+        let response = groups.heartbeat(request).await?.into_inner();
+        ensure!(response.error() != ErrorCode::None && !response.message.is_empty(), "{label}: {response:?}");
+        ensure!(
+            response.message.len() < 2000,
+            "{label}: the message repeats {} bytes",
+            response.message.len()
+        );
     }
-    wrong_commits(&mut groups).await?;
+    check_invalid_commits(&mut groups).await?;
     for group in [String::new(), "x".repeat(250), "x".repeat(32 << 10)] {
         let found = groups.find_coordinator(FindCoordinatorRequest { group: group.clone() }).await?;
         let described = groups.describe_group(DescribeGroupRequest { group: group.clone() }).await?;
@@ -111,12 +119,8 @@ async fn invalid_group_requests_are_rejected() -> Result<()> {
         let fetched =
             groups.fetch_offsets(FetchOffsetsRequest { group: group(), topics: topics.clone() }).await?;
         ensure!(fetched.get_ref().error() == ErrorCode::InvalidRequest, "{:?}", fetched.get_ref().message);
-        let forgotten = groups.delete_offsets(DeleteOffsetsRequest { group: group(), topics }).await?;
-        ensure!(
-            forgotten.get_ref().error() == ErrorCode::InvalidRequest,
-            "{:?}",
-            forgotten.get_ref().message
-        );
+        let deleted = groups.delete_offsets(DeleteOffsetsRequest { group: group(), topics }).await?;
+        ensure!(deleted.get_ref().error() == ErrorCode::InvalidRequest, "{:?}", deleted.get_ref().message);
     }
     let large = GroupHeartbeatRequest { topics: vec!["x".repeat(2 << 20)], ..heartbeat() };
     ensure!(groups.heartbeat(large).await.is_err(), "an oversized request was accepted");
@@ -125,5 +129,5 @@ async fn invalid_group_requests_are_rejected() -> Result<()> {
         listed.error() == ErrorCode::None && listed.groups.is_empty(),
         "a rejected request created a group: {listed:?}"
     );
-    attack.end().await
+    server.stop().await
 }

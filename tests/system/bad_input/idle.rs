@@ -1,7 +1,7 @@
 //! Ten thousand idle connections use little memory and do not affect other clients. A connection over the limit
 //! receives an error.
 
-use super::{Attack, connections::hello};
+use super::{TestServer, connections::client_preface};
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::Client;
 use cairn_tests::process_status::anonymous_bytes;
@@ -18,7 +18,7 @@ const CONNECTIONS: usize = 10_000;
 const SPARE: usize = 200;
 /// Memory limit for all idle connections together.
 const EXTRA_BYTES_MAX: u64 = 200 << 20;
-const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns how many connections to open: fewer under a low open-file limit. The broker has the same limit, and needs
 /// most of a low one for storage and other brokers.
@@ -31,24 +31,24 @@ fn connections() -> usize {
 }
 
 /// Opens a connection that completes its handshake and then sends nothing.
-async fn idle(address: &str) -> Result<TcpStream> {
+async fn open_idle(address: &str) -> Result<TcpStream> {
     let mut connection = TcpStream::connect(address).await?;
-    connection.write_all(&hello()).await?;
+    connection.write_all(&client_preface()).await?;
     let mut settings = [0; 9];
-    tokio::time::timeout(ANSWERED_WITHIN, connection.read_exact(&mut settings)).await??;
+    tokio::time::timeout(RESPONSE_TIMEOUT, connection.read_exact(&mut settings)).await??;
     ensure!(settings[3] == 4, "settings come first, not {settings:?}");
     Ok(connection)
 }
 
 /// Returns the message that a connection over the limit receives. Sends nothing, so that nothing can overtake the
 /// message.
-async fn refused(address: &str) -> Result<String> {
+async fn read_rejection(address: &str) -> Result<String> {
     let mut connection = TcpStream::connect(address).await?;
-    let mut words = Vec::new();
-    tokio::time::timeout(ANSWERED_WITHIN, connection.read_to_end(&mut words))
+    let mut message = Vec::new();
+    tokio::time::timeout(RESPONSE_TIMEOUT, connection.read_to_end(&mut message))
         .await
         .context("it is kept")??;
-    Ok(String::from_utf8_lossy(&words).into_owned())
+    Ok(String::from_utf8_lossy(&message).into_owned())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -58,13 +58,13 @@ async fn ten_thousand_idle_connections() -> Result<()> {
     let connections_max = connections.to_string();
     // These connections do not answer keepalive pings, so the broker must not send any.
     let arguments = ["--connections-max", &connections_max, "--keepalive-interval-ms", "3600000"];
-    let attack = Attack::begin_with(&arguments).await?;
-    let before = anonymous_bytes(attack.broker.id())?;
+    let server = TestServer::start_with(&arguments).await?;
+    let before = anonymous_bytes(server.broker.id())?;
     let mut opening = JoinSet::new();
     let mut kept = Vec::new();
     for _ in 0..connections.saturating_sub(SPARE) {
-        let address = attack.address().to_owned();
-        opening.spawn(async move { idle(&address).await });
+        let address = server.address().to_owned();
+        opening.spawn(async move { open_idle(&address).await });
         if opening.len() == 100 {
             kept.push(opening.join_next().await.context("one of many")???);
         }
@@ -72,27 +72,27 @@ async fn ten_thousand_idle_connections() -> Result<()> {
     while let Some(opened) = opening.join_next().await {
         kept.push(opened??);
     }
-    let extra = anonymous_bytes(attack.broker.id())?.saturating_sub(before);
+    let extra = anonymous_bytes(server.broker.id())?.saturating_sub(before);
     println!("{} idle connections hold {} KiB", kept.len(), extra >> 10);
     ensure!(extra < EXTRA_BYTES_MAX, "{} idle connections hold {extra} bytes", kept.len());
 
     // Also new clients are served, until the limit is reached.
-    Client::connect(attack.address()).await?.admin().list_topics().await?;
-    let mut beyond = Vec::new();
+    Client::connect(server.address()).await?.admin().list_topics().await?;
+    let mut over_limit = Vec::new();
     for _ in 0..SPARE {
-        let connection = TcpStream::connect(attack.address()).await?;
-        beyond.push(connection);
+        let connection = TcpStream::connect(server.address()).await?;
+        over_limit.push(connection);
     }
-    let words = refused(attack.address()).await?;
-    ensure!(words.contains("connections-max") && words.contains(&connections_max), "{words:?}");
-    drop((kept, beyond));
+    let message = read_rejection(server.address()).await?;
+    ensure!(message.contains("connections-max") && message.contains(&connections_max), "{message:?}");
+    drop((kept, over_limit));
     let served = async {
-        while Client::connect(attack.address()).await.is_err() {
+        while Client::connect(server.address()).await.is_err() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    tokio::time::timeout(ANSWERED_WITHIN, served)
+    tokio::time::timeout(RESPONSE_TIMEOUT, served)
         .await
         .context("the places of closed connections are free")?;
-    attack.end().await
+    server.stop().await
 }

@@ -1,6 +1,6 @@
 //! Values at a limit are accepted. Values above it are rejected with an error that names the limit.
 
-use super::{Attack, TOPIC};
+use super::{TOPIC, TestServer};
 use anyhow::{Result, ensure};
 use cairn_proto::{
     record::BatchOptions,
@@ -15,18 +15,18 @@ const FRAMING_BYTES: usize = 100;
 /// Uses the smallest configurable journal files, like every broker in these tests.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn largest_allowed_batch_fits_the_smallest_journal() -> Result<()> {
-    let attack = Attack::begin().await?;
-    let produced = async |value_bytes: usize| {
+    let server = TestServer::start().await?;
+    let send = async |value_bytes: usize| {
         let batch = batch(BatchOptions::default(), &[&vec![7; value_bytes]])?;
-        produce(&attack.channel, produce_request(1, attack.topic_id.clone(), batch.into())).await
+        produce(&server.channel, produce_request(1, server.topic_id.clone(), batch.into())).await
     };
-    let largest = produced(MIB - FRAMING_BYTES).await?;
+    let largest = send(MIB - FRAMING_BYTES).await?;
     ensure!(largest.error() == ErrorCode::None, "{largest:?}");
-    let too_large = produced(MIB).await?;
+    let too_large = send(MIB).await?;
     ensure!(too_large.error() == ErrorCode::BatchTooLarge, "{too_large:?}");
     ensure!(too_large.message.contains("(max.message.bytes)"), "{too_large:?}");
 
-    let mut admin = AdminClient::new(attack.channel.clone());
+    let mut admin = AdminClient::new(server.channel.clone());
     let max_message_bytes = |bytes: usize| [("max.message.bytes".to_owned(), bytes.to_string())].into();
     let create = CreateTopicRequest {
         name: "larger".into(),
@@ -46,7 +46,7 @@ async fn largest_allowed_batch_fits_the_smallest_journal() -> Result<()> {
     ensure!((MIB..2 * MIB).contains(&max), "{altered:?}");
     let altered = admin.alter_topic(alter(max)).await?.into_inner();
     ensure!(altered.error() == ErrorCode::None, "{altered:?}");
-    let largest = produced(max - FRAMING_BYTES).await?;
+    let largest = send(max - FRAMING_BYTES).await?;
     ensure!(largest.error() == ErrorCode::None, "{largest:?}");
-    attack.end().await
+    server.stop().await
 }

@@ -6,17 +6,17 @@ use cairn_proto::kafka::api_versions::ApiVersionsRequest;
 use cairn_tests::{
     kafka::KafkaConnection,
     process::BrokerCommand,
-    scene::{Scene, stop_cleanly},
+    scene::{Fixture, stop_cleanly},
 };
 use std::time::Duration;
 
 const PARTITIONS: u32 = 300;
 
-fn limited(files: u32) -> Result<(Scene, BrokerCommand)> {
-    let scene = Scene::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+fn limited_broker(files: u32) -> Result<(Fixture, BrokerCommand)> {
+    let fixture = Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
     let shell = ["sh", "-c", &format!("ulimit -n {files} && exec \"$0\" \"$@\"")].map(str::to_owned);
-    let command = scene.small_broker().wrapped_in(shell).expecting_complaint("limit of open files");
-    Ok((scene, command))
+    let command = fixture.small_broker().wrapped_in(shell).expecting_warning("limit of open files");
+    Ok((fixture, command))
 }
 
 async fn write_to_every_partition(address: &str) -> Result<()> {
@@ -35,7 +35,7 @@ async fn write_to_every_partition(address: &str) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn more_partitions_and_clients_than_open_files_do_not_stop_writes() -> Result<()> {
-    let (scene, command) = limited(256)?;
+    let (fixture, command) = limited_broker(256)?;
     let broker = command.start()?;
     let admin = Client::connect(broker.grpc_address()).await?.admin();
     admin.create_topic(NewTopic::named("wide").partitions(PARTITIONS)).await?;
@@ -54,14 +54,14 @@ async fn more_partitions_and_clients_than_open_files_do_not_stop_writes() -> Res
     drop((served, admin));
     stop_cleanly(broker)?;
     stop_cleanly(command.start()?)?;
-    scene.verify_clean()
+    fixture.verify_clean()
 }
 
 #[test]
 fn limit_that_is_too_low_stops_the_startup() -> Result<()> {
-    let (scene, command) = limited(64)?;
-    let (status, output) = command.refused("127.0.0.1:0", Duration::from_secs(20))?;
+    let (fixture, command) = limited_broker(64)?;
+    let (status, output) = command.run_until_exit("127.0.0.1:0", Duration::from_secs(20))?;
     ensure!(!status.success() && output.contains("is 64, and this broker needs at least"), "{output}");
-    ensure!(!scene.data().exists(), "the data directory was created");
+    ensure!(!fixture.data().exists(), "the data directory was created");
     Ok(())
 }

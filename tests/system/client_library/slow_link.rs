@@ -1,6 +1,6 @@
 //! Clients behind a slow or silent link: a connection that delivers bytes stays open, and a silent one is closed.
 
-use super::scene;
+use super::fixture;
 use anyhow::{Context as _, Result, bail, ensure};
 use cairn_client::{Client, GroupEvent, NewTopic, Record};
 use cairn_proto::record::BatchOptions;
@@ -9,7 +9,7 @@ use cairn_tests::{
     kafka::KafkaConnection,
     process::BrokerProcess,
     relay::Relay,
-    scene::{Scene, stop_cleanly},
+    scene::{Fixture, stop_cleanly},
     wire,
 };
 use std::{
@@ -29,17 +29,17 @@ const LARGE_VALUE_BYTES: usize = (1 << 20) - 100;
 struct Remote {
     relay: Relay,
     broker: BrokerProcess,
-    _scene: Scene,
+    _fixture: Fixture,
 }
 
 impl Remote {
     fn start(arguments: &[&str]) -> Result<Self> {
-        let (scene, relay) = (scene()?, Relay::start()?);
-        let command = scene.broker().argument("--advertise-grpc").argument(relay.address().to_string());
+        let (fixture, relay) = (fixture()?, Relay::start()?);
+        let command = fixture.broker().argument("--advertise-grpc").argument(relay.address().to_string());
         let command = arguments.iter().fold(command, |command, argument| command.argument(*argument));
         let broker = command.start()?;
         relay.set_target(broker.grpc_address())?;
-        Ok(Self { relay, broker, _scene: scene })
+        Ok(Self { relay, broker, _fixture: fixture })
     }
 
     fn address(&self) -> String {
@@ -102,8 +102,8 @@ fn command_line_reports_a_silent_link_and_continues_after_it() -> Result<()> {
     let cairn = CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), remote.address());
     cairn.run(["topic", "create", "far"])?.expect_code(0)?;
     cairn.run_with_input(["produce", "far"], b"before\n")?.expect_code(0)?;
-    let words = ["consume", "far", "--from", "beginning", "--silence-timeout", "2s"];
-    let mut consumer = cairn.command(words).spawn()?;
+    let args = ["consume", "far", "--from", "beginning", "--silence-timeout", "2s"];
+    let mut consumer = cairn.command(args).spawn()?;
     let mut records = BufReader::new(consumer.stdout.take().context("stdout")?).lines();
     let warnings = BufReader::new(consumer.stderr.take().context("stderr")?).lines();
     let (finished, watchdog) = std::sync::mpsc::channel::<()>();

@@ -16,7 +16,7 @@ pub(super) struct StoredFile {
 }
 
 /// All files of a cluster whose brokers are stopped.
-pub(super) fn files_of(cluster: &Cluster) -> Result<Vec<StoredFile>> {
+pub(super) fn cluster_files(cluster: &Cluster) -> Result<Vec<StoredFile>> {
     let mut files = Vec::new();
     for broker in cluster.ids() {
         let directory = cluster.data(broker)?;
@@ -31,7 +31,7 @@ pub(super) fn write(cluster: &Cluster, archive: &Path) -> Result<()> {
     let mut packed = Vec::new();
     // The lock file holds only a process id.
     for StoredFile { broker, path, bytes } in
-        files_of(cluster)?.iter().filter(|file| !file.path.ends_with("lock"))
+        cluster_files(cluster)?.iter().filter(|file| !file.path.ends_with("lock"))
     {
         packed.extend(format!("{} {broker}/{}\n", bytes.len(), path.display()).bytes());
         packed.extend(bytes);
@@ -70,8 +70,8 @@ pub(super) fn restore(name: &str, cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn contains(bytes: &[u8], wanted: &[u8]) -> bool {
-    let first = wanted[0];
+pub(super) fn contains(bytes: &[u8], needle: &[u8]) -> bool {
+    let first = needle[0];
     let starts = bytes.iter().enumerate().filter(|(_, byte)| **byte == first);
-    starts.map(|(at, _)| &bytes[at..]).any(|rest| rest.starts_with(wanted))
+    starts.map(|(at, _)| &bytes[at..]).any(|rest| rest.starts_with(needle))
 }

@@ -6,7 +6,7 @@ use cairn_client::{Client, LevelHold};
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
     process::BrokerCommand,
-    scene::Scene,
+    scene::Fixture,
 };
 use std::{
     fs,
@@ -15,7 +15,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-const WITHIN: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 /// Stored fixtures age, so nothing in them may expire.
 const CENTURY_MS: &str = "3153600000000";
 
@@ -43,7 +43,7 @@ pub(super) struct Brokers {
     /// How this build starts each broker.
     commands: Vec<BrokerCommand>,
     /// Dropped after the brokers.
-    pub(super) scene: Scene,
+    pub(super) fixture: Fixture,
 }
 
 impl Brokers {
@@ -57,10 +57,10 @@ impl Brokers {
             .argument("--producer-expiry-ms", CENTURY_MS)
             .argument("--group-initial-rebalance-delay-ms", "0")
             .argument("--compaction-interval-ms", "100");
-        let scene = super::scene()?;
-        let cluster = Cluster::stopped(&scene, &options)?;
+        let fixture = super::fixture()?;
+        let cluster = Cluster::stopped(&fixture, &options)?;
         let commands = cluster.ids().into_iter().map(|id| cluster.command_of(id)).collect::<Result<_>>()?;
-        Ok(Self { cluster, commands, scene })
+        Ok(Self { cluster, commands, fixture })
     }
 
     pub(super) fn set_version(&mut self, id: u8, version: Version) -> Result<()> {
@@ -112,12 +112,12 @@ impl DerefMut for Brokers {
 }
 
 /// Repeats an attempt until it succeeds.
-pub(super) async fn eventually<T>(what: &str, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
-    let begun = Instant::now();
+pub(super) async fn eventually<T>(label: &str, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
+    let started = Instant::now();
     loop {
         match attempt().await {
-            Err(_) if begun.elapsed() < WITHIN => tokio::time::sleep(Duration::from_millis(50)).await,
-            result => return result.with_context(|| format!("waiting for {what}")),
+            Err(_) if started.elapsed() < TIMEOUT => tokio::time::sleep(Duration::from_millis(50)).await,
+            result => return result.with_context(|| format!("waiting for {label}")),
         }
     }
 }

@@ -31,7 +31,7 @@ const GROUPS: [(&str, i64); 2] = [("billing", 150), ("shipping", 321)];
 
 /// How the brokers that wrote a fixture ended.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Ending {
+pub(super) enum StopMode {
     Clean,
     Killed,
 }
@@ -40,8 +40,8 @@ pub(super) fn cairn(cluster: &Cluster) -> CommandLine {
     CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), cluster.addresses().join(","))
 }
 
-fn run(cluster: &Cluster, words: &str, input: &str) -> Result<()> {
-    cairn(cluster).run_with_input(words.split(' '), input.as_bytes())?.expect_code(0).map(drop)
+fn run(cluster: &Cluster, args: &str, input: &str) -> Result<()> {
+    cairn(cluster).run_with_input(args.split(' '), input.as_bytes())?.expect_code(0).map(drop)
 }
 
 fn order(number: usize) -> String {
@@ -58,7 +58,7 @@ fn produce_orders(cluster: &Cluster, numbers: Range<usize>) -> Result<()> {
 
 /// Fills an empty cluster and stops it. A clean restart in the middle puts the first half into checkpoints; after a kill
 /// the second half is only in the journals.
-pub(super) async fn write(brokers: &mut Brokers, version: Version, ending: Ending) -> Result<()> {
+pub(super) async fn write(brokers: &mut Brokers, version: Version, stop_mode: StopMode) -> Result<()> {
     brokers.start_as(version)?;
     wait_until_in_sync(&brokers.client().await?).await?;
     let request = InitProducerIdRequest { producer_id: -1, producer_epoch: -1, ..Default::default() };
@@ -85,9 +85,9 @@ pub(super) async fn write(brokers: &mut Brokers, version: Version, ending: Endin
     }
     run(brokers, "consume orders --group billing --count 50", "")?;
     eventually("a commit over the Kafka protocol", async || join_and_commit(brokers).await).await?;
-    match ending {
-        Ending::Clean => brokers.stop_all(),
-        Ending::Killed => brokers.kill_all(),
+    match stop_mode {
+        StopMode::Clean => brokers.stop_all(),
+        StopMode::Killed => brokers.kill_all(),
     }
 }
 

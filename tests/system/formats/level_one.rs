@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 /// Takes stopped brokers with the fixtures' content from level 1 to level 2, and checks the content at each stage.
 pub(super) async fn hold_then_raise(brokers: &mut Brokers) -> Result<()> {
     for id in brokers.ids() {
-        brokers.scene.verify(&brokers.data(id)?)?.expect_code(0)?;
+        brokers.fixture.verify(&brokers.data(id)?)?.expect_code(0)?;
     }
     brokers.start_as(Version::Held)?;
     content::check(brokers, BATCHES).await?;
@@ -21,7 +21,7 @@ pub(super) async fn hold_then_raise(brokers: &mut Brokers) -> Result<()> {
     // A clean stop writes checkpoints, but takes long for the voters that are left without a majority.
     brokers.stop(1)?;
     brokers.kill_all()?;
-    archive::files_of(brokers)?.iter().try_for_each(check_level_1)?;
+    archive::cluster_files(brokers)?.iter().try_for_each(check_level_1)?;
 
     brokers.start_as(Version::Current)?;
     if brokers.ids().len() == 1 {
@@ -107,7 +107,7 @@ async fn kill_during_raise(delay: Duration) -> Result<()> {
     brokers.pause(1, false)?;
     let resumed = Instant::now();
     let has_proposed =
-        |id| brokers.broker(id).is_ok_and(|broker| broker.said().contains("raising the cluster"));
+        |id| brokers.broker(id).is_ok_and(|broker| broker.output().contains("raising the cluster"));
     while !(1..=3).any(has_proposed) {
         ensure!(resumed.elapsed() < Duration::from_secs(60), "no controller proposed the raise");
         tokio::time::sleep(Duration::from_millis(1)).await;

@@ -76,7 +76,7 @@ struct Crashes {
 }
 
 impl Observer for Crashes {
-    fn called(&self, disk: &FaultyDisk, call: &Call<'_>) {
+    fn on_call(&self, disk: &FaultyDisk, call: &Call<'_>) {
         if call.operation == Operation::Rename && call.path.ends_with("broker-epoch.tmp") {
             self.is_registered.store(true, Ordering::Relaxed);
         }
@@ -84,10 +84,11 @@ impl Observer for Crashes {
         let is_background = call.path.to_string_lossy().contains("/data/journal");
         if self.is_registered.load(Ordering::Relaxed) && !is_background {
             let mut random = ChaCha8Rng::seed_from_u64(call.number);
-            let (killed, cut) = (disk.kill(&mut random), disk.crash(CrashPolicy::NOTHING, &mut random));
-            self.images
-                .lock()
-                .extend([(format!("kill at {call:?}"), killed), (format!("power cut at {call:?}"), cut)]);
+            let (killed, power_cut) = (disk.kill(&mut random), disk.crash(CrashPolicy::NOTHING, &mut random));
+            self.images.lock().extend([
+                (format!("kill at {call:?}"), killed),
+                (format!("power cut at {call:?}"), power_cut),
+            ]);
         }
     }
 }
@@ -117,8 +118,8 @@ async fn raise_survives_a_crash_at_every_disk_call() -> Result<()> {
 
     let images = std::mem::take(&mut *crashes.images.lock());
     let mut marks = Vec::new();
-    for (what, image) in images {
-        marks.push(recover(&image).await.context(what)?);
+    for (label, image) in images {
+        marks.push(recover(&image).await.context(label)?);
     }
     ensure!(marks.contains(&1) && marks.contains(&2), "the crashes did not span the raise: {marks:?}");
     Ok(())
@@ -126,10 +127,10 @@ async fn raise_survives_a_crash_at_every_disk_call() -> Result<()> {
 
 /// Fills the disk when the broker begins to replace `cairn.meta`.
 #[derive(Default)]
-struct FillsDisk(AtomicBool);
+struct DiskFiller(AtomicBool);
 
-impl Observer for FillsDisk {
-    fn called(&self, disk: &FaultyDisk, call: &Call<'_>) {
+impl Observer for DiskFiller {
+    fn on_call(&self, disk: &FaultyDisk, call: &Call<'_>) {
         if call.path.ends_with("cairn.meta.tmp") && !self.0.swap(true, Ordering::Relaxed) {
             disk.set_capacity(Some(disk.used_bytes()));
         }
@@ -138,9 +139,9 @@ impl Observer for FillsDisk {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn directory_is_marked_on_a_full_disk() -> Result<()> {
-    let (disk, fills) = (disk_with_fixture()?, Arc::new(FillsDisk::default()));
-    disk.set_observer(Some(fills.clone()));
+    let (disk, filler) = (disk_with_fixture()?, Arc::new(DiskFiller::default()));
+    disk.set_observer(Some(filler.clone()));
     let node = start(&disk, 0).await?;
-    ensure!(fills.0.load(Ordering::Relaxed), "the disk was never filled");
+    ensure!(filler.0.load(Ordering::Relaxed), "the disk was never filled");
     check_raised(node, &disk).await
 }

@@ -3,7 +3,7 @@
 use super::{
     archive,
     brokers::{Brokers, Version, release_program, wait_for_level, wait_until_in_sync},
-    content::{self, BATCHES, Ending},
+    content::{self, BATCHES, StopMode},
     level_one::hold_then_raise,
 };
 use anyhow::{Context as _, Result, ensure};
@@ -12,15 +12,15 @@ use cairn_cli::{
     workload::{self, Workload, WorkloadOptions},
 };
 use cairn_client::{Client, LevelHold};
-use cairn_tests::{command_line::CommandLine, kafka_load::KafkaLoad, scene::judge};
+use cairn_tests::{command_line::CommandLine, kafka_load::KafkaLoad, scene::check_history};
 use std::{path::Path, time::Duration};
 use tokio::task::block_in_place;
 
-const FIXTURES: [(&str, u8, Ending); 4] = [
-    ("one-clean", 1, Ending::Clean),
-    ("one-killed", 1, Ending::Killed),
-    ("three-clean", 3, Ending::Clean),
-    ("three-killed", 3, Ending::Killed),
+const FIXTURES: [(&str, u8, StopMode); 4] = [
+    ("one-clean", 1, StopMode::Clean),
+    ("one-killed", 1, StopMode::Killed),
+    ("three-clean", 3, StopMode::Clean),
+    ("three-killed", 3, StopMode::Killed),
 ];
 
 /// Producers, consumers and a group over both protocols, whose whole history is checked at the end.
@@ -43,7 +43,7 @@ impl Load {
     }
 
     /// Waits until all replicas are in sync and more records are acknowledged. Returns the controller.
-    async fn settle(&self) -> Result<u8> {
+    async fn wait_until_stable(&self) -> Result<u8> {
         wait_until_in_sync(&self.client).await?;
         let before = self.recorder.acknowledged();
         super::brokers::eventually("acknowledgements", async || {
@@ -55,9 +55,9 @@ impl Load {
     }
 
     async fn finish(self) -> Result<()> {
-        self.settle().await?;
+        self.wait_until_stable().await?;
         self.kafka.finish().await?;
-        let report = judge(self.workload, &self.recorder).await?;
+        let report = check_history(self.workload, &self.recorder).await?;
         ensure!(report.produce_errors.is_empty(), "producers got errors: {report:?}");
         println!("{} records acknowledged, longest pause {:?}", report.acknowledged, report.longest_silence);
         self.client.close().await;
@@ -76,17 +76,17 @@ async fn rolling_upgrade(controller_first: bool) -> Result<()> {
     let load = Load::start(&brokers).await?;
     let mut old = brokers.ids();
     while !old.is_empty() {
-        let controller = load.settle().await?;
+        let controller = load.wait_until_stable().await?;
         let position = old.iter().position(|id| (*id == controller) == controller_first);
         restart(&mut brokers, old.remove(position.unwrap_or(0)), Version::Current)?;
         let held_by: Vec<_> = old.iter().map(|id| (u32::from(*id), LevelHold::OlderVersion)).collect();
         wait_for_level(&load.client, if old.is_empty() { 2 } else { 1 }, &held_by).await?;
     }
     brokers.wait_until_raised().await?;
-    load.settle().await?;
+    load.wait_until_stable().await?;
     brokers.stop(2)?;
     block_in_place(|| {
-        release_refuses(&mut brokers, 2, &["cairn.meta", "format 2", "start the newer version"])
+        expect_release_rejects(&mut brokers, 2, &["cairn.meta", "format 2", "start the newer version"])
     })?;
     brokers.set_version(2, Version::Current)?;
     block_in_place(|| brokers.start_one(2))?;
@@ -95,10 +95,10 @@ async fn rolling_upgrade(controller_first: bool) -> Result<()> {
 }
 
 /// Starts the release on a stopped broker's directory, and expects exit code 3 with these words.
-fn release_refuses(brokers: &mut Brokers, id: u8, words: &[&str]) -> Result<()> {
+fn expect_release_rejects(brokers: &mut Brokers, id: u8, texts: &[&str]) -> Result<()> {
     brokers.set_version(id, Version::Release)?;
-    let (status, said) = brokers.command_of(id)?.refused("127.0.0.1:0", Duration::from_secs(60))?;
-    ensure!(status.code() == Some(3) && words.iter().all(|word| said.contains(word)), "{status}: {said}");
+    let (status, output) = brokers.command_of(id)?.run_until_exit("127.0.0.1:0", Duration::from_secs(60))?;
+    ensure!(status.code() == Some(3) && texts.iter().all(|word| output.contains(word)), "{status}: {output}");
     Ok(())
 }
 
@@ -121,17 +121,17 @@ async fn rolling_upgrade_and_rollback_with_the_level_held() -> Result<()> {
     brokers.start_as(Version::Release)?;
     let load = Load::start(&brokers).await?;
     for id in brokers.ids() {
-        load.settle().await?;
+        load.wait_until_stable().await?;
         restart(&mut brokers, id, Version::Held)?;
     }
     wait_for_level(&load.client, 1, &[1, 2, 3].map(|id| (id, LevelHold::Configured))).await?;
     // The release takes over after a crash of this build, and after a clean stop.
-    load.settle().await?;
+    load.wait_until_stable().await?;
     brokers.kill(1)?;
     brokers.set_version(1, Version::Release)?;
     block_in_place(|| brokers.start_one(1))?;
     for id in [2, 3] {
-        load.settle().await?;
+        load.wait_until_stable().await?;
         restart(&mut brokers, id, Version::Release)?;
     }
     load.finish().await?;
@@ -142,9 +142,9 @@ async fn rolling_upgrade_and_rollback_with_the_level_held() -> Result<()> {
 #[ignore = "needs the release's programs: .ci/extended upgrade"]
 async fn release_opens_what_this_build_writes_at_level_1() -> Result<()> {
     let cairn = CommandLine::new(release_program("cairn")?, "127.0.0.1:1");
-    for (name, count, ending) in FIXTURES {
+    for (name, count, stop_mode) in FIXTURES {
         let mut brokers = Brokers::new(count)?;
-        content::write(&mut brokers, Version::Held, ending).await.context(name)?;
+        content::write(&mut brokers, Version::Held, stop_mode).await.context(name)?;
         for id in brokers.ids() {
             cairn
                 .run(["verify", "--data-dir", &brokers.data(id)?.to_string_lossy()])?
@@ -162,9 +162,9 @@ async fn release_opens_what_this_build_writes_at_level_1() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the release's programs: .ci/extended upgrade"]
 async fn this_build_opens_what_the_release_writes() -> Result<()> {
-    for (name, count, ending) in FIXTURES {
+    for (name, count, stop_mode) in FIXTURES {
         let mut brokers = Brokers::new(count)?;
-        content::write(&mut brokers, Version::Release, ending).await.context(name)?;
+        content::write(&mut brokers, Version::Release, stop_mode).await.context(name)?;
         if let Some(directory) = std::env::var_os("WRITE_FIXTURE") {
             archive::write(&brokers, &Path::new(&directory).join(format!("{name}.zst")))?;
         }
@@ -185,5 +185,5 @@ async fn release_refuses_a_raised_log_in_an_unmarked_directory() -> Result<()> {
     brokers.kill_all()?;
     std::fs::write(&meta, unmarked)?;
     std::fs::remove_dir_all(brokers.data(1)?.join("data"))?;
-    release_refuses(&mut brokers, 1, &["format 3", "start the newer version"])
+    expect_release_rejects(&mut brokers, 1, &["format 3", "start the newer version"])
 }

@@ -1,7 +1,7 @@
 //! Input that violates the protocol. The broker must close the connection promptly, use no extra memory, and not affect
 //! a well-behaved client.
 
-use super::{Served, batch};
+use super::{TestServer, batch};
 use anyhow::{Result, ensure};
 use bytes::Buf as _;
 use cairn_proto::kafka::{ApiKey, ErrorCode, RequestBody, metadata::MetadataRequest};
@@ -9,15 +9,15 @@ use cairn_sim::seed;
 use cairn_tests::{
     kafka::{KafkaConnection, expect_code, produce_request},
     process_status::anonymous_bytes,
-    witness::Witness,
+    witness::Canary,
 };
 use rand::{Rng as _, RngCore as _};
 use std::time::{Duration, Instant};
 
 const TOPIC: &str = "target";
-/// The guaranteed time to close a connection. `PATIENCE` allows for delays on a busy machine.
+/// The guaranteed time to close a connection. `TIMEOUT` allows for delays on a busy machine.
 const CLOSED_WITHIN: Duration = Duration::from_millis(10);
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// Upper bound on the memory that one request may use while in flight.
 const EXTRA_BYTES_MAX: u64 = 64 << 20;
 
@@ -27,29 +27,29 @@ fn frame(bytes: &[u8]) -> Vec<u8> {
 }
 
 /// Checks that `bytes` closes the connection in time. Takes the fastest of several attempts, to exclude machine load.
-pub(super) async fn closes(address: &str, what: &str, bytes: &[u8]) -> Result<()> {
-    let mut shortest = PATIENCE;
+pub(super) async fn expect_closed(address: &str, label: &str, bytes: &[u8]) -> Result<()> {
+    let mut shortest = TIMEOUT;
     for _ in 0..20 {
         let mut connection = KafkaConnection::open(address).await?;
         let started = Instant::now();
         // The broker may close the connection during the write.
         let _ = connection.send_bytes(bytes).await;
-        let (_, rest) = connection.closed(PATIENCE).await?;
-        ensure!(rest.is_empty(), "{what}: answered with {rest:?}");
+        let (_, rest) = connection.wait_for_close(TIMEOUT).await?;
+        ensure!(rest.is_empty(), "{label}: answered with {rest:?}");
         shortest = shortest.min(started.elapsed());
         if shortest <= CLOSED_WITHIN {
             return Ok(());
         }
     }
-    anyhow::bail!("{what}: closed after {shortest:?} at best, not within {CLOSED_WITHIN:?}")
+    anyhow::bail!("{label}: closed after {shortest:?} at best, not within {CLOSED_WITHIN:?}")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_protocol_bytes_close_the_connection() -> Result<()> {
-    let mut served = Served::begin().await?;
-    served.kafka.create_topic(TOPIC, 1).await?;
-    let witness = Witness::start(served.broker.grpc_address(), served.broker.id()).await?;
-    let before = anonymous_bytes(served.broker.id())?;
+    let mut server = TestServer::start().await?;
+    server.kafka.create_topic(TOPIC, 1).await?;
+    let witness = Canary::start(server.broker.grpc_address(), server.broker.id()).await?;
+    let before = anonymous_bytes(server.broker.id())?;
     let api_not_served = frame(b"\x03\xe7\0\0\0\0\0\x01\xff\xff");
     let sasl = frame(b"\0\x11\0\x01\0\0\0\x01\xff\xff\0\x05PLAIN");
     let group = frame(b"\0\x0b\0\x05\0\0\0\x01\xff\xff");
@@ -58,7 +58,7 @@ async fn invalid_protocol_bytes_close_the_connection() -> Result<()> {
     let trailing = frame(b"\0\x03\0\x01\0\0\0\x01\xff\xff\xff\xff\xff\xff!");
     let count = frame(b"\0\x03\0\x01\0\0\0\x01\xff\xff\x7f\xff\xff\xff");
     let client_id = frame(b"\0\x03\0\x01\0\0\0\x01\0\x09short");
-    let not_text = frame(b"\0\x03\0\x01\0\0\0\x01\0\x02\xff\xfe\xff\xff\xff\xff");
+    let not_utf8 = frame(b"\0\x03\0\x01\0\0\0\x01\0\x02\xff\xfe\xff\xff\xff\xff");
     let large_call = [&(5_u32 << 20).to_be_bytes()[..], b"\0\x03\0\x01\0\0\0\x01"].concat();
     let rows: [(&str, &[u8]); 16] = [
         ("HTTP", b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"),
@@ -76,28 +76,28 @@ async fn invalid_protocol_bytes_close_the_connection() -> Result<()> {
         ("trailing bytes", &trailing),
         ("a count beyond the end", &count),
         ("a string beyond the end", &client_id),
-        ("a client id that is not UTF-8", &not_text),
+        ("a client id that is not UTF-8", &not_utf8),
     ];
-    for (what, bytes) in rows {
-        closes(served.broker.kafka_address(), what, bytes).await?;
+    for (label, bytes) in rows {
+        expect_closed(server.broker.kafka_address(), label, bytes).await?;
     }
-    closes(served.broker.kafka_address(), "a call of five megabytes", &large_call).await?;
-    let extra = anonymous_bytes(served.broker.id())?.saturating_sub(before);
+    expect_closed(server.broker.kafka_address(), "a call of five megabytes", &large_call).await?;
+    let extra = anonymous_bytes(server.broker.id())?.saturating_sub(before);
     ensure!(extra < EXTRA_BYTES_MAX, "{extra} bytes are held");
     // The existing connection still works.
-    served.kafka.call(12, &MetadataRequest::default()).await?;
+    server.kafka.call(12, &MetadataRequest::default()).await?;
     println!("the witness: {:?}", witness.finish().await?);
-    served.end().await
+    server.stop().await
 }
 
 /// Sends intact and corrupted requests of every API and version. Each must get a response or a closed connection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn corrupt_requests_get_a_response_or_close_the_connection() -> Result<()> {
-    let mut served = Served::begin_with(&["--partitions-max", "1000"]).await?;
-    served.kafka.create_topic(TOPIC, 1).await?;
-    let witness = Witness::start(served.broker.grpc_address(), served.broker.id()).await?;
+    let mut server = TestServer::start_with(&["--partitions-max", "1000"]).await?;
+    server.kafka.create_topic(TOPIC, 1).await?;
+    let witness = Canary::start(server.broker.grpc_address(), server.broker.id()).await?;
     let mut random = seed::random();
-    let apis = served.kafka.call(0, &cairn_proto::kafka::api_versions::ApiVersionsRequest::default()).await?;
+    let apis = server.kafka.call(0, &cairn_proto::kafka::api_versions::ApiVersionsRequest::default()).await?;
     for row in apis.api_keys {
         let Some(api) = ApiKey::from_number(row.api_key) else { anyhow::bail!("{row:?}") };
         for version in api.served() {
@@ -105,42 +105,42 @@ async fn corrupt_requests_get_a_response_or_close_the_connection() -> Result<()>
                 let mut entropy = [0; 300];
                 random.fill_bytes(&mut entropy);
                 let Some(body) = RequestBody::sample(api, version, &entropy) else { continue };
-                let mut whole = body.frame(7, Some("damaged"), version)?;
-                let mut bytes = whole.copy_to_bytes(whole.remaining()).to_vec();
+                let mut encoded = body.frame(7, Some("damaged"), version)?;
+                let mut bytes = encoded.copy_to_bytes(encoded.remaining()).to_vec();
                 if round > 0 && bytes.len() > 12 {
                     let at = random.random_range(12..bytes.len());
                     bytes[at] ^= 1 << random.random_range(0..8);
                 }
-                let mut connection = served.another().await?;
+                let mut connection = server.connect().await?;
                 let _ = connection.send_bytes(&bytes).await;
                 // Follow with an invalid frame that closes the connection. If it stays open, the broker has hung.
                 let _ = connection.send_bytes(b"\xff\xff\xff\xff").await;
-                connection.closed(Duration::from_secs(90)).await?;
+                connection.wait_for_close(Duration::from_secs(90)).await?;
             }
         }
     }
     println!("the witness: {:?}", witness.finish().await?);
-    served.end().await
+    server.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connection_limit_is_enforced_and_closed_slots_are_reused() -> Result<()> {
-    let mut served = Served::begin_with(&["--connections-max", "2"]).await?;
-    served.kafka.call(12, &MetadataRequest::default()).await?;
-    let mut second = served.another().await?;
+    let mut server = TestServer::start_with(&["--connections-max", "2"]).await?;
+    server.kafka.call(12, &MetadataRequest::default()).await?;
+    let mut second = server.connect().await?;
     second.call(12, &MetadataRequest::default()).await?;
-    served.another().await?.closed(PATIENCE).await?;
+    server.connect().await?.wait_for_close(TIMEOUT).await?;
     drop(second);
     let started = Instant::now();
     loop {
-        let mut again = served.another().await?;
+        let mut again = server.connect().await?;
         if again.call(12, &MetadataRequest::default()).await.is_ok() {
             break;
         }
-        ensure!(started.elapsed() < PATIENCE, "the slot of a closed connection was not freed");
+        ensure!(started.elapsed() < TIMEOUT, "the slot of a closed connection was not freed");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    served.end().await
+    server.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -150,18 +150,18 @@ async fn stalled_connections_time_out() -> Result<()> {
         ["--request-timeout-ms", "1000"],
         ["--kafka-idle-timeout-ms", "1000"],
     ];
-    let served = Served::begin_with(&arguments.concat()).await?;
-    let address = served.broker.kafka_address().to_owned();
+    let server = TestServer::start_with(&arguments.concat()).await?;
+    let address = server.broker.kafka_address().to_owned();
     let mut silent = KafkaConnection::open(&address).await?;
     let mut half = KafkaConnection::open(&address).await?;
     half.call(12, &MetadataRequest::default()).await?;
     half.send_bytes(b"\0\0\0\x20\0\x03").await?;
     let mut idle = KafkaConnection::open(&address).await?;
     idle.call(12, &MetadataRequest::default()).await?;
-    for (what, connection) in [("silent", &mut silent), ("half", &mut half), ("idle", &mut idle)] {
-        let (after, rest) = connection.closed(PATIENCE).await?;
-        println!("{what}: closed after {after:?}");
-        ensure!(rest.is_empty(), "{what}: {rest:?}");
+    for (label, connection) in [("silent", &mut silent), ("half", &mut half), ("idle", &mut idle)] {
+        let (after, rest) = connection.wait_for_close(TIMEOUT).await?;
+        println!("{label}: closed after {after:?}");
+        ensure!(rest.is_empty(), "{label}: {rest:?}");
     }
     // Clients that send only a length prefix claim all of the request memory.
     let mut greedy = Vec::new();
@@ -182,10 +182,10 @@ async fn stalled_connections_time_out() -> Result<()> {
         "the producer had to wait for the stalled clients to time out"
     );
     drop((producer, greedy));
-    drop(served.kafka);
-    let (scene, broker) = (served.scene, served.broker);
+    drop(server.kafka);
+    let (fixture, broker) = (server.fixture, server.broker);
     tokio::task::block_in_place(|| {
         cairn_tests::scene::stop_cleanly(broker)?;
-        scene.verify_clean()
+        fixture.verify_clean()
     })
 }

@@ -1,6 +1,6 @@
 //! Compacted topics from a client's view. The last record of each key keeps its offset, and reads skip the gaps.
 
-use super::Served;
+use super::TestServer;
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use cairn_client::{Client, NewTopic, ProduceError, Record, StartAt};
@@ -19,13 +19,13 @@ use std::{
 use uuid::Uuid;
 
 const TOPIC: &str = "compacted";
-const OFTEN: &[&str] = &["--compaction-interval-ms=50"];
-const LATE: Duration = Duration::from_secs(30);
+const FAST_COMPACTION: &[&str] = &["--compaction-interval-ms=50"];
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Key and value.
 type Pair<'a> = (Option<&'a str>, Option<&'a str>);
 
-fn keyed(compression: Compression, pairs: &[Pair<'_>]) -> Result<Bytes> {
+fn keyed_batch(compression: Compression, pairs: &[Pair<'_>]) -> Result<Bytes> {
     let mut builder = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
     let now_ms = i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis())?;
     for (key, value) in pairs {
@@ -34,7 +34,7 @@ fn keyed(compression: Compression, pairs: &[Pair<'_>]) -> Result<Bytes> {
     Ok(builder.finish()?)
 }
 
-async fn make_topic(broker: &BrokerProcess, configs: &[(&str, &str)]) -> Result<Client> {
+async fn create_topic(broker: &BrokerProcess, configs: &[(&str, &str)]) -> Result<Client> {
     let client = Client::connect(broker.grpc_address()).await?;
     let topic = NewTopic::named(TOPIC)
         .config("cleanup.policy", "compact")
@@ -89,7 +89,7 @@ async fn await_compaction(
         if is_done(&found) {
             return Ok(found);
         }
-        ensure!(started.elapsed() < LATE, "not compacted: {} records are left", found.len());
+        ensure!(started.elapsed() < TIMEOUT, "not compacted: {} records are left", found.len());
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -97,8 +97,8 @@ async fn await_compaction(
 /// Trap 11.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_11_compaction_keeps_the_last_record_per_key_and_reads_skip_gaps() -> Result<()> {
-    let mut served = Served::begin_with(OFTEN).await?;
-    let client = make_topic(&served.broker, &[]).await?;
+    let mut server = TestServer::start_with(FAST_COMPACTION).await?;
+    let client = create_topic(&server.broker, &[]).await?;
     let mut newest = BTreeMap::new();
     for round in 0..30 {
         let compression = Compression::ALL[round % Compression::ALL.len()];
@@ -108,13 +108,13 @@ async fn trap_11_compaction_keeps_the_last_record_per_key_and_reads_skip_gaps() 
             keys.iter().map(|_| (0..40).map(|_| Uuid::new_v4().to_string()).collect()).collect();
         let pairs: Vec<Pair<'_>> =
             keys.iter().zip(&values).map(|(key, value)| (Some(key.as_str()), Some(value.as_str()))).collect();
-        let produced = served.kafka.produce(9, TOPIC, keyed(compression, &pairs)?).await?;
+        let produced = server.kafka.produce(9, TOPIC, keyed_batch(compression, &pairs)?).await?;
         expect_code(produced.error_code, ErrorCode::NONE, "Produce")?;
         for (offset, (key, value)) in (produced.base_offset..).zip(keys.into_iter().zip(values)) {
             newest.insert(key, (offset, value));
         }
     }
-    let found = await_compaction(&mut served.kafka, |found| found.len() < 300).await?;
+    let found = await_compaction(&mut server.kafka, |found| found.len() < 300).await?;
     for (key, (offset, value)) in &newest {
         ensure!(found.get(offset) == Some(&(key.clone(), Some(value.clone()))), "{key} at {offset}");
     }
@@ -123,7 +123,7 @@ async fn trap_11_compaction_keeps_the_last_record_per_key_and_reads_skip_gaps() 
     let mut last = -1;
     while last < 599 {
         let next =
-            tokio::time::timeout(LATE, consumer.next_record()).await.context("the consumer stalled")?;
+            tokio::time::timeout(TIMEOUT, consumer.next_record()).await.context("the consumer stalled")?;
         let record = next.context("the client is closed")??;
         ensure!(record.offset > last, "offset {} arrived after {last}", record.offset);
         last = record.offset;
@@ -132,28 +132,29 @@ async fn trap_11_compaction_keeps_the_last_record_per_key_and_reads_skip_gaps() 
         ensure!(record.offset <= *offset, "{key} at {last}");
     }
     drop(consumer);
-    let Served { scene, broker, kafka } = served;
+    let TestServer { fixture, broker, kafka } = server;
     drop((kafka, client));
     let broker = tokio::task::block_in_place(|| {
         broker.kill()?;
-        scene.small_broker().start()
+        fixture.small_broker().start()
     })?;
-    let mut served = Served { kafka: KafkaConnection::open(broker.kafka_address()).await?, scene, broker };
-    let again = read_all(&mut served.kafka).await?;
+    let mut server =
+        TestServer { kafka: KafkaConnection::open(broker.kafka_address()).await?, fixture, broker };
+    let again = read_all(&mut server.kafka).await?;
     for (key, (offset, value)) in &newest {
         ensure!(again.get(offset) == Some(&(key.clone(), Some(value.clone()))), "{key} at {offset}");
     }
-    served.end().await
+    server.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tombstone_deletes_its_key_and_then_expires() -> Result<()> {
-    let mut served = Served::begin_with(OFTEN).await?;
-    make_topic(&served.broker, &[("delete.retention.ms", "0")]).await?;
-    let filling = "x".repeat(10_000);
-    let (mut reader, started) = (served.another().await?, Instant::now());
+    let mut server = TestServer::start_with(FAST_COMPACTION).await?;
+    create_topic(&server.broker, &[("delete.retention.ms", "0")]).await?;
+    let padding = "x".repeat(10_000);
+    let (mut reader, started) = (server.connect().await?, Instant::now());
     let mut produce = async |pairs: &[Pair<'_>]| -> Result<i64> {
-        let produced = served.kafka.produce(9, TOPIC, keyed(Compression::None, pairs)?).await?;
+        let produced = server.kafka.produce(9, TOPIC, keyed_batch(Compression::None, pairs)?).await?;
         expect_code(produced.error_code, ErrorCode::NONE, "Produce")?;
         Ok(produced.base_offset)
     };
@@ -161,58 +162,60 @@ async fn tombstone_deletes_its_key_and_then_expires() -> Result<()> {
     let tombstone = produce(&[(Some("deleted"), None)]).await?;
     loop {
         for _ in 0..20 {
-            produce(&[(Some("other"), Some(&filling))]).await?;
+            produce(&[(Some("other"), Some(&padding))]).await?;
         }
         let found = read_all(&mut reader).await?;
-        let is_there = |offset: i64| found.contains_key(&offset);
-        ensure!(is_there(tombstone) || !is_there(value), "the value outlived its tombstone");
-        if !is_there(tombstone) {
+        let is_present = |offset: i64| found.contains_key(&offset);
+        ensure!(is_present(tombstone) || !is_present(value), "the value outlived its tombstone");
+        if !is_present(tombstone) {
             break;
         }
-        ensure!(started.elapsed() < LATE, "the tombstone did not expire");
+        ensure!(started.elapsed() < TIMEOUT, "the tombstone did not expire");
     }
-    served.end().await
+    server.stop().await
 }
 
 /// Trap 20.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_20_keyless_records_are_rejected_individually() -> Result<()> {
-    let mut served = Served::begin().await?;
-    let client = make_topic(&served.broker, &[]).await?;
+    let mut server = TestServer::start().await?;
+    let client = create_topic(&server.broker, &[]).await?;
     let pairs = [(Some("a"), Some("1")), (None, Some("2")), (Some(""), None), (None, None)];
     for version in [3, 7, 8, 9, 11] {
-        let produced = served.kafka.produce(version, TOPIC, keyed(Compression::Lz4, &pairs)?).await?;
+        let produced = server.kafka.produce(version, TOPIC, keyed_batch(Compression::Lz4, &pairs)?).await?;
         expect_code(produced.error_code, ErrorCode::INVALID_RECORD, "a record without a key")?;
         let named: Vec<i32> = produced.record_errors.iter().map(|record| record.batch_index).collect();
         let expected: &[i32] = if version >= 8 { &[1, 3] } else { &[] };
         ensure!(named == expected, "version {version}: {named:?}");
     }
     let producer = client.producer().build().await?;
-    let refused = producer.send(Record::to(TOPIC).value("without a key")).await?.await;
-    ensure!(matches!(refused, Err(ProduceError::InvalidRecord { .. })), "{refused:?}");
-    ensure!(read_all(&mut served.kafka).await?.is_empty(), "a rejected record is in the log");
-    let produced = served.kafka.produce(9, TOPIC, keyed(Compression::None, &[(Some(""), None)])?).await?;
+    let rejected = producer.send(Record::to(TOPIC).value("without a key")).await?.await;
+    ensure!(matches!(rejected, Err(ProduceError::InvalidRecord { .. })), "{rejected:?}");
+    ensure!(read_all(&mut server.kafka).await?.is_empty(), "a rejected record is in the log");
+    let produced =
+        server.kafka.produce(9, TOPIC, keyed_batch(Compression::None, &[(Some(""), None)])?).await?;
     expect_code(produced.error_code, ErrorCode::NONE, "an empty key is valid")?;
     // Both records share a batch, but only the invalid one must fail.
     let producer = client.producer().linger(Duration::from_millis(200)).build().await?;
     let keyless = producer.send(Record::to(TOPIC).partition(0).value("without a key")).await?;
     let keyed = producer.send(Record::to(TOPIC).partition(0).key("a").value("with one")).await?;
-    let refused = keyless.await;
-    ensure!(matches!(refused, Err(ProduceError::InvalidRecord { .. })), "{refused:?}");
+    let rejected = keyless.await;
+    ensure!(matches!(rejected, Err(ProduceError::InvalidRecord { .. })), "{rejected:?}");
     keyed.await?;
-    served.end().await
+    server.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn old_timestamps_are_rejected_when_the_topic_sets_a_limit() -> Result<()> {
-    let mut served = Served::begin().await?;
+    let mut server = TestServer::start().await?;
     let configs = [("cleanup.policy", "delete"), ("message.timestamp.before.max.ms", "60000")];
-    make_topic(&served.broker, &configs).await?;
+    create_topic(&server.broker, &configs).await?;
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(1_000, None, Some(b"1970"), &[])?;
-    let produced = served.kafka.produce(9, TOPIC, builder.finish()?).await?;
+    let produced = server.kafka.produce(9, TOPIC, builder.finish()?).await?;
     expect_code(produced.error_code, ErrorCode::INVALID_TIMESTAMP, "a record of 1970")?;
-    let produced = served.kafka.produce(9, TOPIC, keyed(Compression::None, &[(None, Some("now"))])?).await?;
+    let produced =
+        server.kafka.produce(9, TOPIC, keyed_batch(Compression::None, &[(None, Some("now"))])?).await?;
     expect_code(produced.error_code, ErrorCode::NONE, "a current record")?;
-    served.end().await
+    server.stop().await
 }

@@ -1,6 +1,6 @@
 //! Fetching: whole batches, size limits, long polls and sessions. Also offset lookup by position, time and epoch.
 
-use super::{Served, batch};
+use super::{TestServer, batch};
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use cairn_client::{Client, NewTopic, Record};
@@ -25,7 +25,7 @@ use uuid::Uuid;
 
 const TOPIC: &str = "consumed";
 const FETCH: i16 = 16;
-const LATE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn fetch(topic_id: Uuid, offset: i64) -> Fetch<'static> {
     Fetch { topic: TOPIC, topic_id, offset, min_bytes: 0, max_wait_ms: 0, max_bytes: 16 << 20 }
@@ -47,13 +47,13 @@ fn values(data: &PartitionData) -> Result<Vec<(i64, Vec<u8>)>> {
 /// Trap 10.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_10_fetch_returns_at_least_one_whole_batch_in_every_version() -> Result<()> {
-    let mut served = Served::begin().await?;
-    let topic_id = served.kafka.create_topic(TOPIC, 1).await?;
+    let mut server = TestServer::start().await?;
+    let topic_id = server.kafka.create_topic(TOPIC, 1).await?;
     let mut sizes = Vec::new();
     for number in 0..5_u8 {
         let records = batch(&[&[number; 1000], &[number; 1000]])?;
         sizes.push(i32::try_from(records.len())?);
-        served.kafka.produce(11, TOPIC, records).await?;
+        server.kafka.produce(11, TOPIC, records).await?;
     }
     let two = sizes[0] + sizes[1];
     for version in ApiKey::Fetch.served() {
@@ -68,32 +68,32 @@ async fn trap_10_fetch_returns_at_least_one_whole_batch_in_every_version() -> Re
             (4, two, 4..8),
             (10, 16 << 20, 10..10),
         ] {
-            let data = served.kafka.fetch(version, &Fetch { max_bytes, ..fetch(topic_id, offset) }).await?;
+            let data = server.kafka.fetch(version, &Fetch { max_bytes, ..fetch(topic_id, offset) }).await?;
             expect_code(data.error_code, ErrorCode::NONE, "Fetch")?;
             let offsets: Vec<_> = values(&data)?.into_iter().map(|(offset, _)| offset).collect();
-            let what = format!("version {version}, offset {offset}, {max_bytes} bytes");
-            ensure!(offsets == expected.collect::<Vec<_>>(), "{what}: {offsets:?}");
-            ensure!(data.high_watermark == 10 && data.last_stable_offset == 10, "{what}: {data:?}");
+            let label = format!("version {version}, offset {offset}, {max_bytes} bytes");
+            ensure!(offsets == expected.collect::<Vec<_>>(), "{label}: {offsets:?}");
+            ensure!(data.high_watermark == 10 && data.last_stable_offset == 10, "{label}: {data:?}");
         }
         for offset in [-1, 11] {
-            let data = served.kafka.fetch(version, &fetch(topic_id, offset)).await?;
+            let data = server.kafka.fetch(version, &fetch(topic_id, offset)).await?;
             expect_code(data.error_code, ErrorCode::OFFSET_OUT_OF_RANGE, "beyond the log")?;
         }
     }
-    served.end().await
+    server.stop().await
 }
 
 /// Trap 10. A client allocates a buffer of the requested size and discards a response that does not fit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_10_only_the_first_batch_may_exceed_max_bytes() -> Result<()> {
-    let mut served = Served::begin().await?;
-    let topic_id = served.kafka.create_topic(TOPIC, 4).await?;
+    let mut server = TestServer::start().await?;
+    let topic_id = server.kafka.create_topic(TOPIC, 4).await?;
     let records = batch(&[&[7; 1000]])?;
     let size = i32::try_from(records.len())?;
     let mut produce = cairn_tests::kafka::produce_request(TOPIC, -1, records);
     for index in 1..4 {
         produce.topic_data[0].partition_data[0].index = index;
-        served.kafka.call(11, &produce).await?;
+        server.kafka.call(11, &produce).await?;
     }
     for (max_bytes, expected) in
         [(1, 1..2), (size, 1..2), (size + 1, 1..2), (2 * size - 1, 1..2), (2 * size, 1..3), (3 * size, 1..4)]
@@ -101,38 +101,39 @@ async fn trap_10_only_the_first_batch_may_exceed_max_bytes() -> Result<()> {
         let long = Fetch { min_bytes: 1, max_wait_ms: 60_000, max_bytes, ..fetch(topic_id, 0) };
         let mut request = long.request();
         let template = request.topics[0].partitions[0].clone();
-        let one = |partition| FetchPartition { partition, partition_max_bytes: 1 << 20, ..template.clone() };
-        request.topics[0].partitions = (0..4).map(one).collect();
-        let response = served.kafka.call(FETCH, &request).await?;
-        let told = response.responses[0].partitions.iter();
+        let entry =
+            |partition| FetchPartition { partition, partition_max_bytes: 1 << 20, ..template.clone() };
+        request.topics[0].partitions = (0..4).map(entry).collect();
+        let response = server.kafka.call(FETCH, &request).await?;
+        let partitions = response.responses[0].partitions.iter();
         let with_records =
-            told.filter(|data| data.records.as_ref().is_some_and(|records| !records.is_empty()));
+            partitions.filter(|data| data.records.as_ref().is_some_and(|records| !records.is_empty()));
         let found: Vec<_> = with_records.map(|data| data.partition_index).collect();
         ensure!(found == expected.collect::<Vec<_>>(), "{max_bytes} bytes, batches of {size}: {found:?}");
     }
-    served.end().await
+    server.stop().await
 }
 
 /// Trap 10.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_10_long_poll_ends_at_min_bytes_or_timeout() -> Result<()> {
-    let mut served = Served::begin().await?;
-    let topic_id = served.kafka.create_topic(TOPIC, 1).await?;
-    let mut producer = served.another().await?;
+    let mut server = TestServer::start().await?;
+    let topic_id = server.kafka.create_topic(TOPIC, 1).await?;
+    let mut producer = server.connect().await?;
     let size = i32::try_from(batch(&[b"awaited"])?.len())?;
 
     let started = Instant::now();
     let wait = Fetch { min_bytes: 1, max_wait_ms: 300, ..fetch(topic_id, 0) };
-    let data = served.kafka.fetch(FETCH, &wait).await?;
+    let data = server.kafka.fetch(FETCH, &wait).await?;
     let waited = started.elapsed();
     ensure!(values(&data)?.is_empty() && waited >= Duration::from_millis(295), "after {waited:?}: {data:?}");
-    ensure!(waited < LATE, "after {waited:?}");
+    ensure!(waited < TIMEOUT, "after {waited:?}");
 
     for (min_bytes, batches) in [(1, 1), (3 * size, 3), (2 * size + 1, 3)] {
-        let (end, _) = ends(&mut producer).await?;
+        let (end, _) = end_and_epoch(&mut producer).await?;
         let long = Fetch { min_bytes, max_wait_ms: 60_000, ..fetch(topic_id, end) };
         let started = Instant::now();
-        served.kafka.send(FETCH, &long.request()).await?;
+        server.kafka.send(FETCH, &long.request()).await?;
         for _ in 0..batches {
             tokio::time::sleep(Duration::from_millis(50)).await;
             expect_code(
@@ -141,28 +142,28 @@ async fn trap_10_long_poll_ends_at_min_bytes_or_timeout() -> Result<()> {
                 "",
             )?;
         }
-        let (_, response) = served.kafka.receive::<cairn_proto::kafka::fetch::FetchRequest>(FETCH).await?;
+        let (_, response) = server.kafka.receive::<cairn_proto::kafka::fetch::FetchRequest>(FETCH).await?;
         let data = &response.responses[0].partitions[0];
         ensure!(values(data)?.len() == batches, "{min_bytes} bytes wanted: {data:?}");
-        ensure!(started.elapsed() < LATE, "after {:?}", started.elapsed());
+        ensure!(started.elapsed() < TIMEOUT, "after {:?}", started.elapsed());
     }
 
     // If `min_bytes` is not reached, the available records are returned at the timeout.
     let short = Fetch { min_bytes: 1 << 20, max_wait_ms: 200, ..fetch(topic_id, 0) };
-    ensure!(values(&served.kafka.fetch(FETCH, &short).await?)?.len() == 7, "seven records");
-    served.end().await
+    ensure!(values(&server.kafka.fetch(FETCH, &short).await?)?.len() == 7, "seven records");
+    server.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn long_poll_does_not_delay_shutdown() -> Result<()> {
-    let mut served = Served::begin().await?;
-    let topic_id = served.kafka.create_topic(TOPIC, 1).await?;
-    let mut waiting = served.another().await?;
+    let mut server = TestServer::start().await?;
+    let topic_id = server.kafka.create_topic(TOPIC, 1).await?;
+    let mut waiting = server.connect().await?;
     let long = Fetch { min_bytes: 1, max_wait_ms: 60_000, ..fetch(topic_id, 0) };
     waiting.send(FETCH, &long.request()).await?;
     tokio::time::sleep(Duration::from_millis(100)).await;
     let started = Instant::now();
-    served.end().await?;
+    server.stop().await?;
     ensure!(started.elapsed() < Duration::from_secs(5), "the broker ended after {:?}", started.elapsed());
     let (_, response) = waiting.receive::<cairn_proto::kafka::fetch::FetchRequest>(FETCH).await?;
     ensure!(values(&response.responses[0].partitions[0])?.is_empty(), "{response:?}");
@@ -170,9 +171,9 @@ async fn long_poll_does_not_delay_shutdown() -> Result<()> {
 }
 
 /// Returns the end offset and current leader epoch of partition 0.
-async fn ends(kafka: &mut KafkaConnection) -> Result<(i64, i32)> {
-    let answer = list_offset(kafka, 9, -1).await?;
-    Ok((answer.offset, answer.leader_epoch))
+async fn end_and_epoch(kafka: &mut KafkaConnection) -> Result<(i64, i32)> {
+    let result = list_offset(kafka, 9, -1).await?;
+    Ok((result.offset, result.leader_epoch))
 }
 
 async fn list_offset(
@@ -195,169 +196,178 @@ async fn list_offset(
 /// One fetch covers many partitions, and only one of them receives a record.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn long_poll_wakes_for_any_of_its_partitions() -> Result<()> {
-    let mut served = Served::begin().await?;
-    let topic_id = served.kafka.create_topic(TOPIC, 50).await?;
-    let mut producer = served.another().await?;
+    let mut server = TestServer::start().await?;
+    let topic_id = server.kafka.create_topic(TOPIC, 50).await?;
+    let mut producer = server.connect().await?;
     let mut request = Fetch { min_bytes: 1, max_wait_ms: 60_000, ..fetch(topic_id, 0) }.request();
     let template = request.topics[0].partitions[0].clone();
-    let one = |partition| FetchPartition { partition, ..template.clone() };
-    request.topics[0].partitions = (0..50).map(one).collect();
-    served.kafka.send(FETCH, &request).await?;
+    let entry = |partition| FetchPartition { partition, ..template.clone() };
+    request.topics[0].partitions = (0..50).map(entry).collect();
+    server.kafka.send(FETCH, &request).await?;
     tokio::time::sleep(Duration::from_millis(100)).await;
     let mut produce = cairn_tests::kafka::produce_request(TOPIC, -1, batch(&[b"here"])?);
     produce.topic_data[0].partition_data[0].index = 37;
     producer.call(11, &produce).await?;
-    let (_, response) = served.kafka.receive::<cairn_proto::kafka::fetch::FetchRequest>(FETCH).await?;
+    let (_, response) = server.kafka.receive::<cairn_proto::kafka::fetch::FetchRequest>(FETCH).await?;
     for data in &response.responses[0].partitions {
         expect_code(data.error_code, ErrorCode::NONE, "Fetch")?;
         ensure!(values(data)?.len() == usize::from(data.partition_index == 37), "{data:?}");
     }
     // Deleting the topic ends the long poll immediately with an error.
     request.topics[0].partitions[37].fetch_offset = 1;
-    served.kafka.send(FETCH, &request).await?;
+    server.kafka.send(FETCH, &request).await?;
     tokio::time::sleep(Duration::from_millis(100)).await;
-    Client::connect(served.broker.grpc_address()).await?.admin().delete_topic(TOPIC).await?;
-    let (_, response) = served.kafka.receive::<cairn_proto::kafka::fetch::FetchRequest>(FETCH).await?;
-    let told = response.responses[0].partitions.iter().any(|data| !data.error_code.is_none());
-    ensure!(told, "no partition reported the deletion");
-    served.end().await
+    Client::connect(server.broker.grpc_address()).await?.admin().delete_topic(TOPIC).await?;
+    let (_, response) = server.kafka.receive::<cairn_proto::kafka::fetch::FetchRequest>(FETCH).await?;
+    let reported = response.responses[0].partitions.iter().any(|data| !data.error_code.is_none());
+    ensure!(reported, "no partition reported the deletion");
+    server.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn both_listeners_have_the_same_records() -> Result<()> {
-    let mut served = Served::begin().await?;
-    let client = Client::connect(served.broker.grpc_address()).await?;
+    let mut server = TestServer::start().await?;
+    let client = Client::connect(server.broker.grpc_address()).await?;
     client.admin().create_topic(NewTopic::named(TOPIC)).await?;
     let producer = client.producer().build().await?;
     producer.send(Record::to(TOPIC).value("by gRPC")).await?.await?;
-    let metadata = served.kafka.call(12, &metadata_request(TOPIC, false)).await?;
+    let metadata = server.kafka.call(12, &metadata_request(TOPIC, false)).await?;
     let topic_id = metadata.topics[0].topic_id;
-    served.kafka.produce(11, TOPIC, batch(&[b"by Kafka"])?).await?;
+    server.kafka.produce(11, TOPIC, batch(&[b"by Kafka"])?).await?;
     producer.send(Record::to(TOPIC).value("by gRPC again")).await?.await?;
-    let data = served.kafka.fetch(FETCH, &fetch(topic_id, 0)).await?;
+    let data = server.kafka.fetch(FETCH, &fetch(topic_id, 0)).await?;
     let expected: [(i64, &[u8]); 3] = [(0, b"by gRPC"), (1, b"by Kafka"), (2, b"by gRPC again")];
     let read = values(&data)?;
     ensure!(read.iter().map(|(offset, value)| (*offset, value.as_slice())).eq(expected), "{read:?}");
     let read = read_all(&client, TOPIC).await?;
     ensure!(read.len() == 3, "{read:?}");
     drop((producer, client));
-    served.end().await
+    server.stop().await
 }
 
 /// Trap 12.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn offsets_by_position_time_and_epoch() -> Result<()> {
-    let mut served = Served::begin().await?;
-    let topic_id = served.kafka.create_topic(TOPIC, 1).await?;
-    served.kafka.produce(11, TOPIC, batch(&[b"a", b"b", b"c"])?).await?;
-    let data = served.kafka.fetch(FETCH, &fetch(topic_id, 0)).await?;
+    let mut server = TestServer::start().await?;
+    let topic_id = server.kafka.create_topic(TOPIC, 1).await?;
+    server.kafka.produce(11, TOPIC, batch(&[b"a", b"b", b"c"])?).await?;
+    let data = server.kafka.fetch(FETCH, &fetch(topic_id, 0)).await?;
     let header = *Batch::parse(data.records.context("records")?)?.header();
     let first_ms = header.base_timestamp_ms;
     for version in ApiKey::ListOffsets.served() {
         for (timestamp, expected) in
             [(-1, 3), (-2, 0), (0, 0), (first_ms, 0), (first_ms + 1, 1), (first_ms + 3, -1)]
         {
-            let answer = list_offset(&mut served.kafka, version, timestamp).await?;
-            expect_code(answer.error_code, ErrorCode::NONE, "ListOffsets")?;
-            ensure!(answer.offset == expected, "version {version}, {timestamp}: {answer:?}");
+            let result = list_offset(&mut server.kafka, version, timestamp).await?;
+            expect_code(result.error_code, ErrorCode::NONE, "ListOffsets")?;
+            ensure!(result.offset == expected, "version {version}, {timestamp}: {result:?}");
         }
-        let elsewhere = list_offset(&mut served.kafka, version, -5).await?;
+        let tiered = list_offset(&mut server.kafka, version, -5).await?;
         let expected = if version < 9 { ErrorCode::UNSUPPORTED_VERSION } else { ErrorCode::NONE };
-        expect_code(elsewhere.error_code, expected, "-5")?;
-        ensure!((elsewhere.offset, elsewhere.timestamp) == (-1, -1), "{elsewhere:?}");
-        let greatest = list_offset(&mut served.kafka, version, -3).await?;
+        expect_code(tiered.error_code, expected, "-5")?;
+        ensure!((tiered.offset, tiered.timestamp) == (-1, -1), "{tiered:?}");
+        let max_timestamp = list_offset(&mut server.kafka, version, -3).await?;
         match version {
-            ..7 => expect_code(greatest.error_code, ErrorCode::UNSUPPORTED_VERSION, "-3")?,
-            _ => ensure!((greatest.offset, greatest.timestamp) == (2, first_ms + 2), "{greatest:?}"),
+            ..7 => expect_code(max_timestamp.error_code, ErrorCode::UNSUPPORTED_VERSION, "-3")?,
+            _ => ensure!(
+                (max_timestamp.offset, max_timestamp.timestamp) == (2, first_ms + 2),
+                "{max_timestamp:?}"
+            ),
         }
     }
-    let (_, epoch) = ends(&mut served.kafka).await?;
+    let (_, epoch) = end_and_epoch(&mut server.kafka).await?;
     ensure!(epoch == header.leader_epoch, "epoch {epoch}, the batch has {}", header.leader_epoch);
     for version in ApiKey::OffsetForLeaderEpoch.served() {
-        for (asked, current, expected) in [
+        for (requested, current, expected) in [
             (epoch, -1, Ok((epoch, 3))),
             (epoch, epoch, Ok((epoch, 3))),
             (epoch + 1, -1, Ok((-1, -1))),
             (epoch, epoch + 1, Err(ErrorCode::UNKNOWN_LEADER_EPOCH)),
         ] {
-            let partition =
-                OffsetForLeaderPartition { partition: 0, current_leader_epoch: current, leader_epoch: asked };
+            let partition = OffsetForLeaderPartition {
+                partition: 0,
+                current_leader_epoch: current,
+                leader_epoch: requested,
+            };
             let topics = vec![OffsetForLeaderTopic { topic: TOPIC.into(), partitions: vec![partition] }];
             let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
-            let response = served.kafka.call(version, &request).await?;
+            let response = server.kafka.call(version, &request).await?;
             let found = &response.topics[0].partitions[0];
             let outcome = if found.error_code.is_none() {
                 Ok((found.leader_epoch, found.end_offset))
             } else {
                 Err(found.error_code)
             };
-            ensure!(outcome == expected, "epoch {asked}, current {current}: {found:?}");
+            ensure!(outcome == expected, "epoch {requested}, current {current}: {found:?}");
         }
     }
-    served.end().await
+    server.stop().await
 }
 
 /// KIP-227: the client lists its partitions once, and responses omit unchanged partitions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fetch_session_returns_only_changed_partitions() -> Result<()> {
-    let mut served = Served::begin().await?;
-    let topic_id = served.kafka.create_topic(TOPIC, 3).await?;
+    let mut server = TestServer::start().await?;
+    let topic_id = server.kafka.create_topic(TOPIC, 3).await?;
     for version in [7, 12, 13, 16] {
         let mut request = fetch(topic_id, 0).request();
         let template = request.topics[0].partitions[0].clone();
         request.topics[0].partitions =
             (0..3).map(|partition| FetchPartition { partition, ..template.clone() }).collect();
         (request.session_epoch, request.min_bytes, request.max_wait_ms) = (0, 1, 100);
-        let (end, _) = ends(&mut served.kafka).await?;
+        let (end, _) = end_and_epoch(&mut server.kafka).await?;
         request.topics[0].partitions[0].fetch_offset = end;
-        let response = served.kafka.call(version, &request).await?;
+        let response = server.kafka.call(version, &request).await?;
         ensure!(response.session_id > 0 && response.responses[0].partitions.len() == 3, "{response:?}");
 
         request.topics.clear();
         (request.session_id, request.session_epoch) = (response.session_id, 1);
-        let response = served.kafka.call(version, &request).await?;
+        let response = server.kafka.call(version, &request).await?;
         ensure!(response.session_id == request.session_id && response.responses.is_empty(), "{response:?}");
 
-        served.kafka.produce(11, TOPIC, batch(&[b"new"])?).await?;
+        server.kafka.produce(11, TOPIC, batch(&[b"new"])?).await?;
         request.session_epoch = 2;
-        let response = served.kafka.call(version, &request).await?;
+        let response = server.kafka.call(version, &request).await?;
         ensure!(response.responses.len() == 1, "{response:?}");
-        let told = &response.responses[0].partitions;
-        ensure!(told.len() == 1 && values(&told[0])? == [(end, b"new".to_vec())], "{told:?}");
+        let partitions = &response.responses[0].partitions;
+        ensure!(
+            partitions.len() == 1 && values(&partitions[0])? == [(end, b"new".to_vec())],
+            "{partitions:?}"
+        );
 
         request.session_epoch = 2;
-        let response = served.kafka.call(version, &request).await?;
+        let response = server.kafka.call(version, &request).await?;
         expect_code(response.error_code, ErrorCode::INVALID_FETCH_SESSION_EPOCH, "a repeated session epoch")?;
     }
-    served.end().await
+    server.stop().await
 }
 
 /// A fetch with an unknown session id or topic id gets an error.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unknown_fetch_session_or_topic_id_is_rejected() -> Result<()> {
-    let mut served = Served::begin().await?;
-    let topic_id = served.kafka.create_topic(TOPIC, 1).await?;
+    let mut server = TestServer::start().await?;
+    let topic_id = server.kafka.create_topic(TOPIC, 1).await?;
     let mut request = fetch(topic_id, 0).request();
     (request.session_id, request.session_epoch) = (5, 1);
-    let response = served.kafka.call(FETCH, &request).await?;
+    let response = server.kafka.call(FETCH, &request).await?;
     expect_code(response.error_code, ErrorCode::FETCH_SESSION_ID_NOT_FOUND, "a session")?;
     for id in [Uuid::new_v4(), Uuid::nil()] {
-        let data = served.kafka.fetch(FETCH, &fetch(id, 0)).await?;
+        let data = server.kafka.fetch(FETCH, &fetch(id, 0)).await?;
         expect_code(data.error_code, ErrorCode::UNKNOWN_TOPIC_ID, "an unknown id")?;
         ensure!(data.records == Some(Bytes::new()), "{data:?}");
     }
-    let _ = served.kafka.call(12, &MetadataRequest::default()).await?;
-    served.end().await
+    let _ = server.kafka.call(12, &MetadataRequest::default()).await?;
+    server.stop().await
 }
 
 /// KIP-320 and KIP-595: a consumer past the end of its epoch receives that epoch's end offset instead of
 /// `OFFSET_OUT_OF_RANGE`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fetch_past_the_epoch_end_returns_the_diverging_epoch() -> Result<()> {
-    let mut served = Served::begin().await?;
-    let topic_id = served.kafka.create_topic(TOPIC, 1).await?;
-    served.kafka.produce(11, TOPIC, batch(&[b"a", b"b", b"c"])?).await?;
-    let (_, epoch) = ends(&mut served.kafka).await?;
+    let mut server = TestServer::start().await?;
+    let topic_id = server.kafka.create_topic(TOPIC, 1).await?;
+    server.kafka.produce(11, TOPIC, batch(&[b"a", b"b", b"c"])?).await?;
+    let (_, epoch) = end_and_epoch(&mut server.kafka).await?;
     for (last_fetched_epoch, offset, expected, diverging) in [
         (epoch, 3, ErrorCode::NONE, -1),
         (epoch, 8, ErrorCode::NONE, 3),
@@ -365,31 +375,31 @@ async fn fetch_past_the_epoch_end_returns_the_diverging_epoch() -> Result<()> {
     ] {
         let mut request = fetch(topic_id, offset).request();
         request.topics[0].partitions[0].last_fetched_epoch = last_fetched_epoch;
-        let response = served.kafka.call(FETCH, &request).await?;
+        let response = server.kafka.call(FETCH, &request).await?;
         let data = &response.responses[0].partitions[0];
         expect_code(data.error_code, expected, &format!("offset {offset}"))?;
         ensure!(data.diverging_epoch.end_offset == diverging, "offset {offset}: {data:?}");
     }
-    served.end().await
+    server.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fetch_session_ends_with_its_last_partition() -> Result<()> {
-    let mut served = Served::begin().await?;
-    let topic_id = served.kafka.create_topic(TOPIC, 1).await?;
+    let mut server = TestServer::start().await?;
+    let topic_id = server.kafka.create_topic(TOPIC, 1).await?;
     let mut request = fetch(topic_id, 0).request();
     request.session_epoch = 0;
-    let opened = served.kafka.call(FETCH, &request).await?;
+    let opened = server.kafka.call(FETCH, &request).await?;
     ensure!(opened.session_id > 0, "{opened:?}");
     request.topics.clear();
     (request.session_id, request.session_epoch) = (opened.session_id, 1);
     let topic = String::new();
     request.forgotten_topics_data = vec![ForgottenTopic { topic, topic_id, partitions: vec![0] }];
-    let last = served.kafka.call(FETCH, &request).await?;
+    let last = server.kafka.call(FETCH, &request).await?;
     ensure!(last.error_code.is_none() && last.session_id == 0, "{last:?}");
     request.forgotten_topics_data.clear();
     request.session_epoch = 2;
-    let gone = served.kafka.call(FETCH, &request).await?;
+    let gone = server.kafka.call(FETCH, &request).await?;
     expect_code(gone.error_code, ErrorCode::FETCH_SESSION_ID_NOT_FOUND, "after its end")?;
-    served.end().await
+    server.stop().await
 }

@@ -1,6 +1,6 @@
 //! A client's first requests: API versions, brokers and topics.
 
-use super::Served;
+use super::TestServer;
 use anyhow::{Context as _, Result, ensure};
 use cairn_proto::kafka::{
     ApiKey, ErrorCode, Message as _, Reader, ResponseHeader,
@@ -26,11 +26,11 @@ const TIER_1: [ApiKey; 10] = [
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_api_versions_version_advertises_the_tier_1_apis() -> Result<()> {
-    let mut served = Served::begin().await?;
+    let mut server = TestServer::start().await?;
     for version in ApiKey::ApiVersions.served() {
         let request =
             ApiVersionsRequest { client_software_name: "raw".into(), client_software_version: "1.0".into() };
-        let response = served.kafka.call(version, &request).await?;
+        let response = server.kafka.call(version, &request).await?;
         expect_code(response.error_code, ErrorCode::NONE, "ApiVersions")?;
         for api in TIER_1 {
             let row = response.api_keys.iter().find(|row| row.api_key == api.number()).context(api)?;
@@ -40,41 +40,41 @@ async fn every_api_versions_version_advertises_the_tier_1_apis() -> Result<()> {
         // Other tests call every advertised version of every API.
         ensure!(response.api_keys.len() >= TIER_1.len(), "{response:?}");
     }
-    served.end().await
+    server.stop().await
 }
 
 /// Trap 1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_01_an_unknown_version_of_api_versions_is_answered_in_version_0() -> Result<()> {
-    let mut served = Served::begin().await?;
+    let mut server = TestServer::start().await?;
     // For an unknown version, any bytes may follow the correlation id.
     let request = b"\0\0\0\x0c\0\x12\0\x63\0\0\0\x07\xff\xfe\xfd\xfc";
-    served.kafka.send_bytes(request).await?;
-    let mut reader = Reader::new(served.kafka.receive_bytes().await?, 1 << 20);
+    server.kafka.send_bytes(request).await?;
+    let mut reader = Reader::new(server.kafka.receive_bytes().await?, 1 << 20);
     let header = ResponseHeader::decode(&mut reader, ApiKey::ApiVersions, 0)?;
     let response = ApiVersionsResponse::decode_body(&mut reader, 0)?;
     ensure!(header.correlation_id == 7, "{header:?}");
     expect_code(response.error_code, ErrorCode::UNSUPPORTED_VERSION, "version 99")?;
-    let own = response.api_keys.iter().find(|row| row.api_key == ApiKey::ApiVersions.number());
-    let own = own.context("the row of ApiVersions")?;
-    ensure!((own.min_version..=own.max_version) == ApiKey::ApiVersions.served(), "{own:?}");
+    let entry = response.api_keys.iter().find(|row| row.api_key == ApiKey::ApiVersions.number());
+    let entry = entry.context("the row of ApiVersions")?;
+    ensure!((entry.min_version..=entry.max_version) == ApiKey::ApiVersions.served(), "{entry:?}");
     // The client retries on the same connection.
-    let response = served.kafka.call(0, &ApiVersionsRequest::default()).await?;
+    let response = server.kafka.call(0, &ApiVersionsRequest::default()).await?;
     expect_code(response.error_code, ErrorCode::NONE, "version 0")?;
-    served.end().await
+    server.stop().await
 }
 
 /// Traps 6, 13 and 15.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metadata_in_every_version() -> Result<()> {
-    let mut served = Served::begin().await?;
-    let id = served.kafka.create_topic("known", 3).await?;
+    let mut server = TestServer::start().await?;
+    let id = server.kafka.create_topic("known", 3).await?;
     ensure!(!id.is_nil(), "a topic id of zero");
-    let port = served.broker.kafka_address().rsplit_once(':').context("a port")?.1.to_owned();
+    let port = server.broker.kafka_address().rsplit_once(':').context("a port")?.1.to_owned();
     for version in ApiKey::Metadata.served() {
         let all = MetadataRequest { topics: (version == 0).then(Vec::new), ..Default::default() };
         for request in [all, metadata_request("known", true)] {
-            let response = served.kafka.call(version, &request).await?;
+            let response = server.kafka.call(version, &request).await?;
             let broker = response.brokers.first().context("a broker")?;
             ensure!(broker.host == "127.0.0.1" && broker.port.to_string() == port, "{broker:?}");
             ensure!(version < 1 || response.controller_id == broker.node_id, "{response:?}");
@@ -89,7 +89,7 @@ async fn metadata_in_every_version() -> Result<()> {
             }
         }
     }
-    let asked = |name: Option<&str>, topic_id| {
+    let request_for = |name: Option<&str>, topic_id| {
         let topic = MetadataRequestTopic { name: name.map(Into::into), topic_id };
         MetadataRequest { topics: Some(vec![topic]), allow_auto_topic_creation: false, ..Default::default() }
     };
@@ -101,22 +101,22 @@ async fn metadata_in_every_version() -> Result<()> {
         (12, None, uuid::Uuid::nil(), ErrorCode::INVALID_REQUEST),
         (11, Some("known"), id, ErrorCode::INVALID_REQUEST),
     ] {
-        let response = served.kafka.call(version, &asked(name, topic_id)).await?;
+        let response = server.kafka.call(version, &request_for(name, topic_id)).await?;
         let [topic] = response.topics.as_slice() else { anyhow::bail!("{:?}", response.topics) };
         expect_code(topic.error_code, expected, &format!("{name:?} {topic_id}"))?;
-        let told = (expected == ErrorCode::NONE).then_some("known");
-        ensure!(version < 12 || topic.name.as_deref() == told, "{topic:?}");
+        let expected_name = (expected == ErrorCode::NONE).then_some("known");
+        ensure!(version < 12 || topic.name.as_deref() == expected_name, "{topic:?}");
     }
     let none = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
-    ensure!(served.kafka.call(12, &none).await?.topics.is_empty(), "no topic was asked for");
-    served.end().await
+    ensure!(server.kafka.call(12, &none).await?.topics.is_empty(), "no topic was asked for");
+    server.stop().await
 }
 
 /// librdkafka writes a four-byte topic count when it requests all topics in a flexible version.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metadata_accepts_librdkafkas_four_byte_topic_count() -> Result<()> {
-    let mut served = Served::begin().await?;
-    served.kafka.create_topic("known", 3).await?;
+    let mut server = TestServer::start().await?;
+    server.kafka.create_topic("known", 3).await?;
     for version in 9..=12 {
         let mut request = b"\0\0\0\x19\0\x03\0\x0c\0\0\0\x07\0\x07rdkafka\0\0\0\0\0\x01\0\0".to_vec();
         request[7] = version;
@@ -125,20 +125,20 @@ async fn metadata_accepts_librdkafkas_four_byte_topic_count() -> Result<()> {
             request.insert(26, 0);
             request[3] += 1;
         }
-        served.kafka.send_bytes(&request).await?;
-        let (number, response) = served.kafka.receive::<MetadataRequest>(version.into()).await?;
+        server.kafka.send_bytes(&request).await?;
+        let (number, response) = server.kafka.receive::<MetadataRequest>(version.into()).await?;
         ensure!(number == 7 && response.topics.len() == 1, "{version}: {response:?}");
     }
     // Other trailing bytes are still rejected.
-    served.kafka.send_bytes(b"\0\0\0\x19\0\x03\0\x0c\0\0\0\x07\0\x07rdkafka\0\0\x01\0\0\x01\0\0").await?;
-    served.kafka.closed(Duration::from_secs(10)).await?;
-    served.end().await
+    server.kafka.send_bytes(b"\0\0\0\x19\0\x03\0\x0c\0\0\0\x07\0\x07rdkafka\0\0\x01\0\0\x01\0\0").await?;
+    server.kafka.wait_for_close(Duration::from_secs(10)).await?;
+    server.stop().await
 }
 
 /// Trap 15.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_15_metadata_auto_creates_topics_only_when_allowed() -> Result<()> {
-    let mut served = Served::begin().await?;
+    let mut server = TestServer::start().await?;
     for (version, allow, name, expected) in [
         (12, false, "absent", ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
         (12, true, "made", ErrorCode::NONE),
@@ -146,26 +146,26 @@ async fn trap_15_metadata_auto_creates_topics_only_when_allowed() -> Result<()> 
         (12, true, "not a name", ErrorCode::INVALID_TOPIC_EXCEPTION),
         (12, false, "not/a/name", ErrorCode::INVALID_TOPIC_EXCEPTION),
     ] {
-        let response = served.kafka.call(version, &metadata_request(name, allow)).await?;
+        let response = server.kafka.call(version, &metadata_request(name, allow)).await?;
         let topic = response.topics.first().context("a topic")?;
         expect_code(topic.error_code, expected, name)?;
         ensure!(topic.partitions.is_empty() == (expected != ErrorCode::NONE), "{topic:?}");
     }
-    served.end().await?;
+    server.stop().await?;
 
-    let mut served = Served::begin_with(&["--auto-create-topics=false"]).await?;
-    let response = served.kafka.call(12, &metadata_request("absent", true)).await?;
+    let mut server = TestServer::start_with(&["--auto-create-topics=false"]).await?;
+    let response = server.kafka.call(12, &metadata_request("absent", true)).await?;
     let topic = response.topics.first().context("a topic")?;
     expect_code(topic.error_code, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "auto-create-topics is off")?;
-    served.end().await
+    server.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_cluster_is_described() -> Result<()> {
-    let mut served = Served::begin().await?;
-    let cluster_id = served.kafka.call(12, &MetadataRequest::default()).await?.cluster_id;
+    let mut server = TestServer::start().await?;
+    let cluster_id = server.kafka.call(12, &MetadataRequest::default()).await?.cluster_id;
     for version in ApiKey::DescribeCluster.served() {
-        let response = served.kafka.call(version, &DescribeClusterRequest::default()).await?;
+        let response = server.kafka.call(version, &DescribeClusterRequest::default()).await?;
         expect_code(response.error_code, ErrorCode::NONE, "DescribeCluster")?;
         ensure!(Some(&response.cluster_id) == cluster_id.as_ref(), "{response:?}");
         let broker = response.brokers.first().context("a broker")?;
@@ -177,20 +177,20 @@ async fn the_cluster_is_described() -> Result<()> {
         (9, ErrorCode::UNSUPPORTED_ENDPOINT_TYPE),
     ] {
         let request = DescribeClusterRequest { endpoint_type, ..Default::default() };
-        let response = served.kafka.call(1, &request).await?;
+        let response = server.kafka.call(1, &request).await?;
         expect_code(response.error_code, expected, &format!("endpoints of type {endpoint_type}"))?;
     }
-    served.end().await
+    server.stop().await
 }
 
 /// Trap 18.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_18_localhost_binds_all_of_its_addresses() -> Result<()> {
-    let scene = cairn_tests::scene::Scene::new(
+    let fixture = cairn_tests::scene::Fixture::new(
         env!("CARGO_BIN_EXE_test-cairn-broker"),
         env!("CARGO_BIN_EXE_test-cairn"),
     )?;
-    let command = scene.small_broker().kafka_address("localhost:0");
+    let command = fixture.small_broker().kafka_address("localhost:0");
     let broker = tokio::task::block_in_place(|| command.start())?;
     let port: u16 = broker.kafka_address().rsplit_once(':').context("a port")?.1.parse()?;
     let addresses: Vec<_> = tokio::net::lookup_host(("localhost", port)).await?.collect();
@@ -203,8 +203,8 @@ async fn trap_18_localhost_binds_all_of_its_addresses() -> Result<()> {
         }
         let mut kafka = cairn_tests::kafka::KafkaConnection::open(&address.to_string()).await?;
         let response = kafka.call(1, &MetadataRequest::default()).await?;
-        let told = response.brokers.first().context("a broker")?;
-        ensure!(told.host == "localhost" && told.port == i32::from(port), "{told:?}");
+        let advertised = response.brokers.first().context("a broker")?;
+        ensure!(advertised.host == "localhost" && advertised.port == i32::from(port), "{advertised:?}");
         reached += 1;
     }
     ensure!(reached > 0, "none of {addresses:?} is this machine's");

@@ -1,6 +1,6 @@
 //! Consumer groups: assignment, member failure, commits and rejoining, including across a broker crash.
 
-use super::{Served, batch};
+use super::{TestServer, batch};
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use cairn_proto::kafka::{
@@ -25,7 +25,7 @@ use cairn_proto::kafka::{
 use cairn_tests::{
     kafka::{KafkaConnection, expect_code, metadata_request},
     process::BrokerProcess,
-    scene::{Scene, stop_cleanly},
+    scene::{Fixture, stop_cleanly},
 };
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
@@ -34,7 +34,7 @@ const GROUP: &str = "readers";
 const TOPIC: &str = "read";
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// Short timeouts, so that sessions expire within a test.
-const QUICK: [&str; 6] = [
+const SHORT_TIMEOUTS: [&str; 6] = [
     "--group-initial-rebalance-delay-ms",
     "300",
     "--group-session-timeout-min-ms",
@@ -43,10 +43,10 @@ const QUICK: [&str; 6] = [
     "3",
 ];
 const SESSION_TIMEOUT_MS: i32 = 2000;
-const LATE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Clamps `version` to the served range of an API.
-fn nearest(api: ApiKey, version: i16) -> i16 {
+fn clamp_version(api: ApiKey, version: i16) -> i16 {
     version.clamp(*api.served().start(), *api.served().end())
 }
 
@@ -75,14 +75,14 @@ struct Member {
     version: i16,
     id: String,
     generation: i32,
-    leads: bool,
-    share: Bytes,
+    is_leader: bool,
+    assignment: Bytes,
 }
 
 impl Member {
     async fn open(address: &str, version: i16) -> Result<Self> {
         let mut kafka = KafkaConnection::open(address).await?;
-        let find = nearest(ApiKey::FindCoordinator, version);
+        let find = clamp_version(ApiKey::FindCoordinator, version);
         let request = match find {
             4.. => FindCoordinatorRequest { coordinator_keys: vec![GROUP.into()], ..Default::default() },
             _ => FindCoordinatorRequest { key: GROUP.into(), ..Default::default() },
@@ -94,11 +94,18 @@ impl Member {
         };
         expect_code(code, ErrorCode::NONE, "FindCoordinator")?;
         ensure!(format!("{host}:{port}") == address, "{response:?}");
-        Ok(Self { kafka, version, id: String::new(), generation: -1, leads: false, share: Bytes::new() })
+        Ok(Self {
+            kafka,
+            version,
+            id: String::new(),
+            generation: -1,
+            is_leader: false,
+            assignment: Bytes::new(),
+        })
     }
 
     async fn join(&mut self) -> Result<JoinGroupResponse> {
-        let version = nearest(ApiKey::JoinGroup, self.version);
+        let version = clamp_version(ApiKey::JoinGroup, self.version);
         let mut response = self.kafka.call(version, &join_request(version, &self.id)).await?;
         if version >= 4 && self.id.is_empty() {
             expect_code(response.error_code, ErrorCode::MEMBER_ID_REQUIRED, "the first JoinGroup")?;
@@ -107,12 +114,12 @@ impl Member {
         }
         expect_code(response.error_code, ErrorCode::NONE, "JoinGroup")?;
         (self.id, self.generation) = (response.member_id.clone(), response.generation_id);
-        self.leads = response.leader == response.member_id;
+        self.is_leader = response.leader == response.member_id;
         Ok(response)
     }
 
     async fn sync(&mut self, assignments: Vec<SyncGroupRequestAssignment>) -> Result<Bytes> {
-        let version = nearest(ApiKey::SyncGroup, self.version);
+        let version = clamp_version(ApiKey::SyncGroup, self.version);
         let named = |name: &str| (version >= 5).then(|| name.to_owned());
         let request = SyncGroupRequest {
             group_id: GROUP.into(),
@@ -129,15 +136,15 @@ impl Member {
     }
 
     /// Joins and syncs. The leader assigns each member its own id.
-    async fn take_part(mut self) -> Result<Self> {
+    async fn join_and_sync(mut self) -> Result<Self> {
         let joined = self.join().await?;
-        let share = |id: &String| SyncGroupRequestAssignment {
+        let assignment = |id: &String| SyncGroupRequestAssignment {
             member_id: id.clone(),
             assignment: Bytes::from(id.clone()),
         };
-        let shares = joined.members.iter().map(|member| share(&member.member_id)).collect();
-        self.share = self.sync(shares).await?;
-        ensure!(self.share == self.id.as_bytes(), "{} got {:?}", self.id, self.share);
+        let assignments = joined.members.iter().map(|member| assignment(&member.member_id)).collect();
+        self.assignment = self.sync(assignments).await?;
+        ensure!(self.assignment == self.id.as_bytes(), "{} got {:?}", self.id, self.assignment);
         Ok(self)
     }
 
@@ -148,18 +155,18 @@ impl Member {
             member_id: self.id.clone(),
             ..Default::default()
         };
-        Ok(self.kafka.call(nearest(ApiKey::Heartbeat, self.version), &request).await?.error_code)
+        Ok(self.kafka.call(clamp_version(ApiKey::Heartbeat, self.version), &request).await?.error_code)
     }
 
     /// Commits one offset with metadata for partitions 0 to 2. Returns each partition's error code.
     async fn commit(&mut self, generation: i32, offset: i64) -> Result<Vec<ErrorCode>> {
-        let one = |partition_index| OffsetCommitRequestPartition {
+        let entry = |partition_index| OffsetCommitRequestPartition {
             partition_index,
             committed_offset: offset,
             committed_metadata: Some(format!("note {offset}")),
             ..Default::default()
         };
-        let partitions = (0..3).map(one).collect();
+        let partitions = (0..3).map(entry).collect();
         let request = OffsetCommitRequest {
             group_id: GROUP.into(),
             generation_id_or_member_epoch: generation,
@@ -167,45 +174,47 @@ impl Member {
             topics: vec![OffsetCommitRequestTopic { name: TOPIC.into(), partitions }],
             ..Default::default()
         };
-        let response = self.kafka.call(nearest(ApiKey::OffsetCommit, self.version), &request).await?;
+        let response = self.kafka.call(clamp_version(ApiKey::OffsetCommit, self.version), &request).await?;
         let topic = response.topics.first().context("a topic")?;
         Ok(topic.partitions.iter().map(|partition| partition.error_code).collect())
     }
 
     async fn leave(&mut self) -> Result<()> {
-        let version = nearest(ApiKey::LeaveGroup, self.version);
-        let own = MemberIdentity { member_id: self.id.clone(), ..Default::default() };
+        let version = clamp_version(ApiKey::LeaveGroup, self.version);
+        let identity = MemberIdentity { member_id: self.id.clone(), ..Default::default() };
         let request = match version {
-            3.. => LeaveGroupRequest { group_id: GROUP.into(), members: vec![own], ..Default::default() },
+            3.. => {
+                LeaveGroupRequest { group_id: GROUP.into(), members: vec![identity], ..Default::default() }
+            }
             _ => {
                 LeaveGroupRequest { group_id: GROUP.into(), member_id: self.id.clone(), ..Default::default() }
             }
         };
         let response = self.kafka.call(version, &request).await?;
-        let own = response.members.first().map_or(ErrorCode::NONE, |member| member.error_code);
+        let member_code = response.members.first().map_or(ErrorCode::NONE, |member| member.error_code);
         expect_code(response.error_code, ErrorCode::NONE, "LeaveGroup")?;
-        expect_code(own, ErrorCode::NONE, "LeaveGroup of a member")
+        expect_code(member_code, ErrorCode::NONE, "LeaveGroup of a member")
     }
 }
 
 /// Runs one rebalance with all members.
-async fn together(members: Vec<Member>) -> Result<Vec<Member>> {
-    let mut taking_part = JoinSet::new();
+async fn rebalance(members: Vec<Member>) -> Result<Vec<Member>> {
+    let mut tasks = JoinSet::new();
     for member in members {
-        taking_part.spawn(member.take_part());
+        tasks.spawn(member.join_and_sync());
     }
     let mut members = Vec::new();
-    while let Some(member) = taking_part.join_next().await {
+    while let Some(member) = tasks.join_next().await {
         members.push(member??);
     }
     let generations: Vec<_> = members.iter().map(|member| member.generation).collect();
     ensure!(generations.windows(2).all(|pair| pair[0] == pair[1]), "generations {generations:?}");
-    ensure!(members.iter().filter(|member| member.leads).count() == 1, "expected exactly one leader");
+    ensure!(members.iter().filter(|member| member.is_leader).count() == 1, "expected exactly one leader");
     Ok(members)
 }
 
 /// Returns the offset, metadata and error code of partitions 0 to 2, and the top-level error code.
-async fn fetched(
+async fn fetch_offsets(
     kafka: &mut KafkaConnection,
     version: i16,
     (group, all): (&str, bool),
@@ -228,19 +237,19 @@ async fn fetched(
     if version >= 8 {
         let group = response.groups.into_iter().next().context("a group")?;
         let partitions = group.topics.into_iter().flat_map(|topic| topic.partitions);
-        let one = partitions.map(|it| (it.committed_offset, it.metadata, it.error_code));
-        return Ok((one.collect(), group.error_code));
+        let offsets = partitions.map(|entry| (entry.committed_offset, entry.metadata, entry.error_code));
+        return Ok((offsets.collect(), group.error_code));
     }
     let partitions = response.topics.into_iter().flat_map(|topic| topic.partitions);
-    let one = partitions.map(|it| (it.committed_offset, it.metadata, it.error_code));
-    Ok((one.collect(), response.error_code))
+    let offsets = partitions.map(|entry| (entry.committed_offset, entry.metadata, entry.error_code));
+    Ok((offsets.collect(), response.error_code))
 }
 
 fn committed(offset: i64) -> Vec<(i64, Option<String>, ErrorCode)> {
     vec![(offset, Some(format!("note {offset}")), ErrorCode::NONE); 3]
 }
 
-async fn described(kafka: &mut KafkaConnection, version: i16, group: &str) -> Result<DescribedGroup> {
+async fn describe_group(kafka: &mut KafkaConnection, version: i16, group: &str) -> Result<DescribedGroup> {
     let request = DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() };
     let response = kafka.call(version, &request).await?;
     response.groups.into_iter().next().context("a group")
@@ -252,91 +261,92 @@ async fn delete_group(kafka: &mut KafkaConnection, version: i16, group: &str) ->
     Ok(response.results.first().context("a result")?.error_code)
 }
 
-fn started(scene: &Scene) -> Result<BrokerProcess> {
-    let command = QUICK.iter().fold(scene.small_broker(), |command, argument| command.argument(*argument));
+fn start_broker(fixture: &Fixture) -> Result<BrokerProcess> {
+    let command =
+        SHORT_TIMEOUTS.iter().fold(fixture.small_broker(), |command, argument| command.argument(*argument));
     tokio::task::block_in_place(|| command.start())
 }
 
 /// Sends heartbeats until every member receives `REBALANCE_IN_PROGRESS`.
-async fn until_rebalance(members: &mut [Member]) -> Result<()> {
-    let begun = Instant::now();
+async fn wait_for_rebalance(members: &mut [Member]) -> Result<()> {
+    let started = Instant::now();
     loop {
-        let mut told = 0;
+        let mut notified = 0;
         for member in members.iter_mut() {
             match member.heartbeat().await? {
                 ErrorCode::NONE => {}
                 code => {
                     expect_code(code, ErrorCode::REBALANCE_IN_PROGRESS, "Heartbeat")?;
-                    told += 1;
+                    notified += 1;
                 }
             }
         }
-        if told == members.len() {
+        if notified == members.len() {
             return Ok(());
         }
-        ensure!(begun.elapsed() < LATE, "no rebalance started");
+        ensure!(started.elapsed() < TIMEOUT, "no rebalance started");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn group_survives_member_failure_and_broker_crash() -> Result<()> {
-    let mut served = Served::begin_with(&QUICK).await?;
-    served.kafka.create_topic(TOPIC, 3).await?;
-    let address = served.broker.kafka_address().to_owned();
+    let mut server = TestServer::start_with(&SHORT_TIMEOUTS).await?;
+    server.kafka.create_topic(TOPIC, 3).await?;
+    let address = server.broker.kafka_address().to_owned();
     let mut members = Vec::new();
     for version in [9, 0, 5] {
         members.push(Member::open(&address, version).await?);
     }
-    let mut members = together(members).await?;
+    let mut members = rebalance(members).await?;
     let first = members[0].generation;
     ensure!(members[0].commit(first, 3).await? == [ErrorCode::NONE; 3], "a member may commit");
     // One member disconnects without leaving the group.
     drop(members.pop());
-    until_rebalance(&mut members).await?;
-    let mut members = together(members).await?;
+    wait_for_rebalance(&mut members).await?;
+    let mut members = rebalance(members).await?;
     let second = members[0].generation;
     ensure!(second > first, "generation {second} after {first}");
     ensure!(members[0].commit(first, 4).await? == [ErrorCode::ILLEGAL_GENERATION; 3], "a fenced commit");
     ensure!(members[1].commit(second, 5).await? == [ErrorCode::NONE; 3], "a member may commit");
 
-    let Served { scene, broker, kafka } = served;
+    let TestServer { fixture, broker, kafka } = server;
     drop(kafka);
     tokio::task::block_in_place(|| broker.kill())?;
-    let broker = started(&scene)?;
+    let broker = start_broker(&fixture)?;
     for member in &mut members {
         let found = Member::open(broker.kafka_address(), member.version).await?;
         member.kafka = found.kafka;
         expect_code(member.heartbeat().await?, ErrorCode::NONE, "after the restart")?;
-        ensure!(member.sync(Vec::new()).await? == member.share, "the member must keep its assignment");
-        let found = fetched(&mut member.kafka, 8, (GROUP, true)).await?;
+        ensure!(member.sync(Vec::new()).await? == member.assignment, "the member must keep its assignment");
+        let found = fetch_offsets(&mut member.kafka, 8, (GROUP, true)).await?;
         ensure!(found == (committed(5), ErrorCode::NONE), "after the restart: {found:?}");
     }
     let mut kafka = KafkaConnection::open(broker.kafka_address()).await?;
-    let group = described(&mut kafka, 5, GROUP).await?;
+    let group = describe_group(&mut kafka, 5, GROUP).await?;
     ensure!((group.group_state.as_str(), group.members.len()) == ("Stable", 2), "{group:?}");
     expect_code(delete_group(&mut kafka, 2, GROUP).await?, ErrorCode::NON_EMPTY_GROUP, "with members")?;
     for member in &mut members {
         member.leave().await?;
     }
     expect_code(delete_group(&mut kafka, 2, GROUP).await?, ErrorCode::NONE, "without members")?;
-    let found = fetched(&mut kafka, 8, (GROUP, true)).await?;
+    let found = fetch_offsets(&mut kafka, 8, (GROUP, true)).await?;
     ensure!(found == (Vec::new(), ErrorCode::NONE), "after the deletion: {found:?}");
     tokio::task::block_in_place(|| broker.kill())?;
-    let broker = started(&scene)?;
+    let broker = start_broker(&fixture)?;
     let kafka = Member::open(broker.kafka_address(), 9).await?.kafka;
-    let mut served = Served { scene, broker, kafka };
-    let group = described(&mut served.kafka, 5, GROUP).await?;
+    let mut server = TestServer { fixture, broker, kafka };
+    let group = describe_group(&mut server.kafka, 5, GROUP).await?;
     ensure!(group.group_state == "Dead", "the group must stay deleted: {group:?}");
-    served.end().await
+    server.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn group_apis_are_advertised() -> Result<()> {
-    let mut served = Served::begin().await?;
+    let mut server = TestServer::start().await?;
     let request =
         ApiVersionsRequest { client_software_name: "raw".into(), client_software_version: "1.0".into() };
-    let response = served.kafka.call(3, &request).await?;
+    let response = server.kafka.call(3, &request).await?;
     for (api, last) in [
         (ApiKey::FindCoordinator, 6),
         (ApiKey::JoinGroup, 9),
@@ -358,48 +368,48 @@ async fn group_apis_are_advertised() -> Result<()> {
         };
         ensure!((row.min_version, row.max_version) == (first, last), "{api}: {row:?}");
     }
-    served.end().await
+    server.stop().await
 }
 
 /// Traps 4, 9 and 16.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn groups_are_served_in_every_version() -> Result<()> {
-    let mut served = Served::begin_with(&QUICK).await?;
-    served.kafka.create_topic(TOPIC, 3).await?;
-    let address = served.broker.kafka_address().to_owned();
+    let mut server = TestServer::start_with(&SHORT_TIMEOUTS).await?;
+    server.kafka.create_topic(TOPIC, 3).await?;
+    let address = server.broker.kafka_address().to_owned();
     for version in 0..=9 {
-        let begun = Instant::now();
-        let mut member = Member::open(&address, version).await?.take_part().await?;
-        ensure!(begun.elapsed() < LATE, "version {version}: joined after {:?}", begun.elapsed());
+        let started = Instant::now();
+        let mut member = Member::open(&address, version).await?.join_and_sync().await?;
+        ensure!(started.elapsed() < TIMEOUT, "version {version}: joined after {:?}", started.elapsed());
         expect_code(member.heartbeat().await?, ErrorCode::NONE, "Heartbeat")?;
         let offset = i64::from(version);
         let codes = member.commit(member.generation, offset).await?;
         ensure!(codes == [ErrorCode::NONE; 3], "version {version}: {codes:?}");
-        let fetch = nearest(ApiKey::OffsetFetch, version);
+        let fetch = clamp_version(ApiKey::OffsetFetch, version);
         for all in [false, true].into_iter().filter(|all| fetch > 1 || !all) {
-            let found = fetched(&mut member.kafka, fetch, (GROUP, all)).await?;
+            let found = fetch_offsets(&mut member.kafka, fetch, (GROUP, all)).await?;
             ensure!(found == (committed(offset), ErrorCode::NONE), "version {version}: {found:?}");
         }
         let unknown = vec![(-1, Some(String::new()), ErrorCode::NONE); 3];
-        let found = fetched(&mut member.kafka, fetch, ("nobody", false)).await?;
+        let found = fetch_offsets(&mut member.kafka, fetch, ("nobody", false)).await?;
         ensure!(found == (unknown, ErrorCode::NONE), "version {version}: {found:?}");
-        let (found, code) = fetched(&mut member.kafka, fetch, ("", false)).await?;
+        let (found, code) = fetch_offsets(&mut member.kafka, fetch, ("", false)).await?;
         let invalid = vec![(-1, Some(String::new()), ErrorCode::INVALID_GROUP_ID); 3];
         ensure!(found == invalid && (fetch < 2 || code == ErrorCode::INVALID_GROUP_ID), "{found:?} {code}");
 
-        let describe = nearest(ApiKey::DescribeGroups, version);
-        let group = described(&mut member.kafka, describe, GROUP).await?;
+        let describe = clamp_version(ApiKey::DescribeGroups, version);
+        let group = describe_group(&mut member.kafka, describe, GROUP).await?;
         ensure!(
             (group.group_state.as_str(), group.protocol_data.as_str()) == ("Stable", "range"),
             "{group:?}"
         );
         let only = group.members.first().context("a member")?;
         ensure!(only.member_id == member.id && only.client_id == "raw", "{group:?}");
-        ensure!(only.client_host == "/127.0.0.1" && only.member_assignment == member.share, "{group:?}");
-        let group = described(&mut member.kafka, describe, "nobody").await?;
+        ensure!(only.client_host == "/127.0.0.1" && only.member_assignment == member.assignment, "{group:?}");
+        let group = describe_group(&mut member.kafka, describe, "nobody").await?;
         ensure!(group.group_state == "Dead" && group.error_code.is_none(), "{group:?}");
 
-        let list = nearest(ApiKey::ListGroups, version);
+        let list = clamp_version(ApiKey::ListGroups, version);
         let response = member.kafka.call(list, &ListGroupsRequest::default()).await?;
         let names: Vec<_> = response.groups.iter().map(|group| group.group_id.as_str()).collect();
         ensure!(names == [GROUP], "version {version}: {response:?}");
@@ -417,16 +427,16 @@ async fn groups_are_served_in_every_version() -> Result<()> {
         )?;
         member.leave().await?;
         expect_code(delete_offsets(&mut member.kafka).await?, ErrorCode::NONE, "not in use")?;
-        let found = fetched(&mut member.kafka, fetch, (GROUP, false)).await?.0;
-        ensure!(found.iter().map(|one| one.0).eq([-1, offset, offset]), "one was deleted: {found:?}");
-        let delete = nearest(ApiKey::DeleteGroups, version);
+        let found = fetch_offsets(&mut member.kafka, fetch, (GROUP, false)).await?.0;
+        ensure!(found.iter().map(|entry| entry.0).eq([-1, offset, offset]), "one was deleted: {found:?}");
+        let delete = clamp_version(ApiKey::DeleteGroups, version);
         for expected in [ErrorCode::NONE, ErrorCode::GROUP_ID_NOT_FOUND] {
             expect_code(delete_group(&mut member.kafka, delete, GROUP).await?, expected, "DeleteGroups")?;
         }
-        let refused = member.heartbeat().await?;
-        expect_code(refused, ErrorCode::UNKNOWN_MEMBER_ID, "a member of no group")?;
+        let rejected = member.heartbeat().await?;
+        expect_code(rejected, ErrorCode::UNKNOWN_MEMBER_ID, "a member of no group")?;
     }
-    served.end().await
+    server.stop().await
 }
 
 /// Deletes the committed offset of partition 0.
@@ -440,59 +450,59 @@ async fn delete_offsets(kafka: &mut KafkaConnection) -> Result<ErrorCode> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_that_dies_during_a_rebalance_expires() -> Result<()> {
-    let served = Served::begin_with(&QUICK).await?;
-    let address = served.broker.kafka_address().to_owned();
-    let mut members = together(vec![Member::open(&address, 9).await?]).await?;
+    let server = TestServer::start_with(&SHORT_TIMEOUTS).await?;
+    let address = server.broker.kafka_address().to_owned();
+    let mut members = rebalance(vec![Member::open(&address, 9).await?]).await?;
     let mut dying = Member::open(&address, 3).await?;
     dying.kafka.send(3, &join_request(3, "")).await?;
-    until_rebalance(&mut members).await?;
+    wait_for_rebalance(&mut members).await?;
     drop(dying);
     // The rebalance includes the dead member, and ends when its session expires.
     let mut member = members.pop().context("the member")?;
     ensure!(member.join().await?.members.len() == 2, "the dead member must be in the rebalance");
-    let begun = Instant::now();
+    let started = Instant::now();
     while member.heartbeat().await? == ErrorCode::NONE {
-        ensure!(begun.elapsed() < LATE, "the dead member did not expire");
+        ensure!(started.elapsed() < TIMEOUT, "the dead member did not expire");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    ensure!(member.take_part().await?.leads, "the remaining member must lead");
-    served.end().await
+    ensure!(member.join_and_sync().await?.is_leader, "the remaining member must lead");
+    server.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiting_member_does_not_delay_shutdown() -> Result<()> {
-    let served = Served::begin_with(&QUICK).await?;
-    let address = served.broker.kafka_address().to_owned();
-    let mut members = together(vec![Member::open(&address, 9).await?]).await?;
+    let server = TestServer::start_with(&SHORT_TIMEOUTS).await?;
+    let address = server.broker.kafka_address().to_owned();
+    let mut members = rebalance(vec![Member::open(&address, 9).await?]).await?;
     let mut waiting = Member::open(&address, 3).await?;
     waiting.kafka.send(3, &join_request(3, "")).await?;
-    until_rebalance(&mut members).await?;
-    let Served { scene, broker, kafka } = served;
+    wait_for_rebalance(&mut members).await?;
+    let TestServer { fixture, broker, kafka } = server;
     drop(kafka);
-    let begun = Instant::now();
+    let started = Instant::now();
     tokio::task::block_in_place(|| stop_cleanly(broker))?;
-    ensure!(begun.elapsed() < Duration::from_secs(5), "stopped after {:?}", begun.elapsed());
+    ensure!(started.elapsed() < Duration::from_secs(5), "stopped after {:?}", started.elapsed());
     let (_, response) = waiting.kafka.receive::<JoinGroupRequest>(3).await?;
     expect_code(response.error_code, ErrorCode::NOT_COORDINATOR, "a JoinGroup during shutdown")?;
-    tokio::task::block_in_place(|| scene.verify_clean())
+    tokio::task::block_in_place(|| fixture.verify_clean())
 }
 
 /// The journal ring wraps and frees space even when no client produces.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commits_alone_never_fill_the_journal() -> Result<()> {
     const PARTITIONS: i32 = 100;
-    let mut served = Served::begin_with(&QUICK).await?;
-    served.kafka.create_topic(TOPIC, PARTITIONS).await?;
-    let mut kafka = Member::open(served.broker.kafka_address(), 8).await?.kafka;
+    let mut server = TestServer::start_with(&SHORT_TIMEOUTS).await?;
+    server.kafka.create_topic(TOPIC, PARTITIONS).await?;
+    let mut kafka = Member::open(server.broker.kafka_address(), 8).await?.kafka;
     // Writes twice the size of this broker's journal ring.
     for round in 0..40 {
-        let one = |partition_index| OffsetCommitRequestPartition {
+        let entry = |partition_index| OffsetCommitRequestPartition {
             partition_index,
             committed_offset: round,
             committed_metadata: Some("x".repeat(4096)),
             ..Default::default()
         };
-        let partitions = (0..PARTITIONS).map(one).collect();
+        let partitions = (0..PARTITIONS).map(entry).collect();
         let topics = vec![OffsetCommitRequestTopic { name: TOPIC.into(), partitions }];
         let request = OffsetCommitRequest { group_id: GROUP.into(), topics, ..Default::default() };
         let response = kafka.call(8, &request).await?;
@@ -500,104 +510,105 @@ async fn commits_alone_never_fill_the_journal() -> Result<()> {
             expect_code(partition.error_code, ErrorCode::NONE, &format!("round {round}"))?;
         }
     }
-    let found = fetched(&mut kafka, 8, (GROUP, false)).await?.0;
-    ensure!(found.iter().all(|one| one.0 == 39), "{found:?}");
-    served.end().await
+    let found = fetch_offsets(&mut kafka, 8, (GROUP, false)).await?.0;
+    ensure!(found.iter().all(|entry| entry.0 == 39), "{found:?}");
+    server.stop().await
 }
 
 /// A committed offset belongs to a topic id, not to a topic name.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recreated_topic_has_no_committed_offsets() -> Result<()> {
-    let mut served = Served::begin_with(&QUICK).await?;
-    served.kafka.create_topic(TOPIC, 3).await?;
-    let mut member = Member::open(served.broker.kafka_address(), 8).await?;
+    let mut server = TestServer::start_with(&SHORT_TIMEOUTS).await?;
+    server.kafka.create_topic(TOPIC, 3).await?;
+    let mut member = Member::open(server.broker.kafka_address(), 8).await?;
     ensure!(member.commit(-1, 7).await? == [ErrorCode::NONE; 3], "an empty group must accept any commit");
     let request = DeleteTopicsRequest { topic_names: vec![TOPIC.into()], ..Default::default() };
-    expect_code(served.kafka.call(5, &request).await?.responses[0].error_code, ErrorCode::NONE, "deleted")?;
-    let refused = member.commit(-1, 7).await?;
-    ensure!(refused == [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION; 3], "{refused:?}");
+    expect_code(server.kafka.call(5, &request).await?.responses[0].error_code, ErrorCode::NONE, "deleted")?;
+    let rejected = member.commit(-1, 7).await?;
+    ensure!(rejected == [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION; 3], "{rejected:?}");
     // The deleted topic's offset can be deleted once.
     for expected in [ErrorCode::NONE, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION] {
-        expect_code(delete_offsets(&mut served.kafka).await?, expected, "OffsetDelete")?;
+        expect_code(delete_offsets(&mut server.kafka).await?, expected, "OffsetDelete")?;
     }
-    served.kafka.create_topic(TOPIC, 3).await?;
-    let found = fetched(&mut served.kafka, 8, (GROUP, false)).await?.0;
-    ensure!(found.iter().all(|one| one.0 == -1), "{found:?}");
+    server.kafka.create_topic(TOPIC, 3).await?;
+    let found = fetch_offsets(&mut server.kafka, 8, (GROUP, false)).await?.0;
+    ensure!(found.iter().all(|entry| entry.0 == -1), "{found:?}");
     ensure!(member.commit(-1, 8).await? == [ErrorCode::NONE; 3], "the new topic must accept commits");
-    let found = fetched(&mut served.kafka, 8, (GROUP, true)).await?.0;
+    let found = fetch_offsets(&mut server.kafka, 8, (GROUP, true)).await?.0;
     ensure!(found == committed(8), "{found:?}");
-    served.end().await
+    server.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_cannot_create_write_or_delete_the_offsets_topic() -> Result<()> {
-    let mut served = Served::begin_with(&QUICK).await?;
-    let own = CreatableTopic {
+    let mut server = TestServer::start_with(&SHORT_TIMEOUTS).await?;
+    let offsets_topic = CreatableTopic {
         name: OFFSETS_TOPIC.into(),
         num_partitions: 1,
         replication_factor: 1,
         ..Default::default()
     };
-    let request = CreateTopicsRequest { topics: vec![own], ..Default::default() };
-    let refused = served.kafka.call(7, &request).await?.topics[0].error_code;
-    expect_code(refused, ErrorCode::INVALID_TOPIC_EXCEPTION, "created by a client")?;
-    Member::open(served.broker.kafka_address(), 9).await?;
-    let metadata = served.kafka.call(12, &metadata_request(OFFSETS_TOPIC, false)).await?;
+    let request = CreateTopicsRequest { topics: vec![offsets_topic], ..Default::default() };
+    let rejected = server.kafka.call(7, &request).await?.topics[0].error_code;
+    expect_code(rejected, ErrorCode::INVALID_TOPIC_EXCEPTION, "created by a client")?;
+    Member::open(server.broker.kafka_address(), 9).await?;
+    let metadata = server.kafka.call(12, &metadata_request(OFFSETS_TOPIC, false)).await?;
     let topic = metadata.topics.first().context("the topic")?;
     ensure!(topic.is_internal && topic.partitions.len() == 3, "{topic:?}");
     for acks in [-1, 1] {
         let request = cairn_tests::kafka::produce_request(OFFSETS_TOPIC, acks, batch(&[b"forged"])?);
-        let response = served.kafka.call(11, &request).await?;
-        let refused = response.responses[0].partition_responses[0].error_code;
-        expect_code(refused, ErrorCode::INVALID_TOPIC_EXCEPTION, "written by a client")?;
+        let response = server.kafka.call(11, &request).await?;
+        let rejected = response.responses[0].partition_responses[0].error_code;
+        expect_code(rejected, ErrorCode::INVALID_TOPIC_EXCEPTION, "written by a client")?;
     }
     for state in [
         DeleteTopicState { name: Some(OFFSETS_TOPIC.into()), ..Default::default() },
         DeleteTopicState { name: None, topic_id: topic.topic_id },
     ] {
         let request = DeleteTopicsRequest { topics: vec![state], ..Default::default() };
-        let refused = served.kafka.call(6, &request).await?.responses[0].error_code;
-        expect_code(refused, ErrorCode::INVALID_TOPIC_EXCEPTION, "deleted by a client")?;
+        let rejected = server.kafka.call(6, &request).await?.responses[0].error_code;
+        expect_code(rejected, ErrorCode::INVALID_TOPIC_EXCEPTION, "deleted by a client")?;
     }
-    served.end().await
+    server.stop().await
 }
 
 /// The waiting requests together exceed the request memory limit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiting_members_do_not_block_other_requests() -> Result<()> {
-    let patient = ["--group-initial-rebalance-delay-ms", "600000", "--group-session-timeout-min-ms", "100"];
-    let served = Served::begin_with(&patient).await?;
+    let long_delay =
+        ["--group-initial-rebalance-delay-ms", "600000", "--group-session-timeout-min-ms", "100"];
+    let server = TestServer::start_with(&long_delay).await?;
     let mut waiting = Vec::new();
     for number in 0..12 {
         let mut request = join_request(3, "");
         request.group_id = format!("group-{number}");
         request.protocols[0].metadata = vec![0; 3 << 20].into();
-        let mut kafka = served.another().await?;
+        let mut kafka = server.connect().await?;
         kafka.send(3, &request).await?;
         waiting.push(kafka);
     }
-    let mut another = served.another().await?;
+    let mut another = server.connect().await?;
     let all_wait = async {
         while another.call(5, &ListGroupsRequest::default()).await?.groups.len() < waiting.len() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         anyhow::Ok(())
     };
-    tokio::time::timeout(LATE, all_wait).await.context("other requests are blocked")??;
-    served.end().await
+    tokio::time::timeout(TIMEOUT, all_wait).await.context("other requests are blocked")??;
+    server.stop().await
 }
 
 /// The deletion needs more tombstones than fit in one batch.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_with_very_many_offsets_can_be_deleted() -> Result<()> {
-    let mut served = Served::begin_with(&QUICK).await?;
+    let mut server = TestServer::start_with(&SHORT_TIMEOUTS).await?;
     let (topic, partitions) = ("t".repeat(249), 4000);
-    served.kafka.create_topic(&topic, partitions).await?;
+    server.kafka.create_topic(&topic, partitions).await?;
     let group = "g".repeat(249);
-    let mut member = Member::open(served.broker.kafka_address(), 8).await?;
+    let mut member = Member::open(server.broker.kafka_address(), 8).await?;
     for from in (0..partitions).step_by(1000) {
-        let one = |partition_index| OffsetCommitRequestPartition { partition_index, ..Default::default() };
-        let partitions = (from..from + 1000).map(one).collect();
+        let entry = |partition_index| OffsetCommitRequestPartition { partition_index, ..Default::default() };
+        let partitions = (from..from + 1000).map(entry).collect();
         let request = OffsetCommitRequest {
             group_id: group.clone(),
             generation_id_or_member_epoch: -1,
@@ -613,5 +624,5 @@ async fn a_group_with_very_many_offsets_can_be_deleted() -> Result<()> {
     ensure!(left.groups[0].topics.is_empty(), "offsets are left: {:?}", left.groups[0].topics.len());
     let listed = member.kafka.call(5, &ListGroupsRequest::default()).await?;
     ensure!(listed.groups.is_empty(), "{listed:?}");
-    served.end().await
+    server.stop().await
 }

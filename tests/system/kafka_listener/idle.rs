@@ -1,9 +1,9 @@
 //! Many connections that go idle after one request must use little memory and not affect other clients.
 
-use super::Served;
+use super::TestServer;
 use anyhow::{Context as _, Result, ensure};
 use cairn_proto::kafka::{api_versions::ApiVersionsRequest, metadata::MetadataRequest};
-use cairn_tests::{kafka::KafkaConnection, process_status::anonymous_bytes, witness::Witness};
+use cairn_tests::{kafka::KafkaConnection, process_status::anonymous_bytes, witness::Canary};
 use tokio::task::JoinSet;
 
 /// Each connection takes one file descriptor in this process and one in the broker.
@@ -13,16 +13,16 @@ const EXTRA_BYTES_MAX: u64 = 40 << 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_connections_use_little_memory() -> Result<()> {
-    let mut served = Served::begin().await?;
+    let mut server = TestServer::start().await?;
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
     let raised = rustix::process::Rlimit { current: limit.maximum, maximum: limit.maximum };
     rustix::process::setrlimit(rustix::process::Resource::Nofile, raised)?;
-    let witness = Witness::start(served.broker.grpc_address(), served.broker.id()).await?;
-    let before = anonymous_bytes(served.broker.id())?;
+    let witness = Canary::start(server.broker.grpc_address(), server.broker.id()).await?;
+    let before = anonymous_bytes(server.broker.id())?;
     let mut opening = JoinSet::new();
     let mut idle = Vec::new();
     for _ in 0..CONNECTIONS {
-        let address = served.broker.kafka_address().to_owned();
+        let address = server.broker.kafka_address().to_owned();
         opening.spawn(async move {
             let mut connection = KafkaConnection::open(&address).await?;
             connection.call(0, &ApiVersionsRequest::default()).await?;
@@ -35,11 +35,11 @@ async fn idle_connections_use_little_memory() -> Result<()> {
     while let Some(opened) = opening.join_next().await {
         idle.push(opened??);
     }
-    let extra = anonymous_bytes(served.broker.id())?.saturating_sub(before);
+    let extra = anonymous_bytes(server.broker.id())?.saturating_sub(before);
     println!("{} idle connections hold {} KiB", idle.len(), extra >> 10);
     ensure!(idle.len() == CONNECTIONS && extra < EXTRA_BYTES_MAX, "{} hold {extra} bytes", idle.len());
-    served.kafka.call(12, &MetadataRequest::default()).await?;
+    server.kafka.call(12, &MetadataRequest::default()).await?;
     println!("the witness: {:?}", witness.finish().await?);
     drop(idle);
-    served.end().await
+    server.stop().await
 }

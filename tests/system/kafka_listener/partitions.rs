@@ -1,6 +1,6 @@
 //! Adding partitions, deleting records, and describing log directories, partitions and producers.
 
-use super::{Served, batch};
+use super::{TestServer, batch};
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::Client;
 use cairn_proto::{
@@ -25,55 +25,56 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 const TOPIC: &str = "parted";
 
-async fn partitions_of(kafka: &mut KafkaConnection, topic: &str) -> Result<usize> {
+async fn partition_count(kafka: &mut KafkaConnection, topic: &str) -> Result<usize> {
     let response = kafka.call(12, &metadata_request(topic, false)).await?;
     Ok(response.topics.first().context("a topic")?.partitions.len())
 }
 
-fn more(name: &str, count: i32) -> CreatePartitionsTopic {
+fn grow(name: &str, count: i32) -> CreatePartitionsTopic {
     CreatePartitionsTopic { name: name.into(), count, assignments: None }
 }
 
 fn assigned(name: &str, count: i32, rows: &[&[i32]]) -> CreatePartitionsTopic {
     let row = |brokers: &&[i32]| CreatePartitionsAssignment { broker_ids: brokers.to_vec() };
-    CreatePartitionsTopic { assignments: Some(rows.iter().map(row).collect()), ..more(name, count) }
+    CreatePartitionsTopic { assignments: Some(rows.iter().map(row).collect()), ..grow(name, count) }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn create_partitions_returns_a_result_for_every_topic() -> Result<()> {
-    let mut served = Served::begin().await?;
-    let kafka = &mut served.kafka;
+    let mut server = TestServer::start().await?;
+    let kafka = &mut server.kafka;
     for version in ApiKey::CreatePartitions.served() {
         let topic = format!("{TOPIC}-{version}");
         kafka.create_topic(&topic, 2).await?;
-        for (asked, validate_only, expected, then) in [
-            (more(&topic, 3), true, ErrorCode::NONE, 2),
-            (more(&topic, 3), false, ErrorCode::NONE, 3),
-            (more(&topic, 3), false, ErrorCode::INVALID_PARTITIONS, 3),
-            (more(&topic, 2), false, ErrorCode::INVALID_PARTITIONS, 3),
-            (more(&topic, 0), true, ErrorCode::INVALID_PARTITIONS, 3),
-            (more(&topic, -1), false, ErrorCode::INVALID_PARTITIONS, 3),
-            (more(&topic, i32::MAX), false, ErrorCode::INVALID_PARTITIONS, 3),
-            (more("absent", 3), false, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, 3),
+        for (change, validate_only, expected, count_after) in [
+            (grow(&topic, 3), true, ErrorCode::NONE, 2),
+            (grow(&topic, 3), false, ErrorCode::NONE, 3),
+            (grow(&topic, 3), false, ErrorCode::INVALID_PARTITIONS, 3),
+            (grow(&topic, 2), false, ErrorCode::INVALID_PARTITIONS, 3),
+            (grow(&topic, 0), true, ErrorCode::INVALID_PARTITIONS, 3),
+            (grow(&topic, -1), false, ErrorCode::INVALID_PARTITIONS, 3),
+            (grow(&topic, i32::MAX), false, ErrorCode::INVALID_PARTITIONS, 3),
+            (grow("absent", 3), false, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, 3),
             (assigned(&topic, 5, &[&[1]]), false, ErrorCode::INVALID_REPLICA_ASSIGNMENT, 3),
             (assigned(&topic, 4, &[&[2]]), false, ErrorCode::INVALID_REPLICA_ASSIGNMENT, 3),
             (assigned(&topic, 4, &[&[1, 2]]), false, ErrorCode::INVALID_REPLICA_ASSIGNMENT, 3),
             (assigned(&topic, 5, &[&[1], &[1]]), false, ErrorCode::NONE, 5),
         ] {
-            let name = asked.name.clone();
-            let what = format!("{asked:?}, version {version}");
-            let request = CreatePartitionsRequest { topics: vec![asked], timeout_ms: 10_000, validate_only };
+            let name = change.name.clone();
+            let label = format!("{change:?}, version {version}");
+            let request = CreatePartitionsRequest { topics: vec![change], timeout_ms: 10_000, validate_only };
             let response = kafka.call(version, &request).await?;
-            let [result] = response.results.as_slice() else { anyhow::bail!("{what}: {response:?}") };
-            expect_code(result.error_code, expected, &what)?;
+            let [result] = response.results.as_slice() else { anyhow::bail!("{label}: {response:?}") };
+            expect_code(result.error_code, expected, &label)?;
             ensure!(result.name == name, "{result:?}");
             ensure!(result.error_message.is_some() != expected.is_none(), "{result:?}");
-            ensure!(partitions_of(kafka, &topic).await? == then, "{what}");
+            ensure!(partition_count(kafka, &topic).await? == count_after, "{label}");
         }
-        let topics = vec![more(&topic, 8), more("absent", 3), more(&topic, 9)];
+        let topics = vec![grow(&topic, 8), grow("absent", 3), grow(&topic, 9)];
         let request = CreatePartitionsRequest { topics, timeout_ms: 10_000, validate_only: false };
         let response = kafka.call(version, &request).await?;
-        let codes: Vec<_> = response.results.iter().map(|it| (it.name.as_str(), it.error_code)).collect();
+        let codes: Vec<_> =
+            response.results.iter().map(|entry| (entry.name.as_str(), entry.error_code)).collect();
         let twice = (topic.as_str(), ErrorCode::INVALID_REQUEST);
         ensure!(codes == [twice, ("absent", ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)], "{codes:?}");
         // A new partition accepts writes.
@@ -82,7 +83,7 @@ async fn create_partitions_returns_a_result_for_every_topic() -> Result<()> {
         let response = kafka.call(11, &produce).await?;
         expect_code(response.responses[0].partition_responses[0].error_code, ErrorCode::NONE, "the fifth")?;
     }
-    served.end().await
+    server.stop().await
 }
 
 async fn delete_records(
@@ -101,12 +102,12 @@ async fn delete_records(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_are_deleted_up_to_an_offset_or_all_of_them() -> Result<()> {
-    let mut served = Served::begin().await?;
+    let mut server = TestServer::start().await?;
     for version in ApiKey::DeleteRecords.served() {
         let topic = format!("{TOPIC}-{version}");
-        let topic_id = served.kafka.create_topic(&topic, 2).await?;
+        let topic_id = server.kafka.create_topic(&topic, 2).await?;
         for _ in 0..5 {
-            served.kafka.produce(11, &topic, batch(&[b"a", b"b"])?).await?;
+            server.kafka.produce(11, &topic, batch(&[b"a", b"b"])?).await?;
         }
         for (partition, offset, expected) in [
             (0, 3, Ok(3)),
@@ -120,28 +121,28 @@ async fn records_are_deleted_up_to_an_offset_or_all_of_them() -> Result<()> {
             (-1, 0, Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)),
         ] {
             let (code, start) =
-                delete_records(&mut served.kafka, version, (&topic, partition, offset)).await?;
+                delete_records(&mut server.kafka, version, (&topic, partition, offset)).await?;
             let found = if code.is_none() { Ok(start) } else { Err(code) };
             ensure!(found == expected, "partition {partition}, before {offset}: {found:?}, not {expected:?}");
             ensure!(code.is_none() || start == -1, "{start} with an error");
         }
-        let absent = delete_records(&mut served.kafka, version, ("absent", 0, 0)).await?;
+        let absent = delete_records(&mut server.kafka, version, ("absent", 0, 0)).await?;
         ensure!(absent == (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, -1), "{absent:?}");
         let mut fetch =
             Fetch { topic: &topic, topic_id, offset: 2, min_bytes: 0, max_wait_ms: 0, max_bytes: 1 << 20 };
-        let data = served.kafka.fetch(16, &fetch).await?;
+        let data = server.kafka.fetch(16, &fetch).await?;
         expect_code(data.error_code, ErrorCode::OFFSET_OUT_OF_RANGE, "a deleted record")?;
         ensure!(data.log_start_offset == 3 || data.log_start_offset == -1, "{data:?}");
         fetch.offset = 3;
-        let data = served.kafka.fetch(16, &fetch).await?;
+        let data = server.kafka.fetch(16, &fetch).await?;
         expect_code(data.error_code, ErrorCode::NONE, "the first that is kept")?;
         // Offset -1 deletes all records.
-        let all = delete_records(&mut served.kafka, version, (&topic, 0, -1)).await?;
+        let all = delete_records(&mut server.kafka, version, (&topic, 0, -1)).await?;
         ensure!(all == (ErrorCode::NONE, 10), "{all:?}");
-        let of_grpc =
-            Client::connect(served.broker.grpc_address()).await?.admin().describe_topic(&topic).await?;
-        ensure!(of_grpc.partitions[0].log_start_offset == Some(10), "{:?}", of_grpc.partitions[0]);
-        served.kafka.produce(11, &topic, batch(&[b"again"])?).await?;
+        let via_grpc =
+            Client::connect(server.broker.grpc_address()).await?.admin().describe_topic(&topic).await?;
+        ensure!(via_grpc.partitions[0].log_start_offset == Some(10), "{:?}", via_grpc.partitions[0]);
+        server.kafka.produce(11, &topic, batch(&[b"again"])?).await?;
     }
     // One request for many partitions gets their results in order.
     let topics = (0..3).map(|version| DeleteRecordsTopic {
@@ -151,13 +152,14 @@ async fn records_are_deleted_up_to_an_offset_or_all_of_them() -> Result<()> {
             .collect(),
     });
     let request = DeleteRecordsRequest { topics: topics.collect(), timeout_ms: 10_000 };
-    let response = served.kafka.call(2, &request).await?;
+    let response = server.kafka.call(2, &request).await?;
     for topic in &response.topics {
-        let found: Vec<_> = topic.partitions.iter().map(|it| (it.error_code, it.low_watermark)).collect();
+        let found: Vec<_> =
+            topic.partitions.iter().map(|entry| (entry.error_code, entry.low_watermark)).collect();
         let unknown = (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, -1);
         ensure!(found == [(ErrorCode::NONE, 11), (ErrorCode::NONE, 0), unknown], "{topic:?}");
     }
-    served.end().await
+    server.stop().await
 }
 
 async fn log_dirs(
@@ -173,20 +175,20 @@ async fn log_dirs(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn describe_log_dirs_reports_sizes() -> Result<()> {
-    let mut served = Served::begin().await?;
-    served.kafka.create_topic(TOPIC, 3).await?;
-    served.kafka.create_topic("empty", 1).await?;
+    let mut server = TestServer::start().await?;
+    server.kafka.create_topic(TOPIC, 3).await?;
+    server.kafka.create_topic("empty", 1).await?;
     let mut sent = 0;
     for _ in 0..4 {
         let records = batch(&[&[7; 10_000]])?;
         sent += i64::try_from(records.len())?;
-        served.kafka.produce(11, TOPIC, records).await?;
+        server.kafka.produce(11, TOPIC, records).await?;
     }
     for version in ApiKey::DescribeLogDirs.served() {
-        let response = log_dirs(&mut served.kafka, version, None).await?;
+        let response = log_dirs(&mut server.kafka, version, None).await?;
         let directory = &response.results[0];
         expect_code(directory.error_code, ErrorCode::NONE, "the directory")?;
-        ensure!(directory.log_dir == served.scene.data().display().to_string(), "{directory:?}");
+        ensure!(directory.log_dir == server.fixture.data().display().to_string(), "{directory:?}");
         if version >= 4 {
             let (total, usable) = (directory.total_bytes, directory.usable_bytes);
             ensure!(usable > 0 && total >= usable, "{usable} of {total} bytes");
@@ -195,43 +197,50 @@ async fn describe_log_dirs_reports_sizes() -> Result<()> {
             .topics
             .iter()
             .flat_map(|topic| {
-                topic.partitions.iter().map(|it| (topic.name.as_str(), it.partition_index, it.partition_size))
+                topic
+                    .partitions
+                    .iter()
+                    .map(|entry| (topic.name.as_str(), entry.partition_index, entry.partition_size))
             })
             .collect();
         let expected = [("empty", 0, 0), (TOPIC, 0, sent), (TOPIC, 1, 0), (TOPIC, 2, 0)];
         ensure!(sizes == expected, "{sizes:?}, not {expected:?}");
         let mut lags = directory.topics.iter().flat_map(|topic| &topic.partitions);
-        ensure!(lags.all(|it| it.offset_lag == 0 && !it.is_future_key), "{directory:?}");
+        ensure!(lags.all(|entry| entry.offset_lag == 0 && !entry.is_future_key), "{directory:?}");
 
         let some = vec![
             DescribableLogDirTopic { topic: TOPIC.into(), partitions: vec![1, 9, -1] },
             DescribableLogDirTopic { topic: "absent".into(), partitions: vec![0] },
             DescribableLogDirTopic { topic: "empty".into(), partitions: Vec::new() },
         ];
-        let response = log_dirs(&mut served.kafka, version, Some(some)).await?;
+        let response = log_dirs(&mut server.kafka, version, Some(some)).await?;
         let found = &response.results[0].topics;
         ensure!(found.len() == 1 && found[0].partitions.len() == 1, "{found:?}");
         ensure!(found[0].name == TOPIC && found[0].partitions[0].partition_index == 1, "{found:?}");
-        let response = log_dirs(&mut served.kafka, version, Some(Vec::new())).await?;
+        let response = log_dirs(&mut server.kafka, version, Some(Vec::new())).await?;
         ensure!(response.results[0].topics.is_empty(), "{response:?}");
     }
-    served.end().await
+    server.stop().await
 }
 
 /// A topic name and its partition indexes on one page.
-type Described = (String, Vec<i32>);
+type PageTopic = (String, Vec<i32>);
 
 /// Returns the topics and partitions of a page, and the cursor of the next page.
-fn shape(response: &DescribeTopicPartitionsResponse) -> (Vec<Described>, Option<(String, i32)>) {
+fn summarize(response: &DescribeTopicPartitionsResponse) -> (Vec<PageTopic>, Option<(String, i32)>) {
     let topics = response.topics.iter().map(|topic| {
-        let indexes = topic.partitions.iter().map(|it| it.partition_index).collect();
+        let indexes = topic.partitions.iter().map(|entry| entry.partition_index).collect();
         (topic.name.clone().unwrap_or_default(), indexes)
     });
-    let next = response.next_cursor.as_ref().map(|it| (it.topic_name.clone(), it.partition_index));
+    let next = response.next_cursor.as_ref().map(|entry| (entry.topic_name.clone(), entry.partition_index));
     (topics.collect(), next)
 }
 
-fn describing(names: &[&str], limit: i32, cursor: Option<(&str, i32)>) -> DescribeTopicPartitionsRequest {
+fn describe_request(
+    names: &[&str],
+    limit: i32,
+    cursor: Option<(&str, i32)>,
+) -> DescribeTopicPartitionsRequest {
     let cursor =
         cursor.map(|(topic_name, partition_index)| Cursor { topic_name: topic_name.into(), partition_index });
     let topics = names.iter().map(|name| TopicRequest { name: (*name).into() }).collect();
@@ -240,21 +249,24 @@ fn describing(names: &[&str], limit: i32, cursor: Option<(&str, i32)>) -> Descri
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn topics_are_described_a_page_at_a_time() -> Result<()> {
-    let mut served = Served::begin().await?;
-    let kafka = &mut served.kafka;
+    let mut server = TestServer::start().await?;
+    let kafka = &mut server.kafka;
     let id = kafka.create_topic("b", 5).await?;
     kafka.create_topic("a", 2).await?;
     kafka.create_topic("c", 1).await?;
-    let all = kafka.call(0, &describing(&[], 2000, None)).await?;
-    let (topics, next) = shape(&all);
+    let all = kafka.call(0, &describe_request(&[], 2000, None)).await?;
+    let (topics, next) = summarize(&all);
     ensure!(
         topics == [("a".into(), vec![0, 1]), ("b".into(), (0..5).collect()), ("c".into(), vec![0])],
         "{topics:?}"
     );
     ensure!(next.is_none(), "{next:?}");
-    let of_b = &all.topics[1];
-    ensure!(of_b.topic_id == id && !of_b.is_internal && of_b.topic_authorized_operations > 0, "{of_b:?}");
-    for partition in &of_b.partitions {
+    let topic_b = &all.topics[1];
+    ensure!(
+        topic_b.topic_id == id && !topic_b.is_internal && topic_b.topic_authorized_operations > 0,
+        "{topic_b:?}"
+    );
+    for partition in &topic_b.partitions {
         let replicas = (partition.leader_id, &partition.replica_nodes[..], &partition.isr_nodes[..]);
         ensure!(replicas == (1, &[1][..], &[1][..]) && partition.leader_epoch >= 0, "{partition:?}");
         ensure!(partition.eligible_leader_replicas == Some(Vec::new()), "{partition:?}");
@@ -266,14 +278,14 @@ async fn topics_are_described_a_page_at_a_time() -> Result<()> {
         let (mut pages, mut cursor, mut seen) = (0, None::<(String, i32)>, Vec::new());
         loop {
             let begin = cursor.as_ref().map(|(topic, index)| (topic.as_str(), *index));
-            let response = kafka.call(0, &describing(&[], limit, begin)).await?;
-            let (topics, next) = shape(&response);
+            let response = kafka.call(0, &describe_request(&[], limit, begin)).await?;
+            let (topics, next) = summarize(&response);
             let count: usize = topics.iter().map(|(_, indexes)| indexes.len()).sum();
             ensure!(count <= usize::try_from(limit.max(1))?, "{count} partitions, the limit is {limit}");
             seen.extend(
                 topics
                     .into_iter()
-                    .flat_map(|(name, indexes)| indexes.into_iter().map(move |it| (name.clone(), it))),
+                    .flat_map(|(name, indexes)| indexes.into_iter().map(move |entry| (name.clone(), entry))),
             );
             pages += 1;
             ensure!(pages < 20, "paging does not terminate");
@@ -287,9 +299,9 @@ async fn topics_are_described_a_page_at_a_time() -> Result<()> {
         ensure!(seen == expected, "limit {limit}: {seen:?}");
     }
 
-    let named = kafka.call(0, &describing(&["c", "absent", "no name", "a", "c"], 2000, None)).await?;
+    let named = kafka.call(0, &describe_request(&["c", "absent", "no name", "a", "c"], 2000, None)).await?;
     let codes: Vec<_> =
-        named.topics.iter().map(|it| (it.name.as_deref().unwrap_or(""), it.error_code)).collect();
+        named.topics.iter().map(|entry| (entry.name.as_deref().unwrap_or(""), entry.error_code)).collect();
     let expected = [
         ("a", ErrorCode::NONE),
         ("absent", ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
@@ -297,17 +309,17 @@ async fn topics_are_described_a_page_at_a_time() -> Result<()> {
         ("no name", ErrorCode::INVALID_TOPIC_EXCEPTION),
     ];
     ensure!(codes == expected, "{codes:?}");
-    let (topics, _) = shape(&kafka.call(0, &describing(&["a", "b"], 2000, Some(("b", 3)))).await?);
+    let (topics, _) = summarize(&kafka.call(0, &describe_request(&["a", "b"], 2000, Some(("b", 3)))).await?);
     ensure!(topics == [("b".into(), vec![3, 4])], "{topics:?}");
     // A cursor may name a topic that no longer exists.
-    let (topics, _) = shape(&kafka.call(0, &describing(&[], 2000, Some(("bb", 3)))).await?);
+    let (topics, _) = summarize(&kafka.call(0, &describe_request(&[], 2000, Some(("bb", 3)))).await?);
     ensure!(topics == [("c".into(), vec![0])], "{topics:?}");
     for names in [&["a"][..], &[]] {
-        let refused = kafka.call(0, &describing(names, 2000, Some(("a", -1)))).await?;
-        ensure!(refused.topics.len() == 1 && refused.next_cursor.is_none(), "{refused:?}");
-        expect_code(refused.topics[0].error_code, ErrorCode::INVALID_REQUEST, "a cursor at -1")?;
+        let rejected = kafka.call(0, &describe_request(names, 2000, Some(("a", -1)))).await?;
+        ensure!(rejected.topics.len() == 1 && rejected.next_cursor.is_none(), "{rejected:?}");
+        expect_code(rejected.topics[0].error_code, ErrorCode::INVALID_REQUEST, "a cursor at -1")?;
     }
-    served.end().await
+    server.stop().await
 }
 
 async fn producers(kafka: &mut KafkaConnection, topic: &str, index: i32) -> Result<PartitionResponse> {
@@ -319,8 +331,8 @@ async fn producers(kafka: &mut KafkaConnection, topic: &str, index: i32) -> Resu
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn describe_producers_returns_the_partitions_producer_state() -> Result<()> {
-    let mut served = Served::begin().await?;
-    let kafka = &mut served.kafka;
+    let mut server = TestServer::start().await?;
+    let kafka = &mut server.kafka;
     kafka.create_topic(TOPIC, 2).await?;
     kafka.produce(11, TOPIC, batch(&[b"of nobody"])?).await?;
     let none = producers(kafka, TOPIC, 0).await?;
@@ -342,15 +354,15 @@ async fn describe_producers_returns_the_partitions_producer_state() -> Result<()
         expect_code(result.error_code, ErrorCode::NONE, "Produce")?;
     }
     let found = producers(kafka, TOPIC, 0).await?;
-    let told: Vec<_> = found
+    let states: Vec<_> = found
         .active_producers
         .iter()
-        .map(|it| (it.producer_id, it.producer_epoch, it.last_sequence))
+        .map(|entry| (entry.producer_id, entry.producer_epoch, entry.last_sequence))
         .collect();
-    ensure!(told == [(ids[0], 0, 3), (ids[2], 3, 1)], "{told:?}");
-    for one in &found.active_producers {
-        ensure!((before..=now()?).contains(&one.last_timestamp), "{one:?}");
-        ensure!((one.coordinator_epoch, one.current_txn_start_offset) == (-1, -1), "{one:?}");
+    ensure!(states == [(ids[0], 0, 3), (ids[2], 3, 1)], "{states:?}");
+    for producer in &found.active_producers {
+        ensure!((before..=now()?).contains(&producer.last_timestamp), "{producer:?}");
+        ensure!((producer.coordinator_epoch, producer.current_txn_start_offset) == (-1, -1), "{producer:?}");
     }
     for (topic, index) in [("absent", 0), (TOPIC, 2), (TOPIC, -1)] {
         let unknown = producers(kafka, topic, index).await?;
@@ -364,5 +376,5 @@ async fn describe_producers_returns_the_partitions_producer_state() -> Result<()
         response.topics.len() == 1 && response.topics[0].partitions.len() == 1,
         "the response has duplicates"
     );
-    served.end().await
+    server.stop().await
 }

@@ -1,6 +1,6 @@
 //! Idempotent producers that a partition does not know: new ones, and those that outlived their topic.
 
-use super::Served;
+use super::TestServer;
 use anyhow::{Result, ensure};
 use cairn_proto::{
     kafka::{
@@ -16,16 +16,16 @@ use cairn_tests::{kafka::expect_code, wire};
 const TOPIC: &str = "orders";
 const PRODUCE: i16 = 9;
 
-async fn new_producer(served: &mut Served) -> Result<i64> {
-    Ok(served.kafka.call(4, &InitProducerIdRequest::default()).await?.producer_id)
+async fn new_producer(server: &mut TestServer) -> Result<i64> {
+    Ok(server.kafka.call(4, &InitProducerIdRequest::default()).await?.producer_id)
 }
 
 /// Sends one record with each sequence, and checks each response.
-async fn send(served: &mut Served, producer_id: i64, steps: &[(i32, ErrorCode)]) -> Result<()> {
+async fn send(server: &mut TestServer, producer_id: i64, steps: &[(i32, ErrorCode)]) -> Result<()> {
     for (base_sequence, expected) in steps.iter().copied() {
         let options =
             BatchOptions { producer_id, producer_epoch: 0, base_sequence, ..BatchOptions::default() };
-        let response = served.kafka.produce(PRODUCE, TOPIC, wire::batch(options, &[b"x"])?.into()).await?;
+        let response = server.kafka.produce(PRODUCE, TOPIC, wire::batch(options, &[b"x"])?.into()).await?;
         expect_code(response.error_code, expected, &format!("sequence {base_sequence}"))?;
     }
     Ok(())
@@ -33,45 +33,45 @@ async fn send(served: &mut Served, producer_id: i64, steps: &[(i32, ErrorCode)])
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_producer_cannot_skip_its_first_batch_after_records_were_deleted() -> Result<()> {
-    let mut served = Served::begin().await?;
-    served.kafka.create_topic(TOPIC, 1).await?;
-    let (earlier, new) = (new_producer(&mut served).await?, new_producer(&mut served).await?);
-    send(&mut served, earlier, &[(0, ErrorCode::NONE), (1, ErrorCode::NONE)]).await?;
+    let mut server = TestServer::start().await?;
+    server.kafka.create_topic(TOPIC, 1).await?;
+    let (earlier, new) = (new_producer(&mut server).await?, new_producer(&mut server).await?);
+    send(&mut server, earlier, &[(0, ErrorCode::NONE), (1, ErrorCode::NONE)]).await?;
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 2 }];
     let topics = vec![DeleteRecordsTopic { name: TOPIC.into(), partitions }];
-    let deleted = served.kafka.call(2, &DeleteRecordsRequest { topics, timeout_ms: 30_000 }).await?;
+    let deleted = server.kafka.call(2, &DeleteRecordsRequest { topics, timeout_ms: 30_000 }).await?;
     ensure!(deleted.topics[0].partitions[0].low_watermark == 2, "{deleted:?}");
     send(
-        &mut served,
+        &mut server,
         new,
         &[(1, ErrorCode::UNKNOWN_PRODUCER_ID), (0, ErrorCode::NONE), (1, ErrorCode::NONE)],
     )
     .await?;
-    send(&mut served, earlier, &[(2, ErrorCode::NONE)]).await?;
-    served.end().await
+    send(&mut server, earlier, &[(2, ErrorCode::NONE)]).await?;
+    server.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn producers_continue_in_order_when_their_topic_is_recreated() -> Result<()> {
-    let mut served = Served::begin().await?;
-    served.kafka.create_topic(TOPIC, 1).await?;
-    let (idle, busy) = (new_producer(&mut served).await?, new_producer(&mut served).await?);
+    let mut server = TestServer::start().await?;
+    server.kafka.create_topic(TOPIC, 1).await?;
+    let (idle, busy) = (new_producer(&mut server).await?, new_producer(&mut server).await?);
     for producer in [idle, busy] {
-        send(&mut served, producer, &[(0, ErrorCode::NONE)]).await?;
+        send(&mut server, producer, &[(0, ErrorCode::NONE)]).await?;
     }
     let request =
         DeleteTopicsRequest { topic_names: vec![TOPIC.into()], timeout_ms: 30_000, ..Default::default() };
     expect_code(
-        served.kafka.call(4, &request).await?.responses[0].error_code,
+        server.kafka.call(4, &request).await?.responses[0].error_code,
         ErrorCode::NONE,
         "DeleteTopics",
     )?;
-    send(&mut served, busy, &[(1, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)]).await?;
-    served.kafka.create_topic(TOPIC, 1).await?;
-    send(&mut served, idle, &[(1, ErrorCode::NONE)]).await?;
+    send(&mut server, busy, &[(1, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)]).await?;
+    server.kafka.create_topic(TOPIC, 1).await?;
+    send(&mut server, idle, &[(1, ErrorCode::NONE)]).await?;
     // Batch 2 was in flight when batch 1 was rejected.
     let retry = ErrorCode::NOT_ENOUGH_REPLICAS;
-    send(&mut served, busy, &[(2, retry), (1, retry), (2, ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER)]).await?;
-    send(&mut served, busy, &[(1, ErrorCode::NONE), (2, ErrorCode::NONE)]).await?;
-    served.end().await
+    send(&mut server, busy, &[(2, retry), (1, retry), (2, ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER)]).await?;
+    send(&mut server, busy, &[(1, ErrorCode::NONE), (2, ErrorCode::NONE)]).await?;
+    server.stop().await
 }

@@ -1,6 +1,6 @@
 //! Creating and deleting topics.
 
-use super::Served;
+use super::TestServer;
 use anyhow::{Context as _, Result, bail, ensure};
 use cairn_proto::kafka::{
     ApiKey, ErrorCode,
@@ -21,7 +21,7 @@ fn set(name: &str, value: &str) -> CreatableTopicConfig {
 /// Traps 14 and 20.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn create_topics_accepts_and_rejects_in_every_version() -> Result<()> {
-    let mut served = Served::begin().await?;
+    let mut server = TestServer::start().await?;
     for version in ApiKey::CreateTopics.served() {
         let defaults = format!("defaults-{version}");
         let with = |config| CreatableTopic { configs: vec![config], ..topic("configured", 1, 1) };
@@ -37,7 +37,7 @@ async fn create_topics_accepts_and_rejects_in_every_version() -> Result<()> {
         ];
         for (topic, expected) in rows {
             let request = CreateTopicsRequest { topics: vec![topic.clone()], ..Default::default() };
-            let response = served.kafka.call(version, &request).await?;
+            let response = server.kafka.call(version, &request).await?;
             let result = response.topics.first().context("a result")?;
             expect_code(result.error_code, expected, &format!("{} in version {version}", topic.name))?;
             ensure!(result.name == topic.name, "{result:?}");
@@ -52,13 +52,14 @@ async fn create_topics_accepts_and_rejects_in_every_version() -> Result<()> {
         }
     }
     let twice = CreateTopicsRequest { topics: vec![topic("twice", 1, 1); 2], ..Default::default() };
-    let [result] = &served.kafka.call(7, &twice).await?.topics[..] else { bail!("one result for a topic") };
+    let [result] = &server.kafka.call(7, &twice).await?.topics[..] else { bail!("one result for a topic") };
     expect_code(result.error_code, ErrorCode::INVALID_REQUEST, "twice")?;
-    let nonsense = [topic("twice-as-good", 1, 1), topic("twice-as-good", 0, 9)];
-    for (topics, expected) in
-        [(nonsense[..1].to_vec(), ErrorCode::NONE), (nonsense[1..].to_vec(), ErrorCode::TOPIC_ALREADY_EXISTS)]
-    {
-        let response = served.kafka.call(7, &CreateTopicsRequest { topics, ..Default::default() }).await?;
+    let same_name = [topic("twice-as-good", 1, 1), topic("twice-as-good", 0, 9)];
+    for (topics, expected) in [
+        (same_name[..1].to_vec(), ErrorCode::NONE),
+        (same_name[1..].to_vec(), ErrorCode::TOPIC_ALREADY_EXISTS),
+    ] {
+        let response = server.kafka.call(7, &CreateTopicsRequest { topics, ..Default::default() }).await?;
         expect_code(
             response.topics[0].error_code,
             expected,
@@ -68,24 +69,24 @@ async fn create_topics_accepts_and_rejects_in_every_version() -> Result<()> {
     let configured =
         CreatableTopic { configs: vec![set("retention.ms", "5000")], ..topic("only-checked", 2, 1) };
     let checked = CreateTopicsRequest { topics: vec![configured], validate_only: true, ..Default::default() };
-    let response = served.kafka.call(7, &checked).await?;
+    let response = server.kafka.call(7, &checked).await?;
     let result = response.topics.first().context("a result")?;
     expect_code(result.error_code, ErrorCode::NONE, "validate only")?;
     let configs = result.configs.as_ref().context("configs")?;
     let retention = configs.iter().find(|config| config.name == "retention.ms").context("retention.ms")?;
     ensure!(retention.value.as_deref() == Some("5000") && configs.len() > 5, "{configs:?}");
-    let absent = served.kafka.call(12, &metadata_request("only-checked", false)).await?;
+    let absent = server.kafka.call(12, &metadata_request("only-checked", false)).await?;
     expect_code(absent.topics[0].error_code, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "validate only")?;
-    served.end().await
+    server.stop().await
 }
 
 /// Trap 6.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn topics_are_deleted_by_name_or_id_and_recreated_with_a_new_id() -> Result<()> {
-    let mut served = Served::begin().await?;
+    let mut server = TestServer::start().await?;
     let mut last = Uuid::nil();
     for version in ApiKey::DeleteTopics.served() {
-        let id = served.kafka.create_topic("gone", 1).await?;
+        let id = server.kafka.create_topic("gone", 1).await?;
         ensure!(id != last && !id.is_nil(), "{id} again");
         last = id;
         let by_name = DeleteTopicState { name: Some("gone".into()), ..Default::default() };
@@ -94,13 +95,13 @@ async fn topics_are_deleted_by_name_or_id_and_recreated_with_a_new_id() -> Resul
             _ => DeleteTopicsRequest { topics: vec![by_name], ..Default::default() },
         };
         for expected in [ErrorCode::NONE, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION] {
-            let response = served.kafka.call(version, &request).await?;
+            let response = server.kafka.call(version, &request).await?;
             let result = response.responses.first().context("a result")?;
             expect_code(result.error_code, expected, "by name")?;
             ensure!(result.name.as_deref() == Some("gone"), "{result:?}");
         }
     }
-    let topic_id = served.kafka.create_topic("gone", 1).await?;
+    let topic_id = server.kafka.create_topic("gone", 1).await?;
     let by_id = DeleteTopicState { name: None, topic_id };
     let both = DeleteTopicState { name: Some("gone".into()), topic_id };
     for (state, expected) in [
@@ -110,17 +111,17 @@ async fn topics_are_deleted_by_name_or_id_and_recreated_with_a_new_id() -> Resul
         (by_id, ErrorCode::UNKNOWN_TOPIC_ID),
     ] {
         let request = DeleteTopicsRequest { topics: vec![state.clone()], ..Default::default() };
-        let response = served.kafka.call(6, &request).await?;
+        let response = server.kafka.call(6, &request).await?;
         expect_code(response.responses[0].error_code, expected, &format!("{state:?}"))?;
     }
-    served.end().await
+    server.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_topic_that_is_named_twice_is_not_deleted() -> Result<()> {
-    let mut served = Served::begin().await?;
-    let topic_id = served.kafka.create_topic("stays", 1).await?;
-    served.kafka.create_topic("goes", 1).await?;
+    let mut server = TestServer::start().await?;
+    let topic_id = server.kafka.create_topic("stays", 1).await?;
+    server.kafka.create_topic("goes", 1).await?;
     let by_name = |name: &str| DeleteTopicState { name: Some(name.into()), ..Default::default() };
     let by_id = DeleteTopicState { name: None, topic_id };
     for topics in [
@@ -130,13 +131,13 @@ async fn a_topic_that_is_named_twice_is_not_deleted() -> Result<()> {
     ] {
         let others = topics.len() - 2;
         let request = DeleteTopicsRequest { topics, ..Default::default() };
-        let response = served.kafka.call(6, &request).await?;
+        let response = server.kafka.call(6, &request).await?;
         ensure!(response.responses.len() == 1 + others, "{response:?}");
-        let (refused, deleted) = response.responses.split_at(1);
-        expect_code(refused[0].error_code, ErrorCode::INVALID_REQUEST, "twice")?;
+        let (rejected, deleted) = response.responses.split_at(1);
+        expect_code(rejected[0].error_code, ErrorCode::INVALID_REQUEST, "twice")?;
         ensure!(deleted.iter().all(|result| result.error_code.is_none()), "{response:?}");
-        let found = served.kafka.call(12, &metadata_request("stays", false)).await?;
+        let found = server.kafka.call(12, &metadata_request("stays", false)).await?;
         expect_code(found.topics[0].error_code, ErrorCode::NONE, "the topic must still exist")?;
     }
-    served.end().await
+    server.stop().await
 }

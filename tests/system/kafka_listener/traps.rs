@@ -4,7 +4,7 @@
 mod administration;
 mod groups;
 
-use super::{Served, batch};
+use super::{TestServer, batch};
 use anyhow::{Context as _, Result, ensure};
 use bytes::{Buf as _, Bytes};
 use cairn_proto::{
@@ -32,7 +32,7 @@ use std::time::Duration;
 use uuid::Uuid;
 
 const TOPIC: &str = "trapped";
-const LATE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn versions(kafka: &mut KafkaConnection) -> Result<ApiVersionsResponse> {
     kafka.call(0, &ApiVersionsRequest::default()).await
@@ -67,8 +67,8 @@ async fn tagged_fields(
 /// cases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_02_no_tagged_field_is_sent() -> Result<()> {
-    let mut served = Served::begin_with(&groups::QUICK).await?;
-    let topic_id = served.kafka.create_topic(TOPIC, 1).await?;
+    let mut server = TestServer::start_with(&groups::SHORT_TIMEOUTS).await?;
+    let topic_id = server.kafka.create_topic(TOPIC, 1).await?;
     let created = CreatableTopic { name: "new".into(), num_partitions: -1, ..Default::default() };
     let mut stale = fetch(topic_id, 0).request();
     stale.topics[0].partitions[0].current_leader_epoch = 1000;
@@ -90,18 +90,18 @@ async fn trap_02_no_tagged_field_is_sent() -> Result<()> {
         CreateTopicsRequest { topics: vec![created], ..Default::default() }.into(),
         DescribeClusterRequest::default().into(),
     ];
-    let mut asked = 0;
+    let mut checked = 0;
     for request in requests {
         for version in request.api().served().filter(|version| request.api().flexible(*version)) {
-            let (body, tagged) = tagged_fields(&mut served.kafka, version, &request).await?;
+            let (body, tagged) = tagged_fields(&mut server.kafka, version, &request).await?;
             ensure!(tagged == 0, "version {version} of {request:?}: {tagged} tagged fields in {body:?}");
-            asked += 1;
+            checked += 1;
         }
     }
-    ensure!(asked > 30, "only {asked} requests");
+    ensure!(checked > 30, "only {checked} requests");
     // Then send random requests for all other APIs. Skip those that would wait, such as JoinGroup and Fetch.
     let mut random = seed::random();
-    for row in versions(&mut served.kafka).await?.api_keys {
+    for row in versions(&mut server.kafka).await?.api_keys {
         let api = ApiKey::from_number(row.api_key).context("an API")?;
         let waits = [ApiKey::JoinGroup, ApiKey::SyncGroup, ApiKey::Fetch, ApiKey::Produce].contains(&api);
         for version in api.served().filter(|version| api.flexible(*version) && !waits) {
@@ -109,45 +109,45 @@ async fn trap_02_no_tagged_field_is_sent() -> Result<()> {
                 let mut entropy = vec![0; length];
                 random.fill_bytes(&mut entropy);
                 let Some(request) = RequestBody::sample(api, version, &entropy) else { continue };
-                let mut other = served.another().await?;
+                let mut other = server.connect().await?;
                 // A request that cannot be decoded closes its connection.
                 let Ok((body, tagged)) = tagged_fields(&mut other, version, &request).await else { continue };
                 ensure!(tagged == 0, "version {version} of {request:?}: {tagged} tagged fields in {body:?}");
-                asked += 1;
+                checked += 1;
             }
         }
     }
-    println!("{asked} responses without a tagged field");
-    ensure!(asked > 150, "only {asked} responses");
-    served.end().await
+    println!("{checked} responses without a tagged field");
+    ensure!(checked > 150, "only {checked} responses");
+    server.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_03_produce_is_advertised_from_zero_and_served_from_three() -> Result<()> {
-    let mut served = Served::begin().await?;
-    ensure!(advertised(&versions(&mut served.kafka).await?, ApiKey::Produce)? == (0, 11), "not from 0 to 11");
-    served.kafka.create_topic(TOPIC, 1).await?;
+    let mut server = TestServer::start().await?;
+    ensure!(advertised(&versions(&mut server.kafka).await?, ApiKey::Produce)? == (0, 11), "not from 0 to 11");
+    server.kafka.create_topic(TOPIC, 1).await?;
     for version in 3..=11 {
-        let result = served.kafka.produce(version, TOPIC, batch(&[b"x"])?).await?;
+        let result = server.kafka.produce(version, TOPIC, batch(&[b"x"])?).await?;
         expect_code(result.error_code, ErrorCode::NONE, &format!("version {version}"))?;
     }
     for version in [0_u8, 1, 2] {
         // Acks, timeout and no topics: a complete request in these versions.
         let request =
             [b"\0\0\0\x14\0\0\0", &[version][..], b"\0\0\0\x01\xff\xff\xff\xff\0\0\0\0\0\0\0\0"].concat();
-        let mut old = served.another().await?;
+        let mut old = server.connect().await?;
         old.send_bytes(&request).await?;
-        ensure!(old.closed(LATE).await?.1.is_empty(), "version {version} was answered");
+        ensure!(old.wait_for_close(TIMEOUT).await?.1.is_empty(), "version {version} was answered");
     }
-    served.end().await
+    server.stop().await
 }
 
 /// The Platformatic client rejects brokers that lack these versions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_05_versions_required_by_platformatic_are_served() -> Result<()> {
-    let mut served = Served::begin().await?;
-    let versions = versions(&mut served.kafka).await?;
-    for (api, wanted) in [
+    let mut server = TestServer::start().await?;
+    let versions = versions(&mut server.kafka).await?;
+    for (api, required) in [
         (ApiKey::Produce, 7),
         (ApiKey::Fetch, 12),
         (ApiKey::Metadata, 9),
@@ -158,22 +158,25 @@ async fn trap_05_versions_required_by_platformatic_are_served() -> Result<()> {
         (ApiKey::CreateTopics, 7),
     ] {
         let (first, last) = advertised(&versions, api)?;
-        ensure!((first..=last).contains(&wanted) && api.served().contains(&wanted), "{api} {first}..{last}");
+        ensure!(
+            (first..=last).contains(&required) && api.served().contains(&required),
+            "{api} {first}..{last}"
+        );
         // The version is served as well as advertised: an empty request gets a response.
-        let request = RequestBody::sample(api, wanted, &[]).context("a request")?;
-        let mut other = served.another().await?;
-        let answered = tagged_fields(&mut other, wanted, &request).await;
-        ensure!(answered.is_ok() || api == ApiKey::Produce, "{api}: {answered:?}");
+        let request = RequestBody::sample(api, required, &[]).context("a request")?;
+        let mut other = server.connect().await?;
+        let response = tagged_fields(&mut other, required, &request).await;
+        ensure!(response.is_ok() || api == ApiKey::Produce, "{api}: {response:?}");
     }
-    served.end().await
+    server.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_06_topic_ids_are_stable_and_never_used_again() -> Result<()> {
-    let mut served = Served::begin().await?;
-    let first = served.kafka.create_topic(TOPIC, 1).await?;
-    served.kafka.produce(11, TOPIC, batch(&[b"first"])?).await?;
-    let Served { scene, broker, mut kafka } = served;
+    let mut server = TestServer::start().await?;
+    let first = server.kafka.create_topic(TOPIC, 1).await?;
+    server.kafka.produce(11, TOPIC, batch(&[b"first"])?).await?;
+    let TestServer { fixture, broker, mut kafka } = server;
     let id_of = async |kafka: &mut KafkaConnection, version| {
         let response = kafka.call(version, &metadata_request(TOPIC, false)).await?;
         anyhow::Ok(response.topics.first().context("a topic")?.topic_id)
@@ -183,7 +186,7 @@ async fn trap_06_topic_ids_are_stable_and_never_used_again() -> Result<()> {
     }
     drop(kafka);
     tokio::task::block_in_place(|| stop_cleanly(broker))?;
-    let broker = tokio::task::block_in_place(|| scene.small_broker().start())?;
+    let broker = tokio::task::block_in_place(|| fixture.small_broker().start())?;
     let mut kafka = KafkaConnection::open(broker.kafka_address()).await?;
     for version in 10..=12 {
         ensure!(id_of(&mut kafka, version).await? == first, "the topic id changed after a restart");
@@ -202,15 +205,15 @@ async fn trap_06_topic_ids_are_stable_and_never_used_again() -> Result<()> {
     drop(kafka);
     tokio::task::block_in_place(|| {
         stop_cleanly(broker)?;
-        scene.verify_clean()
+        fixture.verify_clean()
     })
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_12_leader_epoch_minus_one_skips_the_epoch_check() -> Result<()> {
-    let mut served = Served::begin().await?;
-    let topic_id = served.kafka.create_topic(TOPIC, 1).await?;
-    let kafka = &mut served.kafka;
+    let mut server = TestServer::start().await?;
+    let topic_id = server.kafka.create_topic(TOPIC, 1).await?;
+    let kafka = &mut server.kafka;
     kafka.produce(11, TOPIC, batch(&[b"a", b"b"])?).await?;
     let metadata = kafka.call(12, &metadata_request(TOPIC, false)).await?;
     let epoch = metadata.topics[0].partitions[0].leader_epoch;
@@ -235,21 +238,21 @@ async fn trap_12_leader_epoch_minus_one_skips_the_epoch_check() -> Result<()> {
             let topics = vec![ListOffsetsTopic { name: TOPIC.into(), partitions: vec![partition] }];
             let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
             let response = kafka.call(version, &request).await?;
-            let answer = &response.topics[0].partitions[0];
-            expect_code(answer.error_code, expected, &format!("ListOffsets {version}"))?;
-            ensure!(!expected.is_none() || answer.leader_epoch == epoch, "{answer:?}");
+            let result = &response.topics[0].partitions[0];
+            expect_code(result.error_code, expected, &format!("ListOffsets {version}"))?;
+            ensure!(!expected.is_none() || result.leader_epoch == epoch, "{result:?}");
         }
         for version in ApiKey::OffsetForLeaderEpoch.served() {
-            let asked =
+            let partition =
                 OffsetForLeaderPartition { partition: 0, current_leader_epoch: sent, leader_epoch: epoch };
-            let topics = vec![OffsetForLeaderTopic { topic: TOPIC.into(), partitions: vec![asked] }];
+            let topics = vec![OffsetForLeaderTopic { topic: TOPIC.into(), partitions: vec![partition] }];
             let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
             let response = kafka.call(version, &request).await?;
-            let answer = &response.topics[0].partitions[0];
-            expect_code(answer.error_code, expected, &format!("OffsetForLeaderEpoch {version}"))?;
+            let result = &response.topics[0].partitions[0];
+            expect_code(result.error_code, expected, &format!("OffsetForLeaderEpoch {version}"))?;
             ensure!(
-                !expected.is_none() || (answer.leader_epoch, answer.end_offset) == (epoch, 2),
-                "{answer:?}"
+                !expected.is_none() || (result.leader_epoch, result.end_offset) == (epoch, 2),
+                "{result:?}"
             );
         }
     }
@@ -258,15 +261,15 @@ async fn trap_12_leader_epoch_minus_one_skips_the_epoch_check() -> Result<()> {
     request.topics[0].partitions[0].last_fetched_epoch = -1;
     let response = kafka.call(16, &request).await?;
     expect_code(response.responses[0].partitions[0].error_code, ErrorCode::NONE, "no last epoch")?;
-    served.end().await
+    server.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_13_controller_is_a_listed_broker_and_cluster_has_an_id() -> Result<()> {
-    let mut served = Served::begin().await?;
+    let mut server = TestServer::start().await?;
     let mut ids = std::collections::BTreeSet::new();
     for version in ApiKey::Metadata.served().filter(|version| *version >= 1) {
-        let response = served.kafka.call(version, &MetadataRequest::default()).await?;
+        let response = server.kafka.call(version, &MetadataRequest::default()).await?;
         let listed = response.brokers.iter().any(|broker| broker.node_id == response.controller_id);
         ensure!(listed && response.controller_id >= 0, "version {version}: {response:?}");
         if version >= 2 {
@@ -274,8 +277,8 @@ async fn trap_13_controller_is_a_listed_broker_and_cluster_has_an_id() -> Result
         }
     }
     for version in ApiKey::DescribeCluster.served() {
-        let response = served.kafka.call(version, &DescribeClusterRequest::default()).await?;
-        let controller = response.brokers.iter().find(|it| it.broker_id == response.controller_id);
+        let response = server.kafka.call(version, &DescribeClusterRequest::default()).await?;
+        let controller = response.brokers.iter().find(|entry| entry.broker_id == response.controller_id);
         let controller = controller.with_context(|| format!("no controller in {response:?}"))?;
         // The controller is reachable at its advertised address and accepts controller requests.
         let mut kafka = KafkaConnection::open(&format!("{}:{}", controller.host, controller.port)).await?;
@@ -283,12 +286,12 @@ async fn trap_13_controller_is_a_listed_broker_and_cluster_has_an_id() -> Result
         ids.insert(response.cluster_id);
     }
     ensure!(ids.len() == 1 && ids.iter().all(|id| !id.is_empty()), "{ids:?}");
-    served.end().await
+    server.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_14_minus_one_is_the_default_in_every_version() -> Result<()> {
-    let mut served = Served::begin_with(&["--default-partitions", "3"]).await?;
+    let mut server = TestServer::start_with(&["--default-partitions", "3"]).await?;
     for version in ApiKey::CreateTopics.served() {
         for (partitions, replicas, expected) in [(-1, -1, 3), (2, -1, 2), (-1, 1, 3)] {
             let name = format!("{TOPIC}-{version}{partitions}{replicas}");
@@ -299,15 +302,15 @@ async fn trap_14_minus_one_is_the_default_in_every_version() -> Result<()> {
                 ..Default::default()
             };
             let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-            let response = served.kafka.call(version, &request).await?;
+            let response = server.kafka.call(version, &request).await?;
             expect_code(response.topics[0].error_code, ErrorCode::NONE, &name)?;
-            let metadata = served.kafka.call(12, &metadata_request(&name, false)).await?;
+            let metadata = server.kafka.call(12, &metadata_request(&name, false)).await?;
             let found = &metadata.topics[0].partitions;
             ensure!(found.len() == expected, "{name}: {} partitions", found.len());
-            ensure!(found.iter().all(|it| it.replica_nodes.len() == 1), "{name}: {found:?}");
+            ensure!(found.iter().all(|entry| entry.replica_nodes.len() == 1), "{name}: {found:?}");
         }
     }
-    served.end().await
+    server.stop().await
 }
 
 /// Builds a Snappy batch from records that the caller has already compressed.
@@ -354,8 +357,8 @@ fn framed_snappy(bytes: &[u8]) -> Result<Vec<u8>> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_19_both_snappy_framings_are_accepted() -> Result<()> {
-    let mut served = Served::begin().await?;
-    let topic_id = served.kafka.create_topic(TOPIC, 1).await?;
+    let mut server = TestServer::start().await?;
+    let topic_id = server.kafka.create_topic(TOPIC, 1).await?;
     let values: [&[u8]; 3] = [b"one", &[b'x'; 300], b""];
     let plain = batch(&values)?;
     let records = plain.slice(61..);
@@ -363,7 +366,7 @@ async fn trap_19_both_snappy_framings_are_accepted() -> Result<()> {
         [snappy_batch(&plain, &raw_snappy(&records)?)?, snappy_batch(&plain, &framed_snappy(&records)?)?];
     for version in [3, 7, 11] {
         for records in &sent {
-            let result = served.kafka.produce(version, TOPIC, records.clone()).await?;
+            let result = server.kafka.produce(version, TOPIC, records.clone()).await?;
             expect_code(result.error_code, ErrorCode::NONE, &format!("version {version}"))?;
         }
     }
@@ -371,10 +374,10 @@ async fn trap_19_both_snappy_framings_are_accepted() -> Result<()> {
     for records in
         [b"\x82SNAPPY\0nonsense".to_vec(), framed_snappy(b"no records")?, raw_snappy(b"no records")?]
     {
-        let result = served.kafka.produce(11, TOPIC, snappy_batch(&plain, &records)?).await?;
+        let result = server.kafka.produce(11, TOPIC, snappy_batch(&plain, &records)?).await?;
         ensure!(!result.error_code.is_none(), "{result:?}");
     }
-    let data = served.kafka.fetch(16, &fetch(topic_id, 0)).await?;
+    let data = server.kafka.fetch(16, &fetch(topic_id, 0)).await?;
     let mut rest = data.records.context("records")?;
     let mut batches = 0;
     while let Some(found) = Batch::split_first(&mut rest)? {
@@ -385,5 +388,5 @@ async fn trap_19_both_snappy_framings_are_accepted() -> Result<()> {
         batches += 1;
     }
     ensure!(batches == 6, "{batches} batches");
-    served.end().await
+    server.stop().await
 }

@@ -1,21 +1,21 @@
 //! Tests of consumer groups on the command line, covering what scripts rely on.
 
-use super::{GROUP, PARTITIONS, TOPIC, WITHIN, client, member, produce, scene, start};
+use super::{GROUP, PARTITIONS, TIMEOUT, TOPIC, client, fixture, member, produce, start};
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{ConsumeError, GroupError, NewTopic, OffsetReset, Record, StartAt};
-use cairn_tests::command_line::{CommandLine, Finished};
+use cairn_tests::command_line::{CommandLine, CommandOutput};
 use serde_json::Value;
 use std::{
     fs::File,
     time::{Duration, SystemTime},
 };
 
-fn run(cairn: &CommandLine, words: &str) -> Result<Finished> {
-    tokio::task::block_in_place(|| cairn.run(words.split(' ')))
+fn run(cairn: &CommandLine, args: &str) -> Result<CommandOutput> {
+    tokio::task::block_in_place(|| cairn.run(args.split(' ')))
 }
 
-fn json(cairn: &CommandLine, words: &str) -> Result<Vec<Value>> {
-    run(cairn, &format!("--output json {words}"))?.expect_code(0)?.json_lines()
+fn json(cairn: &CommandLine, args: &str) -> Result<Vec<Value>> {
+    run(cairn, &format!("--output json {args}"))?.expect_code(0)?.json_lines()
 }
 
 /// Returns one numeric field of every partition.
@@ -31,18 +31,18 @@ fn now_ms() -> Result<i64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn group_lifecycle_from_first_record_to_deletion() -> Result<()> {
-    let scene = scene()?;
-    let broker = start(&scene, None)?;
+    let fixture = fixture()?;
+    let broker = start(&fixture, None)?;
     let client = client(&broker).await?;
-    let cairn = scene.cairn(&broker);
+    let cairn = fixture.cairn(&broker);
     ensure!(run(&cairn, "group list")?.expect_code(0)?.text()?.contains("no groups yet"));
     ensure!(run(&cairn, "group describe nobody")?.expect_code(4)?.errors.contains("cairn group list"));
     run(&cairn, "group delete nobody")?.expect_code(4)?;
 
     produce(&client, 0, 10).await?;
-    let words = format!("consume {TOPIC} --group {GROUP} --count 20 --format %p@%o\\n");
-    let first = run(&cairn, &words)?.expect_code(0)?;
-    let rest = run(&cairn, &words.replace("20", "40"))?.expect_code(0)?;
+    let args = format!("consume {TOPIC} --group {GROUP} --count 20 --format %p@%o\\n");
+    let first = run(&cairn, &args)?.expect_code(0)?;
+    let rest = run(&cairn, &args.replace("20", "40"))?.expect_code(0)?;
     let printed = format!("{}{}", first.text()?, rest.text()?);
     let mut lines: Vec<&str> = printed.lines().collect();
     lines.sort_unstable();
@@ -58,34 +58,34 @@ async fn group_lifecycle_from_first_record_to_deletion() -> Result<()> {
     ensure!(listed.len() == 1 && listed[0]["group"] == GROUP && listed[0]["members"] == 0, "{listed:?}");
 
     let dry = json(&cairn, &format!("group reset-offsets {GROUP} --topic {TOPIC} --to -4 --dry-run"))?;
-    ensure!(dry.len() == PARTITIONS as usize && dry.iter().all(|one| one["to"] == 6), "{dry:?}");
-    let reset = |words: &str, expected: i64| -> Result<()> {
-        let done = json(&cairn, &format!("group reset-offsets {GROUP} --topic {TOPIC} {words}"))?;
-        ensure!(done.iter().all(|one| one["to"] == expected), "{words}: {done:?}");
+    ensure!(dry.len() == PARTITIONS as usize && dry.iter().all(|entry| entry["to"] == 6), "{dry:?}");
+    let reset = |args: &str, expected: i64| -> Result<()> {
+        let done = json(&cairn, &format!("group reset-offsets {GROUP} --topic {TOPIC} {args}"))?;
+        ensure!(done.iter().all(|entry| entry["to"] == expected), "{args}: {done:?}");
         let described = json(&cairn, &format!("group describe {GROUP}"))?.remove(0);
         let committed = field(&described, "committed");
-        ensure!(committed.first() == Some(&Some(expected)), "{words}: {described}");
+        ensure!(committed.first() == Some(&Some(expected)), "{args}: {described}");
         Ok(())
     };
-    for (words, expected) in
+    for (args, expected) in
         [("--to -4", 6), ("--to +1", 7), ("--to -100", 0), ("--to 1h", 0), ("--to end", 10), ("--to 5", 5)]
     {
-        reset(words, expected)?;
+        reset(args, expected)?;
     }
     reset("--partition 0 --to beginning", 0)?;
     let partly = [(TOPIC.to_owned(), 0, 5), (TOPIC.to_owned(), 99, 5)];
-    let refused = client.admin().set_group_offsets(GROUP, partly).await;
-    ensure!(matches!(refused, Err(GroupError::Refused { .. })), "the reset must be atomic: {refused:?}");
+    let rejected = client.admin().set_group_offsets(GROUP, partly).await;
+    ensure!(matches!(rejected, Err(GroupError::Refused { .. })), "the reset must be atomic: {rejected:?}");
     let at_five = field(&json(&cairn, &format!("group describe {GROUP}"))?.remove(0), "lag_records");
     ensure!(at_five == [10, 5, 5, 5, 5, 5].map(Some), "{at_five:?}");
 
     let mut busy = member(&client).build().await?;
-    tokio::time::timeout(WITHIN, busy.next_record()).await?.context("open")??;
-    let refused =
+    tokio::time::timeout(TIMEOUT, busy.next_record()).await?.context("open")??;
+    let rejected =
         run(&cairn, &format!("group reset-offsets {GROUP} --topic {TOPIC} --to end"))?.expect_code(1)?;
-    ensure!(refused.errors.contains("stop them first"), "{}", refused.errors);
-    let refused = run(&cairn, &format!("group delete {GROUP}"))?.expect_code(1)?;
-    ensure!(refused.errors.contains("stop them first"), "{}", refused.errors);
+    ensure!(rejected.errors.contains("stop them first"), "{}", rejected.errors);
+    let rejected = run(&cairn, &format!("group delete {GROUP}"))?.expect_code(1)?;
+    ensure!(rejected.errors.contains("stop them first"), "{}", rejected.errors);
     let text = run(&cairn, &format!("group describe {GROUP}"))?.expect_code(0)?;
     ensure!(text.text()?.contains("native, Stable, 1 member"), "{}", text.text()?);
     busy.close().await?;
@@ -98,10 +98,10 @@ async fn group_lifecycle_from_first_record_to_deletion() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lag_is_reported_in_records_and_age_of_the_oldest_record() -> Result<()> {
     const HOUR_MS: i64 = 3_600_000;
-    let scene = scene()?;
-    let broker = start(&scene, None)?;
+    let fixture = fixture()?;
+    let broker = start(&fixture, None)?;
     let client = client(&broker).await?;
-    let cairn = scene.cairn(&broker);
+    let cairn = fixture.cairn(&broker);
     client.admin().create_topic(NewTopic::named("aged").partitions(2)).await?;
     let producer = client.producer().build().await?;
     // Ten records, one per hour, the last one an hour ago.
@@ -137,21 +137,21 @@ async fn lag_is_reported_in_records_and_age_of_the_oldest_record() -> Result<()>
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reset_policy_applies_without_a_committed_offset() -> Result<()> {
-    let scene = scene()?;
-    let broker = start(&scene, None)?;
+    let fixture = fixture()?;
+    let broker = start(&fixture, None)?;
     let client = client(&broker).await?;
     produce(&client, 0, 5).await?;
     let build =
         |group: &str, reset| client.consumer().group(group).topics([TOPIC]).offset_reset(reset).build();
     let mut earliest = build("earliest", OffsetReset::Earliest).await?;
-    let record = tokio::time::timeout(WITHIN, earliest.next_record()).await?.context("open")??;
+    let record = tokio::time::timeout(TIMEOUT, earliest.next_record()).await?.context("open")??;
     ensure!(record.offset == 0, "{record:?}");
     for _ in 0..2 {
         // The consumer has no position until the application seeks, and commits none, so the next consumer gets the error
         // too.
         let mut none = build("none", OffsetReset::None).await?;
         for _ in 0..PARTITIONS {
-            let next = tokio::time::timeout(WITHIN, none.next_record()).await?.context("open")?;
+            let next = tokio::time::timeout(TIMEOUT, none.next_record()).await?.context("open")?;
             ensure!(matches!(next, Err(ConsumeError::NoCommittedOffset { .. })), "{next:?}");
         }
         ensure!(none.position(TOPIC, 0).is_none(), "{:?}", none.position(TOPIC, 0));
@@ -159,10 +159,10 @@ async fn reset_policy_applies_without_a_committed_offset() -> Result<()> {
         none.close().await?;
     }
     let mut none = build("none", OffsetReset::None).await?;
-    tokio::time::timeout(WITHIN, none.next_record()).await?.context("open")?.unwrap_err();
+    tokio::time::timeout(TIMEOUT, none.next_record()).await?.context("open")?.unwrap_err();
     none.seek(TOPIC, 3, StartAt::Offset(2)).await?;
     let record = loop {
-        if let Ok(record) = tokio::time::timeout(WITHIN, none.next_record()).await?.context("open")? {
+        if let Ok(record) = tokio::time::timeout(TIMEOUT, none.next_record()).await?.context("open")? {
             break record;
         }
     };
@@ -174,24 +174,24 @@ async fn reset_policy_applies_without_a_committed_offset() -> Result<()> {
     let quiet = tokio::time::timeout(Duration::from_secs(1), latest.next_record()).await;
     ensure!(quiet.is_err(), "{quiet:?}");
     produce(&client, 5, 6).await?;
-    let record = tokio::time::timeout(WITHIN, latest.next_record()).await?.context("open")??;
+    let record = tokio::time::timeout(TIMEOUT, latest.next_record()).await?.context("open")??;
     ensure!(record.offset == 5, "{record:?}");
 
     // A member can commit only its assigned partitions. Commits for other partitions are rejected.
     let commit = earliest.commit_offsets([("shared", record.partition, 1)])?;
     commit.await?;
-    let refused = earliest.commit_offsets([("another", 0, 1)]).err();
-    ensure!(matches!(refused, Some(GroupError::NotAssigned { .. })), "{refused:?}");
+    let rejected = earliest.commit_offsets([("another", 0, 1)]).err();
+    ensure!(matches!(rejected, Some(GroupError::NotAssigned { .. })), "{rejected:?}");
     client.close().await;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partition_without_a_committed_offset_is_not_caught_up() -> Result<()> {
-    let scene = scene()?;
-    let broker = start(&scene, None)?;
+    let fixture = fixture()?;
+    let broker = start(&fixture, None)?;
     let client = client(&broker).await?;
-    let cairn = scene.cairn(&broker);
+    let cairn = fixture.cairn(&broker);
     client.admin().create_topic(NewTopic::named("halves").partitions(2)).await?;
     let producer = client.producer().build().await?;
     for partition in 0..2 {
@@ -211,10 +211,10 @@ async fn partition_without_a_committed_offset_is_not_caught_up() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reset_policy_applies_when_the_committed_offset_was_deleted() -> Result<()> {
-    let scene = scene()?;
-    let broker = start(&scene, None)?;
+    let fixture = fixture()?;
+    let broker = start(&fixture, None)?;
     let client = client(&broker).await?;
-    let cairn = scene.cairn(&broker);
+    let cairn = fixture.cairn(&broker);
     client.admin().create_topic(NewTopic::named("cut")).await?;
     let producer = client.producer().build().await?;
     for _ in 0..10 {
@@ -227,7 +227,7 @@ async fn reset_policy_applies_when_the_committed_offset_was_deleted() -> Result<
     let build =
         |group: &str, reset| client.consumer().group(group).topics(["cut"]).offset_reset(reset).build();
     let mut earliest = build("earliest", OffsetReset::Earliest).await?;
-    let record = tokio::time::timeout(WITHIN, earliest.next_record()).await?.context("open")??;
+    let record = tokio::time::timeout(TIMEOUT, earliest.next_record()).await?.context("open")??;
     ensure!(record.offset == 5, "{record:?}");
     let mut latest = build("latest", OffsetReset::Latest).await?;
     let at_the_end = async {
@@ -237,31 +237,31 @@ async fn reset_policy_applies_when_the_committed_offset_was_deleted() -> Result<
         }
         Ok(())
     };
-    tokio::time::timeout(WITHIN, at_the_end).await??;
+    tokio::time::timeout(TIMEOUT, at_the_end).await??;
     producer.send(Record::to("cut").value("v")).await?.await?;
-    let record = tokio::time::timeout(WITHIN, latest.next_record()).await?.context("open")??;
+    let record = tokio::time::timeout(TIMEOUT, latest.next_record()).await?.context("open")??;
     ensure!(record.offset == 10, "{record:?}");
 
     // A consumer that requests a deleted offset explicitly gets an error with the valid range.
-    let refused = run(&cairn, "consume cut --from 2")?.expect_code(1)?;
-    ensure!(refused.errors.contains("valid offsets are 5 to 11"), "{}", refused.errors);
+    let rejected = run(&cairn, "consume cut --from 2")?.expect_code(1)?;
+    ensure!(rejected.errors.contains("valid offsets are 5 to 11"), "{}", rejected.errors);
     client.close().await;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_that_fail_to_print_are_not_committed() -> Result<()> {
-    let scene = scene()?;
-    let broker = start(&scene, None)?;
+    let fixture = fixture()?;
+    let broker = start(&fixture, None)?;
     let client = client(&broker).await?;
-    let cairn = scene.cairn(&broker);
+    let cairn = fixture.cairn(&broker);
     produce(&client, 0, 10).await?;
-    let words = format!("consume {TOPIC} --group {GROUP} --count 60");
+    let args = format!("consume {TOPIC} --group {GROUP} --count 60");
     let full = File::options().write(true).open("/dev/full")?;
-    let mut command = cairn.command(words.split(' '));
+    let mut command = cairn.command(args.split(' '));
     let failed = tokio::task::block_in_place(|| command.stdout(full).spawn()?.wait_with_output())?;
     ensure!(failed.status.code() == Some(1), "{failed:?}");
-    let printed = run(&cairn, &words)?.expect_code(0)?;
+    let printed = run(&cairn, &args)?.expect_code(0)?;
     ensure!(printed.text()?.lines().count() == 60, "{:?}", printed.text());
     client.close().await;
     Ok(())

@@ -1,7 +1,8 @@
 //! Tests of partition assignment, revocation, and reading during a rebalance.
 
 use super::{
-    GROUP, PARTITIONS, Reads, SESSION, TOPIC, WITHIN, client, member, produce, read, scene, shares, start,
+    GROUP, PARTITIONS, Reads, SESSION_TIMEOUT, TIMEOUT, TOPIC, assignment_sizes, client, fixture, member,
+    produce, read, start,
 };
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{GroupError, GroupEvent};
@@ -16,13 +17,13 @@ use tokio::task::JoinSet;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rebalance_does_not_interrupt_retained_partitions() -> Result<()> {
-    let scene = scene()?;
-    let broker = start(&scene, None)?;
+    let fixture = fixture()?;
+    let broker = start(&fixture, None)?;
     let client = client(&broker).await?;
     let mut reads = Reads::default();
     let mut members = vec![member(&client).build().await?];
     members.push(member(&client).build().await?);
-    read(&mut members, &mut reads, |_, members| shares(members) == [3, 3]).await?;
+    read(&mut members, &mut reads, |_, members| assignment_sizes(members) == [3, 3]).await?;
     let before: Vec<BTreeSet<_>> =
         members.iter().map(|member| member.assignment().into_iter().collect()).collect();
     reads.revoked.clear();
@@ -40,11 +41,11 @@ async fn rebalance_does_not_interrupt_retained_partitions() -> Result<()> {
         }
     });
     members.push(member(&client).build().await?);
-    read(&mut members, &mut reads, |_, members| shares(members) == [2, 2, 2]).await?;
+    read(&mut members, &mut reads, |_, members| assignment_sizes(members) == [2, 2, 2]).await?;
     for (index, before) in before.iter().enumerate() {
         let now: BTreeSet<_> = members[index].assignment().into_iter().collect();
         ensure!(now.is_subset(before), "member {index} had {before:?} and has {now:?}");
-        let gone: BTreeSet<u32> = before.difference(&now).map(|one| one.partition).collect();
+        let gone: BTreeSet<u32> = before.difference(&now).map(|entry| entry.partition).collect();
         let revoked: BTreeSet<u32> = reads.revoked.remove(&index).unwrap_or_default().into_iter().collect();
         ensure!(revoked == gone && gone.len() == 1, "member {index} gave up {revoked:?} for {gone:?}");
     }
@@ -52,13 +53,13 @@ async fn rebalance_does_not_interrupt_retained_partitions() -> Result<()> {
     producing.join_next().await.context("the producer")???;
 
     members.pop().context("the third")?.close().await?;
-    read(&mut members, &mut reads, |_, members| shares(members) == [3, 3]).await?;
+    read(&mut members, &mut reads, |_, members| assignment_sizes(members) == [3, 3]).await?;
     ensure!(reads.revoked.is_empty(), "a member leaving must revoke nothing from the others: {reads:?}");
     for member in members {
         member.close().await?;
     }
     let described = client.admin().describe_group(GROUP).await?;
-    let committed: Vec<i64> = described.offsets.iter().map(|one| one.offset).collect();
+    let committed: Vec<i64> = described.offsets.iter().map(|entry| entry.offset).collect();
     ensure!(committed == vec![1000; PARTITIONS as usize], "{described:?}");
     ensure!(described.summary.state == "Empty" && described.members.is_empty(), "{described:?}");
     client.close().await;
@@ -66,12 +67,12 @@ async fn rebalance_does_not_interrupt_retained_partitions() -> Result<()> {
 }
 
 /// Returns a channel with the lines of a child's standard output.
-fn lines_of(child: &mut std::process::Child) -> Result<mpsc::Receiver<String>> {
+fn stdout_lines(child: &mut std::process::Child) -> Result<mpsc::Receiver<String>> {
     let output = child.stdout.take().context("its output")?;
-    let (to_lines, lines) = mpsc::channel();
+    let (sender, lines) = mpsc::channel();
     std::thread::spawn(move || {
         for line in BufReader::new(output).lines().map_while(Result::ok) {
-            if to_lines.send(line).is_err() {
+            if sender.send(line).is_err() {
                 return;
             }
         }
@@ -81,21 +82,21 @@ fn lines_of(child: &mut std::process::Child) -> Result<mpsc::Receiver<String>> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killing_a_member_and_the_broker_loses_no_records() -> Result<()> {
-    let scene = scene()?;
-    let mut broker = start(&scene, None)?;
+    let fixture = fixture()?;
+    let mut broker = start(&fixture, None)?;
     let address = broker.grpc_address().to_owned();
     let client = client(&broker).await?;
     let mut reads = Reads::default();
     let mut members = vec![member(&client).build().await?, member(&client).build().await?];
-    let session = SESSION.as_secs().to_string();
-    let words = ["consume", TOPIC, "--group", GROUP, "--session-timeout", &session, "--format", "%p@%o\\n"];
-    let mut child = scene.cairn(&broker).command(words).spawn()?;
-    let lines = lines_of(&mut child)?;
+    let session = SESSION_TIMEOUT.as_secs().to_string();
+    let args = ["consume", TOPIC, "--group", GROUP, "--session-timeout", &session, "--format", "%p@%o\\n"];
+    let mut child = fixture.cairn(&broker).command(args).spawn()?;
+    let lines = stdout_lines(&mut child)?;
     produce(&client, 0, 200).await?;
-    read(&mut members, &mut reads, |_, members| shares(members) == [2, 2]).await?;
+    read(&mut members, &mut reads, |_, members| assignment_sizes(members) == [2, 2]).await?;
     produce(&client, 200, 400).await?;
     // Kill the child at an arbitrary point after it has read some records.
-    let mut of_child = Reads::default();
+    let mut child_reads = Reads::default();
     let mut first = None;
     read(&mut members, &mut reads, |_, _| {
         first = lines.try_recv().ok();
@@ -106,13 +107,13 @@ async fn killing_a_member_and_the_broker_loses_no_records() -> Result<()> {
     child.wait()?;
     for line in first.into_iter().chain(lines.iter()) {
         let (partition, offset) = line.split_once('@').with_context(|| line.clone())?;
-        of_child.record(2, partition.parse()?, offset.parse()?)?;
+        child_reads.record(2, partition.parse()?, offset.parse()?)?;
     }
 
     produce(&client, 400, 500).await?;
-    read(&mut members, &mut reads, |_, members| shares(members) == [3, 3]).await?;
+    read(&mut members, &mut reads, |_, members| assignment_sizes(members) == [3, 3]).await?;
     // Records that the child printed count as read. The other members reread those that it had not committed.
-    for (partition, offsets) in of_child.seen {
+    for (partition, offsets) in child_reads.seen {
         reads.seen.entry(partition).or_default().extend(offsets);
     }
     read(&mut members, &mut reads, |reads, _| reads.is_complete(500)).await?;
@@ -123,21 +124,25 @@ async fn killing_a_member_and_the_broker_loses_no_records() -> Result<()> {
         let client = client.clone();
         async move { produce(&client, 500, 600).await }
     });
-    let while_it_is_away = read(&mut members, &mut reads, |_, _| false);
+    let during_outage = read(&mut members, &mut reads, |_, _| false);
     ensure!(
-        tokio::time::timeout(Duration::from_secs(2), while_it_is_away).await.is_err(),
+        tokio::time::timeout(Duration::from_secs(2), during_outage).await.is_err(),
         "members must wait for the broker without an error"
     );
-    broker = start(&scene, Some(&address))?;
+    broker = start(&fixture, Some(&address))?;
     read(&mut members, &mut reads, |reads, _| reads.is_complete(600)).await?;
     producing.join_next().await.context("the producer")???;
-    ensure!(shares(&members) == [3, 3], "a restart must not move partitions: {:?}", shares(&members));
+    ensure!(
+        assignment_sizes(&members) == [3, 3],
+        "a restart must not move partitions: {:?}",
+        assignment_sizes(&members)
+    );
     members[0].commit().await?;
     for member in members {
         member.close().await?;
     }
     let described = client.admin().describe_group(GROUP).await?;
-    ensure!(described.offsets.iter().all(|one| one.offset == 600), "{described:?}");
+    ensure!(described.offsets.iter().all(|entry| entry.offset == 600), "{described:?}");
     client.close().await;
     drop(broker);
     Ok(())
@@ -146,13 +151,13 @@ async fn killing_a_member_and_the_broker_loses_no_records() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn expired_member_cannot_commit_stale_offsets() -> Result<()> {
     const SHORT: Duration = Duration::from_secs(2);
-    let scene = scene()?;
-    let broker = start(&scene, None)?;
+    let fixture = fixture()?;
+    let broker = start(&fixture, None)?;
     let client = client(&broker).await?;
     produce(&client, 0, 100).await?;
     let build = || member(&client).session_timeout(SHORT).rebalance_timeout(SHORT).build();
     let mut busy = build().await?;
-    tokio::time::timeout(WITHIN, busy.next_record()).await?.context("open")??;
+    tokio::time::timeout(TIMEOUT, busy.next_record()).await?.context("open")??;
 
     // The first member does not poll in time, so another member takes over.
     let mut members = vec![build().await?];
@@ -162,7 +167,7 @@ async fn expired_member_cannot_commit_stale_offsets() -> Result<()> {
     members.pop().context("the other one")?.close().await?;
     let committed = async || -> Result<usize> {
         let offsets = client.admin().describe_group(GROUP).await?.offsets;
-        Ok(offsets.iter().filter(|one| one.offset == 100).count())
+        Ok(offsets.iter().filter(|entry| entry.offset == 100).count())
     };
     let before = committed().await?;
     ensure!(before >= 3, "{before} partitions are committed");
@@ -174,13 +179,13 @@ async fn expired_member_cannot_commit_stale_offsets() -> Result<()> {
         ensure!(members.is_empty(), "the expired member rejoined: {members:?}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    let refused = busy.commit().await;
-    ensure!(matches!(refused, Err(GroupError::NotAssigned { .. })), "{refused:?}");
+    let rejected = busy.commit().await;
+    ensure!(matches!(rejected, Err(GroupError::NotAssigned { .. })), "{rejected:?}");
     ensure!(committed().await? == before, "the rejected commit changed the offsets");
-    let told = tokio::time::timeout(WITHIN, busy.next_event()).await?.context("open")??;
-    ensure!(matches!(told, GroupEvent::Lost(_)), "{told:?}");
+    let event = tokio::time::timeout(TIMEOUT, busy.next_event()).await?.context("open")??;
+    ensure!(matches!(event, GroupEvent::Lost(_)), "{event:?}");
     // After the `Lost` event, the member resumes from the group's committed offsets.
-    tokio::time::timeout(WITHIN, busy.next_record()).await?.context("open")??;
+    tokio::time::timeout(TIMEOUT, busy.next_record()).await?.context("open")??;
     ensure!(committed().await? == before, "an automatic commit moved the offsets back");
 
     client.close().await;
@@ -190,28 +195,28 @@ async fn expired_member_cannot_commit_stale_offsets() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn static_member_keeps_its_assignment_after_a_restart() -> Result<()> {
-    let scene = scene()?;
-    let broker = start(&scene, None)?;
+    let fixture = fixture()?;
+    let broker = start(&fixture, None)?;
     let client = client(&broker).await?;
     let mut reads = Reads::default();
     let named = |name: &str| member(&client).instance_id(name).build();
     let mut members = vec![named("one").await?, named("two").await?];
-    read(&mut members, &mut reads, |_, members| shares(members) == [3, 3]).await?;
-    let had = members[1].assignment();
+    read(&mut members, &mut reads, |_, members| assignment_sizes(members) == [3, 3]).await?;
+    let before = members[1].assignment();
     reads.revoked.clear();
     members.pop().context("the second")?.close().await?;
     members.push(named("two").await?);
-    read(&mut members, &mut reads, |_, members| shares(members) == [3, 3]).await?;
-    ensure!(members[1].assignment() == had, "{had:?} became {:?}", members[1].assignment());
+    read(&mut members, &mut reads, |_, members| assignment_sizes(members) == [3, 3]).await?;
+    ensure!(members[1].assignment() == before, "{before:?} became {:?}", members[1].assignment());
     ensure!(reads.revoked.is_empty(), "no partition may move: {reads:?}");
 
     // A second process with the same instance ID replaces the first, which is fenced.
-    let mut usurper = named("two").await?;
-    let told = tokio::time::timeout(WITHIN, members[1].next_event()).await?;
-    let fenced = matches!(&told, Some(Err(cairn_client::ConsumeError::Group(GroupError::Fenced { .. }))));
-    ensure!(fenced, "{told:?}");
+    let mut replacement = named("two").await?;
+    let event = tokio::time::timeout(TIMEOUT, members[1].next_event()).await?;
+    let fenced = matches!(&event, Some(Err(cairn_client::ConsumeError::Group(GroupError::Fenced { .. }))));
+    ensure!(fenced, "{event:?}");
     produce(&client, 0, 1).await?;
-    let next = tokio::time::timeout(WITHIN, usurper.next_record()).await?;
+    let next = tokio::time::timeout(TIMEOUT, replacement.next_record()).await?;
     ensure!(matches!(next, Some(Ok(_))), "{next:?}");
     client.close().await;
     Ok(())
@@ -219,18 +224,18 @@ async fn static_member_keeps_its_assignment_after_a_restart() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pending_heartbeat_does_not_delay_broker_shutdown() -> Result<()> {
-    let scene = scene()?;
-    let broker = start(&scene, None)?;
+    let fixture = fixture()?;
+    let broker = start(&fixture, None)?;
     let address = broker.grpc_address().to_owned();
     let client = client(&broker).await?;
     let (mut reads, mut members) = (Reads::default(), Vec::new());
     // This member's heartbeats wait longer than the broker may take to stop.
     members.push(member(&client).session_timeout(Duration::from_secs(60)).build().await?);
-    read(&mut members, &mut reads, |_, members| shares(members) == [6]).await?;
-    let begun = Instant::now();
+    read(&mut members, &mut reads, |_, members| assignment_sizes(members) == [6]).await?;
+    let started = Instant::now();
     tokio::task::block_in_place(|| stop_cleanly(broker))?;
-    ensure!(begun.elapsed() < Duration::from_secs(5), "stopped after {:?}", begun.elapsed());
-    let broker = start(&scene, Some(&address))?;
+    ensure!(started.elapsed() < Duration::from_secs(5), "stopped after {:?}", started.elapsed());
+    let broker = start(&fixture, Some(&address))?;
     produce(&client, 0, 5).await?;
     read(&mut members, &mut reads, |reads, _| reads.is_complete(5)).await?;
     ensure!(reads.revoked.is_empty(), "no partition may move: {reads:?}");

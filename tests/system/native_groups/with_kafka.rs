@@ -1,6 +1,8 @@
 //! Kafka clients and native clients share a group's committed offsets, but cannot be members of it at the same time.
 
-use super::{GROUP, PARTITIONS, Reads, TOPIC, WITHIN, client, member, produce, read, scene, shares, start};
+use super::{
+    GROUP, PARTITIONS, Reads, TIMEOUT, TOPIC, assignment_sizes, client, fixture, member, produce, read, start,
+};
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use cairn_client::{ConsumeError, GroupError, GroupKind};
@@ -50,7 +52,7 @@ async fn commit(kafka: &mut KafkaConnection, offset: i64) -> Result<ErrorCode> {
     Ok(topic.partitions.first().context("a partition")?.error_code)
 }
 
-async fn fetched(kafka: &mut KafkaConnection) -> Result<Vec<i64>> {
+async fn fetch_offsets(kafka: &mut KafkaConnection) -> Result<Vec<i64>> {
     let groups = vec![OffsetFetchRequestGroup { group_id: GROUP.into(), topics: None }];
     let response = kafka.call(8, &OffsetFetchRequest { groups, ..Default::default() }).await?;
     let group = response.groups.into_iter().next().context("a group")?;
@@ -60,8 +62,8 @@ async fn fetched(kafka: &mut KafkaConnection) -> Result<Vec<i64>> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kafka_and_native_clients_resume_from_each_others_offsets() -> Result<()> {
-    let scene = scene()?;
-    let broker = start(&scene, None)?;
+    let fixture = fixture()?;
+    let broker = start(&fixture, None)?;
     let client = client(&broker).await?;
     let mut kafka = KafkaConnection::open(broker.kafka_address()).await?;
     produce(&client, 0, 20).await?;
@@ -77,21 +79,23 @@ async fn kafka_and_native_clients_resume_from_each_others_offsets() -> Result<()
     expect_code(described.error_code, ErrorCode::NONE, "DescribeGroups")?;
     ensure!(described.protocol_type == "consumer" && described.group_state == "Stable", "{described:?}");
     ensure!(described.members.len() == 1, "{described:?}");
-    ensure!(described.members[0].member_assignment.windows(TOPIC.len()).any(|one| one == TOPIC.as_bytes()));
+    ensure!(
+        described.members[0].member_assignment.windows(TOPIC.len()).any(|window| window == TOPIC.as_bytes())
+    );
     let listed = kafka.call(5, &ListGroupsRequest::default()).await?.groups.remove(0);
     ensure!(listed.group_id == GROUP && listed.group_type == "consumer", "{listed:?}");
-    let refused = kafka.call(9, &join()).await?.error_code;
-    expect_code(refused, ErrorCode::INCONSISTENT_GROUP_PROTOCOL, "JoinGroup")?;
+    let rejected = kafka.call(9, &join()).await?.error_code;
+    expect_code(rejected, ErrorCode::INCONSISTENT_GROUP_PROTOCOL, "JoinGroup")?;
     expect_code(commit(&mut kafka, 3).await?, ErrorCode::UNKNOWN_MEMBER_ID, "OffsetCommit")?;
 
     members.remove(0).close().await?;
     ensure!(
-        fetched(&mut kafka).await? == vec![20; PARTITIONS as usize],
+        fetch_offsets(&mut kafka).await? == vec![20; PARTITIONS as usize],
         "expected the Rust client's committed offsets"
     );
     expect_code(commit(&mut kafka, 15).await?, ErrorCode::NONE, "OffsetCommit of an empty group")?;
     let mut again = member(&client).build().await?;
-    let record = tokio::time::timeout(WITHIN, again.next_record()).await?.context("open")??;
+    let record = tokio::time::timeout(TIMEOUT, again.next_record()).await?.context("open")??;
     ensure!(record.offset == 15, "expected the Kafka client's committed offset: {record:?}");
     drop(again);
     client.close().await;
@@ -100,26 +104,26 @@ async fn kafka_and_native_clients_resume_from_each_others_offsets() -> Result<()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn classic_group_rejects_native_members_until_it_is_empty() -> Result<()> {
-    let scene = scene()?;
-    let broker = start(&scene, None)?;
+    let fixture = fixture()?;
+    let broker = start(&fixture, None)?;
     let client = client(&broker).await?;
     let mut kafka = KafkaConnection::open(broker.kafka_address()).await?;
     // The first client to join determines the group's kind. The coordinator must exist before that.
     ensure!(client.admin().list_groups().await?.is_empty());
     client.admin().set_group_offsets(GROUP, [(TOPIC.to_owned(), 0, 0)]).await?;
-    let asked = kafka.call(9, &join()).await?;
-    expect_code(asked.error_code, ErrorCode::MEMBER_ID_REQUIRED, "the first JoinGroup")?;
-    let joined = kafka.call(9, &JoinGroupRequest { member_id: asked.member_id.clone(), ..join() }).await?;
+    let initial = kafka.call(9, &join()).await?;
+    expect_code(initial.error_code, ErrorCode::MEMBER_ID_REQUIRED, "the first JoinGroup")?;
+    let joined = kafka.call(9, &JoinGroupRequest { member_id: initial.member_id.clone(), ..join() }).await?;
     expect_code(joined.error_code, ErrorCode::NONE, "JoinGroup")?;
-    let refused = member(&client).build().await.err();
+    let rejected = member(&client).build().await.err();
     let other =
-        matches!(&refused, Some(ConsumeError::Group(GroupError::OtherKind { group })) if group == GROUP);
-    ensure!(other, "{refused:?}");
+        matches!(&rejected, Some(ConsumeError::Group(GroupError::OtherKind { group })) if group == GROUP);
+    ensure!(other, "{rejected:?}");
     ensure!(client.admin().describe_group(GROUP).await?.summary.kind == GroupKind::Classic);
-    let members = vec![MemberIdentity { member_id: asked.member_id, ..Default::default() }];
+    let members = vec![MemberIdentity { member_id: initial.member_id, ..Default::default() }];
     kafka.call(5, &LeaveGroupRequest { group_id: GROUP.into(), members, ..Default::default() }).await?;
     let mut members = vec![member(&client).build().await?];
-    read(&mut members, &mut Reads::default(), |_, members| shares(members) == [6]).await?;
+    read(&mut members, &mut Reads::default(), |_, members| assignment_sizes(members) == [6]).await?;
     ensure!(client.admin().describe_group(GROUP).await?.summary.kind == GroupKind::Native);
     drop(members);
     client.close().await;

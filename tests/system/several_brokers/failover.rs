@@ -1,6 +1,6 @@
 //! When a broker dies, clients see a short delay and no error.
 
-use super::{WITHIN, eventually, replicated, scene, three};
+use super::{TIMEOUT, create_replicated, eventually, fixture, start_three};
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Client, Producer, Record, StartAt};
 use std::time::{Duration, Instant};
@@ -8,37 +8,37 @@ use std::time::{Duration, Instant};
 /// The number of leader kills per run, unless `CAIRN_FAILOVERS` overrides it.
 const FAILOVERS: usize = 5;
 
-pub(super) async fn leader(client: &Client, topic: &str) -> Result<u8> {
+pub(super) async fn wait_for_leader(client: &Client, topic: &str) -> Result<u8> {
     eventually("a leader, and all replicas in sync", async || {
         let partitions = client.admin().describe_topic(topic).await?.partitions;
         let first = partitions.first().context("a partition")?;
-        let is_whole = first.isr.len() == first.replicas.len();
-        Ok(first.leader.filter(|_| is_whole).and_then(|leader| u8::try_from(leader).ok()))
+        let is_in_sync = first.isr.len() == first.replicas.len();
+        Ok(first.leader.filter(|_| is_in_sync).and_then(|leader| u8::try_from(leader).ok()))
     })
     .await
 }
 
 async fn send(producer: &Producer, topic: &str, number: usize) -> Result<i64> {
     let delivery = producer.send(Record::to(topic).partition(0).value(number.to_string())).await?;
-    Ok(tokio::time::timeout(WITHIN, delivery).await.context("an acknowledgement")??.offset)
+    Ok(tokio::time::timeout(TIMEOUT, delivery).await.context("an acknowledgement")??.offset)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledgements_resume_soon_after_a_leader_is_killed() -> Result<()> {
-    let scene = scene()?;
-    let mut cluster = three(&scene)?;
+    let fixture = fixture()?;
+    let mut cluster = start_three(&fixture)?;
     let client = cluster.client().await?;
-    replicated(&client, "t", 1).await?;
+    create_replicated(&client, "t", 1).await?;
     let producer = client.producer().build().await?;
-    let given = std::env::var("CAIRN_FAILOVERS").ok().and_then(|text| text.parse().ok());
+    let configured = std::env::var("CAIRN_FAILOVERS").ok().and_then(|text| text.parse().ok());
     let mut gaps = Vec::new();
     let mut number = 0;
-    for _ in 0..given.unwrap_or(FAILOVERS) {
+    for _ in 0..configured.unwrap_or(FAILOVERS) {
         for _ in 0..20 {
             ensure!(send(&producer, "t", number).await? == i64::try_from(number)?, "record {number}");
             number += 1;
         }
-        let leader = leader(&client, "t").await?;
+        let leader = wait_for_leader(&client, "t").await?;
         cluster.kill(leader)?;
         let killed = Instant::now();
         ensure!(send(&producer, "t", number).await? == i64::try_from(number)?, "record {number}");
@@ -54,7 +54,7 @@ async fn acknowledgements_resume_soon_after_a_leader_is_killed() -> Result<()> {
 
     let mut consumer = client.consumer().assign("t", [0]).from(StartAt::Beginning).build().await?;
     for expected in 0..number {
-        let record = tokio::time::timeout(WITHIN, consumer.next_record()).await?.context("open")??;
+        let record = tokio::time::timeout(TIMEOUT, consumer.next_record()).await?.context("open")??;
         ensure!(record.value.as_deref() == Some(expected.to_string().as_bytes()), "{record:?}");
     }
     client.close().await;
@@ -64,15 +64,15 @@ async fn acknowledgements_resume_soon_after_a_leader_is_killed() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_of_records_survives_each_broker_in_turn() -> Result<()> {
     const RECORDS: usize = 3000;
-    let scene = scene()?;
-    let mut cluster = three(&scene)?;
+    let fixture = fixture()?;
+    let mut cluster = start_three(&fixture)?;
     let client = cluster.client().await?;
-    replicated(&client, "t", 1).await?;
+    create_replicated(&client, "t", 1).await?;
     let producer = client.producer().batch_bytes(2000).build().await?;
     let mut consumer = client.consumer().assign("t", [0]).from(StartAt::Beginning).build().await?;
     let reading = async {
         for expected in 0..RECORDS {
-            let record = tokio::time::timeout(WITHIN, consumer.next_record()).await?.context("open")??;
+            let record = tokio::time::timeout(TIMEOUT, consumer.next_record()).await?.context("open")??;
             let text = expected.to_string();
             ensure!(record.value.as_deref() == Some(text.as_bytes()), "{record:?} instead of {text}");
         }
@@ -84,7 +84,7 @@ async fn a_stream_of_records_survives_each_broker_in_turn() -> Result<()> {
             let record = Record::to("t").partition(0).value(number.to_string());
             deliveries.push(producer.send(record).await?);
             if number % 1000 == 500 {
-                let leader = leader(&client, "t").await?;
+                let leader = wait_for_leader(&client, "t").await?;
                 cluster.kill(leader)?;
                 cluster.start_one(leader)?;
             }
@@ -102,17 +102,17 @@ async fn a_stream_of_records_survives_each_broker_in_turn() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn group_continues_after_its_coordinator_is_killed() -> Result<()> {
-    let scene = scene()?;
-    let mut cluster = three(&scene)?;
+    let fixture = fixture()?;
+    let mut cluster = start_three(&fixture)?;
     let client = cluster.client().await?;
-    replicated(&client, "t", 1).await?;
+    create_replicated(&client, "t", 1).await?;
     let producer = client.producer().build().await?;
     let mut member = client.consumer().group("g").topics(["t"]).manual_commit().build().await?;
     for round in 0..3_usize {
         send(&producer, "t", round).await?;
-        let record = tokio::time::timeout(WITHIN, member.next_record()).await?.context("open")??;
+        let record = tokio::time::timeout(TIMEOUT, member.next_record()).await?.context("open")??;
         ensure!(record.offset == i64::try_from(round)?, "{record:?}");
-        tokio::time::timeout(WITHIN, member.commit()).await??;
+        tokio::time::timeout(TIMEOUT, member.commit()).await??;
         let description = client.admin().describe_group("g").await?;
         let committed = description.offsets.first().context("a committed offset")?.offset;
         ensure!(committed == i64::try_from(round)? + 1, "{description:?}");
@@ -123,7 +123,7 @@ async fn group_continues_after_its_coordinator_is_killed() -> Result<()> {
             Ok(Some(description).filter(|now| now.coordinator != u32::from(coordinator)))
         });
         let moved = moved.await?;
-        ensure!(moved.offsets.first().map(|one| one.offset) == Some(committed), "{moved:?}");
+        ensure!(moved.offsets.first().map(|entry| entry.offset) == Some(committed), "{moved:?}");
         cluster.start_one(coordinator)?;
     }
     member.close().await?;
@@ -137,11 +137,11 @@ async fn group_continues_after_its_coordinator_is_killed() -> Result<()> {
 async fn followers_have_all_of_a_bulk_load_that_nobody_read_from_them() -> Result<()> {
     const RECORDS: usize = 2000;
     let value = |number: usize| format!("{number:09} ").repeat(1000);
-    let scene = scene()?;
-    let mut cluster = three(&scene)?;
+    let fixture = fixture()?;
+    let mut cluster = start_three(&fixture)?;
     let client = cluster.client().await?;
-    replicated(&client, "t", 1).await?;
-    let first = leader(&client, "t").await?;
+    create_replicated(&client, "t", 1).await?;
+    let first = wait_for_leader(&client, "t").await?;
     let follower = first % 3 + 1;
     let producer = client.producer().batch_bytes(30_000).build().await?;
     for number in 0..RECORDS {
@@ -154,11 +154,11 @@ async fn followers_have_all_of_a_bulk_load_that_nobody_read_from_them() -> Resul
             cluster.start_one(follower)?;
         }
     }
-    leader(&client, "t").await?;
+    wait_for_leader(&client, "t").await?;
     cluster.kill(first)?;
     let mut consumer = client.consumer().assign("t", [0]).from(StartAt::Beginning).build().await?;
     for expected in 0..RECORDS {
-        let record = tokio::time::timeout(WITHIN, consumer.next_record()).await?.context("open")??;
+        let record = tokio::time::timeout(TIMEOUT, consumer.next_record()).await?.context("open")??;
         ensure!(record.value.as_deref() == Some(value(expected).as_bytes()), "record {expected} differs");
     }
     client.close().await;

@@ -1,6 +1,6 @@
 //! Corruption on disk is detected and repaired from another broker, while clients can still read every record.
 
-use super::{WITHIN, eventually, scene};
+use super::{TIMEOUT, eventually, fixture};
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Client, NewTopic, Record, StartAt};
 use cairn_sim::seed;
@@ -30,7 +30,7 @@ fn full_segments(directory: &Path) -> Result<Vec<PathBuf>> {
 async fn read_all(client: &Client) -> Result<()> {
     let mut consumer = client.consumer().assign("t", [0]).from(StartAt::Beginning).build().await?;
     for expected in 0..RECORDS {
-        let record = tokio::time::timeout(WITHIN, consumer.next_record()).await?.context("open")??;
+        let record = tokio::time::timeout(TIMEOUT, consumer.next_record()).await?.context("open")??;
         ensure!(
             record.value.as_deref() == Some(value(expected).as_bytes()),
             "{record:?} instead of {expected}"
@@ -60,24 +60,24 @@ async fn fill(client: &Client) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn consumers_are_unaffected_by_corruption_that_replicas_can_repair() -> Result<()> {
-    let scene = scene()?;
+    let fixture = fixture()?;
     let mut options = ClusterOptions::of(3).expecting_warnings();
-    options.complaints.push("damaged batches are quarantined".into());
-    let mut cluster = Cluster::start(&scene, &options)?;
+    options.expected_warnings.push("damaged batches are quarantined".into());
+    let mut cluster = Cluster::start(&fixture, &options)?;
     let client = cluster.client().await?;
     fill(&client).await?;
-    let leader = super::failover::leader(&client, "t").await?;
+    let leader = super::failover::wait_for_leader(&client, "t").await?;
     cluster.stop(leader)?;
     let segments = full_segments(&cluster.data(leader)?)?;
     let segment = segments.get(segments.len() / 2).context("a full segment")?;
-    tree::flip(segment, fs::metadata(segment)?.len() / 2, 3)?;
+    tree::flip_bit(segment, fs::metadata(segment)?.len() / 2, 3)?;
     cluster.start_one(leader)?;
     // The corruption has not been detected yet, so the broker becomes leader again.
-    super::failover::leader(&client, "t").await?;
+    super::failover::wait_for_leader(&client, "t").await?;
     client.admin().elect_preferred_leaders(&[("t".into(), 0)]).await?;
     eventually("the damaged replica leads", async || {
         let partitions = client.admin().describe_topic("t").await?.partitions;
-        Ok(partitions.iter().all(|one| one.leader == Some(leader.into())).then_some(()))
+        Ok(partitions.iter().all(|partition| partition.leader == Some(leader.into())).then_some(()))
     })
     .await?;
     read_all(&client).await?;
@@ -89,29 +89,29 @@ async fn consumers_are_unaffected_by_corruption_that_replicas_can_repair() -> Re
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn corrupt_records_are_repaired_from_another_broker() -> Result<()> {
     let mut random = seed::random();
-    let scene = scene()?;
+    let fixture = fixture()?;
     let mut options = ClusterOptions::of(3).expecting_warnings().argument("--scrub-interval-ms", "200");
-    options.complaints.push("damaged batches are quarantined".into());
-    let mut cluster = Cluster::start(&scene, &options)?;
+    options.expected_warnings.push("damaged batches are quarantined".into());
+    let mut cluster = Cluster::start(&fixture, &options)?;
     let client = cluster.client().await?;
     fill(&client).await?;
     for broker in cluster.ids() {
         eventually("all replicas in sync", async || {
             let partitions = client.admin().describe_topic("t").await?.partitions;
-            Ok(partitions.iter().all(|one| one.isr.len() == 3).then_some(()))
+            Ok(partitions.iter().all(|partition| partition.isr.len() == 3).then_some(()))
         })
         .await?;
         cluster.stop(broker)?;
         let directory = cluster.data(broker)?;
         ensure!(
-            tree::verified(&directory)?.damage.is_empty(),
+            tree::verify_directory(&directory)?.damage.is_empty(),
             "broker {broker} has damage before there is any"
         );
         let segment = full_segments(&directory)?.choose(&mut random).cloned().context("a full segment")?;
         let position = random.random_range(0..fs::metadata(&segment)?.len());
-        tree::flip(&segment, position, random.random_range(0..8))?;
+        tree::flip_bit(&segment, position, random.random_range(0..8))?;
         ensure!(
-            !tree::verified(&directory)?.damage.is_empty(),
+            !tree::verify_directory(&directory)?.damage.is_empty(),
             "{} byte {position} is no damage",
             segment.display()
         );
@@ -120,7 +120,7 @@ async fn corrupt_records_are_repaired_from_another_broker() -> Result<()> {
         eventually("a healed segment", async || Ok((!segment.exists()).then_some(()))).await?;
         read_all(&client).await?;
         cluster.stop(broker)?;
-        let after = tree::verified(&directory)?;
+        let after = tree::verify_directory(&directory)?;
         ensure!(after.damage.is_empty(), "broker {broker}, {} byte {position}: {after:?}", segment.display());
         cluster.start_one(broker)?;
     }

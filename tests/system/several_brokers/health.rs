@@ -1,6 +1,6 @@
 //! `cairn cluster health` and `cairn cluster status` while brokers stop and start.
 
-use super::{cairn, replicated, scene, three};
+use super::{cairn, create_replicated, fixture, start_three};
 use anyhow::{Context as _, Result};
 use cairn_tests::{cluster::Cluster, command_line::finish};
 use std::time::Duration;
@@ -13,9 +13,9 @@ async fn controller(cluster: &Cluster) -> Result<u8> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn health_fails_while_a_broker_is_down_and_wait_outlasts_a_cold_start() -> Result<()> {
-    let scene = scene()?;
-    let mut cluster = block_in_place(|| three(&scene))?;
-    replicated(&cluster.client().await?, "orders", 3).await?;
+    let fixture = fixture()?;
+    let mut cluster = block_in_place(|| start_three(&fixture))?;
+    create_replicated(&cluster.client().await?, "orders", 3).await?;
     let cairn = cairn(&cluster, 1)?;
     let healthy = cairn.run(["cluster", "health", "--wait", "50s"])?.expect_code(0)?;
     assert_eq!(healthy.text()?, "healthy: 3 brokers up, 3 partitions in sync\n");
@@ -39,8 +39,8 @@ async fn health_fails_while_a_broker_is_down_and_wait_outlasts_a_cold_start() ->
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn status_names_no_controller_right_after_the_majority_is_lost() -> Result<()> {
-    let scene = scene()?;
-    let mut cluster = block_in_place(|| three(&scene))?;
+    let fixture = fixture()?;
+    let mut cluster = block_in_place(|| start_three(&fixture))?;
     cairn(&cluster, 1)?.run(["cluster", "health", "--wait", "50s"])?.expect_code(0)?;
     // The leader is the last to notice: it has no heartbeat to miss.
     let survivor = controller(&cluster).await?;

@@ -1,6 +1,6 @@
 //! The three-broker cluster as Kafka clients see it.
 
-use super::{eventually, replicated, scene, three};
+use super::{create_replicated, eventually, fixture, start_three};
 use anyhow::{Context as _, Result, ensure};
 use cairn_proto::kafka::{
     ErrorCode,
@@ -28,12 +28,12 @@ pub(super) async fn connect(cluster: &Cluster, broker: usize) -> Result<KafkaCon
     KafkaConnection::open(addresses.get(broker - 1).context("there is such a broker")?).await
 }
 
-fn about(topic: &str) -> MetadataRequest {
+fn metadata_request(topic: &str) -> MetadataRequest {
     let topic = MetadataRequestTopic { name: Some(topic.into()), ..Default::default() };
     MetadataRequest { topics: Some(vec![topic]), ..Default::default() }
 }
 
-fn batch() -> Result<ProduceRequest> {
+fn produce_request() -> Result<ProduceRequest> {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(1, None, Some(b"value"), &[])?;
     let partition_data = vec![PartitionProduceData { index: 0, records: Some(builder.finish()?) }];
@@ -43,34 +43,34 @@ fn batch() -> Result<ProduceRequest> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_brokers_return_the_same_metadata_and_redirect_to_the_leader() -> Result<()> {
-    let scene = scene()?;
-    let cluster = three(&scene)?;
+    let fixture = fixture()?;
+    let cluster = start_three(&fixture)?;
     let client = cluster.client().await?;
-    replicated(&client, "t", 1).await?;
+    create_replicated(&client, "t", 1).await?;
     let mut leaders = Vec::new();
     for broker in 1..=3 {
         let mut connection = connect(&cluster, broker).await?;
         let metadata = eventually("all brokers and replicas", async || {
-            let metadata = connect(&cluster, broker).await?.call(12, &about("t")).await?;
+            let metadata = connect(&cluster, broker).await?.call(12, &metadata_request("t")).await?;
             let partition = metadata.topics.first().and_then(|topic| topic.partitions.first());
-            let whole = partition.is_some_and(|partition| partition.isr_nodes.len() == 3);
-            Ok(Some(metadata).filter(|metadata| whole && metadata.brokers.len() == 3))
+            let in_sync = partition.is_some_and(|partition| partition.isr_nodes.len() == 3);
+            Ok(Some(metadata).filter(|metadata| in_sync && metadata.brokers.len() == 3))
         });
         let metadata = metadata.await?;
-        ensure!(metadata.brokers.iter().any(|one| one.node_id == metadata.controller_id), "{metadata:?}");
+        ensure!(metadata.brokers.iter().any(|entry| entry.node_id == metadata.controller_id), "{metadata:?}");
         let partition = &metadata.topics[0].partitions[0];
         ensure!(partition.offline_replicas.is_empty() && partition.leader_epoch >= 0, "{partition:?}");
         leaders.push(partition.leader_id);
         let described = connection.call(1, &DescribeClusterRequest::default()).await?;
         ensure!(described.brokers.len() == 3, "{described:?}");
 
-        let produced = connection.call(11, &batch()?).await?;
-        let answer = &produced.responses[0].partition_responses[0];
+        let produced = connection.call(11, &produce_request()?).await?;
+        let result = &produced.responses[0].partition_responses[0];
         if i32::try_from(broker)? == partition.leader_id {
-            ensure!(answer.error_code == ErrorCode::NONE, "{answer:?}");
+            ensure!(result.error_code == ErrorCode::NONE, "{result:?}");
         } else {
-            ensure!(answer.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER, "{answer:?}");
-            ensure!(answer.current_leader.leader_id == partition.leader_id, "{answer:?}");
+            ensure!(result.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER, "{result:?}");
+            ensure!(result.current_leader.leader_id == partition.leader_id, "{result:?}");
             ensure!(produced.node_endpoints[0].node_id == partition.leader_id, "{produced:?}");
         }
         let data = vec![describe_quorum::PartitionData { partition_index: 0 }];
@@ -88,12 +88,12 @@ async fn all_brokers_return_the_same_metadata_and_redirect_to_the_leader() -> Re
 /// Many clients refresh metadata once when they lose a leader, and then not for another second.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metadata_request_right_after_a_leader_dies_returns_the_new_leader() -> Result<()> {
-    let scene = scene()?;
-    let mut cluster = three(&scene)?;
+    let fixture = fixture()?;
+    let mut cluster = start_three(&fixture)?;
     let client = cluster.client().await?;
-    replicated(&client, "t", 3).await?;
-    super::failover::leader(&client, "t").await?;
-    let metadata = connect(&cluster, 1).await?.call(12, &about("t")).await?;
+    create_replicated(&client, "t", 3).await?;
+    super::failover::wait_for_leader(&client, "t").await?;
+    let metadata = connect(&cluster, 1).await?.call(12, &metadata_request("t")).await?;
     // Avoid the controller, whose death would first require a quorum election.
     let partitions = metadata.topics[0].partitions.iter();
     let mut led = partitions.map(|partition| (partition.partition_index, partition.leader_id));
@@ -102,10 +102,10 @@ async fn metadata_request_right_after_a_leader_dies_returns_the_new_leader() -> 
     let survivor = cluster.ids().into_iter().find(|id| i32::from(*id) != leader).context("another one")?;
     let mut connection = connect(&cluster, usize::from(survivor)).await?;
     cluster.kill(u8::try_from(leader)?)?;
-    let metadata = connection.call(12, &about("t")).await?;
-    let told = metadata.topics[0].partitions.iter().find(|told| told.partition_index == partition);
-    let told = told.context("the partition")?;
-    ensure!(told.leader_id > 0 && told.leader_id != leader, "{leader} was killed: {told:?}");
+    let metadata = connection.call(12, &metadata_request("t")).await?;
+    let entry = metadata.topics[0].partitions.iter().find(|entry| entry.partition_index == partition);
+    let entry = entry.context("the partition")?;
+    ensure!(entry.leader_id > 0 && entry.leader_id != leader, "{leader} was killed: {entry:?}");
     // librdkafka would drop the partition if its broker were no longer listed.
     ensure!(metadata.brokers.iter().any(|broker| broker.node_id == leader), "{metadata:?}");
     client.close().await;
@@ -114,8 +114,8 @@ async fn metadata_request_right_after_a_leader_dies_returns_the_new_leader() -> 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partitions_move_and_preferred_leaders_lead_again() -> Result<()> {
-    let scene = scene()?;
-    let cluster = three(&scene)?;
+    let fixture = fixture()?;
+    let cluster = start_three(&fixture)?;
     let client = cluster.client().await?;
     client.admin().create_topic(cairn_client::NewTopic::named("t").replication_factor(1)).await?;
     eventually("broker 2 knows the topic", async || {
@@ -127,8 +127,8 @@ async fn partitions_move_and_preferred_leaders_lead_again() -> Result<()> {
     let partition = ReassignablePartition { partition_index: 0, replicas: Some(vec![3, 1]) };
     let topic = ReassignableTopic { name: "t".into(), partitions: vec![partition] };
     let request = AlterPartitionReassignmentsRequest { topics: vec![topic], ..Default::default() };
-    let begun = connection.call(0, &request).await?;
-    let outcome = &begun.responses[0].partitions[0];
+    let response = connection.call(0, &request).await?;
+    let outcome = &response.responses[0].partitions[0];
     ensure!(outcome.error_code == ErrorCode::NONE, "{outcome:?}");
     eventually("the end of the move", async || {
         let request = ListPartitionReassignmentsRequest::default();
@@ -138,7 +138,7 @@ async fn partitions_move_and_preferred_leaders_lead_again() -> Result<()> {
     eventually("the preferred leader", async || {
         let elected = connect(&cluster, 3).await?.call(2, &ElectLeadersRequest::default()).await?;
         ensure!(elected.error_code == ErrorCode::NONE, "{elected:?}");
-        let metadata = connect(&cluster, 1).await?.call(12, &about("t")).await?;
+        let metadata = connect(&cluster, 1).await?.call(12, &metadata_request("t")).await?;
         let partition = &metadata.topics[0].partitions[0];
         Ok((partition.leader_id == 3 && partition.replica_nodes == [3, 1]).then_some(()))
     })
@@ -150,18 +150,18 @@ async fn partitions_move_and_preferred_leaders_lead_again() -> Result<()> {
 /// KIP-392. A client periodically forgets its preferred read replica and fetches from the leader again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_always_redirects_consumers_to_their_rack_but_only_for_valid_offsets() -> Result<()> {
-    let scene = scene()?;
+    let fixture = fixture()?;
     let options = ClusterOptions { racks: true, ..ClusterOptions::of(3).expecting_warnings() };
-    let cluster = Cluster::start(&scene, &options)?;
+    let cluster = Cluster::start(&fixture, &options)?;
     let client = cluster.client().await?;
-    replicated(&client, "t", 1).await?;
-    super::failover::leader(&client, "t").await?;
-    let metadata = connect(&cluster, 1).await?.call(12, &about("t")).await?;
+    create_replicated(&client, "t", 1).await?;
+    super::failover::wait_for_leader(&client, "t").await?;
+    let metadata = connect(&cluster, 1).await?.call(12, &metadata_request("t")).await?;
     let leader = metadata.topics[0].partitions[0].leader_id;
-    let near = (1..=3).find(|id| *id != leader).context("a follower")?;
+    let nearby = (1..=3).find(|id| *id != leader).context("a follower")?;
     let mut connection = connect(&cluster, usize::try_from(leader)?).await?;
     for _ in 0..3 {
-        let produced = connection.call(11, &batch()?).await?;
+        let produced = connection.call(11, &produce_request()?).await?;
         ensure!(produced.responses[0].partition_responses[0].error_code == ErrorCode::NONE, "{produced:?}");
     }
     let fetch = Fetch {
@@ -174,15 +174,18 @@ async fn leader_always_redirects_consumers_to_their_rack_but_only_for_valid_offs
     };
     let from = |offset| {
         let mut request = Fetch { offset, ..fetch }.request();
-        request.rack_id = format!("rack-{near}");
+        request.rack_id = format!("rack-{nearby}");
         request
     };
     let mut session = from(2);
     session.session_epoch = 0;
     for epoch in 1..4 {
         let response = connection.call(11, &session).await?;
-        let told = response.responses.first().and_then(|topic| topic.partitions.first());
-        ensure!(told.is_some_and(|told| told.preferred_read_replica == near), "epoch {epoch}: {response:?}");
+        let entry = response.responses.first().and_then(|topic| topic.partitions.first());
+        ensure!(
+            entry.is_some_and(|entry| entry.preferred_read_replica == nearby),
+            "epoch {epoch}: {response:?}"
+        );
         session.topics.clear();
         (session.session_id, session.session_epoch) = (response.session_id, epoch);
     }
@@ -193,23 +196,23 @@ async fn leader_always_redirects_consumers_to_their_rack_but_only_for_valid_offs
     ensure!(deleted.topics[0].partitions[0].low_watermark == 2, "{deleted:?}");
     for (offset, code, replica) in [
         (1, ErrorCode::OFFSET_OUT_OF_RANGE, -1),
-        (2, ErrorCode::NONE, near),
-        (3, ErrorCode::NONE, near),
+        (2, ErrorCode::NONE, nearby),
+        (3, ErrorCode::NONE, nearby),
         (4, ErrorCode::OFFSET_OUT_OF_RANGE, -1),
     ] {
         let response = connection.call(11, &from(offset)).await?;
-        let told = &response.responses[0].partitions[0];
-        let found = (told.error_code, told.preferred_read_replica);
-        ensure!(found == (code, replica), "offset {offset}: {told:?}");
+        let entry = &response.responses[0].partitions[0];
+        let found = (entry.error_code, entry.preferred_read_replica);
+        ensure!(found == (code, replica), "offset {offset}: {entry:?}");
     }
 
     // A follower may merely be lagging. The Java client retries as soon as it gets this response.
-    let mut follower = connect(&cluster, usize::try_from(near)?).await?;
-    let begun = Instant::now();
+    let mut follower = connect(&cluster, usize::try_from(nearby)?).await?;
+    let started = Instant::now();
     let response = follower.call(11, &from(4)).await?;
-    let told = &response.responses[0].partitions[0];
-    ensure!(told.error_code == ErrorCode::OFFSET_NOT_AVAILABLE, "{told:?}");
-    ensure!(begun.elapsed() >= Duration::from_millis(100), "told after {:?}", begun.elapsed());
+    let entry = &response.responses[0].partitions[0];
+    ensure!(entry.error_code == ErrorCode::OFFSET_NOT_AVAILABLE, "{entry:?}");
+    ensure!(started.elapsed() >= Duration::from_millis(100), "told after {:?}", started.elapsed());
     client.close().await;
     Ok(())
 }
@@ -217,8 +220,8 @@ async fn leader_always_redirects_consumers_to_their_rack_but_only_for_valid_offs
 /// A client does not retry a permanent error soon, and times out on a slow response.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn topics_that_cannot_be_created_yet_get_retriable_errors_in_one_response() -> Result<()> {
-    let scene = scene()?;
-    let mut cluster = three(&scene)?;
+    let fixture = fixture()?;
+    let mut cluster = start_three(&fixture)?;
     let mut connection = connect(&cluster, 1).await?;
     connection.call(12, &MetadataRequest::default()).await?;
     cluster.kill(2)?;
@@ -237,10 +240,10 @@ async fn topics_that_cannot_be_created_yet_get_retriable_errors_in_one_response(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stopped_broker_is_not_listed_once_its_process_has_ended() -> Result<()> {
-    let scene = scene()?;
-    let mut cluster = three(&scene)?;
+    let fixture = fixture()?;
+    let mut cluster = start_three(&fixture)?;
     let client = cluster.client().await?;
-    replicated(&client, "t", 6).await?;
+    create_replicated(&client, "t", 6).await?;
     // The controller is the hard case: no other broker can fence it until the next one is elected.
     let stopped = client.admin().cluster_status().await?.controller.context("a controller")?;
     cluster.stop(stopped.try_into()?)?;
@@ -248,13 +251,13 @@ async fn stopped_broker_is_not_listed_once_its_process_has_ended() -> Result<()>
     for other in &others {
         let mut connection = connect(&cluster, usize::try_from(*other)?).await?;
         // The last commit may reach this broker only with the next leader of the quorum.
-        let begun = Instant::now();
-        while connection.call(12, &about("t")).await?.brokers.len() > 2
-            && begun.elapsed() < Duration::from_secs(10)
+        let started = Instant::now();
+        while connection.call(12, &metadata_request("t")).await?.brokers.len() > 2
+            && started.elapsed() < Duration::from_secs(10)
         {}
         let described = connection.call(1, &DescribeClusterRequest::default()).await?;
         assert_eq!(described.brokers.iter().map(|broker| broker.broker_id).collect::<Vec<_>>(), others);
-        let metadata = connection.call(12, &about("t")).await?;
+        let metadata = connection.call(12, &metadata_request("t")).await?;
         assert_eq!(metadata.brokers.iter().map(|broker| broker.node_id).collect::<Vec<_>>(), others);
         assert!(others.contains(&metadata.controller_id), "{metadata:?}");
     }
@@ -263,11 +266,11 @@ async fn stopped_broker_is_not_listed_once_its_process_has_ended() -> Result<()>
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stopping_leader_redirects_a_consumer_before_it_closes_the_connection() -> Result<()> {
-    let scene = scene()?;
-    let cluster = three(&scene)?;
+    let fixture = fixture()?;
+    let cluster = start_three(&fixture)?;
     let client = cluster.client().await?;
-    replicated(&client, "t", 1).await?;
-    let leader = super::failover::leader(&client, "t").await?;
+    create_replicated(&client, "t", 1).await?;
+    let leader = super::failover::wait_for_leader(&client, "t").await?;
     let mut consumer = connect(&cluster, leader.into()).await?;
     let fetch = Fetch {
         topic: "t",

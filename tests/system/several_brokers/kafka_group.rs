@@ -1,7 +1,7 @@
 //! When the coordinator of a Kafka consumer group dies, the next one knows the members, their assignments and their
 //! committed offsets.
 
-use super::{eventually, kafka::connect, replicated, scene, three};
+use super::{create_replicated, eventually, fixture, kafka::connect, start_three};
 use anyhow::{Result, ensure};
 use bytes::Bytes;
 use cairn_proto::kafka::{
@@ -23,10 +23,10 @@ const SUBSCRIPTION: &[u8] = b"\0\0\0\0\0\x01\0\x01t\xff\xff\xff\xff";
 const SESSION_TIMEOUT_MS: i32 = 120_000;
 
 /// Polls one broker until it names a group coordinator other than `dead`.
-async fn coordinator(cluster: &Cluster, asked: usize, dead: Option<usize>) -> Result<usize> {
+async fn coordinator(cluster: &Cluster, broker: usize, dead: Option<usize>) -> Result<usize> {
     eventually("a coordinator", async || {
         let request = FindCoordinatorRequest { key: GROUP.into(), ..Default::default() };
-        let found = connect(cluster, asked).await?.call(3, &request).await?;
+        let found = connect(cluster, broker).await?.call(3, &request).await?;
         let node = usize::try_from(found.node_id).ok().filter(|_| found.error_code.is_none());
         Ok(node.filter(|node| Some(*node) != dead))
     })
@@ -57,13 +57,13 @@ impl Member {
             Ok(joined.error_code.is_none().then_some((kafka, joined)))
         })
         .await?;
-        let share = |member: &JoinGroupResponseMember| SyncGroupRequestAssignment {
+        let assignment = |member: &JoinGroupResponseMember| SyncGroupRequestAssignment {
             member_id: member.member_id.clone(),
             assignment: Bytes::from(member.member_id.clone()),
         };
-        let shares = joined.members.iter().map(share).collect();
+        let assignments = joined.members.iter().map(assignment).collect();
         let mut member = Self { kafka, id: joined.member_id, generation: joined.generation_id };
-        member.sync(shares).await?;
+        member.sync(assignments).await?;
         Ok(member)
     }
 
@@ -82,7 +82,7 @@ impl Member {
     }
 
     /// Continues at another coordinator in the same generation.
-    async fn go_on(&mut self, cluster: &Cluster, coordinator: usize) -> Result<()> {
+    async fn resume(&mut self, cluster: &Cluster, coordinator: usize) -> Result<()> {
         let request = HeartbeatRequest {
             group_id: GROUP.into(),
             generation_id: self.generation,
@@ -91,8 +91,8 @@ impl Member {
         };
         self.kafka = eventually("the same place in the group", async || {
             let mut kafka = connect(cluster, coordinator).await?;
-            let answer = kafka.call(3, &request).await?;
-            Ok(answer.error_code.is_none().then_some(kafka))
+            let response = kafka.call(3, &request).await?;
+            Ok(response.error_code.is_none().then_some(kafka))
         })
         .await?;
         self.sync(Vec::new()).await
@@ -108,8 +108,8 @@ impl Member {
             topics: vec![OffsetCommitRequestTopic { name: TOPIC.into(), partitions: vec![partition] }],
             ..Default::default()
         };
-        let answer = self.kafka.call(7, &request).await?;
-        ensure!(answer.topics[0].partitions[0].error_code == ErrorCode::NONE, "{answer:?}");
+        let response = self.kafka.call(7, &request).await?;
+        ensure!(response.topics[0].partitions[0].error_code == ErrorCode::NONE, "{response:?}");
         Ok(())
     }
 
@@ -119,16 +119,16 @@ impl Member {
         let found = self.kafka.call(5, &request).await?;
         ensure!(found.error_code.is_none(), "{found:?}");
         let partitions = found.topics.iter().flat_map(|topic| &topic.partitions);
-        Ok(partitions.map(|one| (one.partition_index, one.committed_offset)).collect())
+        Ok(partitions.map(|entry| (entry.partition_index, entry.committed_offset)).collect())
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kafka_group_continues_after_its_coordinator_is_killed() -> Result<()> {
-    let scene = scene()?;
-    let mut cluster = three(&scene)?;
+    let fixture = fixture()?;
+    let mut cluster = start_three(&fixture)?;
     let client = cluster.client().await?;
-    replicated(&client, TOPIC, 2).await?;
+    create_replicated(&client, TOPIC, 2).await?;
     let first = coordinator(&cluster, 1, None).await?;
     let (mut one, mut other) =
         tokio::try_join!(Member::join(&cluster, first), Member::join(&cluster, first))?;
@@ -139,7 +139,7 @@ async fn kafka_group_continues_after_its_coordinator_is_killed() -> Result<()> {
     cluster.kill(u8::try_from(first)?)?;
     let second = coordinator(&cluster, first % 3 + 1, Some(first)).await?;
     for member in [&mut one, &mut other] {
-        member.go_on(&cluster, second).await?;
+        member.resume(&cluster, second).await?;
         let committed = member.committed().await?;
         ensure!(committed == [(0, 3), (1, 5)], "{committed:?}");
     }

@@ -1,6 +1,6 @@
 //! `/livez`, `/readyz` and `/safe-to-stop` as an orchestrator uses them.
 
-use super::{WITHIN, eventually, replicated, scene, three};
+use super::{TIMEOUT, create_replicated, eventually, fixture, start_three};
 use anyhow::{Context as _, Result};
 use cairn_client::{NewTopic, Record};
 use cairn_tests::cluster::{Cluster, ClusterOptions};
@@ -17,12 +17,12 @@ async fn get(cluster: &Cluster, broker: u8, path: &str) -> Result<(u16, String)>
     let mut connection = TcpStream::connect(cluster.broker(broker)?.http_address()).await?;
     connection.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await?;
     let mut response = String::new();
-    timeout(WITHIN / 3, connection.read_to_string(&mut response)).await.context("a response")??;
+    timeout(TIMEOUT / 3, connection.read_to_string(&mut response)).await.context("a response")??;
     let (head, body) = response.split_once("\r\n\r\n").context("a body")?;
     Ok((head.split(' ').nth(1).context("a status code")?.parse()?, body.to_owned()))
 }
 
-async fn until_ok(cluster: &Cluster, broker: u8, path: &str) -> Result<()> {
+async fn wait_until_ok(cluster: &Cluster, broker: u8, path: &str) -> Result<()> {
     eventually(path, async || {
         let (code, body) = get(cluster, broker, path).await?;
         anyhow::ensure!(code == 200, "{path} of broker {broker}: {code} {body}");
@@ -33,12 +33,12 @@ async fn until_ok(cluster: &Cluster, broker: u8, path: &str) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn emptied_broker_is_ready_only_once_it_is_in_sync_and_votes() -> Result<()> {
-    let scene = scene()?;
+    let fixture = fixture()?;
     let options =
         ClusterOptions::of(3).expecting_warnings().argument("--catch-up-bytes-per-second", "1000000");
-    let mut cluster = block_in_place(|| Cluster::start(&scene, &options))?;
+    let mut cluster = block_in_place(|| Cluster::start(&fixture, &options))?;
     let client = cluster.client().await?;
-    replicated(&client, "orders", 1).await?;
+    create_replicated(&client, "orders", 1).await?;
     let producer = client.producer().build().await?;
     for _ in 0..40 {
         producer.send(Record::to("orders").value(vec![7; 200_000])).await?.await?;
@@ -55,7 +55,7 @@ async fn emptied_broker_is_ready_only_once_it_is_in_sync_and_votes() -> Result<(
     let direct = cairn_client::Client::connect(cluster.broker(3)?.grpc_address()).await?;
     assert_eq!(direct.admin().list_topics().await?.len(), 1, "clients are served meanwhile");
 
-    until_ok(&cluster, 3, "/readyz").await?;
+    wait_until_ok(&cluster, 3, "/readyz").await?;
     assert!(direct.admin().describe_topic("orders").await?.partitions[0].isr.contains(&3));
     // The quorum now depends on the vote of broker 3.
     cluster.kill(1)?;
@@ -69,12 +69,12 @@ async fn emptied_broker_is_ready_only_once_it_is_in_sync_and_votes() -> Result<(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn broker_that_has_caught_up_once_stays_ready_while_it_lags() -> Result<()> {
-    let scene = scene()?;
+    let fixture = fixture()?;
     let options =
         ClusterOptions::of(3).expecting_warnings().argument("--catch-up-bytes-per-second", "1000000");
-    let cluster = block_in_place(|| Cluster::start(&scene, &options))?;
+    let cluster = block_in_place(|| Cluster::start(&fixture, &options))?;
     let client = cairn_client::Client::connect(cluster.broker(1)?.grpc_address()).await?;
-    replicated(&client, "orders", 1).await?;
+    create_replicated(&client, "orders", 1).await?;
     let isr = async || anyhow::Ok(client.admin().describe_topic("orders").await?.partitions.remove(0).isr);
     // Broker 3 has not been probed yet, so it must have noticed by itself that it was ready.
     cluster.pause(3, true)?;
@@ -91,10 +91,10 @@ async fn broker_that_has_caught_up_once_stays_ready_while_it_lags() -> Result<()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn majority_becomes_ready_after_a_cold_start_without_the_last_broker() -> Result<()> {
-    let scene = scene()?;
-    let mut cluster = block_in_place(|| three(&scene))?;
+    let fixture = fixture()?;
+    let mut cluster = block_in_place(|| start_three(&fixture))?;
     let client = cluster.client().await?;
-    replicated(&client, "orders", 3).await?;
+    create_replicated(&client, "orders", 3).await?;
     // One of these has no leader until broker 3 is back.
     client.admin().create_topic(NewTopic::named("single").partitions(3).replication_factor(1)).await?;
     client.close().await;
@@ -104,48 +104,48 @@ async fn majority_becomes_ready_after_a_cold_start_without_the_last_broker() -> 
     tokio::time::sleep(Duration::from_secs(1)).await;
     block_in_place(|| cluster.start_one(2))?;
     let _first = first.await??;
-    until_ok(&cluster, 2, "/readyz").await?;
+    wait_until_ok(&cluster, 2, "/readyz").await?;
     block_in_place(|| cluster.start_one(3))?;
-    until_ok(&cluster, 3, "/readyz").await
+    wait_until_ok(&cluster, 3, "/readyz").await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn safe_to_stop_notices_a_frozen_peer_before_the_metadata_does() -> Result<()> {
-    let scene = scene()?;
+    let fixture = fixture()?;
     let options = ClusterOptions::of(3).expecting_warnings().argument("--session-timeout-ms", "30000");
-    let cluster = block_in_place(|| Cluster::start(&scene, &options))?;
+    let cluster = block_in_place(|| Cluster::start(&fixture, &options))?;
     let client = cluster.client().await?;
-    replicated(&client, "orders", 3).await?;
-    until_ok(&cluster, 1, "/safe-to-stop").await?;
+    create_replicated(&client, "orders", 3).await?;
+    wait_until_ok(&cluster, 1, "/safe-to-stop").await?;
 
     cluster.pause(3, true)?;
     let (code, body) = get(&cluster, 1, "/safe-to-stop?allow-downtime=true").await?;
     cluster.pause(3, false)?;
     assert!(code == 503 && body.contains("quorum") && body.contains("orders/0"), "{body}");
-    until_ok(&cluster, 1, "/safe-to-stop").await?;
+    wait_until_ok(&cluster, 1, "/safe-to-stop").await?;
 
     client.admin().create_topic(NewTopic::named("single").partitions(3).replication_factor(1)).await?;
     let (code, body) = get(&cluster, 1, "/safe-to-stop").await?;
     assert!(code == 503 && body.contains("single/"), "{body}");
-    until_ok(&cluster, 1, "/safe-to-stop?allow-downtime=true").await
+    wait_until_ok(&cluster, 1, "/safe-to-stop?allow-downtime=true").await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lone_broker_is_ready_at_once_and_safe_to_stop_only_with_downtime() -> Result<()> {
-    let scene = scene()?;
-    let cluster = block_in_place(|| Cluster::start(&scene, &ClusterOptions::of(1)))?;
+    let fixture = fixture()?;
+    let cluster = block_in_place(|| Cluster::start(&fixture, &ClusterOptions::of(1)))?;
     assert_eq!(get(&cluster, 1, "/readyz").await?, (200, "ready\n".into()));
     let (code, body) = get(&cluster, 1, "/safe-to-stop").await?;
     assert!(code == 503 && body.contains("0 of 1 voters"), "{body}");
-    until_ok(&cluster, 1, "/safe-to-stop?allow-downtime=true").await?;
+    wait_until_ok(&cluster, 1, "/safe-to-stop?allow-downtime=true").await?;
     assert_eq!(get(&cluster, 1, "/safe-to-stop?allow-downtime=perhaps").await?.0, 400);
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_http_connections_do_not_block_probes() -> Result<()> {
-    let scene = scene()?;
-    let cluster = block_in_place(|| Cluster::start(&scene, &ClusterOptions::of(1)))?;
+    let fixture = fixture()?;
+    let cluster = block_in_place(|| Cluster::start(&fixture, &ClusterOptions::of(1)))?;
     let mut idle = Vec::new();
     // Silent, in the middle of a request, and kept alive after one.
     for sent in ["", "GET /livez HT", "GET /livez HTTP/1.1\r\nHost: x\r\n\r\n"] {
@@ -158,7 +158,7 @@ async fn idle_http_connections_do_not_block_probes() -> Result<()> {
             assert_eq!(get(&cluster, 1, path).await?.0, 200, "{path} after {sent:?}");
         }
     }
-    let closed = timeout(WITHIN / 3, idle[0].read(&mut [0])).await.context("the oldest is closed")?;
+    let closed = timeout(TIMEOUT / 3, idle[0].read(&mut [0])).await.context("the oldest is closed")?;
     assert_eq!(closed?, 0);
     Ok(())
 }

@@ -1,11 +1,11 @@
 //! Loss of the majority, `cairn cluster recover`, and the backup and restore procedures of docs/recovery.md.
 
-use super::{WITHIN, cairn, eventually, replicated, scene, three};
+use super::{TIMEOUT, cairn, create_replicated, eventually, fixture, start_three};
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Client, NewTopic, Record};
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
-    command_line::Finished,
+    command_line::CommandOutput,
     process::BrokerProcess,
     reading::read_all,
 };
@@ -26,7 +26,7 @@ async fn write(cluster: &Cluster, topic: &str, value: &str) -> Result<()> {
     let producer = client.producer().build().await?;
     for partition in 0..PARTITIONS {
         let record = Record::to(topic).partition(partition).value(value.to_owned());
-        timeout(WITHIN, producer.send(record).await?).await??;
+        timeout(TIMEOUT, producer.send(record).await?).await??;
     }
     client.close().await;
     Ok(())
@@ -49,24 +49,24 @@ async fn expect_values(client: &Client, topic: &str, expected: &[&str]) -> Resul
     .await
 }
 
-fn recover(cluster: &Cluster, survivor: u8, flags: &[&str]) -> Result<Finished> {
+fn recover(cluster: &Cluster, survivor: u8, flags: &[&str]) -> Result<CommandOutput> {
     let directory = cluster.data(survivor)?;
-    let words =
+    let args =
         ["--output", "json", "cluster", "recover", "--data-dir", directory.to_str().context("a path")?];
-    cairn(cluster, 1)?.run(words.iter().chain(flags))
+    cairn(cluster, 1)?.run(args.iter().chain(flags))
 }
 
 /// The outcome and the survivor's log end for each partition of `topic`.
 fn outcomes(plan: &Value, topic: &str) -> Vec<Value> {
     let partitions = plan["partitions"].as_array().into_iter().flatten();
     partitions
-        .filter(|one| one["topic"] == topic)
-        .map(|one| json!([one["outcome"], one["log_end_offset"]]))
+        .filter(|entry| entry["topic"] == topic)
+        .map(|entry| json!([entry["outcome"], entry["log_end_offset"]]))
         .collect()
 }
 
 /// Waits until all replicas are in sync and every broker votes.
-async fn healthy(cluster: &Cluster) -> Result<Client> {
+async fn wait_until_healthy(cluster: &Cluster) -> Result<Client> {
     let client = cluster.client().await?;
     eventually("all voters", async || {
         Ok((client.admin().describe_quorum().await?.voters.len() == cluster.ids().len()).then_some(()))
@@ -87,7 +87,7 @@ fn launch(cluster: &Cluster, id: u8) -> Result<BrokerProcess> {
 }
 
 /// Waits until `/readyz` of a launched broker contains `text`.
-async fn readyz_says(cluster: &Cluster, id: u8, text: &str) -> Result<()> {
+async fn wait_for_readyz(cluster: &Cluster, id: u8, text: &str) -> Result<()> {
     let address = cluster.addresses()[usize::from(id) - 1].replace(":9095", ":9644");
     eventually(text, async || {
         let mut connection = TcpStream::connect(&address).await?;
@@ -100,11 +100,11 @@ async fn readyz_says(cluster: &Cluster, id: u8, text: &str) -> Result<()> {
     .await
 }
 
-async fn status_says(cluster: &Cluster, id: u8, texts: &[&str]) -> Result<()> {
+async fn wait_for_status(cluster: &Cluster, id: u8, texts: &[&str]) -> Result<()> {
     eventually("the cause in the status", async || {
         let status = block_in_place(|| cairn(cluster, id.into())?.run(["cluster", "status"]))?;
         ensure!(
-            texts.iter().all(|text| status.text().is_ok_and(|said| said.contains(text))),
+            texts.iter().all(|text| status.text().is_ok_and(|output| output.contains(text))),
             "{:?}",
             status.text()
         );
@@ -115,10 +115,10 @@ async fn status_says(cluster: &Cluster, id: u8, texts: &[&str]) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_lost_disks_are_reported_and_the_third_broker_recovers_the_cluster() -> Result<()> {
-    let scene = scene()?;
-    let mut cluster = three(&scene)?;
-    let client = healthy(&cluster).await?;
-    replicated(&client, "t", PARTITIONS).await?;
+    let fixture = fixture()?;
+    let mut cluster = start_three(&fixture)?;
+    let client = wait_until_healthy(&cluster).await?;
+    create_replicated(&client, "t", PARTITIONS).await?;
     write(&cluster, "t", "before").await?;
     for id in [1, 2] {
         cluster.pause(id, true)?;
@@ -129,10 +129,10 @@ async fn two_lost_disks_are_reported_and_the_third_broker_recovers_the_cluster()
     }
     let emptied = [launch(&cluster, 1)?, launch(&cluster, 2)?];
     let cause = "brokers 1, 2 came back with an empty data directory";
-    status_says(&cluster, 3, &[cause, "cairn cluster recover"]).await?;
-    readyz_says(&cluster, 1, cause).await?;
+    wait_for_status(&cluster, 3, &[cause, "cairn cluster recover"]).await?;
+    wait_for_readyz(&cluster, 1, cause).await?;
     eventually("the cause in the survivor's log", async || {
-        Ok(cluster.broker(3)?.said().contains(cause).then_some(()))
+        Ok(cluster.broker(3)?.output().contains(cause).then_some(()))
     })
     .await?;
 
@@ -150,7 +150,7 @@ async fn two_lost_disks_are_reported_and_the_third_broker_recovers_the_cluster()
     ensure!(applied == plan, "the dry run changed something: {applied}");
 
     cluster.start_one(3)?;
-    expect_values(&healthy(&cluster).await?, "t", &["before"]).await?;
+    expect_values(&wait_until_healthy(&cluster).await?, "t", &["before"]).await?;
     // A client that ran throughout follows the recovered cluster.
     expect_values(&client, "t", &["before"]).await?;
     write(&cluster, "t", "after").await?;
@@ -166,12 +166,12 @@ async fn two_lost_disks_are_reported_and_the_third_broker_recovers_the_cluster()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_cluster_names_the_voter_that_it_waits_for() -> Result<()> {
-    let scene = scene()?;
-    let cluster = Cluster::stopped(&scene, &ClusterOptions::of(3))?;
+    let fixture = fixture()?;
+    let cluster = Cluster::stopped(&fixture, &ClusterOptions::of(3))?;
     let _waiting = [launch(&cluster, 1)?, launch(&cluster, 2)?];
     let cause = "a new cluster forms only when all of its voters (brokers 1, 2, 3) are present: broker 3 at";
-    readyz_says(&cluster, 1, cause).await?;
-    status_says(&cluster, 2, &[cause]).await
+    wait_for_readyz(&cluster, 1, cause).await?;
+    wait_for_status(&cluster, 2, &[cause]).await
 }
 
 /// Starts brokers 1 and 2 together and expects both to exit as fenced, with this code.
@@ -179,29 +179,29 @@ fn expect_fenced(cluster: &Cluster, code: i32) -> Result<()> {
     let addresses = cluster.addresses();
     let starts =
         [(cluster.command_of(1)?, addresses[0].clone()), (cluster.command_of(2)?, addresses[1].clone())]
-            .map(|(command, address)| thread::spawn(move || command.refused(&address, WITHIN)));
+            .map(|(command, address)| thread::spawn(move || command.run_until_exit(&address, TIMEOUT)));
     for start in starts {
-        let (status, said) = start.join().ok().context("a start panicked")??;
-        ensure!(status.code() == Some(code) && said.contains("this voter is fenced"), "{status}: {said}");
+        let (status, output) = start.join().ok().context("a start panicked")??;
+        ensure!(status.code() == Some(code) && output.contains("this voter is fenced"), "{status}: {output}");
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backup_of_one_voter_restores_the_cluster_and_fences_the_old_voters() -> Result<()> {
-    let scene = scene()?;
-    let mut cluster = three(&scene)?;
-    let client = healthy(&cluster).await?;
-    replicated(&client, "t", PARTITIONS).await?;
+    let fixture = fixture()?;
+    let mut cluster = start_three(&fixture)?;
+    let client = wait_until_healthy(&cluster).await?;
+    create_replicated(&client, "t", PARTITIONS).await?;
     write(&cluster, "t", "in the backup").await?;
-    let backup = scene.path().join("backup");
+    let backup = fixture.path().join("backup");
     cluster.stop(3)?;
     copy(&cluster.data(3)?, &backup)?;
-    scene.verify(&backup)?.expect_code(0)?;
+    fixture.verify(&backup)?.expect_code(0)?;
     cluster.start_one(3)?;
     write(&cluster, "t", "after the backup").await?;
     let lost_epoch =
-        client.admin().describe_topic("t").await?.partitions.iter().map(|one| one.leader_epoch).max();
+        client.admin().describe_topic("t").await?.partitions.iter().map(|entry| entry.leader_epoch).max();
     let lost_term = client.admin().describe_quorum().await?.term;
     client.close().await;
 
@@ -222,9 +222,11 @@ async fn backup_of_one_voter_restores_the_cluster_and_fences_the_old_voters() ->
     cluster.wipe(1)?;
     fs::remove_dir_all(cluster.data(2)?.join("metadata"))?;
     cluster.start_all()?;
-    let client = healthy(&cluster).await?;
+    let client = wait_until_healthy(&cluster).await?;
     let partitions = client.admin().describe_topic("t").await?.partitions;
-    ensure!(partitions.iter().all(|one| Some(one.leader_epoch) > lost_epoch && one.loss_events.len() == 1));
+    ensure!(
+        partitions.iter().all(|entry| Some(entry.leader_epoch) > lost_epoch && entry.loss_events.len() == 1)
+    );
     ensure!(client.admin().describe_quorum().await?.term > lost_term);
     write(&cluster, "t", "after the restore").await?;
     // Broker 2 has truncated what the backup lacks.
@@ -234,10 +236,10 @@ async fn backup_of_one_voter_restores_the_cluster_and_fences_the_old_voters() ->
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backup_of_all_brokers_restores_partitions_that_the_survivor_does_not_hold() -> Result<()> {
-    let scene = scene()?;
+    let fixture = fixture()?;
     let options = ClusterOptions::of(3).expecting_warnings().argument("--shutdown-timeout-ms", "1000");
-    let mut cluster = Cluster::start(&scene, &options)?;
-    let client = healthy(&cluster).await?;
+    let mut cluster = Cluster::start(&fixture, &options)?;
+    let client = wait_until_healthy(&cluster).await?;
     for (topic, replicas) in [("one", 1), ("three", 3)] {
         client
             .admin()
@@ -246,7 +248,7 @@ async fn backup_of_all_brokers_restores_partitions_that_the_survivor_does_not_ho
         write(&cluster, topic, "in the backup").await?;
     }
     client.close().await;
-    let backup = |id: u8| scene.path().join(format!("backup-{id}"));
+    let backup = |id: u8| fixture.path().join(format!("backup-{id}"));
     (1..=3).try_for_each(|id| cluster.stop(id))?;
     for id in 1..=3 {
         copy(&cluster.data(id)?, &backup(id))?;
@@ -254,21 +256,21 @@ async fn backup_of_all_brokers_restores_partitions_that_the_survivor_does_not_ho
         copy(&backup(id), &cluster.data(id)?)?;
     }
     let plan = recover(&cluster, 3, &["--intact", "1,2", "--accept-data-loss"])?.expect_code(0)?.json()?;
-    ensure!(outcomes(&plan, "one").iter().filter(|one| one[0] == "waits").count() == 2, "{plan}");
+    ensure!(outcomes(&plan, "one").iter().filter(|entry| entry[0] == "waits").count() == 2, "{plan}");
     for id in [1, 2] {
         fs::remove_dir_all(cluster.data(id)?.join("metadata"))?;
     }
     cluster.start_all()?;
-    let client = healthy(&cluster).await?;
+    let client = wait_until_healthy(&cluster).await?;
     expect_values(&client, "one", &["in the backup"]).await?;
     expect_values(&client, "three", &["in the backup"]).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_that_are_newer_than_the_survivors_metadata_stay_readable() -> Result<()> {
-    let scene = scene()?;
-    let mut cluster = Cluster::start(&scene, &ClusterOptions::of(1))?;
-    let (metadata, stale) = (cluster.data(1)?.join("metadata"), scene.path().join("stale"));
+    let fixture = fixture()?;
+    let mut cluster = Cluster::start(&fixture, &ClusterOptions::of(1))?;
+    let (metadata, stale) = (cluster.data(1)?.join("metadata"), fixture.path().join("stale"));
     cluster.client().await?.admin().create_topic(NewTopic::named("t").partitions(PARTITIONS)).await?;
     write(&cluster, "t", "known").await?;
     cluster.stop(1)?;
@@ -287,7 +289,7 @@ async fn records_that_are_newer_than_the_survivors_metadata_stay_readable() -> R
     ensure!(outcomes(&plan, "recovered-log-4") == [json!(["adopted", 1])], "{plan}");
     cluster.start_one(1)?;
     write(&cluster, "t", "recovered").await?;
-    let client = healthy(&cluster).await?;
+    let client = wait_until_healthy(&cluster).await?;
     expect_values(&client, "t", &["known", "newer", "recovered"]).await?;
     for log in 4..7 {
         expect_values(&client, &format!("recovered-log-{log}"), &["unknown"]).await?;

@@ -1,6 +1,6 @@
 //! The metadata quorum on slow links, with the default timeouts: 400 ms of round trip, and 10 Mbit/s to a lagging voter.
 
-use super::{WITHIN, eventually, replicated, scene};
+use super::{TIMEOUT, create_replicated, eventually, fixture};
 use anyhow::{Context as _, Result, ensure};
 use cairn_broker::{
     clock::SystemClock,
@@ -16,7 +16,7 @@ use cairn_client::{Client, Record};
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
     relay::Relay,
-    scene::Scene,
+    scene::Fixture,
 };
 use serde_json::json;
 use std::{
@@ -35,20 +35,20 @@ const KILOBITS_PER_SECOND: u32 = 10_000;
 async fn write(client: &Client, topic: &str) -> Result<()> {
     let producer = client.producer().build().await?;
     for partition in 0..3 {
-        timeout(WITHIN, producer.send(Record::to(topic).partition(partition).value("x")).await?).await??;
+        timeout(TIMEOUT, producer.send(Record::to(topic).partition(partition).value("x")).await?).await??;
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_forms_commits_and_fails_over_with_400_ms_of_round_trip() -> Result<()> {
-    let scene = scene()?;
+    let fixture = fixture()?;
     let options =
         ClusterOptions { round_trip: Some(ROUND_TRIP), ..ClusterOptions::of(3).expecting_warnings() };
-    let mut cluster = block_in_place(|| Cluster::start(&scene, &options))?;
+    let mut cluster = block_in_place(|| Cluster::start(&fixture, &options))?;
     let client = cluster.client().await?;
     let formed = client.admin().describe_quorum().await?;
-    replicated(&client, "t", 3).await?;
+    create_replicated(&client, "t", 3).await?;
     write(&client, "t").await?;
     let status = client.admin().cluster_status().await?;
     ensure!(status.quorum.term == formed.term, "the quorum elected again: {status:?}");
@@ -74,7 +74,7 @@ struct Quorum {
 }
 
 impl Quorum {
-    async fn start(scene: &Scene, options: &MetadataOptions) -> Result<Self> {
+    async fn start(fixture: &Fixture, options: &MetadataOptions) -> Result<Self> {
         let relays = [Relay::start()?, Relay::start()?, Relay::start()?];
         let voter =
             |(id, relay): (u32, &Relay)| Voter { broker: BrokerId(id), address: relay.address().to_string() };
@@ -83,7 +83,7 @@ impl Quorum {
         for (Voter { broker, address }, relay) in listed.iter().cloned().zip(relays) {
             let setup = MetadataSetup {
                 disk: OsDisk::shared(),
-                path: scene.path().join(format!("metadata-{broker}")),
+                path: fixture.path().join(format!("metadata-{broker}")),
                 options: options.clone(),
                 clock: SystemClock::shared(),
                 driver: CommitDriver::Thread,
@@ -99,7 +99,7 @@ impl Quorum {
                 broker,
                 metadata: metadata.clone(),
                 replicas: Arc::default(),
-                links: Default::default(),
+                streams: Default::default(),
             };
             let limits = PeerLimits { connections_max: 100, open_files_max: usize::MAX };
             listeners.spawn(internal::serve(listener, services, limits, Metrics::new(), Default::default()));
@@ -129,10 +129,11 @@ fn large_command(broker: u32, bytes: usize) -> Result<Command> {
 
 /// One voter misses 4 MB of metadata, including one command of nearly the maximum size, and gets it over a slow link.
 async fn catch_up(options: &MetadataOptions) -> Result<()> {
-    let scene = scene()?;
-    let quorum = Quorum::start(&scene, options).await?;
-    let find =
-        |leads: bool| quorum.voters.iter().position(|(voter, _)| voter.quorum().borrow().is_leader == leads);
+    let fixture = fixture()?;
+    let quorum = Quorum::start(&fixture, options).await?;
+    let find = |is_leader: bool| {
+        quorum.voters.iter().position(|(voter, _)| voter.quorum().borrow().is_leader == is_leader)
+    };
     let (leader, lagging) = (find(true).context("a leader")?, find(false).context("a follower")?);
     let other = 3 - leader - lagging;
     let [(leader, to_leader), (lagging, to_lagging), (other, _)] =
@@ -151,13 +152,13 @@ async fn catch_up(options: &MetadataOptions) -> Result<()> {
     to_lagging.set_silent(false);
     // From here on nothing commits before the lagging voter has the whole log.
     block_in_place(|| other.close())?;
-    let began = Instant::now();
+    let started = Instant::now();
     let committed = eventually("a commit by the lagging voter", async || {
         Ok(Some(leader.propose(Command::AllocateProducerIds { count: 1 }).await?))
     })
     .await?;
-    println!("the lagging voter caught up in {:?}", began.elapsed());
-    timeout(WITHIN, lagging.watch().wait_for(|image| image.index >= committed.index)).await??;
+    println!("the lagging voter caught up in {:?}", started.elapsed());
+    timeout(TIMEOUT, lagging.watch().wait_for(|image| image.index >= committed.index)).await??;
     ensure!(lagging.image().brokers == leader.image().brokers);
     quorum.close()
 }
@@ -169,6 +170,10 @@ async fn lagging_voter_catches_up_from_the_log_at_10_mbit() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lagging_voter_catches_up_from_a_snapshot_at_10_mbit() -> Result<()> {
-    catch_up(&MetadataOptions { snapshot_after_commands: 20, kept_entries: 0, ..MetadataOptions::default() })
-        .await
+    catch_up(&MetadataOptions {
+        snapshot_after_commands: 20,
+        retained_entries: 0,
+        ..MetadataOptions::default()
+    })
+    .await
 }

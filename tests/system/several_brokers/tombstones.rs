@@ -1,6 +1,6 @@
 //! A key that is deleted while a broker is down stays deleted when that broker leads again.
 
-use super::{WITHIN, eventually, scene};
+use super::{TIMEOUT, eventually, fixture};
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Client, NewTopic, Record, StartAt};
 use cairn_tests::cluster::{Cluster, ClusterOptions};
@@ -10,7 +10,7 @@ use std::time::Duration;
 async fn write(client: &Client, record: Record) -> Result<()> {
     tokio::time::sleep(Duration::from_millis(20)).await;
     let producer = client.producer().build().await?;
-    tokio::time::timeout(WITHIN, producer.send(record.partition(0)).await?).await??;
+    tokio::time::timeout(TIMEOUT, producer.send(record.partition(0)).await?).await??;
     Ok(())
 }
 
@@ -19,7 +19,7 @@ async fn records_of_deleted_key(client: &Client) -> Result<Vec<bool>> {
     let mut consumer = client.consumer().assign("t", [0]).from(StartAt::Beginning).build().await?;
     let mut found = Vec::new();
     loop {
-        let record = tokio::time::timeout(WITHIN, consumer.next_record()).await?.context("open")??;
+        let record = tokio::time::timeout(TIMEOUT, consumer.next_record()).await?.context("open")??;
         match record.key.as_deref() {
             Some(b"deleted") => found.push(record.value.is_some()),
             Some(b"last") => return Ok(found),
@@ -28,15 +28,15 @@ async fn records_of_deleted_key(client: &Client) -> Result<Vec<bool>> {
     }
 }
 
-async fn until_records_are(client: &Client, what: &str, expected: &[bool]) -> Result<()> {
-    eventually(what, async || Ok((records_of_deleted_key(client).await? == expected).then_some(()))).await
+async fn wait_for_records(client: &Client, label: &str, expected: &[bool]) -> Result<()> {
+    eventually(label, async || Ok((records_of_deleted_key(client).await? == expected).then_some(()))).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn key_deleted_while_a_broker_is_down_stays_deleted() -> Result<()> {
-    let scene = scene()?;
+    let fixture = fixture()?;
     let options = ClusterOptions::of(3).expecting_warnings().argument("--compaction-interval-ms", "50");
-    let mut cluster = Cluster::start(&scene, &options)?;
+    let mut cluster = Cluster::start(&fixture, &options)?;
     let client = cluster.client().await?;
     let configs = [
         ("cleanup.policy", "compact"),
@@ -48,8 +48,8 @@ async fn key_deleted_while_a_broker_is_down_stays_deleted() -> Result<()> {
     let topic = configs.into_iter().fold(topic, |topic, (name, value)| topic.config(name, value));
     client.admin().create_topic(topic).await?;
     write(&client, Record::to("t").key("deleted").value("value")).await?;
-    let away = super::failover::leader(&client, "t").await?;
-    cluster.kill(away)?;
+    let absent = super::failover::wait_for_leader(&client, "t").await?;
+    cluster.kill(absent)?;
     write(&client, Record::to("t").key("deleted").null_value()).await?;
     write(&client, Record::to("t").key("last").value("value")).await?;
     eventually("a compacted value", async || {
@@ -61,18 +61,18 @@ async fn key_deleted_while_a_broker_is_down_stays_deleted() -> Result<()> {
         write(&client, Record::to("t").key("other").value("value")).await?;
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    ensure!(records_of_deleted_key(&client).await? == [false], "the tombstone waits for broker {away}");
+    ensure!(records_of_deleted_key(&client).await? == [false], "the tombstone waits for broker {absent}");
 
     // From here on the partition is idle, and the returning broker only follows.
-    cluster.start_one(away)?;
-    until_records_are(&client, "a dropped tombstone", &[]).await?;
+    cluster.start_one(absent)?;
+    wait_for_records(&client, "a dropped tombstone", &[]).await?;
     eventually("the returned broker leads", async || {
         client.admin().elect_preferred_leaders(&[("t".into(), 0)]).await?;
-        Ok((super::failover::leader(&client, "t").await? == away).then_some(()))
+        Ok((super::failover::wait_for_leader(&client, "t").await? == absent).then_some(()))
     })
     .await?;
     ensure!(!records_of_deleted_key(&client).await?.contains(&true), "the deleted value is back");
-    until_records_are(&client, "a dropped tombstone on the returned broker", &[]).await?;
+    wait_for_records(&client, "a dropped tombstone on the returned broker", &[]).await?;
     client.close().await;
     Ok(())
 }

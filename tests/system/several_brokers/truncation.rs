@@ -1,7 +1,7 @@
 //! After an operator accepts the loss of acknowledged records, consumers that had read them resume at the truncation
 //! offset and see the records written there since.
 
-use super::{WITHIN, eventually, scene, three};
+use super::{TIMEOUT, eventually, fixture, start_three};
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{
     Client, ConsumeError, ConsumedRecord, LossyElection, NewTopic, OutOfRange, Record, StartAt,
@@ -9,23 +9,24 @@ use cairn_client::{
 use cairn_tests::cluster::Cluster;
 use std::time::Duration;
 
-async fn write(client: &Client, what: &str, count: usize) -> Result<()> {
+async fn write(client: &Client, prefix: &str, count: usize) -> Result<()> {
     let producer = client.producer().build().await?;
     let mut deliveries = Vec::new();
     for number in 0..count {
-        deliveries.push(producer.send(Record::to("t").partition(0).value(format!("{what} {number}"))).await?);
+        deliveries
+            .push(producer.send(Record::to("t").partition(0).value(format!("{prefix} {number}"))).await?);
     }
     for delivery in deliveries {
-        tokio::time::timeout(WITHIN, delivery).await??;
+        tokio::time::timeout(TIMEOUT, delivery).await??;
     }
     Ok(())
 }
 
-async fn reads(
+async fn expect_record(
     next: impl AsyncFnOnce() -> Option<Result<ConsumedRecord, ConsumeError>>,
     (offset, value): (i64, String),
 ) -> Result<()> {
-    let record = tokio::time::timeout(WITHIN, next()).await?.context("open")??;
+    let record = tokio::time::timeout(TIMEOUT, next()).await?.context("open")??;
     ensure!(
         record.offset == offset && record.value.as_deref() == Some(value.as_bytes()),
         "{record:?} instead of {value} at {offset}"
@@ -34,7 +35,7 @@ async fn reads(
 }
 
 /// Truncates the partition to the records that the replica had when it died.
-async fn lose(client: &Client, cluster: &mut Cluster, leader: u8, replica: u8) -> Result<()> {
+async fn elect_unclean(client: &Client, cluster: &mut Cluster, leader: u8, replica: u8) -> Result<()> {
     cluster.kill(leader)?;
     cluster.start_one(replica)?;
     let partition_epoch = eventually("a partition without a leader", async || {
@@ -52,15 +53,15 @@ async fn lose(client: &Client, cluster: &mut Cluster, leader: u8, replica: u8) -
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn consumers_resume_at_the_truncation_offset() -> Result<()> {
-    let scene = scene()?;
-    let mut cluster = three(&scene)?;
+    let fixture = fixture()?;
+    let mut cluster = start_three(&fixture)?;
     let client = cluster.client().await?;
     client
         .admin()
         .create_topic(NewTopic::named("t").replication_factor(2).config("min.insync.replicas", "1"))
         .await?;
     write(&client, "kept", 100).await?;
-    let leader = super::failover::leader(&client, "t").await?;
+    let leader = super::failover::wait_for_leader(&client, "t").await?;
     let partitions = client.admin().describe_topic("t").await?.partitions;
     let replicas = partitions.first().context("a partition")?.replicas.iter();
     let other = replicas.copied().find(|replica| *replica != u32::from(leader)).context("a follower")?;
@@ -79,13 +80,13 @@ async fn consumers_resume_at_the_truncation_offset() -> Result<()> {
     let mut reader = reader.build().await?;
     for (offset, number) in (0..200).zip((0..100).chain(0..100)) {
         let expected = (offset, format!("{} {number}", if offset < 100 { "kept" } else { "lost" }));
-        reads(async || member.next_record().await, expected.clone()).await?;
-        reads(async || reader.next_record().await, expected).await?;
+        expect_record(async || member.next_record().await, expected.clone()).await?;
+        expect_record(async || reader.next_record().await, expected).await?;
     }
-    tokio::time::timeout(WITHIN, member.commit()).await??;
+    tokio::time::timeout(TIMEOUT, member.commit()).await??;
     member.close().await?;
 
-    lose(&client, &mut cluster, leader, other).await?;
+    elect_unclean(&client, &mut cluster, leader, other).await?;
     // Write more than was lost, so that the committed offset exists again with a different record.
     write(&client, "new", 210).await?;
     let lag = eventually("the group's lag", async || {
@@ -100,10 +101,10 @@ async fn consumers_resume_at_the_truncation_offset() -> Result<()> {
     let mut member = group().await?;
     for (offset, number) in (100..310).zip(0..) {
         let expected = (offset, format!("new {number}"));
-        reads(async || member.next_record().await, expected.clone()).await?;
-        reads(async || reader.next_record().await, expected).await?;
+        expect_record(async || member.next_record().await, expected.clone()).await?;
+        expect_record(async || reader.next_record().await, expected).await?;
     }
-    tokio::time::timeout(WITHIN, member.commit()).await??;
+    tokio::time::timeout(TIMEOUT, member.commit()).await??;
     member.close().await?;
     client.close().await;
     Ok(())

@@ -81,16 +81,16 @@ impl Group {
     }
 
     /// Restores a group from its stored description. Each member gets a full session timeout to send a heartbeat.
-    pub fn restore(options: GroupOptions, written: Description, now: Monotonic) -> Self {
+    pub fn restore(options: GroupOptions, stored: Description, now: Monotonic) -> Self {
         let mut members = BTreeMap::new();
-        for DescribedMember { id, mut member } in written.members {
+        for DescribedMember { id, mut member } in stored.members {
             member.expires = after(now, member.session_timeout);
             (member.joining, member.syncing) = (None, None);
             (member.is_new, member.has_synced) = (false, true);
             members.insert(id, member);
         }
         let phase = if members.is_empty() { Phase::Empty } else { Phase::Stable };
-        let Description { generation, protocol_type, protocol, leader, .. } = written;
+        let Description { generation, protocol_type, protocol, leader, .. } = stored;
         let (pending, replaced) = (BTreeMap::new(), BTreeMap::new());
         Self { options, phase, generation, protocol_type, protocol, leader, members, pending, replaced }
     }

@@ -1,13 +1,16 @@
 //! The join phase of a rebalance: admits members, and responds to all pending joins when the new generation starts.
 
-use super::{Assignor, Effect, Group, GroupError, Initial, Member, Phase, Waiter, after, member::said_bytes};
+use super::{
+    Assignor, Effect, Group, GroupError, InitialRebalance, Member, Phase, Waiter, after,
+    member::assignor_bytes,
+};
 use bytes::Bytes;
 use cairn_base::clock::Monotonic;
 use std::time::Duration;
 
 /// Limit on the total assignor metadata of a group's members. The metadata for the chosen assignor must fit in one
 /// compressed batch, as part of the generation's record.
-const SAID_BYTES_MAX: usize = 8 << 20;
+const ASSIGNOR_BYTES_MAX: usize = 8 << 20;
 
 /// A request to join a classic group.
 #[derive(Clone, Debug)]
@@ -33,7 +36,7 @@ pub struct JoinRequest {
     /// The assignors that the client supports, in order of preference.
     pub assignors: Vec<Assignor>,
     /// Whether a dynamic member without an id must retry with the id that it is given (join version 4 and later).
-    pub comes_again: bool,
+    pub requires_member_id: bool,
     /// Whether the client supports being the leader without computing an assignment (join version 9, KIP-814).
     pub may_skip_assignment: bool,
 }
@@ -109,15 +112,15 @@ impl Group {
         if let Some(replaced) = replaced.map(ToString::to_string) {
             return Ok(self.replace(&replaced, request, now));
         }
-        self.check_room()?;
-        if request.instance_id.is_none() && request.comes_again {
+        self.check_capacity()?;
+        if request.instance_id.is_none() && request.requires_member_id {
             self.pending.insert(new_id.clone(), after(now, request.session_timeout));
             return Err(GroupError::MemberIdRequired(new_id));
         }
         Ok(self.add(new_id, request, now))
     }
 
-    fn check_room(&self) -> Result<(), GroupError> {
+    fn check_capacity(&self) -> Result<(), GroupError> {
         let max = self.options.members_max;
         if self.members.len() + self.pending.len() >= max { Err(GroupError::Full { max }) } else { Ok(()) }
     }
@@ -135,13 +138,13 @@ impl Group {
         let others: Vec<&Member> = others.map(|(_, member)| member).collect();
         let is_common = |name: &str| others.iter().all(|member| member.supports(name));
         let same_type = self.protocol_type.as_deref() == Some(request.protocol_type.as_str());
-        let shares = request.assignors.iter().any(|assignor| is_common(&assignor.name));
-        if !same_type || !shares {
+        let has_common = request.assignors.iter().any(|assignor| is_common(&assignor.name));
+        if !same_type || !has_common {
             return Err(GroupError::InconsistentProtocol);
         }
-        let said = others.iter().map(|member| member.said_bytes()).sum::<usize>();
-        match said + said_bytes(&request.assignors) > SAID_BYTES_MAX {
-            true => Err(GroupError::SaysTooMuch { max: SAID_BYTES_MAX }),
+        let used = others.iter().map(|member| member.assignor_bytes()).sum::<usize>();
+        match used + assignor_bytes(&request.assignors) > ASSIGNOR_BYTES_MAX {
+            true => Err(GroupError::MetadataTooLarge { max: ASSIGNOR_BYTES_MAX }),
             false => Ok(()),
         }
     }
@@ -153,16 +156,16 @@ impl Group {
         self.members.insert(id.clone(), Member::new(&request, now));
         self.leader.get_or_insert(id);
         if let Phase::Preparing { initial: Some(initial), .. } = &mut self.phase {
-            initial.member_came = true;
+            initial.has_new_member = true;
         }
-        self.prepare(now)
+        self.prepare_rebalance(now)
     }
 
     fn rejoin(&mut self, id: &str, request: &JoinRequest, now: Monotonic) -> Vec<Effect> {
         let Some(member) = self.members.get_mut(id) else { return Vec::new() };
         let is_same = member.assignors == request.assignors;
         let is_leader = self.leader.as_deref() == Some(id);
-        let told_again = match self.phase {
+        let resends = match self.phase {
             // The member missed its join response.
             Phase::Completing { .. } => is_same,
             // A leader rejoins to request a rebalance.
@@ -170,8 +173,8 @@ impl Group {
             Phase::Empty | Phase::Preparing { .. } => false,
         };
         member.refresh(now);
-        if told_again {
-            return self.joined(id, request.waiter).into_iter().collect();
+        if resends {
+            return self.join_response(id, request.waiter).into_iter().collect();
         }
         member.update(request);
         let earlier = member.joining.replace(request.waiter);
@@ -179,7 +182,7 @@ impl Group {
             .map(|waiter| Effect::Joined(waiter, Err(GroupError::RebalanceInProgress)))
             .into_iter()
             .collect();
-        effects.extend(self.prepare(now));
+        effects.extend(self.prepare_rebalance(now));
         effects
     }
 
@@ -194,16 +197,16 @@ impl Group {
         let topics = member.topics(self.protocol.as_deref());
         member.update(&request);
         member.refresh(now);
-        let reads_the_same = member.topics(self.protocol.as_deref()) == topics;
+        let same_topics = member.topics(self.protocol.as_deref()) == topics;
         let id = request.new_member_id.clone();
         let was_leader = self.leader.as_deref() == Some(old_id);
         if was_leader {
             self.leader = Some(id.clone());
         }
         self.members.insert(id.clone(), member);
-        if self.phase == Phase::Stable && reads_the_same && self.choose_assignor() == self.protocol {
+        if self.phase == Phase::Stable && same_topics && self.choose_assignor() == self.protocol {
             // No rebalance: all members keep their assignments.
-            if let Some(Effect::Joined(waiter, Ok(mut joined))) = self.joined(&id, request.waiter) {
+            if let Some(Effect::Joined(waiter, Ok(mut joined))) = self.join_response(&id, request.waiter) {
                 if was_leader && request.may_skip_assignment {
                     joined.skip_assignment = true;
                 } else if was_leader {
@@ -218,19 +221,19 @@ impl Group {
         if let Some(member) = self.members.get_mut(&id) {
             member.joining = Some(request.waiter);
         }
-        effects.extend(self.prepare(now));
+        effects.extend(self.prepare_rebalance(now));
         effects
     }
 
     /// Starts a rebalance, or continues the one in progress.
-    pub(super) fn prepare(&mut self, now: Monotonic) -> Vec<Effect> {
+    pub(super) fn prepare_rebalance(&mut self, now: Monotonic) -> Vec<Effect> {
         let mut effects = Vec::new();
         match self.phase {
             Phase::Preparing { .. } => return self.complete_if_all_joined(now),
             Phase::Empty => {
                 let delay = self.options.initial_rebalance_delay;
                 let until_at_most = after(now, self.rebalance_timeout().max(delay));
-                let initial = Some(Initial { until_at_most, member_came: false });
+                let initial = Some(InitialRebalance { deadline_max: until_at_most, has_new_member: false });
                 self.phase = Phase::Preparing { until: after(now, delay), initial };
                 return effects;
             }
@@ -289,20 +292,21 @@ impl Group {
         let mut effects = Vec::new();
         for id in ids {
             let waiter = self.members.get_mut(&id).and_then(|member| member.joining.take());
-            effects.extend(waiter.and_then(|waiter| self.joined(&id, waiter)));
+            effects.extend(waiter.and_then(|waiter| self.join_response(&id, waiter)));
         }
         effects
     }
 
-    fn joined(&self, id: &str, waiter: Waiter) -> Option<Effect> {
+    fn join_response(&self, id: &str, waiter: Waiter) -> Option<Effect> {
         let protocol = self.protocol.clone()?;
         let leader = self.leader.clone()?;
-        let seen = |(id, member): (&String, &Member)| JoinedMember {
+        let to_joined_member = |(id, member): (&String, &Member)| JoinedMember {
             member_id: id.clone(),
             instance_id: member.instance_id.clone(),
             metadata: member.metadata(&protocol),
         };
-        let members = if leader == id { self.members.iter().map(seen).collect() } else { Vec::new() };
+        let members =
+            if leader == id { self.members.iter().map(to_joined_member).collect() } else { Vec::new() };
         let joined = Joined {
             member_id: id.to_string(),
             generation: self.generation,

@@ -5,7 +5,7 @@ use cairn_base::clock::Monotonic;
 
 /// Identifies a member to remove.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Leaver {
+pub struct LeavingMember {
     /// The member id. Empty if a static member is identified by its instance id alone.
     pub member_id: String,
     /// The group instance id of a static member.
@@ -16,13 +16,13 @@ impl Group {
     /// Removes these members and rebalances the rest. Returns one result per member, and the effects.
     pub fn leave(
         &mut self,
-        leavers: &[Leaver],
+        leaving_members: &[LeavingMember],
         now: Monotonic,
     ) -> (Vec<Result<(), GroupError>>, Vec<Effect>) {
-        let (mut outcomes, mut effects) = (Vec::with_capacity(leavers.len()), Vec::new());
+        let (mut outcomes, mut effects) = (Vec::with_capacity(leaving_members.len()), Vec::new());
         let members = self.members.len();
-        for leaver in leavers {
-            let outcome = self.leave_one(leaver);
+        for leaving in leaving_members {
+            let outcome = self.leave_one(leaving);
             match outcome {
                 Ok(left) => {
                     effects.extend(left);
@@ -32,7 +32,7 @@ impl Group {
             }
         }
         if self.members.len() < members {
-            effects.extend(self.after_loss(now));
+            effects.extend(self.after_removal(now));
         } else if outcomes.iter().any(Result::is_ok) {
             // A pending member has no partitions to reassign, but the join phase may have been waiting for it.
             effects.extend(self.complete_if_all_joined(now));
@@ -40,17 +40,17 @@ impl Group {
         (outcomes, effects)
     }
 
-    fn leave_one(&mut self, leaver: &Leaver) -> Result<Vec<Effect>, GroupError> {
-        if self.pending.remove(&leaver.member_id).is_some() {
+    fn leave_one(&mut self, leaving: &LeavingMember) -> Result<Vec<Effect>, GroupError> {
+        if self.pending.remove(&leaving.member_id).is_some() {
             return Ok(Vec::new());
         }
-        let instance = leaver.instance_id.as_deref();
-        let by_instance = instance.filter(|_| leaver.member_id.is_empty());
+        let instance = leaving.instance_id.as_deref();
+        let by_instance = instance.filter(|_| leaving.member_id.is_empty());
         let id = match by_instance {
             Some(instance) => self.member_of_instance(instance).ok_or(GroupError::UnknownMember)?.to_string(),
             None => {
-                self.check_instance(&leaver.member_id, instance)?;
-                leaver.member_id.clone()
+                self.check_instance(&leaving.member_id, instance)?;
+                leaving.member_id.clone()
             }
         };
         self.remove(&id).ok_or(GroupError::UnknownMember)

@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, time::Duration};
 /// How long a new member waits for the others to rejoin, whatever their rebalance timeouts. The group is not notified
 /// if the member's client has disconnected or keeps rejoining under new ids. With typical client settings, a rebalance
 /// is much shorter.
-const NEW_MEMBER_PATIENCE: Duration = Duration::from_secs(900);
+const NEW_MEMBER_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// A group's state for one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,13 +93,13 @@ impl Member {
 
     /// Restarts the session timer.
     pub(super) fn refresh(&mut self, now: Monotonic) {
-        let silence = if self.is_new { NEW_MEMBER_PATIENCE } else { self.session_timeout };
-        self.expires = Monotonic(now.0 + silence);
+        let timeout = if self.is_new { NEW_MEMBER_TIMEOUT } else { self.session_timeout };
+        self.expires = Monotonic(now.0 + timeout);
     }
 
     /// Returns when the member expires without a heartbeat. A member with a pending join or sync does not expire,
     /// unless it is new.
-    pub(super) fn given_up_at(&self) -> Option<Monotonic> {
+    pub(super) fn expires_at(&self) -> Option<Monotonic> {
         let is_waiting = self.joining.is_some() || self.syncing.is_some();
         (self.is_new || !is_waiting).then_some(self.expires)
     }
@@ -109,8 +109,8 @@ impl Member {
     }
 
     /// Size of the member's assignor names and metadata in bytes.
-    pub(super) fn said_bytes(&self) -> usize {
-        said_bytes(&self.assignors)
+    pub(super) fn assignor_bytes(&self) -> usize {
+        assignor_bytes(&self.assignors)
     }
 
     /// Returns the subscribed topics from the metadata for this assignor, or `None` if there is no valid subscription.
@@ -126,6 +126,6 @@ impl Member {
     }
 }
 
-pub(super) fn said_bytes(assignors: &[Assignor]) -> usize {
+pub(super) fn assignor_bytes(assignors: &[Assignor]) -> usize {
     assignors.iter().map(|assignor| assignor.name.len() + assignor.metadata.len()).sum()
 }

@@ -26,7 +26,7 @@ mod time;
 
 pub use describe::{DescribedMember, Description, GroupKind};
 pub use join::{JoinRequest, Joined, JoinedMember};
-pub use leave::Leaver;
+pub use leave::LeavingMember;
 pub use member::Member;
 pub use sync::{SyncRequest, Synced};
 
@@ -134,7 +134,7 @@ pub enum GroupError {
     },
     /// The members' total assignor metadata would exceed the limit.
     #[error("the total assignor metadata of the group's members would exceed the limit of {max} bytes")]
-    SaysTooMuch {
+    MetadataTooLarge {
         /// The limit in bytes.
         max: usize,
     },
@@ -149,8 +149,8 @@ enum Phase {
     /// The group has no members.
     Empty,
     /// Waiting for members to join, until `until`. `initial` is set in the first rebalance of an empty group, which is
-    /// extended up to `until_at_most` while new members keep arriving.
-    Preparing { until: Monotonic, initial: Option<Initial> },
+    /// extended up to `deadline_max` while new members keep arriving.
+    Preparing { until: Monotonic, initial: Option<InitialRebalance> },
     /// Waiting for the leader's assignment, until `until`, and then for its write.
     Completing { until: Monotonic, is_writing: bool },
     /// The generation's assignment is durable.
@@ -159,9 +159,9 @@ enum Phase {
 
 /// State of the first rebalance of an empty group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Initial {
-    until_at_most: Monotonic,
-    member_came: bool,
+struct InitialRebalance {
+    deadline_max: Monotonic,
+    has_new_member: bool,
 }
 
 /// The state machine of one classic group. See the module documentation.
@@ -218,7 +218,7 @@ impl Group {
         generation: i32,
         now: Monotonic,
     ) -> Result<(), GroupError> {
-        let member = self.checked(member_id, instance_id, generation)?;
+        let member = self.validate_member(member_id, instance_id, generation)?;
         member.refresh(now);
         match self.phase {
             Phase::Preparing { .. } => Err(GroupError::RebalanceInProgress),
@@ -241,7 +241,7 @@ impl Group {
         if generation < 0 && self.members.is_empty() {
             return Ok(());
         }
-        let member = self.checked(member_id, instance_id, generation)?;
+        let member = self.validate_member(member_id, instance_id, generation)?;
         member.refresh(now);
         match self.phase {
             Phase::Completing { .. } => Err(GroupError::RebalanceInProgress),
@@ -250,7 +250,7 @@ impl Group {
     }
 
     /// Returns the member after validating its member id, instance id and generation.
-    fn checked(
+    fn validate_member(
         &mut self,
         member_id: &str,
         instance_id: Option<&str>,
@@ -291,7 +291,8 @@ impl Group {
     /// Returns the names of the assignors that every member supports.
     fn common_assignors(&self) -> BTreeSet<&str> {
         let first = self.members.values().next();
-        let names = first.into_iter().flat_map(|member| &member.assignors).map(|one| one.name.as_str());
+        let names =
+            first.into_iter().flat_map(|member| &member.assignors).map(|assignor| assignor.name.as_str());
         names.filter(|name| self.members.values().all(|member| member.supports(name))).collect()
     }
 

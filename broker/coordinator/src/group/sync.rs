@@ -38,16 +38,18 @@ impl Group {
     /// Handles a sync request. The response is always an effect, from this call or a later one.
     pub fn sync(&mut self, request: SyncRequest, now: Monotonic) -> Vec<Effect> {
         let waiter = request.waiter;
-        match self.take_sync(request, now) {
+        match self.try_sync(request, now) {
             Ok(effects) => effects,
             Err(error) => vec![Effect::Synced(waiter, Err(error))],
         }
     }
 
-    fn take_sync(&mut self, request: SyncRequest, now: Monotonic) -> Result<Vec<Effect>, GroupError> {
+    fn try_sync(&mut self, request: SyncRequest, now: Monotonic) -> Result<Vec<Effect>, GroupError> {
         let SyncRequest { waiter, member_id, assignments, .. } = request;
-        self.checked(&member_id, request.instance_id.as_deref(), request.generation)?.refresh(now);
-        let differs = |asked: &Option<String>, ours: &Option<String>| asked.is_some() && asked != ours;
+        self.validate_member(&member_id, request.instance_id.as_deref(), request.generation)?.refresh(now);
+        let differs = |requested: &Option<String>, current: &Option<String>| {
+            requested.is_some() && requested != current
+        };
         if differs(&request.protocol_type, &self.protocol_type) || differs(&request.protocol, &self.protocol)
         {
             return Err(GroupError::InconsistentProtocol);
@@ -56,7 +58,7 @@ impl Group {
         match self.phase {
             Phase::Empty => Err(GroupError::UnknownMember),
             Phase::Preparing { .. } => Err(GroupError::RebalanceInProgress),
-            Phase::Stable => Ok(self.synced(&member_id, waiter).into_iter().collect()),
+            Phase::Stable => Ok(self.sync_response(&member_id, waiter).into_iter().collect()),
             Phase::Completing { until, is_writing } => {
                 let mut effects = Vec::new();
                 if let Some(member) = self.members.get_mut(&member_id) {
@@ -82,7 +84,7 @@ impl Group {
     }
 
     /// Reports the result of an [`Effect::Write`].
-    pub fn written(&mut self, generation: i32, is_durable: bool, now: Monotonic) -> Vec<Effect> {
+    pub fn on_written(&mut self, generation: i32, is_durable: bool, now: Monotonic) -> Vec<Effect> {
         let is_awaited = matches!(self.phase, Phase::Completing { is_writing: true, .. });
         if generation != self.generation || !is_awaited {
             return Vec::new();
@@ -94,7 +96,7 @@ impl Group {
                 effects.extend(waiting.map(|waiter| Effect::Synced(waiter, Err(GroupError::NotWritten))));
                 member.assignment = Bytes::new();
             }
-            effects.extend(self.prepare(now));
+            effects.extend(self.prepare_rebalance(now));
             return effects;
         }
         self.phase = Phase::Stable;
@@ -103,17 +105,17 @@ impl Group {
             member.refresh(now);
             waiting.extend(member.syncing.take().map(|waiter| (id.clone(), waiter)));
         }
-        waiting.into_iter().filter_map(|(id, waiter)| self.synced(&id, waiter)).collect()
+        waiting.into_iter().filter_map(|(id, waiter)| self.sync_response(&id, waiter)).collect()
     }
 
     /// Reports the result of an [`Effect::WriteReplaced`]. Writes can complete out of order: a rejected write is
     /// reported while earlier ones are still in flight.
-    pub fn replaced(&mut self, waiter: Waiter, is_durable: bool) -> Option<Effect> {
+    pub fn on_replaced(&mut self, waiter: Waiter, is_durable: bool) -> Option<Effect> {
         let joined = self.replaced.remove(&waiter)?;
         Some(Effect::Joined(waiter, if is_durable { Ok(joined) } else { Err(GroupError::NotWritten) }))
     }
 
-    fn synced(&self, id: &str, waiter: Waiter) -> Option<Effect> {
+    fn sync_response(&self, id: &str, waiter: Waiter) -> Option<Effect> {
         let assignment = self.members.get(id)?.assignment.clone();
         let protocol_type = self.protocol_type.clone().unwrap_or_default();
         let protocol = self.protocol.clone().unwrap_or_default();

@@ -20,12 +20,12 @@ fn request(waiter: u64, member_id: &str) -> JoinRequest {
         rebalance_timeout: Duration::from_secs(60),
         protocol_type: "consumer".to_string(),
         assignors: vec![Assignor { name: "range".to_string(), metadata: Bytes::from(format!("m{waiter}")) }],
-        comes_again: false,
+        requires_member_id: false,
         may_skip_assignment: true,
     }
 }
 
-fn of_instance(waiter: u64, member_id: &str, instance: &str) -> JoinRequest {
+fn static_request(waiter: u64, member_id: &str, instance: &str) -> JoinRequest {
     JoinRequest { instance_id: Some(instance.to_string()), ..request(waiter, member_id) }
 }
 
@@ -37,7 +37,10 @@ fn sync(waiter: u64, member_id: &str, generation: i32, assignments: &[(&str, &'s
         generation,
         protocol_type: None,
         protocol: None,
-        assignments: assignments.iter().map(|(id, share)| ((*id).to_string(), Bytes::from(*share))).collect(),
+        assignments: assignments
+            .iter()
+            .map(|(id, assignment)| ((*id).to_string(), Bytes::from(*assignment)))
+            .collect(),
     }
 }
 
@@ -69,8 +72,8 @@ fn syncs(effects: &[Effect]) -> BTreeMap<u64, Result<Bytes, GroupError>> {
 }
 
 /// Completes the write of a static member's new id and returns its join response.
-fn replaced(group: &mut Group, waiter: u64, is_durable: bool) -> Result<Joined, GroupError> {
-    joins(group.replaced(Waiter(waiter), is_durable).as_slice())[&waiter].clone()
+fn complete_replacement(group: &mut Group, waiter: u64, is_durable: bool) -> Result<Joined, GroupError> {
+    joins(group.on_replaced(Waiter(waiter), is_durable).as_slice())[&waiter].clone()
 }
 
 /// Returns a stable group at generation 1, as of second 6. It has two members, and `member-1` is the leader.
@@ -84,8 +87,8 @@ fn stable() -> Group {
     assert_eq!(group.sync(sync(10, "member-2", 1, &[]), at(6)), []);
     let effects = group.sync(sync(11, "member-1", 1, &[("member-1", "a"), ("member-2", "b")]), at(6));
     assert_eq!(effects, [Effect::Write(1)], "no response before the write is durable");
-    let told = syncs(&group.written(1, true, at(6)));
-    assert_eq!(told, [(10, Ok(Bytes::from("b"))), (11, Ok(Bytes::from("a")))].into());
+    let responses = syncs(&group.on_written(1, true, at(6)));
+    assert_eq!(responses, [(10, Ok(Bytes::from("b"))), (11, Ok(Bytes::from("a")))].into());
     assert_eq!(group.describe().state, "Stable");
     group
 }
@@ -95,8 +98,8 @@ fn initial_rebalance_waits_for_more_members_up_to_the_timeout() {
     let mut group = group();
     assert!(group.join(request(1, ""), at(0)).is_empty());
     assert_eq!(group.next_deadline(), Some(at(3)));
-    let told = joins(&group.tick(at(3)));
-    let joined = told[&1].clone().expect("joined");
+    let responses = joins(&group.tick(at(3)));
+    let joined = responses[&1].clone().expect("joined");
     assert_eq!((joined.generation, joined.leader.as_str()), (1, "member-1"));
     assert_eq!(joined.members.len(), 1);
     assert_eq!(joined.members[0].metadata, Bytes::from("m1"));
@@ -117,7 +120,7 @@ fn initial_rebalance_waits_for_more_members_up_to_the_timeout() {
 #[test]
 fn member_without_id_must_rejoin_with_the_issued_id() {
     let mut group = group();
-    let effects = group.join(JoinRequest { comes_again: true, ..request(1, "") }, at(0));
+    let effects = group.join(JoinRequest { requires_member_id: true, ..request(1, "") }, at(0));
     assert_eq!(joins(&effects)[&1], Err(GroupError::MemberIdRequired("member-1".into())));
     assert!(!group.is_empty(), "the member is pending");
     assert!(group.join(request(2, "member-1"), at(1)).is_empty());
@@ -125,7 +128,7 @@ fn member_without_id_must_rejoin_with_the_issued_id() {
     let effects = group.join(request(3, "never-given"), at(5));
     assert_eq!(joins(&effects)[&3], Err(GroupError::UnknownMember));
     let mut group = self::group();
-    group.join(JoinRequest { comes_again: true, ..request(1, "") }, at(0));
+    group.join(JoinRequest { requires_member_id: true, ..request(1, "") }, at(0));
     group.tick(at(10));
     assert!(group.is_empty(), "the pending member expired");
 }
@@ -134,13 +137,13 @@ fn member_without_id_must_rejoin_with_the_issued_id() {
 fn new_member_triggers_a_rebalance() {
     let mut group = stable();
     assert!(group.join(request(3, ""), at(7)).is_empty());
-    let refused = group.heartbeat("member-1", None, 1, at(7));
-    assert_eq!(refused, Err(GroupError::RebalanceInProgress));
+    let rejected = group.heartbeat("member-1", None, 1, at(7));
+    assert_eq!(rejected, Err(GroupError::RebalanceInProgress));
     assert!(group.join(request(4, "member-1"), at(8)).is_empty());
-    let told = joins(&group.join(request(5, "member-2"), at(8)));
-    assert_eq!(told.keys().copied().collect::<Vec<_>>(), [3, 4, 5]);
-    assert_eq!(told[&4].as_ref().expect("joined").members.len(), 3);
-    assert!(told[&5].as_ref().expect("joined").members.is_empty(), "only the leader sees the others");
+    let responses = joins(&group.join(request(5, "member-2"), at(8)));
+    assert_eq!(responses.keys().copied().collect::<Vec<_>>(), [3, 4, 5]);
+    assert_eq!(responses[&4].as_ref().expect("joined").members.len(), 3);
+    assert!(responses[&5].as_ref().expect("joined").members.is_empty(), "only the leader sees the others");
     assert_eq!(
         group.heartbeat("member-1", None, 1, at(8)),
         Err(GroupError::IllegalGeneration { current: 2 })
@@ -159,10 +162,10 @@ fn requests_with_wrong_generation_or_member_change_nothing() {
     );
     assert_eq!(group.check_commit("member-9", None, 1, at(6)), Err(GroupError::UnknownMember));
     assert_eq!(group.check_commit("", None, -1, at(6)), Err(GroupError::UnknownMember));
-    let told = syncs(&group.sync(sync(20, "member-1", 0, &[("member-2", "stolen")]), at(6)));
-    assert_eq!(told[&20], Err(GroupError::IllegalGeneration { current: 1 }));
-    let told = syncs(&group.sync(sync(21, "member-2", 1, &[("member-2", "stolen")]), at(6)));
-    assert_eq!(told[&21], Ok(Bytes::from("b")), "only the leader assigns, once per generation");
+    let responses = syncs(&group.sync(sync(20, "member-1", 0, &[("member-2", "stolen")]), at(6)));
+    assert_eq!(responses[&20], Err(GroupError::IllegalGeneration { current: 1 }));
+    let responses = syncs(&group.sync(sync(21, "member-2", 1, &[("member-2", "stolen")]), at(6)));
+    assert_eq!(responses[&21], Ok(Bytes::from("b")), "only the leader assigns, once per generation");
     assert_eq!(group.describe(), before);
     assert_eq!(self::group().check_commit("", None, -1, at(0)), Ok(()), "an empty group accepts any commit");
 }
@@ -174,8 +177,8 @@ fn silent_member_expires_but_member_with_pending_join_does_not() {
     assert_eq!(group.next_deadline(), Some(at(16)));
     assert!(group.tick(at(16)).is_empty());
     assert_eq!(group.describe().state, "PreparingRebalance");
-    let told = joins(&group.join(request(5, "member-1"), at(17)));
-    assert_eq!(told[&5].as_ref().expect("joined").members.len(), 1);
+    let responses = joins(&group.join(request(5, "member-1"), at(17)));
+    assert_eq!(responses[&5].as_ref().expect("joined").members.len(), 1);
     let mut group = stable();
     group.join(request(5, "member-2"), at(6));
     group.join(request(6, ""), at(7));
@@ -186,11 +189,11 @@ fn silent_member_expires_but_member_with_pending_join_does_not() {
 fn new_member_expires_before_a_long_rebalance_timeout() {
     let mut group = group();
     let hour = Duration::from_secs(3600);
-    let patient =
+    let slow_request =
         |waiter| JoinRequest { session_timeout: hour / 2, rebalance_timeout: hour, ..request(waiter, "") };
-    group.join(patient(1), at(0));
+    group.join(slow_request(1), at(0));
     assert!(joins(&group.tick(at(3)))[&1].is_ok());
-    assert!(group.join(patient(2), at(10)).is_empty(), "the join waits for the first member");
+    assert!(group.join(slow_request(2), at(10)).is_empty(), "the join waits for the first member");
     assert_eq!(group.next_deadline(), Some(at(910)));
     assert!(group.tick(at(909)).is_empty());
     assert_eq!(joins(&group.tick(at(910))), [(2, Err(GroupError::UnknownMember))].into());
@@ -202,13 +205,13 @@ fn member_that_does_not_rejoin_in_time_is_removed() {
     group.join(request(3, ""), at(7));
     group.join(request(4, "member-2"), at(7));
     for second in (8..=66).step_by(2) {
-        let refused = group.heartbeat("member-1", None, 1, at(second));
-        assert_eq!(refused, Err(GroupError::RebalanceInProgress), "second {second}");
+        let rejected = group.heartbeat("member-1", None, 1, at(second));
+        assert_eq!(rejected, Err(GroupError::RebalanceInProgress), "second {second}");
         assert!(group.tick(at(second)).is_empty(), "second {second}");
     }
-    let told = joins(&group.tick(at(67)));
-    assert_eq!(told.keys().copied().collect::<Vec<_>>(), [3, 4]);
-    let leaders: Vec<_> = told.values().map(|joined| joined.clone().expect("joined").leader).collect();
+    let responses = joins(&group.tick(at(67)));
+    assert_eq!(responses.keys().copied().collect::<Vec<_>>(), [3, 4]);
+    let leaders: Vec<_> = responses.values().map(|joined| joined.clone().expect("joined").leader).collect();
     assert_eq!(leaders, ["member-2", "member-2"]);
     // The sync phase has the same timeout, but it does not apply once the leader's assignment is being written.
     group.sync(sync(9, "member-2", 2, &[]), at(68));
@@ -223,12 +226,12 @@ fn member_that_does_not_rejoin_in_time_is_removed() {
 #[test]
 fn leave_triggers_a_rebalance_immediately() {
     let mut group = stable();
-    let leaver = |id: &str| Leaver { member_id: id.to_string(), instance_id: None };
-    let (outcomes, effects) = group.leave(&[leaver("member-1"), leaver("nobody")], at(7));
+    let leaving = |id: &str| LeavingMember { member_id: id.to_string(), instance_id: None };
+    let (outcomes, effects) = group.leave(&[leaving("member-1"), leaving("nobody")], at(7));
     assert_eq!(outcomes, [Ok(()), Err(GroupError::UnknownMember)]);
     assert!(effects.is_empty());
     assert_eq!(group.heartbeat("member-2", None, 1, at(7)), Err(GroupError::RebalanceInProgress));
-    let (outcomes, effects) = group.leave(&[leaver("member-2")], at(8));
+    let (outcomes, effects) = group.leave(&[leaving("member-2")], at(8));
     assert_eq!((outcomes, effects), (vec![Ok(())], vec![Effect::Write(2)]));
     assert_eq!(group.describe().state, "Empty");
 }
@@ -236,104 +239,105 @@ fn leave_triggers_a_rebalance_immediately() {
 #[test]
 fn pending_member_leaves_without_a_rebalance() {
     let mut group = stable();
-    let new = JoinRequest { comes_again: true, ..request(7, "") };
+    let new = JoinRequest { requires_member_id: true, ..request(7, "") };
     assert_eq!(joins(&group.join(new, at(10)))[&7], Err(GroupError::MemberIdRequired("member-7".into())));
-    let leaver = Leaver { member_id: "member-7".into(), instance_id: None };
-    assert_eq!(group.leave(&[leaver], at(11)), (vec![Ok(())], Vec::new()));
+    let leaving = LeavingMember { member_id: "member-7".into(), instance_id: None };
+    assert_eq!(group.leave(&[leaving], at(11)), (vec![Ok(())], Vec::new()));
     assert_eq!(group.phase, Phase::Stable);
 }
 
 #[test]
 fn failed_write_fails_its_own_requests_while_an_earlier_write_is_in_flight() {
     let mut group = group();
-    group.join(of_instance(1, "", "one"), at(0));
+    group.join(static_request(1, "", "one"), at(0));
     group.tick(at(3));
     group.tick(at(6));
-    let shares = [("member-1", "a")];
-    let of_one = |waiter, member, generation| SyncRequest {
+    let assignments = [("member-1", "a")];
+    let static_sync = |waiter, member, generation| SyncRequest {
         instance_id: Some("one".into()),
-        ..sync(waiter, member, generation, &shares)
+        ..sync(waiter, member, generation, &assignments)
     };
-    group.sync(of_one(2, "member-1", 1), at(6));
-    group.written(1, true, at(6));
-    group.join(of_instance(7, "", "one"), at(7));
+    group.sync(static_sync(2, "member-1", 1), at(6));
+    group.on_written(1, true, at(6));
+    group.join(static_request(7, "", "one"), at(7));
     group.join(request(8, ""), at(7));
-    group.join(of_instance(9, "member-7", "one"), at(7));
+    group.join(static_request(9, "member-7", "one"), at(7));
     assert_eq!(group.generation(), 2);
-    assert_eq!(group.sync(of_one(10, "member-7", 2), at(8)), [Effect::Write(2)]);
-    let told = group.written(2, false, at(8));
-    assert_eq!(syncs(&told)[&10], Err(GroupError::NotWritten), "{told:?}");
-    assert!(replaced(&mut group, 7, true).is_ok());
+    assert_eq!(group.sync(static_sync(10, "member-7", 2), at(8)), [Effect::Write(2)]);
+    let responses = group.on_written(2, false, at(8));
+    assert_eq!(syncs(&responses)[&10], Err(GroupError::NotWritten), "{responses:?}");
+    assert!(complete_replacement(&mut group, 7, true).is_ok());
 }
 
 #[test]
 fn each_replaced_static_member_gets_its_own_write_result() {
     let mut group = group();
-    group.join(of_instance(1, "", "one"), at(0));
-    group.join(of_instance(2, "", "two"), at(0));
+    group.join(static_request(1, "", "one"), at(0));
+    group.join(static_request(2, "", "two"), at(0));
     group.tick(at(3));
     group.tick(at(6));
     group.sync(SyncRequest { instance_id: Some("one".into()), ..sync(5, "member-1", 1, &[]) }, at(6));
-    group.written(1, true, at(6));
-    assert_eq!(group.join(of_instance(7, "", "one"), at(7)), [Effect::WriteReplaced(Waiter(7))]);
-    assert_eq!(group.join(of_instance(8, "", "two"), at(7)), [Effect::WriteReplaced(Waiter(8))]);
+    group.on_written(1, true, at(6));
+    assert_eq!(group.join(static_request(7, "", "one"), at(7)), [Effect::WriteReplaced(Waiter(7))]);
+    assert_eq!(group.join(static_request(8, "", "two"), at(7)), [Effect::WriteReplaced(Waiter(8))]);
     // The second write is rejected immediately, while the first is still in flight.
-    assert_eq!(replaced(&mut group, 8, false), Err(GroupError::NotWritten));
-    assert_eq!(replaced(&mut group, 7, true).expect("written").member_id, "member-7");
+    assert_eq!(complete_replacement(&mut group, 8, false), Err(GroupError::NotWritten));
+    assert_eq!(complete_replacement(&mut group, 7, true).expect("written").member_id, "member-7");
 }
 
 #[test]
 fn static_member_rejoins_without_a_rebalance() {
     let mut group = group();
-    group.join(of_instance(1, "", "one"), at(0));
-    group.join(of_instance(2, "", "two"), at(0));
+    group.join(static_request(1, "", "one"), at(0));
+    group.join(static_request(2, "", "two"), at(0));
     group.tick(at(3));
     group.tick(at(6));
-    let shares = [("member-1", "a"), ("member-2", "b")];
-    group.sync(SyncRequest { instance_id: Some("one".into()), ..sync(5, "member-1", 1, &shares) }, at(6));
-    group.written(1, true, at(6));
-    let effects = group.join(of_instance(7, "", "two"), at(8));
+    let assignments = [("member-1", "a"), ("member-2", "b")];
+    group
+        .sync(SyncRequest { instance_id: Some("one".into()), ..sync(5, "member-1", 1, &assignments) }, at(6));
+    group.on_written(1, true, at(6));
+    let effects = group.join(static_request(7, "", "two"), at(8));
     assert!(effects.contains(&Effect::WriteReplaced(Waiter(7))), "the new member id is written");
     assert!(joins(&effects).is_empty(), "no response before the write is durable");
-    let joined = replaced(&mut group, 7, true).expect("joined");
+    let joined = complete_replacement(&mut group, 7, true).expect("joined");
     assert_eq!(
         (joined.member_id.as_str(), joined.generation),
         ("member-7", 1),
         "the generation is unchanged"
     );
-    let told =
+    let responses =
         group.sync(SyncRequest { instance_id: Some("two".into()), ..sync(8, "member-7", 1, &[]) }, at(8));
-    assert_eq!(syncs(&told)[&8], Ok(Bytes::from("b")));
+    assert_eq!(syncs(&responses)[&8], Ok(Bytes::from("b")));
     assert_eq!(group.heartbeat("member-2", Some("two"), 1, at(8)), Err(GroupError::FencedInstance));
     assert_eq!(group.heartbeat("member-2", None, 1, at(8)), Err(GroupError::UnknownMember));
     // A returning leader is instructed to skip the assignment. An older client is given another leader id instead.
-    group.join(of_instance(9, "", "one"), at(9));
-    let joined = replaced(&mut group, 9, true).expect("joined");
+    group.join(static_request(9, "", "one"), at(9));
+    let joined = complete_replacement(&mut group, 9, true).expect("joined");
     assert!(joined.skip_assignment && joined.leader == "member-9" && joined.members.len() == 2);
-    let old = JoinRequest { may_skip_assignment: false, ..of_instance(10, "", "one") };
+    let old = JoinRequest { may_skip_assignment: false, ..static_request(10, "", "one") };
     group.join(old, at(9));
-    let joined = replaced(&mut group, 10, true).expect("joined");
+    let joined = complete_replacement(&mut group, 10, true).expect("joined");
     assert!(!joined.skip_assignment && joined.leader == "member-9" && joined.members.is_empty());
     assert_eq!(joined.member_id, "member-10");
-    group.join(of_instance(11, "", "one"), at(9));
-    assert_eq!(replaced(&mut group, 11, false), Err(GroupError::NotWritten));
+    group.join(static_request(11, "", "one"), at(9));
+    assert_eq!(complete_replacement(&mut group, 11, false), Err(GroupError::NotWritten));
 }
 
 #[test]
 fn static_member_with_changed_subscription_triggers_a_rebalance() {
-    let reads = |topics: &'static [u8], request| {
+    let with_topics = |topics: &'static [u8], request| {
         let metadata = Bytes::from_static(topics);
         JoinRequest { assignors: vec![Assignor { name: "range".to_string(), metadata }], ..request }
     };
     let mut group = group();
-    group.join(reads(b"\0\0\0\0\0\x02\0\x01a\0\x01b", of_instance(1, "", "one")), at(0));
+    group.join(with_topics(b"\0\0\0\0\0\x02\0\x01a\0\x01b", static_request(1, "", "one")), at(0));
     group.tick(at(3));
     group.sync(SyncRequest { instance_id: Some("one".into()), ..sync(5, "member-1", 1, &[]) }, at(6));
-    group.written(1, true, at(6));
-    let other_way_round = reads(b"\0\0\0\0\0\x02\0\x01b\0\x01a", of_instance(7, "", "one"));
-    assert_eq!(group.join(other_way_round, at(7)), [Effect::WriteReplaced(Waiter(7))]);
-    assert_eq!(replaced(&mut group, 7, true).expect("joined").generation, 1);
-    let other = reads(b"\0\0\0\0\0\x02\0\x01a\0\x01c", of_instance(8, "", "one"));
+    group.on_written(1, true, at(6));
+    let reordered = with_topics(b"\0\0\0\0\0\x02\0\x01b\0\x01a", static_request(7, "", "one"));
+    assert_eq!(group.join(reordered, at(7)), [Effect::WriteReplaced(Waiter(7))]);
+    assert_eq!(complete_replacement(&mut group, 7, true).expect("joined").generation, 1);
+    let other = with_topics(b"\0\0\0\0\0\x02\0\x01a\0\x01c", static_request(8, "", "one"));
     let joined = joins(&group.join(other, at(8)))[&8].clone().expect("joined");
     assert_eq!((joined.generation, joined.skip_assignment, joined.members.len()), (2, false, 1));
 }
@@ -342,7 +346,7 @@ fn static_member_with_changed_subscription_triggers_a_rebalance() {
 fn group_size_limit_counts_pending_members() {
     let mut group = Group::new(GroupOptions { members_max: 2, ..GroupOptions::default() });
     group.join(request(1, ""), at(0));
-    let effects = group.join(JoinRequest { comes_again: true, ..request(2, "") }, at(0));
+    let effects = group.join(JoinRequest { requires_member_id: true, ..request(2, "") }, at(0));
     assert_eq!(joins(&effects)[&2], Err(GroupError::MemberIdRequired("member-2".into())));
     let effects = group.join(request(3, ""), at(0));
     assert_eq!(joins(&effects)[&3], Err(GroupError::Full { max: 2 }));
@@ -353,19 +357,19 @@ fn group_size_limit_counts_pending_members() {
 #[test]
 fn total_member_metadata_is_limited() {
     let mut group = stable();
-    let says = |bytes, request| {
+    let with_metadata = |bytes, request| {
         let metadata = Bytes::from(vec![0; bytes]);
         JoinRequest { assignors: vec![Assignor { name: "range".to_string(), metadata }], ..request }
     };
     assert!(
-        joins(&group.join(says(5 << 20, request(20, "")), at(7))).is_empty(),
+        joins(&group.join(with_metadata(5 << 20, request(20, "")), at(7))).is_empty(),
         "the join waits for the others"
     );
-    let told = joins(&group.join(says(4 << 20, request(21, "")), at(7)));
-    assert!(matches!(told[&21], Err(GroupError::SaysTooMuch { .. })), "{told:?}");
+    let responses = joins(&group.join(with_metadata(4 << 20, request(21, "")), at(7)));
+    assert!(matches!(responses[&21], Err(GroupError::MetadataTooLarge { .. })), "{responses:?}");
     // A rejoining member's existing metadata is not counted twice.
-    let told = joins(&group.join(says(5 << 20, request(22, "member-20")), at(7)));
-    assert_eq!(told, [(20, Err(GroupError::RebalanceInProgress))].into());
+    let responses = joins(&group.join(with_metadata(5 << 20, request(22, "member-20")), at(7)));
+    assert_eq!(responses, [(20, Err(GroupError::RebalanceInProgress))].into());
 }
 
 #[test]
@@ -388,9 +392,9 @@ fn assignment_is_not_sent_if_its_write_fails() {
     group.join(request(4, "member-2"), at(7));
     assert_eq!(group.generation(), 2);
     group.sync(sync(5, "member-1", 2, &[("member-1", "a")]), at(7));
-    assert_eq!(syncs(&group.written(2, false, at(8)))[&5], Err(GroupError::NotWritten));
+    assert_eq!(syncs(&group.on_written(2, false, at(8)))[&5], Err(GroupError::NotWritten));
     assert_eq!(group.describe().state, "PreparingRebalance");
-    assert_eq!(group.written(2, true, at(9)), [], "a late write result is ignored");
+    assert_eq!(group.on_written(2, true, at(9)), [], "a late write result is ignored");
 }
 
 #[test]
@@ -423,10 +427,13 @@ fn every_request_gets_exactly_one_response() {
             let effects = match random.random_range(0..8) {
                 0 | 1 => {
                     open.insert(waiter);
-                    let comes_again = random.random_bool(0.5);
+                    let requires_member_id = random.random_bool(0.5);
                     let instance_id =
                         (id.is_empty() && random.random_bool(0.3)).then(|| "static".to_string());
-                    group.join(JoinRequest { comes_again, instance_id, ..request(waiter, &id) }, at(now))
+                    group.join(
+                        JoinRequest { requires_member_id, instance_id, ..request(waiter, &id) },
+                        at(now),
+                    )
                 }
                 2..=4 => {
                     open.insert(waiter);
@@ -435,16 +442,16 @@ fn every_request_gets_exactly_one_response() {
                 5 if writes.is_empty() => Vec::new(),
                 5 => {
                     let is_durable = random.random_bool(0.9);
-                    let place = if is_durable { 0 } else { random.random_range(0..writes.len()) };
-                    end(&mut group, &writes.remove(place), is_durable, at(now))
+                    let index = if is_durable { 0 } else { random.random_range(0..writes.len()) };
+                    complete_write(&mut group, &writes.remove(index), is_durable, at(now))
                 }
-                6 => group.leave(&[Leaver { member_id: id, instance_id: None }], at(now)).1,
+                6 => group.leave(&[LeavingMember { member_id: id, instance_id: None }], at(now)).1,
                 _ => {
                     let _ = group.heartbeat(&id, None, present, at(now));
                     group.tick(at(now))
                 }
             };
-            writes.extend(close(&mut open, &mut ids, effects));
+            writes.extend(record_responses(&mut open, &mut ids, effects));
             assert!(group.generation() >= generation, "the generation decreased");
             generation = group.generation();
             assert!(group.next_deadline().is_some() || group.is_empty() || group.describe().state != "Empty");
@@ -452,10 +459,10 @@ fn every_request_gets_exactly_one_response() {
         for _ in 0..40 {
             now += 400;
             let effects = group.tick(at(now));
-            writes.extend(close(&mut open, &mut ids, effects));
+            writes.extend(record_responses(&mut open, &mut ids, effects));
             while !writes.is_empty() {
-                let effects = end(&mut group, &writes.remove(0), true, at(now));
-                writes.extend(close(&mut open, &mut ids, effects));
+                let effects = complete_write(&mut group, &writes.remove(0), true, at(now));
+                writes.extend(record_responses(&mut open, &mut ids, effects));
             }
         }
         assert!(open.is_empty(), "requests without a response: {open:?} in {:?}", group.describe());
@@ -464,16 +471,16 @@ fn every_request_gets_exactly_one_response() {
 }
 
 /// Completes a write.
-fn end(group: &mut Group, write: &Effect, is_durable: bool, now: Monotonic) -> Vec<Effect> {
+fn complete_write(group: &mut Group, write: &Effect, is_durable: bool, now: Monotonic) -> Vec<Effect> {
     match write {
-        Effect::Write(generation) => group.written(*generation, is_durable, now),
-        Effect::WriteReplaced(waiter) => group.replaced(*waiter, is_durable).into_iter().collect(),
+        Effect::Write(generation) => group.on_written(*generation, is_durable, now),
+        Effect::WriteReplaced(waiter) => group.on_replaced(*waiter, is_durable).into_iter().collect(),
         other => panic!("{other:?} is not a write"),
     }
 }
 
 /// Records which requests got a response, and returns the requested writes.
-fn close(open: &mut BTreeSet<u64>, ids: &mut Vec<String>, effects: Vec<Effect>) -> Vec<Effect> {
+fn record_responses(open: &mut BTreeSet<u64>, ids: &mut Vec<String>, effects: Vec<Effect>) -> Vec<Effect> {
     let mut writes = Vec::new();
     for effect in effects {
         let waiter = match effect {

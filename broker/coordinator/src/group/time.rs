@@ -1,19 +1,19 @@
 //! Session and rebalance timeouts of a classic group. The caller gets the next deadline from the group and calls
 //! [`Group::tick`] at that time, so one timer serves any number of groups.
 
-use super::{Effect, Group, Initial, Member, Phase, after};
+use super::{Effect, Group, InitialRebalance, Member, Phase, after};
 use cairn_base::clock::Monotonic;
 
 impl Group {
     /// Returns when [`Group::tick`] must be called next, unless another event comes first.
     pub fn next_deadline(&self) -> Option<Monotonic> {
-        let of_phase = match self.phase {
+        let phase_deadline = match self.phase {
             Phase::Preparing { until, .. } | Phase::Completing { until, is_writing: false } => Some(until),
             _ => None,
         };
-        let of_members = self.members.values().filter_map(Member::given_up_at).min();
-        let of_pending = self.pending.values().min().copied();
-        of_phase.into_iter().chain(of_members).chain(of_pending).min()
+        let member_deadline = self.members.values().filter_map(Member::expires_at).min();
+        let pending_deadline = self.pending.values().min().copied();
+        phase_deadline.into_iter().chain(member_deadline).chain(pending_deadline).min()
     }
 
     /// Removes expired members and ends the current phase if it has timed out.
@@ -21,40 +21,40 @@ impl Group {
         let mut effects = Vec::new();
         let before = self.pending.len();
         self.pending.retain(|_, until| *until > now);
-        let silent: Vec<String> = self
+        let expired: Vec<String> = self
             .members
             .iter()
-            .filter(|(_, member)| member.given_up_at().is_some_and(|at| at <= now))
+            .filter(|(_, member)| member.expires_at().is_some_and(|at| at <= now))
             .map(|(id, _)| id.clone())
             .collect();
-        for id in &silent {
+        for id in &expired {
             effects.extend(self.remove(id).unwrap_or_default());
         }
-        if !silent.is_empty() {
-            effects.extend(self.after_loss(now));
+        if !expired.is_empty() {
+            effects.extend(self.after_removal(now));
         } else if self.pending.len() < before {
             effects.extend(self.complete_if_all_joined(now));
         }
-        effects.extend(self.end_of_phase(now));
+        effects.extend(self.expire_phase(now));
         effects
     }
 
     /// After a member was removed, starts a rebalance or ends a join phase that was waiting only for that member.
-    pub(super) fn after_loss(&mut self, now: Monotonic) -> Vec<Effect> {
+    pub(super) fn after_removal(&mut self, now: Monotonic) -> Vec<Effect> {
         match self.phase {
             Phase::Empty => Vec::new(),
             Phase::Preparing { .. } => self.complete_if_all_joined(now),
-            Phase::Completing { .. } | Phase::Stable => self.prepare(now),
+            Phase::Completing { .. } | Phase::Stable => self.prepare_rebalance(now),
         }
     }
 
-    fn end_of_phase(&mut self, now: Monotonic) -> Vec<Effect> {
+    fn expire_phase(&mut self, now: Monotonic) -> Vec<Effect> {
         match self.phase {
             Phase::Preparing { until, initial: Some(initial) } if until <= now => {
-                let left = initial.until_at_most.since(now);
-                if initial.member_came && !left.is_zero() {
+                let left = initial.deadline_max.since(now);
+                if initial.has_new_member && !left.is_zero() {
                     let until = after(now, left.min(self.options.initial_rebalance_delay));
-                    let initial = Some(Initial { member_came: false, ..initial });
+                    let initial = Some(InitialRebalance { has_new_member: false, ..initial });
                     self.phase = Phase::Preparing { until, initial };
                     return Vec::new();
                 }
@@ -71,7 +71,7 @@ impl Group {
                     .collect();
                 let mut effects: Vec<Effect> =
                     late.iter().flat_map(|id| self.remove(id).unwrap_or_default()).collect();
-                effects.extend(self.prepare(now));
+                effects.extend(self.prepare_rebalance(now));
                 effects
             }
             _ => Vec::new(),

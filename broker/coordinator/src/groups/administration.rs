@@ -1,6 +1,6 @@
 //! Admin operations: list and describe groups, reset the offsets of empty groups, and delete empty groups.
 
-use super::{Entry, Groups, Place, Record, offset_records, tombstones};
+use super::{Entry, Groups, PartitionKey, Record, offset_records, tombstones};
 use crate::{
     group::Description,
     record::{CommittedOffset, Key, encode_key},
@@ -39,7 +39,7 @@ impl Groups {
     pub fn set_offsets(
         &self,
         group: &str,
-        offsets: &BTreeMap<Place, CommittedOffset>,
+        offsets: &BTreeMap<PartitionKey, CommittedOffset>,
     ) -> Result<Vec<Record>, DeleteGroupError> {
         match self.groups.get(group) {
             Some(entry) if !entry.has_no_member() => Err(DeleteGroupError::NotEmpty),
@@ -52,7 +52,7 @@ impl Groups {
     ///
     /// # Errors
     /// The group does not exist or has members.
-    pub fn delete(&mut self, group: &str) -> Result<(Vec<Record>, Vec<Place>), DeleteGroupError> {
+    pub fn delete(&mut self, group: &str) -> Result<(Vec<Record>, Vec<PartitionKey>), DeleteGroupError> {
         let entry = self.groups.get_mut(group).ok_or(DeleteGroupError::NotFound)?;
         if !entry.has_no_member() {
             return Err(DeleteGroupError::NotEmpty);

@@ -1,10 +1,10 @@
 //! Operations on native (gRPC) groups. Offsets belong to the group name, so a Kafka client resumes where a native group
 //! stopped, and vice versa.
 
-use super::{Entry, Groups, Place, Record, offset_records};
+use super::{Entry, Groups, PartitionKey, Record, offset_records};
 use crate::{
     group::GroupKind,
-    native::{Beat, Lookup, NativeEffect, NativeError},
+    native::{Lookup, NativeEffect, NativeError, NativeHeartbeat},
     native_record::encode_native,
     record::{CommittedOffset, Key, encode_key},
 };
@@ -24,7 +24,7 @@ pub struct NativeCommit {
     /// A sequence number that increases with each of the member's commits.
     pub number: u64,
     /// The offsets to commit.
-    pub offsets: BTreeMap<Place, CommittedOffset>,
+    pub offsets: BTreeMap<PartitionKey, CommittedOffset>,
 }
 
 /// A validated commit, split into accepted and rejected partitions.
@@ -33,9 +33,9 @@ pub struct CheckedCommit {
     /// The records to write.
     pub records: Vec<Record>,
     /// The accepted offsets, which `records` encode.
-    pub offsets: BTreeMap<Place, CommittedOffset>,
+    pub offsets: BTreeMap<PartitionKey, CommittedOffset>,
     /// Partitions that the member does not own, or no longer owns.
-    pub refused: BTreeSet<Place>,
+    pub rejected: BTreeSet<PartitionKey>,
 }
 
 impl Groups {
@@ -43,17 +43,17 @@ impl Groups {
     pub fn native_heartbeat(
         &mut self,
         group: &str,
-        beat: Beat,
+        heartbeat: NativeHeartbeat,
         lookup: Lookup<'_>,
         now: Monotonic,
     ) -> Vec<NativeEffect> {
         let options = &self.options;
         self.groups.entry(group.to_string()).or_insert_with(|| Entry::new(options));
-        let effects = self.with(group, |entry| {
+        let effects = self.with_group(group, |entry| {
             if !entry.group.is_empty() {
-                return vec![NativeEffect::Answer(beat.waiter, Err(NativeError::OtherKind))];
+                return vec![NativeEffect::Respond(heartbeat.waiter, Err(NativeError::OtherKind))];
             }
-            let effects = entry.native.heartbeat(beat, lookup, now);
+            let effects = entry.native.heartbeat(heartbeat, lookup, now);
             if !entry.native.is_empty() {
                 (entry.kind, entry.empty_since_ms) = (GroupKind::Native, None);
             }
@@ -72,28 +72,28 @@ impl Groups {
         member_id: &str,
         now: Monotonic,
     ) -> Result<Vec<NativeEffect>, NativeError> {
-        self.with(group, |entry| entry.native.leave(member_id, now))
+        self.with_group(group, |entry| entry.native.leave(member_id, now))
             .unwrap_or(Err(NativeError::UnknownMember))
     }
 
     /// Encodes the group's current state, for [`NativeEffect::Write`].
-    pub fn native_record_of(&self, group: &str, now_ms: i64) -> Option<Record> {
+    pub fn native_record(&self, group: &str, now_ms: i64) -> Option<Record> {
         let entry = self.groups.get(group)?;
         let key = encode_key(&Key::Native(group.to_string()));
-        Some(Record { key, value: Some(encode_native(&entry.native.to_written(), now_ms)) })
+        Some(Record { key, value: Some(encode_native(&entry.native.to_stored(), now_ms)) })
     }
 
     /// Reports the result of a [`NativeEffect::Write`].
-    pub fn native_written(
+    pub fn on_native_written(
         &mut self,
         group: &str,
         version: u64,
         outcome: Result<(), String>,
         now_ms: i64,
     ) -> Vec<NativeEffect> {
-        let effects = self.with(group, |entry| {
-            entry.note_members(now_ms);
-            entry.native.written(version, outcome)
+        let effects = self.with_group(group, |entry| {
+            entry.update_empty_since(now_ms);
+            entry.native.on_written(version, outcome)
         });
         effects.unwrap_or_default()
     }
@@ -105,19 +105,20 @@ impl Groups {
     /// The whole commit is rejected: the member is unknown, or its epoch or sequence number is invalid.
     pub fn native_commit(&mut self, group: &str, commit: NativeCommit) -> Result<CheckedCommit, NativeError> {
         let NativeCommit { member_id, epoch, number, mut offsets } = commit;
-        let held = |((_, index), committed): (&Place, &CommittedOffset)| TopicPartition {
+        let to_partition = |((_, index), committed): (&PartitionKey, &CommittedOffset)| TopicPartition {
             topic: committed.topic,
             // Map a negative index to `u32::MAX`, which no member owns.
             partition: PartitionIndex(u32::try_from(*index).unwrap_or(u32::MAX)),
         };
-        let who = (member_id.as_str(), epoch);
-        let checked =
-            self.with(group, |entry| entry.native.check_commit(who, number, offsets.iter().map(held)));
-        let places = checked.unwrap_or(Err(NativeError::UnknownMember))?;
-        let verdicts = offsets.keys().cloned().zip(places);
-        let refused: BTreeSet<Place> =
-            verdicts.filter(|(_, verdict)| !verdict.is_allowed).map(|(place, _)| place).collect();
-        offsets.retain(|place, _| !refused.contains(place));
-        Ok(CheckedCommit { records: offset_records(group, &offsets), offsets, refused })
+        let member = (member_id.as_str(), epoch);
+        let checked = self.with_group(group, |entry| {
+            entry.native.check_commit(member, number, offsets.iter().map(to_partition))
+        });
+        let checks = checked.unwrap_or(Err(NativeError::UnknownMember))?;
+        let results = offsets.keys().cloned().zip(checks);
+        let rejected: BTreeSet<PartitionKey> =
+            results.filter(|(_, check)| !check.is_allowed).map(|(key, _)| key).collect();
+        offsets.retain(|key, _| !rejected.contains(key));
+        Ok(CheckedCommit { records: offset_records(group, &offsets), offsets, rejected })
     }
 }

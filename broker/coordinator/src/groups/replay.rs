@@ -28,18 +28,18 @@ impl Groups {
         match decode_key(key)? {
             Key::Unknown(_) => {}
             Key::Group(group) => {
-                let written = value.map(decode_group).transpose()?;
-                let restored = match written {
-                    Some(written) => Group::restore(options, written, now),
+                let stored = value.map(decode_group).transpose()?;
+                let restored = match stored {
+                    Some(stored) => Group::restore(options, stored, now),
                     // The group's offsets have their own tombstones.
                     None => Group::new(options),
                 };
                 self.replace(&group, written_ms, |entry| entry.group = restored);
             }
             Key::Native(group) => {
-                let written = value.map(decode_native).transpose()?;
-                let restored = match written {
-                    Some(written) => NativeGroup::restore(options, written),
+                let stored = value.map(decode_native).transpose()?;
+                let restored = match stored {
+                    Some(stored) => NativeGroup::restore(options, stored),
                     None => NativeGroup::new(options),
                 };
                 self.replace(&group, written_ms, |entry| entry.native = restored);
@@ -75,12 +75,12 @@ impl Groups {
         }
     }
 
-    /// Replaces a group's membership with the replayed state that `act` installs.
-    fn replace(&mut self, group: &str, written_ms: i64, act: impl FnOnce(&mut Entry)) {
+    /// Replaces a group's membership with the replayed state that `update` installs.
+    fn replace(&mut self, group: &str, written_ms: i64, update: impl FnOnce(&mut Entry)) {
         let options = &self.options;
         self.groups.entry(group.to_string()).or_insert_with(|| Entry::new(options));
-        self.with(group, |entry| {
-            act(entry);
+        self.with_group(group, |entry| {
+            update(entry);
             let (classic, native) = (!entry.group.is_empty(), !entry.native.is_empty());
             entry.kind = match (classic, native) {
                 (true, _) => GroupKind::Classic,

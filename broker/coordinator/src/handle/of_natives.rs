@@ -1,11 +1,11 @@
 //! The coordinator's API for native (gRPC) groups.
 
-use super::{Coordinator, answer_of, check_metadata};
+use super::{Coordinator, await_response, check_metadata};
 use crate::{
     CoordinatorError,
-    groups::{NativeCommit, Place},
-    native::{Beat, Directive, NativeEffect},
-    shard::{ShardState, Then},
+    groups::{NativeCommit, PartitionKey},
+    native::{AssignmentUpdate, NativeEffect, NativeHeartbeat},
+    shard::{AfterWrite, ShardState},
 };
 use cairn_base::{clock::Monotonic, ids::TopicId};
 use std::{collections::BTreeSet, sync::Arc};
@@ -17,18 +17,22 @@ impl Coordinator {
     ///
     /// # Errors
     /// See [`CoordinatorError`].
-    pub async fn native_heartbeat(&self, group: &str, mut beat: Beat) -> Result<Directive, CoordinatorError> {
-        let image = Arc::clone(&self.inner.tools.images.borrow());
+    pub async fn native_heartbeat(
+        &self,
+        group: &str,
+        mut heartbeat: NativeHeartbeat,
+    ) -> Result<AssignmentUpdate, CoordinatorError> {
+        let image = Arc::clone(&self.inner.context.images.borrow());
         let lookup = |name: &str| -> Option<(TopicId, u32)> {
             let topic = image.topic_by_name(name).filter(|topic| !topic.internal)?;
             Some((topic.id, u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX)))
         };
-        let answered = self.decide_native(group, |state, now| {
-            let (waiter, answered) = state.await_beat();
-            beat.waiter = waiter;
-            (answered, state.groups.native_heartbeat(group, beat, &lookup, now))
+        let receiver = self.with_shard_native(group, |state, now| {
+            let (waiter, receiver) = state.register_heartbeat();
+            heartbeat.waiter = waiter;
+            (receiver, state.groups.native_heartbeat(group, heartbeat, &lookup, now))
         })?;
-        answer_of(answered).await
+        await_response(receiver).await
     }
 
     /// Removes a member from a native group.
@@ -36,11 +40,12 @@ impl Coordinator {
     /// # Errors
     /// See [`CoordinatorError`].
     pub fn native_leave(&self, group: &str, member_id: &str) -> Result<(), CoordinatorError> {
-        let left =
-            self.decide_native(group, |state, now| match state.groups.native_leave(group, member_id, now) {
+        let left = self.with_shard_native(group, |state, now| {
+            match state.groups.native_leave(group, member_id, now) {
                 Ok(effects) => (Ok(()), effects),
                 Err(error) => (Err(error), Vec::new()),
-            })?;
+            }
+        })?;
         Ok(left?)
     }
 
@@ -53,40 +58,40 @@ impl Coordinator {
         &self,
         group: &str,
         commit: NativeCommit,
-    ) -> Result<BTreeSet<Place>, CoordinatorError> {
+    ) -> Result<BTreeSet<PartitionKey>, CoordinatorError> {
         check_metadata(&commit.offsets)?;
         let shard = self.shard(group)?;
-        let (answer, answered) = oneshot::channel();
-        let refused = {
+        let (responder, receiver) = oneshot::channel();
+        let rejected = {
             let mut state = shard.state.lock();
             state.check_loaded()?;
             let checked = state.groups.native_commit(group, commit)?;
             if checked.records.is_empty() {
-                return Ok(checked.refused);
+                return Ok(checked.rejected);
             }
-            let then = Then::Commit { group: group.to_string(), offsets: checked.offsets, answer };
-            shard.write(&self.inner.tools, &checked.records, then);
-            checked.refused
+            let action = AfterWrite::Commit { group: group.to_string(), offsets: checked.offsets, responder };
+            shard.write(&self.inner.context, &checked.records, action);
+            checked.rejected
         };
-        answer_of(answered).await?;
-        Ok(refused)
+        await_response(receiver).await?;
+        Ok(rejected)
     }
 
-    /// Runs `act` under the shard's lock and performs the effects that it returns.
-    fn decide_native<T>(
+    /// Runs `update` under the shard's lock and performs the effects that it returns.
+    fn with_shard_native<T>(
         &self,
         group: &str,
-        act: impl FnOnce(&mut ShardState, Monotonic) -> (T, Vec<NativeEffect>),
+        update: impl FnOnce(&mut ShardState, Monotonic) -> (T, Vec<NativeEffect>),
     ) -> Result<T, CoordinatorError> {
         let shard = self.shard(group)?;
-        let tools = &self.inner.tools;
+        let context = &self.inner.context;
         let mut state = shard.state.lock();
         state.check_loaded()?;
         let before = state.groups.next_deadline();
-        let (outcome, effects) = act(&mut state, tools.clock.now());
+        let (outcome, effects) = update(&mut state, context.clock.now());
         let effects = effects.into_iter().map(|effect| (group.to_string(), effect));
-        shard.perform_native(&mut state, tools, effects);
-        self.hurry_if_nearer(before, state.groups.next_deadline());
+        shard.perform_native(&mut state, context, effects);
+        self.wake_if_earlier(before, state.groups.next_deadline());
         Ok(outcome)
     }
 }

@@ -9,73 +9,73 @@ use cairn_base::ids::{PartitionIndex, TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Subscribed topics by member id.
-pub(super) type Wishes<'a> = BTreeMap<&'a str, BTreeSet<TopicId>>;
+pub(super) type Subscriptions<'a> = BTreeMap<&'a str, BTreeSet<TopicId>>;
 
-/// Returns the new owner of each partition. `readers` has the current owners, if any.
+/// Returns the new owner of each partition. `owners` has the current owners, if any.
 pub(super) fn assign<'a>(
-    wishes: &Wishes<'a>,
+    subscriptions: &Subscriptions<'a>,
     catalog: &Catalog,
-    readers: &BTreeMap<TopicPartition, &'a str>,
+    owners: &BTreeMap<TopicPartition, &'a str>,
 ) -> BTreeMap<TopicPartition, &'a str> {
-    let mut shares = Shares::new(wishes);
+    let mut builder = AssignmentBuilder::new(subscriptions);
     let mut free = Vec::new();
-    for (topic, facts) in catalog {
-        for index in 0..facts.partitions {
+    for (topic, info) in catalog {
+        for index in 0..info.partitions {
             let partition = TopicPartition { topic: *topic, partition: PartitionIndex(index) };
-            match readers.get(&partition).filter(|reader| shares.wants(reader, *topic)) {
-                Some(reader) => shares.give(reader, partition),
+            match owners.get(&partition).filter(|owner| builder.is_subscribed(owner, *topic)) {
+                Some(owner) => builder.assign_to(owner, partition),
                 None => free.push(partition),
             }
         }
     }
     for partition in free {
-        if let Some(reader) = shares.least_loaded(partition.topic) {
-            shares.give(reader, partition);
+        if let Some(owner) = builder.least_loaded(partition.topic) {
+            builder.assign_to(owner, partition);
         }
     }
-    while shares.improve() {}
-    shares.into_readers()
+    while builder.improve() {}
+    builder.into_owners()
 }
 
 /// The assignment under construction.
-struct Shares<'a> {
+struct AssignmentBuilder<'a> {
     /// The subscribers of each topic.
-    takers: BTreeMap<TopicId, BTreeSet<&'a str>>,
+    subscribers: BTreeMap<TopicId, BTreeSet<&'a str>>,
     /// Assigned partitions by member and topic.
-    shares: BTreeMap<&'a str, BTreeMap<TopicId, BTreeSet<PartitionIndex>>>,
+    assignments: BTreeMap<&'a str, BTreeMap<TopicId, BTreeSet<PartitionIndex>>>,
     /// Partition count by member.
     loads: BTreeMap<&'a str, usize>,
 }
 
-impl<'a> Shares<'a> {
-    fn new(wishes: &Wishes<'a>) -> Self {
-        let mut takers: BTreeMap<TopicId, BTreeSet<&'a str>> = BTreeMap::new();
-        for (member, topics) in wishes {
+impl<'a> AssignmentBuilder<'a> {
+    fn new(subscriptions: &Subscriptions<'a>) -> Self {
+        let mut subscribers: BTreeMap<TopicId, BTreeSet<&'a str>> = BTreeMap::new();
+        for (member, topics) in subscriptions {
             for topic in topics {
-                takers.entry(*topic).or_default().insert(member);
+                subscribers.entry(*topic).or_default().insert(member);
             }
         }
-        let loads = wishes.keys().map(|member| (*member, 0)).collect();
-        Self { takers, shares: BTreeMap::new(), loads }
+        let loads = subscriptions.keys().map(|member| (*member, 0)).collect();
+        Self { subscribers, assignments: BTreeMap::new(), loads }
     }
 
-    fn wants(&self, member: &str, topic: TopicId) -> bool {
-        self.takers.get(&topic).is_some_and(|takers| takers.contains(member))
+    fn is_subscribed(&self, member: &str, topic: TopicId) -> bool {
+        self.subscribers.get(&topic).is_some_and(|subscribers| subscribers.contains(member))
     }
 
     fn load(&self, member: &str) -> usize {
         self.loads.get(member).copied().unwrap_or(0)
     }
 
-    fn give(&mut self, member: &'a str, partition: TopicPartition) {
-        let topics = self.shares.entry(member).or_default();
+    fn assign_to(&mut self, member: &'a str, partition: TopicPartition) {
+        let topics = self.assignments.entry(member).or_default();
         topics.entry(partition.topic).or_default().insert(partition.partition);
         *self.loads.entry(member).or_default() += 1;
     }
 
     /// Returns the topic's subscriber with the fewest partitions. A tie goes to the first by member id.
     fn least_loaded(&self, topic: TopicId) -> Option<&'a str> {
-        self.takers.get(&topic)?.iter().copied().min_by_key(|member| self.load(member))
+        self.subscribers.get(&topic)?.iter().copied().min_by_key(|member| self.load(member))
     }
 
     /// Shifts one partition of load from a member to another that has at least two fewer. Returns `false` if no such
@@ -88,7 +88,7 @@ impl<'a> Shares<'a> {
         for from in loaded {
             if let Some(path) = self.path_from(from) {
                 for (from, topic, to) in path {
-                    self.pass_on(from, topic, to);
+                    self.transfer(from, topic, to);
                 }
                 return true;
             }
@@ -99,37 +99,37 @@ impl<'a> Shares<'a> {
     /// Searches breadth-first for the shortest chain of moves from `start` to the least loaded reachable member.
     /// Returns `None` unless that member has at least two partitions fewer.
     fn path_from(&self, start: &'a str) -> Option<Vec<(&'a str, TopicId, &'a str)>> {
-        let mut came_by: BTreeMap<&'a str, (&'a str, TopicId)> = BTreeMap::new();
+        let mut parents: BTreeMap<&'a str, (&'a str, TopicId)> = BTreeMap::new();
         let (mut seen, mut queue) = (BTreeSet::new(), VecDeque::from([start]));
         let mut best: Option<&'a str> = None;
         while let Some(member) = queue.pop_front() {
-            for topic in self.shares.get(member).into_iter().flat_map(BTreeMap::keys) {
+            for topic in self.assignments.get(member).into_iter().flat_map(BTreeMap::keys) {
                 if !seen.insert(*topic) {
                     continue;
                 }
-                for taker in self.takers.get(topic).into_iter().flatten().copied() {
-                    if taker == start || came_by.contains_key(taker) {
+                for subscriber in self.subscribers.get(topic).into_iter().flatten().copied() {
+                    if subscriber == start || parents.contains_key(subscriber) {
                         continue;
                     }
-                    came_by.insert(taker, (member, *topic));
-                    queue.push_back(taker);
-                    if best.is_none_or(|best| self.load(taker) < self.load(best)) {
-                        best = Some(taker);
+                    parents.insert(subscriber, (member, *topic));
+                    queue.push_back(subscriber);
+                    if best.is_none_or(|best| self.load(subscriber) < self.load(best)) {
+                        best = Some(subscriber);
                     }
                 }
             }
         }
         let mut at = best.filter(|best| self.load(best) + 2 <= self.load(start))?;
         let mut path = Vec::new();
-        while let Some((from, topic)) = came_by.get(at).copied() {
+        while let Some((from, topic)) = parents.get(at).copied() {
             path.push((from, topic, at));
             at = from;
         }
         Some(path)
     }
 
-    fn pass_on(&mut self, from: &'a str, topic: TopicId, to: &'a str) {
-        let Some(topics) = self.shares.get_mut(from) else { return };
+    fn transfer(&mut self, from: &'a str, topic: TopicId, to: &'a str) {
+        let Some(topics) = self.assignments.get_mut(from) else { return };
         let Some(partitions) = topics.get_mut(&topic) else { return };
         let Some(partition) = partitions.pop_last() else { return };
         if partitions.is_empty() {
@@ -138,19 +138,19 @@ impl<'a> Shares<'a> {
         if let Some(load) = self.loads.get_mut(from) {
             *load = load.saturating_sub(1);
         }
-        self.give(to, TopicPartition { topic, partition });
+        self.assign_to(to, TopicPartition { topic, partition });
     }
 
-    fn into_readers(self) -> BTreeMap<TopicPartition, &'a str> {
-        let mut readers = BTreeMap::new();
-        for (member, topics) in self.shares {
+    fn into_owners(self) -> BTreeMap<TopicPartition, &'a str> {
+        let mut owners = BTreeMap::new();
+        for (member, topics) in self.assignments {
             for (topic, partitions) in topics {
                 for partition in partitions {
-                    readers.insert(TopicPartition { topic, partition }, member);
+                    owners.insert(TopicPartition { topic, partition }, member);
                 }
             }
         }
-        readers
+        owners
     }
 }
 

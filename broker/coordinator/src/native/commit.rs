@@ -6,7 +6,7 @@ use cairn_base::ids::TopicPartition;
 
 /// The result of commit validation for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CommitPlace {
+pub struct CommitCheck {
     /// The partition that was checked.
     pub partition: TopicPartition,
     /// Whether the member has owned the partition since the commit's epoch or earlier.
@@ -24,17 +24,17 @@ impl NativeGroup {
         (member_id, epoch): (&str, i32),
         number: u64,
         partitions: impl Iterator<Item = TopicPartition>,
-    ) -> Result<Vec<CommitPlace>, NativeError> {
+    ) -> Result<Vec<CommitCheck>, NativeError> {
         let member = self.members.get_mut(member_id).ok_or(NativeError::UnknownMember)?;
         let current = member.epoch;
         if epoch > current || number <= member.commit_number {
             return Err(NativeError::StaleEpoch { current });
         }
         member.commit_number = number;
-        let place = |partition| {
-            let since = member.holds_since(partition);
-            CommitPlace { partition, is_allowed: since.is_some_and(|since| since <= epoch) }
+        let check = |partition| {
+            let since = member.owned_since(partition);
+            CommitCheck { partition, is_allowed: since.is_some_and(|since| since <= epoch) }
         };
-        Ok(partitions.map(place).collect())
+        Ok(partitions.map(check).collect())
     }
 }

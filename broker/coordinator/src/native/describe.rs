@@ -1,7 +1,7 @@
 //! Describes a native group in the classic protocol's terms for admin requests, and converts it to and from its stored
 //! form.
 
-use super::{GroupOptions, Held, NativeGroup, NativeMember, Profile};
+use super::{GroupOptions, NativeGroup, NativeMember, OwnedPartitions, Profile};
 use crate::{
     group::{Assignor, DescribedMember, Description, GroupKind, Member},
     subscription::{encode_assignment, encode_subscription},
@@ -14,18 +14,18 @@ const ASSIGNOR: &str = "cairn-balanced";
 
 /// The stored form of a native group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WrittenGroup {
+pub struct StoredGroup {
     /// The group's epoch.
     pub epoch: i32,
     /// Names of the topics in which a member owns a partition.
     pub names: BTreeMap<TopicId, String>,
     /// The group's members.
-    pub members: Vec<WrittenMember>,
+    pub members: Vec<StoredMember>,
 }
 
 /// The stored form of a native member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WrittenMember {
+pub struct StoredMember {
     /// The member id.
     pub id: String,
     /// The member's identity, timeouts and subscription.
@@ -33,9 +33,9 @@ pub struct WrittenMember {
     /// The member epoch.
     pub epoch: i32,
     /// Partitions assigned to the member.
-    pub assigned: Held,
+    pub assigned: OwnedPartitions,
     /// Partitions that the member must release.
-    pub releasing: Held,
+    pub releasing: OwnedPartitions,
 }
 
 impl NativeGroup {
@@ -44,7 +44,7 @@ impl NativeGroup {
     pub fn describe(&self) -> Description {
         let state = match () {
             () if self.members.is_empty() => "Empty",
-            () if self.is_settled() => "Stable",
+            () if self.is_reconciled() => "Stable",
             () => "Reconciling",
         };
         Description {
@@ -54,23 +54,23 @@ impl NativeGroup {
             protocol_type: Some("consumer".to_owned()),
             protocol: Some(ASSIGNOR.to_owned()).filter(|_| !self.members.is_empty()),
             leader: None,
-            members: self.members.iter().map(|(id, member)| self.described(id, member)).collect(),
+            members: self.members.iter().map(|(id, member)| self.describe_member(id, member)).collect(),
         }
     }
 
     /// Whether every member has confirmed its target assignment.
-    fn is_settled(&self) -> bool {
-        let reads = |(partition, id): (&TopicPartition, &String)| {
+    fn is_reconciled(&self) -> bool {
+        let is_assigned = |(partition, id): (&TopicPartition, &String)| {
             self.members.get(id).is_some_and(|member| member.assigned.contains_key(partition))
         };
         let assigned: usize = self.members.values().map(|member| member.assigned.len()).sum();
         let all_confirmed = self.members.values().all(|member| member.is_confirmed);
-        all_confirmed && assigned == self.target.len() && self.target.iter().all(reads)
+        all_confirmed && assigned == self.target.len() && self.target.iter().all(is_assigned)
     }
 
-    fn described(&self, id: &str, member: &NativeMember) -> DescribedMember {
+    fn describe_member(&self, id: &str, member: &NativeMember) -> DescribedMember {
         let mut topics: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
-        for partition in member.held() {
+        for partition in member.owned() {
             if let Some(name) = self.names.get(&partition.topic) {
                 topics.entry(name).or_default().push(partition.partition.get());
             }
@@ -88,30 +88,30 @@ impl NativeGroup {
     }
 
     /// Returns the group's stored form.
-    pub fn to_written(&self) -> WrittenGroup {
-        let written = |(id, member): (&String, &NativeMember)| WrittenMember {
+    pub fn to_stored(&self) -> StoredGroup {
+        let stored = |(id, member): (&String, &NativeMember)| StoredMember {
             id: id.clone(),
             profile: member.profile.clone(),
             epoch: member.epoch,
             assigned: member.assigned.clone(),
             releasing: member.releasing.clone(),
         };
-        let members = self.members.iter().map(written).collect();
-        WrittenGroup { epoch: self.epoch, names: self.names.clone(), members }
+        let members = self.members.iter().map(stored).collect();
+        StoredGroup { epoch: self.epoch, names: self.names.clone(), members }
     }
 
     /// Restores a group from its stored form. [`NativeGroup::begin_sessions`] starts the session timers.
-    pub fn restore(options: GroupOptions, written: WrittenGroup) -> Self {
+    pub fn restore(options: GroupOptions, stored: StoredGroup) -> Self {
         let mut group = Self::new(options);
-        (group.epoch, group.names) = (written.epoch, written.names);
-        for WrittenMember { id, profile, epoch, assigned, releasing } in written.members {
+        (group.epoch, group.names) = (stored.epoch, stored.names);
+        for StoredMember { id, profile, epoch, assigned, releasing } in stored.members {
             group.members.insert(id, NativeMember::restored(profile, epoch, (assigned, releasing)));
         }
         group
     }
 }
 
-impl WrittenGroup {
+impl StoredGroup {
     /// Whether every member id is unique and no partition is owned twice.
     pub fn is_consistent(&self) -> bool {
         let (mut held, mut ids): (BTreeSet<TopicPartition>, BTreeSet<&str>) = Default::default();

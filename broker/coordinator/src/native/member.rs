@@ -1,6 +1,6 @@
 //! One member of a native group: its subscription, the partitions that it may be reading, and its latest assignment.
 
-use super::Beat;
+use super::NativeHeartbeat;
 use crate::group::Waiter;
 use cairn_base::{clock::Monotonic, ids::TopicPartition};
 use std::{
@@ -9,7 +9,7 @@ use std::{
 };
 
 /// Owned partitions, each with the member epoch in which it was assigned. A commit from an earlier epoch is stale.
-pub type Held = BTreeMap<TopicPartition, i32>;
+pub type OwnedPartitions = BTreeMap<TopicPartition, i32>;
 
 /// A member's identity, timeouts and subscription. Every heartbeat carries all of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,9 +47,9 @@ pub struct NativeMember {
     /// The member epoch. Starts at 1 and increases with each new assignment.
     pub epoch: i32,
     /// Partitions assigned to the member.
-    pub assigned: Held,
+    pub assigned: OwnedPartitions,
     /// Revoked partitions, which the member may still be reading.
-    pub releasing: Held,
+    pub releasing: OwnedPartitions,
     /// Whether the member has confirmed its epoch, and so reads only `assigned`.
     pub(super) is_confirmed: bool,
     /// The group version that created the member's epoch. The epoch is sent only once that version is durable.
@@ -61,12 +61,12 @@ pub struct NativeMember {
     /// The deadline for confirming the current epoch.
     pub(super) confirm_by: Monotonic,
     /// The pending heartbeat, if any.
-    pub(super) waiting: Option<Waiting>,
+    pub(super) waiting: Option<PendingHeartbeat>,
 }
 
 /// A heartbeat that is waiting for a new assignment (a long poll).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Waiting {
+pub(super) struct PendingHeartbeat {
     pub(super) waiter: Waiter,
     /// The latest epoch that the member has received.
     pub(super) known_epoch: i32,
@@ -76,7 +76,7 @@ pub(super) struct Waiting {
 impl NativeMember {
     /// Creates a member that has just joined.
     pub(super) fn new(profile: Profile, version: u64, now: Monotonic) -> Self {
-        let mut member = Self::restored(profile, 1, (Held::new(), Held::new()));
+        let mut member = Self::restored(profile, 1, (OwnedPartitions::new(), OwnedPartitions::new()));
         (member.is_confirmed, member.version) = (true, version);
         member.refresh(now);
         member
@@ -84,7 +84,11 @@ impl NativeMember {
 
     /// Restores a stored member. It starts unconfirmed, because the record does not show whether it applied its
     /// assignment.
-    pub(super) fn restored(profile: Profile, epoch: i32, (assigned, releasing): (Held, Held)) -> Self {
+    pub(super) fn restored(
+        profile: Profile,
+        epoch: i32,
+        (assigned, releasing): (OwnedPartitions, OwnedPartitions),
+    ) -> Self {
         Self {
             profile,
             epoch,
@@ -105,42 +109,43 @@ impl NativeMember {
     }
 
     /// Applies a heartbeat. Returns whether the subscription changed and whether the heartbeat confirmed the epoch.
-    pub(super) fn hear(&mut self, beat: &Beat, now: Monotonic) -> Heard {
-        let wishes_changed = self.profile.topics != beat.profile.topics;
+    pub(super) fn on_heartbeat(&mut self, heartbeat: &NativeHeartbeat, now: Monotonic) -> HeartbeatChanges {
+        let subscription_changed = self.profile.topics != heartbeat.profile.topics;
         let instance_id = self.profile.instance_id.take();
-        self.profile = Profile { instance_id, ..beat.profile.clone() };
+        self.profile = Profile { instance_id, ..heartbeat.profile.clone() };
         self.refresh(now);
-        let confirms = beat.epoch == self.epoch && !self.is_confirmed;
+        let confirms = heartbeat.epoch == self.epoch && !self.is_confirmed;
         if confirms {
             self.is_confirmed = true;
             self.releasing.clear();
         }
-        Heard { wishes_changed, confirms }
+        HeartbeatChanges { subscription_changed, confirms }
     }
 
     /// Gives the member a new assignment in a new epoch. Returns `false` if the assignment is unchanged. A retained
     /// partition keeps the epoch in which it was assigned.
-    pub(super) fn direct(&mut self, share: &BTreeSet<TopicPartition>, now: Monotonic) -> bool {
-        if self.assigned.keys().eq(share) {
+    pub(super) fn set_assignment(&mut self, assignment: &BTreeSet<TopicPartition>, now: Monotonic) -> bool {
+        if self.assigned.keys().eq(assignment) {
             return false;
         }
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
         let earlier = std::mem::take(&mut self.assigned);
         let since = |partition: &TopicPartition| earlier.get(partition).copied().unwrap_or(self.epoch);
-        self.assigned = share.iter().map(|partition| (*partition, since(partition))).collect();
-        self.releasing = earlier.into_iter().filter(|(partition, _)| !share.contains(partition)).collect();
+        self.assigned = assignment.iter().map(|partition| (*partition, since(partition))).collect();
+        self.releasing =
+            earlier.into_iter().filter(|(partition, _)| !assignment.contains(partition)).collect();
         self.is_confirmed = false;
         self.confirm_by = after(now, self.profile.rebalance_timeout);
         true
     }
 
     /// Returns every partition that the member may be reading.
-    pub(super) fn held(&self) -> impl Iterator<Item = TopicPartition> + '_ {
+    pub(super) fn owned(&self) -> impl Iterator<Item = TopicPartition> + '_ {
         self.assigned.keys().chain(self.releasing.keys()).copied()
     }
 
     /// Returns the member epoch since which the member has owned this partition.
-    pub(super) fn holds_since(&self, partition: TopicPartition) -> Option<i32> {
+    pub(super) fn owned_since(&self, partition: TopicPartition) -> Option<i32> {
         self.assigned.get(&partition).or_else(|| self.releasing.get(&partition)).copied()
     }
 
@@ -154,8 +159,8 @@ impl NativeMember {
 
 /// What a heartbeat changed.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Heard {
-    pub(super) wishes_changed: bool,
+pub(super) struct HeartbeatChanges {
+    pub(super) subscription_changed: bool,
     pub(super) confirms: bool,
 }
 

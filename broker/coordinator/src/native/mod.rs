@@ -25,16 +25,16 @@ mod settle;
 mod tests;
 mod time;
 
-pub use commit::CommitPlace;
-pub use describe::{WrittenGroup, WrittenMember};
-pub use member::{Held, NativeMember, Profile};
+pub use commit::CommitCheck;
+pub use describe::{StoredGroup, StoredMember};
+pub use member::{NativeMember, OwnedPartitions, Profile};
 
 use crate::group::{GroupOptions, Waiter};
 use cairn_base::{
     clock::Monotonic,
     ids::{TopicId, TopicPartition},
 };
-use member::{Waiting, after};
+use member::{PendingHeartbeat, after};
 use std::{collections::BTreeMap, time::Duration};
 use thiserror::Error;
 
@@ -43,11 +43,11 @@ pub const TOPICS_MAX: usize = 1000;
 /// Limit on the total size of a group's member profiles, which are stored in one record.
 const PROFILES_BYTES_MAX: usize = 512 << 10;
 /// A heartbeat waits at most the session timeout divided by this number.
-const WAITS_OF_A_SESSION: u32 = 3;
+const WAIT_DIVISOR: u32 = 3;
 
 /// Metadata of a subscribed topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TopicFacts {
+pub struct TopicInfo {
     /// The topic name.
     pub name: String,
     /// The partition count.
@@ -55,14 +55,14 @@ pub struct TopicFacts {
 }
 
 /// The topics that a group's members subscribe to.
-pub type Catalog = BTreeMap<TopicId, TopicFacts>;
+pub type Catalog = BTreeMap<TopicId, TopicInfo>;
 
 /// Resolves a topic name to its id and partition count.
 pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<(TopicId, u32)>;
 
 /// A heartbeat. A member uses it to join, keep its session alive, confirm an assignment and receive the next one.
 #[derive(Clone, Debug)]
-pub struct Beat {
+pub struct NativeHeartbeat {
     /// Identifies this request in the effect that responds to it.
     pub waiter: Waiter,
     /// The member id. The client chooses a new one for each incarnation.
@@ -79,7 +79,7 @@ pub struct Beat {
 
 /// The response to a heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Directive {
+pub struct AssignmentUpdate {
     /// The member's epoch.
     pub epoch: i32,
     /// The member's full assignment, or `None` if it is unchanged.
@@ -139,8 +139,8 @@ pub enum NativeError {
 #[derive(Debug, PartialEq, Eq)]
 pub enum NativeEffect {
     /// Respond to a heartbeat.
-    Answer(Waiter, Result<Directive, NativeError>),
-    /// Write the group's current state, then call [`NativeGroup::written`] with this version.
+    Respond(Waiter, Result<AssignmentUpdate, NativeError>),
+    /// Write the group's current state, then call [`NativeGroup::durable_version`] with this version.
     Write(u64),
 }
 
@@ -160,7 +160,7 @@ pub struct NativeGroup {
     /// Increases with each change that must be written.
     version: u64,
     /// The latest durable version.
-    written: u64,
+    durable_version: u64,
     /// The version whose write is in flight.
     writing: Option<u64>,
 }
@@ -176,7 +176,7 @@ impl NativeGroup {
             names: BTreeMap::new(),
             target: BTreeMap::new(),
             version: 0,
-            written: 0,
+            durable_version: 0,
             writing: None,
         }
     }
@@ -197,66 +197,74 @@ impl NativeGroup {
     }
 
     /// Handles a heartbeat. The response is always an effect, from this call or a later one.
-    pub fn heartbeat(&mut self, beat: Beat, lookup: Lookup<'_>, now: Monotonic) -> Vec<NativeEffect> {
-        let waiter = beat.waiter;
-        match self.take(beat, lookup, now) {
+    pub fn heartbeat(
+        &mut self,
+        heartbeat: NativeHeartbeat,
+        lookup: Lookup<'_>,
+        now: Monotonic,
+    ) -> Vec<NativeEffect> {
+        let waiter = heartbeat.waiter;
+        match self.try_heartbeat(heartbeat, lookup, now) {
             Ok(effects) => effects,
-            Err(error) => vec![NativeEffect::Answer(waiter, Err(error))],
+            Err(error) => vec![NativeEffect::Respond(waiter, Err(error))],
         }
     }
 
-    fn take(
+    fn try_heartbeat(
         &mut self,
-        beat: Beat,
+        heartbeat: NativeHeartbeat,
         lookup: Lookup<'_>,
         now: Monotonic,
     ) -> Result<Vec<NativeEffect>, NativeError> {
-        self.check(&beat)?;
+        self.check(&heartbeat)?;
         let mut effects = Vec::new();
-        let heard = match self.members.get_mut(&beat.member_id) {
-            Some(member) if beat.epoch.max(beat.known_epoch) > member.epoch => {
+        let changes = match self.members.get_mut(&heartbeat.member_id) {
+            Some(member) if heartbeat.epoch.max(heartbeat.known_epoch) > member.epoch => {
                 // The member has an epoch that this coordinator has no record of.
                 return Err(NativeError::UnknownMember);
             }
-            Some(member) => member.hear(&beat, now),
+            Some(member) => member.on_heartbeat(&heartbeat, now),
             None => {
-                effects.extend(self.admit(&beat, now)?);
-                member::Heard { wishes_changed: true, confirms: false }
+                effects.extend(self.admit(&heartbeat, now)?);
+                member::HeartbeatChanges { subscription_changed: true, confirms: false }
             }
         };
-        let topics_changed = self.notice(lookup);
-        if heard.wishes_changed || topics_changed {
-            self.retarget();
+        let topics_changed = self.refresh_catalog(lookup);
+        if changes.subscription_changed || topics_changed {
+            self.update_target();
         }
-        let all = heard.wishes_changed || heard.confirms || topics_changed;
-        if all {
-            self.settle(now);
+        let affects_all = changes.subscription_changed || changes.confirms || topics_changed;
+        if affects_all {
+            self.reconcile(now);
         }
-        effects.extend(self.wait(&beat, now));
-        effects.extend(if all { self.deliver() } else { self.deliver_to(&beat.member_id) });
+        effects.extend(self.park_heartbeat(&heartbeat, now));
+        effects.extend(if affects_all { self.deliver() } else { self.deliver_to(&heartbeat.member_id) });
         Ok(effects)
     }
 
-    fn check(&self, beat: &Beat) -> Result<(), NativeError> {
+    fn check(&self, heartbeat: &NativeHeartbeat) -> Result<(), NativeError> {
         let (min, max) = (self.options.session_timeout_min, self.options.session_timeout_max);
-        let given = beat.profile.topics.len();
-        if beat.profile.session_timeout < min || beat.profile.session_timeout > max {
+        let given = heartbeat.profile.topics.len();
+        if heartbeat.profile.session_timeout < min || heartbeat.profile.session_timeout > max {
             return Err(NativeError::InvalidSessionTimeout { min, max });
         }
         if given == 0 || given > TOPICS_MAX {
             return Err(NativeError::InvalidTopics { given });
         }
-        if self.members.get(&beat.member_id).is_none_or(|member| member.profile.topics != beat.profile.topics)
+        if self
+            .members
+            .get(&heartbeat.member_id)
+            .is_none_or(|member| member.profile.topics != heartbeat.profile.topics)
         {
-            let others = self.members.iter().filter(|(id, _)| **id != beat.member_id);
+            let others = self.members.iter().filter(|(id, _)| **id != heartbeat.member_id);
             let bytes: usize = others.map(|(_, member)| member.profile.bytes()).sum();
             let max = PROFILES_BYTES_MAX;
-            if bytes + beat.profile.bytes() > max {
+            if bytes + heartbeat.profile.bytes() > max {
                 return Err(NativeError::TooManyTopics { max });
             }
         }
-        match (&beat.profile.instance_id, self.members.get(&beat.member_id)) {
-            (Some(instance), None) if beat.epoch > 0 && self.member_of_instance(instance).is_some() => {
+        match (&heartbeat.profile.instance_id, self.members.get(&heartbeat.member_id)) {
+            (Some(instance), None) if heartbeat.epoch > 0 && self.member_of_instance(instance).is_some() => {
                 Err(NativeError::FencedInstance)
             }
             _ => Ok(()),
@@ -264,11 +272,15 @@ impl NativeGroup {
     }
 
     /// Adds a member. A static member replaces the one with the same instance id.
-    fn admit(&mut self, beat: &Beat, now: Monotonic) -> Result<Option<NativeEffect>, NativeError> {
-        if beat.epoch != 0 {
+    fn admit(
+        &mut self,
+        heartbeat: &NativeHeartbeat,
+        now: Monotonic,
+    ) -> Result<Option<NativeEffect>, NativeError> {
+        if heartbeat.epoch != 0 {
             return Err(NativeError::UnknownMember);
         }
-        let instance = beat.profile.instance_id.as_deref();
+        let instance = heartbeat.profile.instance_id.as_deref();
         let replaced =
             instance.and_then(|instance| self.member_of_instance(instance)).map(ToString::to_string);
         let max = self.options.members_max;
@@ -276,18 +288,18 @@ impl NativeGroup {
             return Err(NativeError::Full { max });
         }
         self.version += 1;
-        let mut member = NativeMember::new(beat.profile.clone(), self.version, now);
+        let mut member = NativeMember::new(heartbeat.profile.clone(), self.version, now);
         let Some(mut earlier) = replaced.and_then(|id| self.members.remove(&id)) else {
-            self.members.insert(beat.member_id.clone(), member);
+            self.members.insert(heartbeat.member_id.clone(), member);
             return Ok(None);
         };
         // The previous process has exited or is fenced from now on, so the new one inherits its assignment.
-        let share = earlier.assigned.keys().copied().collect();
+        let assignment = earlier.assigned.keys().copied().collect();
         member.epoch = earlier.epoch;
-        member.direct(&share, now);
-        self.members.insert(beat.member_id.clone(), member);
+        member.set_assignment(&assignment, now);
+        self.members.insert(heartbeat.member_id.clone(), member);
         let waiting = earlier.waiting.take();
-        Ok(waiting.map(|waiting| NativeEffect::Answer(waiting.waiter, Err(NativeError::FencedInstance))))
+        Ok(waiting.map(|waiting| NativeEffect::Respond(waiting.waiter, Err(NativeError::FencedInstance))))
     }
 
     fn member_of_instance(&self, instance: &str) -> Option<&str> {
@@ -297,11 +309,12 @@ impl NativeGroup {
     }
 
     /// Holds the heartbeat until the member has a new assignment. Responds to the member's previous pending heartbeat.
-    fn wait(&mut self, beat: &Beat, now: Monotonic) -> Option<NativeEffect> {
-        let member = self.members.get_mut(&beat.member_id)?;
-        let longest = member.profile.session_timeout / WAITS_OF_A_SESSION;
-        let until = after(now, beat.wait.min(longest));
-        let waiting = Waiting { waiter: beat.waiter, known_epoch: beat.known_epoch, until };
+    fn park_heartbeat(&mut self, heartbeat: &NativeHeartbeat, now: Monotonic) -> Option<NativeEffect> {
+        let member = self.members.get_mut(&heartbeat.member_id)?;
+        let longest = member.profile.session_timeout / WAIT_DIVISOR;
+        let until = after(now, heartbeat.wait.min(longest));
+        let waiting =
+            PendingHeartbeat { waiter: heartbeat.waiter, known_epoch: heartbeat.known_epoch, until };
         let earlier = member.waiting.replace(waiting)?;
         Some(unchanged(&earlier))
     }
@@ -312,11 +325,11 @@ impl NativeGroup {
     /// The member is unknown.
     pub fn leave(&mut self, member_id: &str, now: Monotonic) -> Result<Vec<NativeEffect>, NativeError> {
         let effects = self.remove(member_id).ok_or(NativeError::UnknownMember)?;
-        Ok(self.after_loss(effects, now))
+        Ok(self.after_removal(effects, now))
     }
 }
 
 /// Builds the response to a heartbeat whose assignment has not changed.
-fn unchanged(waiting: &Waiting) -> NativeEffect {
-    NativeEffect::Answer(waiting.waiter, Ok(Directive { epoch: waiting.known_epoch, assigned: None }))
+fn unchanged(waiting: &PendingHeartbeat) -> NativeEffect {
+    NativeEffect::Respond(waiting.waiter, Ok(AssignmentUpdate { epoch: waiting.known_epoch, assigned: None }))
 }

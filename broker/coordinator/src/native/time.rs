@@ -25,21 +25,25 @@ impl NativeGroup {
             let waited = member.waiting.take_if(|waiting| waiting.until <= now);
             effects.extend(waited.as_ref().map(unchanged));
         }
-        if late.is_empty() { effects } else { self.after_loss(effects, now) }
+        if late.is_empty() { effects } else { self.after_removal(effects, now) }
     }
 
     /// Removes a member and fails its pending heartbeat. Returns `None` if the member is unknown.
     pub(super) fn remove(&mut self, id: &str) -> Option<Vec<NativeEffect>> {
         let mut member = self.members.remove(id)?;
         let waiting = member.waiting.take();
-        let unknown = |waiter| NativeEffect::Answer(waiter, Err(NativeError::UnknownMember));
+        let unknown = |waiter| NativeEffect::Respond(waiter, Err(NativeError::UnknownMember));
         Some(waiting.map(|waiting| unknown(waiting.waiter)).into_iter().collect())
     }
 
     /// Reassigns the partitions of removed members.
-    pub(super) fn after_loss(&mut self, mut effects: Vec<NativeEffect>, now: Monotonic) -> Vec<NativeEffect> {
-        self.retarget();
-        self.settle(now);
+    pub(super) fn after_removal(
+        &mut self,
+        mut effects: Vec<NativeEffect>,
+        now: Monotonic,
+    ) -> Vec<NativeEffect> {
+        self.update_target();
+        self.reconcile(now);
         effects.extend(self.deliver());
         effects
     }

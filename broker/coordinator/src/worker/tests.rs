@@ -2,30 +2,30 @@
 //! an attempted write by its rejection.
 
 use super::*;
-use crate::{groups::Place, record::CommittedOffset, shard::Then};
+use crate::{groups::PartitionKey, record::CommittedOffset, shard::AfterWrite};
 use cairn_base::{
     clock::Clock,
     ids::{LeaderEpoch, TopicId},
 };
 use cairn_disk::OsDisk;
 use cairn_metadata::Topic;
-use cairn_replication::{CommitDriver, Lanes, ReplicasOptions, ReplicasSetup};
+use cairn_replication::{AppendWorkers, CommitDriver, ReplicasOptions, ReplicasSetup};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// A clock whose wall and monotonic times the test advances separately.
-struct Hands(Mutex<(Duration, Duration)>);
+struct ManualClock(Mutex<(Duration, Duration)>);
 
-impl Hands {
+impl ManualClock {
     fn advance(&self, wall: Duration, monotonic: Duration) {
-        let mut hands = self.0.lock();
-        *hands = (hands.0 + wall, hands.1 + monotonic);
+        let mut clock = self.0.lock();
+        *clock = (clock.0 + wall, clock.1 + monotonic);
     }
 }
 
-impl Clock for Hands {
+impl Clock for ManualClock {
     fn wall_ms(&self) -> i64 {
         i64::try_from(self.0.lock().0.as_millis()).expect("a short test")
     }
@@ -62,7 +62,7 @@ fn worker(path: &std::path::Path, clock: SharedClock) -> Worker {
         options: ReplicasOptions::default(),
         clock: Arc::clone(&clock),
         driver: CommitDriver::Stepped,
-        lanes: Lanes::Inline,
+        workers: AppendWorkers::Inline,
     })
     .expect("the replicas open");
     let (_, images) = watch::channel(Arc::new(cluster_with("kept")));
@@ -80,7 +80,7 @@ fn worker(path: &std::path::Path, clock: SharedClock) -> Worker {
 
 /// Returns an empty group with one committed offset.
 fn unused_group(now_ms: i64) -> Groups {
-    let place: Place = ("topic".into(), 0);
+    let key: PartitionKey = ("topic".into(), 0);
     let committed = CommittedOffset {
         topic: TopicId(Uuid::from_u128(1)),
         offset: 5,
@@ -89,12 +89,12 @@ fn unused_group(now_ms: i64) -> Groups {
         committed_ms: now_ms,
     };
     let mut groups = Groups::new(GroupOptions::default());
-    groups.committed("idle", [(place, committed)].into(), now_ms);
+    groups.on_committed("idle", [(key, committed)].into(), now_ms);
     groups
 }
 
 /// Gives the worker a shard that is still loading and has replayed these groups so far.
-fn lead(worker: &Worker, groups: Groups) -> Arc<Shard> {
+fn add_shard(worker: &Worker, groups: Groups) -> Arc<Shard> {
     let partition = TopicPartition { topic: TopicId(Uuid::from_u128(2)), partition: PartitionIndex(0) };
     let shard = Shard::new(partition, LeaderEpoch(1), groups);
     worker.coordinator.inner.shards.write().led.insert(partition.partition, Arc::clone(&shard));
@@ -104,34 +104,34 @@ fn lead(worker: &Worker, groups: Groups) -> Arc<Shard> {
 #[test]
 fn forward_clock_jump_does_not_expire_offsets_early() {
     let directory = tempfile::tempdir().expect("a directory");
-    let hands = Arc::new(Hands(Mutex::new((DAY * 20_000, Duration::ZERO))));
-    let mut worker = worker(directory.path(), Arc::clone(&hands) as SharedClock);
-    lead(&worker, unused_group(hands.wall_ms())).finish_loading(hands.now());
-    let mut forgets = |wall, monotonic| {
-        hands.advance(wall, monotonic);
+    let clock = Arc::new(ManualClock(Mutex::new((DAY * 20_000, Duration::ZERO))));
+    let mut worker = worker(directory.path(), Arc::clone(&clock) as SharedClock);
+    add_shard(&worker, unused_group(clock.wall_ms())).finish_loading(clock.now());
+    let mut expires = |wall, monotonic| {
+        clock.advance(wall, monotonic);
         worker.expire();
         worker.outcomes.try_recv().is_ok()
     };
-    assert!(!forgets(EXPIRE_EVERY, EXPIRE_EVERY), "the group was used today");
-    assert!(!forgets(DAY * 8, EXPIRE_EVERY), "the wall clock jumped 8 days in 10 minutes");
+    assert!(!expires(EXPIRE_EVERY, EXPIRE_EVERY), "the group was used today");
+    assert!(!expires(DAY * 8, EXPIRE_EVERY), "the wall clock jumped 8 days in 10 minutes");
     for _ in 0..7 {
-        assert!(!forgets(EXPIRE_EVERY, EXPIRE_EVERY), "little more than an hour has passed");
+        assert!(!expires(EXPIRE_EVERY, EXPIRE_EVERY), "little more than an hour has passed");
     }
-    assert!(!forgets(DAY * 6, DAY * 6), "the group was used less than a week ago");
-    assert!(forgets(DAY, DAY), "a week has passed");
+    assert!(!expires(DAY * 6, DAY * 6), "the group was used less than a week ago");
+    assert!(expires(DAY, DAY), "a week has passed");
 }
 
 /// Loading reads the oldest records first, so an active group can look unused until it finishes.
 #[test]
 fn groups_do_not_expire_while_loading() {
     let directory = tempfile::tempdir().expect("a directory");
-    let hands = Arc::new(Hands(Mutex::new((DAY * 20_000, Duration::ZERO))));
-    let mut worker = worker(directory.path(), Arc::clone(&hands) as SharedClock);
-    let shard = lead(&worker, unused_group(hands.wall_ms()));
-    hands.advance(DAY * 8, DAY * 8);
+    let clock = Arc::new(ManualClock(Mutex::new((DAY * 20_000, Duration::ZERO))));
+    let mut worker = worker(directory.path(), Arc::clone(&clock) as SharedClock);
+    let shard = add_shard(&worker, unused_group(clock.wall_ms()));
+    clock.advance(DAY * 8, DAY * 8);
     worker.expire();
     assert!(worker.outcomes.try_recv().is_err(), "later records may show that the group is in use");
-    shard.finish_loading(hands.now());
+    shard.finish_loading(clock.now());
     worker.expire();
     assert!(worker.outcomes.try_recv().is_ok(), "the group expires once loaded");
 }
@@ -139,20 +139,20 @@ fn groups_do_not_expire_while_loading() {
 #[test]
 fn only_offsets_of_deleted_topics_are_removed() {
     let directory = tempfile::tempdir().expect("a directory");
-    let hands = Arc::new(Hands(Mutex::new((DAY * 20_000, Duration::ZERO))));
-    let mut worker = worker(directory.path(), Arc::clone(&hands) as SharedClock);
-    let mut groups = unused_group(hands.wall_ms());
+    let clock = Arc::new(ManualClock(Mutex::new((DAY * 20_000, Duration::ZERO))));
+    let mut worker = worker(directory.path(), Arc::clone(&clock) as SharedClock);
+    let mut groups = unused_group(clock.wall_ms());
     let committed = groups.offsets("idle").next().expect("an offset").1.clone();
-    groups.committed("idle", [(("kept".to_string(), 0), committed)].into(), hands.wall_ms());
-    let shard = lead(&worker, groups);
-    worker.forget_deleted_topics();
+    groups.on_committed("idle", [(("kept".to_string(), 0), committed)].into(), clock.wall_ms());
+    let shard = add_shard(&worker, groups);
+    worker.delete_orphaned_offsets();
     assert!(worker.outcomes.try_recv().is_err(), "nothing is deleted while loading");
-    shard.finish_loading(hands.now());
-    worker.forget_deleted_topics();
+    shard.finish_loading(clock.now());
+    worker.delete_orphaned_offsets();
     let outcome = worker.outcomes.try_recv().expect("a deletion is written");
-    let Then::ForgetOffsets { group, places, .. } = outcome.then else {
+    let AfterWrite::DeleteOffsets { group, keys, .. } = outcome.action else {
         panic!("expected an offset deletion")
     };
-    assert_eq!((group.as_str(), places), ("idle", vec![("topic".to_string(), 0)]));
+    assert_eq!((group.as_str(), keys), ("idle", vec![("topic".to_string(), 0)]));
     assert!(worker.outcomes.try_recv().is_err(), "no other write");
 }

@@ -4,7 +4,7 @@
 use super::{BROKER_EPOCH_FILE, CLEAN_SHUTDOWN_FILE, DirectoryError, FORMAT, META_FILE};
 use crate::{
     Disk, DiskErrorKind, read_file,
-    sealed_text::{self, Damage, SealedText},
+    sealed_text::{self, ChecksummedText, Damage},
 };
 use cairn_base::{
     ids::{BrokerEpoch, BrokerId, ClusterId, DirectoryId},
@@ -41,11 +41,11 @@ pub struct CleanShutdown {
 }
 
 /// Reads a small file's lines. Returns `None` if the file does not exist.
-pub(super) fn read_small(
+pub(super) fn read_small_file(
     disk: &dyn Disk,
     directory: &Path,
     name: &str,
-) -> Result<Option<SealedText>, DirectoryError> {
+) -> Result<Option<ChecksummedText>, DirectoryError> {
     let file = directory.join(name);
     let bytes = match read_file(disk, &file, SMALL_FILE_BYTES_MAX) {
         Ok(bytes) => bytes,
@@ -70,16 +70,16 @@ pub(super) fn encode_meta(meta: DirectoryMeta) -> Vec<u8> {
 }
 
 /// Parses `cairn.meta`.
-pub(super) fn meta_from(file: &Path, text: SealedText) -> Result<DirectoryMeta, DirectoryError> {
+pub(super) fn parse_meta(file: &Path, text: ChecksummedText) -> Result<DirectoryMeta, DirectoryError> {
     let level = FeatureLevel(text.format).max(FeatureLevel::FIRST);
-    let mut lines = Lines::of(file, text);
+    let mut lines = Lines::new(file, text);
     let meta = DirectoryMeta {
         directory: DirectoryId(lines.required::<Uuid>("directory")?),
         broker: BrokerId(lines.required("broker")?),
         cluster: lines.optional::<Uuid>("cluster")?.map(ClusterId),
         level,
     };
-    lines.nothing_more()?;
+    lines.expect_end()?;
     Ok(meta)
 }
 
@@ -91,13 +91,16 @@ pub(super) fn encode_clean_shutdown(clean: &CleanShutdown) -> Vec<u8> {
 }
 
 /// Parses `clean-shutdown`.
-pub(super) fn clean_shutdown_from(file: &Path, text: SealedText) -> Result<CleanShutdown, DirectoryError> {
-    let mut lines = Lines::of(file, text);
+pub(super) fn parse_clean_shutdown(
+    file: &Path,
+    text: ChecksummedText,
+) -> Result<CleanShutdown, DirectoryError> {
+    let mut lines = Lines::new(file, text);
     let clean = CleanShutdown {
         broker_epoch: BrokerEpoch(lines.required("broker-epoch")?),
         boot_id: lines.optional("boot")?,
     };
-    lines.nothing_more()?;
+    lines.expect_end()?;
     Ok(clean)
 }
 
@@ -107,20 +110,20 @@ pub(super) fn encode_broker_epoch(epoch: BrokerEpoch) -> Vec<u8> {
 }
 
 /// Parses `broker-epoch`.
-pub(super) fn broker_epoch_from(file: &Path, text: SealedText) -> Result<BrokerEpoch, DirectoryError> {
-    let mut lines = Lines::of(file, text);
+pub(super) fn parse_broker_epoch(file: &Path, text: ChecksummedText) -> Result<BrokerEpoch, DirectoryError> {
+    let mut lines = Lines::new(file, text);
     let epoch = lines.required("broker-epoch")?;
-    lines.nothing_more()?;
+    lines.expect_end()?;
     Ok(BrokerEpoch(epoch))
 }
 
 /// For fuzzing: if the bytes parse as one of the three files, asserts that they survive a round trip. Returns whether
 /// they parsed.
 pub(crate) fn small_files_round_trip(bytes: &[u8]) -> bool {
-    fn holds<T: PartialEq + Debug>(
+    fn round_trips<T: PartialEq + Debug>(
         name: &str,
         bytes: &[u8],
-        parse: fn(&Path, SealedText) -> Result<T, DirectoryError>,
+        parse: fn(&Path, ChecksummedText) -> Result<T, DirectoryError>,
         encode: impl Fn(&T) -> Vec<u8>,
     ) -> bool {
         let Ok(text) = sealed_text::decode(name, bytes) else { return false };
@@ -132,13 +135,13 @@ pub(crate) fn small_files_round_trip(bytes: &[u8]) -> bool {
         );
         let file = Path::new(name);
         let Ok(value) = parse(file, text) else { return false };
-        let again = sealed_text::decode(name, &encode(&value)).ok().and_then(|text| parse(file, text).ok());
-        assert_eq!(again, Some(value), "a small file is unchanged after a round trip");
+        let decoded = sealed_text::decode(name, &encode(&value)).ok().and_then(|text| parse(file, text).ok());
+        assert_eq!(decoded, Some(value), "a small file is unchanged after a round trip");
         true
     }
-    holds(META_FILE, bytes, meta_from, |meta| encode_meta(*meta))
-        || holds(CLEAN_SHUTDOWN_FILE, bytes, clean_shutdown_from, encode_clean_shutdown)
-        || holds(BROKER_EPOCH_FILE, bytes, broker_epoch_from, |epoch| encode_broker_epoch(*epoch))
+    round_trips(META_FILE, bytes, parse_meta, |meta| encode_meta(*meta))
+        || round_trips(CLEAN_SHUTDOWN_FILE, bytes, parse_clean_shutdown, encode_clean_shutdown)
+        || round_trips(BROKER_EPOCH_FILE, bytes, parse_broker_epoch, |epoch| encode_broker_epoch(*epoch))
 }
 
 /// Consumes the lines of a file in order.
@@ -148,7 +151,7 @@ struct Lines<'a> {
 }
 
 impl<'a> Lines<'a> {
-    fn of(file: &'a Path, text: SealedText) -> Self {
+    fn new(file: &'a Path, text: ChecksummedText) -> Self {
         Self { file, rest: text.lines.into_iter().peekable() }
     }
 
@@ -172,7 +175,7 @@ impl<'a> Lines<'a> {
         }
     }
 
-    fn nothing_more(&mut self) -> Result<(), DirectoryError> {
+    fn expect_end(&mut self) -> Result<(), DirectoryError> {
         match self.rest.next() {
             None => Ok(()),
             Some(line) => Err(self.corrupt(line.byte, format!("unexpected line {:?}", line.name))),

@@ -3,8 +3,8 @@
 //! even on a single broker.
 
 use super::{
-    reconcile::{Change, settle},
-    unclean_stop::Stop,
+    reconcile::{Change, reconcile},
+    unclean_stop::PreviousShutdown,
 };
 use crate::{
     BrokerRecord, BrokerSet, ClusterState, DiskCondition, Generation, LossCause, Outcome, Registration,
@@ -15,34 +15,42 @@ use cairn_base::ids::{BrokerEpoch, BrokerId, LogId};
 impl ClusterState {
     pub(crate) fn register_broker(&mut self, registration: &Registration) -> Result<Outcome, Rejection> {
         let broker = registration.broker;
-        let known = self.brokers.get(&broker).cloned();
-        if let Some(known) = known.as_ref().filter(|known| known.incarnation == registration.incarnation) {
-            return Ok(Outcome::Registered { epoch: known.epoch });
+        let previous = self.brokers.get(&broker).cloned();
+        if let Some(previous) =
+            previous.as_ref().filter(|previous| previous.incarnation == registration.incarnation)
+        {
+            return Ok(Outcome::Registered { epoch: previous.epoch });
         }
-        if let Some(known) = &known {
-            if self.brokers.len() > 1 && is_elsewhere(known, registration) {
+        if let Some(previous) = &previous {
+            if self.brokers.len() > 1 && has_other_live_process(previous, registration) {
                 return Err(Rejection::SessionActive { broker });
             }
             // The registration may have been delayed, and its sender may have exited since.
-            if registration.follows.is_some_and(|epoch| epoch != known.epoch) {
-                return Err(Rejection::RegisteredMeanwhile { broker, epoch: known.epoch });
+            if registration.follows.is_some_and(|epoch| epoch != previous.epoch) {
+                return Err(Rejection::RegisteredMeanwhile { broker, epoch: previous.epoch });
             }
         }
         let epoch = BrokerEpoch(self.index.get());
-        assert!(known.as_ref().is_none_or(|known| epoch > known.epoch), "I10: the broker epoch must rise");
-        self.brokers.insert(broker, registered_anew(known.as_ref(), registration, epoch));
-        if let Some(known) = known {
-            self.judge_replicas(registration, &Stop::judge(&known, registration));
+        assert!(
+            previous.as_ref().is_none_or(|previous| epoch > previous.epoch),
+            "I10: the broker epoch must rise"
+        );
+        self.brokers.insert(broker, new_broker_record(previous.as_ref(), registration, epoch));
+        if let Some(previous) = previous {
+            self.reconcile_replicas_after_restart(
+                registration,
+                &PreviousShutdown::classify(&previous, registration),
+            );
         }
         Ok(Outcome::Registered { epoch })
     }
 
     /// Removes the broker from every ISR, and from the ELR where it stopped uncleanly.
-    fn judge_replicas(&mut self, registration: &Registration, stop: &Stop) {
+    fn reconcile_replicas_after_restart(&mut self, registration: &Registration, stop: &PreviousShutdown) {
         let broker = registration.broker;
-        self.change_partitions_of(broker, |partition, around| {
+        self.change_partitions_of(broker, |partition, context| {
             let mut changed = partition.clone();
-            let mut unclean = stop.cause(partition, registration);
+            let mut unclean = stop.loss_cause(partition, registration);
             if unclean == Some(LossCause::DamagedLog) {
                 // For a sole replica, already known damage is not a new loss.
                 let is_known = partition.replicas.len() == 1 && partition.unfit.contains(broker);
@@ -58,7 +66,7 @@ impl ClusterState {
                 new_leadership: partition.leader == Some(broker),
                 ..Change::default()
             };
-            settle(partition, changed, &change, around)
+            reconcile(partition, changed, &change, context)
         });
     }
 
@@ -105,16 +113,16 @@ impl ClusterState {
         epoch: BrokerEpoch,
         change: impl FnOnce(&mut BrokerRecord),
     ) -> Result<Outcome, Rejection> {
-        let mut record = self.registered(broker, epoch)?.clone();
+        let mut record = self.check_broker_epoch(broker, epoch)?.clone();
         change(&mut record);
         self.brokers.insert(broker, record);
-        self.settle_partitions_of(broker);
+        self.reconcile_partitions_of(broker);
         Ok(Outcome::Done)
     }
 
-    pub(crate) fn retire_broker(&mut self, broker: BrokerId, retiring: bool) -> Result<Outcome, Rejection> {
+    pub(crate) fn set_draining(&mut self, broker: BrokerId, draining: bool) -> Result<Outcome, Rejection> {
         let epoch = self.brokers.get(&broker).ok_or(Rejection::UnknownBroker { broker })?.epoch;
-        self.change_broker(broker, epoch, |record| record.retiring = retiring)
+        self.change_broker(broker, epoch, |record| record.retiring = draining)
     }
 
     pub(crate) fn remove_broker(&mut self, broker: BrokerId) -> Result<Outcome, Rejection> {
@@ -125,10 +133,10 @@ impl ClusterState {
             )));
         }
         let records = self.topics.values().flat_map(|topic| topic.partitions.iter());
-        let held = records.filter(|partition| partition.replicas.contains(broker)).count();
-        if held > 0 {
+        let replica_count = records.filter(|partition| partition.replicas.contains(broker)).count();
+        if replica_count > 0 {
             return Err(Rejection::Invalid(format!(
-                "broker {broker} holds replicas of {held} partitions: move them first (cairn cluster drain {broker})"
+                "broker {broker} holds replicas of {replica_count} partitions: move them first (cairn cluster drain {broker})"
             )));
         }
         self.brokers.remove(&broker);
@@ -146,7 +154,7 @@ impl ClusterState {
         epoch: BrokerEpoch,
         below: LogId,
     ) -> Result<Outcome, Rejection> {
-        let record = self.registered(broker, epoch)?;
+        let record = self.check_broker_epoch(broker, epoch)?;
         if below > self.next_log {
             let next = self.next_log;
             return Err(Rejection::Invalid(format!(
@@ -177,7 +185,11 @@ impl ClusterState {
     }
 
     /// Returns the broker's record if the command comes from its current incarnation.
-    pub(crate) fn registered(&self, broker: BrokerId, sent: BrokerEpoch) -> Result<&BrokerRecord, Rejection> {
+    pub(crate) fn check_broker_epoch(
+        &self,
+        broker: BrokerId,
+        sent: BrokerEpoch,
+    ) -> Result<&BrokerRecord, Rejection> {
         let record = self.brokers.get(&broker).ok_or(Rejection::UnknownBroker { broker })?;
         if record.epoch != sent {
             return Err(Rejection::StaleBrokerEpoch { broker, sent, current: record.epoch });
@@ -189,14 +201,14 @@ impl ClusterState {
 /// Whether another process with this id may be running: the registered one is not fenced, and the new one has none of
 /// its directories. Holding a directory's lock proves that the previous process exited. However, a disk epoch older
 /// than that of the registered process marks a delayed registration from an earlier incarnation.
-fn is_elsewhere(known: &BrokerRecord, registration: &Registration) -> bool {
+fn has_other_live_process(previous: &BrokerRecord, registration: &Registration) -> bool {
     let has_directory =
-        registration.directories.iter().any(|directory| known.directories.contains(directory));
-    known.is_live() && (!has_directory || registration.disk_epoch < known.disk_epoch)
+        registration.directories.iter().any(|directory| previous.directories.contains(directory));
+    previous.is_live() && (!has_directory || registration.disk_epoch < previous.disk_epoch)
 }
 
-fn registered_anew(
-    known: Option<&BrokerRecord>,
+fn new_broker_record(
+    previous: Option<&BrokerRecord>,
     registration: &Registration,
     epoch: BrokerEpoch,
 ) -> BrokerRecord {
@@ -211,8 +223,8 @@ fn registered_anew(
         // The epoch on disk now. The new epoch may or may not reach the disk before this process exits.
         disk_epoch: registration.disk_epoch,
         boot_id: registration.boot_id.clone(),
-        logs_created_below: known.map_or(LogId(0), |known| known.logs_created_below),
+        logs_created_below: previous.map_or(LogId(0), |previous| previous.logs_created_below),
         disk: DiskCondition::Healthy,
-        retiring: known.is_some_and(|known| known.retiring),
+        retiring: previous.is_some_and(|previous| previous.retiring),
     }
 }

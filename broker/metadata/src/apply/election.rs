@@ -2,10 +2,10 @@
 //! possible loss is recorded permanently and the leader is the sole replica, the highest log end among enough
 //! candidates, or an operator's choice.
 
-use super::reconcile::{Change, Surroundings, can_serve};
+use super::reconcile::{Change, PartitionContext, can_serve};
 use crate::{
-    BrokerSet, Durability, KnownLogEnd, LossCause, LossEvent, PartitionRecord, RecoveryState,
-    model::eligibility::Standing,
+    BrokerSet, Durability, LossCause, LossEvent, PartitionRecord, RecoveryState, ReportedLogEnd,
+    model::eligibility::Eligibility,
 };
 use cairn_base::ids::{BrokerId, MetadataIndex};
 
@@ -15,23 +15,23 @@ pub(crate) fn elect(
     before: &PartitionRecord,
     after: &mut PartitionRecord,
     change: &Change,
-    around: &Surroundings<'_>,
+    context: &PartitionContext<'_>,
 ) {
-    hold_on(before, after, around);
-    let from_eligible = after.isr.is_empty();
-    let candidates = if from_eligible { &after.elr } else { &after.isr };
+    keep_last_resort_leader(before, after, context);
+    let from_elr = after.isr.is_empty();
+    let candidates = if from_elr { &after.elr } else { &after.isr };
     let rank = |broker: &BrokerId| {
-        let is_wanted = change.wanted_leader == Some(*broker);
-        let is_willing = change.resigned != Some(*broker);
-        let is_able = (around.standing)(*broker) == Standing::Able;
-        (is_wanted, is_willing, is_able, after.leader == Some(*broker))
+        let is_requested = change.requested_leader == Some(*broker);
+        let has_not_resigned = change.resigned != Some(*broker);
+        let is_fully_eligible = (context.eligibility)(*broker) == Eligibility::Eligible;
+        (is_requested, has_not_resigned, is_fully_eligible, after.leader == Some(*broker))
     };
     // `max_by_key` returns the last of equal elements, so iterate in reverse.
     let replicas = after.replicas.as_slice().iter().rev().copied();
-    let can_lead = |broker: &BrokerId| candidates.contains(*broker) && can_serve(after, around, *broker);
+    let can_lead = |broker: &BrokerId| candidates.contains(*broker) && can_serve(after, context, *broker);
     let elected = replicas.filter(can_lead).max_by_key(rank);
     after.leader = elected.or(after.leader.filter(|leader| after.isr.contains(*leader)));
-    if let Some(leader) = after.leader.filter(|_| from_eligible) {
+    if let Some(leader) = after.leader.filter(|_| from_elr) {
         after.isr = BrokerSet::one(leader);
         after.elr = after.elr.without(leader);
     }
@@ -39,11 +39,16 @@ pub(crate) fn elect(
 
 /// Keeps the current leader, whatever its disk condition, if no complete replica can take over. Reads of a damaged
 /// range fail; the rest is served.
-fn hold_on(before: &PartitionRecord, after: &mut PartitionRecord, around: &Surroundings<'_>) {
+fn keep_last_resort_leader(
+    before: &PartitionRecord,
+    after: &mut PartitionRecord,
+    context: &PartitionContext<'_>,
+) {
     let Some(leader) = before.leader.filter(|_| after.isr.is_empty()) else { return };
-    let has_successor = after.elr.iter().any(|broker| broker != leader && can_serve(after, around, broker));
-    let is_there = after.replicas.contains(leader) && (around.standing)(leader) > Standing::Gone;
-    if is_there && !has_successor {
+    let has_successor = after.elr.iter().any(|broker| broker != leader && can_serve(after, context, broker));
+    let is_available =
+        after.replicas.contains(leader) && (context.eligibility)(leader) > Eligibility::Ineligible;
+    if is_available && !has_successor {
         after.isr = BrokerSet::one(leader);
         after.elr = after.elr.without(leader);
         after.last_elr = before.last_elr.without(leader);
@@ -52,50 +57,50 @@ fn hold_on(before: &PartitionRecord, after: &mut PartitionRecord, around: &Surro
 }
 
 /// Re-elects a sole replica, since there is no other to wait for, and records the possible loss permanently.
-pub(crate) fn elect_sole(after: &mut PartitionRecord, around: &Surroundings<'_>) {
+pub(crate) fn elect_sole_replica(after: &mut PartitionRecord, context: &PartitionContext<'_>) {
     let &[sole] = after.replicas.as_slice() else { return };
     let RecoveryState::Suspect(cause) = after.recovery_state else { return };
-    if (around.standing)(sole) > Standing::Gone {
-        lead_with_loss(after, sole, cause, around.index);
+    if (context.eligibility)(sole) > Eligibility::Ineligible {
+        elect_with_loss(after, sole, cause, context.index);
     }
 }
 
 /// Elects by log end when no replica is known to be complete, as after a crash of all brokers. Among enough formerly
 /// complete replicas, the highest log end has all acknowledged records, provided that fewer than the minimum ISR lost
 /// any. That assumption is unsafe with `durability=async`.
-pub(crate) fn elect_from_log_ends(after: &mut PartitionRecord, around: &Surroundings<'_>) {
+pub(crate) fn elect_from_log_ends(after: &mut PartitionRecord, context: &PartitionContext<'_>) {
     let RecoveryState::Suspect(cause) = after.recovery_state else { return };
-    let is_hopeless = after.isr.is_empty() && after.elr.is_empty();
-    if !is_hopeless || after.election_durability() == Durability::Async {
+    let has_no_complete_replica = after.isr.is_empty() && after.elr.is_empty();
+    if !has_no_complete_replica || after.election_durability() == Durability::Async {
         return;
     }
     let Some(best) = best_log_end(after) else { return };
     // If the best replica is down, wait for it: a shorter log must not be elected instead.
-    if can_serve(after, around, best.broker) {
-        lead_with_loss(after, best.broker, cause, around.index);
+    if can_serve(after, context, best.broker) {
+        elect_with_loss(after, best.broker, cause, context.index);
     }
 }
 
 /// Returns the highest log end, once enough trustworthy candidates have reported.
-fn best_log_end(record: &PartitionRecord) -> Option<KnownLogEnd> {
+fn best_log_end(record: &PartitionRecord) -> Option<ReportedLogEnd> {
     let leaderless = record.leaderless.as_ref()?;
     let candidates = leaderless.candidates.union(&record.last_elr);
-    let counts = |end: &&KnownLogEnd| {
+    let is_trusted = |end: &&ReportedLogEnd| {
         !end.suspect && candidates.contains(end.broker) && !record.suspects.contains(end.broker)
     };
-    let heard = leaderless.log_ends.iter().filter(counts).count();
+    let reported = leaderless.log_ends.iter().filter(is_trusted).count();
     let needed = usize::try_from(record.min_isr).unwrap_or(usize::MAX).min(candidates.len()).max(1);
-    let ends = leaderless.log_ends.iter().filter(counts);
-    ends.max_by_key(|end| (end.last_epoch, end.end)).filter(|_| heard >= needed).copied()
+    let ends = leaderless.log_ends.iter().filter(is_trusted);
+    ends.max_by_key(|end| (end.last_epoch, end.end)).filter(|_| reported >= needed).copied()
 }
 
 /// Performs an unclean election that an operator accepted. Formerly complete replicas leave the ELR, because their logs
 /// will diverge.
 pub(crate) fn elect_by_force(after: &mut PartitionRecord, replica: BrokerId, index: MetadataIndex) {
-    lead_with_loss(after, replica, LossCause::Accepted, index);
+    elect_with_loss(after, replica, LossCause::Accepted, index);
 }
 
-fn lead_with_loss(after: &mut PartitionRecord, replica: BrokerId, cause: LossCause, index: MetadataIndex) {
+fn elect_with_loss(after: &mut PartitionRecord, replica: BrokerId, cause: LossCause, index: MetadataIndex) {
     let leader_epoch = after.leader_epoch.next();
     after.loss_events.push(LossEvent { leader_epoch, index, replica, cause });
     after.recovery_state = RecoveryState::Recovered;

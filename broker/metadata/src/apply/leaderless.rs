@@ -3,31 +3,31 @@
 
 use super::reconcile::Change;
 use crate::{
-    ClusterState, KnownLogEnd, LogEnd, Outcome, PartitionRecord, RecoveryState, Rejection,
-    model::eligibility::Standing,
+    ClusterState, LogEnd, Outcome, PartitionRecord, RecoveryState, Rejection, ReportedLogEnd,
+    model::eligibility::Eligibility,
 };
 use cairn_base::ids::{BrokerEpoch, BrokerId, PartitionEpoch, TopicPartition};
 
 impl ClusterState {
     /// Returns this broker's partitions that need an election by log end and still lack its report. The broker sends
     /// them with [`Command::ReportLogEnds`](crate::Command::ReportLogEnds).
-    pub fn log_ends_wanted(&self, broker: BrokerId) -> Vec<TopicPartition> {
+    pub fn unreported_log_ends(&self, broker: BrokerId) -> Vec<TopicPartition> {
         let Some(epoch) = self.broker(broker).filter(|record| record.is_live()).map(|record| record.epoch)
         else {
             return Vec::new();
         };
-        let wanted = |record: &PartitionRecord| {
-            let said = record.leaderless.iter().flat_map(|leaderless| &leaderless.log_ends);
-            is_hopeless(record)
+        let needs_report = |record: &PartitionRecord| {
+            let reported = record.leaderless.iter().flat_map(|leaderless| &leaderless.log_ends);
+            has_no_complete_replica(record)
                 && record.replicas.contains(broker)
-                && !said.into_iter().any(|end| end.broker == broker && end.broker_epoch == epoch)
+                && !reported.into_iter().any(|end| end.broker == broker && end.broker_epoch == epoch)
         };
         let all = self.topics.iter().flat_map(|(topic, records)| {
             records
                 .numbered()
                 .map(|(partition, record)| (TopicPartition { topic: *topic, partition }, record))
         });
-        all.filter(|(_, record)| wanted(record)).map(|(id, _)| id).collect()
+        all.filter(|(_, record)| needs_report(record)).map(|(id, _)| id).collect()
     }
 
     pub(crate) fn report_log_ends(
@@ -36,16 +36,18 @@ impl ClusterState {
         epoch: BrokerEpoch,
         ends: &[LogEnd],
     ) -> Result<Outcome, Rejection> {
-        self.registered(broker, epoch)?;
+        self.check_broker_epoch(broker, epoch)?;
         for end in ends {
             let LogEnd { partition, leader_epoch, last_epoch, end, suspect } = *end;
             let is_current = |record: &&PartitionRecord| {
-                is_hopeless(record) && record.leader_epoch == leader_epoch && record.replicas.contains(broker)
+                has_no_complete_replica(record)
+                    && record.leader_epoch == leader_epoch
+                    && record.replicas.contains(broker)
             };
             let Some(record) = self.partition(partition).filter(is_current) else { continue };
             let change = Change::isr(&record.isr);
-            let known = KnownLogEnd { broker, broker_epoch: epoch, last_epoch, end, suspect };
-            self.change_one(partition, &change, |record| {
+            let known = ReportedLogEnd { broker, broker_epoch: epoch, last_epoch, end, suspect };
+            self.update_partition(partition, &change, |record| {
                 if let Some(leaderless) = &mut record.leaderless {
                     leaderless.log_ends.retain(|end| end.broker != broker);
                     leaderless.log_ends.push(known);
@@ -62,25 +64,25 @@ impl ClusterState {
         replica: BrokerId,
         accept_data_loss: bool,
     ) -> Result<Outcome, Rejection> {
-        let before = self.seen(id, sent)?;
+        let before = self.partition_at_epoch(id, sent)?;
         if !accept_data_loss {
             return Err(Rejection::LossNotAccepted { partition: id });
         }
         if let Some(leader) = before.leader {
             return Err(Rejection::Invalid(format!("{id} has a leader, broker {leader}")));
         }
-        if !before.replicas.contains(replica) || self.standing(replica) == Standing::Gone {
+        if !before.replicas.contains(replica) || self.eligibility(replica) == Eligibility::Ineligible {
             return Err(Rejection::Invalid(format!(
                 "broker {replica} has no replica of {id}, or is not running"
             )));
         }
         let change = Change { forced_leader: Some(replica), ..Change::default() };
-        self.change_one(id, &change, |_| {})
+        self.update_partition(id, &change, |_| {})
     }
 }
 
 /// Whether every formerly complete replica may have lost records.
-fn is_hopeless(record: &PartitionRecord) -> bool {
+fn has_no_complete_replica(record: &PartitionRecord) -> bool {
     record.leader.is_none()
         && record.isr.is_empty()
         && record.elr.is_empty()

@@ -4,8 +4,8 @@
 
 use super::reconcile::Change;
 use crate::{
-    BrokerSet, ClusterState, Command, Fitness, FsyncUnconfirmed, LossCause, Outcome, PartitionRecord,
-    Rejection, model::eligibility::Standing,
+    BrokerSet, ClusterState, Command, FsyncUnconfirmed, LossCause, Outcome, PartitionRecord, Rejection,
+    ReplicaHealth, model::eligibility::Eligibility,
 };
 use cairn_base::ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, TopicPartition};
 
@@ -25,19 +25,22 @@ impl ClusterState {
         else {
             return Err(Rejection::Invalid("not a change of a partition".into()));
         };
-        self.registered(*broker, *broker_epoch)?;
+        self.check_broker_epoch(*broker, *broker_epoch)?;
         let before = self.partition(*id).ok_or(Rejection::UnknownPartition { partition: *id })?.clone();
         check_leadership(*id, &before, (*leader_epoch, *partition_epoch))?;
         if before.leader != Some(*broker) {
             return Err(Rejection::Invalid(format!("broker {broker} does not lead {id}")));
         }
-        let wanted: BrokerSet = isr.iter().map(|(member, _)| *member).collect();
+        let requested: BrokerSet = isr.iter().map(|(member, _)| *member).collect();
         // Requesting the current ISR succeeds, so that a lost response cannot block the leader permanently.
-        if wanted.same_members(&before.isr) {
+        if requested.same_members(&before.isr) {
             return Ok(outcome(&before, false));
         }
         check_partition_epoch(*id, &before, *partition_epoch)?;
-        if !wanted.is_subset(&before.replicas) || !wanted.contains(*broker) || wanted.len() != isr.len() {
+        if !requested.is_subset(&before.replicas)
+            || !requested.contains(*broker)
+            || requested.len() != isr.len()
+        {
             return Err(Rejection::Invalid(format!(
                 "the ISR of {id} must consist of distinct replicas and include the leader"
             )));
@@ -47,15 +50,15 @@ impl ClusterState {
             let after = PartitionRecord { partition_epoch: before.partition_epoch.next(), ..before };
             return Ok(self.replace_partition(*id, after, true));
         }
-        self.change_one(*id, &Change::isr(&wanted), |_| {})
+        self.update_partition(*id, &Change::isr(&requested), |_| {})
     }
 
     /// Whether a replica may join the ISR: its broker still has the epoch in which it caught up, and it is currently
     /// eligible.
     fn is_eligible(&self, record: &PartitionRecord, member: BrokerId, epoch: BrokerEpoch) -> bool {
-        let is_same_life = self.brokers.get(&member).is_some_and(|known| known.epoch == epoch);
-        (is_same_life || self.skips_broker_epochs())
-            && self.standing(member) >= Standing::Reluctant
+        let is_same_incarnation = self.brokers.get(&member).is_some_and(|known| known.epoch == epoch);
+        (is_same_incarnation || self.skips_broker_epochs())
+            && self.eligibility(member) >= Eligibility::LastResort
             && !record.unfit.contains(member)
     }
 
@@ -78,9 +81,9 @@ impl ClusterState {
                 BrokerSet::default()
             }
         };
-        let left = FsyncUnconfirmed { since: switch.since, replicas };
-        self.change_one(*id, &Change::isr(&before.isr), |record| {
-            record.fsync_unconfirmed = (!left.replicas.is_empty()).then(|| Box::new(left));
+        let pending = FsyncUnconfirmed { since: switch.since, replicas };
+        self.update_partition(*id, &Change::isr(&before.isr), |record| {
+            record.fsync_unconfirmed = (!pending.replicas.is_empty()).then(|| Box::new(pending));
         })
     }
 
@@ -90,7 +93,7 @@ impl ClusterState {
         else {
             return Err(Rejection::Invalid("not a resignation".into()));
         };
-        self.registered(*broker, *broker_epoch)?;
+        self.check_broker_epoch(*broker, *broker_epoch)?;
         let before = self.partition(*id).ok_or(Rejection::UnknownPartition { partition: *id })?;
         check_leadership(*id, before, (*leader_epoch, *partition_epoch))?;
         if before.leader != Some(*broker) {
@@ -98,7 +101,7 @@ impl ClusterState {
         }
         check_partition_epoch(*id, before, *partition_epoch)?;
         let change = Change { resigned: Some(*broker), ..Change::isr(&before.isr) };
-        self.change_one(*id, &change, |_| {})
+        self.update_partition(*id, &change, |_| {})
     }
 
     pub(crate) fn report_fitness(&mut self, command: &Command) -> Result<Outcome, Rejection> {
@@ -107,24 +110,24 @@ impl ClusterState {
         else {
             return Err(Rejection::Invalid("not a report of a replica's fitness".into()));
         };
-        self.registered(*broker, *broker_epoch)?;
+        self.check_broker_epoch(*broker, *broker_epoch)?;
         let before = self.partition(*id).ok_or(Rejection::UnknownPartition { partition: *id })?;
         if !before.replicas.contains(*broker) {
             return Err(Rejection::Invalid(format!("broker {broker} has no replica of {id}")));
         }
-        if before.unfit.contains(*broker) == (*fitness == Fitness::Damaged) {
+        if before.unfit.contains(*broker) == (*fitness == ReplicaHealth::Damaged) {
             return Ok(outcome(before, false));
         }
-        let before = self.seen(*id, *partition_epoch)?;
+        let before = self.partition_at_epoch(*id, *partition_epoch)?;
         let mut change = Change::isr(&before.isr);
         match fitness {
-            Fitness::Fit => {
-                self.change_one(*id, &change, |record| record.unfit = record.unfit.without(*broker))
+            ReplicaHealth::Fit => {
+                self.update_partition(*id, &change, |record| record.unfit = record.unfit.without(*broker))
             }
-            Fitness::Damaged => {
+            ReplicaHealth::Damaged => {
                 change.unclean = Some((*broker, LossCause::DamagedLog));
-                let one = BrokerSet::one(*broker);
-                self.change_one(*id, &change, |record| record.unfit = record.unfit.union(&one))
+                let damaged = BrokerSet::one(*broker);
+                self.update_partition(*id, &change, |record| record.unfit = record.unfit.union(&damaged))
             }
         }
     }
@@ -136,18 +139,19 @@ impl ClusterState {
         to: Option<BrokerId>,
     ) -> Result<Outcome, Rejection> {
         let before = self.partition(id).ok_or(Rejection::UnknownPartition { partition: id })?;
-        let wanted = to.or_else(|| before.replicas.iter().next());
-        if wanted.is_some() && before.leader == wanted {
+        let requested = to.or_else(|| before.replicas.iter().next());
+        if requested.is_some() && before.leader == requested {
             return Ok(outcome(before, false));
         }
-        let before = self.seen(id, sent)?;
-        let change = Change { wanted_leader: wanted, ..Change::isr(&before.isr) };
-        let Some(wanted) = wanted.filter(|wanted| before.isr.contains(*wanted)) else {
-            let named = wanted.map_or_else(|| "nobody".to_string(), |wanted| format!("broker {wanted}"));
-            return Err(Rejection::NotInSync { partition: id, replica: named });
+        let before = self.partition_at_epoch(id, sent)?;
+        let change = Change { requested_leader: requested, ..Change::isr(&before.isr) };
+        let Some(requested) = requested.filter(|requested| before.isr.contains(*requested)) else {
+            let description =
+                requested.map_or_else(|| "nobody".to_string(), |requested| format!("broker {requested}"));
+            return Err(Rejection::NotInSync { partition: id, replica: description });
         };
-        debug_assert!(self.is_live(wanted), "I6: members of the ISR are live");
-        self.change_one(id, &change, |_| {})
+        debug_assert!(self.is_live(requested), "I6: members of the ISR are live");
+        self.update_partition(id, &change, |_| {})
     }
 }
 

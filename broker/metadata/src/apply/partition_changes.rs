@@ -1,38 +1,38 @@
 //! The only way to change partitions. Each record goes through the partition rules, and unchanged records stay shared
 //! with the previous state, so a command's cost is proportional to what it changes.
 
-use super::reconcile::{Change, Surroundings, settle};
+use super::reconcile::{Change, PartitionContext, reconcile};
 use crate::{
     BrokerSet, ClusterState, Outcome, PartitionRecord, Rejection, Topic,
-    model::{eligibility::Standing, topic_config},
+    model::{eligibility::Eligibility, topic_config},
 };
 use cairn_base::ids::{BrokerId, PartitionEpoch, TopicId, TopicPartition};
 use std::sync::Arc;
 
 impl ClusterState {
     pub(crate) fn is_live(&self, broker: BrokerId) -> bool {
-        self.standing(broker) > Standing::Gone
+        self.eligibility(broker) > Eligibility::Ineligible
     }
 
-    pub(crate) fn standing(&self, broker: BrokerId) -> Standing {
-        Standing::of(self.brokers.get(&broker))
+    pub(crate) fn eligibility(&self, broker: BrokerId) -> Eligibility {
+        Eligibility::of(self.brokers.get(&broker))
     }
 
     /// Calls `work` with the rule inputs for a topic's partitions.
-    pub(crate) fn around<T>(&self, topic: &Topic, work: impl FnOnce(&Surroundings<'_>) -> T) -> T {
-        let standing = |broker: BrokerId| self.standing(broker);
-        work(&Surroundings {
-            standing: &standing,
-            min_isr_wanted: topic_config::min_isr_wanted(&topic.configs),
+    pub(crate) fn with_context<T>(&self, topic: &Topic, work: impl FnOnce(&PartitionContext<'_>) -> T) -> T {
+        let eligibility = |broker: BrokerId| self.eligibility(broker);
+        work(&PartitionContext {
+            eligibility: &eligibility,
+            configured_min_isr: topic_config::configured_min_isr(&topic.configs),
             index: self.index,
             keeps_elr: self.keeps_elr(),
         })
     }
 
     /// Reapplies the rules to every partition of a broker whose eligibility changed.
-    pub(crate) fn settle_partitions_of(&mut self, broker: BrokerId) {
-        self.change_partitions_of(broker, |partition, around| {
-            settle(partition, partition.clone(), &Change::isr(&partition.isr), around)
+    pub(crate) fn reconcile_partitions_of(&mut self, broker: BrokerId) {
+        self.change_partitions_of(broker, |partition, context| {
+            reconcile(partition, partition.clone(), &Change::isr(&partition.isr), context)
         });
     }
 
@@ -40,20 +40,21 @@ impl ClusterState {
     pub(crate) fn change_partitions_of(
         &mut self,
         broker: BrokerId,
-        change: impl Fn(&PartitionRecord, &Surroundings<'_>) -> PartitionRecord,
+        change: impl Fn(&PartitionRecord, &PartitionContext<'_>) -> PartitionRecord,
     ) {
-        let concerns = |topic: &Topic| topic.partitions.iter().any(|one| one.replicas.contains(broker));
+        let is_affected =
+            |topic: &Topic| topic.partitions.iter().any(|record| record.replicas.contains(broker));
         let changed: Vec<(TopicId, Topic)> = self
             .topics
             .iter()
-            .filter(|(_, topic)| concerns(topic))
+            .filter(|(_, topic)| is_affected(topic))
             .map(|(id, topic)| {
-                let partitions = self.around(topic, |around| {
-                    let one = |before: &Arc<PartitionRecord>| match before.replicas.contains(broker) {
-                        true => shared_if_equal(before, change(before, around)),
+                let partitions = self.with_context(topic, |context| {
+                    let apply = |before: &Arc<PartitionRecord>| match before.replicas.contains(broker) {
+                        true => reuse_if_equal(before, change(before, context)),
                         false => Arc::clone(before),
                     };
-                    topic.partitions.iter().map(one).collect()
+                    topic.partitions.iter().map(apply).collect()
                 });
                 let (name, configs) = (topic.name.clone(), topic.configs.clone());
                 (*id, Topic { partitions, name, configs, ..**topic })
@@ -66,7 +67,7 @@ impl ClusterState {
 
     /// Changes one partition. The caller has already checked the proposer's epochs. `prepare` sets the command's fields
     /// other than the ISR.
-    pub(crate) fn change_one(
+    pub(crate) fn update_partition(
         &mut self,
         id: TopicPartition,
         change: &Change,
@@ -76,7 +77,7 @@ impl ClusterState {
         let before = topic.partition(id.partition).ok_or(Rejection::UnknownPartition { partition: id })?;
         let mut changed = before.clone();
         prepare(&mut changed);
-        let after = self.around(topic, |around| settle(before, changed, change, around));
+        let after = self.with_context(topic, |context| reconcile(before, changed, change, context));
         Ok(self.replace_partition(id, after, false))
     }
 
@@ -105,7 +106,7 @@ impl ClusterState {
 
     /// Returns the record if it is unchanged since the proposer read it (I18). Checking the partition epoch is enough,
     /// because it changes whenever the leader epoch does.
-    pub(crate) fn seen(
+    pub(crate) fn partition_at_epoch(
         &self,
         id: TopicPartition,
         sent: PartitionEpoch,
@@ -131,6 +132,6 @@ impl ClusterState {
 }
 
 /// Reuses the previous `Arc` if nothing changed, so that image comparisons can use pointer equality.
-pub(crate) fn shared_if_equal(before: &Arc<PartitionRecord>, after: PartitionRecord) -> Arc<PartitionRecord> {
+pub(crate) fn reuse_if_equal(before: &Arc<PartitionRecord>, after: PartitionRecord) -> Arc<PartitionRecord> {
     if **before == after { Arc::clone(before) } else { Arc::new(after) }
 }

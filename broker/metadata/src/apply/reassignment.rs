@@ -13,26 +13,26 @@ impl ClusterState {
         sent: PartitionEpoch,
         target: &BrokerSet,
     ) -> Result<Outcome, Rejection> {
-        let before = self.seen(id, sent)?;
+        let before = self.partition_at_epoch(id, sent)?;
         if target.is_empty() {
             return Err(Rejection::Invalid(format!("{id} needs at least one replica")));
         }
         self.check_brokers(target)?;
-        let settled = settled_replicas(before);
-        let adding = target.filter(|broker| !settled.contains(broker));
-        let removing = settled.filter(|broker| !target.contains(broker));
+        let original = original_replicas(before);
+        let adding = target.filter(|broker| !original.contains(broker));
+        let removing = original.filter(|broker| !target.contains(broker));
         // This drops replicas that an earlier reassignment was adding and this one does not want.
-        let replicas = settled.union(&adding);
-        let isr = self.staying(id, before, &replicas)?;
+        let replicas = original.union(&adding);
+        let isr = self.remaining_isr(id, before, &replicas)?;
         let is_new_order = adding.is_empty() && removing.is_empty();
-        let before = wanted_replicas(before);
-        let outcome = self.change_one(id, &Change::isr(&isr), |record| {
+        let before = target_replica_count(before);
+        let outcome = self.update_partition(id, &Change::isr(&isr), |record| {
             record.target = if is_new_order { BrokerSet::default() } else { target.clone() };
             record.replicas = if is_new_order { target.clone() } else { replicas };
             record.adding = adding;
             record.removing = removing;
         })?;
-        self.note_replication_factor(id, before);
+        self.update_replication_factor(id, before);
         Ok(outcome)
     }
 
@@ -41,20 +41,20 @@ impl ClusterState {
         id: TopicPartition,
         sent: PartitionEpoch,
     ) -> Result<Outcome, Rejection> {
-        let before = self.seen(id, sent)?;
+        let before = self.partition_at_epoch(id, sent)?;
         if before.target.is_empty() {
             return Err(Rejection::NoReassignment { partition: id });
         }
-        let replicas = settled_replicas(before);
-        let isr = self.staying(id, before, &replicas)?;
-        let before = wanted_replicas(before);
-        let outcome = self.change_one(id, &Change::isr(&isr), |record| {
+        let replicas = original_replicas(before);
+        let isr = self.remaining_isr(id, before, &replicas)?;
+        let before = target_replica_count(before);
+        let outcome = self.update_partition(id, &Change::isr(&isr), |record| {
             record.replicas = replicas;
             record.target = BrokerSet::default();
             record.adding = BrokerSet::default();
             record.removing = BrokerSet::default();
         })?;
-        self.note_replication_factor(id, before);
+        self.update_replication_factor(id, before);
         Ok(outcome)
     }
 }
@@ -62,7 +62,7 @@ impl ClusterState {
 impl ClusterState {
     /// Returns the ISR restricted to `replicas`. A complete replica (ISR or ELR) may be dropped only if enough in-sync
     /// replicas remain.
-    fn staying(
+    fn remaining_isr(
         &self,
         id: TopicPartition,
         before: &PartitionRecord,
@@ -82,14 +82,14 @@ impl ClusterState {
 
     /// Updates the topic's replication factor, used for partitions added later, once all partitions have been
     /// reassigned to the same new count. A reassignment that keeps the count has no effect on it.
-    fn note_replication_factor(&mut self, id: TopicPartition, before: usize) {
+    fn update_replication_factor(&mut self, id: TopicPartition, before: usize) {
         let Some(topic) = self.topics.get_mut(&id.topic) else { return };
-        let wanted = topic.partition(id.partition).map_or(before, wanted_replicas);
-        let differs = |record: &Arc<PartitionRecord>| wanted_replicas(record) != wanted;
-        if self.rules != Rules::First && (wanted == before || topic.partitions.iter().any(differs)) {
+        let target_count = topic.partition(id.partition).map_or(before, target_replica_count);
+        let differs = |record: &Arc<PartitionRecord>| target_replica_count(record) != target_count;
+        if self.rules != Rules::First && (target_count == before || topic.partitions.iter().any(differs)) {
             return;
         }
-        let replication_factor = u32::try_from(wanted).unwrap_or(u32::MAX);
+        let replication_factor = u32::try_from(target_count).unwrap_or(u32::MAX);
         if topic.replication_factor != replication_factor {
             Arc::make_mut(topic).replication_factor = replication_factor;
         }
@@ -97,14 +97,14 @@ impl ClusterState {
 }
 
 /// Returns the number of replicas after any reassignment completes.
-fn wanted_replicas(record: &PartitionRecord) -> usize {
+fn target_replica_count(record: &PartitionRecord) -> usize {
     match record.target.len() {
         0 => record.replicas.len(),
-        wanted => wanted,
+        target_count => target_count,
     }
 }
 
 /// Returns the replicas without those still being added, which is what a cancellation restores.
-fn settled_replicas(record: &PartitionRecord) -> BrokerSet {
+fn original_replicas(record: &PartitionRecord) -> BrokerSet {
     record.replicas.filter(|broker| !record.adding.contains(broker))
 }

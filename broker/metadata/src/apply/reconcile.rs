@@ -1,17 +1,19 @@
-//! The partition state rules as one pure function. Every change to a partition goes through [`settle`], which computes
+//! The partition state rules as one pure function. Every change to a partition goes through [`reconcile`], which computes
 //! the ISR and the ELR, completes reassignments, elects the leader and asserts the invariants.
 
-use super::election::{elect, elect_by_force, elect_from_log_ends, elect_sole};
-use crate::{BrokerSet, Leaderless, LossCause, PartitionRecord, RecoveryState, model::eligibility::Standing};
+use super::election::{elect, elect_by_force, elect_from_log_ends, elect_sole_replica};
+use crate::{
+    BrokerSet, Leaderless, LossCause, PartitionRecord, RecoveryState, model::eligibility::Eligibility,
+};
 use cairn_base::ids::{BrokerId, MetadataIndex};
 
 /// The inputs that the rules need besides the record.
 #[derive(Clone, Copy)]
-pub(crate) struct Surroundings<'a> {
+pub(crate) struct PartitionContext<'a> {
     /// Each broker's eligibility.
-    pub(crate) standing: &'a dyn Fn(BrokerId) -> Standing,
+    pub(crate) eligibility: &'a dyn Fn(BrokerId) -> Eligibility,
     /// `min.insync.replicas` of the topic.
-    pub(crate) min_isr_wanted: u32,
+    pub(crate) configured_min_isr: u32,
     /// The index of the command being applied.
     pub(crate) index: MetadataIndex,
     /// A planted bug: the ELR is not cleared when the ISR reaches its minimum again.
@@ -30,7 +32,7 @@ pub(crate) struct Change {
     /// A leader that resigned. It leaves the ISR unless no other replica can lead.
     pub(crate) resigned: Option<BrokerId>,
     /// Elected if it is in the ISR.
-    pub(crate) wanted_leader: Option<BrokerId>,
+    pub(crate) requested_leader: Option<BrokerId>,
     /// Elected even if it lacks records.
     pub(crate) forced_leader: Option<BrokerId>,
 }
@@ -48,43 +50,43 @@ impl Change {
 
 /// Returns the record after the change. `changed` is `before` with the command's other fields set, and with the same
 /// epochs and sets. If nothing changes, the epochs stay the same.
-pub(crate) fn settle(
+pub(crate) fn reconcile(
     before: &PartitionRecord,
     changed: PartitionRecord,
     change: &Change,
-    around: &Surroundings<'_>,
+    context: &PartitionContext<'_>,
 ) -> PartitionRecord {
     let mut after = changed;
     after.isr = change.isr.filter(|broker| {
         let left = change.is_unclean(broker) || change.resigned == Some(broker);
-        after.replicas.contains(broker) && !left && can_serve(&after, around, broker)
+        after.replicas.contains(broker) && !left && can_serve(&after, context, broker)
     });
-    complete_reassignment(&mut after, around.min_isr_wanted);
-    after.settle_switch();
-    after.min_isr = effective_min_isr(&after, around.min_isr_wanted);
-    keep_eligible(before, &mut after, change, around);
+    complete_reassignment(&mut after, context.configured_min_isr);
+    after.prune_fsync_unconfirmed();
+    after.min_isr = effective_min_isr(&after, context.configured_min_isr);
+    update_elr(before, &mut after, change, context);
     match change.forced_leader {
-        Some(replica) => elect_by_force(&mut after, replica, around.index),
+        Some(replica) => elect_by_force(&mut after, replica, context.index),
         None => {
-            elect(before, &mut after, change, around);
+            elect(before, &mut after, change, context);
             if after.leader.is_none() {
-                elect_sole(&mut after, around);
+                elect_sole_replica(&mut after, context);
             }
         }
     }
-    remember_candidates(before, &mut after);
+    record_candidates(before, &mut after);
     if after.leader.is_none() {
-        elect_from_log_ends(&mut after, around);
+        elect_from_log_ends(&mut after, context);
     }
-    forget_eligible(&mut after, around);
+    clear_elr_at_min_isr(&mut after, context);
     raise_epochs(before, &mut after, change);
-    check(before, &after, around);
+    assert_invariants(before, &after, context);
     after
 }
 
 /// Whether a replica may be in sync.
-pub(crate) fn can_serve(record: &PartitionRecord, around: &Surroundings<'_>, broker: BrokerId) -> bool {
-    (around.standing)(broker) >= Standing::Reluctant && !is_unfit(record, broker)
+pub(crate) fn can_serve(record: &PartitionRecord, context: &PartitionContext<'_>, broker: BrokerId) -> bool {
+    (context.eligibility)(broker) >= Eligibility::LastResort && !is_unfit(record, broker)
 }
 
 /// Whether other replicas must take over from a damaged one. A sole replica continues despite damage.
@@ -94,12 +96,12 @@ pub(crate) fn is_unfit(record: &PartitionRecord, broker: BrokerId) -> bool {
 
 /// Completes a reassignment once all new replicas, and enough target replicas overall, are in sync. Drops the removed
 /// replicas.
-fn complete_reassignment(after: &mut PartitionRecord, min_isr_wanted: u32) {
+fn complete_reassignment(after: &mut PartitionRecord, configured_min_isr: u32) {
     if after.target.is_empty() || !after.adding.is_subset(&after.isr) {
         return;
     }
     let remaining = after.isr.filter(|broker| after.target.contains(broker));
-    if count(&remaining) < min_isr_wanted.min(count(&after.target)).max(1) {
+    if count(&remaining) < configured_min_isr.min(count(&after.target)).max(1) {
         return;
     }
     after.replicas = std::mem::take(&mut after.target);
@@ -110,33 +112,33 @@ fn complete_reassignment(after: &mut PartitionRecord, min_isr_wanted: u32) {
 
 /// Caps the configured minimum ISR at the number of replicas. During a reassignment, the cap is the smaller of the
 /// counts before and after it.
-pub(crate) fn effective_min_isr(record: &PartitionRecord, wanted: u32) -> u32 {
+pub(crate) fn effective_min_isr(record: &PartitionRecord, configured: u32) -> u32 {
     let without = |others: &BrokerSet| count(&record.replicas.filter(|broker| !others.contains(broker)));
-    wanted.min(without(&record.adding)).min(without(&record.removing)).max(1)
+    configured.min(without(&record.adding)).min(without(&record.removing)).max(1)
 }
 
 /// Updates the ELR. A replica that left the ISR while it was below its minimum is still complete, unless it stopped
 /// uncleanly or is damaged.
-fn keep_eligible(
+fn update_elr(
     before: &PartitionRecord,
     after: &mut PartitionRecord,
     change: &Change,
-    around: &Surroundings<'_>,
+    context: &PartitionContext<'_>,
 ) {
     after.unfit = after.unfit.filter(|broker| after.replicas.contains(broker));
-    if has_minimum(after) && !around.keeps_elr {
+    if has_min_isr(after) && !context.keeps_elr {
         return;
     }
     let complete = before.elr.union(&before.isr);
     let left = complete.filter(|broker| !after.isr.contains(broker) && after.replicas.contains(broker));
-    let is_spoilt = |broker: BrokerId| change.is_unclean(broker) || is_unfit(after, broker);
-    let (spoilt, whole) = (left.filter(is_spoilt), left.filter(|broker| !is_spoilt(broker)));
-    after.elr = whole;
-    if !spoilt.is_empty() && after.elr.is_empty() && after.isr.is_empty() {
+    let is_suspect = |broker: BrokerId| change.is_unclean(broker) || is_unfit(after, broker);
+    let (suspect, intact) = (left.filter(is_suspect), left.filter(|broker| !is_suspect(broker)));
+    after.elr = intact;
+    if !suspect.is_empty() && after.elr.is_empty() && after.isr.is_empty() {
         let cause = change.unclean.map_or(LossCause::DamagedLog, |(_, cause)| cause);
         after.recovery_state = RecoveryState::Suspect(cause);
     }
-    after.last_elr = before.last_elr.union(&spoilt).filter(|broker| after.replicas.contains(broker));
+    after.last_elr = before.last_elr.union(&suspect).filter(|broker| after.replicas.contains(broker));
     if let Some((broker, LossCause::LostDirectory)) = change.unclean {
         after.suspects = after.suspects.union(&BrokerSet::one(broker));
     }
@@ -144,9 +146,9 @@ fn keep_eligible(
 }
 
 /// Clears the ELR once the ISR has its minimum, because replicas outside the ISR may miss later acknowledged records.
-fn forget_eligible(after: &mut PartitionRecord, around: &Surroundings<'_>) {
-    if has_minimum(after) {
-        if !around.keeps_elr {
+fn clear_elr_at_min_isr(after: &mut PartitionRecord, context: &PartitionContext<'_>) {
+    if has_min_isr(after) {
+        if !context.keeps_elr {
             after.elr = BrokerSet::default();
         }
         after.last_elr = BrokerSet::default();
@@ -155,7 +157,7 @@ fn forget_eligible(after: &mut PartitionRecord, around: &Surroundings<'_>) {
 }
 
 /// Records which replicas were complete when the last leader was lost.
-fn remember_candidates(before: &PartitionRecord, after: &mut PartitionRecord) {
+fn record_candidates(before: &PartitionRecord, after: &mut PartitionRecord) {
     if after.leader.is_some() {
         after.leaderless = None;
     } else if after.leaderless.is_none() {
@@ -181,14 +183,14 @@ fn count(set: &BrokerSet) -> u32 {
     u32::try_from(set.len()).unwrap_or(u32::MAX)
 }
 
-pub(crate) fn has_minimum(record: &PartitionRecord) -> bool {
+pub(crate) fn has_min_isr(record: &PartitionRecord) -> bool {
     count(&record.isr) >= record.min_isr
 }
 
 /// Asserts the set invariants and that epochs are monotonic, in release builds too.
-fn check(before: &PartitionRecord, after: &PartitionRecord, around: &Surroundings<'_>) {
-    if !around.keeps_elr {
-        check_sets(after, &|broker| (around.standing)(broker) > Standing::Gone);
+fn assert_invariants(before: &PartitionRecord, after: &PartitionRecord, context: &PartitionContext<'_>) {
+    if !context.keeps_elr {
+        check_sets(after, &|broker| (context.eligibility)(broker) > Eligibility::Ineligible);
     }
     assert!(after.leader_epoch >= before.leader_epoch, "I10: the leader epoch fell: {before:?} to {after:?}");
     let expected = if after == before { before.partition_epoch } else { before.partition_epoch.next() };
@@ -204,7 +206,7 @@ pub(crate) fn check_sets(record: &PartitionRecord, live: &dyn Fn(BrokerId) -> bo
     assert!(isr.is_subset(replicas) && elr.is_subset(replicas), "I6: ISR and ELR are replicas: {record:?}");
     assert!(isr.iter().all(|broker| !elr.contains(broker)), "I6: ISR and ELR are disjoint: {record:?}");
     assert!(
-        !has_minimum(record) || elr.is_empty(),
+        !has_min_isr(record) || elr.is_empty(),
         "I6: an ISR of its minimum leaves the ELR empty: {record:?}"
     );
     assert!(isr.iter().all(live), "I6: no fenced or leaving member in the ISR: {record:?}");

@@ -103,11 +103,11 @@ impl ClusterState {
     /// # Errors
     /// The command is rejected; the state is unchanged.
     pub fn apply(&mut self, index: MetadataIndex, command: &Command) -> Result<Outcome, Rejection> {
-        self.apply_by(Rules::default(), index, command)
+        self.apply_with_rules(Rules::default(), index, command)
     }
 
     /// Like [`ClusterState::apply`], with the rules that the command was logged under.
-    pub fn apply_by(
+    pub fn apply_with_rules(
         &mut self,
         rules: Rules,
         index: MetadataIndex,
@@ -116,7 +116,7 @@ impl ClusterState {
         assert!(index > self.index, "command {index:?} after {:?}", self.index);
         let mut next = self.clone();
         (next.index, next.rules) = (index, rules);
-        let outcome = next.change(command)?;
+        let outcome = next.execute(command)?;
         next.rules = Rules::default();
         *self = next;
         Ok(outcome)
@@ -129,12 +129,12 @@ impl ClusterState {
     pub fn check(&self, command: &Command) -> Result<Outcome, Rejection> {
         let mut trial = self.clone();
         trial.index = self.index.next();
-        trial.change(command)
+        trial.execute(command)
     }
 
-    fn change(&mut self, command: &Command) -> Result<Outcome, Rejection> {
+    fn execute(&mut self, command: &Command) -> Result<Outcome, Rejection> {
         if let Command::FormCluster { cluster } = command {
-            return self.form(*cluster);
+            return self.form_cluster(*cluster);
         }
         if self.cluster.is_none() {
             return Err(Rejection::NotFormed);
@@ -156,16 +156,16 @@ impl ClusterState {
             Command::ChangePartition { .. } => self.change_partition(command),
             Command::ConfirmDurability { .. } => self.confirm_durability(command),
             Command::RaiseLevel { level, brokers } => self.raise_level(*level, brokers),
-            _ => self.change_more(command),
+            _ => self.execute_multi_broker(command),
         }
     }
 
     /// Applies the commands that only multi-broker clusters need.
-    fn change_more(&mut self, command: &Command) -> Result<Outcome, Rejection> {
+    fn execute_multi_broker(&mut self, command: &Command) -> Result<Outcome, Rejection> {
         match command {
             Command::BeginShutdown { broker, epoch } => self.begin_shutdown(*broker, *epoch),
             Command::ReportDisk { broker, epoch, disk } => self.report_disk(*broker, *epoch, *disk),
-            Command::RetireBroker { broker, retiring } => self.retire_broker(*broker, *retiring),
+            Command::RetireBroker { broker, retiring } => self.set_draining(*broker, *retiring),
             Command::RemoveBroker { broker } => self.remove_broker(*broker),
             Command::ResignLeadership { .. } => self.resign_leadership(command),
             Command::ReportFitness { .. } => self.report_fitness(command),
@@ -186,7 +186,7 @@ impl ClusterState {
         }
     }
 
-    fn form(&mut self, cluster: ClusterId) -> Result<Outcome, Rejection> {
+    fn form_cluster(&mut self, cluster: ClusterId) -> Result<Outcome, Rejection> {
         if self.cluster.is_some() {
             return Err(Rejection::AlreadyFormed);
         }
@@ -204,7 +204,7 @@ impl ClusterState {
     }
 
     /// Returns the topic whose name equals or collides with `name`.
-    pub(crate) fn colliding(&self, name: &str) -> Option<&Arc<Topic>> {
+    pub(crate) fn colliding_topic(&self, name: &str) -> Option<&Arc<Topic>> {
         self.topics.get(self.collisions.get(&topic_name::collision_key(name))?)
     }
 

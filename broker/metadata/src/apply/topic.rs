@@ -2,15 +2,15 @@
 //! removed them: a broker never deletes a log just because it is absent from the metadata.
 
 use super::{
-    partition_changes::shared_if_equal,
-    placement::Places,
-    reconcile::{Change, Surroundings, effective_min_isr, settle},
+    partition_changes::reuse_if_equal,
+    placement::ReplicaPlacer,
+    reconcile::{Change, PartitionContext, effective_min_isr, reconcile},
     state::{CLUSTER_PARTITIONS_MAX, TOPIC_PARTITIONS_MAX},
 };
 use crate::{
     BrokerSet, ClusterState, Command, DeletedTopic, Durability, FsyncUnconfirmed, Outcome, PartitionRecord,
     Rejection, Topic, TopicConfig,
-    model::{eligibility::Standing, topic_config, topic_name},
+    model::{eligibility::Eligibility, topic_config, topic_name},
 };
 use cairn_base::{
     ids::{BrokerEpoch, BrokerId, LeaderEpoch, LogId, PartitionEpoch, ProducerId, TopicId},
@@ -32,9 +32,9 @@ impl ClusterState {
     }
 
     /// The default replication factor, capped at the number of brokers that are not being drained.
-    pub(crate) fn default_replicas(&self, places: &Places) -> u32 {
-        let places = u32::try_from(places.count()).unwrap_or(u32::MAX);
-        self.default_replication_factor().min(places).max(1)
+    pub(crate) fn capped_default_factor(&self, placer: &ReplicaPlacer) -> u32 {
+        let broker_count = u32::try_from(placer.count()).unwrap_or(u32::MAX);
+        self.default_replication_factor().min(broker_count).max(1)
     }
 
     /// Applies a command that creates a topic.
@@ -43,7 +43,7 @@ impl ClusterState {
             topic: id,
             name,
             partitions,
-            replication_factor: wanted,
+            replication_factor: requested,
             assignment,
             configs,
             internal,
@@ -54,10 +54,10 @@ impl ClusterState {
         self.check_new_name(*id, name)?;
         let config = TopicConfig::parse(configs)?;
         self.check_partitions(*partitions, 1, *partitions)?;
-        let replication_factor = match (assignment.first(), *wanted) {
+        let replication_factor = match (assignment.first(), *requested) {
             (Some(replicas), _) => u32::try_from(replicas.len()).unwrap_or(u32::MAX),
-            (None, 0) => self.default_replicas(&Places::of(self)),
-            (None, wanted) => wanted,
+            (None, 0) => self.capped_default_factor(&ReplicaPlacer::of(self)),
+            (None, requested) => requested,
         };
         let mut topic = Topic {
             id: *id,
@@ -69,7 +69,7 @@ impl ClusterState {
             partitions: Vector::new(),
         };
         self.add_partitions(&mut topic, *partitions, assignment, &config)?;
-        if assignment.is_empty() && *wanted == 0 {
+        if assignment.is_empty() && *requested == 0 {
             // Store the uncapped factor, so that status reports the replicas omitted during a drain.
             topic.replication_factor = self.default_replication_factor();
         }
@@ -104,7 +104,7 @@ impl ClusterState {
 
     fn check_new_name(&self, id: TopicId, name: &str) -> Result<(), Rejection> {
         topic_name::check(name)?;
-        if let Some(existing) = self.colliding(name) {
+        if let Some(existing) = self.colliding_topic(name) {
             let name = name.to_string();
             return Err(match existing.name == name {
                 true => Rejection::TopicExists { name },
@@ -118,10 +118,10 @@ impl ClusterState {
     }
 
     /// Checks the partition limits for a total of `wanted`, of which `added` are new.
-    fn check_partitions(&self, wanted: u32, least: u32, added: u32) -> Result<(), Rejection> {
-        if !(least..=TOPIC_PARTITIONS_MAX).contains(&wanted) {
-            let allowed = format!("use {least} to {TOPIC_PARTITIONS_MAX}");
-            return Err(Rejection::Partitions { wanted, allowed });
+    fn check_partitions(&self, requested: u32, min: u32, added: u32) -> Result<(), Rejection> {
+        if !(min..=TOPIC_PARTITIONS_MAX).contains(&requested) {
+            let allowed = format!("use {min} to {TOPIC_PARTITIONS_MAX}");
+            return Err(Rejection::Partitions { wanted: requested, allowed });
         }
         let free = CLUSTER_PARTITIONS_MAX.saturating_sub(self.partition_count);
         if usize::try_from(added).is_ok_and(|added| added > free) {
@@ -129,7 +129,7 @@ impl ClusterState {
                 "the cluster has {} of at most {CLUSTER_PARTITIONS_MAX} partitions",
                 self.partition_count
             );
-            return Err(Rejection::Partitions { wanted, allowed });
+            return Err(Rejection::Partitions { wanted: requested, allowed });
         }
         Ok(())
     }
@@ -142,17 +142,17 @@ impl ClusterState {
         config: &TopicConfig,
     ) -> Result<(), Rejection> {
         self.check_assignment(topic, count, assignment)?;
-        let places = Places::of(self);
-        let wanted = topic.replicas_of_new();
-        let factor = usize::try_from(wanted).unwrap_or(usize::MAX);
+        let placer = ReplicaPlacer::of(self);
+        let requested = topic.new_partition_replica_count();
+        let factor = usize::try_from(requested).unwrap_or(usize::MAX);
         let mut given = assignment.iter();
         for _ in 0..count {
             let log = self.next_log;
-            let Some(replicas) = given.next().cloned().or_else(|| places.place(factor, log.get())) else {
-                return Err(self.no_place(&places, wanted));
+            let Some(replicas) = given.next().cloned().or_else(|| placer.place(factor, log.get())) else {
+                return Err(self.placement_rejection(&placer, requested));
             };
             self.next_log = log.next();
-            let record = self.around(topic, |around| new_partition(log, replicas, config, around));
+            let record = self.with_context(topic, |context| new_partition(log, replicas, config, context));
             topic.partitions.push_back(Arc::new(record));
         }
         Ok(())
@@ -164,19 +164,19 @@ impl ClusterState {
         if assignment.is_empty() {
             return Ok(());
         }
-        let (wanted, given) = (topic.replicas_of_new(), assignment.len());
+        let (requested, given) = (topic.new_partition_replica_count(), assignment.len());
         if u32::try_from(given).ok() != Some(count) {
             return Err(Rejection::Invalid(format!("replicas are given for {given} partitions of {count}")));
         }
         for replicas in assignment {
             self.check_brokers(replicas)?;
-            if replicas.is_empty() || u32::try_from(replicas.len()).ok() != Some(wanted) {
+            if replicas.is_empty() || u32::try_from(replicas.len()).ok() != Some(requested) {
                 return Err(Rejection::Invalid(format!(
-                    "a partition is given {} replicas, others have {wanted}",
+                    "a partition is given {} replicas, others have {requested}",
                     replicas.len()
                 )));
             }
-            if !replicas.iter().any(|broker| self.standing(broker) >= Standing::Reluctant) {
+            if !replicas.iter().any(|broker| self.eligibility(broker) >= Eligibility::LastResort) {
                 return Err(Rejection::Invalid(
                     "none of a partition's replicas is on a running broker".into(),
                 ));
@@ -196,14 +196,14 @@ impl ClusterState {
         }
         topic.configs.extend(set.iter().map(|(name, value)| (name.clone(), value.clone())));
         let config = TopicConfig::parse(&topic.configs)?;
-        topic.partitions = self.around(&topic, |around| {
-            let one = |partition: &Arc<PartitionRecord>| reconfigured(partition, &config, around);
-            topic.partitions.iter().map(one).collect()
+        topic.partitions = self.with_context(&topic, |context| {
+            let reconfigure = |partition: &Arc<PartitionRecord>| reconfigured(partition, &config, context);
+            topic.partitions.iter().map(reconfigure).collect()
         });
-        if let Some(wanted) = *partitions {
-            let present = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
-            let added = wanted.saturating_sub(present);
-            self.check_partitions(wanted, present, added)?;
+        if let Some(requested) = *partitions {
+            let current = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
+            let added = requested.saturating_sub(current);
+            self.check_partitions(requested, current, added)?;
             self.add_partitions(&mut topic, added, assignment, &config)?;
         }
         self.put_topic(Arc::new(topic));
@@ -226,7 +226,7 @@ impl ClusterState {
         epoch: BrokerEpoch,
         topics: &[TopicId],
     ) -> Result<Outcome, Rejection> {
-        self.registered(broker, epoch)?;
+        self.check_broker_epoch(broker, epoch)?;
         for id in topics {
             // A missing record means that this is a retry of an earlier confirmation.
             let Some(deleted) = self.deleted.get(id).cloned() else { continue };
@@ -251,7 +251,7 @@ impl ClusterState {
 fn reconfigured(
     partition: &Arc<PartitionRecord>,
     config: &TopicConfig,
-    around: &Surroundings<'_>,
+    context: &PartitionContext<'_>,
 ) -> Arc<PartitionRecord> {
     let mut changed = PartitionRecord::clone(partition);
     if config.durability != partition.durability {
@@ -262,7 +262,7 @@ fn reconfigured(
         };
         changed.fsync_unconfirmed = (config.durability == Durability::Fsync).then(|| Box::new(unconfirmed));
     }
-    shared_if_equal(partition, settle(partition, changed, &Change::isr(&partition.isr), around))
+    reuse_if_equal(partition, reconcile(partition, changed, &Change::isr(&partition.isr), context))
 }
 
 /// Creates a partition record. All running replicas start in the ISR, because an empty log is complete.
@@ -270,9 +270,9 @@ fn new_partition(
     log: LogId,
     replicas: BrokerSet,
     config: &TopicConfig,
-    around: &Surroundings<'_>,
+    context: &PartitionContext<'_>,
 ) -> PartitionRecord {
-    let isr = replicas.filter(|broker| (around.standing)(broker) >= Standing::Reluctant);
+    let isr = replicas.filter(|broker| (context.eligibility)(broker) >= Eligibility::LastResort);
     let leader = isr.iter().next();
     let mut record = PartitionRecord {
         log,
@@ -296,6 +296,6 @@ fn new_partition(
         leaderless: None,
         replicas,
     };
-    record.min_isr = effective_min_isr(&record, around.min_isr_wanted);
+    record.min_isr = effective_min_isr(&record, context.configured_min_isr);
     record
 }

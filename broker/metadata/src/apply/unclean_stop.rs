@@ -4,7 +4,7 @@
 use crate::{BrokerRecord, Durability, LossCause, PartitionRecord, Registration};
 
 /// How the previous incarnation stopped. Applies to all partitions of the broker.
-pub(crate) struct Stop {
+pub(crate) struct PreviousShutdown {
     /// It shut down cleanly, so no data was lost.
     clean: bool,
     /// The host did not reboot, so written but unsynced data survived.
@@ -13,21 +13,22 @@ pub(crate) struct Stop {
     lost_directory: bool,
 }
 
-impl Stop {
-    pub(crate) fn judge(known: &BrokerRecord, registration: &Registration) -> Self {
-        let missing = known.directories.iter().any(|directory| !registration.directories.contains(directory));
+impl PreviousShutdown {
+    pub(crate) fn classify(previous: &BrokerRecord, registration: &Registration) -> Self {
+        let missing =
+            previous.directories.iter().any(|directory| !registration.directories.contains(directory));
         // The epoch is written to disk between registration and unfencing, so both the old and the new one are valid.
-        let genuine =
-            registration.disk_epoch == known.disk_epoch || registration.disk_epoch == Some(known.epoch);
+        let is_epoch_valid =
+            registration.disk_epoch == previous.disk_epoch || registration.disk_epoch == Some(previous.epoch);
         Self {
-            clean: registration.clean_epoch == Some(known.epoch),
-            same_boot: known.boot_id.is_some() && known.boot_id == registration.boot_id,
-            lost_directory: missing || !genuine,
+            clean: registration.clean_epoch == Some(previous.epoch),
+            same_boot: previous.boot_id.is_some() && previous.boot_id == registration.boot_id,
+            lost_directory: missing || !is_epoch_valid,
         }
     }
 
     /// Returns why the broker's replica of this partition may have lost replicated records, if it may have.
-    pub(crate) fn cause(
+    pub(crate) fn loss_cause(
         &self,
         partition: &PartitionRecord,
         registration: &Registration,
@@ -38,7 +39,7 @@ impl Stop {
         if registration.suspect_logs.contains(&partition.log) {
             return Some(LossCause::DamagedLog);
         }
-        let counted_unsynced = partition.durability_of(registration.broker) == Durability::Async;
-        (counted_unsynced && !self.clean && !self.same_boot).then_some(LossCause::UncleanShutdown)
+        let is_async = partition.durability_of(registration.broker) == Durability::Async;
+        (is_async && !self.clean && !self.same_boot).then_some(LossCause::UncleanShutdown)
     }
 }

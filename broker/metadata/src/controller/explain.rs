@@ -3,18 +3,18 @@
 
 use crate::{
     BrokerRecord, BrokerSet, ClusterState, DiskCondition, Durability, LossCause, PartitionRecord,
-    RecoveryState, apply::reconcile::has_minimum,
+    RecoveryState, apply::reconcile::has_min_isr,
 };
 use cairn_base::ids::{BrokerId, TopicPartition};
 use std::fmt;
 
 /// Where an intact copy of a damaged replica's records exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Whole {
+pub enum IntactReplica {
     /// On a running broker.
     Running,
     /// Only on these brokers, none of which is running. Empty if no intact copy exists.
-    Away(BrokerSet),
+    Offline(BrokerSet),
 }
 
 /// One problem with a partition. `Display` describes it, and [`Reason::advice`] gives the remedy.
@@ -38,11 +38,11 @@ pub enum Reason {
         /// The replica with the highest reported log end.
         best: Option<BrokerId>,
         /// Whether a leader is elected automatically once enough replicas have reported their log ends.
-        by_itself: bool,
+        is_automatic: bool,
     },
     /// The ISR is below its minimum, so writes with `acks=all` are rejected.
     #[error("{in_sync} of at least {min_isr} replicas in sync: writes with acks=all are refused")]
-    BelowMinimum {
+    UnderMinIsr {
         /// The current ISR size.
         in_sync: usize,
         /// The effective `min.insync.replicas`.
@@ -50,13 +50,13 @@ pub enum Reason {
     },
     /// A replica's broker is down.
     #[error("the replica on broker {broker} is behind: the broker is not running")]
-    BrokerAway {
+    BrokerDown {
         /// The affected broker.
         broker: BrokerId,
     },
     /// A replica's broker is stopping.
     #[error("the replica on broker {broker} is behind: the broker is shutting down")]
-    BrokerLeaving {
+    BrokerShuttingDown {
         /// The affected broker.
         broker: BrokerId,
     },
@@ -72,7 +72,7 @@ pub enum Reason {
         /// The affected broker.
         broker: BrokerId,
         /// Where an intact copy exists.
-        whole: Whole,
+        intact: IntactReplica,
     },
     /// A broker cannot write.
     #[error("the data directory of broker {broker} {}", match disk { DiskCondition::Full => "is full", _ => "has failed" })]
@@ -84,13 +84,13 @@ pub enum Reason {
     },
     /// A reassignment is in progress.
     #[error("moving to {}", list(to))]
-    Moving {
+    Reassigning {
         /// The target replicas.
         to: BrokerSet,
     },
     /// A broker is being drained, and no other broker can take its replica.
     #[error("broker {broker} is being emptied, and no other broker can take its replica")]
-    NowhereToGo {
+    NoDrainTarget {
         /// The affected broker.
         broker: BrokerId,
     },
@@ -110,9 +110,9 @@ impl Reason {
         match self {
             Self::WaitingFor { waiting_for } => format!(
                 "Start {}. If that is no longer possible, see \"A partition without a leader\" in docs/operations.md.",
-                one_of(waiting_for)
+                format_one_of(waiting_for)
             ),
-            Self::NoCompleteReplica { by_itself: true, .. } => {
+            Self::NoCompleteReplica { is_automatic: true, .. } => {
                 "Start its other brokers: a leader is elected once enough of them have reported.".into()
             }
             Self::NoCompleteReplica { best, .. } => {
@@ -120,21 +120,21 @@ impl Reason {
                     .map_or("one of its brokers".into(), |best| format!("broker {best}, which has the most data"));
                 format!("Start all of its brokers, then elect {best}, and accept the possible data loss.")
             }
-            Self::BelowMinimum { .. } => {
+            Self::UnderMinIsr { .. } => {
                 "Start the missing brokers, or wait until they have caught up.".into()
             }
-            Self::BrokerAway { broker } => {
+            Self::BrokerDown { broker } => {
                 format!(
                     "Start broker {broker}; if it is permanently lost, drain it to move its replicas to other brokers."
                 )
             }
-            Self::BrokerLeaving { broker } => format!("Start broker {broker} again after its maintenance."),
-            Self::CatchingUp { .. } | Self::Moving { .. } => "Wait: this completes automatically.".into(),
-            Self::Damaged { whole: Whole::Running, .. } => {
+            Self::BrokerShuttingDown { broker } => format!("Start broker {broker} again after its maintenance."),
+            Self::CatchingUp { .. } | Self::Reassigning { .. } => "Wait: this completes automatically.".into(),
+            Self::Damaged { intact: IntactReplica::Running, .. } => {
                 "Wait: it is repaired from another replica. If it happens again, check the disk.".into()
             }
-            Self::Damaged { whole: Whole::Away(others), .. } if !others.is_empty() => {
-                format!("Start {}: the missing records are repaired from there.", one_of(others))
+            Self::Damaged { intact: IntactReplica::Offline(others), .. } if !others.is_empty() => {
+                format!("Start {}: the missing records are repaired from there.", format_one_of(others))
             }
             Self::Damaged { .. } => {
                 "No other replica has these records: check the disk, and restore from a backup if there is one."
@@ -144,7 +144,7 @@ impl Reason {
                 format!("Free space on broker {broker}, or lower the retention of large topics.")
             }
             Self::Disk { broker, .. } => format!("Check the disk of broker {broker}, then restart it."),
-            Self::NowhereToGo { .. } => {
+            Self::NoDrainTarget { .. } => {
                 "Add a broker, free space on the others, or cancel the drain.".into()
             }
             Self::TooFewReplicas { wanted, .. } => format!(
@@ -159,20 +159,20 @@ pub fn explain(state: &ClusterState, id: TopicPartition) -> Vec<Reason> {
     let Some(record) = state.partition(id) else { return Vec::new() };
     let mut reasons = Vec::new();
     if record.leader.is_none() {
-        reasons.push(no_leader(record));
-    } else if !has_minimum(record) {
-        reasons.push(Reason::BelowMinimum { in_sync: record.isr.len(), min_isr: record.min_isr });
+        reasons.push(explain_no_leader(record));
+    } else if !has_min_isr(record) {
+        reasons.push(Reason::UnderMinIsr { in_sync: record.isr.len(), min_isr: record.min_isr });
     }
     for broker in record.replicas.iter() {
-        reasons.extend(of_replica(state, record, broker));
+        reasons.extend(explain_replica(state, record, broker));
     }
     if !record.target.is_empty() {
-        reasons.push(Reason::Moving { to: record.target.clone() });
+        reasons.push(Reason::Reassigning { to: record.target.clone() });
     }
-    if let Some(broker) = record.destination().iter().find(|broker| is_retiring(state, *broker))
-        && !state.can_leave(record)
+    if let Some(broker) = record.target_replicas().iter().find(|broker| is_draining(state, *broker))
+        && !state.has_drain_target(record)
     {
-        reasons.push(Reason::NowhereToGo { broker });
+        reasons.push(Reason::NoDrainTarget { broker });
     }
     reasons.extend(too_few_replicas(state, id, record));
     reasons
@@ -185,11 +185,11 @@ fn too_few_replicas(state: &ClusterState, id: TopicPartition, record: &Partition
     (has_fewer && topic.lacks_replicas()).then_some(Reason::TooFewReplicas { replicas, wanted })
 }
 
-fn is_retiring(state: &ClusterState, broker: BrokerId) -> bool {
+fn is_draining(state: &ClusterState, broker: BrokerId) -> bool {
     state.broker(broker).is_some_and(|record| record.retiring)
 }
 
-fn no_leader(record: &PartitionRecord) -> Reason {
+fn explain_no_leader(record: &PartitionRecord) -> Reason {
     let RecoveryState::Suspect(cause) = record.recovery_state else {
         return Reason::WaitingFor { waiting_for: record.elr.clone() };
     };
@@ -198,30 +198,33 @@ fn no_leader(record: &PartitionRecord) -> Reason {
     }
     let ends = record.leaderless.iter().flat_map(|leaderless| &leaderless.log_ends);
     // A broker that lost its disk has a log again, but its log end is meaningless.
-    let sure = ends.filter(|end| !end.suspect && !record.suspects.contains(end.broker));
-    let best = sure.max_by_key(|end| (end.last_epoch, end.end));
-    let by_itself = record.election_durability() == Durability::Fsync && cause != LossCause::LostDirectory;
-    Reason::NoCompleteReplica { cause, best: best.map(|end| end.broker), by_itself }
+    let trusted = ends.filter(|end| !end.suspect && !record.suspects.contains(end.broker));
+    let best = trusted.max_by_key(|end| (end.last_epoch, end.end));
+    let is_automatic = record.election_durability() == Durability::Fsync && cause != LossCause::LostDirectory;
+    Reason::NoCompleteReplica { cause, best: best.map(|end| end.broker), is_automatic }
 }
 
-fn of_replica(state: &ClusterState, record: &PartitionRecord, broker: BrokerId) -> Option<Reason> {
+fn explain_replica(state: &ClusterState, record: &PartitionRecord, broker: BrokerId) -> Option<Reason> {
     if record.unfit.contains(broker) {
         let mut others = record.isr.union(&record.elr).without(broker);
         others = others.filter(|other| !record.unfit.contains(other));
-        let is_there = |other| state.broker(other).is_some_and(BrokerRecord::is_live);
-        let whole = if others.iter().any(is_there) { Whole::Running } else { Whole::Away(others) };
-        return Some(Reason::Damaged { broker, whole });
+        let is_live = |other| state.broker(other).is_some_and(BrokerRecord::is_live);
+        let intact =
+            if others.iter().any(is_live) { IntactReplica::Running } else { IntactReplica::Offline(others) };
+        return Some(Reason::Damaged { broker, intact });
     }
     match state.broker(broker) {
-        Some(known) if known.shutting_down && !known.fenced => Some(Reason::BrokerLeaving { broker }),
-        Some(known) if known.is_live() && known.disk != DiskCondition::Healthy => {
-            Some(Reason::Disk { broker, disk: known.disk })
+        Some(registered) if registered.shutting_down && !registered.fenced => {
+            Some(Reason::BrokerShuttingDown { broker })
         }
-        Some(known) if known.is_live() && record.isr.contains(broker) => None,
+        Some(registered) if registered.is_live() && registered.disk != DiskCondition::Healthy => {
+            Some(Reason::Disk { broker, disk: registered.disk })
+        }
+        Some(registered) if registered.is_live() && record.isr.contains(broker) => None,
         // A replica being added is not a problem: the original replicas still exist.
-        Some(known) if known.is_live() && record.adding.contains(broker) => None,
-        Some(known) if known.is_live() => Some(Reason::CatchingUp { broker }),
-        _ => Some(Reason::BrokerAway { broker }),
+        Some(registered) if registered.is_live() && record.adding.contains(broker) => None,
+        Some(registered) if registered.is_live() => Some(Reason::CatchingUp { broker }),
+        _ => Some(Reason::BrokerDown { broker }),
     }
 }
 
@@ -236,15 +239,15 @@ impl fmt::Display for LossCause {
     }
 }
 
-fn numbers(brokers: &BrokerSet) -> String {
+fn format_ids(brokers: &BrokerSet) -> String {
     brokers.iter().map(|broker| broker.to_string()).collect::<Vec<_>>().join(", ")
 }
 
 fn list(brokers: &BrokerSet) -> String {
-    format!("broker{} {}", if brokers.len() == 1 { "" } else { "s" }, numbers(brokers))
+    format!("broker{} {}", if brokers.len() == 1 { "" } else { "s" }, format_ids(brokers))
 }
 
-fn one_of(brokers: &BrokerSet) -> String {
+fn format_one_of(brokers: &BrokerSet) -> String {
     if brokers.len() == 1 { list(brokers) } else { format!("one of the {}", list(brokers)) }
 }
 

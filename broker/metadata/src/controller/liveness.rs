@@ -2,7 +2,7 @@
 //! and it errs towards "alive": a controller that has just started, or was itself paused, treats every broker as just
 //! heard from.
 
-use super::preferred_backoff::Returns;
+use super::preferred_backoff::PreferredElections;
 use crate::{ClusterState, DiskCondition};
 use cairn_base::{
     clock::Monotonic,
@@ -53,13 +53,13 @@ pub struct Heartbeat {
 
 /// A broker's liveness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Presence {
+pub enum SessionStatus {
     /// Connected, with a heartbeat within the session timeout.
-    Here,
+    Alive,
     /// Suspect: not connected, but not yet timed out.
-    Doubtful,
+    Suspect,
     /// To be fenced.
-    Gone,
+    Expired,
 }
 
 /// The session of one broker incarnation in this term.
@@ -67,20 +67,20 @@ pub enum Presence {
 struct Session {
     epoch: BrokerEpoch,
     /// The newest connection; `None` before the first one to this controller.
-    link: Option<u64>,
-    heard: Monotonic,
+    stream_id: Option<u64>,
+    last_contact: Monotonic,
     /// When the newest connection was lost.
-    dropped: Option<Monotonic>,
+    disconnected_at: Option<Monotonic>,
     /// The start of the current uninterrupted connection.
-    steady_since: Monotonic,
+    connected_since: Monotonic,
     last: Option<Heartbeat>,
     /// Whether its port refuses connections.
-    closed: bool,
+    is_port_closed: bool,
 }
 
 impl Session {
     fn is_connected(&self) -> bool {
-        self.link.is_some() && self.dropped.is_none()
+        self.stream_id.is_some() && self.disconnected_at.is_none()
     }
 }
 
@@ -88,95 +88,104 @@ impl Session {
 #[derive(Clone, Debug)]
 pub struct Liveness {
     options: LivenessOptions,
-    looked: Monotonic,
+    last_poll: Monotonic,
     sessions: BTreeMap<BrokerId, Session>,
     /// Recent preferred leader elections.
-    pub(crate) returns: Returns,
+    pub(crate) preferred_elections: PreferredElections,
 }
 
 impl Liveness {
     /// Creates the state for a new term.
     pub fn new(options: LivenessOptions, now: Monotonic) -> Self {
-        Self { options, looked: now, sessions: BTreeMap::new(), returns: Returns::default() }
+        Self {
+            options,
+            last_poll: now,
+            sessions: BTreeMap::new(),
+            preferred_elections: PreferredElections::default(),
+        }
     }
 
     /// Records the preferred leader elections among the commands that are about to be proposed.
     pub fn record_planned(&mut self, state: &ClusterState, commands: &[crate::Command], now: Monotonic) {
-        self.returns.note(state, commands, now);
+        self.preferred_elections.record(state, commands, now);
     }
 
-    /// Records a heartbeat on connection `link`; later connections have higher numbers. It counts as contact at `now`,
+    /// Records a heartbeat on connection `stream_id`; later connections have higher numbers. It counts as contact at `now`,
     /// however long it was queued.
-    pub fn heard(&mut self, link: u64, heartbeat: Heartbeat, now: Monotonic) {
+    pub fn record_heartbeat(&mut self, stream_id: u64, heartbeat: Heartbeat, now: Monotonic) {
         let Heartbeat { broker, epoch, .. } = heartbeat;
         let known = self.sessions.get(&broker).filter(|session| session.epoch == epoch).copied();
         if self.sessions.get(&broker).is_some_and(|session| session.epoch > epoch) {
             return;
         }
-        let was_here = known.filter(Session::is_connected);
-        let newest = known.and_then(|session| session.link).is_none_or(|newest| link >= newest);
+        let connected = known.filter(Session::is_connected);
+        let newest = known.and_then(|session| session.stream_id).is_none_or(|newest| stream_id >= newest);
         let session = Session {
             epoch,
-            link: if newest { Some(link) } else { known.and_then(|session| session.link) },
-            heard: now,
-            dropped: if newest { None } else { known.and_then(|session| session.dropped) },
-            steady_since: was_here.map_or(now, |session| session.steady_since),
+            stream_id: if newest { Some(stream_id) } else { known.and_then(|session| session.stream_id) },
+            last_contact: now,
+            disconnected_at: if newest { None } else { known.and_then(|session| session.disconnected_at) },
+            connected_since: connected.map_or(now, |session| session.connected_since),
             last: Some(heartbeat),
-            closed: false,
+            is_port_closed: false,
         };
         self.sessions.insert(broker, session);
     }
 
     /// Records that a connection ended. Ignored if the broker has a newer one.
-    pub fn dropped(&mut self, link: u64, broker: BrokerId, now: Monotonic) {
-        if let Some(session) = self.sessions.get_mut(&broker).filter(|session| session.link == Some(link)) {
-            session.dropped.get_or_insert(now);
+    pub fn record_disconnect(&mut self, stream_id: u64, broker: BrokerId, now: Monotonic) {
+        if let Some(session) =
+            self.sessions.get_mut(&broker).filter(|session| session.stream_id == Some(stream_id))
+        {
+            session.disconnected_at.get_or_insert(now);
         }
     }
 
     /// Records that this incarnation's port refuses connections: it has exited, so no timeout applies. Ignored if the
     /// broker has reconnected since.
-    pub fn closed(&mut self, broker: BrokerId, epoch: BrokerEpoch) {
+    pub fn record_port_closed(&mut self, broker: BrokerId, epoch: BrokerEpoch) {
         let session = self.sessions.get_mut(&broker);
         if let Some(session) = session.filter(|session| session.epoch == epoch && !session.is_connected()) {
-            session.closed = true;
+            session.is_port_closed = true;
         }
     }
 
     /// Returns the unfenced brokers that are suspect but not yet considered dead.
-    pub fn doubtful(&self, state: &ClusterState, now: Monotonic) -> Vec<(BrokerId, BrokerEpoch)> {
+    pub fn suspects(&self, state: &ClusterState, now: Monotonic) -> Vec<(BrokerId, BrokerEpoch)> {
         let unfenced = state.brokers.iter().filter(|(_, record)| !record.fenced);
         let unfenced = unfenced.map(|(broker, record)| (*broker, record.epoch));
-        unfenced.filter(|(broker, epoch)| self.presence(*broker, *epoch, now) == Presence::Doubtful).collect()
+        unfenced
+            .filter(|(broker, epoch)| self.status(*broker, *epoch, now) == SessionStatus::Suspect)
+            .collect()
     }
 
-    /// The maximum interval between calls to `look`. A much longer gap means that the controller was paused.
-    pub fn look_every(&self) -> Duration {
+    /// The maximum interval between calls to `poll`. A much longer gap means that the controller was paused.
+    pub fn poll_interval(&self) -> Duration {
         self.options.session_timeout / 4
     }
 
     /// Call before every plan. Starts the timeouts of brokers that are new to this controller. If the controller was
     /// paused, restarts all timeouts, because heartbeats may still be queued.
-    pub fn look(&mut self, state: &ClusterState, now: Monotonic) {
+    pub fn poll(&mut self, state: &ClusterState, now: Monotonic) {
         let was_paused =
-            now.since(self.looked) > self.options.reconnect_grace.max(self.options.session_timeout / 2);
-        self.looked = now;
+            now.since(self.last_poll) > self.options.reconnect_grace.max(self.options.session_timeout / 2);
+        self.last_poll = now;
         if was_paused {
             for session in self.sessions.values_mut() {
-                session.heard = now;
-                session.dropped = session.dropped.map(|_| now);
+                session.last_contact = now;
+                session.disconnected_at = session.disconnected_at.map(|_| now);
             }
         }
         for (broker, record) in &state.brokers {
             if self.sessions.get(broker).is_none_or(|session| session.epoch < record.epoch) {
                 let session = Session {
                     epoch: record.epoch,
-                    link: None,
-                    heard: now,
-                    dropped: None,
-                    steady_since: now,
+                    stream_id: None,
+                    last_contact: now,
+                    disconnected_at: None,
+                    connected_since: now,
                     last: None,
-                    closed: false,
+                    is_port_closed: false,
                 };
                 self.sessions.insert(*broker, session);
             }
@@ -185,12 +194,12 @@ impl Liveness {
     }
 
     /// Returns the liveness of this incarnation of a broker.
-    pub fn presence(&self, broker: BrokerId, epoch: BrokerEpoch, now: Monotonic) -> Presence {
-        let Some(session) = self.session(broker, epoch) else { return Presence::Doubtful };
+    pub fn status(&self, broker: BrokerId, epoch: BrokerEpoch, now: Monotonic) -> SessionStatus {
+        let Some(session) = self.session(broker, epoch) else { return SessionStatus::Suspect };
         match self.expiry(session) {
-            expiry if now >= expiry => Presence::Gone,
-            _ if session.is_connected() => Presence::Here,
-            _ => Presence::Doubtful,
+            expiry if now >= expiry => SessionStatus::Expired,
+            _ if session.is_connected() => SessionStatus::Alive,
+            _ => SessionStatus::Suspect,
         }
     }
 
@@ -200,9 +209,9 @@ impl Liveness {
     }
 
     /// How long the broker has been connected without an interruption.
-    pub fn steady_for(&self, broker: BrokerId, epoch: BrokerEpoch, now: Monotonic) -> Duration {
+    pub fn connected_for(&self, broker: BrokerId, epoch: BrokerEpoch, now: Monotonic) -> Duration {
         match self.session(broker, epoch) {
-            Some(session) if session.is_connected() => now.since(session.steady_since),
+            Some(session) if session.is_connected() => now.since(session.connected_since),
             _ => Duration::ZERO,
         }
     }
@@ -215,13 +224,13 @@ impl Liveness {
 
     /// Returns the metadata index that all live brokers have applied.
     pub fn applied_everywhere(&self, state: &ClusterState, now: Monotonic) -> MetadataIndex {
-        let here = state.brokers.iter().filter(|(broker, record)| {
-            !record.fenced && self.presence(**broker, record.epoch, now) != Presence::Gone
+        let live = state.brokers.iter().filter(|(broker, record)| {
+            !record.fenced && self.status(**broker, record.epoch, now) != SessionStatus::Expired
         });
         let applied = |(broker, record): (&BrokerId, &crate::BrokerRecord)| {
             self.last_heartbeat(*broker, record.epoch).map_or(MetadataIndex(0), |last| last.applied)
         };
-        here.map(applied).min().unwrap_or(state.index)
+        live.map(applied).min().unwrap_or(state.index)
     }
 
     fn session(&self, broker: BrokerId, epoch: BrokerEpoch) -> Option<&Session> {
@@ -229,12 +238,12 @@ impl Liveness {
     }
 
     fn expiry(&self, session: &Session) -> Monotonic {
-        let after = |from: Monotonic, patience: Duration| Monotonic(from.0.saturating_add(patience));
-        match (session.link, session.dropped) {
-            _ if session.closed => session.heard,
-            (None, _) => after(session.heard, self.options.takeover_grace),
-            (Some(_), Some(dropped)) => after(dropped, self.options.reconnect_grace),
-            (Some(_), None) => after(session.heard, self.options.session_timeout),
+        let after = |from: Monotonic, timeout: Duration| Monotonic(from.0.saturating_add(timeout));
+        match (session.stream_id, session.disconnected_at) {
+            _ if session.is_port_closed => session.last_contact,
+            (None, _) => after(session.last_contact, self.options.takeover_grace),
+            (Some(_), Some(disconnected_at)) => after(disconnected_at, self.options.reconnect_grace),
+            (Some(_), None) => after(session.last_contact, self.options.session_timeout),
         }
     }
 }

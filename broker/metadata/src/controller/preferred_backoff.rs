@@ -10,16 +10,16 @@ use cairn_base::{
 use std::{collections::BTreeMap, time::Duration};
 
 /// The minimum time before a failed preferred leader election is repeated.
-const REST: Duration = Duration::from_secs(600);
+const BACKOFF: Duration = Duration::from_secs(600);
 
 /// Recent preferred leader elections: the elected broker, the previous leader epoch and the time.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Returns(BTreeMap<TopicPartition, (BrokerId, LeaderEpoch, Monotonic)>);
+pub(crate) struct PreferredElections(BTreeMap<TopicPartition, (BrokerId, LeaderEpoch, Monotonic)>);
 
-impl Returns {
+impl PreferredElections {
     /// Records the preferred leader elections among the commands about to be proposed.
-    pub(crate) fn note(&mut self, state: &ClusterState, commands: &[Command], now: Monotonic) {
-        self.0.retain(|_, (_, _, at)| now.since(*at) < REST);
+    pub(crate) fn record(&mut self, state: &ClusterState, commands: &[Command], now: Monotonic) {
+        self.0.retain(|_, (_, _, at)| now.since(*at) < BACKOFF);
         for command in commands {
             if let Command::MoveLeader { partition, to: None, .. } = command
                 && let Some(record) = state.partition(*partition)
@@ -30,18 +30,18 @@ impl Returns {
         }
     }
 
-    /// Whether this broker recently regained leadership and lost it again although it stayed connected. `steady_for` is
+    /// Whether this broker recently regained leadership and lost it again although it stayed connected. `connected_for` is
     /// how long it has been connected.
-    pub(crate) fn was_in_vain(
+    pub(crate) fn is_backing_off(
         &self,
         partition: TopicPartition,
         leader_epoch: LeaderEpoch,
-        (preferred, steady_for): (BrokerId, Duration),
+        (preferred, connected_for): (BrokerId, Duration),
         now: Monotonic,
     ) -> bool {
         let Some((broker, before, at)) = self.0.get(&partition) else { return false };
         let age = now.since(*at);
         // Gaining and losing leadership takes two epochs. With fewer, the election never happened.
-        *broker == preferred && age < REST && steady_for >= age && leader_epoch > before.next()
+        *broker == preferred && age < BACKOFF && connected_for >= age && leader_epoch > before.next()
     }
 }

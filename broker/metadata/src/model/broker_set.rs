@@ -54,7 +54,7 @@ impl BrokerSet {
     /// Returns the set without `broker`.
     #[must_use]
     pub fn without(&self, broker: BrokerId) -> Self {
-        self.filter(|one| one != broker)
+        self.filter(|member| member != broker)
     }
 
     /// Returns these members, followed by the new ones from `others`.

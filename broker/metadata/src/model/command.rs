@@ -1,7 +1,7 @@
 //! The commands that change the cluster state, and their log encoding: JSON with a format number. Formats written by
 //! earlier versions stay readable permanently. An unknown format or command prevents startup.
 
-use crate::{BrokerSet, DiskCondition, Durability, Fitness, LogEnd, Registration};
+use crate::{BrokerSet, DiskCondition, Durability, LogEnd, Registration, ReplicaHealth};
 use cairn_base::{
     ids::{BrokerEpoch, BrokerId, ClusterId, LeaderEpoch, LogId, PartitionEpoch, TopicId, TopicPartition},
     levels::{Feature, FeatureLevel},
@@ -201,7 +201,7 @@ pub enum Command {
         /// The partition epoch known to the broker.
         partition_epoch: PartitionEpoch,
         /// The replica's new condition.
-        fitness: Fitness,
+        fitness: ReplicaHealth,
     },
     /// Transfers leadership to another in-sync replica.
     MoveLeader {
@@ -269,7 +269,7 @@ struct Envelope<C> {
 
 /// Why a logged command cannot be read.
 #[derive(Debug, thiserror::Error)]
-pub enum CommandProblem {
+pub enum CommandDecodeError {
     /// Written by a newer version.
     #[error(
         "command format {found}, this build reads up to {COMMAND_FORMAT}: start the newer version on this directory"
@@ -298,25 +298,25 @@ impl Command {
     }
 
     /// Decodes a proposed command.
-    pub fn decode(bytes: &[u8]) -> Result<Self, CommandProblem> {
+    pub fn decode(bytes: &[u8]) -> Result<Self, CommandDecodeError> {
         Self::decode_logged(bytes).map(|(command, _)| command)
     }
 
     /// Decodes a logged command, and returns the rules to apply it with.
-    pub fn decode_logged(bytes: &[u8]) -> Result<(Self, Rules), CommandProblem> {
+    pub fn decode_logged(bytes: &[u8]) -> Result<(Self, Rules), CommandDecodeError> {
         #[derive(Deserialize)]
         struct FormatOnly {
             format: u32,
         }
-        let unknown = |error: serde_json::Error| CommandProblem::Unknown(error.to_string());
+        let unknown = |error: serde_json::Error| CommandDecodeError::Unknown(error.to_string());
         // Avoid an intermediate `serde_json::Value`: the body may be large.
         match serde_json::from_slice::<Envelope<Command>>(bytes) {
             Ok(Envelope { format: 1, command }) => Ok((command, Rules::First)),
             Ok(Envelope { format: 2..=COMMAND_FORMAT, command }) => Ok((command, Rules::Second)),
-            Ok(envelope) => Err(CommandProblem::NewerFormat { found: envelope.format }),
+            Ok(envelope) => Err(CommandDecodeError::NewerFormat { found: envelope.format }),
             Err(error) => match serde_json::from_slice::<FormatOnly>(bytes) {
                 Ok(FormatOnly { format: found }) if found > COMMAND_FORMAT => {
-                    Err(CommandProblem::NewerFormat { found })
+                    Err(CommandDecodeError::NewerFormat { found })
                 }
                 _ => Err(unknown(error)),
             },

@@ -4,27 +4,27 @@ use crate::{BrokerRecord, DiskCondition};
 
 /// Broker eligibility, ordered from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Standing {
+pub(crate) enum Eligibility {
     /// Fenced, shutting down or unregistered: cannot be in an ISR or lead.
-    Gone,
+    Ineligible,
     /// Its disk failed: it keeps leading only partitions that no other replica can take over.
-    Failing,
+    DiskFailed,
     /// Its disk is full or it is being drained: it can be in an ISR but is elected last.
-    Reluctant,
+    LastResort,
     /// Fully eligible.
-    Able,
+    Eligible,
 }
 
-impl Standing {
+impl Eligibility {
     pub(crate) fn of(record: Option<&BrokerRecord>) -> Self {
         match record {
             Some(record) if record.is_live() => match record.disk {
-                DiskCondition::Failed => Self::Failing,
-                DiskCondition::Full => Self::Reluctant,
-                DiskCondition::Healthy if record.retiring => Self::Reluctant,
-                DiskCondition::Healthy => Self::Able,
+                DiskCondition::Failed => Self::DiskFailed,
+                DiskCondition::Full => Self::LastResort,
+                DiskCondition::Healthy if record.retiring => Self::LastResort,
+                DiskCondition::Healthy => Self::Eligible,
             },
-            _ => Self::Gone,
+            _ => Self::Ineligible,
         }
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// Whether a replica may be in sync and lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Fitness {
+pub enum ReplicaHealth {
     /// Intact or repaired.
     Fit,
     /// Records that it had are unreadable.
@@ -34,7 +34,7 @@ pub struct LogEnd {
 /// A reported log end, as stored in the metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct KnownLogEnd {
+pub struct ReportedLogEnd {
     /// The reporting broker.
     pub broker: BrokerId,
     /// The broker epoch of the incarnation that reported it.
@@ -55,5 +55,5 @@ pub struct Leaderless {
     pub candidates: BrokerSet,
     /// The reported log ends, at most one per candidate.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub log_ends: Vec<KnownLogEnd>,
+    pub log_ends: Vec<ReportedLogEnd>,
 }

@@ -85,7 +85,7 @@ impl ProposeError {
     }
 
     /// Whether another process uses this broker's id.
-    pub fn is_rivalry(&self) -> bool {
+    pub fn is_duplicate_broker_id(&self) -> bool {
         match self {
             Self::Rejected(rejection) => matches!(rejection, Rejection::SessionActive { .. }),
             Self::Failed(failure) | Self::OutcomeUnknown(failure) => {

@@ -215,12 +215,12 @@ impl PartitionRecord {
     }
 
     /// The target replicas during a reassignment, otherwise the current replicas.
-    pub(crate) fn destination(&self) -> &BrokerSet {
+    pub(crate) fn target_replicas(&self) -> &BrokerSet {
         if self.target.is_empty() { &self.replicas } else { &self.target }
     }
 
     /// Stops waiting for durability confirmations from brokers that are no longer replicas.
-    pub(crate) fn settle_switch(&mut self) {
+    pub(crate) fn prune_fsync_unconfirmed(&mut self) {
         if let Some(switch) = &mut self.fsync_unconfirmed {
             switch.replicas = switch.replicas.filter(|replica| self.replicas.contains(replica));
         }
@@ -277,10 +277,11 @@ impl Topic {
     }
 
     /// The number of replicas for a new partition: as many as the existing ones, even if the topic lacks replicas.
-    pub fn replicas_of_new(&self) -> u32 {
-        let most = self.partitions.iter().map(|record| record.replicas.len()).max();
-        let most = most.filter(|_| self.lacks_replicas()).and_then(|most| u32::try_from(most).ok());
-        most.unwrap_or(self.replication_factor)
+    pub fn new_partition_replica_count(&self) -> u32 {
+        let max_count = self.partitions.iter().map(|record| record.replicas.len()).max();
+        let max_count =
+            max_count.filter(|_| self.lacks_replicas()).and_then(|max_count| u32::try_from(max_count).ok());
+        max_count.unwrap_or(self.replication_factor)
     }
 
     /// Partitions with their numbers.
@@ -309,17 +310,17 @@ fn read_unconfirmed<'de, D: Deserializer<'de>>(
 ) -> Result<Option<Box<FsyncUnconfirmed>>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
-    enum Word {
+    enum StoredUnconfirmed {
         Earlier(bool),
         Now(Box<FsyncUnconfirmed>),
     }
-    Ok(match Word::deserialize(deserializer)? {
-        Word::Earlier(false) => None,
+    Ok(match StoredUnconfirmed::deserialize(deserializer)? {
+        StoredUnconfirmed::Earlier(false) => None,
         // `read_partitions` expands the empty set to all replicas.
-        Word::Earlier(true) => {
+        StoredUnconfirmed::Earlier(true) => {
             Some(Box::new(FsyncUnconfirmed { since: PartitionEpoch(0), replicas: BrokerSet::default() }))
         }
-        Word::Now(unconfirmed) => Some(unconfirmed),
+        StoredUnconfirmed::Now(unconfirmed) => Some(unconfirmed),
     })
 }
 

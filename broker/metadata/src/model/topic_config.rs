@@ -51,7 +51,7 @@ pub struct Setting {
 /// A week.
 const WEEK_MS: &str = "604800000";
 /// Kafka's value for "unlimited".
-const FOREVER: &str = "9223372036854775807";
+const UNLIMITED: &str = "9223372036854775807";
 
 const RETENTION_MS: &str = "retention.ms";
 const RETENTION_BYTES: &str = "retention.bytes";
@@ -144,7 +144,7 @@ pub const SETTINGS: &[Setting] = &[
     Setting {
         name: TIMESTAMP_BEFORE_MAX_MS,
         kind: Kind::Number { min: 0, max: i64::MAX },
-        default: FOREVER,
+        default: UNLIMITED,
         documentation: "Records whose producer timestamp is more than this behind the broker's clock are rejected, in milliseconds.",
         feature: None,
     },
@@ -179,7 +179,7 @@ pub const SETTINGS: &[Setting] = &[
     Setting {
         name: MAX_COMPACTION_LAG_MS,
         kind: Kind::Number { min: 1, max: i64::MAX },
-        default: FOREVER,
+        default: UNLIMITED,
         documentation: "A partition is compacted regardless of its dirty ratio once an uncompacted record is older than this, in milliseconds since its append.",
         feature: None,
     },
@@ -193,14 +193,14 @@ pub const SETTINGS: &[Setting] = &[
     Setting {
         name: FLUSH_MESSAGES,
         kind: Kind::Number { min: 1, max: i64::MAX },
-        default: FOREVER,
+        default: UNLIMITED,
         documentation: "The maximum number of records between syncs. If it is set, every record is synced as soon as the disk allows, which is more often; 1 requires durability=fsync.",
         feature: None,
     },
     Setting {
         name: FLUSH_MS,
         kind: Kind::Number { min: 0, max: i64::MAX },
-        default: FOREVER,
+        default: UNLIMITED,
         documentation: "Records are synced at least this often, in milliseconds. If it is set, every record is synced as soon as the disk allows, which is more often.",
         feature: None,
     },
@@ -315,7 +315,7 @@ pub struct TopicConfig {
     /// The compression of stored batches; `None` keeps the producer's.
     pub compression: Option<Compression>,
     /// `flush.messages` or `flush.ms` is set.
-    pub asks_for_syncs: bool,
+    pub has_flush_policy: bool,
 }
 
 /// Looks up a setting by name.
@@ -327,15 +327,15 @@ pub fn setting(name: &str) -> Result<&'static Setting, ConfigError> {
         return Ok(setting);
     }
     // The name may have any length. Truncate it to bound the cost of the comparison.
-    let shown: String = name.chars().take(64).collect();
+    let truncated: String = name.chars().take(64).collect();
     let nearest = SETTINGS
         .iter()
         .max_by(|a, b| {
-            let likeness = |setting: &Setting| strsim::jaro_winkler(setting.name, &shown);
-            likeness(a).total_cmp(&likeness(b))
+            let similarity = |setting: &Setting| strsim::jaro_winkler(setting.name, &truncated);
+            similarity(a).total_cmp(&similarity(b))
         })
         .map_or("", |setting| setting.name);
-    Err(ConfigError::Unknown { name: shown, nearest })
+    Err(ConfigError::Unknown { name: truncated, nearest })
 }
 
 /// Rejects a setting that `level` does not allow. Unknown names pass: [`setting`] rejects them.
@@ -366,13 +366,13 @@ impl Setting {
             Kind::List(words) if items(value).all(|item| words.contains(&item)) => return Ok(()),
             Kind::List(words) => format!("{}, or several of them separated by commas", words.join(" or ")),
         };
-        let shown = value.chars().take(64).collect();
-        Err(ConfigError::Value { name: self.name, value: shown, allowed })
+        let truncated = value.chars().take(64).collect();
+        Err(ConfigError::Value { name: self.name, value: truncated, allowed })
     }
 }
 
 /// Returns `min.insync.replicas` from settings that have already been validated.
-pub(crate) fn min_isr_wanted(configs: &BTreeMap<String, String>) -> u32 {
+pub(crate) fn configured_min_isr(configs: &BTreeMap<String, String>) -> u32 {
     let value = configs.get(MIN_INSYNC_REPLICAS).map_or(MIN_INSYNC_REPLICAS_DEFAULT, String::as_str);
     value.parse().unwrap_or(1)
 }
@@ -405,7 +405,7 @@ impl TopicConfig {
         // The loop above validated the values and a test validates the defaults, so no parse below falls back.
         let number = |name: &str| value(name).parse::<i64>().unwrap_or_default();
         let unless_negative = |number: i64| (number >= 0).then_some(number);
-        let unless_forever = |number: i64| (number < i64::MAX).then_some(number);
+        let unless_unlimited = |number: i64| (number < i64::MAX).then_some(number);
         let conflict = |name: &'static str, other: &'static str, reason: &'static str| {
             let (value, other_value) = (value(name).to_string(), value(other).to_string());
             Err(ConfigError::Conflict { name, value, other, other_value, reason })
@@ -431,18 +431,18 @@ impl TopicConfig {
                 _ => TimestampType::CreateTime,
             },
             timestamp_after_max_ms: number(TIMESTAMP_AFTER_MAX_MS),
-            timestamp_before_max_ms: unless_forever(number(TIMESTAMP_BEFORE_MAX_MS)),
+            timestamp_before_max_ms: unless_unlimited(number(TIMESTAMP_BEFORE_MAX_MS)),
             cleanup: CleanupPolicy { delete: policy("delete"), compact: policy("compact") },
             delete_retention_ms: number(DELETE_RETENTION_MS),
             dirty_ratio_min_millionths: millionths(value(MIN_CLEANABLE_DIRTY_RATIO)).unwrap_or_default(),
             compaction_lag_min_ms: number(MIN_COMPACTION_LAG_MS),
-            compaction_lag_max_ms: unless_forever(number(MAX_COMPACTION_LAG_MS)),
+            compaction_lag_max_ms: unless_unlimited(number(MAX_COMPACTION_LAG_MS)),
             durability: if value(DURABILITY) == "async" { Durability::Async } else { Durability::Fsync },
             compression: match value(COMPRESSION_TYPE) {
                 "uncompressed" => Some(Compression::None),
                 codec => codec.parse().ok(),
             },
-            asks_for_syncs: [FLUSH_MESSAGES, FLUSH_MS].iter().any(|name| number(name) < i64::MAX),
+            has_flush_policy: [FLUSH_MESSAGES, FLUSH_MS].iter().any(|name| number(name) < i64::MAX),
         })
     }
 }
@@ -476,14 +476,14 @@ mod tests {
         assert_eq!(config.segment_bytes, 256 << 20);
         assert_eq!(config.max_message_bytes, 1 << 20);
         assert_eq!(config.min_insync_replicas, 2);
-        assert_eq!(min_isr_wanted(&BTreeMap::new()), 2);
+        assert_eq!(configured_min_isr(&BTreeMap::new()), 2);
         assert_eq!(config.timestamp_after_max_ms, 3_600_000);
         assert_eq!(config.timestamp_before_max_ms, None);
         assert_eq!(config.cleanup, CleanupPolicy { delete: true, compact: false });
         assert_eq!(config.delete_retention_ms, 86_400_000);
         assert_eq!(config.dirty_ratio_min_millionths, 500_000);
         assert_eq!((config.compaction_lag_min_ms, config.compaction_lag_max_ms), (0, None));
-        assert_eq!((config.durability, config.asks_for_syncs), (Durability::Fsync, false));
+        assert_eq!((config.durability, config.has_flush_policy), (Durability::Fsync, false));
     }
 
     #[test]
@@ -501,7 +501,7 @@ mod tests {
         let config = TopicConfig::parse(&set).expect("valid");
         assert_eq!(config.retention_ms, None);
         assert_eq!(config.retention_bytes, Some(5));
-        assert_eq!((config.durability, config.asks_for_syncs), (Durability::Async, true));
+        assert_eq!((config.durability, config.has_flush_policy), (Durability::Async, true));
         assert_eq!(config.timestamp_type, TimestampType::LogAppendTime);
         assert_eq!(config.cleanup, CleanupPolicy { delete: true, compact: true });
         assert_eq!(config.dirty_ratio_min_millionths, 10_000);

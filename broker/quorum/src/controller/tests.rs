@@ -3,8 +3,9 @@
 
 use super::*;
 use crate::{
-    Heartbeats, HeartbeatsSetup, MetadataOptions, MetadataSetup, Voter, drain, enter, join,
-    raft::tests::network::{Network, Wire},
+    Heartbeats, HeartbeatsSetup, MetadataOptions, MetadataSetup, Voter, controlled_shutdown, join,
+    raft::tests::network::{MemoryTransport, Network},
+    unfence_if_single_broker,
 };
 use cairn_base::{
     clock::{Clock, SystemClock},
@@ -19,7 +20,7 @@ use tempfile::TempDir;
 use tokio::{task::JoinSet, time::timeout};
 use uuid::Uuid;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Process {
     metadata: Handle,
@@ -35,7 +36,7 @@ struct Cluster {
     /// The broker epochs on disk. An image may be stale until the broker reaches the quorum.
     epochs: BTreeMap<u32, BrokerEpoch>,
     /// The address of a broker's next incarnation, if it differs from [`address`].
-    moved: BTreeMap<u32, String>,
+    new_addresses: BTreeMap<u32, String>,
     clock: SharedClock,
     options: LivenessOptions,
 }
@@ -53,19 +54,20 @@ impl Cluster {
             directories,
             running: BTreeMap::new(),
             epochs: BTreeMap::new(),
-            moved: BTreeMap::new(),
+            new_addresses: BTreeMap::new(),
             clock,
             options,
         }
     }
 
     fn address_of(&self, broker: u32) -> String {
-        self.moved.get(&broker).cloned().unwrap_or_else(|| address(broker))
+        self.new_addresses.get(&broker).cloned().unwrap_or_else(|| address(broker))
     }
 
-    async fn open(&self, broker: u32) -> (Handle, Arc<Wire>) {
-        let own = self.address_of(broker);
-        let wire = Arc::new(Wire { from: own.clone(), network: Arc::clone(&self.network) });
+    async fn open(&self, broker: u32) -> (Handle, Arc<MemoryTransport>) {
+        let own_address = self.address_of(broker);
+        let transport =
+            Arc::new(MemoryTransport { from: own_address.clone(), network: Arc::clone(&self.network) });
         let setup = MetadataSetup {
             disk: OsDisk::shared(),
             path: self.directories[&broker].path().join("metadata"),
@@ -73,26 +75,26 @@ impl Cluster {
             clock: Arc::clone(&self.clock),
             driver: CommitDriver::Thread,
             broker: BrokerId(broker),
-            address: own.clone(),
-            voters: (1..=3).map(|one| Voter { broker: BrokerId(one), address: address(one) }).collect(),
-            transport: Some(wire.clone()),
+            address: own_address.clone(),
+            voters: (1..=3).map(|id| Voter { broker: BrokerId(id), address: address(id) }).collect(),
+            transport: Some(transport.clone()),
         };
         let handle = tokio::task::spawn_blocking(move || Handle::open(setup)).await.expect("no panic");
         let handle = handle.expect("it opens");
-        self.network.listen(&own, handle.clone());
-        (handle, wire)
+        self.network.listen(&own_address, handle.clone());
+        (handle, transport)
     }
 
     /// Starts the brokers concurrently, because none can join until a majority is up.
     async fn start(&mut self, brokers: &[u32]) {
         let mut joining = JoinSet::new();
         for broker in brokers.iter().copied() {
-            let (metadata, wire) = self.open(broker).await;
+            let (metadata, transport) = self.open(broker).await;
             let (clock, epoch, options) =
                 (Arc::clone(&self.clock), self.epochs.get(&broker).copied(), self.options);
-            let controller = Controller::new(metadata.clone(), Some(wire.clone()), options, clock);
+            let controller = Controller::new(metadata.clone(), Some(transport.clone()), options, clock);
             joining.spawn(async move {
-                (broker, enter_cluster((broker, epoch), metadata, wire, controller).await)
+                (broker, join_cluster((broker, epoch), metadata, transport, controller).await)
             });
         }
         while let Some(joined) = joining.join_next().await {
@@ -128,50 +130,55 @@ impl Cluster {
     }
 
     /// Waits until the condition holds on every broker, since any one image may lag.
-    async fn until(&self, what: &str, is_so: impl Fn(&Arc<ClusterState>) -> bool) {
-        let begun = self.clock.now();
+    async fn wait_until(&self, description: &str, condition: impl Fn(&Arc<ClusterState>) -> bool) {
+        let started = self.clock.now();
         for process in self.running.values() {
             let mut images = process.metadata.watch();
-            timeout(PATIENCE, images.wait_for(&is_so)).await.expect(what).expect("it runs");
+            timeout(TIMEOUT, images.wait_for(&condition)).await.expect(description).expect("it runs");
         }
-        println!("{what}: {:?}", self.clock.now().since(begun));
+        println!("{description}: {:?}", self.clock.now().since(started));
     }
 
     async fn controller(&self) -> u32 {
         let mut view = self.any().metadata.quorum();
-        let is_there = |view: &crate::QuorumView| {
+        let has_running_leader = |view: &crate::QuorumView| {
             view.leader.is_some_and(|leader| self.running.contains_key(&leader.get()))
         };
-        let view =
-            timeout(PATIENCE, view.wait_for(is_there)).await.expect("elected").expect("it runs").clone();
+        let view = timeout(TIMEOUT, view.wait_for(has_running_leader))
+            .await
+            .expect("elected")
+            .expect("it runs")
+            .clone();
         view.leader.expect("known").get()
     }
 }
 
-async fn enter_cluster(
+async fn join_cluster(
     (broker, disk_epoch): (u32, Option<BrokerEpoch>),
     metadata: Handle,
-    wire: Arc<Wire>,
+    transport: Arc<MemoryTransport>,
     controller: Controller,
 ) -> Process {
     let (options, stop) = (controller.options, CancellationToken::new());
     let mut tasks = JoinSet::new();
     tasks.spawn(controller.run(stop.clone()));
     let known = metadata.image();
-    let registration = registration(broker, disk_epoch, Some(wire.from.clone()));
+    let registration = registration(broker, disk_epoch, Some(transport.from.clone()));
     let new = ClusterId(Uuid::new_v4());
-    let joined = join(&metadata, registration, known.cluster, new, PATIENCE).await.expect("the broker joins");
-    enter(&metadata, BrokerId(broker), joined.epoch, PATIENCE).await.expect("the broker joins");
+    let joined = join(&metadata, registration, known.cluster, new, TIMEOUT).await.expect("the broker joins");
+    unfence_if_single_broker(&metadata, BrokerId(broker), joined.epoch, TIMEOUT)
+        .await
+        .expect("the broker joins");
     let setup = HeartbeatsSetup {
         metadata: metadata.clone(),
-        transport: Some(wire),
+        transport: Some(transport),
         broker: BrokerId(broker),
         epoch: joined.epoch,
         applied: metadata.watch(),
         options,
     };
-    let (heartbeats, beat) = Heartbeats::new(setup, stop);
-    tasks.spawn(beat);
+    let (heartbeats, heartbeat_task) = Heartbeats::new(setup, stop);
+    tasks.spawn(heartbeat_task);
     Process { metadata, heartbeats, epoch: joined.epoch, tasks }
 }
 
@@ -192,12 +199,12 @@ fn registration(broker: u32, disk_epoch: Option<BrokerEpoch>, internal: Option<S
 }
 
 /// Whether any partition is led by `broker` or has no leader.
-fn leads(state: &ClusterState, broker: u32) -> bool {
+fn leads_or_leaderless(state: &ClusterState, broker: u32) -> bool {
     let topic = state.topic(topic_id(1)).expect("there");
     topic.partitions.iter().any(|record| record.leader.is_none_or(|leader| leader.get() == broker))
 }
 
-fn live(state: &ClusterState) -> usize {
+fn live_count(state: &ClusterState) -> usize {
     state.brokers.values().filter(|record| record.is_live()).count()
 }
 
@@ -205,38 +212,43 @@ fn live(state: &ClusterState) -> usize {
 async fn cluster_survives_shutdowns_crashes_and_restarts() {
     let mut cluster = Cluster::new(LivenessOptions::default());
     cluster.start(&[1, 2, 3]).await;
-    cluster.until("all brokers are unfenced", |state| live(state) == 3).await;
+    cluster.wait_until("all brokers are unfenced", |state| live_count(state) == 3).await;
     cluster.create_topic().await;
 
     let controller = cluster.controller().await;
     let other = (1..=3).find(|broker| *broker != controller).expect("two others");
     let process = &cluster.running[&other];
-    drain(&process.metadata, &process.heartbeats, BrokerId(other), process.epoch, PATIENCE)
+    controlled_shutdown(&process.metadata, &process.heartbeats, BrokerId(other), process.epoch, TIMEOUT)
         .await
         .expect("others take over");
     let images: Vec<_> = cluster.running.values().map(|process| process.metadata.image()).collect();
-    assert!(images.iter().all(|image| !leads(image, other)), "every broker knows the new leaders");
+    assert!(
+        images.iter().all(|image| !leads_or_leaderless(image, other)),
+        "every broker knows the new leaders"
+    );
     cluster.kill(other).await;
     cluster.start(&[other]).await;
-    cluster.until("restarted after a controlled shutdown", |state| live(state) == 3).await;
+    cluster.wait_until("restarted after a controlled shutdown", |state| live_count(state) == 3).await;
 
     let dead = (1..=3).find(|broker| *broker != controller && *broker != other).expect("the last");
     cluster.kill(dead).await;
-    cluster.until("a dead broker leads nothing", |state| !leads(state, dead)).await;
+    cluster.wait_until("a dead broker leads nothing", |state| !leads_or_leaderless(state, dead)).await;
     cluster.start(&[dead]).await;
-    cluster.until("restarted after a crash", |state| live(state) == 3).await;
+    cluster.wait_until("restarted after a crash", |state| live_count(state) == 3).await;
 
     let controller = cluster.controller().await;
     cluster.kill(controller).await;
-    cluster.until("a dead controller leads nothing", |state| !leads(state, controller)).await;
+    cluster
+        .wait_until("a dead controller leads nothing", |state| !leads_or_leaderless(state, controller))
+        .await;
     cluster.start(&[controller]).await;
-    cluster.until("all are there again", |state| live(state) == 3).await;
+    cluster.wait_until("all are there again", |state| live_count(state) == 3).await;
 
     for broker in 1..=3 {
         cluster.kill(broker).await;
     }
     cluster.start(&[1, 2, 3]).await;
-    cluster.until("after all were down", |state| live(state) == 3).await;
+    cluster.wait_until("after all were down", |state| live_count(state) == 3).await;
     let state = cluster.any().metadata.image();
     assert!(state.partition(partition(1, 0)).expect("there").leader.is_some());
     for broker in 1..=3 {
@@ -250,15 +262,15 @@ async fn closed_port_fences_broker_without_timeout() {
     let options = LivenessOptions { session_timeout: never, reconnect_grace: never, takeover_grace: never };
     let mut cluster = Cluster::new(options);
     cluster.start(&[1, 2, 3]).await;
-    cluster.until("all brokers are unfenced", |state| live(state) == 3).await;
+    cluster.wait_until("all brokers are unfenced", |state| live_count(state) == 3).await;
     cluster.create_topic().await;
     let controller = cluster.controller().await;
     let other = (1..=3).find(|broker| *broker != controller).expect("two others");
     for dead in [other, controller] {
         cluster.kill(dead).await;
-        cluster.until("a dead broker leads nothing", |state| !leads(state, dead)).await;
+        cluster.wait_until("a dead broker leads nothing", |state| !leads_or_leaderless(state, dead)).await;
         cluster.start(&[dead]).await;
-        cluster.until("restarted after a crash", |state| live(state) == 3).await;
+        cluster.wait_until("restarted after a crash", |state| live_count(state) == 3).await;
     }
     for broker in 1..=3 {
         cluster.kill(broker).await;
@@ -269,15 +281,15 @@ async fn closed_port_fences_broker_without_timeout() {
 async fn controller_removed_from_quorum_stays_unfenced() {
     let mut cluster = Cluster::new(LivenessOptions::default());
     cluster.start(&[1, 2, 3]).await;
-    cluster.until("all brokers are unfenced", |state| live(state) == 3).await;
+    cluster.wait_until("all brokers are unfenced", |state| live_count(state) == 3).await;
     let controller = cluster.controller().await;
     let metadata = cluster.running[&controller].metadata.clone();
     let mut images = metadata.watch();
     metadata.remove_voter(BrokerId(controller)).await.expect("two are left");
     let mut quorum = metadata.quorum();
-    let led = quorum.wait_for(|view| view.leader.is_some_and(|next| next.get() != controller));
-    assert!(timeout(Duration::from_secs(20), led).await.is_ok(), "a new leader is elected");
-    let fenced = timeout(Duration::from_secs(5), images.wait_for(|state| live(state) < 3)).await;
+    let elected = quorum.wait_for(|view| view.leader.is_some_and(|next| next.get() != controller));
+    assert!(timeout(Duration::from_secs(20), elected).await.is_ok(), "a new leader is elected");
+    let fenced = timeout(Duration::from_secs(5), images.wait_for(|state| live_count(state) < 3)).await;
     assert!(fenced.is_err(), "the former controller is never fenced");
     for broker in 1..=3 {
         cluster.kill(broker).await;
@@ -288,21 +300,21 @@ async fn controller_removed_from_quorum_stays_unfenced() {
 async fn controller_at_new_address_receives_heartbeats() {
     let mut cluster = Cluster::new(LivenessOptions::default());
     cluster.start(&[1, 2, 3]).await;
-    cluster.until("all brokers are unfenced", |state| live(state) == 3).await;
+    cluster.wait_until("all brokers are unfenced", |state| live_count(state) == 3).await;
     cluster.kill(3).await;
-    cluster.moved.insert(3, "another-host".into());
+    cluster.new_addresses.insert(3, "another-host".into());
     cluster.start(&[3]).await;
-    cluster.until("back at another address", |state| live(state) == 3).await;
+    cluster.wait_until("back at another address", |state| live_count(state) == 3).await;
     // Restart controllers until broker 3 leads the quorum. The others still list its original address.
     while cluster.controller().await != 3 {
         let controller = cluster.controller().await;
         cluster.kill(controller).await;
         cluster.controller().await;
         cluster.start(&[controller]).await;
-        cluster.until("the last controller is back", |state| live(state) == 3).await;
+        cluster.wait_until("the last controller is back", |state| live_count(state) == 3).await;
     }
     let mut images = cluster.running[&3].metadata.watch();
-    let fenced = timeout(Duration::from_secs(5), images.wait_for(|state| live(state) < 3)).await;
+    let fenced = timeout(Duration::from_secs(5), images.wait_for(|state| live_count(state) < 3)).await;
     assert!(fenced.is_err(), "no broker is fenced");
     for broker in 1..=3 {
         cluster.kill(broker).await;
@@ -312,27 +324,26 @@ async fn controller_at_new_address_receives_heartbeats() {
 #[tokio::test(flavor = "multi_thread")]
 async fn unreachable_controller_steps_down_without_fencing() {
     // A long grace period keeps the next controller from fencing a broker on a busy machine.
-    let mut cluster =
-        Cluster::new(LivenessOptions { takeover_grace: PATIENCE, ..LivenessOptions::default() });
+    let mut cluster = Cluster::new(LivenessOptions { takeover_grace: TIMEOUT, ..LivenessOptions::default() });
     cluster.start(&[1, 2, 3]).await;
-    cluster.until("all brokers are unfenced", |state| live(state) == 3).await;
+    cluster.wait_until("all brokers are unfenced", |state| live_count(state) == 3).await;
     let controller = cluster.controller().await;
     let index = cluster.running[&controller].metadata.image().index;
     for process in cluster.running.values() {
         let mut applied = process.heartbeats.applied_everywhere();
         assert!(
-            timeout(PATIENCE, applied.wait_for(|applied| *applied >= index)).await.is_ok(),
+            timeout(TIMEOUT, applied.wait_for(|applied| *applied >= index)).await.is_ok(),
             "the controller has heartbeats from all brokers"
         );
     }
-    cluster.network.wall_in(&address(controller));
+    cluster.network.block_inbound(&address(controller));
     for process in cluster.running.values() {
         let mut quorum = process.metadata.quorum();
-        let led = quorum.wait_for(|view| view.leader.is_some_and(|next| next.get() != controller));
-        assert!(timeout(Duration::from_secs(30), led).await.is_ok(), "another one leads");
+        let elected = quorum.wait_for(|view| view.leader.is_some_and(|next| next.get() != controller));
+        assert!(timeout(Duration::from_secs(30), elected).await.is_ok(), "another one leads");
     }
     cluster.create_topic().await;
-    cluster.until("all hear of the topic", |state| state.topic(topic_id(1)).is_some()).await;
+    cluster.wait_until("all hear of the topic", |state| state.topic(topic_id(1)).is_some()).await;
     assert_eq!(cluster.any().metadata.image().index.get(), index.get() + 1, "nothing else has happened");
     for broker in 1..=3 {
         cluster.kill(broker).await;
@@ -340,9 +351,9 @@ async fn unreachable_controller_steps_down_without_fencing() {
 }
 
 /// A clock that makes the partition review overdue.
-struct AnHourLater;
+struct HourAheadClock;
 
-impl Clock for AnHourLater {
+impl Clock for HourAheadClock {
     fn wall_ms(&self) -> i64 {
         0
     }
@@ -369,7 +380,7 @@ async fn commands_of_one_plan_are_batched() {
     };
     let metadata = Handle::open(setup).expect("it opens");
     metadata.propose(Command::FormCluster { cluster: ClusterId(Uuid::nil()) }).await.expect("formed");
-    let clock: SharedClock = Arc::new(AnHourLater);
+    let clock: SharedClock = Arc::new(HourAheadClock);
     let never = Duration::from_secs(3_600);
     let options = LivenessOptions { session_timeout: never, reconnect_grace: never, takeover_grace: never };
     let mut liveness = Liveness::new(options, clock.now());
@@ -385,7 +396,7 @@ async fn commands_of_one_plan_are_batched() {
             disk: DiskCondition::Healthy,
             level_max: cairn_base::levels::FeatureLevel::FIRST,
         };
-        liveness.heard(u64::from(broker.get()), heartbeat, clock.now());
+        liveness.record_heartbeat(u64::from(broker.get()), heartbeat, clock.now());
     }
     let create = Command::CreateTopic {
         topic: topic_id(1),
@@ -404,9 +415,12 @@ async fn commands_of_one_plan_are_batched() {
     let last = || metadata.shared().node.borrow().log.last().map_or(0, |last| last.index);
     let before = last();
     controller.step(term).await.expect("it leads");
-    let moving =
-        metadata.image().topics[&topic_id(1)].partitions.iter().filter(|one| !one.target.is_empty()).count();
-    assert_eq!(moving, 30);
+    let reassigning = metadata.image().topics[&topic_id(1)]
+        .partitions
+        .iter()
+        .filter(|record| !record.target.is_empty())
+        .count();
+    assert_eq!(reassigning, 30);
     assert!(last() - before < 5, "{} entries", last() - before);
     tokio::task::spawn_blocking(move || metadata.close()).await.expect("no panic").expect("closed");
 }

@@ -39,11 +39,11 @@ fn form() -> Command {
     Command::FormCluster { cluster: ClusterId(Uuid::from_u128(1)) }
 }
 
-fn register(life: u128) -> Command {
+fn register(incarnation: u128) -> Command {
     Command::RegisterBroker(Registration {
         broker: BrokerId(1),
         follows: None,
-        incarnation: IncarnationId(Uuid::from_u128(life)),
+        incarnation: IncarnationId(Uuid::from_u128(incarnation)),
         endpoints: Endpoints::default(),
         rack: None,
         directories: vec![DirectoryId(Uuid::from_u128(9))],
@@ -67,7 +67,7 @@ fn create(number: u128, partitions: u32) -> Command {
     }
 }
 
-fn started(handle: &Handle) {
+fn bootstrap(handle: &Handle) {
     handle.propose_blocking(form()).expect("formed");
     let committed = handle.propose_blocking(register(2)).expect("registered");
     let epoch = BrokerEpoch(committed.index.get());
@@ -89,12 +89,12 @@ fn committed_commands_survive_restart() {
     let directory = tempfile::tempdir().expect("a directory");
     let handle = open(directory.path());
     assert_eq!(*handle.image(), ClusterState::new());
-    started(&handle);
+    bootstrap(&handle);
     let committed = handle.propose_blocking(create(5, 3)).expect("created");
     assert_eq!(committed.index, MetadataIndex(4));
     assert_eq!(handle.image().index, MetadataIndex(4), "the image is updated before the response");
-    let refused = handle.propose_blocking(create(5, 3)).expect_err("twice");
-    assert!(matches!(refused, ProposeError::Rejected(Rejection::TopicExists { .. })), "{refused}");
+    let rejected = handle.propose_blocking(create(5, 3)).expect_err("twice");
+    assert!(matches!(rejected, ProposeError::Rejected(Rejection::TopicExists { .. })), "{rejected}");
     let before = handle.image();
     handle.close().expect("closed");
     assert!(matches!(handle.propose_blocking(create(6, 1)), Err(ProposeError::Closed)));
@@ -111,7 +111,7 @@ fn committed_commands_survive_restart() {
 fn drop_without_close_loses_nothing() {
     let directory = tempfile::tempdir().expect("a directory");
     let handle = open(directory.path());
-    started(&handle);
+    bootstrap(&handle);
     let before = handle.image();
     let thread = handle.inner.thread.lock().take().expect("running");
     drop(handle);
@@ -123,7 +123,7 @@ fn drop_without_close_loses_nothing() {
 fn concurrent_proposals_are_serialized() {
     let directory = tempfile::tempdir().expect("a directory");
     let handle = open(directory.path());
-    started(&handle);
+    bootstrap(&handle);
     let threads: Vec<_> = (0..8)
         .map(|_| {
             let handle = handle.clone();
@@ -149,7 +149,7 @@ fn snapshots_replace_the_log_and_either_copy_is_enough() {
     let directory = tempfile::tempdir().expect("a directory");
     let options = MetadataOptions { snapshot_after_commands: 5, ..MetadataOptions::default() };
     let handle = Handle::open(setup(directory.path(), options.clone())).expect("it opens");
-    started(&handle);
+    bootstrap(&handle);
     for number in 10..30 {
         handle.propose_blocking(create(number, 2)).expect("created");
     }
@@ -157,13 +157,13 @@ fn snapshots_replace_the_log_and_either_copy_is_enough() {
     handle.close().expect("closed");
     for name in crate::snapshot::SNAPSHOT_FILES {
         let file = directory.path().join("metadata").join(name);
-        let sound = read(&file);
-        let mut damaged = sound.clone();
+        let intact = read(&file);
+        let mut damaged = intact.clone();
         damaged[40] ^= 1;
         write(&file, &damaged);
         let found = verify(directory.path());
         assert!(found.problems[0].file == file && found.problems.len() == 1, "{found:?}");
-        assert!(!found.refuses_start);
+        assert!(!found.prevents_start);
         let handle = Handle::open(setup(directory.path(), options.clone())).expect("it opens with one copy");
         assert_eq!(*handle.image(), *before);
         handle.close().expect("closed");
@@ -175,9 +175,9 @@ fn snapshots_replace_the_log_and_either_copy_is_enough() {
         write(&file, b"nonsense");
     }
     let found = verify(directory.path());
-    assert!(found.refuses_start && found.problems.len() == 2, "{found:?}");
-    let refused = Handle::open(setup(directory.path(), options)).expect_err("both copies are gone");
-    assert!(refused.to_string().contains("snapshot"), "{refused}");
+    assert!(found.prevents_start && found.problems.len() == 2, "{found:?}");
+    let rejected = Handle::open(setup(directory.path(), options)).expect_err("both copies are gone");
+    assert!(rejected.to_string().contains("snapshot"), "{rejected}");
 }
 
 /// One command, whatever the number of partitions.
@@ -185,7 +185,7 @@ fn snapshots_replace_the_log_and_either_copy_is_enough() {
 fn thousand_partitions_take_one_command() {
     let directory = tempfile::tempdir().expect("a directory");
     let handle = open(directory.path());
-    started(&handle);
+    bootstrap(&handle);
     let committed = handle.propose_blocking(create(5, 1000)).expect("created");
     assert_eq!(committed.index, MetadataIndex(4));
     handle.close().expect("closed");
@@ -195,14 +195,14 @@ fn thousand_partitions_take_one_command() {
 fn commands_larger_than_first_journal_file_do_not_deadlock() {
     let directory = tempfile::tempdir().expect("a directory");
     let handle = open(directory.path());
-    started(&handle);
+    bootstrap(&handle);
     // Each command exceeds 512 KiB, like the registration of a broker with many partitions after journal damage.
     let suspects: Vec<_> = (0..90_000).map(cairn_base::ids::LogId).collect();
-    let (done, answers) = std::sync::mpsc::channel();
-    for life in 0..8 {
+    let (done, results) = std::sync::mpsc::channel();
+    for incarnation in 0..8 {
         let (handle, done, suspects) = (handle.clone(), done.clone(), suspects.clone());
         thread::spawn(move || {
-            let Command::RegisterBroker(registration) = register(100 + life) else {
+            let Command::RegisterBroker(registration) = register(100 + incarnation) else {
                 panic!("a registration")
             };
             let command = Command::RegisterBroker(Registration { suspect_logs: suspects, ..registration });
@@ -211,8 +211,8 @@ fn commands_larger_than_first_journal_file_do_not_deadlock() {
         });
     }
     for _ in 0..8 {
-        let answer = answers.recv_timeout(std::time::Duration::from_secs(30)).expect("an answer in time");
-        answer.expect("registered");
+        let result = results.recv_timeout(std::time::Duration::from_secs(30)).expect("an answer in time");
+        result.expect("registered");
     }
     handle.close().expect("closed");
     assert_eq!(open(directory.path()).image().index, MetadataIndex(11));

@@ -1,11 +1,11 @@
 //! The controller side of heartbeats: validates the sender, records its liveness and responds. A broker that does not
 //! lead the quorum rejects heartbeats, so that the sender looks for the leader.
 
-use super::{HeartbeatAnswer, decode_heartbeat, encode};
-use crate::{BoxStream, ConversationServer, QuorumView};
+use super::{HeartbeatResponse, decode_heartbeat, encode};
+use crate::{BoxStream, PeerStreamServer, QuorumView};
 use bytes::Bytes;
 use cairn_base::{clock::SharedClock, ids::BrokerId};
-use cairn_metadata::{ClusterState, Heartbeat, Liveness, Presence};
+use cairn_metadata::{ClusterState, Heartbeat, Liveness, SessionStatus};
 use parking_lot::Mutex;
 use std::sync::{
     Arc,
@@ -22,35 +22,39 @@ pub(crate) struct Receiver {
     /// The current term's liveness state; `None` while this broker is not the controller.
     pub(crate) liveness: Mutex<Option<Liveness>>,
     /// Wakes the controller loop after a change that may need a new plan.
-    pub(crate) news: Notify,
-    pub(crate) links: AtomicU64,
+    pub(crate) changed: Notify,
+    pub(crate) next_stream_id: AtomicU64,
 }
 
 /// One heartbeat stream. Dropping it records the connection as lost.
-struct Link {
+struct HeartbeatStream {
     receiver: Arc<Receiver>,
-    number: u64,
+    stream_id: u64,
     broker: Option<BrokerId>,
 }
 
-impl ConversationServer for Arc<Receiver> {
-    fn converse(&self, opening: Bytes, incoming: BoxStream<Bytes>) -> BoxStream<Result<Bytes, String>> {
-        let number = self.links.fetch_add(1, Ordering::Relaxed);
-        let mut link = Link { receiver: Arc::clone(self), number, broker: None };
-        let messages = tokio_stream::once(opening).chain(incoming);
-        let mut is_over = false;
-        let answers = messages.map_while(move |message| {
+impl PeerStreamServer for Arc<Receiver> {
+    fn serve_stream(
+        &self,
+        first_message: Bytes,
+        incoming: BoxStream<Bytes>,
+    ) -> BoxStream<Result<Bytes, String>> {
+        let stream_id = self.next_stream_id.fetch_add(1, Ordering::Relaxed);
+        let mut stream = HeartbeatStream { receiver: Arc::clone(self), stream_id, broker: None };
+        let messages = tokio_stream::once(first_message).chain(incoming);
+        let mut is_ended = false;
+        let responses = messages.map_while(move |message| {
             // An error ends the stream.
-            let answer = (!is_over).then(|| link.hear(&message));
-            is_over = matches!(answer, Some(Err(_)) | None);
-            answer
+            let response = (!is_ended).then(|| stream.handle_heartbeat(&message));
+            is_ended = matches!(response, Some(Err(_)) | None);
+            response
         });
-        Box::pin(answers)
+        Box::pin(responses)
     }
 }
 
-impl Link {
-    fn hear(&mut self, message: &[u8]) -> Result<Bytes, String> {
+impl HeartbeatStream {
+    fn handle_heartbeat(&mut self, message: &[u8]) -> Result<Bytes, String> {
         let heartbeat = decode_heartbeat(message)?;
         let receiver = &self.receiver;
         if !receiver.quorum.borrow().is_leader {
@@ -65,14 +69,14 @@ impl Link {
         };
         let (broker, epoch) = (heartbeat.broker, heartbeat.epoch);
         let disk_before = liveness.last_heartbeat(broker, epoch).map(|last| last.disk);
-        let is_new =
-            liveness.presence(broker, epoch, now) != Presence::Here || disk_before != Some(heartbeat.disk);
-        liveness.heard(self.number, heartbeat, now);
+        let is_new = liveness.status(broker, epoch, now) != SessionStatus::Alive
+            || disk_before != Some(heartbeat.disk);
+        liveness.record_heartbeat(self.stream_id, heartbeat, now);
         self.broker = Some(broker);
         if is_new || state.broker(broker).is_some_and(|record| record.fenced) {
-            receiver.news.notify_one();
+            receiver.changed.notify_one();
         }
-        Ok(encode(&HeartbeatAnswer { applied_everywhere: liveness.applied_everywhere(&state, now) }))
+        Ok(encode(&HeartbeatResponse { applied_everywhere: liveness.applied_everywhere(&state, now) }))
     }
 }
 
@@ -87,13 +91,13 @@ fn check_epoch(state: &ClusterState, heartbeat: &Heartbeat) -> Result<(), String
     }
 }
 
-impl Drop for Link {
+impl Drop for HeartbeatStream {
     fn drop(&mut self) {
         let Some(broker) = self.broker else { return };
         let now = self.receiver.clock.now();
         if let Some(liveness) = self.receiver.liveness.lock().as_mut() {
-            liveness.dropped(self.number, broker, now);
+            liveness.record_disconnect(self.stream_id, broker, now);
         }
-        self.receiver.news.notify_one();
+        self.receiver.changed.notify_one();
     }
 }

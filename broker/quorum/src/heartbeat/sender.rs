@@ -1,8 +1,8 @@
 //! The broker side of heartbeats: one task that finds the controller through the quorum view and sends to it. It is
 //! idle while this is the only broker.
 
-use super::{HeartbeatAnswer, encode};
-use crate::{BoxStream, ConversationKind, Handle, PeerTransport, TransportError};
+use super::{HeartbeatResponse, encode};
+use crate::{BoxStream, Handle, PeerStreamKind, PeerTransport, TransportError};
 use bytes::Bytes;
 use cairn_base::ids::{BrokerEpoch, BrokerId, MetadataIndex};
 use cairn_metadata::{ClusterState, DiskCondition, Heartbeat, LivenessOptions};
@@ -18,11 +18,11 @@ use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;
 
 /// The delay before the next attempt to reach a controller.
-const RETRY_AFTER: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The minimum interval between heartbeats that report metadata progress.
-const PROGRESS_EVERY: Duration = Duration::from_millis(20);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(20);
 /// The number of heartbeats per session timeout.
-const PER_SESSION: u32 = 4;
+const HEARTBEATS_PER_SESSION: u32 = 4;
 
 /// The parameters of [`Heartbeats::new`].
 pub struct HeartbeatsSetup {
@@ -45,20 +45,20 @@ pub struct HeartbeatsSetup {
 pub struct Heartbeats {
     disk: watch::Sender<DiskCondition>,
     applied_everywhere: watch::Receiver<MetadataIndex>,
-    trouble: watch::Receiver<String>,
+    last_error: watch::Receiver<String>,
 }
 
 impl Heartbeats {
     /// Returns the handle and the task to spawn. The task ends when `stop` is cancelled.
     pub fn new(setup: HeartbeatsSetup, stop: CancellationToken) -> (Self, impl Future<Output = ()> + Send) {
-        let (disk, disk_seen) = watch::channel(DiskCondition::Healthy);
-        let (applied_everywhere, applied_seen) = watch::channel(MetadataIndex(0));
-        let (trouble, trouble_seen) = watch::channel("it has not answered yet".to_string());
-        let task = Task { setup, disk: disk_seen, applied_everywhere, trouble };
+        let (disk, disk_receiver) = watch::channel(DiskCondition::Healthy);
+        let (applied_everywhere, applied_receiver) = watch::channel(MetadataIndex(0));
+        let (last_error, error_receiver) = watch::channel("it has not answered yet".to_string());
+        let task = Task { setup, disk: disk_receiver, applied_everywhere, last_error };
         let run = async move {
             let _ = stop.run_until_cancelled(task.run()).await;
         };
-        (Self { disk, applied_everywhere: applied_seen, trouble: trouble_seen }, run)
+        (Self { disk, applied_everywhere: applied_receiver, last_error: error_receiver }, run)
     }
 
     /// Sets the disk condition that heartbeats report.
@@ -67,8 +67,8 @@ impl Heartbeats {
     }
 
     /// Returns why the last stream to the controller ended.
-    pub fn trouble(&self) -> String {
-        self.trouble.borrow().clone()
+    pub fn last_error(&self) -> String {
+        self.last_error.borrow().clone()
     }
 
     /// Watches the metadata index that all live brokers have applied, as last reported by the controller.
@@ -81,7 +81,7 @@ struct Task {
     setup: HeartbeatsSetup,
     disk: watch::Receiver<DiskCondition>,
     applied_everywhere: watch::Sender<MetadataIndex>,
-    trouble: watch::Sender<String>,
+    last_error: watch::Sender<String>,
 }
 
 impl Task {
@@ -89,61 +89,61 @@ impl Task {
         let mut images = self.setup.metadata.watch();
         // An error means that the metadata is closed.
         while images.wait_for(|image| image.brokers.len() > 1).await.is_ok() {
-            if let Err(reason) = self.converse().await {
+            if let Err(reason) = self.connect_and_send().await {
                 tracing::debug!("heartbeats to the controller: {reason}");
-                self.trouble.send_replace(reason);
+                self.last_error.send_replace(reason);
             }
-            sleep(RETRY_AFTER).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
     /// Sends heartbeats to one controller until the connection is lost or the leader changes.
-    async fn converse(&mut self) -> Result<(), String> {
+    async fn connect_and_send(&mut self) -> Result<(), String> {
         let mut quorum = self.setup.metadata.quorum();
         let known = quorum.wait_for(|view| view.leader.is_some()).await.map(|view| view.clone());
         let view = known.map_err(|error| error.to_string())?;
         let (outgoing, sent) = mpsc::channel(1);
-        let opening = ConversationKind::Heartbeats.opening(&encode(&self.heartbeat()));
-        outgoing.try_send(opening).map_err(|error| error.to_string())?;
+        let first_message = PeerStreamKind::Heartbeats.first_message(&encode(&self.heartbeat()));
+        outgoing.try_send(first_message).map_err(|error| error.to_string())?;
         if view.is_leader {
             // The controller is in this process, so bypass the network.
             let incoming = Box::pin(tokio_stream::wrappers::ReceiverStream::new(sent));
-            let answers = self.setup.metadata.serve_conversation(incoming);
-            let answers = Box::pin(answers.map(|answer| answer.map_err(TransportError::Refused)));
-            return self.talk(view.term, outgoing, answers, &mut false).await;
+            let responses = self.setup.metadata.serve_peer_stream(incoming);
+            let responses = Box::pin(responses.map(|response| response.map_err(TransportError::Rejected)));
+            return self.run_stream(view.term, outgoing, responses, &mut false).await;
         }
         let leader = view.leading_voter().ok_or("the controller's address is not known")?;
         let address = self.setup.metadata.addresses_of(leader).into_iter().next();
         let address = address.ok_or("the controller's address is not known")?;
         let transport = self.setup.transport.as_ref().ok_or("no transport to other brokers is configured")?;
-        let (answers, mut is_heard) = (transport.converse(&address, sent), false);
-        let ended = self.talk(view.term, outgoing, answers, &mut is_heard).await;
-        if !is_heard {
-            self.setup.metadata.pass_over(leader, &address);
+        let (responses, mut has_response) = (transport.open_peer_stream(&address, sent), false);
+        let ended = self.run_stream(view.term, outgoing, responses, &mut has_response).await;
+        if !has_response {
+            self.setup.metadata.mark_address_failed(leader, &address);
         }
         ended
     }
 
-    /// Runs until the connection is lost or the term ends. Sets `is_heard` once the controller has responded.
-    async fn talk(
+    /// Runs until the connection is lost or the term ends. Sets `has_response` once the controller has responded.
+    async fn run_stream(
         &mut self,
         term: u64,
         outgoing: mpsc::Sender<Bytes>,
-        mut answers: BoxStream<Result<Bytes, TransportError>>,
-        is_heard: &mut bool,
+        mut responses: BoxStream<Result<Bytes, TransportError>>,
+        has_response: &mut bool,
     ) -> Result<(), String> {
         let mut quorum = self.setup.metadata.quorum();
-        let patience = self.setup.options.session_timeout;
-        let mut silence = Box::pin(sleep(patience));
+        let timeout = self.setup.options.session_timeout;
+        let mut response_timer = Box::pin(sleep(timeout));
         loop {
             tokio::select! {
-                answer = answers.next() => {
-                    let answer = answer.ok_or("the heartbeat stream ended")?.map_err(|error| error.to_string())?;
-                    self.note(&answer)?;
-                    *is_heard = true;
-                    silence = Box::pin(sleep(patience));
+                response = responses.next() => {
+                    let response = response.ok_or("the heartbeat stream ended")?.map_err(|error| error.to_string())?;
+                    self.handle_response(&response)?;
+                    *has_response = true;
+                    response_timer = Box::pin(sleep(timeout));
                 }
-                () = self.wait() => match outgoing.try_send(encode(&self.heartbeat())) {
+                () = self.wait_until_due() => match outgoing.try_send(encode(&self.heartbeat())) {
                     // If the channel is full, the queued heartbeat proves liveness just as well.
                     Ok(()) | Err(TrySendError::Full(_)) => {}
                     Err(TrySendError::Closed(_)) => return Err("the heartbeat stream ended".into()),
@@ -151,21 +151,24 @@ impl Task {
                 changed = quorum.wait_for(|view| view.term != term) => {
                     return changed.map(|_| ()).map_err(|error| error.to_string());
                 }
-                () = &mut silence => return Err("the controller does not answer".into()),
+                () = &mut response_timer => return Err("the controller does not answer".into()),
             }
         }
     }
 
     /// Waits until the next heartbeat is due or there is a change to report.
-    async fn wait(&mut self) {
+    async fn wait_until_due(&mut self) {
         let broker = self.setup.broker;
-        let is_leaving =
+        let is_shutting_down =
             self.setup.applied.borrow().broker(broker).is_some_and(|record| record.shutting_down);
         // During a controlled shutdown the broker waits on the responses, so send more often.
-        let interval =
-            if is_leaving { PROGRESS_EVERY } else { self.setup.options.session_timeout / PER_SESSION };
+        let interval = if is_shutting_down {
+            PROGRESS_INTERVAL
+        } else {
+            self.setup.options.session_timeout / HEARTBEATS_PER_SESSION
+        };
         let progress = async {
-            sleep(PROGRESS_EVERY).await;
+            sleep(PROGRESS_INTERVAL).await;
             if self.setup.applied.changed().await.is_err() {
                 std::future::pending::<()>().await;
             }
@@ -184,9 +187,10 @@ impl Task {
         Heartbeat { broker, epoch, applied, disk: *self.disk.borrow_and_update(), level_max }
     }
 
-    fn note(&self, answer: &[u8]) -> Result<(), String> {
-        let answer: HeartbeatAnswer = serde_json::from_slice(answer).map_err(|error| error.to_string())?;
-        self.applied_everywhere.send_replace(answer.applied_everywhere);
+    fn handle_response(&self, response: &[u8]) -> Result<(), String> {
+        let response: HeartbeatResponse =
+            serde_json::from_slice(response).map_err(|error| error.to_string())?;
+        self.applied_everywhere.send_replace(response.applied_everywhere);
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! Tests the controller loop and both sides of the heartbeats in real time, across a disconnect and a reconnect.
 
 use super::*;
-use crate::{Controller, ConversationKind, Handle, MetadataOptions, MetadataSetup};
+use crate::{Controller, Handle, MetadataOptions, MetadataSetup, PeerStreamKind};
 use cairn_base::{
     clock::SystemClock,
     ids::{BrokerEpoch, BrokerId, ClusterId, DirectoryId, IncarnationId},
@@ -52,9 +52,9 @@ async fn register(metadata: &Handle, broker: u32) -> BrokerEpoch {
 
 async fn fenced(metadata: &Handle, broker: u32, fenced: bool) {
     let mut images = metadata.watch();
-    let is_so =
-        images.wait_for(|image| image.broker(BrokerId(broker)).is_some_and(|one| one.fenced == fenced));
-    timeout(Duration::from_secs(10), is_so).await.expect("in time").expect("open");
+    let reached =
+        images.wait_for(|image| image.broker(BrokerId(broker)).is_some_and(|record| record.fenced == fenced));
+    timeout(Duration::from_secs(10), reached).await.expect("in time").expect("open");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -70,12 +70,12 @@ async fn disconnect_fences_and_reconnect_unfences() {
         .propose(Command::FormCluster { cluster: ClusterId(Uuid::from_u128(9)) })
         .await
         .expect("the first");
-    let (one, two) = (register(&metadata, 1).await, register(&metadata, 2).await);
+    let (first_epoch, second_epoch) = (register(&metadata, 1).await, register(&metadata, 2).await);
     let setup = HeartbeatsSetup {
         metadata: metadata.clone(),
         transport: None,
         broker: BrokerId(1),
-        epoch: one,
+        epoch: first_epoch,
         applied: metadata.watch(),
         options,
     };
@@ -86,33 +86,33 @@ async fn disconnect_fences_and_reconnect_unfences() {
     let applied = metadata.image().index;
     let heartbeat = Heartbeat {
         broker: BrokerId(2),
-        epoch: two,
+        epoch: second_epoch,
         applied,
         disk: DiskCondition::Healthy,
         level_max: cairn_base::levels::FeatureLevel::FIRST,
     };
     let connect = || {
         let (outgoing, incoming) = mpsc::channel(4);
-        outgoing.try_send(ConversationKind::Heartbeats.opening(&encode(&heartbeat))).expect("room");
-        (outgoing, metadata.serve_conversation(Box::pin(ReceiverStream::new(incoming))))
+        outgoing.try_send(PeerStreamKind::Heartbeats.first_message(&encode(&heartbeat))).expect("room");
+        (outgoing, metadata.serve_peer_stream(Box::pin(ReceiverStream::new(incoming))))
     };
-    let (outgoing, mut answers) = connect();
-    answers.next().await.expect("an answer").expect("accepted");
+    let (outgoing, mut responses) = connect();
+    responses.next().await.expect("an answer").expect("accepted");
     fenced(&metadata, 2, false).await;
-    drop((outgoing, answers));
+    drop((outgoing, responses));
     fenced(&metadata, 2, true).await;
-    let (outgoing, mut answers) = connect();
-    answers.next().await.expect("an answer").expect("accepted");
+    let (outgoing, mut responses) = connect();
+    responses.next().await.expect("an answer").expect("accepted");
     fenced(&metadata, 2, false).await;
-    let stale = Heartbeat { epoch: BrokerEpoch(two.get() - 1), ..heartbeat };
+    let stale = Heartbeat { epoch: BrokerEpoch(second_epoch.get() - 1), ..heartbeat };
     outgoing.send(encode(&stale)).await.expect("connected");
-    let refused = answers.next().await.expect("an answer").expect_err("a stale broker epoch");
-    assert!(refused.contains("stale"), "{refused}");
+    let rejected = responses.next().await.expect("an answer").expect_err("a stale broker epoch");
+    assert!(rejected.contains("stale"), "{rejected}");
 
     heartbeats.set_disk(DiskCondition::Full);
     let mut images = metadata.watch();
-    let is_full =
-        images.wait_for(|image| image.broker(BrokerId(1)).is_some_and(|one| one.disk == DiskCondition::Full));
+    let is_full = images
+        .wait_for(|image| image.broker(BrokerId(1)).is_some_and(|record| record.disk == DiskCondition::Full));
     timeout(Duration::from_secs(10), is_full).await.expect("in time").expect("open");
     stop.cancel();
     while let Some(ended) = tasks.join_next().await {

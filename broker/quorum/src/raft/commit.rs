@@ -5,7 +5,7 @@ use super::{
     codec::{
         entry::PROPOSED_HEADER_BYTES,
         messages::BATCH_BYTES,
-        types::{Group, Proposed},
+        types::{CommandBatch, Proposed},
     },
     shared::Shared,
 };
@@ -49,7 +49,7 @@ pub(crate) fn queue() -> (Queue, Submissions) {
 impl Queue {
     /// Queues proposals. Returns `false`, and queues nothing, if the queue is full.
     pub(super) fn submit(&self, term: u64, proposed: Vec<Proposed>) -> bool {
-        let bytes = proposed.iter().map(|one| one.command.len() + PROPOSED_HEADER_BYTES).sum();
+        let bytes = proposed.iter().map(|proposal| proposal.command.len() + PROPOSED_HEADER_BYTES).sum();
         let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
         if before > 0 && before + bytes > QUEUE_BYTES_MAX {
             self.bytes.fetch_sub(bytes, Ordering::Relaxed);
@@ -61,19 +61,20 @@ impl Queue {
 
 /// The commit task. It runs on every broker for the lifetime of the quorum, but has work only on the leader.
 pub(crate) async fn run(shared: Arc<Shared>, mut submissions: Submissions) {
-    let mut held = None;
+    let mut deferred = None;
     loop {
-        let first = match held.take() {
-            Some(held) => held,
+        let first = match deferred.take() {
+            Some(deferred) => deferred,
             None => match submissions.receiver.recv().await {
                 Some(first) => first,
                 None => return,
             },
         };
-        let (mut group, mut bytes) = (Group { term: first.term, commands: first.proposed }, first.bytes);
+        let (mut group, mut bytes) =
+            (CommandBatch { term: first.term, commands: first.proposed }, first.bytes);
         while let Ok(next) = submissions.receiver.try_recv() {
             if next.term != group.term || bytes + next.bytes > BATCH_BYTES {
-                held = Some(next);
+                deferred = Some(next);
                 break;
             }
             group.commands.extend(next.proposed);
@@ -84,19 +85,19 @@ pub(crate) async fn run(shared: Arc<Shared>, mut submissions: Submissions) {
     }
 }
 
-async fn write(shared: &Shared, mut group: Group, bytes: usize) {
-    let _under_way = shared.writing.lock().await;
+async fn write(shared: &Shared, mut group: CommandBatch, bytes: usize) {
+    let _write_guard = shared.write_lock.lock().await;
     let node = shared.node();
-    if node.alone {
+    if node.is_single_voter {
         // No other node can change the state, so rejected commands need no entry and no sync.
-        let refusals = node.machine.machine().refusals(&mut group);
-        shared.audience.answer(refusals, 0);
+        let rejections = node.machine.applied_copy().take_rejected(&mut group);
+        shared.publisher.complete_proposals(rejections, 0);
         if group.commands.is_empty() {
             return;
         }
     }
-    if let Err(error) = node.log.make_room(bytes) {
-        let refusal = match error {
+    if let Err(error) = node.log.reserve_space(bytes) {
+        let rejection = match error {
             AppendError::NoSpace(error) => ProposeError::NoSpace(error.to_string()),
             AppendError::TooLarge { bytes, bytes_max } | AppendError::BeyondJournal { bytes, bytes_max } => {
                 ProposeError::TooLarge { bytes, bytes_max }
@@ -104,7 +105,7 @@ async fn write(shared: &Shared, mut group: Group, bytes: usize) {
             AppendError::Failed(failure) => ProposeError::Failed(failure.into()),
             _ => ProposeError::Closed,
         };
-        shared.audience.proposals.lock().refused(&group.commands, &refusal);
+        shared.publisher.proposals.lock().reject(&group.commands, &rejection);
         return;
     }
     // The proposer gets the outcome from the state machine or, after a leader change, from the new leader's first

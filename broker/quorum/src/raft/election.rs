@@ -13,8 +13,8 @@ use super::{
     },
     membership,
     node::{Node, lease},
-    reachability::step_aside_if_unreachable,
-    shared::{Shared, random_part},
+    reachability::step_down_if_unreachable,
+    shared::{Shared, random_up_to},
 };
 use crate::{TransportError, Voter};
 use cairn_base::clock::Monotonic;
@@ -31,8 +31,8 @@ const ABSTAIN_TIMEOUTS: u32 = 4;
 pub(crate) async fn run(shared: Arc<Shared>) {
     let timeout = shared.options.election_timeout;
     let mut view = shared.view.subscribe();
-    let mut patience = Patience::new(timeout);
-    let mut last_led = None;
+    let mut timeouts = ElectionTimeouts::new(timeout);
+    let mut last_led_term = None;
     let mut abstains_since = None;
     loop {
         let node = shared.node();
@@ -40,70 +40,74 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         abstains_since = saw_newer_log.or(abstains_since).filter(|since| {
             node.leader().is_none() && shared.now().since(*since) < timeout * ABSTAIN_TIMEOUTS
         });
-        if node.is_leader() || !node.votes() {
-            if let Some(term) = node.leads() {
+        if node.is_leader() || !node.is_voter() {
+            if let Some(term) = node.leader_term() {
                 // If this leader is deposed, its election timer starts at that point.
-                node.hear_leader(shared.now());
-                membership::finish_what_was_begun(&shared);
+                node.record_leader_contact(shared.now());
+                membership::resume_interrupted_change(&shared);
                 // Outgoing connections were enough to win, so check that incoming ones work too.
-                if last_led.replace(term) != Some(term) {
-                    step_aside_if_unreachable(&shared, term).await;
+                if last_led_term.replace(term) != Some(term) {
+                    step_down_if_unreachable(&shared, term).await;
                 }
             }
             // This task has nothing to do until the view changes.
             tokio::select! {
                 changed = view.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(lease(timeout)), if !node.alone => {}
+                () = tokio::time::sleep(lease(timeout)), if !node.is_single_voter => {}
             }
             continue;
         }
-        let silence = shared.now().since(*node.heard.lock());
-        let wait = if node.leader().is_some() { patience.with_leader } else { patience.without };
+        let silence = shared.now().since(*node.last_heard.lock());
+        let wait = if node.leader().is_some() { timeouts.with_leader } else { timeouts.without_leader };
         if silence < wait.min(lease(timeout)) {
             tokio::time::sleep(wait.min(lease(timeout)) - silence).await;
             continue;
         }
-        if silence < wait && !is_gone(&shared, &node, wait - silence).await {
-            let silence = shared.now().since(*node.heard.lock());
+        if silence < wait && !is_leader_gone(&shared, &node, wait - silence).await {
+            let silence = shared.now().since(*node.last_heard.lock());
             tokio::time::sleep(wait.saturating_sub(silence).min(timeout / 5)).await;
             continue;
         }
         // Avoid starting at the same moment as other voters that noticed the silence.
-        tokio::time::sleep(random_part(timeout / 5)).await;
-        let began = *node.heard.lock();
-        let is_due = abstains_since.is_none() && shared.now().since(began) >= patience.without;
-        let wanted = if is_due { pre_vote(&shared, &node).await } else { None };
-        let Some(round_trip) = wanted else {
+        tokio::time::sleep(random_up_to(timeout / 5)).await;
+        let observed_contact = *node.last_heard.lock();
+        let is_due =
+            abstains_since.is_none() && shared.now().since(observed_contact) >= timeouts.without_leader;
+        let pre_voted = if is_due { pre_vote(&shared, &node).await } else { None };
+        let Some(round_trip) = pre_voted else {
             tokio::time::sleep(timeout / 10).await;
             continue;
         };
         let jitter = (round_trip * JITTER_ROUND_TRIPS).min(timeout * 3 / 2);
-        tokio::time::sleep(random_part(jitter)).await;
-        ask(&shared, &node, began).await;
-        patience = Patience::new(timeout);
+        tokio::time::sleep(random_up_to(jitter)).await;
+        start_election(&shared, &node, observed_contact).await;
+        timeouts = ElectionTimeouts::new(timeout);
     }
 }
 
 /// The randomized election timeouts of one attempt.
-struct Patience {
+struct ElectionTimeouts {
     with_leader: Duration,
     /// The timeout without a leader. It is short, because there is no lease and an election takes only a few syncs.
-    without: Duration,
+    without_leader: Duration,
 }
 
-impl Patience {
+impl ElectionTimeouts {
     fn new(timeout: Duration) -> Self {
-        Self { with_leader: timeout + random_part(timeout), without: timeout / 4 + random_part(timeout / 4) }
+        Self {
+            with_leader: timeout + random_up_to(timeout),
+            without_leader: timeout / 4 + random_up_to(timeout / 4),
+        }
     }
 }
 
-async fn ask(shared: &Shared, node: &Node, began: Monotonic) {
+async fn start_election(shared: &Shared, node: &Node, observed_contact: Monotonic) {
     {
-        let mut heard = node.heard.lock();
-        if *heard != began || node.is_leader() || shared.fencing.is_checking() {
+        let mut last_heard = node.last_heard.lock();
+        if *last_heard != observed_contact || node.is_leader() || shared.fencing.is_checking() {
             return;
         }
-        *heard = shared.now();
+        *last_heard = shared.now();
     }
     tracing::info!("metadata: no contact with a quorum leader, starting an election");
     // This fails only if the Raft core has stopped.
@@ -112,11 +116,11 @@ async fn ask(shared: &Shared, node: &Node, began: Monotonic) {
 
 /// Whether the leader's port is closed, or its process reports that it does not lead. Leadership never survives a
 /// restart.
-async fn is_gone(shared: &Shared, node: &Node, within: Duration) -> bool {
+async fn is_leader_gone(shared: &Shared, node: &Node, within: Duration) -> bool {
     let Some(leader) = node.leader() else { return false };
-    let asked = shared.ask(&leader, &Request::Identify, within).await;
-    match asked.map(Identity::decode) {
-        Ok(identity) => identity.is_ok_and(|identity| !identity.leads),
+    let response = shared.call(&leader, &Request::Identify, within).await;
+    match response.map(Identity::decode) {
+        Ok(identity) => identity.is_ok_and(|identity| !identity.is_leader),
         Err(error) => matches!(error, TransportError::Unreachable { .. }),
     }
 }
@@ -148,7 +152,7 @@ async fn until_leaderless(shared: &Shared, id: NodeId, voter: &Voter) -> Duratio
         let sent = shared.now();
         // Expires before the pre-vote does, so that the next poll tries the voter's next address.
         let identity = shared.identify(voter, timeout * 9 / 10).await;
-        if identity.is_some_and(|identity| identity.node == id && !identity.content) {
+        if identity.is_some_and(|identity| identity.node == id && !identity.opposes_election) {
             return shared.now().since(sent);
         }
         tokio::time::sleep(timeout / 10).await;

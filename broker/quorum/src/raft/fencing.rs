@@ -11,7 +11,7 @@ use super::{
     codec::types::{LogId, NodeId},
     contact, observer,
     shared::Shared,
-    store::applier::Machine,
+    store::applier::AppliedState,
     view,
 };
 use crate::{MetadataError, MetadataSetup, Voter};
@@ -79,14 +79,14 @@ pub(super) fn fenced_by(disk: &dyn Disk, directory: &Path) -> Result<Option<Gene
 }
 
 /// Fails if the directory, whose log ends at `last`, was fenced and has not been recovered since.
-pub(super) fn refuse_fenced(setup: &MetadataSetup, last: Option<LogId>) -> Result<(), MetadataError> {
+pub(super) fn check_not_fenced(setup: &MetadataSetup, last: Option<LogId>) -> Result<(), MetadataError> {
     match fenced_by(&*setup.disk, &setup.path)?.filter(|later| *later > generation_of(last)) {
-        Some(later) => Err(MetadataError::Quorum(explanation(&setup.path, later))),
+        Some(later) => Err(MetadataError::Quorum(fenced_message(&setup.path, later))),
         None => Ok(()),
     }
 }
 
-fn explanation(directory: &Path, later: Generation) -> String {
+fn fenced_message(directory: &Path, later: Generation) -> String {
     format!(
         "this voter is fenced: the cluster was recovered without it (generation {later}). Copy its data directory if it may hold \
          records that the recovery lost, then remove {} and start the broker again (docs/recovery.md)",
@@ -95,12 +95,12 @@ fn explanation(directory: &Path, later: Generation) -> String {
 }
 
 /// Fences this voter and returns an error if another broker's snapshot shows that the cluster was recovered without it.
-pub(super) fn check_snapshot(shared: &Shared, theirs: &Machine) -> Result<(), String> {
-    let (node, later) = (shared.node(), generation_of(theirs.last));
+pub(super) fn check_snapshot(shared: &Shared, peer_state: &AppliedState) -> Result<(), String> {
+    let (node, later) = (shared.node(), generation_of(peer_state.last));
     if !node.knows_cluster() || later <= generation_of(node.log.last()) {
         return Ok(());
     }
-    if own_cluster(shared).is_some_and(|own| theirs.state.cluster != Some(own)) {
+    if own_cluster(shared).is_some_and(|own| peer_state.state.cluster != Some(own)) {
         return Err("it belongs to another cluster".into());
     }
     let Fencing { disk, path, .. } = &shared.fencing;
@@ -108,25 +108,25 @@ pub(super) fn check_snapshot(shared: &Shared, theirs: &Machine) -> Result<(), St
     if let Err(error) = node.log.store().with_reserve(write) {
         tracing::warn!("cannot record that this voter is fenced: {error}");
     }
-    let reason = explanation(path, later);
+    let reason = fenced_message(path, later);
     view::fail(shared, MetadataFailure::Rival(reason.clone()));
     Err(reason)
 }
 
 fn own_cluster(shared: &Shared) -> Option<ClusterId> {
-    shared.fencing.cluster.or(shared.audience.images.borrow().cluster)
+    shared.fencing.cluster.or(shared.publisher.images.borrow().cluster)
 }
 
 /// Polls the other voters as long as the quorum runs. Also logs when the quorum is down because voters lost their directories.
 pub(crate) async fn run(shared: Arc<Shared>) {
-    if shared.node.subscribe().wait_for(|node| !node.alone).await.is_err() {
+    if shared.node.subscribe().wait_for(|node| !node.is_single_voter).await.is_err() {
         return;
     }
     // A node id never moves to another generation, so one check of each is enough.
     let (mut cleared, mut reported) = (BTreeSet::new(), Vec::new());
     loop {
         if shared.node().knows_cluster() {
-            let others = shared.others();
+            let others = shared.other_voters();
             let checked = join_all(others.iter().map(|voter| check_peer(&shared, voter, &cleared))).await;
             cleared.extend(checked.into_iter().flatten());
             contact::report_empty_voters(&shared, &mut reported).await;
@@ -144,12 +144,13 @@ async fn check_peer(shared: &Shared, voter: &Voter, cleared: &BTreeSet<NodeId>) 
         return None;
     }
     let fetch = async {
-        let address = shared.network.find(peer.node, voter, timeout).await?;
+        let address = shared.network.find_address(peer.node, voter, timeout).await?;
         observer::fetch_snapshot(shared, &address, own_cluster(shared)).await.ok()
     };
     shared.fencing.fetches.fetch_add(1, Ordering::Relaxed);
-    let harmless =
-        fetch.await.is_some_and(|theirs| theirs.last.is_some() && check_snapshot(shared, &theirs).is_ok());
+    let harmless = fetch
+        .await
+        .is_some_and(|peer_state| peer_state.last.is_some() && check_snapshot(shared, &peer_state).is_ok());
     shared.fencing.fetches.fetch_sub(1, Ordering::Relaxed);
     harmless.then_some(peer.node)
 }

@@ -3,7 +3,7 @@
 
 use super::{
     codec::{
-        messages::{BATCH_BYTES, Forwarded, LeaderReply, Request},
+        messages::{BATCH_BYTES, ForwardedProposals, LeaderReply, Request},
         types::Proposed,
     },
     shared::Shared,
@@ -14,10 +14,10 @@ use cairn_metadata::Rejection;
 use std::{sync::Arc, time::Duration};
 
 /// The delay before a retry after a rejection or a lost connection.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The forwarding task. Runs for the lifetime of the quorum.
-pub(crate) async fn run(shared: Arc<Shared>, life: u64) {
+pub(crate) async fn run(shared: Arc<Shared>, incarnation: u64) {
     let mut view = shared.view.subscribe();
     let mut message = 0;
     loop {
@@ -25,24 +25,24 @@ pub(crate) async fn run(shared: Arc<Shared>, life: u64) {
             let view = view.borrow_and_update();
             (view.term, view.is_leader, view.leading_voter().cloned())
         };
-        let due = shared.audience.proposals.lock().expire(shared.now());
+        let due = shared.publisher.proposals.lock().expire(shared.now());
         if let Some(leader) = leader {
-            let proposed = shared.audience.proposals.lock().take_unsent(term, is_leader, BATCH_BYTES);
+            let proposed = shared.publisher.proposals.lock().take_unsent(term, is_leader, BATCH_BYTES);
             if !proposed.is_empty() && is_leader {
                 if !shared.queue.submit(term, proposed.clone()) {
-                    shared.audience.proposals.lock().refused(&proposed, &ProposeError::Busy { waiting: 0 });
+                    shared.publisher.proposals.lock().reject(&proposed, &ProposeError::Busy { waiting: 0 });
                 }
                 continue;
             }
             if !proposed.is_empty() {
                 message += 1;
-                forward(&shared, &leader, Forwarded { term, life, message, proposed }).await;
+                forward(&shared, &leader, ForwardedProposals { term, incarnation, message, proposed }).await;
                 continue;
             }
         }
         let timeout = due.map(|due| due.since(shared.now()));
         tokio::select! {
-            () = shared.audience.errands.notified() => {}
+            () = shared.publisher.forwarder_waker.notified() => {}
             changed = view.changed() => if changed.is_err() { return },
             () = sleep(timeout) => {}
         }
@@ -57,39 +57,41 @@ async fn sleep(timeout: Option<Duration>) {
 }
 
 /// Sends one message, retrying until the leader responds or its term ends.
-async fn forward(shared: &Shared, leader: &Voter, forwarded: Forwarded) {
+async fn forward(shared: &Shared, leader: &Voter, forwarded: ForwardedProposals) {
     let (term, proposed) = (forwarded.term, forwarded.proposed.clone());
     let request = Request::Propose(forwarded);
-    let mut perhaps_taken = false;
+    let mut maybe_accepted = false;
     loop {
-        let reply = shared.ask_leader(leader, &request, shared.options.election_timeout).await;
-        let returned = match reply {
-            Ok(LeaderReply::Done(after)) => {
-                return shared.audience.proposals.lock().taken(&proposed, after);
+        let reply = shared.call_leader(leader, &request, shared.options.election_timeout).await;
+        let requeue = match reply {
+            Ok(LeaderReply::Accepted(after)) => {
+                return shared.publisher.proposals.lock().mark_accepted(&proposed, after);
             }
-            Ok(LeaderReply::NotLeader(_)) => !perhaps_taken,
-            Ok(LeaderReply::Later(why)) => return refuse(shared, &proposed, &ProposeError::NoSpace(why)),
-            Ok(LeaderReply::Refused(why)) => {
-                return refuse(shared, &proposed, &ProposeError::Rejected(Rejection::Invalid(why)));
+            Ok(LeaderReply::NotLeader(_)) => !maybe_accepted,
+            Ok(LeaderReply::RetryLater(reason)) => {
+                return reject(shared, &proposed, &ProposeError::NoSpace(reason));
             }
-            Err(TransportError::Unreachable { .. } | TransportError::Refused(_)) => !perhaps_taken,
-            Err(TransportError::Unanswered { .. }) => {
-                perhaps_taken = true;
+            Ok(LeaderReply::Rejected(reason)) => {
+                return reject(shared, &proposed, &ProposeError::Rejected(Rejection::Invalid(reason)));
+            }
+            Err(TransportError::Unreachable { .. } | TransportError::Rejected(_)) => !maybe_accepted,
+            Err(TransportError::NoResponse { .. }) => {
+                maybe_accepted = true;
                 false
             }
         };
-        if returned {
-            shared.audience.proposals.lock().returned(&proposed);
+        if requeue {
+            shared.publisher.proposals.lock().requeue(&proposed);
         }
-        tokio::time::sleep(PAUSE).await;
-        shared.audience.proposals.lock().expire(shared.now());
+        tokio::time::sleep(RETRY_DELAY).await;
+        shared.publisher.proposals.lock().expire(shared.now());
         // If the leader may have accepted the proposals, the first entry of a later term resolves them.
-        if returned || shared.view.borrow().term != term {
+        if requeue || shared.view.borrow().term != term {
             return;
         }
     }
 }
 
-fn refuse(shared: &Shared, proposed: &[Proposed], error: &ProposeError) {
-    shared.audience.proposals.lock().refused(proposed, error);
+fn reject(shared: &Shared, proposed: &[Proposed], error: &ProposeError) {
+    shared.publisher.proposals.lock().reject(proposed, error);
 }

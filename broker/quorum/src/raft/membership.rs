@@ -10,7 +10,7 @@ use super::{
     contact,
     node::{Node, NodeParts},
     shared::Shared,
-    store::reset::seat_of,
+    store::reset::reserved_node_id,
     view,
 };
 use crate::{LeadershipError, MembershipError, Voter};
@@ -23,82 +23,84 @@ use openraft::{
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// How long a new voter may take to catch up.
-const LEARN_PATIENCE: Duration = Duration::from_secs(60);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
-fn unknown(error: impl std::fmt::Display) -> MembershipError {
+fn unknown_outcome(error: impl std::fmt::Display) -> MembershipError {
     MembershipError::Unknown(error.to_string())
 }
 
 /// Adds a broker as a voter, after requesting its node id.
 pub(crate) async fn add(shared: &Arc<Shared>, voter: Voter) -> Result<(), MembershipError> {
     let task = Arc::clone(shared);
-    let added = shared.see_through(async move { add_now(&task, voter).await });
-    added.await.unwrap_or_else(|| Err(unknown("this broker is shutting down")))
+    let added = shared.run_detached(async move { add_now(&task, voter).await });
+    added.await.unwrap_or_else(|| Err(unknown_outcome("this broker is shutting down")))
 }
 
 async fn add_now(shared: &Arc<Shared>, voter: Voter) -> Result<(), MembershipError> {
     if !shared.node().is_leader() {
         return Err(MembershipError::NotLeader);
     }
-    let asked = shared.ask(&voter, &Request::Identify, shared.options.election_timeout).await;
-    let identity = asked
+    let response = shared.call(&voter, &Request::Identify, shared.options.election_timeout).await;
+    let identity = response
         .map_err(|error| error.to_string())
-        .and_then(|reply| Identity::decode(reply).map_err(|problem| problem.to_string()))
-        .map_err(|why| MembershipError::Refused(format!("broker {} does not answer: {why}", voter.broker)))?;
+        .and_then(|reply| Identity::decode(reply).map_err(|error| error.to_string()))
+        .map_err(|reason| {
+            MembershipError::Rejected(format!("broker {} does not answer: {reason}", voter.broker))
+        })?;
     if identity.broker != voter.broker {
-        let (wanted, found) = (voter.broker, identity.broker);
-        let detail = format!("the broker at {} is broker {found}, not broker {wanted}", voter.address);
-        return Err(MembershipError::Refused(detail));
+        let (expected, found) = (voter.broker, identity.broker);
+        let detail = format!("the broker at {} is broker {found}, not broker {expected}", voter.address);
+        return Err(MembershipError::Rejected(detail));
     }
     replace(shared, identity.node, voter, false).await
 }
 
-/// Makes node `id` a voter, replacing every other node of its broker. With `returns`, the broker must still have a vote
+/// Makes node `id` a voter, replacing every other node of its broker. With `is_rejoining`, the broker must still have a vote
 /// to take over.
 pub(super) async fn replace(
     shared: &Arc<Shared>,
     id: NodeId,
     voter: Voter,
-    returns: bool,
+    is_rejoining: bool,
 ) -> Result<(), MembershipError> {
-    let _one_at_a_time = shared.changing.lock().await;
+    let _guard = shared.membership_lock.lock().await;
     let (node, broker) = (shared.node(), voter.broker);
     if next_voters(&node.members()).any(|voting| voting == id) {
-        return finish(&node).await.map_err(|error| deposed(&node, error));
+        return complete_joint_change(&node).await.map_err(|error| change_error(&node, error));
     }
-    if returns && !node.may_rejoin(broker) {
-        return Err(MembershipError::Refused(format!("broker {broker} is not a voter any more")));
+    if is_rejoining && !node.may_rejoin(broker) {
+        return Err(MembershipError::Rejected(format!("broker {broker} is not a voter any more")));
     }
-    if let Some(why) = rival(shared, id, &voter).await {
-        return Err(MembershipError::Refused(why));
+    if let Some(reason) = find_duplicate_process(shared, id, &voter).await {
+        return Err(MembershipError::Rejected(reason));
     }
-    let node = with_company(shared).await?;
-    let learned = tokio::time::timeout(LEARN_PATIENCE, node.raft.add_learner(id, voter, true));
-    learned.await.map_err(unknown)?.map_err(|error| deposed(&node, error))?;
+    let node = enable_replication(shared).await?;
+    let caught_up = tokio::time::timeout(CATCH_UP_TIMEOUT, node.raft.add_learner(id, voter, true));
+    caught_up.await.map_err(unknown_outcome)?.map_err(|error| change_error(&node, error))?;
     let members = node.members();
     let of_broker = |node: &NodeId| members.membership().get_node(node).map(|known| known.broker);
     let mut voters: BTreeSet<NodeId> =
         next_voters(&members).filter(|voting| of_broker(voting) != Some(broker)).collect();
     voters.insert(id);
-    change(&node, voters).await.map_err(|error| deposed(&node, error))?;
-    release_seat(&node, broker).await.map_err(|error| deposed(&node, error))
+    change_voters(&node, voters).await.map_err(|error| change_error(&node, error))?;
+    release_reservation(&node, broker).await.map_err(|error| change_error(&node, error))
 }
 
 /// Removes the seat that a recovery reserved for the broker, if there is one.
-async fn release_seat(node: &Node, broker: BrokerId) -> Result<(), MembershipError> {
-    if !node.has_seat(broker) {
+async fn release_reservation(node: &Node, broker: BrokerId) -> Result<(), MembershipError> {
+    if !node.has_reserved_vote(broker) {
         return Ok(());
     }
-    let seat = ChangeMembers::RemoveNodes(BTreeSet::from([seat_of(broker)]));
-    node.raft.change_membership(seat, false).await.map(drop).map_err(unknown)
+    let removal = ChangeMembers::RemoveNodes(BTreeSet::from([reserved_node_id(broker)]));
+    node.raft.change_membership(removal, false).await.map(drop).map_err(unknown_outcome)
 }
 
 /// Returns an error message if another running process has this broker id. Two processes may be started with the same
 /// id, and the second must not displace the first. An unresponsive process counts as running until the controller
 /// fences it.
-pub(super) async fn rival(shared: &Shared, id: NodeId, voter: &Voter) -> Option<String> {
+pub(super) async fn find_duplicate_process(shared: &Shared, id: NodeId, voter: &Voter) -> Option<String> {
     let (node, broker) = (shared.node(), voter.broker);
-    let runs = |address: &str| {
+    let running_error = |address: &str| {
         format!(
             "broker {broker} is running already, at {address}: if another process has this --broker-id, choose another one"
         )
@@ -106,38 +108,40 @@ pub(super) async fn rival(shared: &Shared, id: NodeId, voter: &Voter) -> Option<
     let members = node.members();
     for (other, known) in members.nodes().filter(|(other, known)| **other != id && known.broker == broker) {
         if *other == node.id {
-            return Some(runs(&shared.me.address));
+            return Some(running_error(&shared.me.address));
         }
-        if let Some(address) = shared.network.find(*other, known, shared.options.election_timeout).await {
-            return Some(runs(&address));
+        if let Some(address) =
+            shared.network.find_address(*other, known, shared.options.election_timeout).await
+        {
+            return Some(running_error(&address));
         }
     }
-    let image = shared.audience.images.borrow().clone();
+    let image = shared.publisher.images.borrow().clone();
     // The only broker of a cluster is never fenced.
     let registered = image.broker(broker).filter(|record| record.is_live() && image.brokers.len() > 1)?;
-    registered.endpoints.internal.as_deref().filter(|address| *address != voter.address).map(runs)
+    registered.endpoints.internal.as_deref().filter(|address| *address != voter.address).map(running_error)
 }
 
 /// Maps an error to `NotLeader` if this node was deposed. The new voter may have a higher term from its own failed
 /// elections, which ends this term. The next leader can repeat the whole change.
-fn deposed(node: &Node, error: impl std::fmt::Display) -> MembershipError {
-    if node.is_leader() { unknown(error) } else { MembershipError::NotLeader }
+fn change_error(node: &Node, error: impl std::fmt::Display) -> MembershipError {
+    if node.is_leader() { unknown_outcome(error) } else { MembershipError::NotLeader }
 }
 
 /// Removes a broker from the voters.
 pub(crate) async fn remove(shared: &Arc<Shared>, broker: BrokerId) -> Result<(), MembershipError> {
     let task = Arc::clone(shared);
-    let removed = shared.see_through(async move { remove_now(&task, broker).await });
-    removed.await.unwrap_or_else(|| Err(unknown("this broker is shutting down")))
+    let removed = shared.run_detached(async move { remove_now(&task, broker).await });
+    removed.await.unwrap_or_else(|| Err(unknown_outcome("this broker is shutting down")))
 }
 
 async fn remove_now(shared: &Arc<Shared>, broker: BrokerId) -> Result<(), MembershipError> {
-    let _one_at_a_time = shared.changing.lock().await;
+    let _guard = shared.membership_lock.lock().await;
     let node = shared.node();
-    let term = node.leads().ok_or(MembershipError::NotLeader)?;
-    let has_only_seat = node.has_seat(broker) && !node.has_voter(broker);
-    release_seat(&node, broker).await?;
-    if has_only_seat {
+    let term = node.leader_term().ok_or(MembershipError::NotLeader)?;
+    let is_only_reserved = node.has_reserved_vote(broker) && !node.has_voter(broker);
+    release_reservation(&node, broker).await?;
+    if is_only_reserved {
         return Ok(());
     }
     let members = node.members();
@@ -145,20 +149,20 @@ async fn remove_now(shared: &Arc<Shared>, broker: BrokerId) -> Result<(), Member
     let voters: BTreeSet<NodeId> =
         next_voters(&members).filter(|voting| of_broker(voting) != Some(broker)).collect();
     if voters.is_empty() {
-        return Err(MembershipError::Refused(format!("broker {broker} is the only voter")));
+        return Err(MembershipError::Rejected(format!("broker {broker} is the only voter")));
     }
     if !node.has_voter(broker) {
-        return Err(MembershipError::Refused(format!("broker {broker} is not a voter")));
+        return Err(MembershipError::Rejected(format!("broker {broker} is not a voter")));
     }
     // The change takes effect as soon as it is written, and could not be undone without the unreachable voters.
-    let silent = contact::silent(shared, &node, &voters).await;
-    if silent.len() * 2 >= voters.len() {
-        return Err(MembershipError::Refused(still_needed(broker, &silent)));
+    let unresponsive = contact::unresponsive_voters(shared, &node, &voters).await;
+    if unresponsive.len() * 2 >= voters.len() {
+        return Err(MembershipError::Rejected(no_majority_message(broker, &unresponsive)));
     }
-    if node.leads() != Some(term) {
+    if node.leader_term() != Some(term) {
         return Err(MembershipError::NotLeader);
     }
-    change(&node, voters).await?;
+    change_voters(&node, voters).await?;
     if broker == shared.me.broker {
         // Wait for a new leader, so that the caller's next request can succeed.
         let mut view = shared.view.subscribe();
@@ -168,21 +172,23 @@ async fn remove_now(shared: &Arc<Shared>, broker: BrokerId) -> Result<(), Member
     Ok(())
 }
 
-fn still_needed(broker: BrokerId, silent: &[BrokerId]) -> String {
-    let commands: Vec<String> =
-        silent.iter().map(|silent| format!("cairn cluster remove-voter {silent}")).collect();
-    let silent: Vec<String> = silent.iter().map(ToString::to_string).collect();
+fn no_majority_message(broker: BrokerId, unresponsive: &[BrokerId]) -> String {
+    let commands: Vec<String> = unresponsive
+        .iter()
+        .map(|unresponsive| format!("cairn cluster remove-voter {unresponsive}"))
+        .collect();
+    let unresponsive: Vec<String> = unresponsive.iter().map(ToString::to_string).collect();
     format!(
         "without broker {broker} too few voters would be reachable for a majority: no response from {}. Start the \
          missing voters, or first remove those that are permanently gone ({})",
-        silent.join(", "),
+        unresponsive.join(", "),
         commands.join(", ")
     )
 }
 
-async fn change(node: &Node, voters: BTreeSet<NodeId>) -> Result<(), MembershipError> {
+async fn change_voters(node: &Node, voters: BTreeSet<NodeId>) -> Result<(), MembershipError> {
     let changed = node.raft.change_membership(ChangeMembers::ReplaceAllVoters(voters), false).await;
-    changed.map(|_| ()).map_err(unknown)
+    changed.map(|_| ()).map_err(unknown_outcome)
 }
 
 /// The voters after the change in progress, if any, is complete.
@@ -192,24 +198,24 @@ fn next_voters(members: &StoredMembership) -> impl Iterator<Item = NodeId> {
 
 /// Completes an interrupted joint-consensus change. Until then the quorum also needs a majority of the old voters, one
 /// of which may be permanently gone.
-async fn finish(node: &Node) -> Result<(), MembershipError> {
+async fn complete_joint_change(node: &Node) -> Result<(), MembershipError> {
     let members = node.members();
     match members.membership().get_joint_config().as_slice() {
-        [_, .., next] => change(node, next.clone()).await,
+        [_, .., next] => change_voters(node, next.clone()).await,
         _ => Ok(()),
     }
 }
 
 /// Completes in the background a change that the previous leader left unfinished. The leader calls this periodically.
-pub(super) fn finish_what_was_begun(shared: &Arc<Shared>) {
+pub(super) fn resume_interrupted_change(shared: &Arc<Shared>) {
     if shared.node().members().membership().get_joint_config().len() < 2 {
         return;
     }
     let task = Arc::clone(shared);
     shared.spawn(async move {
         // If the lock is held, this leader's own change is in progress.
-        let Ok(_one_at_a_time) = task.changing.try_lock() else { return };
-        if let Err(error) = finish(&task.node()).await {
+        let Ok(_guard) = task.membership_lock.try_lock() else { return };
+        if let Err(error) = complete_joint_change(&task.node()).await {
             tracing::debug!("metadata: cannot complete an interrupted voter change yet: {error}");
         }
     });
@@ -217,22 +223,23 @@ pub(super) fn finish_what_was_begun(shared: &Arc<Shared>) {
 
 /// Returns a node that can replicate to others. A single voter is restarted with heartbeats enabled, after its vote is
 /// written to disk.
-async fn with_company(shared: &Arc<Shared>) -> Result<Arc<Node>, MembershipError> {
+async fn enable_replication(shared: &Arc<Shared>) -> Result<Arc<Node>, MembershipError> {
     let node = shared.node();
-    if !node.alone {
+    if !node.is_single_voter {
         return Ok(node);
     }
-    let _between_entries = shared.writing.lock().await;
+    let _write_guard = shared.write_lock.lock().await;
     let mut log = node.log.clone();
     if let Some(vote) = log.record().vote {
-        log.save_vote(&vote).await.map_err(unknown)?;
+        log.save_vote(&vote).await.map_err(unknown_outcome)?;
     }
     // Stop the old node. The new one continues from the same log and state.
-    node.raft.shutdown().await.map_err(unknown)?;
-    node.machine.settled(node.log.last()).await;
-    let parts = NodeParts { id: node.id, log, machine: node.machine.clone(), alone: false };
-    let node =
-        Node::start(parts, shared.network.clone(), &shared.options, shared.now()).await.map_err(unknown)?;
+    node.raft.shutdown().await.map_err(unknown_outcome)?;
+    node.machine.wait_until_applied(node.log.last()).await;
+    let parts = NodeParts { id: node.id, log, machine: node.machine.clone(), is_single_voter: false };
+    let node = Node::start(parts, shared.network.clone(), &shared.options, shared.now())
+        .await
+        .map_err(unknown_outcome)?;
     let node = Arc::new(node);
     shared.node.send_replace(Arc::clone(&node));
     view::refresh(shared, &node);
@@ -242,13 +249,14 @@ async fn with_company(shared: &Arc<Shared>) -> Result<Arc<Node>, MembershipError
 /// Confirms with a majority of the voters that this node still leads. A single voter needs no round trip.
 pub(crate) async fn confirm_leadership(shared: &Shared) -> Result<u64, LeadershipError> {
     let node = shared.node();
-    let term = node.leads().ok_or(LeadershipError::NotLeader)?;
-    if node.alone {
+    let term = node.leader_term().ok_or(LeadershipError::NotLeader)?;
+    if node.is_single_voter {
         return Ok(term);
     }
-    let asked = tokio::time::timeout(shared.options.election_timeout, node.raft.ensure_linearizable()).await;
-    match asked.or(Err(LeadershipError::Unconfirmed))? {
-        Ok(_) if node.leads() == Some(term) => Ok(term),
+    let response =
+        tokio::time::timeout(shared.options.election_timeout, node.raft.ensure_linearizable()).await;
+    match response.or(Err(LeadershipError::Unconfirmed))? {
+        Ok(_) if node.leader_term() == Some(term) => Ok(term),
         Ok(_) => Err(LeadershipError::NotLeader),
         Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_))) => Err(LeadershipError::Unconfirmed),
         Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_))) => Err(LeadershipError::NotLeader),

@@ -5,7 +5,7 @@
 
 use super::codec::{
     messages::{self, BATCH_BYTES, Identity, Request, SnapshotPart},
-    point::LogPoint,
+    point::LogPosition,
     types::{NodeId, Snapshot, Types, Vote},
     wire::Malformed,
 };
@@ -35,8 +35,8 @@ use uuid::Uuid;
 /// The delay before retrying an unreachable voter.
 const BACKOFF: Duration = Duration::from_millis(100);
 /// The timeouts for a snapshot part, and for the last part including the installation.
-const PART_PATIENCE: Duration = Duration::from_secs(5);
-const INSTALL_PATIENCE: Duration = Duration::from_secs(60);
+const PART_TIMEOUT: Duration = Duration::from_secs(5);
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Deadlines allow for a link of 1 Mbit/s, because several transfers and the partitions' replication may share a faster one.
 const TRANSFER_TIME_PER_BYTE: Duration = Duration::from_micros(8);
 
@@ -49,8 +49,8 @@ pub(crate) struct Network {
     pub(crate) transport: Option<Arc<dyn PeerTransport>>,
     addresses: Addresses,
     /// For each broker, the address to try first: the one after the last that failed.
-    begin_at: Arc<Mutex<BTreeMap<BrokerId, String>>>,
-    silence: Arc<Mutex<Silence>>,
+    first_address: Arc<Mutex<BTreeMap<BrokerId, String>>>,
+    step_down: Arc<Mutex<StepDown>>,
     election_timeout: Duration,
     /// A voter answered a vote request with a log that is more up to date than this node's.
     saw_newer_log: Arc<AtomicBool>,
@@ -58,9 +58,9 @@ pub(crate) struct Network {
 
 /// The last time that this broker stepped aside as the leader (`reach.rs`).
 #[derive(Default)]
-struct Silence {
+struct StepDown {
     term: u64,
-    lasts: bool,
+    is_active: bool,
 }
 
 /// The client for one node.
@@ -76,8 +76,8 @@ impl Network {
         addresses: Addresses,
         election_timeout: Duration,
     ) -> Self {
-        let (begin_at, silence, saw_newer_log) = (Arc::default(), Arc::default(), Arc::default());
-        Self { transport, addresses, begin_at, silence, election_timeout, saw_newer_log }
+        let (first_address, step_down, saw_newer_log) = (Arc::default(), Arc::default(), Arc::default());
+        Self { transport, addresses, first_address, step_down, election_timeout, saw_newer_log }
     }
 
     /// Returns whether a vote request has met a more up-to-date log since the last call.
@@ -87,79 +87,85 @@ impl Network {
 
     /// Suppresses this broker's messages as the leader of `term`. Returns `false` if that was already done in this
     /// term.
-    pub(super) fn fall_silent(&self, term: u64) -> bool {
-        let mut silence = self.silence.lock();
-        let is_new = silence.term < term;
+    pub(super) fn begin_step_down(&self, term: u64) -> bool {
+        let mut step_down = self.step_down.lock();
+        let is_new = step_down.term < term;
         if is_new {
-            *silence = Silence { term, lasts: true };
+            *step_down = StepDown { term, is_active: true };
         }
         is_new
     }
 
-    pub(super) fn speak_again(&self, term: u64) {
-        let mut silence = self.silence.lock();
-        silence.lasts &= silence.term != term;
+    pub(super) fn end_step_down(&self, term: u64) {
+        let mut step_down = self.step_down.lock();
+        step_down.is_active &= step_down.term != term;
     }
 
-    pub(super) fn is_silent(&self, term: u64) -> bool {
-        let silence = self.silence.lock();
-        silence.lasts && silence.term == term
+    pub(super) fn is_stepping_down(&self, term: u64) -> bool {
+        let step_down = self.step_down.lock();
+        step_down.is_active && step_down.term == term
     }
 
     /// A broker's addresses, starting after the one that failed last. A dead host drops messages silently, so waiting
     /// for it leaves no time for the next address.
     pub(crate) fn addresses_of(&self, voter: &Voter) -> Vec<String> {
         let mut addresses = (self.addresses)(voter);
-        let begin_at = self.begin_at.lock().get(&voter.broker).cloned();
-        let first = begin_at.and_then(|begin_at| addresses.iter().position(|address| *address == begin_at));
+        let first_address = self.first_address.lock().get(&voter.broker).cloned();
+        let first = first_address
+            .and_then(|first_address| addresses.iter().position(|address| *address == first_address));
         addresses.rotate_left(first.unwrap_or(0));
         addresses
     }
 
     /// Records that the broker did not respond at `address`, so that the next attempt starts at another one.
-    pub(crate) fn pass_over(&self, voter: &Voter, address: &str) {
+    pub(crate) fn mark_address_failed(&self, voter: &Voter, address: &str) {
         let addresses = (self.addresses)(voter);
-        let behind = addresses.iter().skip_while(|known| *known != address).nth(1);
-        if let Some(next) = behind.or(addresses.first()) {
-            self.begin_at.lock().insert(voter.broker, next.clone());
+        let following = addresses.iter().skip_while(|known| *known != address).nth(1);
+        if let Some(next) = following.or(addresses.first()) {
+            self.first_address.lock().insert(voter.broker, next.clone());
         }
     }
 
-    /// Sends a request to the first of a broker's addresses that accepts a connection. The deadline is `patience` plus
+    /// Sends a request to the first of a broker's addresses that accepts a connection. The deadline is `timeout` plus
     /// the transfer time of the request.
-    pub(super) async fn ask(
+    pub(super) async fn call(
         &self,
         voter: &Voter,
         request: &Request,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Bytes, TransportError> {
-        let nowhere = |detail: &str| TransportError::Unreachable {
+        let unreachable = |detail: &str| TransportError::Unreachable {
             address: voter.address.clone(),
             detail: detail.into(),
         };
-        let Some(transport) = &self.transport else { return Err(nowhere("there is no transport")) };
-        let (message, mut answer) = (request.encode(), Err(nowhere("it has no address")));
-        let patience = patience + TRANSFER_TIME_PER_BYTE * u32::try_from(message.len()).unwrap_or(u32::MAX);
+        let Some(transport) = &self.transport else { return Err(unreachable("there is no transport")) };
+        let (message, mut response) = (request.encode(), Err(unreachable("it has no address")));
+        let timeout = timeout + TRANSFER_TIME_PER_BYTE * u32::try_from(message.len()).unwrap_or(u32::MAX);
         for address in self.addresses_of(voter) {
-            answer = transport.call(&address, message.clone(), patience).await;
-            if answer.is_err() {
-                self.pass_over(voter, &address);
+            response = transport.call(&address, message.clone(), timeout).await;
+            if response.is_err() {
+                self.mark_address_failed(voter, &address);
             }
-            if !matches!(answer, Err(TransportError::Unreachable { .. })) {
+            if !matches!(response, Err(TransportError::Unreachable { .. })) {
                 break;
             }
         }
-        answer
+        response
     }
 
     /// Probes all of a broker's addresses concurrently, and returns the first at which it responds as `node`.
-    pub(super) async fn find(&self, node: NodeId, voter: &Voter, patience: Duration) -> Option<String> {
+    pub(super) async fn find_address(
+        &self,
+        node: NodeId,
+        voter: &Voter,
+        timeout: Duration,
+    ) -> Option<String> {
         let transport = self.transport.as_ref()?;
-        let asked = self.addresses_of(voter).into_iter().map(|address| async move {
-            let reply = transport.call(&address, Request::Identify.encode(), patience).await.ok()?;
+        let probes = self.addresses_of(voter).into_iter().map(|address| async move {
+            let reply = transport.call(&address, Request::Identify.encode(), timeout).await.ok()?;
             Identity::decode(reply).is_ok_and(|identity| identity.node == node).then_some(address)
         });
-        asked.collect::<FuturesUnordered<_>>().filter_map(std::future::ready).next().await
+        probes.collect::<FuturesUnordered<_>>().filter_map(std::future::ready).next().await
     }
 }
 
@@ -172,14 +178,14 @@ impl RaftNetworkFactory<Types> for Network {
 }
 
 impl Peer {
-    async fn ask(&self, request: &Request, patience: Duration) -> Result<Bytes, TransportError> {
+    async fn call(&self, request: &Request, timeout: Duration) -> Result<Bytes, TransportError> {
         if let Request::Append(_, AppendEntriesRequest { vote, .. })
         | Request::Snapshot(_, SnapshotPart { vote, .. }) = request
-            && self.network.is_silent(vote.leader_id.term)
+            && self.network.is_stepping_down(vote.leader_id.term)
         {
-            return Err(TransportError::Refused("this broker is giving up quorum leadership".into()));
+            return Err(TransportError::Rejected("this broker is giving up quorum leadership".into()));
         }
-        self.network.ask(&self.voter, request, patience).await
+        self.network.call(&self.voter, request, timeout).await
     }
 
     /// Sends empty appends until it is dropped. openraft sends no heartbeat while an append or a snapshot is in flight, so a
@@ -192,7 +198,7 @@ impl Peer {
         tokio::time::sleep(timeout / 5).await;
         loop {
             // The transfer in flight reports a failure or a higher vote.
-            let _ = tokio::join!(self.ask(&heartbeat, timeout), tokio::time::sleep(timeout / 5));
+            let _ = tokio::join!(self.call(&heartbeat, timeout), tokio::time::sleep(timeout / 5));
         }
     }
 
@@ -200,13 +206,13 @@ impl Peer {
         &self,
         vote: Vote,
         snapshot: Snapshot,
-    ) -> Result<SnapshotResponse<NodeId>, Sending> {
+    ) -> Result<SnapshotResponse<NodeId>, SendSnapshotError> {
         let encoded = tokio::task::spawn_blocking(move || {
-            let point =
-                snapshot.meta.last_log_id.map(|last| LogPoint::new(last, &snapshot.meta.last_membership));
-            Bytes::from(snapshot::encode(&snapshot.snapshot, point.as_ref()))
+            let position =
+                snapshot.meta.last_log_id.map(|last| LogPosition::new(last, &snapshot.meta.last_membership));
+            Bytes::from(snapshot::encode(&snapshot.snapshot, position.as_ref()))
         });
-        let file = encoded.await.map_err(|error| Malformed::sending(&error))?;
+        let file = encoded.await.map_err(|error| Malformed::from_join_error(&error))?;
         let transfer = Uuid::new_v4().as_u64_pair().0;
         let total = file.len();
         let mut offset = 0;
@@ -219,8 +225,8 @@ impl Peer {
                 total: total as u64,
                 bytes: file.slice(offset..end),
             };
-            let patience = if end == total { INSTALL_PATIENCE } else { PART_PATIENCE };
-            let reply = self.ask(&Request::Snapshot(self.node, part), patience).await?;
+            let timeout = if end == total { INSTALL_TIMEOUT } else { PART_TIMEOUT };
+            let reply = self.call(&Request::Snapshot(self.node, part), timeout).await?;
             let reply = messages::decode_vote_reply(reply)?;
             // The transfer ends with its last part or with a higher vote.
             if end == total || reply.vote > vote {
@@ -233,7 +239,7 @@ impl Peer {
 
 /// Why a snapshot did not arrive.
 #[derive(Debug, thiserror::Error)]
-enum Sending {
+enum SendSnapshotError {
     #[error(transparent)]
     Transport(#[from] TransportError),
     #[error(transparent)]
@@ -241,8 +247,8 @@ enum Sending {
 }
 
 impl Malformed {
-    fn sending(_error: &tokio::task::JoinError) -> Sending {
-        Sending::Malformed(Self("the snapshot could not be encoded"))
+    fn from_join_error(_error: &tokio::task::JoinError) -> SendSnapshotError {
+        SendSnapshotError::Malformed(Self("the snapshot could not be encoded"))
     }
 }
 
@@ -267,7 +273,7 @@ impl RaftNetwork<Types> for Peer {
         let (vote, has_entries) = (rpc.vote, !rpc.entries.is_empty());
         let request = Request::Append(self.node, rpc);
         let reply = tokio::select! {
-            reply = self.ask(&request, self.network.election_timeout) => reply.map_err(call_error)?,
+            reply = self.call(&request, self.network.election_timeout) => reply.map_err(call_error)?,
             never = self.keep_alive(vote), if has_entries => match never {},
         };
         messages::decode_append_reply(reply).map_err(reply_error)
@@ -279,7 +285,7 @@ impl RaftNetwork<Types> for Peer {
         _option: RPCOption,
     ) -> Result<VoteResponse<NodeId>, CallError> {
         let own_last = rpc.last_log_id;
-        let reply = self.ask(&Request::Vote(self.node, rpc), self.network.election_timeout).await;
+        let reply = self.call(&Request::Vote(self.node, rpc), self.network.election_timeout).await;
         let reply = messages::decode_vote_reply(reply.map_err(call_error)?).map_err(reply_error)?;
         if reply.last_log_id > own_last {
             self.network.saw_newer_log.store(true, Ordering::Relaxed);

@@ -7,7 +7,7 @@ use super::{
         types::{NodeId, Raft, StoredMembership},
     },
     network::Network,
-    store::{log_store::LogStore, reset::seat_of, state_machine::StateMachine},
+    store::{log_store::LogStore, reset::reserved_node_id, state_machine::StateMachine},
 };
 use crate::{MetadataError, MetadataOptions, Voter};
 use cairn_base::{clock::Monotonic, ids::BrokerId};
@@ -27,20 +27,20 @@ pub(crate) struct Node {
     pub(crate) log: LogStore,
     pub(crate) machine: StateMachine,
     /// The node was started as the only voter, without heartbeats.
-    pub(crate) alone: bool,
+    pub(crate) is_single_voter: bool,
     /// When this node last heard from a leader or granted a vote.
-    pub(super) heard: Mutex<Monotonic>,
+    pub(super) last_heard: Mutex<Monotonic>,
     /// When this incarnation last heard from a leader.
-    led: Mutex<Option<Monotonic>>,
+    last_leader_contact: Mutex<Option<Monotonic>>,
     started: Monotonic,
     /// The committed membership as reported by other voters. This is the only way a removed voter learns of its
     /// removal.
-    told: Mutex<StoredMembership>,
+    reported_members: Mutex<StoredMembership>,
     /// The snapshot that is being received.
-    incoming: Mutex<Option<Incoming>>,
+    incoming: Mutex<Option<IncomingSnapshot>>,
 }
 
-struct Incoming {
+struct IncomingSnapshot {
     transfer: u64,
     total: u64,
     bytes: Vec<u8>,
@@ -51,7 +51,7 @@ pub(crate) struct NodeParts {
     pub(crate) id: NodeId,
     pub(crate) log: LogStore,
     pub(crate) machine: StateMachine,
-    pub(crate) alone: bool,
+    pub(crate) is_single_voter: bool,
 }
 
 /// The leader's lease, half the election timeout. Its voters elect no other node during that time.
@@ -59,8 +59,8 @@ pub(super) fn lease(election_timeout: Duration) -> Duration {
     election_timeout / 2
 }
 
-fn config(alone: bool, options: &MetadataOptions) -> Config {
-    let timeout = if alone { NEVER } else { options.election_timeout };
+fn config(is_single_voter: bool, options: &MetadataOptions) -> Config {
+    let timeout = if is_single_voter { NEVER } else { options.election_timeout };
     let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX).max(1);
     Config {
         cluster_name: "metadata".into(),
@@ -71,8 +71,8 @@ fn config(alone: bool, options: &MetadataOptions) -> Config {
         install_snapshot_timeout: 60_000,
         max_payload_entries: 1000,
         snapshot_policy: SnapshotPolicy::Never,
-        max_in_snapshot_log_to_keep: if alone { 0 } else { options.kept_entries },
-        enable_tick: !alone,
+        max_in_snapshot_log_to_keep: if is_single_voter { 0 } else { options.retained_entries },
+        enable_tick: !is_single_voter,
         // `election.rs` triggers elections, with timeouts that are redrawn for each attempt.
         enable_elect: false,
         ..Config::default()
@@ -86,14 +86,25 @@ impl Node {
         options: &MetadataOptions,
         now: Monotonic,
     ) -> Result<Self, MetadataError> {
-        let NodeParts { id, log, machine, alone } = parts;
-        let config = Arc::new(config(alone, options));
+        let NodeParts { id, log, machine, is_single_voter } = parts;
+        let config = Arc::new(config(is_single_voter, options));
         let raft = Raft::new(id, config, network, log.clone(), machine.clone())
             .await
             .map_err(|error| MetadataError::Quorum(error.to_string()))?;
-        let (heard, led, told, incoming) =
+        let (last_heard, last_leader_contact, reported_members, incoming) =
             (Mutex::new(now), Mutex::default(), Mutex::default(), Mutex::default());
-        Ok(Self { id, raft, log, machine, alone, heard, led, started: now, told, incoming })
+        Ok(Self {
+            id,
+            raft,
+            log,
+            machine,
+            is_single_voter,
+            last_heard,
+            last_leader_contact,
+            started: now,
+            reported_members,
+            incoming,
+        })
     }
 
     pub(super) fn members(&self) -> Arc<StoredMembership> {
@@ -108,52 +119,56 @@ impl Node {
     }
 
     /// Whether a recovery reserved a vote for the broker, which has not taken it yet.
-    pub(super) fn has_seat(&self, broker: BrokerId) -> bool {
-        self.members().membership().get_node(&seat_of(broker)).is_some_and(|known| known.broker == broker)
+    pub(super) fn has_reserved_vote(&self, broker: BrokerId) -> bool {
+        self.members()
+            .membership()
+            .get_node(&reserved_node_id(broker))
+            .is_some_and(|known| known.broker == broker)
     }
 
     /// Whether the broker may take a vote when it starts with an empty directory.
     pub(super) fn may_rejoin(&self, broker: BrokerId) -> bool {
-        self.has_voter(broker) || self.has_seat(broker)
+        self.has_voter(broker) || self.has_reserved_vote(broker)
     }
 
-    pub(super) fn votes(&self) -> bool {
-        !self.is_out() && self.members().voter_ids().any(|id| id == self.id)
+    pub(super) fn is_voter(&self) -> bool {
+        !self.is_removed() && self.members().voter_ids().any(|id| id == self.id)
     }
 
     /// Records a message from a leader. Returns `true` for the first one.
-    pub(super) fn hear_leader(&self, now: Monotonic) -> bool {
-        *self.heard.lock() = now;
-        self.led.lock().replace(now).is_none()
+    pub(super) fn record_leader_contact(&self, now: Monotonic) -> bool {
+        *self.last_heard.lock() = now;
+        self.last_leader_contact.lock().replace(now).is_none()
     }
 
     /// Whether a leader has contacted this incarnation. A leader known only from disk may have removed this node since.
-    pub(super) fn was_led(&self) -> bool {
-        self.led.lock().is_some()
+    pub(super) fn has_seen_leader(&self) -> bool {
+        self.last_leader_contact.lock().is_some()
     }
 
     /// Records the membership that another voter reported.
-    pub(super) fn hear_members(&self, members: &StoredMembership) {
-        let mut told = self.told.lock();
-        if told.log_id() < members.log_id() {
-            *told = members.clone();
+    pub(super) fn record_reported_members(&self, members: &StoredMembership) {
+        let mut reported_members = self.reported_members.lock();
+        if reported_members.log_id() < members.log_id() {
+            *reported_members = members.clone();
         }
     }
 
     /// Whether other voters report that this node was removed, although its own log does not have that change.
-    pub(super) fn is_out(&self) -> bool {
-        let told = self.told.lock();
-        told.log_id() > self.members().log_id() && !told.voter_ids().any(|id| id == self.id)
+    pub(super) fn is_removed(&self) -> bool {
+        let reported_members = self.reported_members.lock();
+        reported_members.log_id() > self.members().log_id()
+            && !reported_members.voter_ids().any(|id| id == self.id)
     }
 
     /// Whether a candidate's log includes this node's removal. If it still requests a vote, it knows a later
     /// membership.
-    pub(super) fn may_be_in_again(&self, known: Option<LogId<NodeId>>) -> bool {
-        known >= *self.told.lock().log_id()
+    pub(super) fn may_be_readded(&self, known: Option<LogId<NodeId>>) -> bool {
+        known >= *self.reported_members.lock().log_id()
     }
 
     /// Whether this node's removal is in progress. The leader stops contacting it once the change completes.
-    fn is_leaving(&self) -> bool {
+    fn is_being_removed(&self) -> bool {
         let members = self.members();
         let next = members.membership().get_joint_config().last();
         members.voter_ids().any(|id| id == self.id) && next.is_some_and(|next| !next.contains(&self.id))
@@ -161,12 +176,12 @@ impl Node {
 
     /// Whether this node opposes an election: it leads with a responsive majority, or it recently heard from the
     /// leader, or even more recently from a candidate.
-    pub(super) fn is_content(&self, now: Monotonic, election_timeout: Duration) -> bool {
+    pub(super) fn opposes_election(&self, now: Monotonic, election_timeout: Duration) -> bool {
         match self.is_leader() {
-            true => self.is_fed(now, election_timeout),
+            true => self.receives_commits(now, election_timeout),
             false => {
-                let patience = lease(election_timeout) / if self.leader().is_some() { 1 } else { 2 };
-                now.since(*self.heard.lock()) < patience
+                let timeout = lease(election_timeout) / if self.leader().is_some() { 1 } else { 2 };
+                now.since(*self.last_heard.lock()) < timeout
             }
         }
     }
@@ -183,7 +198,7 @@ impl Node {
     }
 
     /// The term, if this node leads in it.
-    pub(super) fn leads(&self) -> Option<u64> {
+    pub(super) fn leader_term(&self) -> Option<u64> {
         self.is_leader().then(|| self.raft.metrics().borrow().current_term)
     }
 
@@ -194,51 +209,54 @@ impl Node {
     }
 
     /// Whether committed entries reach this node: it leads with a responsive majority, or recently heard from a leader.
-    pub(super) fn is_fed(&self, now: Monotonic, election_timeout: Duration) -> bool {
-        let is_steady = self.was_led() && !self.is_leaving();
-        let patience = if is_steady { election_timeout * 2 } else { lease(election_timeout) };
-        let led = now.since(self.led.lock().unwrap_or(self.started)) < patience;
-        let heard = now.since(*self.heard.lock()) < election_timeout * 2;
+    pub(super) fn receives_commits(&self, now: Monotonic, election_timeout: Duration) -> bool {
+        let is_steady = self.has_seen_leader() && !self.is_being_removed();
+        let timeout = if is_steady { election_timeout * 2 } else { lease(election_timeout) };
+        let has_recent_leader = now.since(self.last_leader_contact.lock().unwrap_or(self.started)) < timeout;
+        let heard_recently = now.since(*self.last_heard.lock()) < election_timeout * 2;
         let member = self.members().membership().get_node(&self.id).is_some();
-        member && (led && !self.is_leader() || self.is_followed(heard, election_timeout))
+        member
+            && (has_recent_leader && !self.is_leader()
+                || self.has_recent_quorum_ack(heard_recently, election_timeout))
     }
 
     /// When this node last heard from a leader or, on the leader, from a majority.
     pub(super) fn last_contact(&self, now: Monotonic) -> Monotonic {
-        let answered = self.raft.metrics().borrow().millis_since_quorum_ack.filter(|_| self.is_leader());
+        let acked = self.raft.metrics().borrow().millis_since_quorum_ack.filter(|_| self.is_leader());
         let since = |ago| Monotonic(now.0.saturating_sub(Duration::from_millis(ago)));
-        answered.map_or_else(|| self.led.lock().unwrap_or(self.started), since)
+        acked.map_or_else(|| self.last_leader_contact.lock().unwrap_or(self.started), since)
     }
 
     /// Whether this node leads and a majority responded recently. An isolated leader learns of its successor only
     /// later.
-    fn is_followed(&self, heard: bool, election_timeout: Duration) -> bool {
-        let answered = self.raft.metrics().borrow().millis_since_quorum_ack;
-        let answered = answered.map_or(heard, |ago| Duration::from_millis(ago) < election_timeout * 2);
-        self.is_leader() && (self.alone || answered)
+    fn has_recent_quorum_ack(&self, heard_recently: bool, election_timeout: Duration) -> bool {
+        let acked = self.raft.metrics().borrow().millis_since_quorum_ack;
+        let acked = acked.map_or(heard_recently, |ago| Duration::from_millis(ago) < election_timeout * 2);
+        self.is_leader() && (self.is_single_voter || acked)
     }
 
     /// Whether this node leads and a majority acknowledges it.
-    pub(super) fn leads_many(&self, now: Monotonic, election_timeout: Duration) -> bool {
-        self.is_leader() && self.is_fed(now, election_timeout)
+    pub(super) fn leads_with_quorum(&self, now: Monotonic, election_timeout: Duration) -> bool {
+        self.is_leader() && self.receives_commits(now, election_timeout)
     }
 
     /// Adds a snapshot part. Returns the complete file after the last one.
-    pub(super) fn receive(&self, part: &SnapshotPart) -> Result<Option<Vec<u8>>, String> {
+    pub(super) fn receive_snapshot_part(&self, part: &SnapshotPart) -> Result<Option<Vec<u8>>, String> {
         let mut incoming = self.incoming.lock();
         if part.offset == 0 && part.total <= SNAPSHOT_BYTES_MAX {
-            *incoming = Some(Incoming { transfer: part.transfer, total: part.total, bytes: Vec::new() });
+            *incoming =
+                Some(IncomingSnapshot { transfer: part.transfer, total: part.total, bytes: Vec::new() });
         }
         let Some(current) = incoming.as_mut().filter(|current| current.transfer == part.transfer) else {
             return Err("received a part of an unknown snapshot transfer".into());
         };
-        let have = current.bytes.len() as u64;
-        if part.offset != have || have + part.bytes.len() as u64 > current.total {
-            return Err(format!("received a snapshot part at offset {}, expected {have}", part.offset));
+        let received = current.bytes.len() as u64;
+        if part.offset != received || received + part.bytes.len() as u64 > current.total {
+            return Err(format!("received a snapshot part at offset {}, expected {received}", part.offset));
         }
         current.bytes.extend_from_slice(&part.bytes);
         if current.bytes.len() as u64 == current.total {
-            return Ok(incoming.take().map(|whole| whole.bytes));
+            return Ok(incoming.take().map(|complete| complete.bytes));
         }
         Ok(None)
     }

@@ -4,18 +4,18 @@
 
 use super::{
     codec::{
-        observer_frames::{Frame, Opening},
+        observer_frames::{FollowRequest, Frame},
         types::next_index,
     },
     fencing::{self, generation_of},
     node::lease,
-    shared::{Shared, random_part},
-    store::applier::Machine,
+    shared::{Shared, random_up_to},
+    store::applier::AppliedState,
     view,
 };
 use crate::{
-    Answers, ConversationKind, PeerTransport,
-    snapshot::{self, SNAPSHOT_FORMAT, SnapshotProblem},
+    PeerStreamKind, PeerTransport, ResponseStream,
+    snapshot::{self, SNAPSHOT_FORMAT, SnapshotDecodeError},
 };
 use bytes::Bytes;
 use cairn_base::ids::ClusterId;
@@ -24,7 +24,7 @@ use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 
 /// The delay before trying the next voter.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Maximum size of a snapshot.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
 
@@ -33,47 +33,47 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let Some(transport) = shared.network.transport.clone() else { return };
     let timeout = shared.options.election_timeout;
     let mut views = shared.view.subscribe();
-    let mut follower =
-        Follower { machine: shared.node().machine.machine(), coming: SnapshotParts::default() };
+    let mut observer =
+        Observer { machine: shared.node().machine.applied_copy(), snapshot_parts: SnapshotParts::default() };
     loop {
         let node = shared.node();
-        if node.is_fed(shared.now(), timeout) {
+        if node.receives_commits(shared.now(), timeout) {
             tokio::select! {
                 changed = views.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(lease(timeout)), if !node.alone => {}
+                () = tokio::time::sleep(lease(timeout)), if !node.is_single_voter => {}
             }
             continue;
         }
-        let own = node.machine.machine();
-        if own.last > follower.machine.last {
-            follower.machine = own;
+        let own = node.machine.applied_copy();
+        if own.last > observer.machine.last {
+            observer.machine = own;
         }
-        let mut voters = shared.others();
+        let mut voters = shared.other_voters();
         // Start at a random voter to spread the load.
-        let first = usize::try_from(random_part(Duration::from_nanos(voters.len() as u64)).as_nanos());
+        let first = usize::try_from(random_up_to(Duration::from_nanos(voters.len() as u64)).as_nanos());
         let first = first.unwrap_or_default().min(voters.len().saturating_sub(1));
         voters.rotate_left(first);
         for voter in voters {
             for address in shared.addresses_of(&voter) {
-                if let Err(why) = follower.follow(&shared, &*transport, &address).await {
-                    tracing::debug!("metadata: cannot follow broker {}: {why}", voter.broker);
+                if let Err(reason) = observer.follow(&shared, &*transport, &address).await {
+                    tracing::debug!("metadata: cannot follow broker {}: {reason}", voter.broker);
                 }
             }
-            if shared.node().is_fed(shared.now(), timeout) {
+            if shared.node().receives_commits(shared.now(), timeout) {
                 break;
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
         tokio::time::sleep(timeout / 5).await;
     }
 }
 
-struct Follower {
-    machine: Machine,
-    coming: SnapshotParts,
+struct Observer {
+    machine: AppliedState,
+    snapshot_parts: SnapshotParts,
 }
 
-impl Follower {
+impl Observer {
     /// Follows one voter until its stream ends or the leader replicates to this broker directly.
     async fn follow(
         &mut self,
@@ -82,29 +82,29 @@ impl Follower {
         address: &str,
     ) -> Result<(), String> {
         let timeout = shared.options.election_timeout;
-        let opening = Opening { last: self.machine.last, cluster: self.machine.state.cluster };
-        let mut feed = Feed::open(transport, address, &opening)?;
-        while let Some(frame) = feed.next(timeout).await? {
-            self.take(shared, frame)?;
-            *shared.told.lock() = shared.now();
+        let request = FollowRequest { last: self.machine.last, cluster: self.machine.state.cluster };
+        let mut stream = MetadataStream::open(transport, address, &request)?;
+        while let Some(frame) = stream.next(timeout).await? {
+            self.apply_frame(shared, frame)?;
+            *shared.last_observed.lock() = shared.now();
             let node = shared.node();
-            node.hear_members(&self.machine.members);
+            node.record_reported_members(&self.machine.members);
             let reached = *node.machine.applied().borrow() >= next_index(self.machine.last.as_ref());
-            if reached && node.is_fed(shared.now(), timeout) {
+            if reached && node.receives_commits(shared.now(), timeout) {
                 break;
             }
         }
         Ok(())
     }
 
-    fn take(&mut self, shared: &Shared, frame: Frame) -> Result<(), String> {
+    fn apply_frame(&mut self, shared: &Shared, frame: Frame) -> Result<(), String> {
         match frame {
             // A view without a leader, or that still names this broker as the leader, is only a keepalive.
             Frame::View(view) if view.leader.is_none_or(|leader| leader == shared.me.broker) => {}
             Frame::View(view) => view::update(shared, view),
             Frame::Snapshot { offset, total, bytes } => {
-                if let Some(machine) = self.coming.add(offset, total, &bytes)? {
-                    self.take_snapshot(shared, machine)?;
+                if let Some(machine) = self.snapshot_parts.add(offset, total, &bytes)? {
+                    self.install_snapshot(shared, machine)?;
                 }
             }
             Frame::Entries(entries) => {
@@ -115,17 +115,17 @@ impl Follower {
                     }
                     self.machine.apply(entry, &mut outcomes)?;
                 }
-                shared.audience.publish(&self.machine.state);
+                shared.publisher.publish(&self.machine.state);
                 let term = self.machine.last.map_or(0, |last| last.leader_id.term);
-                shared.audience.answer(outcomes, term);
+                shared.publisher.complete_proposals(outcomes, term);
             }
         }
         Ok(())
     }
 
-    fn take_snapshot(&mut self, shared: &Shared, machine: Machine) -> Result<(), String> {
-        let ours = self.machine.state.cluster;
-        if ours.is_some() && machine.state.cluster != ours {
+    fn install_snapshot(&mut self, shared: &Shared, machine: AppliedState) -> Result<(), String> {
+        let own_cluster = self.machine.state.cluster;
+        if own_cluster.is_some() && machine.state.cluster != own_cluster {
             return Err("it belongs to another cluster".into());
         }
         // The error ends the stream, before this broker takes the sender's leader for its own.
@@ -135,7 +135,7 @@ impl Follower {
         fencing::check_snapshot(shared, &machine)?;
         if machine.last >= self.machine.last {
             self.machine = machine;
-            shared.audience.jump(&self.machine);
+            shared.publisher.publish_snapshot(&self.machine);
         }
         Ok(())
     }
@@ -146,12 +146,12 @@ pub(super) async fn fetch_snapshot(
     shared: &Shared,
     address: &str,
     cluster: Option<ClusterId>,
-) -> Result<Machine, String> {
+) -> Result<AppliedState, String> {
     let transport = shared.network.transport.as_deref().ok_or("there is no transport")?;
-    let mut feed = Feed::open(transport, address, &Opening { last: None, cluster })?;
+    let mut stream = MetadataStream::open(transport, address, &FollowRequest { last: None, cluster })?;
     let mut parts = SnapshotParts::default();
     while let Some(Frame::Snapshot { offset, total, bytes }) =
-        feed.next(shared.options.election_timeout).await?
+        stream.next(shared.options.election_timeout).await?
     {
         if let Some(machine) = parts.add(offset, total, &bytes)? {
             return Ok(machine);
@@ -161,19 +161,19 @@ pub(super) async fn fetch_snapshot(
 }
 
 /// The stream of committed metadata from one voter.
-struct Feed {
-    frames: Answers,
+struct MetadataStream {
+    frames: ResponseStream,
     /// Dropping it ends the stream.
     _outgoing: mpsc::Sender<Bytes>,
 }
 
-impl Feed {
-    fn open(transport: &dyn PeerTransport, address: &str, opening: &Opening) -> Result<Self, String> {
+impl MetadataStream {
+    fn open(transport: &dyn PeerTransport, address: &str, request: &FollowRequest) -> Result<Self, String> {
         let (outgoing, messages) = mpsc::channel(1);
         outgoing
-            .try_send(ConversationKind::Follow.opening(&opening.encode()))
+            .try_send(PeerStreamKind::Follow.first_message(&request.encode()))
             .map_err(|error| error.to_string())?;
-        Ok(Self { frames: transport.converse_bulk(address, messages), _outgoing: outgoing })
+        Ok(Self { frames: transport.open_bulk_stream(address, messages), _outgoing: outgoing })
     }
 
     async fn next(&mut self, election_timeout: Duration) -> Result<Option<Frame>, String> {
@@ -181,7 +181,7 @@ impl Feed {
             .await
             .or(Err("the stream timed out"))?;
         let frame = next.transpose().map_err(|error| error.to_string())?;
-        frame.map(Frame::decode).transpose().map_err(|problem| problem.to_string())
+        frame.map(Frame::decode).transpose().map_err(|error| error.to_string())
     }
 }
 
@@ -195,7 +195,7 @@ struct SnapshotParts {
 
 impl SnapshotParts {
     /// Adds the next part. Returns the snapshot once it is complete.
-    fn add(&mut self, offset: u64, total: u64, bytes: &[u8]) -> Result<Option<Machine>, String> {
+    fn add(&mut self, offset: u64, total: u64, bytes: &[u8]) -> Result<Option<AppliedState>, String> {
         if offset == 0 {
             self.file.clear();
         }
@@ -208,17 +208,17 @@ impl SnapshotParts {
         }
         let file = std::mem::take(&mut self.file);
         match snapshot::decode(&file) {
-            Ok((state, point)) => Ok(Some(Machine::of(state, point.as_ref()))),
-            Err(SnapshotProblem::Damaged(detail)) => Err(format!("its snapshot is damaged: {detail}")),
-            Err(SnapshotProblem::NewerFormat(format)) => {
-                let why = format!(
+            Ok((state, position)) => Ok(Some(AppliedState::of(state, position.as_ref()))),
+            Err(SnapshotDecodeError::Damaged(detail)) => Err(format!("its snapshot is damaged: {detail}")),
+            Err(SnapshotDecodeError::NewerFormat(format)) => {
+                let reason = format!(
                     "the cluster's metadata has format {format}, this build reads up to {SNAPSHOT_FORMAT}: start a newer version"
                 );
                 // Otherwise the operator would see only that this broker waits for the quorum.
                 if !std::mem::replace(&mut self.is_outdated, true) {
-                    tracing::error!("{why}");
+                    tracing::error!("{reason}");
                 }
-                Err(why)
+                Err(reason)
             }
         }
     }
@@ -230,8 +230,8 @@ mod tests {
 
     #[test]
     fn snapshot_of_a_higher_level_asks_for_a_newer_version() {
-        let (mut parts, file) = (SnapshotParts::default(), snapshot::file_of(SNAPSHOT_FORMAT + 1, b"{}"));
-        let why = parts.add(0, file.len() as u64, &file).expect_err("newer");
-        assert!(parts.is_outdated && why.ends_with("start a newer version"), "{why}");
+        let (mut parts, file) = (SnapshotParts::default(), snapshot::frame_file(SNAPSHOT_FORMAT + 1, b"{}"));
+        let reason = parts.add(0, file.len() as u64, &file).expect_err("newer");
+        assert!(parts.is_outdated && reason.ends_with("start a newer version"), "{reason}");
     }
 }

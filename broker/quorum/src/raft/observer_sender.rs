@@ -4,12 +4,12 @@
 use super::{
     codec::{
         messages::BATCH_BYTES,
-        observer_frames::{Frame, Opening},
+        observer_frames::{FollowRequest, Frame},
         types::{LogId, next_index},
     },
     node::Node,
     shared::Shared,
-    store::applier::Machine,
+    store::applier::AppliedState,
 };
 use crate::{BoxStream, snapshot};
 use bytes::Bytes;
@@ -23,37 +23,37 @@ const FRAMES_MAX: usize = 4;
 type Frames = mpsc::Sender<Result<Bytes, String>>;
 
 /// Starts serving one observer's stream.
-pub(crate) fn begin(shared: &Arc<Shared>, opening: Bytes) -> BoxStream<Result<Bytes, String>> {
-    let (frames, told) = mpsc::channel(FRAMES_MAX);
+pub(crate) fn serve_observer(shared: &Arc<Shared>, request: Bytes) -> BoxStream<Result<Bytes, String>> {
+    let (frames, receiver) = mpsc::channel(FRAMES_MAX);
     let task = Arc::clone(shared);
     shared.spawn(async move {
-        let ended = match Opening::decode(opening) {
-            Ok(opening) => tell(&task, &opening, &frames).await,
-            Err(problem) => Err(problem.to_string()),
+        let ended = match FollowRequest::decode(request) {
+            Ok(request) => stream_metadata(&task, &request, &frames).await,
+            Err(error) => Err(error.to_string()),
         };
-        if let Err(why) = ended {
+        if let Err(reason) = ended {
             // The observer may have disconnected.
-            let _ = frames.send(Err(why)).await;
+            let _ = frames.send(Err(reason)).await;
         }
     });
-    Box::pin(ReceiverStream::new(told))
+    Box::pin(ReceiverStream::new(receiver))
 }
 
 /// Streams until the observer disconnects or this broker stops being a valid source.
-async fn tell(shared: &Shared, opening: &Opening, frames: &Frames) -> Result<(), String> {
+async fn stream_metadata(shared: &Shared, request: &FollowRequest, frames: &Frames) -> Result<(), String> {
     let node = shared.node();
-    let cluster = node.machine.machine().state.cluster;
-    if opening.cluster.is_some() && cluster.is_some() && opening.cluster != cluster {
+    let cluster = node.machine.applied_copy().state.cluster;
+    if request.cluster.is_some() && cluster.is_some() && request.cluster != cluster {
         return Err("this broker belongs to another cluster".into());
     }
     let timeout = shared.options.election_timeout;
     let (mut applied, mut views) = (node.machine.applied(), shared.view.subscribe());
-    let mut next = match &opening.last {
-        Some(last) if has(&node, last) => Some(last.index + 1),
+    let mut next = match &request.last {
+        Some(last) if has_committed(&node, last) => Some(last.index + 1),
         _ => None,
     };
     loop {
-        if !node.is_fed(shared.now(), timeout) {
+        if !node.receives_commits(shared.now(), timeout) {
             return Err("this broker has no contact with the quorum's leader".into());
         }
         let end = *applied.borrow_and_update();
@@ -62,8 +62,8 @@ async fn tell(shared: &Shared, opening: &Opening, frames: &Frames) -> Result<(),
                 Some(next) => node.log.read(next, end, BATCH_BYTES).map_err(|error| error.to_string())?,
                 None => Vec::new(),
             };
-            let follows = entries.first().is_some_and(|first| Some(first.log_id.index) == next);
-            next = match (follows, entries.last()) {
+            let is_contiguous = entries.first().is_some_and(|first| Some(first.log_id.index) == next);
+            next = match (is_contiguous, entries.last()) {
                 (true, Some(last)) => {
                     let next = next_index(Some(&last.log_id));
                     if !send(frames, &Frame::Entries(entries)).await {
@@ -93,7 +93,7 @@ async fn tell(shared: &Shared, opening: &Opening, frames: &Frames) -> Result<(),
 }
 
 /// Whether the observer's last entry is in this voter's log and committed.
-fn has(node: &Node, last: &LogId) -> bool {
+fn has_committed(node: &Node, last: &LogId) -> bool {
     let known = node.log.read(last.index, last.index + 1, 1).unwrap_or_default();
     last.index < *node.machine.applied().borrow() && known.first().is_some_and(|entry| entry.log_id == *last)
 }
@@ -104,10 +104,10 @@ async fn send(frames: &Frames, frame: &Frame) -> bool {
 
 /// Sends a snapshot in parts and returns the next index after it, or `None` if the observer disconnected.
 async fn send_snapshot(node: &Node, frames: &Frames) -> Result<Option<u64>, String> {
-    let machine: Machine = node.machine.machine();
+    let machine: AppliedState = node.machine.applied_copy();
     let next = next_index(machine.last.as_ref());
     let encoded = tokio::task::spawn_blocking(move || {
-        Bytes::from(snapshot::encode(&machine.state, machine.point().as_ref()))
+        Bytes::from(snapshot::encode(&machine.state, machine.position().as_ref()))
     });
     let file = encoded.await.map_err(|error| error.to_string())?;
     let total = file.len();

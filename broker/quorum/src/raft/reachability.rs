@@ -18,29 +18,30 @@ use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use std::sync::Arc;
 
 /// The length of the silence, in election timeouts. The others wait for up to two, and their first election may fail.
-const SILENT_TIMEOUTS: u32 = 5;
+const STEP_DOWN_TIMEOUTS: u32 = 5;
 
 /// Goes silent if a majority cannot connect to this leader, and returns whether it is silent in `term`. If they can
 /// connect, the check takes two round trips even when other voters are down.
-pub(crate) async fn step_aside_if_unreachable(shared: &Arc<Shared>, term: u64) -> bool {
-    if is_unreachable(shared, &shared.node()).await && shared.network.fall_silent(term) {
+pub(crate) async fn step_down_if_unreachable(shared: &Arc<Shared>, term: u64) -> bool {
+    if is_unreachable(shared, &shared.node()).await && shared.network.begin_step_down(term) {
         tracing::warn!(
             "most voters cannot connect to this broker at {}, so it is giving up leadership of the metadata quorum: \
              check --advertise-internal and any firewalls",
             shared.me.address
         );
-        let (network, silence) = (shared.network.clone(), shared.options.election_timeout * SILENT_TIMEOUTS);
+        let (network, duration) =
+            (shared.network.clone(), shared.options.election_timeout * STEP_DOWN_TIMEOUTS);
         shared.spawn(async move {
-            tokio::time::sleep(silence).await;
-            network.speak_again(term);
+            tokio::time::sleep(duration).await;
+            network.end_step_down(term);
         });
     }
-    shared.network.is_silent(term)
+    shared.network.is_stepping_down(term)
 }
 
 /// Whether this broker can connect to the caller, at an address that it would normally use.
 pub(super) async fn call_back(shared: &Shared, id: NodeId, caller: &Voter) -> bool {
-    shared.network.find(id, caller, shared.options.election_timeout).await.is_some()
+    shared.network.find_address(id, caller, shared.options.election_timeout).await.is_some()
 }
 
 async fn is_unreachable(shared: &Shared, node: &Node) -> bool {
@@ -48,13 +49,13 @@ async fn is_unreachable(shared: &Shared, node: &Node) -> bool {
     let Some(own) = members.membership().get_node(&node.id) else { return false };
     let request = Request::CallBack(node.id, own.clone());
     let others = members.voter_ids().filter(|id| *id != node.id);
-    let mut asked = FuturesUnordered::new();
+    let mut calls = FuturesUnordered::new();
     for voter in others.filter_map(|id| members.membership().get_node(&id)) {
-        asked.push(shared.ask(voter, &request, shared.options.election_timeout * 2));
+        calls.push(shared.call(voter, &request, shared.options.election_timeout * 2));
     }
     let mut missing = members.voter_ids().count() / 2 + 1;
-    while (1..=asked.len()).contains(&missing)
-        && let Some(reply) = asked.next().await
+    while (1..=calls.len()).contains(&missing)
+        && let Some(reply) = calls.next().await
     {
         // A voter that does not respond cannot elect another leader, so it does not count.
         let has_reached = reply.ok().and_then(|reply| decode_call_back_reply(reply).ok());

@@ -16,30 +16,30 @@ use std::collections::BTreeMap;
 
 /// How a voter responded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Attendance {
+pub enum VoterHealth {
     /// It responded and can vote.
-    Present,
+    Available,
     /// It did not respond within the election timeout.
-    Silent,
+    Unresponsive,
     /// It runs on a new data directory and has not regained its vote.
     WithoutVote,
 }
 
 /// The state of the quorum as its voters report it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RollCall {
+pub struct QuorumHealth {
     /// Every voter.
-    pub voters: BTreeMap<BrokerId, Attendance>,
+    pub voters: BTreeMap<BrokerId, VoterHealth>,
     /// The voter that reported that it leads.
     pub leader: Option<BrokerId>,
     /// A membership change is in progress, so the quorum needs a majority of both the old and the new voters.
     pub is_changing: bool,
 }
 
-impl RollCall {
+impl QuorumHealth {
     /// The voters with this attendance, in ascending order.
-    pub fn with(&self, attendance: Attendance) -> impl Iterator<Item = BrokerId> {
-        self.voters.iter().filter(move |(_, found)| **found == attendance).map(|(broker, _)| *broker)
+    pub fn voters_with(&self, voter_health: VoterHealth) -> impl Iterator<Item = BrokerId> {
+        self.voters.iter().filter(move |(_, found)| **found == voter_health).map(|(broker, _)| *broker)
     }
 
     /// How many voters form a majority.
@@ -49,25 +49,25 @@ impl RollCall {
 
     /// Whether a leader and a majority of the voters responded.
     pub fn has_quorum(&self) -> bool {
-        self.leader.is_some() && self.with(Attendance::Present).count() >= self.majority()
+        self.leader.is_some() && self.voters_with(VoterHealth::Available).count() >= self.majority()
     }
 }
 
 /// Contacts all voters concurrently. Does not wait for fenced voters once the others have shown that there is a quorum.
-pub(crate) async fn take(shared: &Shared) -> RollCall {
-    let (node, image) = (shared.node(), shared.audience.images.borrow().clone());
+pub(crate) async fn check_health(shared: &Shared) -> QuorumHealth {
+    let (node, image) = (shared.node(), shared.publisher.images.borrow().clone());
     let members = node.members();
     let configs = members.membership().get_joint_config();
-    let (votes, voters) = (node.votes(), shared.view.borrow().voters.clone());
+    let (is_voter, voters) = (node.is_voter(), shared.view.borrow().voters.clone());
     // Only a voter's own log says which nodes vote. Other brokers know the voters by broker id.
-    let has_vote = |broker: BrokerId, id: NodeId| match votes {
+    let has_vote = |broker: BrokerId, id: NodeId| match is_voter {
         true => configs.last().is_some_and(|config| config.contains(&id)),
         false => broker != shared.me.broker,
     };
-    let mut roll = RollCall {
-        voters: voters.iter().map(|voter| (voter.broker, Attendance::Silent)).collect(),
+    let mut health = QuorumHealth {
+        voters: voters.iter().map(|voter| (voter.broker, VoterHealth::Unresponsive)).collect(),
         leader: None,
-        is_changing: votes && configs.len() > 1,
+        is_changing: is_voter && configs.len() > 1,
     };
     let is_fenced = |broker| image.broker(broker).is_some_and(|record| record.fenced);
     let mut awaited = voters.iter().filter(|voter| !is_fenced(voter.broker)).count();
@@ -75,20 +75,23 @@ pub(crate) async fn take(shared: &Shared) -> RollCall {
         voters.iter().map(|voter| async move { (voter.broker, identify(shared, voter).await) }).collect();
     while let Some((broker, identity)) = replies.next().await {
         if let Some(identity) = identity {
-            let attendance =
-                if has_vote(broker, identity.node) { Attendance::Present } else { Attendance::WithoutVote };
-            roll.voters.insert(broker, attendance);
+            let voter_health = if has_vote(broker, identity.node) {
+                VoterHealth::Available
+            } else {
+                VoterHealth::WithoutVote
+            };
+            health.voters.insert(broker, voter_health);
             // A leader is content only while a majority acknowledges its heartbeats.
-            if identity.leads && identity.content {
-                roll.leader = Some(broker);
+            if identity.is_leader && identity.opposes_election {
+                health.leader = Some(broker);
             }
         }
         awaited -= usize::from(!is_fenced(broker));
-        if awaited == 0 && roll.has_quorum() {
+        if awaited == 0 && health.has_quorum() {
             break;
         }
     }
-    roll
+    health
 }
 
 /// Returns those of `brokers` that do not respond at their internal address within the election timeout.
@@ -107,13 +110,13 @@ pub(crate) fn awaits_vote(shared: &Shared) -> bool {
     let members = node.members();
     let votes_in_all = members.membership().get_joint_config().iter().all(|config| config.contains(&node.id));
     let is_voter = shared.view.borrow().voters.iter().any(|voter| voter.broker == shared.me.broker);
-    is_voter && !(node.votes() && votes_in_all)
+    is_voter && !(node.is_voter() && votes_in_all)
 }
 
 async fn identify(shared: &Shared, voter: &Voter) -> Option<Identity> {
     if voter.broker == shared.me.broker {
         return Some(serve::identity(shared, &shared.node()));
     }
-    let reply = shared.ask(voter, &Request::Identify, shared.options.election_timeout).await.ok()?;
+    let reply = shared.call(voter, &Request::Identify, shared.options.election_timeout).await.ok()?;
     Identity::decode(reply).ok().filter(|identity| identity.broker == voter.broker)
 }

@@ -11,7 +11,7 @@ use super::{
     observer,
     proposals::{Limits, Proposals},
     shared::Shared,
-    store::{applier::Audience, flushes::Flushes, open},
+    store::{applier::StatePublisher, flushes::Flushes, open},
     view,
 };
 use crate::{MetadataError, MetadataSetup, QuorumView, Voter};
@@ -34,7 +34,7 @@ const PROPOSAL_BYTES_MAX: usize = 64 << 20;
 pub(crate) struct Started {
     pub(crate) shared: Arc<Shared>,
     /// Stops the quorum thread when signalled or dropped.
-    pub(crate) closing: oneshot::Sender<()>,
+    pub(crate) close_sender: oneshot::Sender<()>,
     pub(crate) thread: JoinHandle<()>,
 }
 
@@ -44,7 +44,7 @@ pub(crate) fn start(
     failures: watch::Sender<Option<MetadataFailure>>,
 ) -> Result<Started, MetadataError> {
     let (opened, result) = mpsc::sync_channel(1);
-    let (closing, closed) = oneshot::channel();
+    let (close_sender, closed) = oneshot::channel();
     let thread_error = |error: std::io::Error| MetadataError::Thread(error.to_string());
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -74,7 +74,7 @@ pub(crate) fn start(
         .map_err(thread_error)?;
     let ended = || MetadataError::Thread("the thread exited during startup".into());
     let shared = result.recv().map_err(|_ended| ended())??;
-    Ok(Started { shared, closing, thread })
+    Ok(Started { shared, close_sender, thread })
 }
 
 async fn open(
@@ -82,60 +82,60 @@ async fn open(
     failures: watch::Sender<Option<MetadataFailure>>,
     runtime: tokio::runtime::Handle,
 ) -> Result<Arc<Shared>, MetadataError> {
-    let life = Uuid::new_v4().as_u64_pair().0;
+    let incarnation = Uuid::new_v4().as_u64_pair().0;
     let limits = Limits { proposals_max: setup.options.proposals_max, bytes_max: PROPOSAL_BYTES_MAX };
-    let audience = Arc::new(Audience {
+    let publisher = Arc::new(StatePublisher {
         images: watch::Sender::new(Arc::new(ClusterState::new())),
-        proposals: Mutex::new(Proposals::new(life, limits)),
-        errands: Notify::new(),
+        proposals: Mutex::new(Proposals::new(incarnation, limits)),
+        forwarder_waker: Notify::new(),
     });
     let flushes = Arc::new(Flushes::new(failures));
-    let opened = open::open(&setup, &flushes, &audience)?;
-    let (alone, now) = (opened.alone, setup.clock.now());
+    let opened = open::open(&setup, &flushes, &publisher)?;
+    let (is_single_voter, now) = (opened.is_single_voter, setup.clock.now());
     let fencing = Fencing::new(&setup, opened.cluster);
-    let parts = NodeParts { id: opened.id, log: opened.log, machine: opened.machine, alone };
+    let parts = NodeParts { id: opened.id, log: opened.log, machine: opened.machine, is_single_voter };
     let me = Voter { broker: setup.broker, address: setup.address };
     let (queue, submissions) = commit::queue();
     // The network resolves addresses through `Shared`, which can be built only after the Raft core has started.
-    let shared_later: Arc<std::sync::OnceLock<std::sync::Weak<Shared>>> = Arc::default();
-    let network = network(setup.transport, Arc::clone(&shared_later), setup.options.election_timeout);
+    let shared_slot: Arc<std::sync::OnceLock<std::sync::Weak<Shared>>> = Arc::default();
+    let network = network(setup.transport, Arc::clone(&shared_slot), setup.options.election_timeout);
     let node = Node::start(parts, network.clone(), &setup.options, now).await?;
     let shared = Arc::new(Shared {
         me,
-        listed: setup.voters,
+        configured_voters: setup.voters,
         network,
         options: setup.options,
         clock: setup.clock,
-        audience,
+        publisher,
         flushes,
         fencing,
         view: watch::Sender::new(QuorumView::default()),
-        told: Mutex::new(now),
+        last_observed: Mutex::new(now),
         node: watch::Sender::new(Arc::new(node)),
         queue,
-        writing: tokio::sync::Mutex::new(()),
-        changing: tokio::sync::Mutex::new(()),
+        write_lock: tokio::sync::Mutex::new(()),
+        membership_lock: tokio::sync::Mutex::new(()),
         runtime,
         tasks: TaskTracker::new(),
         stop: CancellationToken::new(),
     });
     // This is the only place that sets it.
-    let _ = shared_later.set(Arc::downgrade(&shared));
-    if alone {
-        let leads =
+    let _ = shared_slot.set(Arc::downgrade(&shared));
+    if is_single_voter {
+        let is_leader =
             |metrics: &openraft::RaftMetrics<u64, Voter>| metrics.state == openraft::ServerState::Leader;
         let mut metrics = shared.node().raft.metrics();
-        let led = metrics.wait_for(leads).await.map(|_| ());
-        led.map_err(|_ended| MetadataError::Quorum("the Raft core stopped".into()))?;
+        let elected = metrics.wait_for(is_leader).await.map(|_| ());
+        elected.map_err(|_ended| MetadataError::Quorum("the Raft core stopped".into()))?;
     }
     view::refresh(&shared, &shared.node());
-    begin(&shared, submissions, life);
+    spawn_tasks(&shared, submissions, incarnation);
     Ok(shared)
 }
 
-fn begin(shared: &Arc<Shared>, submissions: Submissions, life: u64) {
+fn spawn_tasks(shared: &Arc<Shared>, submissions: Submissions, incarnation: u64) {
     shared.spawn(commit::run(Arc::clone(shared), submissions));
-    shared.spawn(forwarder::run(Arc::clone(shared), life));
+    shared.spawn(forwarder::run(Arc::clone(shared), incarnation));
     shared.spawn(view::run(Arc::clone(shared)));
     if shared.network.transport.is_none() {
         return;
@@ -161,19 +161,19 @@ fn network(
 
 /// Completes the proposals in flight and makes everything durable.
 async fn close(shared: &Arc<Shared>) {
-    let began = shared.now();
-    let patience =
-        if shared.node().alone { Duration::from_secs(10) } else { shared.options.election_timeout };
-    while shared.audience.proposals.lock().len() > 0 && shared.now().since(began) < patience {
+    let started = shared.now();
+    let timeout =
+        if shared.node().is_single_voter { Duration::from_secs(10) } else { shared.options.election_timeout };
+    while shared.publisher.proposals.lock().len() > 0 && shared.now().since(started) < timeout {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     shared.stop.cancel();
     shared.tasks.close();
     shared.tasks.wait().await;
-    shared.audience.proposals.lock().end(&ProposeError::Closed, &ProposeError::Unanswered);
+    shared.publisher.proposals.lock().fail_all(&ProposeError::Closed, &ProposeError::Unanswered);
     let node = shared.node();
     // The result only says whether the core's task was joined. A core that waits for disk space cannot be joined.
-    let _ = tokio::time::timeout(patience, node.raft.shutdown()).await;
+    let _ = tokio::time::timeout(timeout, node.raft.shutdown()).await;
     if let Err(failure) = node.log.close() {
         shared.flushes.fail(failure.into());
     }

@@ -6,7 +6,7 @@ use super::{
     fencing::Fencing,
     network::Network,
     node::Node,
-    store::{applier::Audience, flushes::Flushes},
+    store::{applier::StatePublisher, flushes::Flushes},
 };
 use crate::{MetadataOptions, QuorumView, TransportError, Voter};
 use bytes::Bytes;
@@ -20,23 +20,23 @@ pub(crate) struct Shared {
     /// This broker.
     pub(crate) me: Voter,
     /// The configured voters, used to form a new cluster.
-    pub(crate) listed: Vec<Voter>,
+    pub(crate) configured_voters: Vec<Voter>,
     pub(crate) network: Network,
     pub(crate) options: MetadataOptions,
     pub(crate) clock: SharedClock,
-    pub(crate) audience: Arc<Audience>,
+    pub(crate) publisher: Arc<StatePublisher>,
     pub(crate) flushes: Arc<Flushes>,
     pub(crate) fencing: Fencing,
     pub(crate) view: watch::Sender<QuorumView>,
     /// When this broker last received a frame from a voter that is in contact with the leader.
-    pub(crate) told: parking_lot::Mutex<Monotonic>,
+    pub(crate) last_observed: parking_lot::Mutex<Monotonic>,
     /// This broker's Raft node. It is replaced when a single voter gets its first peer.
     pub(crate) node: watch::Sender<Arc<Node>>,
     pub(crate) queue: Queue,
     /// Held while an entry is in flight, so that the node is replaced only between entries.
-    pub(crate) writing: Mutex<()>,
+    pub(crate) write_lock: Mutex<()>,
     /// Serializes membership changes.
-    pub(crate) changing: Mutex<()>,
+    pub(crate) membership_lock: Mutex<()>,
     /// The runtime on which the quorum's tasks run.
     pub(crate) runtime: tokio::runtime::Handle,
     pub(crate) tasks: TaskTracker,
@@ -50,9 +50,10 @@ impl Shared {
 
     /// A broker's addresses, in this order: configured here, last registered, and recorded in the membership.
     pub(super) fn addresses_of(&self, voter: &Voter) -> Vec<String> {
-        let listed = self.listed.iter().find(|listed| listed.broker == voter.broker);
-        let mut addresses: Vec<String> = listed.map(|listed| listed.address.clone()).into_iter().collect();
-        let registered = self.audience.images.borrow().broker(voter.broker).cloned();
+        let configured = self.configured_voters.iter().find(|configured| configured.broker == voter.broker);
+        let mut addresses: Vec<String> =
+            configured.map(|configured| configured.address.clone()).into_iter().collect();
+        let registered = self.publisher.images.borrow().broker(voter.broker).cloned();
         addresses.extend(registered.and_then(|record| record.endpoints.internal));
         addresses.push(voter.address.clone());
         let mut known = std::collections::BTreeSet::new();
@@ -61,38 +62,38 @@ impl Shared {
     }
 
     /// Other brokers that may know the quorum.
-    pub(super) fn others(&self) -> Vec<Voter> {
+    pub(super) fn other_voters(&self) -> Vec<Voter> {
         let mut others = self.view.borrow().voters.clone();
-        others.extend(self.listed.iter().cloned());
+        others.extend(self.configured_voters.iter().cloned());
         others.retain(|voter| voter.broker != self.me.broker);
         others.sort_by_key(|voter| voter.broker);
         others.dedup_by_key(|voter| voter.broker);
         others
     }
 
-    pub(super) async fn ask(
+    pub(super) async fn call(
         &self,
         voter: &Voter,
         request: &Request,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Bytes, TransportError> {
-        self.network.ask(voter, request, patience).await
+        self.network.call(voter, request, timeout).await
     }
 
     /// Requests the identity of the broker at a voter's address. Returns `None` if no valid response arrives in time.
     pub(super) async fn identify(&self, voter: &Voter, timeout: Duration) -> Option<Identity> {
-        Identity::decode(self.ask(voter, &Request::Identify, timeout).await.ok()?).ok()
+        Identity::decode(self.call(voter, &Request::Identify, timeout).await.ok()?).ok()
     }
 
     /// Sends a request that only the leader can handle.
-    pub(super) async fn ask_leader(
+    pub(super) async fn call_leader(
         &self,
         voter: &Voter,
         request: &Request,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<LeaderReply, TransportError> {
-        let reply = self.ask(voter, request, patience).await?;
-        LeaderReply::decode(reply).map_err(|problem| TransportError::Refused(problem.to_string()))
+        let reply = self.call(voter, request, timeout).await?;
+        LeaderReply::decode(reply).map_err(|error| TransportError::Rejected(error.to_string()))
     }
 
     pub(super) fn now(&self) -> Monotonic {
@@ -113,7 +114,7 @@ impl Shared {
 
     /// Runs a task to completion even if the caller stops waiting, and returns its result. Returns `None` if the quorum
     /// stopped first.
-    pub(super) async fn see_through<T: Send + 'static>(
+    pub(super) async fn run_detached<T: Send + 'static>(
         self: &Arc<Self>,
         task: impl Future<Output = T> + Send + 'static,
     ) -> Option<T> {
@@ -127,7 +128,7 @@ impl Shared {
 }
 
 /// A random duration between zero and `span`.
-pub(super) fn random_part(span: Duration) -> Duration {
+pub(super) fn random_up_to(span: Duration) -> Duration {
     let (random, _) = uuid::Uuid::new_v4().as_u64_pair();
     let random = u32::try_from(random >> 32).unwrap_or(u32::MAX);
     span.mul_f64(f64::from(random) / f64::from(u32::MAX))

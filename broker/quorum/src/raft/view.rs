@@ -8,7 +8,7 @@ use openraft::error::Fatal;
 use std::sync::Arc;
 
 /// A node's view of the quorum. It omits a leader without a responsive majority, and a leader known only from disk.
-fn of(shared: &Shared, node: &Node) -> QuorumView {
+fn view_of_node(shared: &Shared, node: &Node) -> QuorumView {
     let metrics = node.raft.metrics().borrow().clone();
     let members = metrics.membership_config.membership();
     let broker_of = |id: &u64| members.get_node(id).map(|voter| voter.broker);
@@ -16,31 +16,32 @@ fn of(shared: &Shared, node: &Node) -> QuorumView {
         metrics.membership_config.voter_ids().filter_map(|id| members.get_node(&id).cloned()).collect();
     voters.sort();
     voters.dedup_by_key(|voter| voter.broker);
-    let is_leader = node.leads_many(shared.now(), shared.options.election_timeout);
-    let leader = metrics.current_leader.filter(|leader| is_leader || (*leader != node.id && node.was_led()));
+    let is_leader = node.leads_with_quorum(shared.now(), shared.options.election_timeout);
+    let leader =
+        metrics.current_leader.filter(|leader| is_leader || (*leader != node.id && node.has_seen_leader()));
     QuorumView { leader: leader.as_ref().and_then(broker_of), term: metrics.current_term, is_leader, voters }
 }
 
-/// Merges `heard` into `known`, and returns the result if it differs. Only a term with a leader counts, because a
+/// Merges `received` into `current`, and returns the result if it differs. Only a term with a leader counts, because a
 /// majority agreed to it. Any node, even a removed one, can raise its own term by starting an election.
-fn newer(known: &QuorumView, heard: QuorumView) -> Option<QuorumView> {
-    let next = match heard.leader {
-        Some(_) if heard.term >= known.term => heard,
+fn merge_view(current: &QuorumView, received: QuorumView) -> Option<QuorumView> {
+    let next = match received.leader {
+        Some(_) if received.term >= current.term => received,
         // Within a term, only the leader itself can clear the leader, when it loses its majority.
-        None if heard.term > known.term || known.leader.is_none() || known.is_leader => {
-            QuorumView { term: known.term, ..heard }
+        None if received.term > current.term || current.leader.is_none() || current.is_leader => {
+            QuorumView { term: current.term, ..received }
         }
         _ => return None,
     };
-    (next != *known).then_some(next)
+    (next != *current).then_some(next)
 }
 
 /// Publishes a view unless a newer one is known.
 pub(super) fn update(shared: &Shared, view: QuorumView) {
-    shared.view.send_if_modified(|known| {
-        let Some(next) = newer(known, view) else { return false };
+    shared.view.send_if_modified(|current| {
+        let Some(next) = merge_view(current, view) else { return false };
         // A single broker does not log leader changes.
-        if next.voters.len() > 1 && (known.leader != next.leader || known.term != next.term) {
+        if next.voters.len() > 1 && (current.leader != next.leader || current.term != next.term) {
             match next.leader {
                 Some(leader) => {
                     tracing::info!("broker {leader} leads the metadata quorum in term {}", next.term)
@@ -51,17 +52,17 @@ pub(super) fn update(shared: &Shared, view: QuorumView) {
                 ),
             }
         }
-        *known = next;
+        *current = next;
         true
     });
 }
 
 /// Publishes the node's view, if the node is a member of the quorum.
 pub(super) fn refresh(shared: &Shared, node: &Node) {
-    let has_part = !node.is_out() && node.members().membership().get_node(&node.id).is_some();
+    let is_member = !node.is_removed() && node.members().membership().get_node(&node.id).is_some();
     // A removed leader must itself publish that it no longer leads.
-    if has_part || shared.view.borrow().is_leader {
-        update(shared, of(shared, node));
+    if is_member || shared.view.borrow().is_leader {
+        update(shared, view_of_node(shared, node));
     }
 }
 
@@ -71,7 +72,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     loop {
         let node = Arc::clone(&nodes.borrow_and_update());
         let mut metrics = node.raft.metrics();
-        let mut snapshots = Snapshots::default();
+        let mut snapshot_trigger = SnapshotTrigger::default();
         loop {
             let running = metrics.borrow_and_update().running_state.clone();
             refresh(&shared, &node);
@@ -83,15 +84,15 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             }
             let damaged = node.log.last_damaged();
             // These fail only if the Raft core has stopped, which is detected above.
-            if snapshots.are_due(&shared, &node, damaged) {
+            if snapshot_trigger.is_due(&shared, &node, damaged) {
                 let _ = node.raft.trigger().snapshot().await;
             }
-            if let Some(damaged) = damaged.filter(|damaged| node.machine.is_kept(*damaged)) {
+            if let Some(damaged) = damaged.filter(|damaged| node.machine.is_snapshotted(*damaged)) {
                 let _ = node.raft.trigger().purge_log(damaged).await;
             }
             tokio::select! {
                 changed = metrics.changed() => if changed.is_err() { break },
-                () = shared.flushes.damage() => {}
+                () = shared.flushes.wait_for_damage() => {}
             }
         }
         if nodes.changed().await.is_err() {
@@ -106,24 +107,24 @@ pub(super) fn fail(shared: &Shared, failure: MetadataFailure) {
     shared.flushes.fail(failure);
     if let Some(failure) = shared.flushes.failure() {
         let (unsent, sent) = (ProposeError::Failed(failure.clone()), ProposeError::OutcomeUnknown(failure));
-        shared.audience.proposals.lock().end(&unsent, &sent);
+        shared.publisher.proposals.lock().fail_all(&unsent, &sent);
     }
 }
 
 /// Decides when the next snapshot is due.
 #[derive(Default)]
-struct Snapshots {
+struct SnapshotTrigger {
     /// The applied index at the last snapshot request. `bytes` is the log's size at that time.
-    asked_at: u64,
+    requested_at: u64,
     bytes: u64,
 }
 
-impl Snapshots {
+impl SnapshotTrigger {
     /// Whether a snapshot is due. A snapshot also replaces `damaged` entries and all earlier ones; a node that lacks
     /// them receives the snapshot.
-    fn are_due(&mut self, shared: &Shared, node: &Node, damaged: Option<u64>) -> bool {
+    fn is_due(&mut self, shared: &Shared, node: &Node, damaged: Option<u64>) -> bool {
         let applied = *node.machine.applied().borrow();
-        let since = node.machine.entries_since_snapshot().min(applied.saturating_sub(self.asked_at));
+        let since = node.machine.entries_since_snapshot().min(applied.saturating_sub(self.requested_at));
         let bytes = node.log.size_bytes();
         // The log shrinks after a snapshot.
         self.bytes = self.bytes.min(bytes);
@@ -131,9 +132,9 @@ impl Snapshots {
         let due = since >= options.snapshot_after_commands
             || (since > 0 && bytes - self.bytes >= options.snapshot_after_bytes)
             || (since > 0
-                && damaged.is_some_and(|damaged| damaged < applied && !node.machine.is_kept(damaged)));
+                && damaged.is_some_and(|damaged| damaged < applied && !node.machine.is_snapshotted(damaged)));
         if due {
-            (self.asked_at, self.bytes) = (applied, bytes);
+            (self.requested_at, self.bytes) = (applied, bytes);
         }
         due
     }
@@ -150,20 +151,24 @@ mod tests {
 
     #[test]
     fn leaderless_higher_term_does_not_hide_the_leader() {
-        let known = view(2, Some(1));
-        let lost = newer(&known, view(20, None)).expect("an election changes the view");
+        let current = view(2, Some(1));
+        let lost = merge_view(&current, view(20, None)).expect("an election changes the view");
         assert_eq!(lost, view(2, None));
-        assert_eq!(newer(&lost, view(2, Some(1))), Some(known.clone()), "the earlier leader still leads");
-        assert_eq!(newer(&known, view(3, Some(2))), Some(view(3, Some(2))));
+        assert_eq!(
+            merge_view(&lost, view(2, Some(1))),
+            Some(current.clone()),
+            "the earlier leader still leads"
+        );
+        assert_eq!(merge_view(&current, view(3, Some(2))), Some(view(3, Some(2))));
     }
 
     #[test]
     fn older_leader_is_ignored_and_current_leader_is_kept_within_its_term() {
-        let known = view(3, Some(2));
-        assert_eq!(newer(&known, view(2, Some(1))), None);
-        assert_eq!(newer(&known, view(3, None)), None);
-        assert_eq!(newer(&known, known.clone()), None);
-        let leading = QuorumView { is_leader: true, ..known };
-        assert_eq!(newer(&leading, view(3, None)), Some(view(3, None)), "the leader lost its majority");
+        let current = view(3, Some(2));
+        assert_eq!(merge_view(&current, view(2, Some(1))), None);
+        assert_eq!(merge_view(&current, view(3, None)), None);
+        assert_eq!(merge_view(&current, current.clone()), None);
+        let leading = QuorumView { is_leader: true, ..current };
+        assert_eq!(merge_view(&leading, view(3, None)), Some(view(3, None)), "the leader lost its majority");
     }
 }

@@ -88,43 +88,46 @@ pub(super) struct Survivor {
 
 /// Returns the recovered state and its description.
 pub(super) fn recover(
-    known: &ClusterState,
+    stored: &ClusterState,
     survivor: &Survivor,
     options: &RecoveryOptions,
 ) -> Result<(ClusterState, RecoveryPlan), RecoveryError> {
-    let is_voter = survivor.voters.contains(survivor.broker) && known.broker(survivor.broker).is_some();
-    let cluster = known.cluster.filter(|_| is_voter).ok_or(RecoveryError::NotAVoter(survivor.broker))?;
-    let generation = next_generation(known, survivor, options.generation)?;
-    let lost = lost_brokers(known, survivor, options)?;
-    let mut state = known.clone();
+    let is_voter = survivor.voters.contains(survivor.broker) && stored.broker(survivor.broker).is_some();
+    let cluster = stored.cluster.filter(|_| is_voter).ok_or(RecoveryError::NotAVoter(survivor.broker))?;
+    let generation = next_generation(stored, survivor, options.generation)?;
+    let lost = lost_brokers(stored, survivor, options)?;
+    let mut state = stored.clone();
     adopt_unknown_logs(&mut state, survivor)?;
     state.index = MetadataIndex(generation.first());
     state.next_log = LogId(generation.first());
     state.next_producer = ProducerId(generation.first().cast_signed());
-    state.brokers =
-        known.brokers.iter().map(|(id, record)| (*id, fenced(*id, record, survivor, &lost))).collect();
+    state.brokers = stored
+        .brokers
+        .iter()
+        .map(|(id, record)| (*id, fenced_record(*id, record, survivor, &lost)))
+        .collect();
     let mut partitions = Vec::new();
     for topic in state.topics.clone().values() {
         let mut recovered = Topic::clone(topic);
-        let is_adopted = known.topic(topic.id).is_none();
+        let is_adopted = stored.topic(topic.id).is_none();
         // An adopted log's epochs are unknown, so they count from the first generation.
-        let known_in = if is_adopted { Generation(0) } else { Generation::of(known.index.get()) };
+        let stored_generation = if is_adopted { Generation(0) } else { Generation::of(stored.index.get()) };
         for (partition, record) in (0..).map(PartitionIndex).zip(recovered.partitions.iter_mut()) {
             let record = Arc::make_mut(record);
             let offsets = survivor.logs.get(&record.log).cloned();
-            skip_epochs(record, generation.epoch_gap_since(known_in));
+            skip_epochs(record, generation.epoch_gap_since(stored_generation));
             let outcome = choose_leader(record, survivor, &lost, state.index);
             let outcome = if is_adopted { PartitionOutcome::Adopted } else { outcome };
             partitions.push(PartitionPlan { topic: topic.name.clone(), partition, offsets, outcome });
         }
         state.put_topic(Arc::new(recovered));
     }
-    partitions.sort_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));
+    partitions.sort_by(|left, right| (&left.topic, left.partition).cmp(&(&right.topic, right.partition)));
     let plan = RecoveryPlan {
         cluster,
         survivor: survivor.broker,
         generation,
-        metadata_index: known.index,
+        metadata_index: stored.index,
         voters: survivor.voters.clone(),
         lost,
         partitions,
@@ -134,30 +137,30 @@ pub(super) fn recover(
 
 /// A generation after every one that has left a trace in the survivor's directory.
 fn next_generation(
-    known: &ClusterState,
+    stored: &ClusterState,
     survivor: &Survivor,
-    wanted: Option<Generation>,
+    requested: Option<Generation>,
 ) -> Result<Generation, RecoveryError> {
     let counters = survivor.logs.keys().map(|log| log.get()).chain(survivor.disk_epoch.map(BrokerEpoch::get));
-    let seen = counters.chain([known.index.get()]).map(Generation::of).chain(survivor.fenced_by).max();
-    let least = Generation(seen.unwrap_or_default().0.saturating_add(1));
-    let generation = wanted.unwrap_or(least);
-    if !(least..=Generation::MAX).contains(&generation) {
+    let seen = counters.chain([stored.index.get()]).map(Generation::of).chain(survivor.fenced_by).max();
+    let min = Generation(seen.unwrap_or_default().0.saturating_add(1));
+    let generation = requested.unwrap_or(min);
+    if !(min..=Generation::MAX).contains(&generation) {
         let max = Generation::MAX;
         return Err(RecoveryError::Invalid(format!(
-            "cannot start generation {generation}: use {least} to {max}"
+            "cannot start generation {generation}: use {min} to {max}"
         )));
     }
     Ok(generation)
 }
 
 fn lost_brokers(
-    known: &ClusterState,
+    stored: &ClusterState,
     survivor: &Survivor,
     options: &RecoveryOptions,
 ) -> Result<BrokerSet, RecoveryError> {
     for broker in options.intact.iter().chain(&options.lost) {
-        let problem = if known.broker(*broker).is_none() {
+        let problem = if stored.broker(*broker).is_none() {
             "is not a broker of this cluster"
         } else if *broker == survivor.broker {
             "is the survivor: name only other brokers as intact or lost"
@@ -172,7 +175,7 @@ fn lost_brokers(
         let is_other_voter = *broker != survivor.broker && survivor.voters.contains(*broker);
         options.lost.contains(broker) || (is_other_voter && !options.intact.contains(broker))
     };
-    Ok(known.brokers.keys().copied().filter(is_lost).collect())
+    Ok(stored.brokers.keys().copied().filter(is_lost).collect())
 }
 
 /// Creates a topic for each log that is newer than the survivor's metadata, so that its records can be read.
@@ -199,7 +202,12 @@ fn adopt_unknown_logs(state: &mut ClusterState, survivor: &Survivor) -> Result<(
     Ok(())
 }
 
-fn fenced(broker: BrokerId, record: &BrokerRecord, survivor: &Survivor, lost: &BrokerSet) -> BrokerRecord {
+fn fenced_record(
+    broker: BrokerId,
+    record: &BrokerRecord,
+    survivor: &Survivor,
+    lost: &BrokerSet,
+) -> BrokerRecord {
     let mut record = BrokerRecord { fenced: true, ..record.clone() };
     if broker == survivor.broker {
         // The operator accepts the directory as it is now, so the next registration must not judge it stale or unclean.
@@ -224,21 +232,21 @@ fn choose_leader(
     lost: &BrokerSet,
     index: MetadataIndex,
 ) -> PartitionOutcome {
-    let (me, complete) = (BrokerSet::one(survivor.broker), complete_replicas(record));
+    let (survivor_only, complete) = (BrokerSet::one(survivor.broker), complete_replicas(record));
     let offsets = survivor.logs.get(&record.log);
     if !record.replicas.contains(survivor.broker) && offsets.is_some_and(|offsets| !offsets.is_empty()) {
         // The partition may have been reassigned to the survivor. A broker deletes a log that is not assigned to it.
-        record.replicas = record.replicas.union(&me);
+        record.replicas = record.replicas.union(&survivor_only);
         if !record.target.is_empty() {
-            record.removing = record.removing.union(&me);
+            record.removing = record.removing.union(&survivor_only);
         }
     }
     let intact = complete.filter(|broker| !lost.contains(broker));
     let has_log = offsets.is_some() && record.replicas.contains(survivor.broker);
-    let (candidates, outcome) = match (intact == me, intact.is_empty(), has_log) {
-        (true, ..) => (me, PartitionOutcome::InSync),
+    let (candidates, outcome) = match (intact == survivor_only, intact.is_empty(), has_log) {
+        (true, ..) => (survivor_only, PartitionOutcome::InSync),
         (false, false, _) => (intact.clone(), PartitionOutcome::Waits(intact)),
-        (false, true, true) => (me, PartitionOutcome::Behind),
+        (false, true, true) => (survivor_only, PartitionOutcome::Behind),
         (false, true, false) => (complete, PartitionOutcome::Lost),
     };
     (record.leader, record.isr, record.suspects) = (None, BrokerSet::default(), BrokerSet::default());

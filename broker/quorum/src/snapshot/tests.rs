@@ -91,22 +91,22 @@ fn state_survives_round_trip() {
 
 #[test]
 fn bit_flips_and_truncations_are_detected() {
-    let sound = encode(&sample(), None);
-    for byte in 0..sound.len() {
-        let mut damaged = sound.clone();
+    let intact = encode(&sample(), None);
+    for byte in 0..intact.len() {
+        let mut damaged = intact.clone();
         damaged[byte] ^= 1 << (byte % 8);
         decode(&damaged).expect_err("a flipped bit");
-        decode(&sound[..byte]).expect_err("a truncated file");
+        decode(&intact[..byte]).expect_err("a truncated file");
     }
 }
 
 #[test]
 fn newer_format_is_distinguished_from_damage() {
-    let file = file_of(9, &encode(&sample(), None)[HEADER_BYTES..]);
-    assert_eq!(decode(&file), Err(SnapshotProblem::NewerFormat(9)));
+    let file = frame_file(9, &encode(&sample(), None)[HEADER_BYTES..]);
+    assert_eq!(decode(&file), Err(SnapshotDecodeError::NewerFormat(9)));
     let newer = br#"{"format":9,"command":{"enchant":{}}}"#;
-    let refused = Command::decode(newer).expect_err("newer").to_string();
-    assert!(refused.contains("format 9"), "{refused}");
+    let rejected = Command::decode(newer).expect_err("newer").to_string();
+    assert!(rejected.contains("format 9"), "{rejected}");
     for unknown in [&br#"{"format":2,"command":{"enchant":{}}}"#[..], b"", b"{}", b"[]", b"\xff"] {
         Command::decode(unknown).expect_err("not a command");
     }
@@ -120,19 +120,19 @@ fn newest_readable_copy_is_used() {
     assert!(read(&*disk, path).expect("readable").state.is_none());
     let mut state = sample();
     write(&*disk, path, &state, None).expect("written");
-    assert!(read(&*disk, path).expect("readable").whole);
+    assert!(read(&*disk, path).expect("readable").both_current);
     let older = encode(&state, None);
     let index = state.index.next();
     state.apply(index, &Command::AllocateProducerIds { count: 1 }).expect("valid");
     write(&*disk, path, &state, None).expect("written");
     for name in SNAPSHOT_FILES {
         replace_file(&*disk, path, name, &older).expect("written");
-        let found = read(&*disk, path).expect("readable");
-        assert_eq!((found.state.as_ref(), found.whole), (Some(&(state.clone(), None)), false));
+        let copies = read(&*disk, path).expect("readable");
+        assert_eq!((copies.state.as_ref(), copies.both_current), (Some(&(state.clone(), None)), false));
         replace_file(&*disk, path, name, &older[..100]).expect("written");
-        let found = read(&*disk, path).expect("readable");
-        assert_eq!(found.state.as_ref(), Some(&(state.clone(), None)));
-        assert!(found.problems[0].file.ends_with(name), "{:?}", found.problems);
+        let copies = read(&*disk, path).expect("readable");
+        assert_eq!(copies.state.as_ref(), Some(&(state.clone(), None)));
+        assert!(copies.problems[0].file.ends_with(name), "{:?}", copies.problems);
         write(&*disk, path, &state, None).expect("written");
     }
 }
@@ -154,15 +154,15 @@ fn invalid_state_is_rejected() {
     ] {
         assert!(GOLDEN.contains(from), "{from}");
         let json = GOLDEN.replace(from, to);
-        let file = file_of(1, json.as_bytes());
-        assert!(matches!(decode(&file), Err(SnapshotProblem::Damaged(_))), "{to}");
+        let file = frame_file(1, json.as_bytes());
+        assert!(matches!(decode(&file), Err(SnapshotDecodeError::Damaged(_))), "{to}");
     }
 }
 
 proptest! {
     #[test]
     fn decoding_arbitrary_bytes_does_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..300), sealed: bool) {
-        let file = if sealed { file_of(1, &bytes) } else { bytes };
+        let file = if sealed { frame_file(1, &bytes) } else { bytes };
         let _ = decode(&file);
         let _ = Command::decode(&file);
     }

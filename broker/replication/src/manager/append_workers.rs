@@ -9,7 +9,7 @@ use std::{
     thread::{self, JoinHandle},
 };
 
-struct Lane<J> {
+struct Worker<J> {
     queue: Mutex<Queue<J>>,
     ready: Condvar,
 }
@@ -20,19 +20,19 @@ struct Queue<J> {
 }
 
 /// A pool of workers that run one kind of job.
-pub(crate) struct LaneSet<J> {
-    lanes: Vec<Arc<Lane<J>>>,
+pub(crate) struct WorkerPool<J> {
+    workers: Vec<Arc<Worker<J>>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
     jobs_max: usize,
 }
 
 /// Why a job was rejected. The job is returned to the caller.
-pub(crate) enum Refused<J> {
+pub(crate) enum SubmitError<J> {
     Full(J),
     Closed(J),
 }
 
-impl<J: Send + 'static> LaneSet<J> {
+impl<J: Send + 'static> WorkerPool<J> {
     /// Starts the threads; each runs `work` on its jobs, in order.
     pub(crate) fn start(
         count: usize,
@@ -40,40 +40,40 @@ impl<J: Send + 'static> LaneSet<J> {
         work: impl Fn(J) + Send + Sync + 'static,
     ) -> io::Result<Self> {
         let work = Arc::new(work);
-        let mut set = Self { lanes: Vec::new(), threads: Mutex::default(), jobs_max };
+        let mut pool = Self { workers: Vec::new(), threads: Mutex::default(), jobs_max };
         for number in 0..count {
             let queue = Mutex::new(Queue { jobs: VecDeque::new(), closed: false });
-            let lane = Arc::new(Lane { queue, ready: Condvar::new() });
-            let (own, work) = (Arc::clone(&lane), Arc::clone(&work));
+            let worker = Arc::new(Worker { queue, ready: Condvar::new() });
+            let (thread_worker, work) = (Arc::clone(&worker), Arc::clone(&work));
             let run = move || {
-                while let Some(job) = own.next() {
+                while let Some(job) = thread_worker.next() {
                     work(job);
                 }
             };
             let thread = thread::Builder::new().name(format!("lane-{number}")).spawn(run)?;
-            set.lanes.push(lane);
-            set.threads.get_mut().push(thread);
+            pool.workers.push(worker);
+            pool.threads.get_mut().push(thread);
         }
-        Ok(set)
+        Ok(pool)
     }
 
     /// Queues a job on the worker for `key`.
-    pub(crate) fn submit(&self, key: u64, job: J) -> Result<(), Refused<J>> {
-        let count = self.lanes.len() as u64;
+    pub(crate) fn submit(&self, key: u64, job: J) -> Result<(), SubmitError<J>> {
+        let count = self.workers.len() as u64;
         let number = key.checked_rem(count).and_then(|number| usize::try_from(number).ok());
-        let Some(lane) = number.and_then(|number| self.lanes.get(number)) else {
-            return Err(Refused::Closed(job));
+        let Some(worker) = number.and_then(|number| self.workers.get(number)) else {
+            return Err(SubmitError::Closed(job));
         };
-        let mut queue = lane.queue.lock();
+        let mut queue = worker.queue.lock();
         if queue.closed {
-            return Err(Refused::Closed(job));
+            return Err(SubmitError::Closed(job));
         }
         if queue.jobs.len() >= self.jobs_max {
-            return Err(Refused::Full(job));
+            return Err(SubmitError::Full(job));
         }
         queue.jobs.push_back(job);
         drop(queue);
-        lane.ready.notify_one();
+        worker.ready.notify_one();
         Ok(())
     }
 
@@ -84,14 +84,14 @@ impl<J: Send + 'static> LaneSet<J> {
 
     /// Number of queued jobs, over all workers.
     pub(crate) fn waiting(&self) -> usize {
-        self.lanes.iter().map(|lane| lane.queue.lock().jobs.len()).sum()
+        self.workers.iter().map(|worker| worker.queue.lock().jobs.len()).sum()
     }
 
     /// Stops accepting jobs, finishes the queued ones and joins the threads. Idempotent.
     pub(crate) fn close(&self) {
-        for lane in &self.lanes {
-            lane.queue.lock().closed = true;
-            lane.ready.notify_all();
+        for worker in &self.workers {
+            worker.queue.lock().closed = true;
+            worker.ready.notify_all();
         }
         for thread in std::mem::take(&mut *self.threads.lock()) {
             // A panic has been reported by its thread; in a release build it ended the process.
@@ -100,16 +100,16 @@ impl<J: Send + 'static> LaneSet<J> {
     }
 }
 
-impl<J> Drop for LaneSet<J> {
+impl<J> Drop for WorkerPool<J> {
     fn drop(&mut self) {
-        for lane in &self.lanes {
-            lane.queue.lock().closed = true;
-            lane.ready.notify_all();
+        for worker in &self.workers {
+            worker.queue.lock().closed = true;
+            worker.ready.notify_all();
         }
     }
 }
 
-impl<J> Lane<J> {
+impl<J> Worker<J> {
     fn next(&self) -> Option<J> {
         let mut queue = self.queue.lock();
         loop {
@@ -131,12 +131,13 @@ mod tests {
     #[test]
     fn lane_keeps_job_order_and_drains_before_closing() {
         let seen = Arc::new(Mutex::new(Vec::new()));
-        let into = Arc::clone(&seen);
-        let lanes = LaneSet::start(3, 1000, move |job: (u64, u32)| into.lock().push(job)).expect("threads");
+        let sink = Arc::clone(&seen);
+        let workers =
+            WorkerPool::start(3, 1000, move |job: (u64, u32)| sink.lock().push(job)).expect("threads");
         for number in 0..300 {
-            assert!(lanes.submit(u64::from(number % 5), (u64::from(number % 5), number)).is_ok());
+            assert!(workers.submit(u64::from(number % 5), (u64::from(number % 5), number)).is_ok());
         }
-        lanes.close();
+        workers.close();
         let seen = seen.lock();
         assert_eq!(seen.len(), 300);
         for key in 0..5 {
@@ -144,19 +145,19 @@ mod tests {
                 seen.iter().filter(|(k, _)| *k == key).map(|(_, number)| *number).collect();
             assert!(of_key.is_sorted(), "{of_key:?}");
         }
-        assert!(matches!(lanes.submit(0, (0, 0)), Err(Refused::Closed(_))));
+        assert!(matches!(workers.submit(0, (0, 0)), Err(SubmitError::Closed(_))));
     }
 
     #[test]
     fn full_lane_rejects_jobs() {
         let gate = Arc::new(Mutex::new(()));
         let (inner, held) = (Arc::clone(&gate), gate.lock());
-        let lanes = LaneSet::start(1, 2, move |(): ()| drop(inner.lock())).expect("a thread");
-        let accepted = (0..4).filter(|_| lanes.submit(0, ()).is_ok()).count();
+        let workers = WorkerPool::start(1, 2, move |(): ()| drop(inner.lock())).expect("a thread");
+        let accepted = (0..4).filter(|_| workers.submit(0, ()).is_ok()).count();
         // Two jobs are queued, and the worker may already have taken one.
         assert!((2..=3).contains(&accepted), "{accepted}");
-        assert!(matches!(lanes.submit(0, ()), Err(Refused::Full(()))) || accepted == 2);
+        assert!(matches!(workers.submit(0, ()), Err(SubmitError::Full(()))) || accepted == 2);
         drop(held);
-        lanes.close();
+        workers.close();
     }
 }

@@ -16,7 +16,7 @@ mod stalling;
 use super::*;
 use crate::{
     Acks, CommitDriver, Produced, ReplicasOptions,
-    stream::{Feed, Following, LinkWaker, Push},
+    stream::{Push, ReplicaReceiver, ReplicaSender, StreamWaker},
 };
 use bytes::Bytes;
 use cairn_base::{
@@ -33,7 +33,7 @@ use std::{
 };
 use uuid::Uuid;
 
-/// Advances only through [`Cluster::pass_time`].
+/// Advances only through [`Cluster::advance_time`].
 #[derive(Default)]
 struct TestClock(AtomicU64);
 
@@ -51,25 +51,25 @@ impl Clock for TestClock {
 }
 
 /// A no-op waker: the test polls every link.
-struct Ignored;
+struct NoopWaker;
 
-impl LinkWaker for Ignored {
+impl StreamWaker for NoopWaker {
     fn wake(&self) {}
 }
 
 struct Member {
     replicas: Replicas,
     /// By follower.
-    feeds: BTreeMap<u32, Feed>,
+    senders: BTreeMap<u32, ReplicaSender>,
     /// By leader.
-    followings: BTreeMap<u32, Following>,
+    receivers: BTreeMap<u32, ReplicaReceiver>,
 }
 
 struct Cluster {
     state: ClusterState,
     members: BTreeMap<u32, Member>,
     /// Pairs between which no message is delivered.
-    cut: BTreeSet<(u32, u32)>,
+    disconnected: BTreeSet<(u32, u32)>,
     /// Brokers whose journal does not sync.
     hung: BTreeSet<u32>,
     /// The disk for brokers that start from now on.
@@ -77,12 +77,12 @@ struct Cluster {
     clock: Arc<TestClock>,
     directory: tempfile::TempDir,
     options: ReplicasOptions,
-    lives: u128,
+    incarnations: u128,
     /// Logs that a starting broker reports as suspect.
     suspect: Vec<cairn_base::ids::LogId>,
 }
 
-type Answers = Arc<Mutex<Vec<Result<Produced, ProduceError>>>>;
+type Responses = Arc<Mutex<Vec<Result<Produced, ProduceError>>>>;
 
 impl Cluster {
     fn start(brokers: u32) -> Self {
@@ -93,13 +93,13 @@ impl Cluster {
         let mut cluster = Self {
             state: ClusterState::new(),
             members: BTreeMap::new(),
-            cut: BTreeSet::new(),
+            disconnected: BTreeSet::new(),
             hung: BTreeSet::new(),
             disk: OsDisk::shared(),
             clock: Arc::default(),
             directory: tempfile::tempdir().expect("a directory"),
             options,
-            lives: 0,
+            incarnations: 0,
             suspect: Vec::new(),
         };
         cluster.propose(Command::FormCluster { cluster: ClusterId(Uuid::from_u128(1)) }).expect("formed");
@@ -115,18 +115,18 @@ impl Cluster {
 
     /// Starts a broker on its existing directory, registers it and unfences it.
     fn boot(&mut self, broker: u32) {
-        let epoch = self.arrive(broker);
+        let epoch = self.start_fenced(broker);
         self.propose(Command::UnfenceBroker { broker: BrokerId(broker), epoch }).expect("unfenced");
-        self.follow_images();
+        self.apply_images();
         let others: Vec<u32> = self.members.keys().copied().filter(|other| *other != broker).collect();
         for other in others {
-            self.join(other, broker);
-            self.join(broker, other);
+            self.connect(other, broker);
+            self.connect(broker, other);
         }
     }
 
     /// Starts a broker and registers it.
-    fn arrive(&mut self, broker: u32) -> BrokerEpoch {
+    fn start_fenced(&mut self, broker: u32) -> BrokerEpoch {
         let path = self.directory.path().join(broker.to_string());
         let is_lost = !path.exists();
         let (replicas, _) = Replicas::open(ReplicasSetup {
@@ -136,10 +136,11 @@ impl Cluster {
             options: self.options.clone(),
             clock: Arc::clone(&self.clock) as SharedClock,
             driver: CommitDriver::Stepped,
-            lanes: Lanes::Inline,
+            workers: AppendWorkers::Inline,
         })
         .expect("it opens");
-        self.members.insert(broker, Member { replicas, feeds: BTreeMap::new(), followings: BTreeMap::new() });
+        self.members
+            .insert(broker, Member { replicas, senders: BTreeMap::new(), receivers: BTreeMap::new() });
         let epoch = self.register(broker, is_lost);
         self.member(broker).replicas.set_epoch(epoch);
         epoch
@@ -147,7 +148,7 @@ impl Cluster {
 
     /// Registers a new incarnation of a broker in the metadata.
     fn register(&mut self, broker: u32, is_lost: bool) -> BrokerEpoch {
-        self.lives += 1;
+        self.incarnations += 1;
         if let Some(epoch) =
             self.state.broker(BrokerId(broker)).filter(|known| !known.fenced).map(|known| known.epoch)
         {
@@ -158,7 +159,7 @@ impl Cluster {
         self.propose(Command::RegisterBroker(Registration {
             broker: BrokerId(broker),
             follows: None,
-            incarnation: IncarnationId(Uuid::from_u128(self.lives)),
+            incarnation: IncarnationId(Uuid::from_u128(self.incarnations)),
             endpoints: Endpoints::default(),
             rack: None,
             directories: vec![DirectoryId(Uuid::from_u128(u128::from(broker)))],
@@ -173,34 +174,34 @@ impl Cluster {
     }
 
     /// Opens a new link.
-    fn join(&mut self, leader: u32, follower: u32) {
+    fn connect(&mut self, leader: u32, follower: u32) {
         let epoch = self.state.broker(BrokerId(follower)).expect("registered").epoch;
-        let feed = self.member(leader).replicas.feed(BrokerId(follower), epoch, Arc::new(Ignored));
-        let feed = feed.expect("no later registration");
-        let following = self.member(follower).replicas.follow(BrokerId(leader), Arc::new(Ignored));
-        self.members.get_mut(&leader).expect("there").feeds.insert(follower, feed);
-        self.members.get_mut(&follower).expect("there").followings.insert(leader, following);
+        let sender = self.member(leader).replicas.open_sender(BrokerId(follower), epoch, Arc::new(NoopWaker));
+        let sender = sender.expect("no later registration");
+        let receiver = self.member(follower).replicas.open_receiver(BrokerId(leader), Arc::new(NoopWaker));
+        self.members.get_mut(&leader).expect("there").senders.insert(follower, sender);
+        self.members.get_mut(&follower).expect("there").receivers.insert(leader, receiver);
     }
 
     /// Kills a broker. Whatever its journal has not synced may or may not survive.
     fn kill(&mut self, broker: u32) {
         self.members.remove(&broker).expect("it runs");
         for member in self.members.values_mut() {
-            member.feeds.remove(&broker);
-            member.followings.remove(&broker);
+            member.senders.remove(&broker);
+            member.receivers.remove(&broker);
         }
     }
 
     fn fence(&mut self, broker: u32) {
         let epoch = self.state.broker(BrokerId(broker)).expect("registered").epoch;
         self.propose(Command::FenceBroker { broker: BrokerId(broker), epoch }).expect("fenced");
-        self.follow_images();
+        self.apply_images();
     }
 
     fn unfence(&mut self, broker: u32) {
         let epoch = self.state.broker(BrokerId(broker)).expect("registered").epoch;
         self.propose(Command::UnfenceBroker { broker: BrokerId(broker), epoch }).expect("unfenced");
-        self.follow_images();
+        self.apply_images();
     }
 
     fn member(&self, broker: u32) -> &Member {
@@ -208,14 +209,14 @@ impl Cluster {
     }
 
     /// Applies the newest image on all brokers until none returns a command.
-    fn follow_images(&mut self) {
+    fn apply_images(&mut self) {
         for _ in 0..20 {
-            let told: Vec<Command> =
+            let commands: Vec<Command> =
                 self.members.values().flat_map(|member| member.replicas.apply_image(&self.state)).collect();
-            if told.is_empty() {
+            if commands.is_empty() {
                 return;
             }
-            for command in told {
+            for command in commands {
                 self.propose(command).expect("accepted");
             }
         }
@@ -226,18 +227,18 @@ impl Cluster {
     fn exchange(&self) -> bool {
         let mut moved = false;
         for (leader, member) in &self.members {
-            for (follower, feed) in &member.feeds {
-                let following = self.member(*follower).followings.get(leader).expect("joined");
-                if self.cut.contains(&(*leader, *follower)) {
+            for (follower, sender) in &member.senders {
+                let receiver = self.member(*follower).receivers.get(leader).expect("joined");
+                if self.disconnected.contains(&(*leader, *follower)) {
                     continue;
                 }
-                if let Some(report) = following.report() {
-                    feed.receive(report);
+                if let Some(report) = receiver.report() {
+                    sender.receive(report);
                     moved = true;
                 }
-                for pushes in [feed.next(1 << 20), feed.next_cold(1 << 20)] {
+                for pushes in [sender.next(1 << 20), sender.next_cold(1 << 20)] {
                     moved |= !pushes.is_empty();
-                    following.receive(pushes);
+                    receiver.receive(pushes);
                 }
             }
         }
@@ -260,17 +261,17 @@ impl Cluster {
             })
             .collect();
         for (broker, change) in &changes {
-            let answer = self.propose(change.command());
-            self.member(*broker).replicas.isr_answered(change, answer);
+            let response = self.propose(change.command());
+            self.member(*broker).replicas.on_isr_response(change, response);
         }
         if !changes.is_empty() {
-            self.follow_images();
+            self.apply_images();
         }
         !changes.is_empty()
     }
 
     /// Runs the cluster until it is idle.
-    fn settle(&mut self) {
+    fn run_until_idle(&mut self) {
         for _ in 0..1000 {
             let moved = self.exchange();
             let synced = self.sync();
@@ -282,12 +283,12 @@ impl Cluster {
     }
 
     /// Lets time pass, with a tick every 50 ms.
-    fn pass_time(&mut self, duration: Duration) {
+    fn advance_time(&mut self, duration: Duration) {
         let steps = duration.as_millis() / 50;
         for _ in 0..steps {
             self.clock.0.fetch_add(50, Ordering::Relaxed);
             self.members.values().for_each(|member| member.replicas.tick());
-            self.settle();
+            self.run_until_idle();
         }
     }
 
@@ -304,8 +305,8 @@ impl Cluster {
             internal: false,
         })
         .expect("created");
-        self.follow_images();
-        self.settle();
+        self.apply_images();
+        self.run_until_idle();
         TopicPartition { topic, partition: PartitionIndex(0) }
     }
 
@@ -323,16 +324,16 @@ impl Cluster {
         self.members.keys().copied().filter(|broker| *broker != leader).collect()
     }
 
-    fn produce(&self, partition: TopicPartition, acks: Acks, batch: Bytes) -> Answers {
+    fn produce(&self, partition: TopicPartition, acks: Acks, batch: Bytes) -> Responses {
         self.produce_to(self.leader(partition), partition, acks, batch)
     }
 
-    fn produce_to(&self, broker: u32, partition: TopicPartition, acks: Acks, batch: Bytes) -> Answers {
-        let answers = Answers::default();
-        let into = Arc::clone(&answers);
+    fn produce_to(&self, broker: u32, partition: TopicPartition, acks: Acks, batch: Bytes) -> Responses {
+        let responses = Responses::default();
+        let sink = Arc::clone(&responses);
         let request = ProduceRequest { partition, leader_epoch: None, acks, batch };
-        self.member(broker).replicas.produce(request, Box::new(move |answer| into.lock().push(answer)));
-        answers
+        self.member(broker).replicas.produce(request, Box::new(move |response| sink.lock().push(response)));
+        responses
     }
 
     fn status(&self, broker: u32, partition: TopicPartition) -> PartitionStatus {
@@ -387,8 +388,8 @@ fn batch(values: &[&str]) -> Bytes {
     sequenced(values, None)
 }
 
-fn base(answers: &Answers) -> i64 {
-    match answers.lock().as_slice() {
+fn base_offset(responses: &Responses) -> i64 {
+    match responses.lock().as_slice() {
         [Ok(produced)] => produced.base_offset.get(),
         other => panic!("{other:?}"),
     }

@@ -9,21 +9,21 @@ impl Replicas {
     /// Returns the ISR changes to propose now. Each is returned once, until it gets a response or times out. A change
     /// is repeated unchanged if it is unknown whether the earlier attempt arrived.
     pub fn isr_changes(&self) -> Vec<IsrChange> {
-        let links = &self.inner.links;
-        let now = links.clock.now();
-        links.changing().iter().filter_map(|partition| partition.isr_change(now)).collect()
+        let shared = &self.inner.shared;
+        let now = shared.clock.now();
+        shared.pending_isr().iter().filter_map(|partition| partition.isr_change(now)).collect()
     }
 
     /// A counter that increases when [`Replicas::isr_changes`] may have a change to return.
-    pub fn isr_news(&self) -> watch::Receiver<u64> {
-        self.inner.links.changes.subscribe()
+    pub fn isr_events(&self) -> watch::Receiver<u64> {
+        self.inner.shared.isr_events.subscribe()
     }
 
     /// Delivers the outcome of a proposal.
-    pub fn isr_answered(&self, change: &IsrChange, answer: Result<Committed, ProposeError>) {
+    pub fn on_isr_response(&self, change: &IsrChange, result: Result<Committed, ProposeError>) {
         if let Some(partition) = self.inner.table.get(change.partition) {
             let mut effects = Effects::default();
-            partition.on_isr_answer(change, &answer, &mut effects);
+            partition.on_isr_response(change, &result, &mut effects);
             effects.run();
         }
     }
@@ -31,22 +31,22 @@ impl Replicas {
     /// Runs time-driven work: detects lagging followers, pushes offset updates that no records carried, and retries
     /// rejected partitions. Call it about every 50 ms. It costs nothing while no follower lags.
     pub fn tick(&self) {
-        let links = &self.inner.links;
-        let now = links.clock.now();
+        let shared = &self.inner.shared;
+        let now = shared.clock.now();
         let mut effects = Effects::default();
-        for partition in links.take_watched().values() {
+        for partition in shared.take_watched().values() {
             partition.on_tick(now, &mut effects);
         }
-        links.feeds().iter().for_each(|feed| feed.on_tick(now));
-        for following in links.followings() {
-            if following.on_tick() {
-                following.wake();
+        shared.senders().iter().for_each(|sender| sender.on_tick(now));
+        for receiver in shared.receivers() {
+            if receiver.on_tick() {
+                receiver.wake();
             }
-            for partition in following.take_retries(now) {
+            for partition in receiver.take_retries(now) {
                 partition.retry(&mut effects);
             }
         }
         effects.run();
-        links.remind_of_changes();
+        shared.signal_isr_changes();
     }
 }

@@ -9,11 +9,11 @@ pub(crate) mod repair;
 pub(crate) mod table;
 
 use crate::{
-    DeleteRecordsError, FetchError, FetchWaker, Lanes, OffsetAnswer, OffsetQuery, OnDeleted, OnProduced,
-    PartitionStatus, ProduceError, ProduceRequest, Read, ReadRequest, ReplicasSetup, ReplicasStatus,
-    ReplicationError, partition::Partition, stream::registry::Links,
+    AppendWorkers, DeleteRecordsError, FetchError, FetchWaker, OffsetLookup, OffsetQuery, OnDeleted,
+    OnProduced, PartitionStatus, ProduceError, ProduceRequest, Read, ReadRequest, ReplicasSetup,
+    ReplicasStatus, ReplicationError, partition::Partition, stream::registry::SharedState,
 };
-use append_workers::{LaneSet, Refused};
+use append_workers::{SubmitError, WorkerPool};
 use cairn_base::{
     clock::{Monotonic, SharedClock},
     ids::{BrokerEpoch, BrokerId, LeaderEpoch, MetadataIndex, Offset, TopicPartition},
@@ -23,11 +23,11 @@ use cairn_disk::DiskResult;
 use cairn_metadata::{ClusterState, Command};
 use cairn_record::{BatchHeader, DecompressLimit};
 use cairn_storage::{
-    ClockErrors, Log, ProducerFacts, RecoveryReport, Residency, Store, StoreListener, StoreSetup,
+    ClockErrors, Log, ProducerInfo, RecoveryReport, Residency, Store, StoreListener, StoreSetup,
 };
 use parking_lot::Mutex;
-use produce::{Job, LaneWork};
-use reconciler::Follower;
+use produce::{Job, JobRunner};
+use reconciler::Reconciler;
 use std::{
     sync::{
         Arc,
@@ -47,11 +47,11 @@ pub struct Replicas {
 pub(crate) struct Inner {
     pub(crate) store: Store,
     pub(crate) table: Arc<ReplicaTable>,
-    pub(crate) links: Arc<Links>,
-    work: Arc<LaneWork>,
+    pub(crate) shared: Arc<SharedState>,
+    runner: Arc<JobRunner>,
     /// `None` if callers run the jobs inline.
-    lanes: Option<LaneSet<Job>>,
-    follower: Mutex<Follower>,
+    workers: Option<WorkerPool<Job>>,
+    reconciler: Mutex<Reconciler>,
     applied: watch::Sender<MetadataIndex>,
     /// Only the background thread takes this lock, and holds it for a whole retention pass.
     retention_due: Mutex<Monotonic>,
@@ -74,12 +74,12 @@ impl Replicas {
     /// # Errors
     /// The store cannot be opened.
     pub fn open(setup: ReplicasSetup) -> Result<(Self, RecoveryReport), ReplicationError> {
-        let ReplicasSetup { disk, path, broker, options, clock, driver, lanes } = setup;
-        let links = Links::new(broker, Arc::clone(&clock), &options);
+        let ReplicasSetup { disk, path, broker, options, clock, driver, workers } = setup;
+        let shared = SharedState::new(broker, Arc::clone(&clock), &options);
         #[cfg(feature = "planted-bugs")]
-        let links = links.planted(options.plant);
-        let links = Arc::new(links);
-        let table = Arc::new(ReplicaTable::new(Arc::clone(&links)));
+        let shared = shared.planted(options.plant);
+        let shared = Arc::new(shared);
+        let table = Arc::new(ReplicaTable::new(Arc::clone(&shared)));
         let listener: Arc<dyn StoreListener> = Arc::clone(&table) as _;
         let store_clock = Arc::clone(&clock);
         let (store, report) = Store::open(StoreSetup {
@@ -91,26 +91,26 @@ impl Replicas {
             listener,
         })?;
         let limit = DecompressLimit { bytes_max: options.decompressed_bytes_max };
-        let work = Arc::new(LaneWork {
+        let runner = Arc::new(JobRunner {
             table: Arc::clone(&table),
             store: store.clone(),
             clock: Arc::clone(&clock),
             limit,
         });
-        let lanes = match lanes {
-            Lanes::Inline => None,
-            Lanes::Threads(count) => {
-                let work = Arc::clone(&work);
+        let workers = match workers {
+            AppendWorkers::Inline => None,
+            AppendWorkers::Threads(count) => {
+                let runner = Arc::clone(&runner);
                 let started =
-                    LaneSet::start(count.max(1), options.lane_requests_max, move |job| work.run(job));
+                    WorkerPool::start(count.max(1), options.worker_requests_max, move |job| runner.run(job));
                 Some(started.map_err(|error| ReplicationError::Thread(Arc::new(error)))?)
             }
         };
         let inner = Inner {
-            follower: Mutex::new(Follower::new(
+            reconciler: Mutex::new(Reconciler::new(
                 store.clone(),
                 Arc::clone(&table),
-                Arc::clone(&links),
+                Arc::clone(&shared),
                 &report.suspect_logs,
             )),
             applied: watch::Sender::new(MetadataIndex(0)),
@@ -119,9 +119,9 @@ impl Replicas {
             stopping: AtomicBool::new(false),
             store,
             table,
-            links,
-            work,
-            lanes,
+            shared,
+            runner,
+            workers,
             clock,
         };
         Ok((Self { inner: Arc::new(inner) }, report))
@@ -130,7 +130,7 @@ impl Replicas {
     /// Sets the broker epoch of this process. An image with a later epoch belongs to another process, and this one then
     /// leads nothing any more.
     pub fn set_epoch(&self, epoch: BrokerEpoch) {
-        self.inner.follower.lock().epoch = Some(epoch);
+        self.inner.reconciler.lock().epoch = Some(epoch);
     }
 
     /// The level whose formats this broker may store. It lags the cluster's level until `cairn.meta` records that one.
@@ -151,8 +151,8 @@ impl Replicas {
     /// Returns commands to propose to the metadata, in order. The next image has their results. While it returns
     /// commands, apply the newest image again: some commands are repeated until an image reflects them.
     pub fn apply_image(&self, image: &ClusterState) -> Vec<Command> {
-        let applied = self.inner.follower.lock().apply(image);
-        if let Some(index) = applied.settled {
+        let applied = self.inner.reconciler.lock().apply(image);
+        if let Some(index) = applied.usable_index {
             self.inner.applied.send_if_modified(|known| {
                 let newer = index > *known;
                 *known = index.max(*known);
@@ -170,11 +170,11 @@ impl Replicas {
 
     /// A counter that increases when [`Replicas::apply_image`] has commands that no new image triggered. The caller
     /// then applies the same image again.
-    pub fn news(&self) -> watch::Receiver<u64> {
-        self.inner.links.news.subscribe()
+    pub fn report_events(&self) -> watch::Receiver<u64> {
+        self.inner.shared.report_events.subscribe()
     }
 
-    /// Queues a batch on its partition's append worker. Never blocks, except with [`Lanes::Inline`]. Reports errors
+    /// Queues a batch on its partition's append worker. Never blocks, except with [`AppendWorkers::Inline`]. Reports errors
     /// only through `done`.
     pub fn produce(&self, request: ProduceRequest, done: OnProduced) {
         if self.inner.stopping.load(Ordering::Acquire) {
@@ -192,16 +192,16 @@ impl Replicas {
     /// Records that a batch was rejected before it reached a partition, so that no later batch of its producer is appended first.
     pub fn record_rejection(&self, batch: &[u8]) {
         if let Ok(header) = BatchHeader::parse(batch) {
-            self.inner.links.record_rejection(None, &header);
+            self.inner.shared.record_rejection(None, &header);
         }
     }
 
     fn submit(&self, partition: &Partition, job: Job) {
-        let Some(lanes) = &self.inner.lanes else { return self.inner.work.run(job) };
-        match lanes.submit(partition.log_id.get(), job) {
+        let Some(workers) = &self.inner.workers else { return self.inner.runner.run(job) };
+        match workers.submit(partition.log_id.get(), job) {
             Ok(()) => {}
-            Err(Refused::Full(job)) => job.refuse(Some(lanes.jobs_max())),
-            Err(Refused::Closed(job)) => job.refuse(None),
+            Err(SubmitError::Full(job)) => job.reject(Some(workers.jobs_max())),
+            Err(SubmitError::Closed(job)) => job.reject(None),
         }
     }
 
@@ -218,9 +218,9 @@ impl Replicas {
     }
 
     /// Whether the partition's log is blocked on disk I/O, so that a blocking read would wait too.
-    pub fn is_held_up(&self, partition: TopicPartition) -> bool {
+    pub fn is_blocked(&self, partition: TopicPartition) -> bool {
         let partition = self.inner.table.get(partition);
-        partition.is_some_and(|partition| partition.log.as_ref().is_some_and(Log::is_held_up))
+        partition.is_some_and(|partition| partition.log.as_ref().is_some_and(Log::is_blocked))
     }
 
     /// Whether a consumer can continue at this offset on a follower. Works only for a partition that this broker leads.
@@ -256,7 +256,7 @@ impl Replicas {
         partition: TopicPartition,
         query: OffsetQuery,
         leader_epoch: Option<LeaderEpoch>,
-    ) -> Result<OffsetAnswer, FetchError> {
+    ) -> Result<OffsetLookup, FetchError> {
         self.partition(partition)?.list_offset(query, leader_epoch)
     }
 
@@ -305,9 +305,9 @@ impl Replicas {
     ///
     /// # Errors
     /// This broker is not the leader, so its state may be stale. See [`FetchError`].
-    pub fn producers(&self, partition: TopicPartition) -> Result<Vec<ProducerFacts>, FetchError> {
+    pub fn producers(&self, partition: TopicPartition) -> Result<Vec<ProducerInfo>, FetchError> {
         let partition = self.partition(partition)?;
-        let (log, _) = partition.reading(None, false)?;
+        let (log, _) = partition.read_view(None, false)?;
         Ok(log.producers())
     }
 
@@ -321,23 +321,23 @@ impl Replicas {
 
     /// Returns the journal's batch size limit if a batch of `bytes` exceeds it.
     pub fn beyond_journal(&self, bytes: usize) -> Option<usize> {
-        self.inner.store.beyond_journal(bytes)
+        self.inner.store.exceeded_journal_limit(bytes)
     }
 
     /// Runs one round of background work: retention and store maintenance. Blocking. Returns the longest delay before
     /// the next call, or `None` if none is needed until something is appended.
     pub fn maintain(&self) -> Option<Duration> {
-        let retention = self.retain();
-        self.inner.table.note_high_watermarks();
+        let retention = self.apply_retention();
+        self.inner.table.store_high_watermarks();
         let store = self.inner.store.maintain();
         match (retention, store) {
-            (Some(one), Some(other)) => Some(one.min(other)),
-            (one, other) => one.or(other),
+            (Some(first), Some(other)) => Some(first.min(other)),
+            (first, other) => first.or(other),
         }
     }
 
     /// Applies retention to every log with records, once per interval.
-    fn retain(&self) -> Option<Duration> {
+    fn apply_retention(&self) -> Option<Duration> {
         let inner = &*self.inner;
         let logs = inner.table.logs_with_records();
         if logs.is_empty() {
@@ -369,18 +369,18 @@ impl Replicas {
 
     /// Returns the leaders whose links broke within this duration and are still down. They are dead or about to return.
     pub fn lost_leaders(&self, within: Duration) -> Vec<BrokerId> {
-        self.inner.links.lost_leaders(within)
+        self.inner.shared.lost_leaders(within)
     }
 
     /// Whether the directory has failed and accepts no more writes.
     pub fn has_failed(&self) -> bool {
-        self.inner.links.failure.get().is_some()
+        self.inner.shared.failure.get().is_some()
     }
 
     /// Whether an append was rejected for lack of disk space within this duration.
-    pub fn refused_appends(&self, within: Duration) -> bool {
-        let refused_at = self.inner.store.refused_at();
-        refused_at.is_some_and(|at| self.inner.clock.now().since(at) < within)
+    pub fn rejected_appends(&self, within: Duration) -> bool {
+        let rejected_at = self.inner.store.last_rejected_at();
+        rejected_at.is_some_and(|at| self.inner.clock.now().since(at) < within)
     }
 
     /// Whether there is space for more than the next append. Queries the file system.
@@ -392,14 +392,14 @@ impl Replicas {
     pub fn status(&self) -> ReplicasStatus {
         let inner = &*self.inner;
         let partitions = inner.table.all();
-        let mut problems = inner.follower.lock().problems.clone();
+        let mut problems = inner.reconciler.lock().problems.clone();
         problems.extend(inner.store.clock_problem());
         ReplicasStatus {
             partitions: partitions.len(),
             leading: partitions.iter().filter(|partition| partition.is_leading()).count(),
-            lane_requests: inner.lanes.as_ref().map_or(0, LaneSet::waiting),
+            worker_requests: inner.workers.as_ref().map_or(0, WorkerPool::waiting),
             parked_acks: partitions.iter().map(|partition| partition.waiting()).sum(),
-            failure: inner.links.failure.get().map(ToString::to_string),
+            failure: inner.shared.failure.get().map(ToString::to_string),
             problems,
             store: inner.store.status(),
         }
@@ -422,8 +422,8 @@ impl Replicas {
     /// The directory failed.
     pub fn finish_appends(&self) -> Result<(), ReplicationError> {
         self.begin_shutdown();
-        if let Some(lanes) = &self.inner.lanes {
-            lanes.close();
+        if let Some(workers) = &self.inner.workers {
+            workers.close();
         }
         Ok(self.inner.store.sync()?)
     }
@@ -437,7 +437,7 @@ impl Replicas {
     pub fn close(&self) -> Result<(), ReplicationError> {
         // This sync completes the parked requests, so the high watermarks stored next are final.
         let synced = self.finish_appends();
-        self.inner.table.note_high_watermarks();
+        self.inner.table.store_high_watermarks();
         let closed = self.inner.store.close();
         self.inner.table.clear();
         synced?;
@@ -449,8 +449,8 @@ impl Drop for Inner {
     /// Breaks a reference cycle: the store holds the table as its listener, and the table's partitions hold the store's
     /// logs.
     fn drop(&mut self) {
-        if let Some(lanes) = &self.lanes {
-            lanes.close();
+        if let Some(workers) = &self.workers {
+            workers.close();
         }
         self.table.clear();
     }

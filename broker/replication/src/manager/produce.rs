@@ -13,7 +13,7 @@ use cairn_storage::{Store, TruncateError};
 use std::sync::Arc;
 
 /// Maximum number of records listed in a rejection.
-const RECORDS_NAMED_MAX: usize = 1000;
+const RECORDS_LISTED_MAX: usize = 1000;
 
 /// Work for an append worker. A job sends its own response.
 pub(crate) enum Job {
@@ -23,7 +23,7 @@ pub(crate) enum Job {
 
 impl Job {
     /// Rejects the job without running it. `full` is the queue length if the queue is full, and `None` if it is closed.
-    pub(crate) fn refuse(self, full: Option<usize>) {
+    pub(crate) fn reject(self, full: Option<usize>) {
         if let Self::Produce { partition, request, .. } = &self
             && let Ok(header) = BatchHeader::parse(&request.batch)
         {
@@ -41,19 +41,19 @@ impl Job {
 }
 
 /// The state that append workers share.
-pub(crate) struct LaneWork {
+pub(crate) struct JobRunner {
     pub(crate) table: Arc<ReplicaTable>,
     pub(crate) store: Store,
     pub(crate) clock: SharedClock,
     pub(crate) limit: DecompressLimit,
 }
 
-impl LaneWork {
+impl JobRunner {
     pub(crate) fn run(&self, job: Job) {
         match job {
             Job::Produce { partition, request, done } => self.produce(&partition, request, done),
             Job::DeleteRecords { partition, before, done } => match self.delete_records(&partition, before) {
-                Ok(start) => partition.answer_deleted(start, done),
+                Ok(start) => partition.await_deletion(start, done),
                 Err(error) => done(Err(error)),
             },
         }
@@ -66,7 +66,7 @@ impl LaneWork {
         match batch.and_then(|batch| self.recompress(&settings, batch)) {
             Ok(batch) => {
                 partition.append(&batch, request.leader_epoch, request.acks, done);
-                self.table.note_records_of(partition);
+                self.table.track_retention(partition);
             }
             Err(error) => {
                 if let Ok(header) = &header {
@@ -100,24 +100,27 @@ impl LaneWork {
                 Ok(batch)
             }
             Err(BatchError::Produced(problem @ ProducedProblem::TooOld { timestamp_min_ms, .. })) => {
-                let is_taken = |time_ms: i64| time_ms >= timestamp_min_ms || time_ms == NO_TIMESTAMP_MS;
-                Err(ProduceError::TimestampTooOld(problem.into(), self.untimely(&batch, is_taken)))
+                let is_allowed = |time_ms: i64| time_ms >= timestamp_min_ms || time_ms == NO_TIMESTAMP_MS;
+                Err(ProduceError::TimestampTooOld(
+                    problem.into(),
+                    self.invalid_timestamps(&batch, is_allowed),
+                ))
             }
-            Err(error) => Err(refusal(error)),
+            Err(error) => Err(batch_error(error)),
         }
     }
 
     /// Returns the indexes of the records whose timestamps are rejected, so that the producer can resend the others.
-    fn untimely(&self, batch: &Batch, is_taken: impl Fn(i64) -> bool) -> Vec<i32> {
+    fn invalid_timestamps(&self, batch: &Batch, is_allowed: impl Fn(i64) -> bool) -> Vec<i32> {
         let records = batch.records(self.limit).into_iter().flatten().map_while(Result::ok);
-        let untimely = (0..).zip(records).filter(|(_, record)| !is_taken(record.timestamp_ms));
-        untimely.map(|(index, _)| index).take(RECORDS_NAMED_MAX).collect()
+        let invalid = (0..).zip(records).filter(|(_, record)| !is_allowed(record.timestamp_ms));
+        invalid.map(|(index, _)| index).take(RECORDS_LISTED_MAX).collect()
     }
 
     /// Recompresses the batch if the topic specifies a codec.
     fn recompress(&self, settings: &Settings, batch: Batch) -> Result<Batch, ProduceError> {
         let Some(compression) = settings.compression else { return Ok(batch) };
-        let batch = batch.with_compression(compression, self.limit).map_err(refusal)?;
+        let batch = batch.with_compression(compression, self.limit).map_err(batch_error)?;
         let (bytes, bytes_max) = (batch.total_bytes(), settings.log.batch_bytes_max);
         if bytes > bytes_max { Err(ProduceError::TooLarge { bytes, bytes_max }) } else { Ok(batch) }
     }
@@ -132,7 +135,7 @@ impl LaneWork {
         }
         // A corrupt header must not be reported as a wrong clock.
         batch.check_crc().map_err(ProduceError::Corrupt)?;
-        let records = self.untimely(batch, |time_ms| time_ms <= latest_ms);
+        let records = self.invalid_timestamps(batch, |time_ms| time_ms <= latest_ms);
         Err(ProduceError::InvalidTimestamp { timestamp_ms, now_ms, ahead_max_ms, records })
     }
 
@@ -143,7 +146,7 @@ impl LaneWork {
         before: Option<Offset>,
     ) -> Result<Offset, DeleteRecordsError> {
         let start = {
-            let _appends = partition.hold_appends();
+            let _appends = partition.lock_appends();
             partition.delete_before(before)?
         };
         self.store.sync().map_err(|failure| DeleteRecordsError::StorageFailed(failure.to_string()))?;
@@ -152,7 +155,7 @@ impl LaneWork {
 }
 
 /// Classifies a batch error: malformed bytes are corrupt, and a well-formed batch that is not allowed is invalid.
-fn refusal(error: BatchError) -> ProduceError {
+fn batch_error(error: BatchError) -> ProduceError {
     match error {
         BatchError::Produced(_)
         | BatchError::Keyless { .. }

@@ -16,7 +16,7 @@ use super::table::ReplicaTable;
 use crate::{
     error::missing_log,
     partition::{Partition, Settings},
-    stream::registry::Links,
+    stream::registry::SharedState,
 };
 use cairn_base::ids::{
     BrokerEpoch, BrokerId, LogId, MetadataIndex, Offset, ProducerId, TopicId, TopicPartition,
@@ -30,13 +30,13 @@ use std::{
 };
 
 /// The reconciler's state: what has been applied, and what awaits a metadata update.
-pub(crate) struct Follower {
+pub(crate) struct Reconciler {
     broker: BrokerId,
     /// The registration that this process acts under.
     pub(crate) epoch: Option<BrokerEpoch>,
     store: Store,
     table: Arc<ReplicaTable>,
-    links: Arc<Links>,
+    shared: Arc<SharedState>,
     last: Option<ClusterState>,
     /// Partitions whose logs exist but are not yet confirmed in the metadata. The broker does not lead them yet.
     unconfirmed: BTreeSet<TopicPartition>,
@@ -45,13 +45,13 @@ pub(crate) struct Follower {
     /// Partitions without a leader. The metadata may need their log end offsets.
     leaderless: BTreeSet<TopicPartition>,
     /// Replicas whose fitness may be recorded wrongly in the metadata.
-    doubtful: BTreeSet<TopicPartition>,
+    fitness_unreported: BTreeSet<TopicPartition>,
     /// Logs that recovery could not prove complete.
     suspect: BTreeSet<LogId>,
     /// Creating a log failed. The directory has failed, and this process confirms no more logs.
     creation_failed: bool,
     /// New logs have replaced lost ones and are not synced yet.
-    begun_anew: bool,
+    has_unsynced_logs: bool,
     /// Problems with individual logs.
     pub(crate) problems: Vec<String>,
 }
@@ -61,31 +61,36 @@ pub(crate) struct Applied {
     /// Commands for the caller to propose.
     pub(crate) commands: Vec<Command>,
     /// The metadata index up to which the image is applied and usable.
-    pub(crate) settled: Option<MetadataIndex>,
+    pub(crate) usable_index: Option<MetadataIndex>,
 }
 
-impl Follower {
-    pub(crate) fn new(store: Store, table: Arc<ReplicaTable>, links: Arc<Links>, suspect: &[LogId]) -> Self {
+impl Reconciler {
+    pub(crate) fn new(
+        store: Store,
+        table: Arc<ReplicaTable>,
+        shared: Arc<SharedState>,
+        suspect: &[LogId],
+    ) -> Self {
         Self {
-            broker: links.broker,
+            broker: shared.broker,
             epoch: None,
             store,
             table,
-            links,
+            shared,
             last: None,
             unconfirmed: BTreeSet::new(),
             switched: BTreeSet::new(),
             leaderless: BTreeSet::new(),
-            doubtful: BTreeSet::new(),
+            fitness_unreported: BTreeSet::new(),
             suspect: suspect.iter().copied().collect(),
             creation_failed: false,
-            begun_anew: false,
+            has_unsynced_logs: false,
             problems: Vec::new(),
         }
     }
 
     pub(crate) fn apply(&mut self, image: &ClusterState) -> Applied {
-        let nothing = Applied { commands: Vec::new(), settled: None };
+        let nothing = Applied { commands: Vec::new(), usable_index: None };
         if self.epoch.is_some_and(|epoch| image.has_ended(self.broker, epoch)) {
             // The image's entries for this broker belong to the process that has registered since, if any.
             self.table.all().iter().for_each(|partition| partition.stop(false));
@@ -100,40 +105,40 @@ impl Follower {
             ClusterState::new()
         });
         if last.brokers != image.brokers {
-            self.links.set_brokers(&image.brokers);
+            self.shared.set_brokers(&image.brokers);
             self.table.all().iter().for_each(Partition::on_brokers);
         }
         let deletion = self.delete_logs(image, &last, record);
         for change in last.topics.diff(&image.topics) {
             match change {
-                DiffItem::Add(id, topic) => self.follow_topic(*id, (None, topic), record),
+                DiffItem::Add(id, topic) => self.reconcile_topic(*id, (None, topic), record),
                 DiffItem::Update { old: (_, before), new: (id, topic) } => {
-                    self.follow_topic(*id, (Some(before), topic), record);
+                    self.reconcile_topic(*id, (Some(before), topic), record);
                 }
                 // Only the topic's deletion record triggers a deletion.
                 DiffItem::Remove(..) => {}
             }
         }
         // After the topics: when the flag is cleared, their settings have already taken its place.
-        self.links.any_topic_may_be_recreated.store(image.any_topic_may_be_recreated(), Ordering::Relaxed);
-        self.follow_confirmed(image, record);
-        self.replace_parted(image, record);
-        let mut commands = self.news(image, record);
+        self.shared.any_topic_may_be_recreated.store(image.any_topic_may_be_recreated(), Ordering::Relaxed);
+        self.activate_confirmed(image, record);
+        self.replace_diverged(image, record);
+        let mut commands = self.report_commands(image, record);
         commands.extend(deletion);
         self.last = Some(image.clone());
         Applied {
-            settled: (self.unconfirmed.is_empty() && !self.creation_failed).then_some(image.index),
+            usable_index: (self.unconfirmed.is_empty() && !self.creation_failed).then_some(image.index),
             commands,
         }
     }
 
     fn report_unknown_logs(&mut self, image: &ClusterState) {
-        let mut known: BTreeSet<LogId> =
+        let mut known_logs: BTreeSet<LogId> =
             image.deleted.values().flat_map(|topic| topic.logs.iter().copied()).collect();
-        known.extend(
+        known_logs.extend(
             image.topics.values().flat_map(|topic| topic.partitions.iter().map(|partition| partition.log)),
         );
-        for log in self.store.log_ids().into_iter().filter(|log| !known.contains(log)) {
+        for log in self.store.log_ids().into_iter().filter(|log| !known_logs.contains(log)) {
             self.problems
                 .push(format!("log {log} belongs to no topic that the metadata knows: it is left as it is"));
         }
@@ -146,15 +151,18 @@ impl Follower {
         last: &ClusterState,
         record: &BrokerRecord,
     ) -> Option<Command> {
-        let mine: Vec<_> =
+        let local: Vec<_> =
             image.deleted.values().filter(|topic| topic.remaining.contains(self.broker)).collect();
-        if mine.is_empty() {
+        if local.is_empty() {
             return None;
         }
-        for topic in mine.iter().filter(|topic| !last.deleted.contains_key(&topic.id)) {
-            for waiting in
-                [&mut self.unconfirmed, &mut self.switched, &mut self.leaderless, &mut self.doubtful]
-            {
+        for topic in local.iter().filter(|topic| !last.deleted.contains_key(&topic.id)) {
+            for waiting in [
+                &mut self.unconfirmed,
+                &mut self.switched,
+                &mut self.leaderless,
+                &mut self.fitness_unreported,
+            ] {
                 waiting.retain(|partition| partition.topic != topic.id);
             }
             for log in &topic.logs {
@@ -166,7 +174,7 @@ impl Follower {
         }
         // A failed directory is reported elsewhere. The record remains, so the next startup repeats the deletion.
         self.store.sync().ok()?;
-        let topics = mine.iter().map(|topic| topic.id).collect();
+        let topics = local.iter().map(|topic| topic.id).collect();
         Some(Command::ConfirmDeletion { broker: self.broker, epoch: record.epoch, topics })
     }
 
@@ -178,7 +186,7 @@ impl Follower {
     }
 
     /// Reconciles the partitions that changed since `before`, or all of them if the topic's settings changed.
-    fn follow_topic(
+    fn reconcile_topic(
         &mut self,
         id: TopicId,
         (before, topic): (Option<&Arc<Topic>>, &Topic),
@@ -206,16 +214,18 @@ impl Follower {
             let id = TopicPartition { topic: id, partition: index };
             if partition.replicas.contains(self.broker) {
                 let settings = if partition.loss_events.is_empty() { &settings } else { &after_loss };
-                self.follow(id, partition, settings, record);
+                self.reconcile_partition(id, partition, settings, record);
             } else {
-                self.leave(id, partition.log);
+                self.remove_replica(id, partition.log);
             }
         }
     }
 
     /// Deletes any local replica of a partition that is now assigned to other brokers.
-    fn leave(&mut self, id: TopicPartition, log: LogId) {
-        for waiting in [&mut self.unconfirmed, &mut self.switched, &mut self.leaderless, &mut self.doubtful] {
+    fn remove_replica(&mut self, id: TopicPartition, log: LogId) {
+        for waiting in
+            [&mut self.unconfirmed, &mut self.switched, &mut self.leaderless, &mut self.fitness_unreported]
+        {
             waiting.remove(&id);
         }
         if self.store.log(log).is_none() && self.table.by_log(log).is_none() {
@@ -227,35 +237,37 @@ impl Follower {
         }
     }
 
-    fn follow(
+    fn reconcile_partition(
         &mut self,
         id: TopicPartition,
         partition: &PartitionRecord,
         settings: &Arc<Settings>,
         record: &BrokerRecord,
     ) {
-        if self.may_have_parted(partition) {
-            self.remove_parted(id, partition.log);
+        if self.may_have_diverged(partition) {
+            self.remove_diverged(id, partition.log);
         }
         if partition.isr.contains(self.broker) && self.suspect.remove(&partition.log) {
             // The replica was compared with the leader's log or is the leader, and the loss is recorded.
-            self.store.trust(partition.log);
+            self.store.clear_suspect(partition.log);
         }
-        let usable = |known: &Arc<Partition>| known.log.is_some() || !self.may_begin_anew(partition);
-        let known = self.table.by_log(partition.log).filter(usable);
-        let Some(known) = known.or_else(|| self.open_log(id, partition, settings, record)) else { return };
-        known.configure(settings);
+        let usable = |replica: &Arc<Partition>| replica.log.is_some() || !self.may_start_empty(partition);
+        let replica = self.table.by_log(partition.log).filter(usable);
+        let Some(replica) = replica.or_else(|| self.open_log(id, partition, settings, record)) else {
+            return;
+        };
+        replica.configure(settings);
         if partition.log >= record.logs_created_below {
             self.unconfirmed.insert(id);
         } else {
             self.unconfirmed.remove(&id);
-            self.take_role(&known, partition);
+            self.take_role(&replica, partition);
         }
-        let is_doubtful = partition.unfit.contains(self.broker) != known.is_damaged();
+        let is_unreported = partition.unfit.contains(self.broker) != replica.is_damaged();
         for (waiting, is_waiting) in [
             (&mut self.switched, news::is_switched(partition, self.broker)),
             (&mut self.leaderless, partition.leader.is_none()),
-            (&mut self.doubtful, is_doubtful),
+            (&mut self.fitness_unreported, is_unreported),
         ] {
             if is_waiting {
                 waiting.insert(id);
@@ -265,11 +277,11 @@ impl Follower {
         }
     }
 
-    fn take_role(&self, known: &Arc<Partition>, partition: &PartitionRecord) {
+    fn take_role(&self, replica: &Arc<Partition>, partition: &PartitionRecord) {
         match partition.leader {
-            Some(leader) if leader == self.broker => known.lead(partition),
-            Some(_) => known.follow(partition),
-            None => known.stop(false),
+            Some(leader) if leader == self.broker => replica.lead(partition),
+            Some(_) => replica.follow(partition),
+            None => replica.stop(false),
         }
     }
 
@@ -277,17 +289,17 @@ impl Follower {
     /// it now or later. A replica that is being added never had anything to lose. One that was dropped as unclean is
     /// not relied on while there is a leader, and must be refilled: if the replica count equals the minimum ISR, it
     /// would otherwise stay dropped permanently.
-    fn may_begin_anew(&self, partition: &PartitionRecord) -> bool {
+    fn may_start_empty(&self, partition: &PartitionRecord) -> bool {
         let PartitionRecord { isr, elr, last_elr, adding, .. } = partition;
-        let is_counted_on = isr.contains(self.broker) || elr.contains(self.broker);
+        let is_relied_on = isr.contains(self.broker) || elr.contains(self.broker);
         let is_new = adding.contains(self.broker) && !last_elr.contains(self.broker);
         let has_source = partition.leader.map_or(is_new, |leader| leader != self.broker);
-        has_source && !is_counted_on
+        has_source && !is_relied_on
     }
 
     /// Returns whether the metadata records that this replica was lost with its directory, and does not rely on it. The
     /// next leader either has the records or is elected despite the loss, which remains recorded.
-    fn is_written_off(&self, partition: &PartitionRecord) -> bool {
+    fn is_recorded_lost(&self, partition: &PartitionRecord) -> bool {
         let PartitionRecord { isr, elr, suspects, .. } = partition;
         suspects.contains(self.broker) && !isr.contains(self.broker) && !elr.contains(self.broker)
     }
@@ -301,17 +313,17 @@ impl Follower {
         settings: &Arc<Settings>,
         record: &BrokerRecord,
     ) -> Option<Arc<Partition>> {
-        let links = Arc::clone(&self.links);
-        let is_lost = partition.log < record.logs_created_below && !self.may_begin_anew(partition);
+        let shared = Arc::clone(&self.shared);
+        let is_lost = partition.log < record.logs_created_below && !self.may_start_empty(partition);
         let opened = match self.store.log(partition.log) {
-            Some(log) => Partition::new(id, log, Arc::clone(settings), links),
-            None if is_lost && !self.is_written_off(partition) => {
+            Some(log) => Partition::new(id, log, Arc::clone(settings), shared),
+            None if is_lost && !self.is_recorded_lost(partition) => {
                 tracing::error!("{}", missing_log(id));
-                Partition::offline(id, partition.log, missing_log(id), links)
+                Partition::offline(id, partition.log, missing_log(id), shared)
             }
             None => {
-                self.begun_anew |= is_lost;
-                Partition::new(id, self.create(partition.log, &settings.log)?, Arc::clone(settings), links)
+                self.has_unsynced_logs |= is_lost;
+                Partition::new(id, self.create(partition.log, &settings.log)?, Arc::clone(settings), shared)
             }
         };
         let opened = Arc::new(opened);
@@ -338,7 +350,7 @@ impl Follower {
     }
 
     /// Assumes the roles for partitions whose logs the metadata has now confirmed.
-    fn follow_confirmed(&mut self, image: &ClusterState, record: &BrokerRecord) {
+    fn activate_confirmed(&mut self, image: &ClusterState, record: &BrokerRecord) {
         let confirmed = |partition: Option<&PartitionRecord>| {
             partition.is_none_or(|partition| partition.log < record.logs_created_below)
         };
@@ -346,8 +358,8 @@ impl Follower {
             self.unconfirmed.iter().copied().filter(|id| confirmed(image.partition(*id))).collect();
         for id in ready {
             self.unconfirmed.remove(&id);
-            if let (Some(known), Some(partition)) = (self.table.get(id), image.partition(id)) {
-                self.take_role(&known, partition);
+            if let (Some(replica), Some(partition)) = (self.table.get(id), image.partition(id)) {
+                self.take_role(&replica, partition);
             }
         }
     }

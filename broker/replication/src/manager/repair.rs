@@ -7,7 +7,7 @@ use crate::{FetchError, Replicas, protocol::floor::RepairSources};
 use bytes::Bytes;
 use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use cairn_metadata::{ClusterState, PartitionRecord};
-use cairn_storage::{HealError, Lacking, Log};
+use cairn_storage::{Log, MissingRange, RepairError};
 use tokio::sync::watch;
 
 /// Bytes per range request.
@@ -53,8 +53,8 @@ pub trait RangeSource {
 
 impl Replicas {
     /// A counter that increases when corruption is found in a local replica.
-    pub fn damage_news(&self) -> watch::Receiver<u64> {
-        self.inner.table.damage_news.subscribe()
+    pub fn damage_events(&self) -> watch::Receiver<u64> {
+        self.inner.table.damage_events.subscribe()
     }
 
     /// Serves another replica's [`RangeRequest`]. Blocking.
@@ -65,70 +65,70 @@ impl Replicas {
     pub fn range(&self, request: &RangeRequest) -> Result<Range, FetchError> {
         let RangeRequest { partition, leader_epoch, from, to, bytes_max } = *request;
         let partition = self.inner.table.get(partition).ok_or(FetchError::UnknownPartition)?;
-        partition.range(leader_epoch, (from, to), bytes_max)
+        partition.read_range(leader_epoch, (from, to), bytes_max)
     }
 
     /// Repairs every corrupt replica whose missing records another replica has. Returns whether any corruption remains.
     /// Blocking.
-    pub fn heal(&self, image: &ClusterState, source: &dyn RangeSource) -> bool {
-        let mut is_left = false;
+    pub fn repair(&self, image: &ClusterState, source: &dyn RangeSource) -> bool {
+        let mut damage_remains = false;
         for partition in self.inner.table.all() {
             let log = partition.log.as_ref().filter(|log| log.first_damaged().is_some());
             let (Some(log), Some(record)) = (log, image.partition(partition.id)) else { continue };
-            let asked = Asked { partition: partition.id, record, broker: self.inner.links.broker, source };
-            if let Err(error) = asked.heal(log) {
+            let job = RepairJob { partition: partition.id, record, broker: self.inner.shared.broker, source };
+            if let Err(error) = job.repair(log) {
                 tracing::warn!("{}: cannot repair the corrupt replica yet: {error}", partition.id);
-                is_left = true;
+                damage_remains = true;
             }
         }
-        is_left
+        damage_remains
     }
 
     /// Whether a repair that found no source under the `earlier` image may succeed now, because a replica has joined
     /// the ISR or the leader epoch has changed.
-    pub fn may_heal(&self, earlier: &ClusterState, image: &ClusterState) -> bool {
-        let may = |id: TopicPartition| {
+    pub fn may_repair(&self, earlier: &ClusterState, image: &ClusterState) -> bool {
+        let has_new_source = |id: TopicPartition| {
             let Some((before, now)) = earlier.partition(id).zip(image.partition(id)) else { return false };
             now.leader_epoch != before.leader_epoch || !now.isr.is_subset(&before.isr)
         };
-        self.inner.table.all().iter().any(|partition| partition.is_damaged() && may(partition.id))
+        self.inner.table.all().iter().any(|partition| partition.is_damaged() && has_new_source(partition.id))
     }
 }
 
 /// Why a replica could not be repaired yet.
 #[derive(Debug, thiserror::Error)]
-enum Unhealed {
+enum RepairJobError {
     #[error(transparent)]
-    Log(#[from] HealError),
-    #[error("no replica has offsets {from} to {to}: {answers}", from = .lacking.from, to = .lacking.to)]
-    Nowhere { lacking: Lacking, answers: String },
+    Log(#[from] RepairError),
+    #[error("no replica has offsets {from} to {to}: {failures}", from = .missing.from, to = .missing.to)]
+    NoSource { missing: MissingRange, failures: String },
 }
 
 /// One corrupt replica and the possible sources for its repair.
-struct Asked<'a> {
+struct RepairJob<'a> {
     partition: TopicPartition,
     record: &'a PartitionRecord,
     broker: BrokerId,
     source: &'a dyn RangeSource,
 }
 
-impl Asked<'_> {
-    fn heal(&self, log: &Log) -> Result<(), Unhealed> {
+impl RepairJob<'_> {
+    fn repair(&self, log: &Log) -> Result<(), RepairJobError> {
         for _ in 0..PARTS_MAX {
-            let Some(mut healing) = log.heal()? else { return Ok(()) };
+            let Some(mut repair) = log.start_repair()? else { return Ok(()) };
             let mut sources = RepairSources::default();
-            while let Some(lacking) = healing.lacks() {
-                self.ask(lacking, &mut |range| {
-                    if !sources.admit((lacking.from, lacking.to), range.compacted_to) {
+            while let Some(missing) = repair.next_missing() {
+                self.fetch_range(missing, &mut |range| {
+                    if !sources.admit((missing.from, missing.to), range.compacted_to) {
                         let detail = "its log is compacted further than the offsets copied so far".into();
-                        return Err(HealError::Refused { offset: lacking.from, detail });
+                        return Err(RepairError::Rejected { offset: missing.from, detail });
                     }
-                    healing.give(range.batches, range.next_offset)
+                    repair.supply(range.batches, range.next_offset)
                 })?;
             }
-            match healing.finish() {
+            match repair.finish() {
                 // If the repair was overtaken, the loop starts it again.
-                Ok(()) | Err(HealError::Overtaken) => {}
+                Ok(()) | Err(RepairError::Stale) => {}
                 Err(error) => return Err(error.into()),
             }
         }
@@ -136,36 +136,36 @@ impl Asked<'_> {
     }
 
     /// Asks each source in turn, the leader first, until one supplies the range.
-    fn ask(
+    fn fetch_range(
         &self,
-        lacking: Lacking,
-        take: &mut dyn FnMut(Range) -> Result<(), HealError>,
-    ) -> Result<(), Unhealed> {
+        missing: MissingRange,
+        accept: &mut dyn FnMut(Range) -> Result<(), RepairError>,
+    ) -> Result<(), RepairJobError> {
         let leader_epoch = self.record.leader_epoch;
-        let Lacking { from, to } = lacking;
+        let MissingRange { from, to } = missing;
         let request =
             RangeRequest { partition: self.partition, leader_epoch, from, to, bytes_max: RANGE_BYTES };
-        let mut answers = Vec::new();
+        let mut failures = Vec::new();
         for broker in self.sources() {
-            let refusal = match self.source.range(broker, request) {
-                Ok(range) => match take(range) {
+            let failure = match self.source.range(broker, request) {
+                Ok(range) => match accept(range) {
                     Ok(()) => return Ok(()),
-                    Err(HealError::Refused { offset, detail }) => format!("{detail} (at {offset})"),
+                    Err(RepairError::Rejected { offset, detail }) => format!("{detail} (at {offset})"),
                     Err(error) => return Err(error.into()),
                 },
-                Err(refusal) => refusal,
+                Err(failure) => failure,
             };
-            answers.push(format!("broker {broker}: {refusal}"));
+            failures.push(format!("broker {broker}: {failure}"));
         }
-        if answers.is_empty() {
-            answers.push("there is no other replica in sync".into());
+        if failures.is_empty() {
+            failures.push("there is no other replica in sync".into());
         }
-        Err(Unhealed::Nowhere { lacking, answers: answers.join("; ") })
+        Err(RepairJobError::NoSource { missing, failures: failures.join("; ") })
     }
 
     fn sources(&self) -> Vec<BrokerId> {
         let others = self.record.isr.iter().filter(|member| Some(*member) != self.record.leader);
-        let may_have_it = |member: &BrokerId| *member != self.broker && !self.record.unfit.contains(*member);
-        self.record.leader.into_iter().chain(others).filter(may_have_it).collect()
+        let is_candidate = |member: &BrokerId| *member != self.broker && !self.record.unfit.contains(*member);
+        self.record.leader.into_iter().chain(others).filter(is_candidate).collect()
     }
 }

@@ -3,7 +3,7 @@
 
 use crate::{
     partition::{Effects, Partition},
-    stream::registry::Links,
+    stream::registry::SharedState,
 };
 use cairn_base::ids::{LogId, Offset, TopicPartition};
 use cairn_storage::{DamagedRange, StoreFailure, StoreListener};
@@ -17,11 +17,11 @@ use tokio::sync::watch;
 /// The partitions.
 pub(crate) struct ReplicaTable {
     maps: RwLock<Maps>,
-    links: Arc<Links>,
+    shared: Arc<SharedState>,
     /// Logs that have records. Retention checks only these.
     with_records: Mutex<BTreeSet<LogId>>,
     /// A counter that increases when corruption is found.
-    pub(crate) damage_news: watch::Sender<u64>,
+    pub(crate) damage_events: watch::Sender<u64>,
     /// See [`Replicas::wake_on_pushes`](crate::Replicas::wake_on_pushes).
     pub(crate) on_pushes: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
@@ -33,13 +33,13 @@ struct Maps {
 }
 
 impl ReplicaTable {
-    pub(crate) fn new(links: Arc<Links>) -> Self {
-        let damage_news = watch::Sender::new(0);
+    pub(crate) fn new(shared: Arc<SharedState>) -> Self {
+        let damage_events = watch::Sender::new(0);
         Self {
             maps: RwLock::default(),
-            links,
+            shared,
             with_records: Mutex::default(),
-            damage_news,
+            damage_events,
             on_pushes: OnceLock::new(),
         }
     }
@@ -53,7 +53,7 @@ impl ReplicaTable {
     }
 
     pub(crate) fn insert(&self, partition: Arc<Partition>) {
-        self.note_records_of(&partition);
+        self.track_retention(&partition);
         let mut maps = self.maps.write();
         maps.by_log.insert(partition.log_id, Arc::clone(&partition));
         maps.by_name.insert(partition.id, partition);
@@ -78,8 +78,8 @@ impl ReplicaTable {
     }
 
     /// Registers the partition for retention if it now has its first record.
-    pub(crate) fn note_records_of(&self, partition: &Partition) {
-        if partition.has_news_for_retention() {
+    pub(crate) fn track_retention(&self, partition: &Partition) {
+        if partition.register_for_retention() {
             self.with_records.lock().insert(partition.log_id);
         }
     }
@@ -89,18 +89,18 @@ impl ReplicaTable {
     }
 
     /// Passes the new high watermarks to the logs, so that the next checkpoint stores them.
-    pub(crate) fn note_high_watermarks(&self) {
-        self.links.take_advanced().iter().for_each(|partition| partition.note_high_watermark());
+    pub(crate) fn store_high_watermarks(&self) {
+        self.shared.take_advanced().iter().for_each(|partition| partition.store_high_watermark());
     }
 
     /// Notifies the partitions whose offsets advanced in the journal.
-    fn advance(&self, advances: &[(LogId, Offset)], tell: impl Fn(&Arc<Partition>, Offset, &mut Effects)) {
+    fn advance(&self, advances: &[(LogId, Offset)], notify: impl Fn(&Arc<Partition>, Offset, &mut Effects)) {
         let mut effects = Effects::default();
         let maps = self.maps.read();
         for (log, end) in advances {
             // A log has no partition if its topic was just deleted, or during recovery.
             if let Some(partition) = maps.by_log.get(log) {
-                tell(partition, *end, &mut effects);
+                notify(partition, *end, &mut effects);
             }
         }
         drop(maps);
@@ -110,7 +110,7 @@ impl ReplicaTable {
     /// Drops all partitions. This breaks a reference cycle: partitions hold logs, and the store holds this table.
     pub(crate) fn clear(&self) {
         let maps = std::mem::take(&mut *self.maps.write());
-        self.links.clear();
+        self.shared.clear();
         let mut effects = Effects::default();
         maps.by_log.values().for_each(|partition| partition.abandon(&mut effects));
         effects.run();
@@ -127,12 +127,12 @@ impl StoreListener for ReplicaTable {
     }
 
     fn damage_found(&self, log: LogId, _range: &DamagedRange) {
-        self.links.note_doubtful(log);
-        self.damage_news.send_modify(|found| *found += 1);
+        self.shared.mark_damage_changed(log);
+        self.damage_events.send_modify(|found| *found += 1);
     }
 
-    fn damage_gone(&self, log: LogId) {
-        self.links.note_doubtful(log);
+    fn damage_cleared(&self, log: LogId) {
+        self.shared.mark_damage_changed(log);
     }
 
     fn cleaning_changed(&self, log: LogId) {
@@ -143,7 +143,7 @@ impl StoreListener for ReplicaTable {
 
     fn store_failed(&self, failure: &StoreFailure) {
         // Set the failure before failing any waiter, so that a request that parks later sees it.
-        let _ = self.links.failure.set(failure.clone());
+        let _ = self.shared.failure.set(failure.clone());
         let mut effects = Effects::default();
         self.all().iter().for_each(|partition| partition.on_failure(&mut effects));
         effects.run();

@@ -16,7 +16,7 @@ use cairn_base::{
 use cairn_disk::OsDisk;
 use cairn_metadata::{Endpoints, Registration};
 use cairn_record::{Batch, BatchBuilder, BatchHeader, BatchOptions, Compression};
-use scene::{BROKER, Node, base, batch, batch_of, error};
+use scene::{BROKER, Node, base_offset, batch, batch_of, error};
 use std::{collections::BTreeMap, path::Path};
 use uuid::Uuid;
 
@@ -29,10 +29,10 @@ fn nothing_is_acknowledged_or_read_before_it_is_synced() {
     let leader = node.produce(partition, Acks::Leader, batch(&["c"]));
     let none = node.produce(partition, Acks::None, batch(&["d"]));
     assert_eq!((all.lock().len(), leader.lock().len()), (0, 0));
-    assert_eq!(base(&none), 3, "acks=0 waits for nothing");
+    assert_eq!(base_offset(&none), 3, "acks=0 waits for nothing");
     assert!(node.read(partition, 0).expect("readable").batches.is_empty());
     node.sync();
-    assert_eq!((base(&all), base(&leader)), (0, 2));
+    assert_eq!((base_offset(&all), base_offset(&leader)), (0, 2));
     let read = node.read(partition, 0).expect("readable");
     assert_eq!((read.high_watermark, read.next_offset), (Offset(4), Offset(4)));
     let mut bytes = read.batches;
@@ -56,11 +56,11 @@ fn nothing_is_acknowledged_or_read_before_it_is_synced() {
 type Seen = Arc<Mutex<Vec<(&'static str, Offset)>>>;
 
 impl Node {
-    fn produce_and_look(&self, name: &'static str, partition: TopicPartition, acks: Acks, seen: &Seen) {
+    fn produce_observed(&self, name: &'static str, partition: TopicPartition, acks: Acks, seen: &Seen) {
         let (replicas, seen) = (self.replicas.clone(), Arc::clone(seen));
         let request = ProduceRequest { partition, leader_epoch: None, acks, batch: batch(&["x"]) };
-        let done = move |answer: Result<Produced, ProduceError>| {
-            answer.expect("acknowledged");
+        let done = move |response: Result<Produced, ProduceError>| {
+            response.expect("acknowledged");
             seen.lock().push((name, replicas.describe(partition).expect("there").durable_end));
         };
         self.replicas.produce(request, Box::new(done));
@@ -73,9 +73,9 @@ fn async_is_acknowledged_before_the_sync_and_fsync_after_it() {
     let mut node = Node::start(directory.path(), ClusterState::new());
     let (synced, written) = (node.create(5, &[]), node.create(6, &[("durability", "async")]));
     let seen = Seen::default();
-    node.produce_and_look("fsync", synced, Acks::All, &seen);
-    node.produce_and_look("async", written, Acks::All, &seen);
-    node.produce_and_look("async, leader", written, Acks::Leader, &seen);
+    node.produce_observed("fsync", synced, Acks::All, &seen);
+    node.produce_observed("async", written, Acks::All, &seen);
+    node.produce_observed("async, leader", written, Acks::Leader, &seen);
     assert_eq!(*seen.lock(), [], "not even written");
     assert!(node.replicas.step(), "one group has all three");
     let expected = [("async", Offset(0)), ("async, leader", Offset(0)), ("fsync", Offset(1))];
@@ -89,13 +89,13 @@ fn durability_switch_applies_to_batches_in_flight() {
     let mut node = Node::start(directory.path(), ClusterState::new());
     let partition = node.create(6, &[("durability", "async")]);
     let seen = Seen::default();
-    node.produce_and_look("sent as async", partition, Acks::All, &seen);
+    node.produce_observed("sent as async", partition, Acks::All, &seen);
     node.alter(partition, "durability", "fsync");
     node.sync();
-    node.produce_and_look("fsync", partition, Acks::All, &seen);
+    node.produce_observed("fsync", partition, Acks::All, &seen);
     node.sync();
     node.alter(partition, "durability", "async");
-    node.produce_and_look("async", partition, Acks::All, &seen);
+    node.produce_observed("async", partition, Acks::All, &seen);
     node.sync();
     assert_eq!(*seen.lock(), [("sent as async", Offset(1)), ("fsync", Offset(2)), ("async", Offset(2))]);
 }
@@ -109,8 +109,8 @@ fn acknowledgements_arrive_once_and_in_order() {
     for number in 0..50 {
         let seen = Arc::clone(&seen);
         let request = ProduceRequest { partition, leader_epoch: None, acks: Acks::All, batch: batch(&["x"]) };
-        let done = move |answer: Result<Produced, ProduceError>| {
-            seen.lock().push((number, answer.expect("acknowledged").base_offset.get()));
+        let done = move |response: Result<Produced, ProduceError>| {
+            seen.lock().push((number, response.expect("acknowledged").base_offset.get()));
         };
         node.replicas.produce(request, Box::new(done));
         if number % 7 == 0 {
@@ -129,11 +129,11 @@ fn duplicate_gets_the_original_offset_once_that_is_committed() {
     let sequenced = |sequence| batch_of(&["x", "y"], Some((7, 0, sequence)), 1000);
     let first = node.produce(partition, Acks::All, sequenced(0));
     let second = node.produce(partition, Acks::All, sequenced(2));
-    let again = node.produce(partition, Acks::All, sequenced(0));
-    assert_eq!(again.lock().len(), 0);
+    let retry = node.produce(partition, Acks::All, sequenced(0));
+    assert_eq!(retry.lock().len(), 0);
     node.sync();
-    assert_eq!((base(&first), base(&second), base(&again)), (0, 2, 0));
-    assert_eq!(base(&node.produce(partition, Acks::All, sequenced(2))), 2, "committed already");
+    assert_eq!((base_offset(&first), base_offset(&second), base_offset(&retry)), (0, 2, 0));
+    assert_eq!(base_offset(&node.produce(partition, Acks::All, sequenced(2))), 2, "committed already");
     let gap = error(&node.produce(partition, Acks::All, sequenced(9)));
     assert!(matches!(gap, ProduceError::OutOfOrderSequence { expected: 4, .. }), "{gap}");
     assert!(gap.nothing_appended());
@@ -161,7 +161,7 @@ fn new_epoch_fails_parked_batches_as_unknown_and_fences_stale_clients() {
         broker: BROKER,
         epoch: node.state.broker(BROKER).expect("there").epoch,
     });
-    node.follow();
+    node.apply_images();
     assert!(matches!(error(&node.produce(partition, Acks::All, batch(&["x"]))), ProduceError::NotLeader));
     assert!(matches!(node.read(partition, 0), Err(FetchError::NotLeader)));
 }
@@ -172,9 +172,9 @@ fn restart_recovers_all_records_and_an_older_image_is_ignored() {
     let mut node = Node::start(directory.path(), ClusterState::new());
     let partition = node.create(5, &[]);
     let old_image = node.state.clone();
-    let answer = node.produce(partition, Acks::All, batch(&["a", "b", "c"]));
+    let response = node.produce(partition, Acks::All, batch(&["a", "b", "c"]));
     node.sync();
-    assert_eq!(base(&answer), 0);
+    assert_eq!(base_offset(&response), 0);
     let epoch = node.epoch(partition);
     let state = node.state.clone();
     node.replicas.close().expect("closed");
@@ -225,9 +225,9 @@ fn topic_is_deleted_by_a_deletion_record_but_not_by_absence() {
     let (one, two) = (node.create(5, &[]), node.create(6, &[]));
     let parked = node.produce(one, Acks::All, batch(&["x"]));
     node.sync();
-    assert_eq!(base(&parked), 0);
+    assert_eq!(base_offset(&parked), 0);
     node.propose(Command::DeleteTopic { topic: one.topic });
-    node.follow();
+    node.apply_images();
     assert!(node.state.deleted.is_empty(), "confirmed once it was durable");
     assert!(matches!(error(&node.produce(one, Acks::All, batch(&["x"]))), ProduceError::UnknownPartition));
     assert!(node.replicas.describe(one).is_none());
@@ -253,11 +253,11 @@ fn records_are_deleted_up_to_the_high_watermark_only() {
     node.sync();
     node.produce(partition, Acks::All, batch(&["not synced"]));
     let delete = |before: Option<i64>| {
-        let answer = Arc::new(Mutex::new(None));
-        let into = Arc::clone(&answer);
-        let done = Box::new(move |result| *into.lock() = Some(result));
+        let response = Arc::new(Mutex::new(None));
+        let sink = Arc::clone(&response);
+        let done = Box::new(move |result| *sink.lock() = Some(result));
         node.replicas.delete_records(partition, before.map(Offset), done);
-        answer.lock().take().expect("answered")
+        response.lock().take().expect("answered")
     };
     let beyond: Result<Offset, DeleteRecordsError> = delete(Some(3));
     let text = beyond.expect_err("beyond the high watermark").to_string();
@@ -276,19 +276,19 @@ fn delete_records_is_rejected_for_a_compact_only_topic() {
     let mut node = Node::start(directory.path(), ClusterState::new());
     for (number, policy) in [(5, "compact"), (6, "compact,delete")] {
         let partition = node.create(number, &[("cleanup.policy", policy)]);
-        let answer = Arc::new(Mutex::new(None));
-        let into = Arc::clone(&answer);
-        node.replicas.delete_records(partition, None, Box::new(move |result| *into.lock() = Some(result)));
-        let outcome = answer.lock().take().expect("answered");
-        let is_refused = matches!(outcome, Err(DeleteRecordsError::KeepsNewest));
-        assert_eq!(is_refused, policy == "compact", "{outcome:?}");
+        let response = Arc::new(Mutex::new(None));
+        let sink = Arc::clone(&response);
+        node.replicas.delete_records(partition, None, Box::new(move |result| *sink.lock() = Some(result)));
+        let outcome = response.lock().take().expect("answered");
+        let is_rejected = matches!(outcome, Err(DeleteRecordsError::CompactOnly));
+        assert_eq!(is_rejected, policy == "compact", "{outcome:?}");
     }
 }
 
 #[derive(Default)]
-struct Woken(Mutex<Vec<u64>>);
+struct WakeRecorder(Mutex<Vec<u64>>);
 
-impl FetchWaker for Woken {
+impl FetchWaker for WakeRecorder {
     fn wake(&self, token: u64) {
         self.0.lock().push(token);
     }
@@ -299,7 +299,7 @@ fn fetch_at_the_end_is_woken_by_a_commit_or_topic_deletion() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = Node::start(directory.path(), ClusterState::new());
     let partition = node.create(5, &[]);
-    let woken = Arc::new(Woken::default());
+    let woken = Arc::new(WakeRecorder::default());
     let waker: Arc<dyn FetchWaker> = Arc::clone(&woken) as _;
     assert!(node.replicas.wait_readable(partition, Offset(0), &waker, 1));
     assert!(node.replicas.wait_readable(partition, Offset(0), &waker, 2));
@@ -311,7 +311,7 @@ fn fetch_at_the_end_is_woken_by_a_commit_or_topic_deletion() {
     assert!(!node.replicas.wait_readable(partition, Offset(0), &waker, 3), "readable already");
     assert!(node.replicas.wait_readable(partition, Offset(1), &waker, 4));
     node.propose(Command::DeleteTopic { topic: partition.topic });
-    node.follow();
+    node.apply_images();
     assert_eq!(*woken.0.lock(), [1, 4]);
     assert!(!node.replicas.wait_readable(partition, Offset(1), &waker, 5));
 }
@@ -336,11 +336,11 @@ fn partition_rejects_batches_until_its_log_is_confirmed() {
     assert!(matches!(commands.as_slice(), [Command::ConfirmLogs { .. }]), "{commands:?}");
     assert!(*applied.borrow() < node.state.index);
     assert!(matches!(error(&node.produce(partition, Acks::All, batch(&["x"]))), ProduceError::NotLeader));
-    node.follow();
+    node.apply_images();
     assert_eq!(*applied.borrow(), node.state.index);
-    let answer = node.produce(partition, Acks::All, batch(&["x"]));
+    let response = node.produce(partition, Acks::All, batch(&["x"]));
     node.sync();
-    assert_eq!(base(&answer), 0);
+    assert_eq!(base_offset(&response), 0);
 }
 
 #[test]
@@ -358,7 +358,7 @@ fn switch_to_fsync_is_confirmed_once_earlier_records_are_synced() {
         reset: Vec::new(),
     });
     assert!(node.state.partition(partition).expect("there").fsync_unconfirmed.is_some());
-    node.follow();
+    node.apply_images();
     assert_eq!(node.state.partition(partition).expect("there").fsync_unconfirmed, None);
-    assert_eq!(base(&parked), 0, "the switch synced it");
+    assert_eq!(base_offset(&parked), 0, "the switch synced it");
 }

@@ -1,7 +1,7 @@
 //! The leader's append path. Each batch is admitted, appended, and then acknowledged or parked, in call order.
 
 use super::{
-    Effects, Partition, Role, unsynced,
+    Effects, Partition, Role, unsynced_error,
     waiters::{Completion, Parked},
 };
 use crate::{Acks, OnProduced, ProduceError, Produced};
@@ -21,7 +21,7 @@ impl Partition {
     ) {
         let _appending = self.appending.lock();
         match self.try_append(batch, sent, acks) {
-            Ok((appended, epoch, log)) => self.answer(&appended, epoch, log, (acks, done)),
+            Ok((appended, epoch, log)) => self.ack_or_park(&appended, epoch, log, (acks, done)),
             Err(error) => {
                 // A sequence error says nothing about which batch is the producer's oldest.
                 if !matches!(error, ProduceError::OutOfOrderSequence { .. }) {
@@ -34,7 +34,7 @@ impl Partition {
 
     /// Records that a batch for this partition was not appended.
     pub(crate) fn record_rejection(&self, batch: &BatchHeader) {
-        self.links.record_rejection(Some(self.id), batch);
+        self.shared.record_rejection(Some(self.id), batch);
     }
 
     fn try_append(
@@ -53,21 +53,21 @@ impl Partition {
     }
 
     fn admit(&self, sent: Option<LeaderEpoch>, acks: Acks) -> Result<LeaderEpoch, ProduceError> {
-        if let Some(failure) = self.links.failure.get() {
+        if let Some(failure) = self.shared.failure.get() {
             return Err(ProduceError::StorageFailed(failure.to_string()));
         }
         match &self.state.lock().role {
             Role::Leader(leading) => leading.state.admit(sent, acks),
             Role::Follower(_) | Role::Idle => Err(ProduceError::NotLeader),
             Role::Offline(reason) => Err(ProduceError::Offline(reason.clone())),
-            Role::Gone => Err(ProduceError::UnknownPartition),
+            Role::Deleted => Err(ProduceError::UnknownPartition),
         }
     }
 
     /// Acknowledges or parks an appended batch. A duplicate waits like its original: it gets the original offset, and
     /// not before that is committed (I25). Followers receive the batch immediately, so that all disks sync it in
     /// parallel.
-    fn answer(
+    fn ack_or_park(
         self: &Arc<Self>,
         appended: &Appended,
         epoch: LeaderEpoch,
@@ -88,10 +88,10 @@ impl Partition {
                 self.push_records(leading, &mut effects);
                 let leader = &leading.state;
                 match leader.covers(produced.end_offset, acks) {
-                    true if acks == Acks::All => Some(leader.verdict().map(|()| produced)),
+                    true if acks == Acks::All => Some(leader.recheck_min_isr().map(|()| produced)),
                     true => Some(Ok(produced)),
                     // Checked under the state lock, so that a failure after this check finds the parked batch.
-                    false if self.links.failure.get().is_some() => Some(Err(unsynced(&self.links))),
+                    false if self.shared.failure.get().is_some() => Some(Err(unsynced_error(&self.shared))),
                     false => None,
                 }
             }

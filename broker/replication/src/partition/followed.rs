@@ -1,13 +1,13 @@
 //! The follower role: reports its position, appends pushed records, and truncates the log where the epochs diverge.
 //! Only the link's threads wait for the disk here. They hold the `appending` lock, as a leader does.
 
-use super::{Effects, Partition, Role, State, View, leave_role};
+use super::{Effects, Partition, ReadView, Role, State, leave_role};
 use crate::{
     protocol::{
         floor::may_have_missed_tombstones,
-        follower::{Cut, FollowerState},
+        follower::{FollowerState, Truncation},
     },
-    stream::{Position, Push, PushedRecords, Refusal, Stretch, receiver::FollowingQueue},
+    stream::{Position, PositionRejection, Push, PushedRecords, StreamId, receiver::ReceiverQueue},
 };
 use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_metadata::{Durability, PartitionRecord};
@@ -16,34 +16,39 @@ use cairn_storage::{AppendError, Cleaning, Log, TruncateError, Urgency};
 use std::sync::Arc;
 
 /// A followed partition.
-pub(super) struct Followed {
+pub(super) struct FollowerRole {
     pub(super) state: FollowerState,
     /// The link to the leader, if there is one.
-    queue: Option<Arc<FollowingQueue>>,
+    queue: Option<Arc<ReceiverQueue>>,
     /// The position is queued for the next report.
     is_queued: bool,
     /// The log start as far as it is known to be durable. It is brought up to date with the first push, and may be too
     /// low until then.
     log_start: Offset,
     /// All pushes are dropped until the stream restarts.
-    pauses: bool,
+    is_paused: bool,
 }
 
-impl Followed {
-    pub(super) fn view(&self) -> View {
+impl FollowerRole {
+    pub(super) fn view(&self) -> ReadView {
         let FollowerState { leader_epoch, high_watermark, .. } = self.state;
-        View { leader_epoch, high_watermark, told: Some(high_watermark), leads: false }
+        ReadView {
+            leader_epoch,
+            high_watermark,
+            visible_high_watermark: Some(high_watermark),
+            is_leader: false,
+        }
     }
 }
 
 /// Why pushed records were not appended.
-enum Trouble {
+enum AppendFailure {
     /// They are not contiguous with the log, or were corrupted in transit. The follower requests them again.
-    Again(String),
+    Retry(String),
     /// The disk is full, which has already been logged once for all partitions. The follower requests them again.
-    Full,
+    DiskFull,
     /// The disk failed or the partition was deleted. Nothing more is appended.
-    Over,
+    Fatal,
 }
 
 impl Partition {
@@ -53,12 +58,12 @@ impl Partition {
         let _appending = self.appending.lock();
         let mut effects = Effects::default();
         let mut state = self.state.lock();
-        log.count_written(record.durability == Durability::Async);
+        log.track_written(record.durability == Durability::Async);
         match &mut state.role {
-            Role::Offline(_) | Role::Gone => return,
+            Role::Offline(_) | Role::Deleted => return,
             Role::Follower(followed) if followed.state.leader_epoch >= record.leader_epoch => {
-                followed.state.renew(record);
-                self.report_moved(followed, &mut effects);
+                followed.state.update_metadata(record);
+                self.queue_report(followed, &mut effects);
                 drop(state);
                 return effects.run();
             }
@@ -68,19 +73,20 @@ impl Partition {
         // After an unclean election, offsets below the old floor may get new records.
         log.set_cleaning(Cleaning::default());
         let known = state.last_high_watermark.max(log.start());
-        if let Some(follower) = FollowerState::of(record, known.min(log.end())) {
-            let queue = self.links.following(follower.leader);
+        if let Some(follower) = FollowerState::from_record(record, known.min(log.end())) {
+            let queue = self.shared.receiver(follower.leader);
             let log_start = Offset::ZERO;
-            let [is_queued, pauses] = [false; 2];
-            state.role = Role::Follower(Followed { state: follower, queue, is_queued, log_start, pauses });
+            let [is_queued, is_paused] = [false; 2];
+            state.role =
+                Role::Follower(FollowerRole { state: follower, queue, is_queued, log_start, is_paused });
         }
         drop(state);
         #[cfg(feature = "planted-bugs")]
-        if self.links.plant == Some(crate::ReplicationPlant::TruncateToHighWatermark) {
-            let cut = log.truncate(known.min(log.end()));
-            tracing::debug!(?cut, "planted bug: truncated to the high watermark");
+        if self.shared.plant == Some(crate::ReplicationPlant::TruncateToHighWatermark) {
+            let result = log.truncate(known.min(log.end()));
+            tracing::debug!(?result, "planted bug: truncated to the high watermark");
         }
-        self.begin_anew(log, &mut effects);
+        self.restart_stream(log, &mut effects);
         effects.run();
     }
 
@@ -90,51 +96,50 @@ impl Partition {
     }
 
     /// Restarts the stream on a newly opened link to the leader.
-    pub(crate) fn begin_stretch(self: &Arc<Self>, queue: &Arc<FollowingQueue>, effects: &mut Effects) {
+    pub(crate) fn attach_receiver(self: &Arc<Self>, queue: &Arc<ReceiverQueue>, effects: &mut Effects) {
         let Some(log) = &self.log else { return };
-        let is_concerned =
-            |state: &State| matches!(&state.role, Role::Follower(one) if one.state.leader == queue.leader);
-        if !is_concerned(&self.state.lock()) {
+        let follows_leader = |state: &State| matches!(&state.role, Role::Follower(followed) if followed.state.leader == queue.leader);
+        if !follows_leader(&self.state.lock()) {
             return;
         }
         let _appending = self.appending.lock();
         if let Role::Follower(followed) = &mut self.state.lock().role {
             // The partition may still be queued on a link that has ended.
-            (followed.queue, followed.is_queued) = (self.links.following(followed.state.leader), false);
+            (followed.queue, followed.is_queued) = (self.shared.receiver(followed.state.leader), false);
         }
-        self.begin_anew(log, effects);
+        self.restart_stream(log, effects);
     }
 
     /// Restarts the stream after a rejection.
     pub(crate) fn retry(self: &Arc<Self>, effects: &mut Effects) {
         let Some(log) = &self.log else { return };
         let _appending = self.appending.lock();
-        self.begin_anew(log, effects);
+        self.restart_stream(log, effects);
     }
 
     /// Restarts the stream with a new number and position. Pushes for the previous stream are dropped from now on. The
     /// caller holds `appending`.
-    fn begin_anew(self: &Arc<Self>, log: &Log, effects: &mut Effects) {
+    fn restart_stream(self: &Arc<Self>, log: &Log, effects: &mut Effects) {
         // Outside the state lock, because the log may be blocked on disk I/O.
         let (next_offset, last_epoch) = (log.end(), log.trim_epochs());
         let mut state = self.state.lock();
         if let Role::Follower(followed) = &mut state.role {
-            (followed.state.number, followed.pauses) = (self.links.next_number(), false);
+            (followed.state.number, followed.is_paused) = (self.shared.next_number(), false);
             (followed.state.next_offset, followed.state.last_epoch) = (next_offset, last_epoch);
-            self.report_moved(followed, effects);
+            self.queue_report(followed, effects);
         }
     }
 
     /// Queues the position for the next report.
-    pub(super) fn report_moved(self: &Arc<Self>, followed: &mut Followed, effects: &mut Effects) {
+    pub(super) fn queue_report(self: &Arc<Self>, followed: &mut FollowerRole, effects: &mut Effects) {
         let Some(queue) = &followed.queue else { return };
-        if !std::mem::replace(&mut followed.is_queued, true) && queue.push_moved(self) {
-            effects.followings.push(Arc::clone(queue));
+        if !std::mem::replace(&mut followed.is_queued, true) && queue.push_changed(self) {
+            effects.receivers.push(Arc::clone(queue));
         }
     }
 
     /// Returns the position to report to the leader.
-    pub(crate) fn position(&self, queue: &Arc<FollowingQueue>) -> Option<Position> {
+    pub(crate) fn position(&self, queue: &Arc<ReceiverQueue>) -> Option<Position> {
         let log = self.log.as_ref()?;
         let mut state = self.state.lock();
         let Role::Follower(followed) = &mut state.role else { return None };
@@ -143,32 +148,32 @@ impl Partition {
         }
         followed.is_queued = false;
         let FollowerState { leader_epoch, number, next_offset, last_epoch, durability, .. } = followed.state;
-        let counted = counted(log, durability);
+        let replicated = replicated_offset(log, durability);
         // Unreadable records must not count as replicated.
-        let counted = log.first_damaged().map_or(counted, |first| counted.min(first));
+        let replicated = log.first_damaged().map_or(replicated, |first| replicated.min(first));
         #[cfg(feature = "planted-bugs")]
-        let counted = match self.links.plant {
+        let replicated = match self.shared.plant {
             Some(crate::ReplicationPlant::AckBeforeDurable) => next_offset,
-            _ => counted,
+            _ => replicated,
         };
         Some(Position {
-            stretch: Stretch { partition: self.id, leader_epoch, number },
+            stream_id: StreamId { partition: self.id, leader_epoch, number },
             next_offset,
             last_epoch,
-            counted: counted.min(next_offset),
+            replicated: replicated.min(next_offset),
             log_start: followed.log_start,
-            pauses: followed.pauses,
+            is_paused: followed.is_paused,
             compacted_to: log.checkpointed_compacted_to(),
         })
     }
 
     /// Applies a push if it belongs to the current stream. Returns `true` if the log start advanced and must be
     /// reported once it is durable.
-    pub(crate) fn take_push(self: &Arc<Self>, push: Push, effects: &mut Effects) -> bool {
+    pub(crate) fn apply_push(self: &Arc<Self>, push: Push, effects: &mut Effects) -> bool {
         let Some(log) = &self.log else { return false };
         let _appending = self.appending.lock();
         let follower = match &self.state.lock().role {
-            Role::Follower(followed) if followed.state.expects(push.stretch()) => followed.state.clone(),
+            Role::Follower(followed) if followed.state.expects(push.stream_id()) => followed.state.clone(),
             _ => return false,
         };
         match push {
@@ -176,27 +181,28 @@ impl Partition {
                 let (start, end) = (log.start(), log.end());
                 if !may_have_missed_tombstones(&pushed, start..end, log.cleaning().dropped_below) {
                     log.set_cleaning(pushed.cleaning);
-                    return self.take_records(log, &follower, pushed, effects);
+                    return self.apply_records(log, &follower, pushed, effects);
                 }
                 tracing::info!(
                     "{}: log ends at offset {end} and the leader may have dropped tombstones below {}, replicating it again from offset {start}",
                     self.id,
                     pushed.cleaning.dropped_below
                 );
-                self.after_cut(log, start, log.truncate(start), effects);
+                self.after_truncation(log, start, log.truncate(start), effects);
             }
             Push::Diverging { epoch, end, .. } => {
-                let cut = follower.cut((epoch, end), log.start(), |epoch| log.end_offset_for(epoch));
-                if let Some(end) = self.end_of(log, &follower, cut, effects) {
-                    self.after_cut(log, end, log.truncate(end), effects);
+                let truncation =
+                    follower.find_truncation((epoch, end), log.start(), |epoch| log.end_offset_for(epoch));
+                if let Some(end) = self.truncation_offset(log, &follower, truncation, effects) {
+                    self.after_truncation(log, end, log.truncate(end), effects);
                 }
             }
-            Push::Refused { reason, .. } => self.on_refusal(log, &follower, reason, effects),
+            Push::Rejected { reason, .. } => self.on_rejection(log, &follower, reason, effects),
         }
         false
     }
 
-    fn take_records(
+    fn apply_records(
         self: &Arc<Self>,
         log: &Log,
         follower: &FollowerState,
@@ -204,27 +210,27 @@ impl Partition {
         effects: &mut Effects,
     ) -> bool {
         let mut last_epoch = follower.last_epoch;
-        let taken = if pushed.from == follower.next_offset {
+        let appended = if pushed.from == follower.next_offset {
             append_all(log, &pushed, &mut last_epoch)
         } else {
-            Err(Trouble::Again(format!(
+            Err(AppendFailure::Retry(format!(
                 "received records from offset {}, expected {}",
                 pushed.from, follower.next_offset
             )))
         };
         let mut state = self.state.lock();
         let Role::Follower(followed) = &mut state.role else { return false };
-        let counted = counted(log, followed.state.durability);
-        let was_told_short = followed.state.on_appended(log.end(), counted);
+        let replicated = replicated_offset(log, followed.state.durability);
+        let needs_report = followed.state.on_appended(log.end(), replicated);
         followed.state.last_epoch = last_epoch;
-        match taken {
-            Ok(()) if was_told_short => self.report_moved(followed, effects),
+        match appended {
+            Ok(()) if needs_report => self.queue_report(followed, effects),
             Ok(()) => {}
-            Err(Trouble::Over) => return false,
+            Err(AppendFailure::Fatal) => return false,
             // The log still matches the leader's, so go on to adopt the leader's log start. Nothing else frees space
             // here.
-            Err(Trouble::Full) => self.pause(followed, effects),
-            Err(Trouble::Again(reason)) => {
+            Err(AppendFailure::DiskFull) => self.pause(followed, effects),
+            Err(AppendFailure::Retry(reason)) => {
                 tracing::warn!(
                     "{}: requesting records from broker {} again: {reason}",
                     self.id,
@@ -235,55 +241,55 @@ impl Partition {
             }
         }
         if followed.state.on_high_watermark(pushed.high_watermark, log.start(), log.end()) {
-            self.note_advanced();
+            self.mark_advanced();
         }
-        let start = followed.state.start_to_take(&pushed, log.start());
+        let start = followed.state.start_to_adopt(&pushed, log.start());
         // As an earlier leader, this broker may have deleted records without the deletion being durable yet.
-        let is_untold = followed.log_start < log.start();
+        let is_unreported = followed.log_start < log.start();
         let high_watermark = followed.state.high_watermark;
         state.fetches.take_readable(high_watermark, &mut effects.wakes);
         drop(state);
-        let (Some(start), Some(cause)) = (start, pushed.start_cause) else { return is_untold };
+        let (Some(start), Some(cause)) = (start, pushed.start_cause) else { return is_unreported };
         match log.advance_start(start, cause) {
             #[cfg(feature = "planted-bugs")]
-            Ok(()) if self.links.plant == Some(crate::ReplicationPlant::LogStartCopied) => {
+            Ok(()) if self.shared.plant == Some(crate::ReplicationPlant::LogStartCopied) => {
                 self.on_start_durable(effects);
                 false
             }
             Ok(()) => true,
             Err(error) => {
                 tracing::warn!("{}: cannot advance the log start yet: {error}", self.id);
-                is_untold
+                is_unreported
             }
         }
     }
 
     /// Schedules a retry and reports the pause. Otherwise the leader would keep sending its whole log.
-    fn pause(self: &Arc<Self>, followed: &mut Followed, effects: &mut Effects) {
+    fn pause(self: &Arc<Self>, followed: &mut FollowerRole, effects: &mut Effects) {
         self.retry_later(followed);
-        self.report_moved(followed, effects);
+        self.queue_report(followed, effects);
     }
 
-    fn retry_later(self: &Arc<Self>, followed: &mut Followed) {
+    fn retry_later(self: &Arc<Self>, followed: &mut FollowerRole) {
         // Drop all further pushes of the old stream.
-        (followed.state.number, followed.pauses) = (self.links.next_number(), true);
+        (followed.state.number, followed.is_paused) = (self.shared.next_number(), true);
         if let Some(queue) = &followed.queue {
-            queue.retry_later(self, self.links.clock.now());
+            queue.retry_later(self, self.shared.clock.now());
         }
     }
 
     /// Returns the offset to truncate a diverged log to. The high watermark and log start stay unchanged (I16), unless
     /// the log is reset. Returns `None` if nothing is to be truncated: either committed records would be lost and the
     /// replica goes offline (I15), or the whole log is to be replaced.
-    fn end_of(
+    fn truncation_offset(
         self: &Arc<Self>,
         log: &Log,
         follower: &FollowerState,
-        cut: Cut,
+        truncation: Truncation,
         effects: &mut Effects,
     ) -> Option<Offset> {
-        match cut {
-            Cut::To(end) => {
+        match truncation {
+            Truncation::To(end) => {
                 let end = end.max(log.start());
                 tracing::info!(
                     "{}: log does not match the leader's, truncating from offset {} to {end}",
@@ -292,18 +298,18 @@ impl Partition {
                 );
                 Some(end)
             }
-            Cut::Everything => {
+            Truncation::Everything => {
                 tracing::warn!(
                     "{}: no record of the log survives the recorded loss, recreating the log",
                     self.id
                 );
-                self.links.note_parted(self.log_id);
+                self.shared.mark_diverged(self.log_id);
                 if let Role::Follower(followed) = &mut self.state.lock().role {
                     self.retry_later(followed);
                 }
                 None
             }
-            Cut::Forbidden(end) => {
+            Truncation::Forbidden(end) => {
                 let reason = format!(
                     "the log would have to be truncated to {end}, below the high watermark {}, to follow broker {}: committed records would be lost. The log is unchanged; compare the replicas, then elect the best one",
                     follower.high_watermark, follower.leader
@@ -320,54 +326,59 @@ impl Partition {
         }
     }
 
-    fn after_cut(
+    fn after_truncation(
         self: &Arc<Self>,
         log: &Log,
         end: Offset,
-        cut: Result<(), TruncateError>,
+        result: Result<(), TruncateError>,
         effects: &mut Effects,
     ) {
         let mut state = self.state.lock();
         let Role::Follower(followed) = &mut state.role else { return };
         // Even if the disk failed in the meantime: the log starts there regardless (I13).
         followed.state.high_watermark = followed.state.high_watermark.max(log.start());
-        if let Err(error) = cut {
+        if let Err(error) = result {
             tracing::warn!("{}: cannot truncate the log yet: {error}", self.id);
             return self.retry_later(followed);
         }
-        followed.state.on_cut(end);
+        followed.state.on_truncated(end);
         drop(state);
-        self.begin_anew(log, effects);
+        self.restart_stream(log, effects);
     }
 
-    fn on_refusal(
+    fn on_rejection(
         self: &Arc<Self>,
         log: &Log,
         follower: &FollowerState,
-        reason: Refusal,
+        reason: PositionRejection,
         effects: &mut Effects,
     ) {
         match reason {
             // The next image has the newer epoch.
-            Refusal::FencedLeaderEpoch { .. } => {}
+            PositionRejection::FencedLeaderEpoch { .. } => {}
             // A leader that has not yet seen the newest replica set also responds this way. That change had no new
             // epoch, so no further image may arrive to trigger a retry.
-            Refusal::NotReplica | Refusal::Unreadable => {
+            PositionRejection::NotReplica | PositionRejection::Unreadable => {
                 if let Role::Follower(followed) = &mut self.state.lock().role {
                     self.retry_later(followed);
                 }
             }
-            Refusal::OutOfRange { log_start, start_cause: Some(cause), producers } => {
-                let start = self.end_of(log, follower, follower.allowed(log_start, log.start()), effects);
+            PositionRejection::OutOfRange { log_start, start_cause: Some(cause), producers } => {
+                let start = self.truncation_offset(
+                    log,
+                    follower,
+                    follower.check_truncation(log_start, log.start()),
+                    effects,
+                );
                 let Some(start) = start else { return };
-                let begun = log.begin_anew(start, cause, producers);
-                if let (Ok(()), Role::Follower(followed)) = (&begun, &mut self.state.lock().role) {
+                let reset = log.reset(start, cause, producers);
+                if let (Ok(()), Role::Follower(followed)) = (&reset, &mut self.state.lock().role) {
                     followed.log_start = start;
                 }
-                self.after_cut(log, start, begun, effects);
+                self.after_truncation(log, start, reset, effects);
             }
             // The leader's log now starts at 0.
-            Refusal::OutOfRange { .. } => self.begin_anew(log, effects),
+            PositionRejection::OutOfRange { .. } => self.restart_stream(log, effects),
         }
     }
 
@@ -376,18 +387,18 @@ impl Partition {
         let Some(log) = &self.log else { return };
         if let Role::Follower(followed) = &mut self.state.lock().role {
             followed.log_start = log.start();
-            self.report_moved(followed, effects);
+            self.queue_report(followed, effects);
         }
     }
 
     /// Whether this follower may serve reads: it is in the ISR and its broker is live.
-    pub(super) fn is_in_sync(&self, followed: &Followed) -> bool {
-        followed.state.isr.contains(self.links.broker) && self.links.live(self.links.broker).is_some()
+    pub(super) fn is_in_sync(&self, followed: &FollowerRole) -> bool {
+        followed.state.isr.contains(self.shared.broker) && self.shared.live(self.shared.broker).is_some()
     }
 }
 
 /// Returns the replicated offset: the exclusive end of what counts towards the high watermark.
-fn counted(log: &Log, durability: Durability) -> Offset {
+fn replicated_offset(log: &Log, durability: Durability) -> Offset {
     match durability {
         Durability::Fsync => log.durable(),
         Durability::Async => log.written(),
@@ -399,7 +410,7 @@ fn append_all(
     log: &Log,
     pushed: &PushedRecords,
     last_epoch: &mut Option<LeaderEpoch>,
-) -> Result<(), Trouble> {
+) -> Result<(), AppendFailure> {
     let (mut rest, mut batches) = (pushed.batches.clone(), Vec::new());
     let checked = std::iter::from_fn(|| Batch::split_first(&mut rest).transpose())
         .try_for_each(|batch| batch.and_then(|batch| batch.check_crc().map(|()| batches.push(batch))));
@@ -410,9 +421,9 @@ fn append_all(
         *last_epoch = log.latest_epoch();
     }
     match appended {
-        Ok(()) => checked.map_err(|error| Trouble::Again(error.to_string())),
-        Err(AppendError::Failed(_) | AppendError::Closed(_)) => Err(Trouble::Over),
-        Err(AppendError::NoSpace(_)) => Err(Trouble::Full),
-        Err(error) => Err(Trouble::Again(error.to_string())),
+        Ok(()) => checked.map_err(|error| AppendFailure::Retry(error.to_string())),
+        Err(AppendError::Failed(_) | AppendError::Closed(_)) => Err(AppendFailure::Fatal),
+        Err(AppendError::NoSpace(_)) => Err(AppendFailure::DiskFull),
+        Err(error) => Err(AppendFailure::Retry(error.to_string())),
     }
 }

@@ -1,14 +1,17 @@
 //! The leader role: becoming the leader, follower reports, and time-driven work. `LeaderState` makes the decisions.
 //! Calls that need the log's own lock are made before the state is locked.
 
-use super::{Effects, Partition, Role, State, View, fail_all, leave_role, settle, streams::Stream};
+use super::{
+    Effects, Partition, ReadView, Role, State, complete_waiters, fail_all, leave_role,
+    streams::PartitionStream,
+};
 use crate::{
     DeleteRecordsError, OnDeleted,
     protocol::{
         isr::Reply,
-        leader::{Ends, FollowerFacts, LeaderState, Renewal, Terms},
+        leader::{FollowerReport, LeaderOffsets, LeaderState, MetadataUpdate, PartitionMetadata},
     },
-    stream::{IsrChange, Position, Push, Refusal, sender::FeedQueue},
+    stream::{IsrChange, Position, PositionRejection, Push, sender::SenderQueue},
 };
 use cairn_base::{
     clock::Monotonic,
@@ -20,41 +23,41 @@ use cairn_storage::Log;
 use std::sync::Arc;
 
 /// A partition that this broker leads.
-pub(super) struct Leading {
+pub(super) struct LeaderRole {
     pub(super) state: LeaderState,
     /// One stream per follower that has reported in this epoch.
-    pub(super) streams: Vec<Stream>,
+    pub(super) streams: Vec<PartitionStream>,
     /// Deletions that wait for every in-sync replica to apply them.
     deletes: Vec<(Offset, OnDeleted)>,
     /// Whether the partition is scheduled for the next tick.
     watched: bool,
 }
 
-impl Leading {
-    pub(super) fn view(&self) -> View {
-        View {
+impl LeaderRole {
+    pub(super) fn view(&self) -> ReadView {
+        ReadView {
             leader_epoch: self.state.epoch(),
             high_watermark: self.state.high_watermark(),
-            told: self.state.told_high_watermark(),
-            leads: true,
+            visible_high_watermark: self.state.visible_high_watermark(),
+            is_leader: true,
         }
     }
 
     /// Updates the leader's own replicated offset. Returns whether the high watermark advanced.
     pub(super) fn on_own_offset(&mut self, own: Offset, log_end: Offset) -> bool {
-        self.state.on_own_offset(Ends { log: log_end, own }).is_some()
+        self.state.on_own_offset(LeaderOffsets { log: log_end, own }).is_some()
     }
 
     /// Completes the deletions that are durable on all required replicas. While the ISR is below its minimum none can
     /// complete, so all fail immediately.
-    pub(super) fn settle_deletes(&mut self, effects: &mut Effects) {
+    pub(super) fn complete_deletes(&mut self, effects: &mut Effects) {
         let state = &self.state;
-        if state.lacks_minimum() {
-            let (in_sync, min_isr) = (state.terms.isr.len(), state.terms.min_isr);
+        if state.is_below_min_isr() {
+            let (in_sync, min_isr) = (state.metadata.isr.len(), state.metadata.min_isr);
             return self.fail_deletes(&DeleteRecordsError::NotEnoughReplicas { in_sync, min_isr }, effects);
         }
-        let settled = self.deletes.extract_if(.., |(start, _)| state.is_deleted_everywhere(*start));
-        for (start, done) in settled.collect::<Vec<_>>() {
+        let completed = self.deletes.extract_if(.., |(start, _)| state.is_deleted_everywhere(*start));
+        for (start, done) in completed.collect::<Vec<_>>() {
             self.state.on_deleted(start);
             effects.deleted.push((done, Ok(start)));
         }
@@ -77,35 +80,35 @@ impl Partition {
     pub(crate) fn lead(self: &Arc<Self>, record: &PartitionRecord) {
         let Some(log) = &self.log else { return };
         let _appending = self.appending.lock();
-        let terms = Terms::of(record);
-        let renewal = match &self.state.lock().role {
-            Role::Leader(leading) => leading.state.renewal(&terms),
-            Role::Idle | Role::Follower(_) => Renewal::NewEpoch,
-            Role::Offline(_) | Role::Gone => Renewal::Ignored,
+        let metadata = PartitionMetadata::of(record);
+        let update = match &self.state.lock().role {
+            Role::Leader(leading) => leading.state.classify_update(&metadata),
+            Role::Idle | Role::Follower(_) => MetadataUpdate::NewEpoch,
+            Role::Offline(_) | Role::Deleted => MetadataUpdate::Ignored,
         };
-        if renewal == Renewal::Ignored {
+        if update == MetadataUpdate::Ignored {
             return;
         }
-        if renewal == Renewal::NewEpoch {
+        if update == MetadataUpdate::NewEpoch {
             // Appends are blocked. Outside the state lock, because the log may be blocked on disk I/O.
             log.begin_epoch(record.leader_epoch);
         }
-        let (now, mut effects) = (self.links.clock.now(), Effects::default());
+        let (now, mut effects) = (self.shared.clock.now(), Effects::default());
         let mut state = self.state.lock();
         // Subscribe to write notifications before reading the offset, and read it under the lock, so that no later
         // journal notification is missed.
-        let written_counts = terms.durability == Durability::Async;
-        log.count_written(written_counts);
+        let written_counts = metadata.durability == Durability::Async;
+        log.track_written(written_counts);
         let own = if written_counts { log.written() } else { log.durable() };
         // Read the log end last, so that it is at least `own`.
-        let ends = Ends { log: log.end(), own };
+        let ends = LeaderOffsets { log: log.end(), own };
         if let Role::Leader(leading) = &mut state.role {
-            leading.state.renew(terms, ends, now);
+            leading.state.update_metadata(metadata, ends, now);
             self.watch_for_joiners(leading);
         } else {
-            self.become_leader((&mut state, &mut effects), terms, (ends, log.start()), now);
+            self.become_leader((&mut state, &mut effects), metadata, (ends, log.start()), now);
         }
-        if renewal == Renewal::NewEpoch {
+        if update == MetadataUpdate::NewEpoch {
             log.limit_cleaning_to_end();
             if let Role::Leader(leading) = &mut state.role {
                 leading.streams.clear();
@@ -115,63 +118,63 @@ impl Partition {
         }
         self.after_change(&mut state, &mut effects);
         drop(state);
-        self.recall_early(&mut effects);
+        self.retry_deferred(&mut effects);
         effects.run();
     }
 
     fn become_leader(
         &self,
         (state, effects): (&mut State, &mut Effects),
-        terms: Terms,
-        (ends, start): (Ends, Offset),
+        metadata: PartitionMetadata,
+        (ends, start): (LeaderOffsets, Offset),
         now: Monotonic,
     ) {
         leave_role(state, Role::Idle, effects, "the partition's leadership changed");
         let known = state.last_high_watermark.max(start);
-        let mut leader = LeaderState::become_leader(self.links.broker, terms, ends, known, now);
+        let mut leader = LeaderState::become_leader(self.shared.broker, metadata, ends, known, now);
         leader.on_deleted(start);
         #[cfg(feature = "planted-bugs")]
-        let leader = leader.planted(self.links.plant);
-        let leading = Leading { state: leader, streams: Vec::new(), deletes: Vec::new(), watched: false };
+        let leader = leader.planted(self.shared.plant);
+        let leading = LeaderRole { state: leader, streams: Vec::new(), deletes: Vec::new(), watched: false };
         state.role = Role::Leader(leading);
     }
 
     /// Has the links apply the positions that arrived before this broker knew that it was the leader.
-    fn recall_early(self: &Arc<Self>, effects: &mut Effects) {
+    fn retry_deferred(self: &Arc<Self>, effects: &mut Effects) {
         let followers: Vec<_> = match &self.state.lock().role {
-            Role::Leader(leading) => leading.state.followers.iter().map(|one| one.broker).collect(),
+            Role::Leader(leading) => leading.state.followers.iter().map(|follower| follower.broker).collect(),
             _ => return,
         };
-        let feeds = followers.into_iter().filter_map(|follower| self.links.feed(follower));
-        effects.feeds.extend(feeds.filter(|feed| feed.recall_early(self)));
+        let senders = followers.into_iter().filter_map(|follower| self.shared.sender(follower));
+        effects.senders.extend(senders.filter(|sender| sender.retry_deferred(self)));
     }
 
     /// Runs after any change of the leader state: completes waiters, announces a pending ISR change and schedules a
     /// tick if needed.
     fn after_change(self: &Arc<Self>, state: &mut State, effects: &mut Effects) {
-        settle(state, effects);
+        complete_waiters(state, effects);
         let Role::Leader(leading) = &mut state.role else { return };
         self.update_floor(leading);
         if leading.state.is_change_due() || leading.state.is_resignation_due() {
-            self.links.note_change(self);
+            self.shared.queue_isr_change(self);
         }
         let log_end = self.log.as_ref().map_or(Offset::ZERO, Log::end);
-        if leading.state.needs_watching(log_end) {
+        if leading.state.needs_tick(log_end) {
             self.watch(leading);
         }
     }
 
     /// Schedules the partition for the next tick.
-    pub(super) fn watch(self: &Arc<Self>, leading: &mut Leading) {
+    pub(super) fn watch(self: &Arc<Self>, leading: &mut LeaderRole) {
         if !std::mem::replace(&mut leading.watched, true) {
-            self.links.watch(self);
+            self.shared.watch(self);
         }
     }
 
     /// Handles a follower's position.
     pub(crate) fn on_position(
         self: &Arc<Self>,
-        feed: &Arc<FeedQueue>,
+        sender: &Arc<SenderQueue>,
         position: &Position,
         now: Monotonic,
         effects: &mut Effects,
@@ -180,27 +183,29 @@ impl Partition {
         let mut state = self.state.lock();
         let Role::Leader(leading) = &mut state.role else {
             // Under the lock, so that the thread that makes this broker the leader finds the position afterwards.
-            return feed.keep_early(position);
+            return sender.defer_position(position);
         };
-        let (sent, current) = (position.stretch.leader_epoch, leading.state.epoch());
+        let (sent, current) = (position.stream_id.leader_epoch, leading.state.epoch());
         if sent < current {
             drop(state);
-            let refusal =
-                Push::Refused { stretch: position.stretch, reason: Refusal::FencedLeaderEpoch { current } };
-            return reply(feed, effects, refusal);
+            let rejection = Push::Rejected {
+                stream_id: position.stream_id,
+                reason: PositionRejection::FencedLeaderEpoch { current },
+            };
+            return reply(sender, effects, rejection);
         }
         // A new replica may learn of its assignment before the leader does.
-        if sent > current || !leading.state.terms.replicas.contains(feed.follower) {
-            return feed.keep_early(position);
+        if sent > current || !leading.state.metadata.replicas.contains(sender.follower) {
+            return sender.defer_position(position);
         }
-        match leading.is_known(feed, position) {
+        match leading.is_current_stream(sender, position) {
             Some(false) => {}
             Some(true) => {
-                self.take_facts(&mut state, (feed, position), now, effects);
+                self.record_position(&mut state, (sender, position), now, effects);
             }
             None => {
                 drop(state);
-                self.begin_stream(log, (feed, position), now, effects);
+                self.begin_stream(log, (sender, position), now, effects);
             }
         }
     }
@@ -210,88 +215,89 @@ impl Partition {
     fn begin_stream(
         self: &Arc<Self>,
         log: &Log,
-        (feed, position): (&Arc<FeedQueue>, &Position),
+        (sender, position): (&Arc<SenderQueue>, &Position),
         now: Monotonic,
         effects: &mut Effects,
     ) {
-        if log.is_held_up() {
+        if log.is_blocked() {
             // This thread must not block on the log.
-            if feed.keep_held_up(self, position) {
-                effects.feeds.push(Arc::clone(feed));
+            if sender.defer_blocked(self, position) {
+                effects.senders.push(Arc::clone(sender));
             }
             return;
         }
         let checked = self.check_start(log, position);
         let mut state = self.state.lock();
-        let Role::Leader(leading) = &mut state.role else { return feed.keep_early(position) };
-        let same_epoch = leading.state.epoch() == position.stretch.leader_epoch;
-        if !same_epoch || leading.is_known(feed, position).is_some() {
+        let Role::Leader(leading) = &mut state.role else { return sender.defer_position(position) };
+        let same_epoch = leading.state.epoch() == position.stream_id.leader_epoch;
+        if !same_epoch || leading.is_current_stream(sender, position).is_some() {
             return;
         }
         #[cfg(feature = "planted-bugs")]
-        if self.links.plant == Some(crate::ReplicationPlant::StateBeforeDivergence) {
-            leading.begin(feed, position);
-            self.take_facts(&mut state, (feed, position), now, effects);
+        if self.shared.plant == Some(crate::ReplicationPlant::StateBeforeDivergence) {
+            leading.begin(sender, position);
+            self.record_position(&mut state, (sender, position), now, effects);
         }
-        if let Err(answer) = checked {
+        if let Err(response) = checked {
             drop(state);
-            return reply(feed, effects, answer);
+            return reply(sender, effects, response);
         }
         let Role::Leader(leading) = &mut state.role else { return };
-        leading.begin(feed, position);
+        leading.begin(sender, position);
         // While the follower is paused, its stream is in no queue and nothing queues it.
-        let is_sent = !position.pauses;
-        if is_sent && feed.push(self.place(&position.stretch), leading.standing(feed.follower)) {
-            effects.feeds.push(Arc::clone(feed));
+        let is_sent = !position.is_paused;
+        if is_sent && sender.push(self.queue_entry(&position.stream_id), leading.priority(sender.follower)) {
+            effects.senders.push(Arc::clone(sender));
         }
-        self.take_facts(&mut state, (feed, position), now, effects);
+        self.record_position(&mut state, (sender, position), now, effects);
     }
 
     /// Checks that the leader can send from a position: both its offset and its last epoch must match this log.
     #[expect(clippy::result_large_err, reason = "the error is the message to send, once per stream start")]
     fn check_start(&self, log: &Log, position: &Position) -> Result<(), Push> {
-        let Position { stretch, next_offset, last_epoch, .. } = *position;
-        let refused = || Err(Push::Refused { stretch, reason: self.out_of_range(log) });
+        let Position { stream_id, next_offset, last_epoch, .. } = *position;
+        let reject = || Err(Push::Rejected { stream_id, reason: self.out_of_range(log) });
         if next_offset < log.start() {
-            return refused();
+            return reject();
         }
         let Some(last_epoch) = last_epoch else {
             // The follower has no records.
             let (epoch, end) = (LeaderEpoch(-1), log.end());
-            return if next_offset <= end { Ok(()) } else { Err(Push::Diverging { stretch, epoch, end }) };
+            return if next_offset <= end { Ok(()) } else { Err(Push::Diverging { stream_id, epoch, end }) };
         };
         match log.end_offset_for(last_epoch) {
             // For an epoch that ends at the log start, only its number is known. The follower may have different
             // records below that offset.
-            Some((_, end)) if end <= log.start() && end > Offset::ZERO => refused(),
+            Some((_, end)) if end <= log.start() && end > Offset::ZERO => reject(),
             Some((epoch, end)) if epoch == last_epoch && end >= next_offset => Ok(()),
-            Some((epoch, end)) => Err(Push::Diverging { stretch, epoch, end }),
+            Some((epoch, end)) => Err(Push::Diverging { stream_id, epoch, end }),
             None => {
                 let epoch = log.latest_epoch().unwrap_or(LeaderEpoch(-1));
-                Err(Push::Diverging { stretch, epoch, end: log.end() })
+                Err(Push::Diverging { stream_id, epoch, end: log.end() })
             }
         }
     }
 
-    fn take_facts(
+    fn record_position(
         self: &Arc<Self>,
         state: &mut State,
-        (feed, position): (&Arc<FeedQueue>, &Position),
+        (sender, position): (&Arc<SenderQueue>, &Position),
         now: Monotonic,
         effects: &mut Effects,
     ) {
         let Role::Leader(leading) = &mut state.role else { return };
         let log_end = self.log.as_ref().map_or(Offset::ZERO, Log::end);
-        let facts = FollowerFacts {
-            broker: feed.follower,
-            broker_epoch: feed.epoch,
-            counted: position.counted.min(position.next_offset).min(log_end),
+        let report = FollowerReport {
+            broker: sender.follower,
+            broker_epoch: sender.epoch,
+            replicated: position.replicated.min(position.next_offset).min(log_end),
             log_start: position.log_start,
             compacted_to: position.compacted_to.min(position.next_offset),
         };
-        let advanced = self.links.at(now, |moment| leading.state.on_follower(facts, log_end, moment));
+        let advanced =
+            self.shared.with_context(now, |context| leading.state.on_follower(report, log_end, context));
         if advanced.is_some() {
-            self.note_advanced();
+            self.mark_advanced();
         }
         self.after_change(state, effects);
     }
@@ -304,9 +310,9 @@ impl Partition {
         let Role::Leader(leading) = &mut state.role else { return };
         leading.watched = false;
         let log_end = log.end();
-        self.links.at(now, |moment| leading.state.observe(log_end, moment));
+        self.shared.with_context(now, |context| leading.state.observe(log_end, context));
         if leading.state.advance(log_end).is_some() {
-            self.note_advanced();
+            self.mark_advanced();
         }
         let marks = (leading.state.high_watermark(), log.start());
         if self.push_marks(leading, marks, effects) {
@@ -324,21 +330,21 @@ impl Partition {
 
     /// Schedules a check for followers that may now join. A follower with the whole log has already reported that and
     /// may send nothing more.
-    fn watch_for_joiners(self: &Arc<Self>, leading: &mut Leading) {
-        if leading.state.terms.isr.len() < leading.state.terms.replicas.len() {
+    fn watch_for_joiners(self: &Arc<Self>, leading: &mut LeaderRole) {
+        if leading.state.metadata.isr.len() < leading.state.metadata.replicas.len() {
             self.watch(leading);
         }
     }
 
     /// Returns the ISR change or resignation to send to the controller now.
     pub(crate) fn isr_change(&self, now: Monotonic) -> Option<IsrChange> {
-        let broker = self.links.broker;
-        let broker_epoch = self.links.registered(broker)?;
+        let broker = self.shared.broker;
+        let broker_epoch = self.shared.registered_epoch(broker)?;
         let mut state = self.state.lock();
         let leader = match &mut state.role {
             Role::Leader(leading) => &mut leading.state,
             _ => {
-                self.links.forget_change(self.log_id);
+                self.shared.clear_isr_change(self.log_id);
                 return None;
             }
         };
@@ -348,7 +354,7 @@ impl Partition {
             true => Vec::new(),
             false if leader.has_change() => leader.take_change(now)?.isr.clone(),
             false => {
-                self.links.forget_change(self.log_id);
+                self.shared.clear_isr_change(self.log_id);
                 return None;
             }
         };
@@ -357,24 +363,24 @@ impl Partition {
     }
 
     /// Handles the outcome of a proposal.
-    pub(crate) fn on_isr_answer(
+    pub(crate) fn on_isr_response(
         self: &Arc<Self>,
         change: &IsrChange,
-        answer: &Result<Committed, ProposeError>,
+        response: &Result<Committed, ProposeError>,
         effects: &mut Effects,
     ) {
         let Some(log) = &self.log else { return };
-        let now = self.links.clock.now();
+        let now = self.shared.clock.now();
         let mut state = self.state.lock();
         let Role::Leader(leading) = &mut state.role else { return };
-        let asked_in = (change.leader_epoch, change.partition_epoch);
-        if !change.resigns && leading.state.on_reply(&change.isr, asked_in, Reply::of(answer), now) {
+        let request_epochs = (change.leader_epoch, change.partition_epoch);
+        if !change.resigns && leading.state.on_reply(&change.isr, request_epochs, Reply::of(response), now) {
             // If another change follows, it is announced again.
-            self.links.forget_change(self.log_id);
+            self.shared.clear_isr_change(self.log_id);
             let log_end = log.end();
-            self.links.at(now, |moment| leading.state.observe(log_end, moment));
+            self.shared.with_context(now, |context| leading.state.observe(log_end, context));
             if leading.state.advance(log_end).is_some() {
-                self.note_advanced();
+                self.mark_advanced();
             }
         }
         self.after_change(&mut state, effects);
@@ -382,13 +388,13 @@ impl Partition {
 
     /// Called once everything below `start` is durably deleted on the leader. Calls `done` when the same holds on every
     /// in-sync replica.
-    pub(crate) fn answer_deleted(self: &Arc<Self>, start: Offset, done: OnDeleted) {
+    pub(crate) fn await_deletion(self: &Arc<Self>, start: Offset, done: OnDeleted) {
         let mut effects = Effects::default();
         let mut state = self.state.lock();
         match &mut state.role {
             Role::Leader(leading) => {
                 leading.deletes.push((start, done));
-                leading.settle_deletes(&mut effects);
+                leading.complete_deletes(&mut effects);
                 let marks = (leading.state.high_watermark(), start);
                 self.push_marks(leading, marks, &mut effects);
             }
@@ -399,8 +405,8 @@ impl Partition {
     }
 }
 
-fn reply(feed: &Arc<FeedQueue>, effects: &mut Effects, push: Push) {
-    if feed.push_reply(push) {
-        effects.feeds.push(Arc::clone(feed));
+fn reply(sender: &Arc<SenderQueue>, effects: &mut Effects, push: Push) {
+    if sender.push_reply(push) {
+        effects.senders.push(Arc::clone(sender));
     }
 }

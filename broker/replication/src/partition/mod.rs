@@ -14,16 +14,16 @@ mod upkeep;
 pub(crate) mod waiters;
 
 pub(crate) use settings::Settings;
-pub(crate) use streams::Turn;
+pub(crate) use streams::SendOutcome;
 
 use crate::{
     DeleteRecordsError, FetchError, FetchWaker, OnDeleted, ProduceError,
-    stream::{receiver::FollowingQueue, registry::Links, sender::FeedQueue},
+    stream::{receiver::ReceiverQueue, registry::SharedState, sender::SenderQueue},
 };
 use cairn_base::ids::{BrokerId, LeaderEpoch, LogId, Offset, ProducerId, TopicPartition};
 use cairn_storage::{Log, LogOptions};
-use followed::Followed;
-use leading::Leading;
+use followed::FollowerRole;
+use leading::LeaderRole;
 use parking_lot::{Mutex, MutexGuard};
 use std::sync::{
     Arc,
@@ -34,15 +34,15 @@ use waiters::{AckWaiters, Completion, FetchWaiters, Outbox, Parked, Wake};
 /// This broker's role for the partition.
 enum Role {
     /// This broker is the leader.
-    Leader(Leading),
+    Leader(LeaderRole),
     /// Another broker is the leader.
-    Follower(Followed),
+    Follower(FollowerRole),
     /// There is no leader, or the log is not confirmed yet.
     Idle,
     /// The local replica cannot be used, for the given reason.
     Offline(String),
     /// Deleted.
-    Gone,
+    Deleted,
 }
 
 struct State {
@@ -62,8 +62,8 @@ struct State {
 pub(crate) struct Effects {
     outboxes: Vec<Arc<Outbox>>,
     wakes: Vec<Wake>,
-    feeds: Vec<Arc<FeedQueue>>,
-    followings: Vec<Arc<FollowingQueue>>,
+    senders: Vec<Arc<SenderQueue>>,
+    receivers: Vec<Arc<ReceiverQueue>>,
     deleted: Vec<(OnDeleted, Result<Offset, DeleteRecordsError>)>,
 }
 
@@ -71,8 +71,8 @@ impl Effects {
     /// Runs all wake-ups and callbacks.
     pub(crate) fn run(self) {
         // Wake the links first, so that other brokers start their disk writes while responses are sent.
-        self.feeds.iter().for_each(|feed| feed.wake());
-        self.followings.iter().for_each(|following| following.wake());
+        self.senders.iter().for_each(|sender| sender.wake());
+        self.receivers.iter().for_each(|receiver| receiver.wake());
         self.outboxes.iter().for_each(|outbox| outbox.flush());
         self.wakes.into_iter().for_each(Wake::wake);
         self.deleted.into_iter().for_each(|(done, result)| done(result));
@@ -81,14 +81,14 @@ impl Effects {
 
 /// The partition state that a read needs.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct View {
+pub(crate) struct ReadView {
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) high_watermark: Offset,
     /// The high watermark that clients may see. `None` on a new leader until it reaches the leader epoch's start offset
     /// (I14).
-    pub(crate) told: Option<Offset>,
+    pub(crate) visible_high_watermark: Option<Offset>,
     /// Whether this broker is the leader. On a follower, an offset beyond the log end may only mean that it lags.
-    pub(crate) leads: bool,
+    pub(crate) is_leader: bool,
 }
 
 /// One partition.
@@ -97,9 +97,9 @@ pub(crate) struct Partition {
     pub(crate) log_id: LogId,
     /// `None` only for a partition that is offline because its log is gone.
     pub(crate) log: Option<Log>,
-    links: Arc<Links>,
+    shared: Arc<SharedState>,
     /// Whether the log has been registered for retention.
-    noted: AtomicBool,
+    in_retention: AtomicBool,
     /// Whether the high watermark has advanced since it was last passed to the log.
     advanced: AtomicBool,
     appending: Mutex<()>,
@@ -107,13 +107,23 @@ pub(crate) struct Partition {
 }
 
 impl Partition {
-    pub(crate) fn new(id: TopicPartition, log: Log, settings: Arc<Settings>, links: Arc<Links>) -> Self {
+    pub(crate) fn new(
+        id: TopicPartition,
+        log: Log,
+        settings: Arc<Settings>,
+        shared: Arc<SharedState>,
+    ) -> Self {
         log.set_options(settings.log.clone());
-        Self::with_role(id, (log.id(), Some(log)), settings, (links, Role::Idle))
+        Self::with_role(id, (log.id(), Some(log)), settings, (shared, Role::Idle))
     }
 
     /// Creates a partition without a log. Every request fails with `reason`.
-    pub(crate) fn offline(id: TopicPartition, log_id: LogId, reason: String, links: Arc<Links>) -> Self {
+    pub(crate) fn offline(
+        id: TopicPartition,
+        log_id: LogId,
+        reason: String,
+        shared: Arc<SharedState>,
+    ) -> Self {
         let settings = Settings {
             log: LogOptions::default(),
             compression: None,
@@ -122,21 +132,21 @@ impl Partition {
             timestamp_before_max_ms: None,
             earlier_producers_below: ProducerId(0),
         };
-        Self::with_role(id, (log_id, None), Arc::new(settings), (links, Role::Offline(reason)))
+        Self::with_role(id, (log_id, None), Arc::new(settings), (shared, Role::Offline(reason)))
     }
 
     fn with_role(
         id: TopicPartition,
         (log_id, log): (LogId, Option<Log>),
         settings: Arc<Settings>,
-        (links, role): (Arc<Links>, Role),
+        (shared, role): (Arc<SharedState>, Role),
     ) -> Self {
         let (acks, fetches, outbox) = (AckWaiters::default(), FetchWaiters::default(), Arc::default());
         let last_high_watermark = log.as_ref().map_or(Offset::ZERO, Log::stored_high_watermark);
         let state = State { role, last_high_watermark, settings, acks, outbox, fetches };
-        let [noted, advanced] = [false; 2].map(AtomicBool::new);
+        let [in_retention, advanced] = [false; 2].map(AtomicBool::new);
         let (appending, state) = (Mutex::new(()), Mutex::new(state));
-        Self { id, log_id, log, links, noted, advanced, appending, state }
+        Self { id, log_id, log, shared, in_retention, advanced, appending, state }
     }
 
     /// Returns the topic's current settings.
@@ -158,20 +168,20 @@ impl Partition {
         }
     }
 
-    /// Stops leading or following. With `gone`, also marks the partition as deleted.
-    pub(crate) fn stop(&self, gone: bool) {
+    /// Stops leading or following. With `is_deleted`, also marks the partition as deleted.
+    pub(crate) fn stop(&self, is_deleted: bool) {
         let _appending = self.appending.lock();
         let mut effects = Effects::default();
         let mut state = self.state.lock();
-        let reason = if gone { "the topic was deleted" } else { "the partition has no leader now" };
-        let role = match (&state.role, gone) {
-            (Role::Offline(_) | Role::Gone | Role::Idle, false) => return,
-            (_, true) => Role::Gone,
+        let reason = if is_deleted { "the topic was deleted" } else { "the partition has no leader now" };
+        let role = match (&state.role, is_deleted) {
+            (Role::Offline(_) | Role::Deleted | Role::Idle, false) => return,
+            (_, true) => Role::Deleted,
             (_, false) => Role::Idle,
         };
         leave_role(&mut state, role, &mut effects, reason);
         if let Some(log) = &self.log {
-            log.count_written(false);
+            log.track_written(false);
         }
         drop(state);
         effects.run();
@@ -197,35 +207,35 @@ impl Partition {
                     return;
                 }
                 if leading.on_own_offset(own, log.end()) {
-                    self.note_advanced();
+                    self.mark_advanced();
                 }
-                settle(&mut state, effects);
+                complete_waiters(&mut state, effects);
             }
-            Role::Follower(followed) => self.report_moved(followed, effects),
+            Role::Follower(followed) => self.queue_report(followed, effects),
             _ => {}
         }
     }
 
     /// Records that the high watermark advanced, so that the log receives it before the next checkpoint.
-    fn note_advanced(self: &Arc<Self>) {
+    fn mark_advanced(self: &Arc<Self>) {
         if !self.advanced.load(Ordering::Relaxed) && !self.advanced.swap(true, Ordering::AcqRel) {
-            self.links.note_advanced(self);
+            self.shared.mark_advanced(self);
         }
     }
 
     /// Passes the high watermark to the log, for the next checkpoint.
-    pub(crate) fn note_high_watermark(&self) {
+    pub(crate) fn store_high_watermark(&self) {
         self.advanced.store(false, Ordering::Release);
         let high_watermark = self.state.lock().high_watermark();
         if let (Some(log), Some(high_watermark)) = (&self.log, high_watermark) {
-            log.note_high_watermark(high_watermark);
+            log.record_high_watermark(high_watermark);
         }
     }
 
-    /// Fails all waiters because the directory failed. The caller has already set `links.failure`.
+    /// Fails all waiters because the directory failed. The caller has already set `shared.failure`.
     pub(crate) fn on_failure(&self, effects: &mut Effects) {
         let mut state = self.state.lock();
-        let error = unsynced(&self.links);
+        let error = unsynced_error(&self.shared);
         complete_all(&mut state, effects, &error);
     }
 
@@ -236,17 +246,17 @@ impl Partition {
 
     /// Returns the log and the state for a read, if the client's leader epoch is current. With `from_follower`, an
     /// in-sync follower may serve the read.
-    pub(crate) fn reading(
+    pub(crate) fn read_view(
         &self,
         sent: Option<LeaderEpoch>,
         from_follower: bool,
-    ) -> Result<(&Log, View), FetchError> {
+    ) -> Result<(&Log, ReadView), FetchError> {
         let view = match &self.state.lock().role {
             Role::Leader(leading) => leading.view(),
             Role::Follower(followed) if from_follower && self.is_in_sync(followed) => followed.view(),
             Role::Follower(_) | Role::Idle => return Err(FetchError::NotLeader),
             Role::Offline(reason) => return Err(FetchError::Offline(reason.clone())),
-            Role::Gone => return Err(FetchError::UnknownPartition),
+            Role::Deleted => return Err(FetchError::UnknownPartition),
         };
         let current = view.leader_epoch;
         match sent {
@@ -261,7 +271,9 @@ impl Partition {
         let mut state = self.state.lock();
         let waits = match &state.role {
             // Nothing is readable at any offset until the leader has a visible high watermark.
-            Role::Leader(leading) => leading.state.told_high_watermark().is_none_or(|told| told <= offset),
+            Role::Leader(leading) => {
+                leading.state.visible_high_watermark().is_none_or(|visible| visible <= offset)
+            }
             Role::Follower(followed) => followed.state.high_watermark <= offset,
             _ => false,
         };
@@ -276,7 +288,7 @@ impl Partition {
     }
 
     /// Blocks appends while the caller changes the log start.
-    pub(crate) fn hold_appends(&self) -> MutexGuard<'_, ()> {
+    pub(crate) fn lock_appends(&self) -> MutexGuard<'_, ()> {
         self.appending.lock()
     }
 
@@ -286,11 +298,11 @@ impl Partition {
     }
 
     /// Whether another in-sync replica exists that has not reported corruption.
-    pub(crate) fn is_whole_elsewhere(&self) -> bool {
+    pub(crate) fn has_intact_peer(&self) -> bool {
         match &self.state.lock().role {
-            Role::Leader(leading) => leading.state.has_whole_follower(),
+            Role::Leader(leading) => leading.state.has_intact_follower(),
             Role::Follower(_) => true,
-            Role::Idle | Role::Offline(_) | Role::Gone => false,
+            Role::Idle | Role::Offline(_) | Role::Deleted => false,
         }
     }
 
@@ -336,13 +348,13 @@ fn leave_role(state: &mut State, role: Role, effects: &mut Effects, reason: &str
 }
 
 /// Completes the waiters that the leader's offsets now cover.
-fn settle(state: &mut State, effects: &mut Effects) {
+fn complete_waiters(state: &mut State, effects: &mut Effects) {
     let State { role: Role::Leader(leading), acks, outbox, fetches, .. } = state else { return };
     let leader = &leading.state;
     let mut any = false;
     while let Some(Parked { produced, done }) = acks.pop_committed(leader.acknowledged()) {
         assert!(produced.end_offset <= leader.high_watermark(), "I25: acknowledged before it was committed");
-        outbox.push(Completion { done, result: leader.verdict().map(|()| produced) });
+        outbox.push(Completion { done, result: leader.recheck_min_isr().map(|()| produced) });
         any = true;
     }
     while let Some(Parked { produced, done }) = acks.pop_own(leader.own()) {
@@ -352,10 +364,10 @@ fn settle(state: &mut State, effects: &mut Effects) {
     if any {
         effects.outboxes.push(Arc::clone(outbox));
     }
-    if let Some(readable) = leader.told_high_watermark() {
+    if let Some(readable) = leader.visible_high_watermark() {
         fetches.take_readable(readable, &mut effects.wakes);
     }
-    leading.settle_deletes(effects);
+    leading.complete_deletes(effects);
 }
 
 fn fail_all(state: &mut State, effects: &mut Effects, reason: &str) {
@@ -371,7 +383,8 @@ fn complete_all(state: &mut State, effects: &mut Effects, error: &ProduceError) 
 }
 
 /// The error for batches that were appended but not yet synced when the directory failed.
-fn unsynced(links: &Links) -> ProduceError {
-    let failure = links.failure.get().map_or_else(|| "the directory failed".to_string(), ToString::to_string);
+fn unsynced_error(shared: &SharedState) -> ProduceError {
+    let failure =
+        shared.failure.get().map_or_else(|| "the directory failed".to_string(), ToString::to_string);
     ProduceError::OutcomeUnknown(failure)
 }

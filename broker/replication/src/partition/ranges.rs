@@ -8,14 +8,14 @@ use cairn_storage::Residency;
 impl Partition {
     /// Reads the batches at these offsets. A leader serves its whole log, and a follower only what it knows to be
     /// committed. Blocking.
-    pub(crate) fn range(
+    pub(crate) fn read_range(
         &self,
         leader_epoch: LeaderEpoch,
         (from, to): (Offset, Offset),
         bytes_max: usize,
     ) -> Result<Range, FetchError> {
-        let (log, view) = self.reading(Some(leader_epoch), true)?;
-        let bound = if view.leads { log.end() } else { view.high_watermark };
+        let (log, view) = self.read_view(Some(leader_epoch), true)?;
+        let bound = if view.is_leader { log.end() } else { view.high_watermark };
         if to > bound {
             return Err(FetchError::NotAvailable);
         }

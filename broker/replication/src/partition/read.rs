@@ -65,7 +65,7 @@ pub enum OffsetQuery {
 
 /// The result of an offset lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct OffsetAnswer {
+pub struct OffsetLookup {
     /// The offset, or `None` if no record matches.
     pub offset: Option<Offset>,
     /// The record's timestamp, for the two timestamp queries.
@@ -76,28 +76,28 @@ pub struct OffsetAnswer {
 
 impl Partition {
     pub(crate) fn read(&self, request: &ReadRequest, residency: Residency) -> Result<Read, FetchError> {
-        let (log, view) = self.reading(request.leader_epoch, request.from_follower)?;
-        let high_watermark = view.told.ok_or(FetchError::NotAvailable)?;
+        let (log, view) = self.read_view(request.leader_epoch, request.from_follower)?;
+        let high_watermark = view.visible_high_watermark.ok_or(FetchError::NotAvailable)?;
         let (start, end) = (log.start(), log.end());
         let offset = request.offset;
         let out_of_range = FetchError::OutOfRange { offset, start, end: high_watermark };
         if offset < start {
             return Err(out_of_range);
         }
-        if residency == Residency::Required && request.last_epoch.is_some() && log.is_held_up() {
+        if residency == Residency::Required && request.last_epoch.is_some() && log.is_blocked() {
             return Err(FetchError::WouldBlock);
         }
         // Check this before the log end, so that a client beyond the end also learns of a truncation.
-        self.refuse_truncated(log, offset, request.last_epoch)?;
+        self.check_not_truncated(log, offset, request.last_epoch)?;
         if offset > end {
             // A follower may just be lagging.
-            return Err(if view.leads { out_of_range } else { FetchError::NotAvailable });
+            return Err(if view.is_leader { out_of_range } else { FetchError::NotAvailable });
         }
         let (batches, next_offset) = if offset >= high_watermark || request.bytes_max == 0 {
             (Bytes::new(), offset)
         } else {
             let run = read_records(log, (offset, high_watermark), request.bytes_max, residency);
-            let run = run.map_err(|error| match self.unless_whole_elsewhere(error) {
+            let run = run.map_err(|error| match self.client_read_error(error) {
                 // The log start has advanced in the meantime. Report the high watermark as the end, because nothing
                 // above it is readable.
                 FetchError::OutOfRange { offset, start, .. } => {
@@ -122,14 +122,14 @@ impl Partition {
         &self,
         query: OffsetQuery,
         leader_epoch: Option<LeaderEpoch>,
-    ) -> Result<OffsetAnswer, FetchError> {
-        let (log, leader) = self.reading(leader_epoch, false)?;
-        let current = |offset| OffsetAnswer {
+    ) -> Result<OffsetLookup, FetchError> {
+        let (log, leader) = self.read_view(leader_epoch, false)?;
+        let current = |offset| OffsetLookup {
             offset: Some(offset),
             timestamp_ms: None,
             leader_epoch: Some(leader.leader_epoch),
         };
-        let bound = || leader.told.ok_or(FetchError::NotAvailable);
+        let bound = || leader.visible_high_watermark.ok_or(FetchError::NotAvailable);
         let found = match query {
             OffsetQuery::Earliest => return Ok(current(log.start())),
             OffsetQuery::Latest => return Ok(current(bound()?)),
@@ -137,11 +137,11 @@ impl Partition {
             OffsetQuery::MaxTimestamp => log.max_timestamp(bound()?),
             OffsetQuery::EpochEnd(epoch) => {
                 let (epoch, end) = log.end_offset_for(epoch).unwrap_or_else(|| latest_end(log));
-                return Ok(OffsetAnswer { leader_epoch: Some(epoch), ..current(end) });
+                return Ok(OffsetLookup { leader_epoch: Some(epoch), ..current(end) });
             }
         };
-        let found = found.map_err(|error| self.unless_whole_elsewhere(error))?;
-        Ok(OffsetAnswer {
+        let found = found.map_err(|error| self.client_read_error(error))?;
+        Ok(OffsetLookup {
             offset: found.map(|found| found.offset),
             timestamp_ms: found.map(|found| found.timestamp_ms),
             leader_epoch: found.map(|found| found.leader_epoch),
@@ -149,7 +149,7 @@ impl Partition {
     }
 
     /// Checks that the log still has `last_epoch` directly before `offset`, where the client stopped reading.
-    fn refuse_truncated(
+    fn check_not_truncated(
         &self,
         log: &Log,
         offset: Offset,
@@ -173,10 +173,10 @@ impl Partition {
 
     /// Reports corruption to the consumer only if no other replica can serve the records. Otherwise the error is
     /// retriable, because that replica takes over or repairs this one.
-    fn unless_whole_elsewhere(&self, error: ReadError) -> FetchError {
+    fn client_read_error(&self, error: ReadError) -> FetchError {
         match fetch_error(error) {
-            FetchError::Damaged { from, to, .. } if self.is_whole_elsewhere() => {
-                FetchError::Healing { from, to }
+            FetchError::Damaged { from, to, .. } if self.has_intact_peer() => {
+                FetchError::Repairing { from, to }
             }
             error => error,
         }
@@ -190,22 +190,22 @@ impl Partition {
         leader_epoch: Option<LeaderEpoch>,
         residency: Residency,
     ) -> Result<Option<(LeaderEpoch, Offset)>, FetchError> {
-        let (log, _) = self.reading(leader_epoch, false)?;
+        let (log, _) = self.read_view(leader_epoch, false)?;
         match residency {
-            Residency::Required if log.is_held_up() => Err(FetchError::WouldBlock),
+            Residency::Required if log.is_blocked() => Err(FetchError::WouldBlock),
             _ => Ok(log.end_offset_for(epoch)),
         }
     }
 
     /// Advances the log start, without waiting for durability. The caller blocks appends.
     pub(crate) fn delete_before(&self, before: Option<Offset>) -> Result<Offset, DeleteRecordsError> {
-        let (log, leader) = self.reading(None, false).map_err(|error| match error {
+        let (log, leader) = self.read_view(None, false).map_err(|error| match error {
             FetchError::Offline(reason) => DeleteRecordsError::Offline(reason),
             FetchError::UnknownPartition => DeleteRecordsError::UnknownPartition,
             _ => DeleteRecordsError::NotLeader,
         })?;
         if !self.settings().deletes {
-            return Err(DeleteRecordsError::KeepsNewest);
+            return Err(DeleteRecordsError::CompactOnly);
         }
         let (start, high_watermark) = (log.start(), leader.high_watermark);
         let before = before.unwrap_or(high_watermark);

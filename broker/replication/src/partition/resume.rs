@@ -25,15 +25,15 @@ impl Partition {
             expected,
             is_known,
         };
-        let (links, now) = (&self.links, self.links.clock.now());
-        let is_only_broker = links.is_only_broker();
+        let (shared, now) = (&self.shared, self.shared.clock.now());
+        let is_only_broker = shared.is_only_broker();
         let resumption = if self.skips_sequence_check(log) {
             Resumption::Accept
         } else if self.may_have_written_before(log, producer_id) {
-            links.rejections.lock().resumption(self.id, header, is_only_broker, now)
+            shared.rejections.lock().resumption(self.id, header, is_only_broker, now)
         } else {
             // librdkafka fails fatally if a batch that it has retried gets UNKNOWN_PRODUCER_ID.
-            let is_known = links.rejections.lock().may_have_rejected_earlier(self.id, header, now);
+            let is_known = shared.rejections.lock().may_have_rejected_earlier(self.id, header, now);
             return Err(out_of_order(0, is_known));
         };
         match resumption {
@@ -45,14 +45,14 @@ impl Partition {
 
     fn may_have_written_before(&self, log: &Log, producer_id: i64) -> bool {
         producer_id < self.settings().earlier_producers_below.get()
-            || self.links.any_topic_may_be_recreated.load(Ordering::Relaxed)
+            || self.shared.any_topic_may_be_recreated.load(Ordering::Relaxed)
             || log.may_have_forgotten(producer_id)
     }
 
     #[cfg(feature = "planted-bugs")]
     fn skips_sequence_check(&self, log: &Log) -> bool {
         use crate::ReplicationPlant::{AnySequenceAfterDeletion, RejectionsIgnored};
-        match self.links.plant {
+        match self.shared.plant {
             Some(AnySequenceAfterDeletion) => log.start().get() > 0,
             Some(RejectionsIgnored) => self.may_have_written_before(log, 0),
             _ => false,

@@ -45,7 +45,7 @@ impl Settings {
                 compaction,
                 batch_bytes_max: config.max_message_bytes,
                 stamp_append_time: stamped,
-                syncs_at_once: config.asks_for_syncs,
+                syncs_immediately: config.has_flush_policy,
             },
             compression: config.compression,
             deletes: cleanup.delete,
@@ -60,7 +60,8 @@ impl Settings {
         let limit = self.timestamp_before_max_ms.zip(now_ms);
         RecordRules {
             keys_required: self.log.compaction.is_some(),
-            timestamp_min_ms: limit.map_or(i64::MIN, |(behind_ms, now_ms)| now_ms.saturating_sub(behind_ms)),
+            timestamp_min_ms: limit
+                .map_or(i64::MIN, |(age_max_ms, now_ms)| now_ms.saturating_sub(age_max_ms)),
         }
     }
 }

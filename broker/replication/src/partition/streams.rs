@@ -2,12 +2,12 @@
 //! feed at a time. Its push is built when it gets a send slot, so that it includes the records appended in the
 //! meantime.
 
-use super::{Effects, Partition, Role, leading::Leading};
+use super::{Effects, Partition, Role, leading::LeaderRole};
 use crate::{
-    protocol::scheduler::Standing,
+    protocol::scheduler::Priority,
     stream::{
-        Position, Push, PushedRecords, Refusal, Stretch,
-        sender::{FeedQueue, Place},
+        Position, PositionRejection, Push, PushedRecords, StreamId,
+        sender::{QueueEntry, SenderQueue},
     },
 };
 use cairn_base::ids::{BrokerId, Offset};
@@ -18,76 +18,76 @@ use std::sync::Arc;
 type Marks = (Offset, Offset, Cleaning);
 
 /// The replication stream to one follower.
-pub(super) struct Stream {
+pub(super) struct PartitionStream {
     follower: BrokerId,
-    feed: Arc<FeedQueue>,
-    stretch: Stretch,
+    sender: Arc<SenderQueue>,
+    stream_id: StreamId,
     /// The next offset to send.
     cursor: Offset,
     /// The marks that were last sent.
-    told: Option<Marks>,
+    sent_marks: Option<Marks>,
     /// The stream is already in a queue of its feed, or must not be queued.
     queued: bool,
 }
 
 /// The result of a partition's send slot.
-pub(crate) enum Turn {
+pub(crate) enum SendOutcome {
     /// Send `push`, which has `bytes` of records. With `more`, the partition needs another slot: it has more records,
     /// or nothing else may be sent until this push has been.
-    Push { push: Push, bytes: usize, more: Option<Standing> },
+    Push { push: Push, bytes: usize, more: Option<Priority> },
     /// The records are not in memory.
     Cold,
     /// The log is blocked on disk I/O. The partition keeps its slot.
-    HeldUp,
+    Blocked,
     /// There is nothing to send, or the stream is no longer on this feed.
     Nothing,
 }
 
-impl Leading {
+impl LeaderRole {
     /// Returns `Some(true)` for a position of the current stream, `Some(false)` for one of an older stream, and `None`
     /// for one that starts a new stream.
-    pub(super) fn is_known(&self, feed: &FeedQueue, position: &Position) -> Option<bool> {
-        let stream = self.streams.iter().find(|stream| stream.follower == feed.follower)?;
-        let known = (stream.feed.number, stream.stretch.number);
-        let sent = (feed.number, position.stretch.number);
+    pub(super) fn is_current_stream(&self, sender: &SenderQueue, position: &Position) -> Option<bool> {
+        let stream = self.streams.iter().find(|stream| stream.follower == sender.follower)?;
+        let known = (stream.sender.number, stream.stream_id.number);
+        let sent = (sender.number, position.stream_id.number);
         (sent <= known).then_some(sent == known)
     }
 
     /// Starts a stream at the follower's position. The caller queues it on the feed, unless nothing is to be sent.
-    pub(super) fn begin(&mut self, feed: &Arc<FeedQueue>, position: &Position) {
-        self.streams.retain(|stream| stream.follower != feed.follower);
-        self.streams.push(Stream {
-            follower: feed.follower,
-            feed: Arc::clone(feed),
-            stretch: position.stretch,
+    pub(super) fn begin(&mut self, sender: &Arc<SenderQueue>, position: &Position) {
+        self.streams.retain(|stream| stream.follower != sender.follower);
+        self.streams.push(PartitionStream {
+            follower: sender.follower,
+            sender: Arc::clone(sender),
+            stream_id: position.stream_id,
             cursor: position.next_offset,
-            told: None,
+            sent_marks: None,
             queued: true,
         });
     }
 
     /// Returns the follower's replication priority: whether the high watermark waits for it.
-    pub(super) fn standing(&self, follower: BrokerId) -> Standing {
-        if self.state.waits_for(follower) { Standing::Awaited } else { Standing::Behind }
+    pub(super) fn priority(&self, follower: BrokerId) -> Priority {
+        if self.state.waits_for(follower) { Priority::Awaited } else { Priority::CatchUp }
     }
 
-    fn stream(&mut self, feed: &FeedQueue) -> Option<&mut Stream> {
-        self.streams.iter_mut().find(|stream| stream.feed.number == feed.number)
+    fn stream(&mut self, sender: &SenderQueue) -> Option<&mut PartitionStream> {
+        self.streams.iter_mut().find(|stream| stream.sender.number == sender.number)
     }
 }
 
 impl Partition {
     /// Returns the partition's entry for a feed's queue.
-    pub(super) fn place(self: &Arc<Self>, stretch: &Stretch) -> Place {
-        Place { partition: Arc::clone(self), number: stretch.number }
+    pub(super) fn queue_entry(self: &Arc<Self>, stream_id: &StreamId) -> QueueEntry {
+        QueueEntry { partition: Arc::clone(self), number: stream_id.number }
     }
 
     /// Queues all followers' streams after an append.
-    pub(super) fn push_records(self: &Arc<Self>, leading: &mut Leading, effects: &mut Effects) {
+    pub(super) fn push_records(self: &Arc<Self>, leading: &mut LeaderRole, effects: &mut Effects) {
         for stream in leading.streams.iter_mut().filter(|stream| !stream.queued) {
             stream.queued = true;
-            if stream.feed.push(self.place(&stream.stretch), Standing::Awaited) {
-                effects.feeds.push(Arc::clone(&stream.feed));
+            if stream.sender.push(self.queue_entry(&stream.stream_id), Priority::Awaited) {
+                effects.senders.push(Arc::clone(&stream.sender));
             }
         }
         if !leading.state.followers.is_empty() {
@@ -99,17 +99,17 @@ impl Partition {
     /// carried. Returns whether there were any.
     pub(super) fn push_marks(
         self: &Arc<Self>,
-        leading: &mut Leading,
+        leading: &mut LeaderRole,
         (high_watermark, log_start): (Offset, Offset),
         effects: &mut Effects,
     ) -> bool {
         let marks = (high_watermark, log_start, self.log.as_ref().map(Log::cleaning).unwrap_or_default());
-        let untold = |stream: &&mut Stream| stream.told != Some(marks) && !stream.queued;
+        let is_outdated = |stream: &&mut PartitionStream| stream.sent_marks != Some(marks) && !stream.queued;
         let mut any = false;
-        for stream in leading.streams.iter_mut().filter(untold) {
+        for stream in leading.streams.iter_mut().filter(is_outdated) {
             (stream.queued, any) = (true, true);
-            if stream.feed.push(self.place(&stream.stretch), Standing::Awaited) {
-                effects.feeds.push(Arc::clone(&stream.feed));
+            if stream.sender.push(self.queue_entry(&stream.stream_id), Priority::Awaited) {
+                effects.senders.push(Arc::clone(&stream.sender));
             }
         }
         any
@@ -117,74 +117,76 @@ impl Partition {
 
     /// Builds the next push for this feed's follower, with about `bytes_max` of records. Sends nothing unless the
     /// stream still has this number.
-    pub(crate) fn turn(
+    pub(crate) fn next_push(
         &self,
-        (feed, number): (&FeedQueue, u64),
+        (sender, number): (&SenderQueue, u64),
         bytes_max: usize,
         residency: Residency,
-    ) -> Turn {
-        let Some(log) = &self.log else { return Turn::Nothing };
-        let (stretch, from) = match &mut self.state.lock().role {
-            Role::Leader(leading) => match leading.stream(feed).filter(|one| one.stretch.number == number) {
-                Some(stream) => (stream.stretch, stream.cursor),
-                None => return Turn::Nothing,
-            },
-            _ => return Turn::Nothing,
+    ) -> SendOutcome {
+        let Some(log) = &self.log else { return SendOutcome::Nothing };
+        let (stream_id, from) = match &mut self.state.lock().role {
+            Role::Leader(leading) => {
+                match leading.stream(sender).filter(|stream| stream.stream_id.number == number) {
+                    Some(stream) => (stream.stream_id, stream.cursor),
+                    None => return SendOutcome::Nothing,
+                }
+            }
+            _ => return SendOutcome::Nothing,
         };
         // Read outside the state lock, because the read checks the bytes.
         match log.read(from, log.end(), bytes_max, residency) {
-            Ok(run) => self.push(log, feed, (stretch, from, residency), run),
+            Ok(run) => self.build_push(log, sender, (stream_id, from, residency), run),
             // Building a rejection would also need the log's lock.
-            Err(_) if residency == Residency::Required && log.is_held_up() => Turn::HeldUp,
-            Err(ReadError::WouldBlock) => Turn::Cold,
-            Err(error) => self.refuse(log, feed, stretch, &error),
+            Err(_) if residency == Residency::Required && log.is_blocked() => SendOutcome::Blocked,
+            Err(ReadError::WouldBlock) => SendOutcome::Cold,
+            Err(error) => self.reject(log, sender, stream_id, &error),
         }
     }
 
-    fn push(
+    fn build_push(
         &self,
         log: &Log,
-        feed: &FeedQueue,
-        (stretch, from, residency): (Stretch, Offset, Residency),
+        sender: &SenderQueue,
+        (stream_id, from, residency): (StreamId, Offset, Residency),
         run: ReadRun,
-    ) -> Turn {
+    ) -> SendOutcome {
         let ReadRun { bytes: batches, next_offset } = run;
         let mut state = self.state.lock();
-        let Role::Leader(leading) = &mut state.role else { return Turn::Nothing };
+        let Role::Leader(leading) = &mut state.role else { return SendOutcome::Nothing };
         let (high_watermark, log_start) = (leading.state.high_watermark(), log.start());
         let start_cause = match leading.has_deletes() {
             true => Some(DeletionCause::DeleteRecords),
             false => start_cause(log_start),
         };
-        let standing = leading.standing(feed.follower);
-        let Some(stream) = leading.stream(feed) else { return Turn::Nothing };
-        if stream.stretch != stretch {
+        let priority = leading.priority(sender.follower);
+        let Some(stream) = leading.stream(sender) else { return SendOutcome::Nothing };
+        if stream.stream_id != stream_id {
             // The stream was restarted in the meantime, and the new one has its own queue entry.
-            return Turn::Nothing;
+            return SendOutcome::Nothing;
         }
         // After the read: `dropped_below` must cover every tombstone that the batches lack.
         let cleaning = log.cleaning();
         let marks = (high_watermark, log_start, cleaning);
         // Checked under the lock, so that a later append finds the stream unqueued and queues it.
         let has_more = next_offset < log.end();
-        let is_news = has_more || !batches.is_empty() || stream.told != Some(marks);
+        let has_update = has_more || !batches.is_empty() || stream.sent_marks != Some(marks);
         let more = if has_more {
-            Some(standing)
+            Some(priority)
         } else {
             // Stay queued, or an in-memory push could overtake this one from disk.
-            (is_news && residency == Residency::MayBlock).then_some(Standing::Awaited)
+            (has_update && residency == Residency::MayBlock).then_some(Priority::Awaited)
         };
-        (stream.cursor, stream.told, stream.queued) = (next_offset, Some(marks), more.is_some());
+        (stream.cursor, stream.sent_marks, stream.queued) = (next_offset, Some(marks), more.is_some());
         drop(state);
-        if !is_news {
-            return Turn::Nothing;
+        if !has_update {
+            return SendOutcome::Nothing;
         }
         let bytes = batches.len();
         // A follower must not discard its records while this log is corrupt: it may hold their only intact copy.
         let dropped_below = if log.first_damaged().is_some() { Offset::ZERO } else { cleaning.dropped_below };
         let cleaning = Cleaning { dropped_below, ..cleaning };
         let push = PushedRecords {
-            stretch,
+            stream_id,
             from,
             next_offset,
             batches,
@@ -193,32 +195,32 @@ impl Partition {
             start_cause,
             cleaning,
         };
-        Turn::Push { push: Push::Records(push), bytes, more }
+        SendOutcome::Push { push: Push::Records(push), bytes, more }
     }
 
     /// Rejects the stream because the log cannot be read at its offset. The follower restarts it, immediately or after
     /// a delay.
-    fn refuse(&self, log: &Log, feed: &FeedQueue, stretch: Stretch, error: &ReadError) -> Turn {
+    fn reject(&self, log: &Log, sender: &SenderQueue, stream_id: StreamId, error: &ReadError) -> SendOutcome {
         let reason = match error {
             ReadError::OutOfRange { .. } => self.out_of_range(log),
-            ReadError::Closed => return Turn::Nothing,
+            ReadError::Closed => return SendOutcome::Nothing,
             _ => {
-                tracing::warn!("{} cannot be read for broker {}: {error}", self.id, feed.follower);
-                Refusal::Unreadable
+                tracing::warn!("{} cannot be read for broker {}: {error}", self.id, sender.follower);
+                PositionRejection::Unreadable
             }
         };
         if let Role::Leader(leading) = &mut self.state.lock().role
-            && let Some(stream) = leading.stream(feed).filter(|stream| stream.stretch == stretch)
+            && let Some(stream) = leading.stream(sender).filter(|stream| stream.stream_id == stream_id)
         {
             // Send nothing more on this stream: `queued` keeps it out of every queue.
             stream.queued = true;
         }
-        Turn::Push { push: Push::Refused { stretch, reason }, bytes: 0, more: None }
+        SendOutcome::Push { push: Push::Rejected { stream_id, reason }, bytes: 0, more: None }
     }
 
-    pub(super) fn out_of_range(&self, log: &Log) -> Refusal {
-        let (log_start, producers) = log.beginning();
-        Refusal::OutOfRange { log_start, start_cause: start_cause(log_start), producers }
+    pub(super) fn out_of_range(&self, log: &Log) -> PositionRejection {
+        let (log_start, producers) = log.start_snapshot();
+        PositionRejection::OutOfRange { log_start, start_cause: start_cause(log_start), producers }
     }
 }
 

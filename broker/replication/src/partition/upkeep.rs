@@ -1,6 +1,6 @@
 //! Partition maintenance and status: retention, the cleaning floor and the report for operators.
 
-use super::{Effects, Partition, Role, leading::Leading};
+use super::{Effects, Partition, Role, leading::LeaderRole};
 use crate::PartitionStatus;
 use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_metadata::BrokerSet;
@@ -9,24 +9,26 @@ use std::sync::{Arc, atomic::Ordering};
 
 impl Partition {
     /// Returns `true` once, when the log has records and is not yet registered for retention.
-    pub(crate) fn has_news_for_retention(&self) -> bool {
+    pub(crate) fn register_for_retention(&self) -> bool {
         let records = self.log.as_ref().is_some_and(|log| log.end() > log.start());
-        records && !self.noted.load(Ordering::Relaxed) && !self.noted.swap(true, Ordering::Relaxed)
+        records
+            && !self.in_retention.load(Ordering::Relaxed)
+            && !self.in_retention.swap(true, Ordering::Relaxed)
     }
 
     /// Deletes old segments below the high watermark. Time-based retention is suspended while the wall clock is not
     /// trusted.
     pub(crate) fn apply_retention(self: &Arc<Self>) {
-        let Ok((log, leader)) = self.reading(None, false) else { return };
+        let Ok((log, leader)) = self.read_view(None, false) else { return };
         match log.apply_retention(leader.high_watermark) {
             Ok(None) => {}
-            Ok(Some(_)) => self.tell_followers(),
+            Ok(Some(_)) => self.notify_followers(),
             Err(error) => tracing::warn!("retention of {} is postponed: {error}", self.id),
         }
     }
 
     /// Sends the new log start to the followers, even if no append follows to carry it.
-    fn tell_followers(self: &Arc<Self>) {
+    fn notify_followers(self: &Arc<Self>) {
         if let Role::Leader(leading) = &mut self.state.lock().role {
             self.watch(leading);
         }
@@ -37,7 +39,7 @@ impl Partition {
     pub(crate) fn on_log_changed(self: &Arc<Self>) {
         let mut effects = Effects::default();
         match &mut self.state.lock().role {
-            Role::Follower(followed) => self.report_moved(followed, &mut effects),
+            Role::Follower(followed) => self.queue_report(followed, &mut effects),
             Role::Leader(leading) => self.update_floor(leading),
             _ => {}
         }
@@ -45,7 +47,7 @@ impl Partition {
     }
 
     /// Sets the log's cleaning floor from the replicas' reports. The next tick pushes a change to the followers.
-    pub(super) fn update_floor(self: &Arc<Self>, leading: &mut Leading) {
+    pub(super) fn update_floor(self: &Arc<Self>, leading: &mut LeaderRole) {
         let Some(log) = &self.log else { return };
         let floor = leading.state.cleaning_floor(log.checkpointed_compacted_to());
         let cleaning = Cleaning { floor, target: log.floor_wanted(), dropped_below: floor };
@@ -81,7 +83,7 @@ impl Partition {
         PartitionStatus {
             leading,
             leader_epoch,
-            awaited,
+            maximal_isr: awaited,
             log_start: log.map_or(Offset::ZERO, Log::start),
             high_watermark,
             durable_end: log.map_or(Offset::ZERO, Log::durable),

@@ -23,7 +23,7 @@ impl Completion {
 #[derive(Default)]
 pub(crate) struct Outbox {
     queue: Mutex<VecDeque<Completion>>,
-    telling: Mutex<()>,
+    flushing: Mutex<()>,
 }
 
 impl Outbox {
@@ -35,11 +35,11 @@ impl Outbox {
     /// Delivers all queued responses. The caller holds no partition lock. Returns immediately if another flush is
     /// running, on another thread or further up this thread's stack.
     pub(crate) fn flush(&self) {
-        while let Some(telling) = self.telling.try_lock() {
+        while let Some(flushing) = self.flushing.try_lock() {
             while let Some(completion) = self.take() {
                 completion.complete();
             }
-            drop(telling);
+            drop(flushing);
             // Another thread may have added a response after the last check, and left it because this flush was still
             // running.
             if self.queue.lock().is_empty() {

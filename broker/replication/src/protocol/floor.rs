@@ -13,26 +13,30 @@ impl LeaderState {
     pub(crate) fn cleaning_floor(&self, own: Offset) -> Offset {
         let followers = self.followers.iter();
         #[cfg(feature = "planted-bugs")]
-        let followers = followers.filter(|one| {
-            self.plant != Some(crate::ReplicationPlant::FloorOverIsr) || self.terms.isr.contains(one.broker)
+        let followers = followers.filter(|follower| {
+            self.plant != Some(crate::ReplicationPlant::FloorOverIsr)
+                || self.metadata.isr.contains(follower.broker)
         });
-        let reports = followers.map(|one| one.facts.filter(|_| !self.terms.unfit.contains(one.broker)));
-        reports.map(|facts| facts.map_or(Offset::ZERO, |facts| facts.compacted_to)).fold(own, Offset::min)
+        let reports = followers
+            .map(|follower| follower.report.filter(|_| !self.metadata.unfit.contains(follower.broker)));
+        reports.map(|report| report.map_or(Offset::ZERO, |report| report.compacted_to)).fold(own, Offset::min)
     }
 }
 
 /// Returns whether a follower's log may hold values whose tombstones its leader no longer has. That happens to a log from a
 /// rolled-back disk, and to one that was left over when its replica was removed and added again.
 ///
-/// `records` is the follower's range of offsets, and `known` its own `dropped_below`. A log that was empty when it learned the
+/// `records` is the follower's range of offsets, and `own_dropped_below` its own `dropped_below`. A log that was empty when it learned the
 /// leader's bound has received no such values. A log that holds everything committed never qualifies.
 pub(crate) fn may_have_missed_tombstones(
     pushed: &PushedRecords,
     records: std::ops::Range<Offset>,
-    known: Offset,
+    own_dropped_below: Offset,
 ) -> bool {
     let dropped_below = pushed.cleaning.dropped_below;
-    !records.is_empty() && dropped_below > known && records.end < dropped_below.min(pushed.high_watermark)
+    !records.is_empty()
+        && dropped_below > own_dropped_below
+        && records.end < dropped_below.min(pushed.high_watermark)
 }
 
 /// Checks that the pieces of one repair fit together. A piece from a log that is compacted further than the source of an earlier

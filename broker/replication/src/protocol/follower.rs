@@ -2,7 +2,7 @@
 //! leader's, and what is committed. A log is truncated where the epochs diverge, and never below the high watermark
 //! without a recorded loss (I15). Does no I/O.
 
-use crate::stream::{PushedRecords, Stretch};
+use crate::stream::{PushedRecords, StreamId};
 use cairn_base::ids::{BrokerId, LeaderEpoch, Offset};
 use cairn_metadata::{BrokerSet, Durability, PartitionRecord};
 
@@ -26,7 +26,7 @@ pub(crate) struct FollowerState {
 
 /// Where to truncate a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cut {
+pub(crate) enum Truncation {
     /// Remove everything at and above this offset, then send the leader a new position.
     To(Offset),
     /// After a recorded loss no record survives, and the records deleted below the log start may have differed from the
@@ -38,7 +38,7 @@ pub(crate) enum Cut {
 
 impl FollowerState {
     /// Creates the follower state from a partition record. Returns `None` if the partition has no leader.
-    pub(crate) fn of(record: &PartitionRecord, high_watermark: Offset) -> Option<Self> {
+    pub(crate) fn from_record(record: &PartitionRecord, high_watermark: Offset) -> Option<Self> {
         Some(Self {
             leader: record.leader?,
             leader_epoch: record.leader_epoch,
@@ -53,69 +53,74 @@ impl FollowerState {
     }
 
     /// Applies a change of the partition record within the same leader epoch.
-    pub(crate) fn renew(&mut self, record: &PartitionRecord) {
+    pub(crate) fn update_metadata(&mut self, record: &PartitionRecord) {
         self.isr = record.isr.clone();
         self.durability = record.durability;
     }
 
     /// Whether a push belongs to the current stream.
-    pub(crate) fn expects(&self, stretch: &Stretch) -> bool {
-        stretch.leader_epoch == self.leader_epoch && stretch.number == self.number
+    pub(crate) fn expects(&self, stream_id: &StreamId) -> bool {
+        stream_id.leader_epoch == self.leader_epoch && stream_id.number == self.number
     }
 
     /// Returns where to truncate the local log, which starts at `log_start` and whose last record has the leader epoch
     /// `last_epoch`. In the leader's log, `epoch` ends at `end`. `own` looks up the end of an epoch in the local log.
-    pub(crate) fn cut(
+    pub(crate) fn find_truncation(
         &self,
         (epoch, end): (LeaderEpoch, Offset),
         log_start: Offset,
         own: impl Fn(LeaderEpoch) -> Option<(LeaderEpoch, Offset)>,
-    ) -> Cut {
+    ) -> Truncation {
         let common = match own(epoch) {
             Some((own_epoch, own_end)) if own_epoch == epoch => own_end.min(end),
             // The local log lacks that epoch. Truncate to the end of the preceding epoch and ask the leader again.
             Some((_, own_end)) => own_end,
             None => end,
         };
-        self.allowed(common.min(self.next_offset), log_start)
+        self.check_truncation(common.min(self.next_offset), log_start)
     }
 
     /// Checks that truncating to `target` removes no committed record, unless a loss was recorded (I15).
-    pub(crate) fn allowed(&self, target: Offset, log_start: Offset) -> Cut {
+    pub(crate) fn check_truncation(&self, target: Offset, log_start: Offset) -> Truncation {
         let since = self.last_epoch.unwrap_or(LeaderEpoch(-1));
         let is_recorded = self.losses.iter().any(|lost| *lost > since && *lost <= self.leader_epoch);
         match target >= self.high_watermark || is_recorded {
-            true if is_recorded && target <= log_start && log_start > Offset::ZERO => Cut::Everything,
-            true => Cut::To(target),
-            false => Cut::Forbidden(target),
+            true if is_recorded && target <= log_start && log_start > Offset::ZERO => Truncation::Everything,
+            true => Truncation::To(target),
+            false => Truncation::Forbidden(target),
         }
     }
 
-    /// Records that the log now ends at `end` and the replicated offset is `counted`. Returns whether the position must
+    /// Records that the log now ends at `end` and the replicated offset is `replicated`. Returns whether the position must
     /// be reported again. That happens when the journal announced the sync before this call: the report made then left
     /// out the new records, and no later event would report them.
-    pub(crate) fn on_appended(&mut self, end: Offset, counted: Offset) -> bool {
-        let was_told_short = counted > self.next_offset;
+    pub(crate) fn on_appended(&mut self, end: Offset, replicated: Offset) -> bool {
+        let needs_report = replicated > self.next_offset;
         self.next_offset = end;
-        was_told_short
+        needs_report
     }
 
     /// Records that the log was truncated to `end`, or reset to start there.
-    pub(crate) fn on_cut(&mut self, end: Offset) {
+    pub(crate) fn on_truncated(&mut self, end: Offset) {
         self.high_watermark = self.high_watermark.min(end);
     }
 
     /// Adopts the leader's high watermark, limited to the local log, and returns whether it rose. It never falls unless
     /// the log is truncated: committed records stay committed, even if a new leader does not yet know that they are.
-    pub(crate) fn on_high_watermark(&mut self, leaders: Offset, log_start: Offset, log_end: Offset) -> bool {
-        let told = leaders.min(log_end).max(log_start);
-        let rises = told > self.high_watermark;
-        self.high_watermark = self.high_watermark.max(told);
+    pub(crate) fn on_high_watermark(
+        &mut self,
+        leader_high_watermark: Offset,
+        log_start: Offset,
+        log_end: Offset,
+    ) -> bool {
+        let clamped = leader_high_watermark.min(log_end).max(log_start);
+        let rises = clamped > self.high_watermark;
+        self.high_watermark = self.high_watermark.max(clamped);
         rises
     }
 
     /// Returns the log start to adopt, if the leader's has advanced and the push gives a cause.
-    pub(crate) fn start_to_take(&self, pushed: &PushedRecords, own_start: Offset) -> Option<Offset> {
+    pub(crate) fn start_to_adopt(&self, pushed: &PushedRecords, own_start: Offset) -> Option<Offset> {
         pushed.start_cause?;
         let start = pushed.log_start.min(self.high_watermark);
         (start > own_start).then_some(start)

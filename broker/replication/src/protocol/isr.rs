@@ -3,7 +3,7 @@
 //! or a newer partition record. Guessing could let the high watermark pass a member that the controller considers
 //! complete.
 
-use super::leader::{LeaderState, Moment, Progress};
+use super::leader::{IsrContext, LeaderState, Progress};
 use cairn_base::{
     clock::Monotonic,
     ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch},
@@ -18,24 +18,24 @@ const REPEAT_AFTER: Duration = Duration::from_secs(3);
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The high watermark waits for a joining replica that was caught up within the lag time divided by this number. With
 /// the full lag time, producers would wait for seconds whenever a broker returns under load.
-const JOINING_PART: u32 = 20;
+const JOINING_LAG_DIVISOR: u32 = 20;
 
 /// A proposed ISR whose outcome is not yet known.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PendingChange {
     /// Each member, with the broker epoch under which it caught up.
     pub(crate) isr: Vec<(BrokerId, BrokerEpoch)>,
-    standing: Standing,
+    state: ProposalState,
     /// An earlier attempt may have reached the controller.
     may_have_arrived: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
+enum ProposalState {
     /// To be sent or resent, no earlier than this time.
     Due(Monotonic),
     /// Sent at this time.
-    UnderWay(Monotonic),
+    InFlight(Monotonic),
     /// The controller's partition record has changed. The next image has the new one.
     AwaitsImage,
 }
@@ -46,7 +46,7 @@ pub(crate) enum Reply {
     /// The ISR is as proposed.
     Committed { leader_epoch: LeaderEpoch, partition_epoch: PartitionEpoch },
     /// The partition record differs from this leader's view, or the proposal itself changed it in another way.
-    RecordMoved,
+    RecordChanged,
     /// The proposal never left this broker.
     NotAttempted,
     /// The outcome is unknown, to this broker or to the one that responded.
@@ -54,15 +54,15 @@ pub(crate) enum Reply {
 }
 
 impl Reply {
-    pub(crate) fn of(answer: &Result<Committed, ProposeError>) -> Self {
-        match answer {
-            Ok(Committed { outcome: Outcome::Partition { ineligible: true, .. }, .. }) => Self::RecordMoved,
+    pub(crate) fn of(result: &Result<Committed, ProposeError>) -> Self {
+        match result {
+            Ok(Committed { outcome: Outcome::Partition { ineligible: true, .. }, .. }) => Self::RecordChanged,
             Ok(Committed { outcome: Outcome::Partition { leader_epoch, partition_epoch, .. }, .. }) => {
                 Self::Committed { leader_epoch: *leader_epoch, partition_epoch: *partition_epoch }
             }
             Ok(_) => Self::Unknown,
             Err(ProposeError::Rejected(Rejection::NotController { .. })) => Self::Unknown,
-            Err(ProposeError::Rejected(_)) => Self::RecordMoved,
+            Err(ProposeError::Rejected(_)) => Self::RecordChanged,
             Err(
                 ProposeError::Busy { .. }
                 | ProposeError::TooLarge { .. }
@@ -84,102 +84,108 @@ impl PendingChange {
 impl LeaderState {
     /// Updates lag and stall tracking for the current time, and considers an ISR change. The caller then advances the
     /// high watermark.
-    pub(crate) fn observe(&mut self, log_end: Offset, moment: Moment<'_>) {
+    pub(crate) fn observe(&mut self, log_end: Offset, context: IsrContext<'_>) {
         for progress in &mut self.followers {
-            progress.observe(log_end, moment.now);
+            progress.observe(log_end, context.now);
         }
-        self.observe_stall(log_end, moment);
-        self.consider_change(log_end, moment, None);
+        self.observe_stall(log_end, context);
+        self.consider_change(log_end, context, None);
     }
 
     /// Whether the passage of time alone may change this state: a member lags, a replica is joining, a proposal is
     /// pending, or the leader is stalled.
-    pub(crate) fn needs_watching(&self, log_end: Offset) -> bool {
+    pub(crate) fn needs_tick(&self, log_end: Offset) -> bool {
         if self.followers.is_empty() {
             // There is no follower to wait for or to hand leadership to.
             return false;
         }
-        let behind = |one: &Progress| !one.had_all() || one.counted() < log_end;
-        let is_stalled = self.own() < log_end || self.lacks_minimum();
+        let is_lagging = |follower: &Progress| !follower.was_at_end() || follower.replicated() < log_end;
+        let is_stalled = self.own() < log_end || self.is_below_min_isr();
         is_stalled
             || self.pending.is_some()
-            || self
-                .followers
-                .iter()
-                .any(|one| one.is_joining || (self.terms.isr.contains(one.broker) && behind(one)))
+            || self.followers.iter().any(|follower| {
+                follower.is_joining || (self.metadata.isr.contains(follower.broker) && is_lagging(follower))
+            })
     }
 
     /// Prepares an ISR change if a follower has caught up or has lagged for too long, and no change is pending. `heard`
     /// is the follower that has just reported. The other followers' reports may be stale, so they join only if they
     /// have the whole log.
-    pub(crate) fn consider_change(&mut self, log_end: Offset, moment: Moment<'_>, heard: Option<BrokerId>) {
-        let Self { terms, followers, high_watermark, epoch_start, deleted_to, .. } = self;
+    pub(crate) fn consider_change(
+        &mut self,
+        log_end: Offset,
+        context: IsrContext<'_>,
+        reporter: Option<BrokerId>,
+    ) {
+        let Self { metadata, followers, high_watermark, epoch_start, deleted_to, .. } = self;
         let mut joined = Vec::new();
-        for one in followers.iter_mut() {
-            let registered = one.facts.filter(|facts| {
-                !terms.isr.contains(one.broker)
-                    && !terms.unfit.contains(one.broker)
-                    && (moment.joinable)(one.broker) == Some(facts.broker_epoch)
+        for follower in followers.iter_mut() {
+            let registered = follower.report.filter(|report| {
+                !metadata.isr.contains(follower.broker)
+                    && !metadata.unfit.contains(follower.broker)
+                    && (context.joinable)(follower.broker) == Some(report.broker_epoch)
             });
-            let is_complete = |counted: Offset| {
-                let heard = heard == Some(one.broker) || counted >= log_end;
-                heard && counted >= *high_watermark && counted >= *epoch_start
+            let is_complete = |replicated: Offset| {
+                let is_current = reporter == Some(follower.broker) || replicated >= log_end;
+                is_current && replicated >= *high_watermark && replicated >= *epoch_start
             };
             // A replica that still has permanently deleted records could bring them back.
             joined.extend(
-                registered.filter(|facts| is_complete(facts.counted) && facts.log_start >= *deleted_to),
+                registered.filter(|report| is_complete(report.replicated) && report.log_start >= *deleted_to),
             );
-            one.is_joining =
-                registered.is_some() && one.is_caught_up(moment.now, moment.lag_time / JOINING_PART);
+            follower.is_joining = registered.is_some()
+                && follower.is_caught_up(context.now, context.lag_time / JOINING_LAG_DIVISOR);
         }
         if self.pending.is_some() {
             return;
         }
-        let lagging = |one: &&Progress| {
-            self.terms.isr.contains(one.broker)
-                && one.counted() < log_end
-                && !one.is_caught_up(moment.now, moment.lag_time)
+        let lagging = |follower: &&Progress| {
+            self.metadata.isr.contains(follower.broker)
+                && follower.replicated() < log_end
+                && !follower.is_caught_up(context.now, context.lag_time)
         };
-        let left: BrokerSet = self.followers.iter().filter(lagging).map(|one| one.broker).collect();
+        let left: BrokerSet = self.followers.iter().filter(lagging).map(|follower| follower.broker).collect();
         if joined.is_empty() && left.is_empty() {
             return;
         }
         // A member that is no longer live is removed by the image that records this.
-        let stays = self.terms.isr.iter().filter(|broker| !left.contains(*broker));
+        let remaining = self.metadata.isr.iter().filter(|broker| !left.contains(*broker));
         let mut isr: Vec<(BrokerId, BrokerEpoch)> =
-            stays.filter_map(|broker| Some((broker, (moment.live)(broker)?))).collect();
-        if isr.len() + left.len() < self.terms.isr.len() || !isr.iter().any(|(one, _)| *one == self.broker) {
+            remaining.filter_map(|broker| Some((broker, (context.live)(broker)?))).collect();
+        if isr.len() + left.len() < self.metadata.isr.len()
+            || !isr.iter().any(|(member, _)| *member == self.broker)
+        {
             return;
         }
-        isr.extend(joined.iter().map(|facts| (facts.broker, facts.broker_epoch)));
+        isr.extend(joined.iter().map(|report| (report.broker, report.broker_epoch)));
         self.pending =
-            Some(PendingChange { isr, standing: Standing::Due(moment.now), may_have_arrived: false });
+            Some(PendingChange { isr, state: ProposalState::Due(context.now), may_have_arrived: false });
     }
 
     /// Whether a change is to be sent, now or later.
     pub(crate) fn has_change(&self) -> bool {
-        self.pending.as_ref().is_some_and(|pending| pending.standing != Standing::AwaitsImage)
+        self.pending.as_ref().is_some_and(|pending| pending.state != ProposalState::AwaitsImage)
     }
 
     /// Whether a change is waiting to be sent and is not in flight.
     pub(crate) fn is_change_due(&self) -> bool {
-        self.pending.as_ref().is_some_and(|pending| matches!(pending.standing, Standing::Due(_)))
+        self.pending.as_ref().is_some_and(|pending| matches!(pending.state, ProposalState::Due(_)))
     }
 
     /// Returns the change that is due now, and marks it as in flight.
     pub(crate) fn take_change(&mut self, now: Monotonic) -> Option<&PendingChange> {
         let pending = self.pending.as_mut()?;
-        let is_due = match pending.standing {
-            Standing::Due(at) => at <= now,
-            Standing::UnderWay(since) => now.since(since) >= REPEAT_AFTER,
-            Standing::AwaitsImage => false,
+        let is_due = match pending.state {
+            ProposalState::Due(at) => at <= now,
+            ProposalState::InFlight(since) => now.since(since) >= REPEAT_AFTER,
+            ProposalState::AwaitsImage => false,
         };
         if !is_due {
             return None;
         }
         // The previous attempt got no response.
-        pending.may_have_arrived |= matches!(pending.standing, Standing::UnderWay(_));
-        pending.standing = Standing::UnderWay(now);
+        pending.may_have_arrived |= matches!(pending.state, ProposalState::InFlight(_));
+        pending.state = ProposalState::InFlight(now);
         Some(pending)
     }
 
@@ -188,37 +194,38 @@ impl LeaderState {
     pub(crate) fn on_reply(
         &mut self,
         isr: &[(BrokerId, BrokerEpoch)],
-        asked_in: (LeaderEpoch, PartitionEpoch),
+        request_epochs: (LeaderEpoch, PartitionEpoch),
         reply: Reply,
         now: Monotonic,
     ) -> bool {
-        let ours = (self.terms.leader_epoch, self.terms.partition_epoch);
-        let Some(pending) = self.pending.as_mut().filter(|pending| pending.isr == isr && asked_in == ours)
+        let current = (self.metadata.leader_epoch, self.metadata.partition_epoch);
+        let Some(pending) =
+            self.pending.as_mut().filter(|pending| pending.isr == isr && request_epochs == current)
         else {
             return false;
         };
         match reply {
             Reply::Committed { leader_epoch, partition_epoch }
-                if leader_epoch == ours.0 && partition_epoch >= ours.1 =>
+                if leader_epoch == current.0 && partition_epoch >= current.1 =>
             {
-                self.terms.isr = pending.isr.iter().map(|(member, _)| *member).collect();
-                self.terms.partition_epoch = partition_epoch;
+                self.metadata.isr = pending.isr.iter().map(|(member, _)| *member).collect();
+                self.metadata.partition_epoch = partition_epoch;
                 self.pending = None;
-                for one in &mut self.followers {
-                    one.is_joining &= !self.terms.isr.contains(one.broker);
+                for follower in &mut self.followers {
+                    follower.is_joining &= !self.metadata.isr.contains(follower.broker);
                 }
                 return true;
             }
-            Reply::Committed { .. } | Reply::RecordMoved => pending.standing = Standing::AwaitsImage,
+            Reply::Committed { .. } | Reply::RecordChanged => pending.state = ProposalState::AwaitsImage,
             Reply::NotAttempted if !pending.may_have_arrived => self.pending = None,
-            Reply::NotAttempted => pending.standing = Standing::Due(Monotonic(now.0 + RETRY_AFTER)),
+            Reply::NotAttempted => pending.state = ProposalState::Due(Monotonic(now.0 + RETRY_AFTER)),
             #[cfg(feature = "planted-bugs")]
             Reply::Unknown if self.plant == Some(crate::ReplicationPlant::ChangeForgotten) => {
                 self.pending = None
             }
             Reply::Unknown => {
                 pending.may_have_arrived = true;
-                pending.standing = Standing::Due(Monotonic(now.0 + RETRY_AFTER));
+                pending.state = ProposalState::Due(Monotonic(now.0 + RETRY_AFTER));
             }
         }
         false

@@ -3,7 +3,7 @@
 
 mod progress;
 
-pub(crate) use progress::{FollowerFacts, Progress};
+pub(crate) use progress::{FollowerReport, Progress};
 
 use super::{isr::PendingChange, resign::Stall};
 use crate::{Acks, ProduceError};
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// The parts of the committed partition record that the leader acts on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Terms {
+pub(crate) struct PartitionMetadata {
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) partition_epoch: PartitionEpoch,
     pub(crate) replicas: BrokerSet,
@@ -29,21 +29,21 @@ pub(crate) struct Terms {
     pub(crate) durability: Durability,
 }
 
-impl Terms {
+impl PartitionMetadata {
     pub(crate) fn of(record: &PartitionRecord) -> Self {
         let PartitionRecord { leader_epoch, partition_epoch, min_isr, durability, .. } = *record;
         let PartitionRecord { replicas, isr, unfit, .. } = record.clone();
         Self { leader_epoch, partition_epoch, replicas, isr, unfit, min_isr, durability }
     }
 
-    fn has_minimum(&self, members: usize) -> bool {
+    fn meets_min_isr(&self, members: usize) -> bool {
         u32::try_from(members).is_ok_and(|members| members >= self.min_isr)
     }
 }
 
 /// A snapshot of the leader's own log offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Ends {
+pub(crate) struct LeaderOffsets {
     /// The exclusive log end.
     pub(crate) log: Offset,
     /// The leader's replicated offset: synced, or written with `durability=async`.
@@ -52,7 +52,7 @@ pub(crate) struct Ends {
 
 /// The time and broker state that decisions about followers depend on.
 #[derive(Clone, Copy)]
-pub(crate) struct Moment<'a> {
+pub(crate) struct IsrContext<'a> {
     pub(crate) now: Monotonic,
     /// A follower that has not been caught up for this long is out of sync.
     pub(crate) lag_time: Duration,
@@ -66,7 +66,7 @@ pub(crate) struct Moment<'a> {
 #[derive(Clone, Debug)]
 pub(crate) struct LeaderState {
     pub(crate) broker: BrokerId,
-    pub(crate) terms: Terms,
+    pub(crate) metadata: PartitionMetadata,
     /// The log end when this broker became the leader in this epoch.
     pub(crate) epoch_start: Offset,
     pub(crate) high_watermark: Offset,
@@ -85,7 +85,7 @@ pub(crate) struct LeaderState {
 
 /// The effect of new terms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Renewal {
+pub(crate) enum MetadataUpdate {
     /// The terms are not newer than the current ones.
     Ignored,
     /// The leader epoch is unchanged. The ISR, its minimum or another part of the record changed.
@@ -105,12 +105,12 @@ impl LeaderState {
     /// Makes `broker` the leader of a log. `known` is the last high watermark that it received or stored.
     pub(crate) fn become_leader(
         broker: BrokerId,
-        terms: Terms,
-        ends: Ends,
+        metadata: PartitionMetadata,
+        ends: LeaderOffsets,
         known: Offset,
         now: Monotonic,
     ) -> Self {
-        check(ends);
+        check_offsets(ends);
         let mut state = Self {
             broker,
             epoch_start: ends.log,
@@ -120,7 +120,7 @@ impl LeaderState {
             followers: Vec::new(),
             pending: None,
             stall: Stall::default(),
-            terms,
+            metadata,
             #[cfg(feature = "planted-bugs")]
             plant: None,
         };
@@ -130,45 +130,54 @@ impl LeaderState {
     }
 
     fn reset_followers(&mut self, log_end: Offset, now: Monotonic) {
-        let Terms { replicas, isr, .. } = &self.terms;
-        let others = replicas.iter().filter(|one| *one != self.broker);
+        let PartitionMetadata { replicas, isr, .. } = &self.metadata;
+        let others = replicas.iter().filter(|replica| *replica != self.broker);
         self.followers =
             others.map(|broker| Progress::new(broker, isr.contains(broker), log_end, now)).collect();
     }
 
-    /// Returns the effect that `terms` would have. A response may have delivered the partition epoch before its record
+    /// Returns the effect that `metadata` would have. A response may have delivered the partition epoch before its record
     /// arrives. In that case the record still applies.
-    pub(crate) fn renewal(&self, terms: &Terms) -> Renewal {
-        let epochs = |terms: &Terms| (terms.leader_epoch, terms.partition_epoch);
-        let (known, new) = (epochs(&self.terms), epochs(terms));
+    pub(crate) fn classify_update(&self, metadata: &PartitionMetadata) -> MetadataUpdate {
+        let epochs = |metadata: &PartitionMetadata| (metadata.leader_epoch, metadata.partition_epoch);
+        let (known, new) = (epochs(&self.metadata), epochs(metadata));
         if new == known {
-            return if *terms == self.terms { Renewal::Ignored } else { Renewal::SameEpoch };
+            return if *metadata == self.metadata {
+                MetadataUpdate::Ignored
+            } else {
+                MetadataUpdate::SameEpoch
+            };
         }
         if new.0 <= known.0 && new.1 <= known.1 {
-            return Renewal::Ignored;
+            return MetadataUpdate::Ignored;
         }
         assert!(
             new.0 >= known.0 && new.1 > known.1,
-            "I10: an epoch fell, or the leader epoch rose without the partition epoch: {:?} to {terms:?}",
-            self.terms
+            "I10: an epoch fell, or the leader epoch rose without the partition epoch: {:?} to {metadata:?}",
+            self.metadata
         );
-        if new.0 > known.0 { Renewal::NewEpoch } else { Renewal::SameEpoch }
+        if new.0 > known.0 { MetadataUpdate::NewEpoch } else { MetadataUpdate::SameEpoch }
     }
 
     /// Applies the terms from an image, unless `renewal` finds them stale. `ends.own` is the replicated offset under
     /// the new terms. It may fall only if the durability changed, and that uncommits nothing. A newer record ends any
     /// pending change, because the controller can no longer accept an attempt that is still in flight.
-    pub(crate) fn renew(&mut self, terms: Terms, ends: Ends, now: Monotonic) -> Renewal {
-        let renewal = self.renewal(&terms);
-        if renewal == Renewal::Ignored {
-            return renewal;
+    pub(crate) fn update_metadata(
+        &mut self,
+        metadata: PartitionMetadata,
+        ends: LeaderOffsets,
+        now: Monotonic,
+    ) -> MetadataUpdate {
+        let update = self.classify_update(&metadata);
+        if update == MetadataUpdate::Ignored {
+            return update;
         }
-        check(ends);
-        let same_durability = terms.durability == self.terms.durability;
+        check_offsets(ends);
+        let same_durability = metadata.durability == self.metadata.durability;
         self.own = if same_durability { self.own.max(ends.own) } else { ends.own };
-        self.pending.take_if(|_| terms.partition_epoch > self.terms.partition_epoch);
-        self.terms = terms;
-        if renewal == Renewal::NewEpoch {
+        self.pending.take_if(|_| metadata.partition_epoch > self.metadata.partition_epoch);
+        self.metadata = metadata;
+        if update == MetadataUpdate::NewEpoch {
             self.stall = Stall::default();
             self.epoch_start = ends.log;
             self.reset_followers(ends.log, now);
@@ -176,7 +185,7 @@ impl LeaderState {
             self.keep_followers(ends.log, now);
         }
         self.advance(ends.log);
-        renewal
+        update
     }
 
     /// Rebuilds the follower list after a change within the epoch, keeping the progress of the replicas that remain.
@@ -191,8 +200,8 @@ impl LeaderState {
     }
 
     /// Updates the leader's own replicated offset. Returns the new high watermark if it advanced.
-    pub(crate) fn on_own_offset(&mut self, ends: Ends) -> Option<Offset> {
-        check(ends);
+    pub(crate) fn on_own_offset(&mut self, ends: LeaderOffsets) -> Option<Offset> {
+        check_offsets(ends);
         self.own = self.own.max(ends.own);
         self.advance(ends.log)
     }
@@ -201,15 +210,15 @@ impl LeaderState {
     /// high watermark if it advanced.
     pub(crate) fn on_follower(
         &mut self,
-        facts: FollowerFacts,
+        report: FollowerReport,
         log_end: Offset,
-        moment: Moment<'_>,
+        context: IsrContext<'_>,
     ) -> Option<Offset> {
-        let progress = self.followers.iter_mut().find(|one| one.broker == facts.broker)?;
-        progress.hear(facts, moment.now);
-        progress.observe(log_end, moment.now);
-        if !self.terms.isr.contains(facts.broker) {
-            self.consider_change(log_end, moment, Some(facts.broker));
+        let progress = self.followers.iter_mut().find(|follower| follower.broker == report.broker)?;
+        progress.record_report(report, context.now);
+        progress.observe(log_end, context.now);
+        if !self.metadata.isr.contains(report.broker) {
+            self.consider_change(log_end, context, Some(report.broker));
         }
         self.advance(log_end)
     }
@@ -217,11 +226,11 @@ impl LeaderState {
     /// The high watermark gate. While the ISR has its minimum, advances to the lowest replicated offset among the
     /// maximal ISR and the replicas about to join. Returns the new high watermark if it advanced.
     pub(crate) fn advance(&mut self, log_end: Offset) -> Option<Offset> {
-        if !self.terms.has_minimum(self.terms.isr.len()) {
+        if !self.metadata.meets_min_isr(self.metadata.isr.len()) {
             return None;
         }
-        let awaited = self.followers.iter().filter(|one| self.is_awaited(one));
-        let new = awaited.map(Progress::counted).fold(self.own, Offset::min);
+        let awaited = self.followers.iter().filter(|follower| self.is_awaited(follower));
+        let new = awaited.map(Progress::replicated).fold(self.own, Offset::min);
         if new <= self.high_watermark {
             return None;
         }
@@ -230,57 +239,61 @@ impl LeaderState {
         Some(new)
     }
 
-    fn is_awaited(&self, one: &Progress) -> bool {
+    fn is_awaited(&self, follower: &Progress) -> bool {
         #[cfg(feature = "planted-bugs")]
         if self.plant == Some(crate::ReplicationPlant::CommittedIsrCounts) {
-            return one.is_joining || self.terms.isr.contains(one.broker);
+            return follower.is_joining || self.metadata.isr.contains(follower.broker);
         }
-        one.is_joining || self.is_in_maximal_isr(one.broker)
+        follower.is_joining || self.is_in_maximal_isr(follower.broker)
     }
 
     /// Whether the high watermark waits for this broker.
     pub(crate) fn waits_for(&self, broker: BrokerId) -> bool {
-        self.followers.iter().any(|one| one.broker == broker && self.is_awaited(one))
+        self.followers.iter().any(|follower| follower.broker == broker && self.is_awaited(follower))
     }
 
     /// Whether a consumer can continue at this offset on a follower, according to that follower's last report.
     pub(crate) fn follower_has(&self, broker: BrokerId, offset: Offset) -> bool {
-        let facts = self.followers.iter().find(|one| one.broker == broker).and_then(|one| one.facts);
-        facts.is_some_and(|facts| (facts.log_start..=facts.counted).contains(&offset))
+        let report = self
+            .followers
+            .iter()
+            .find(|follower| follower.broker == broker)
+            .and_then(|follower| follower.report);
+        report.is_some_and(|report| (report.log_start..=report.replicated).contains(&offset))
     }
 
     /// Whether another ISR member exists that has not reported corruption.
-    pub(crate) fn has_whole_follower(&self) -> bool {
-        let mut in_sync = self.terms.isr.iter();
-        in_sync.any(|member| member != self.broker && !self.terms.unfit.contains(member))
+    pub(crate) fn has_intact_follower(&self) -> bool {
+        let mut in_sync = self.metadata.isr.iter();
+        in_sync.any(|member| member != self.broker && !self.metadata.unfit.contains(member))
     }
 
     /// Whether the ISR is below its minimum, so that nothing can be committed.
-    pub(crate) fn lacks_minimum(&self) -> bool {
-        !self.terms.has_minimum(self.terms.isr.len())
+    pub(crate) fn is_below_min_isr(&self) -> bool {
+        !self.metadata.meets_min_isr(self.metadata.isr.len())
     }
 
     /// Whether the broker is in the committed ISR or the proposed one.
     pub(crate) fn is_in_maximal_isr(&self, broker: BrokerId) -> bool {
-        self.terms.isr.contains(broker)
+        self.metadata.isr.contains(broker)
             || self.pending.as_ref().is_some_and(|pending| pending.contains(broker))
     }
 
     /// The union of the committed ISR and the proposed one.
     pub(crate) fn maximal_isr(&self) -> BrokerSet {
-        self.terms.replicas.filter(|broker| self.is_in_maximal_isr(broker))
+        self.metadata.replicas.filter(|broker| self.is_in_maximal_isr(broker))
     }
 
     /// Checks that a batch may be appended now, and returns the leader epoch to append it in.
     pub(crate) fn admit(&self, sent: Option<LeaderEpoch>, acks: Acks) -> Result<LeaderEpoch, ProduceError> {
-        let current = self.terms.leader_epoch;
+        let current = self.metadata.leader_epoch;
         match sent {
             Some(sent) if sent < current => return Err(ProduceError::FencedLeaderEpoch { sent, current }),
             Some(sent) if sent > current => return Err(ProduceError::UnknownLeaderEpoch { sent, current }),
             _ => {}
         }
-        let (in_sync, min_isr) = (self.terms.isr.len(), self.terms.min_isr);
-        if acks == Acks::All && !self.terms.has_minimum(in_sync) {
+        let (in_sync, min_isr) = (self.metadata.isr.len(), self.metadata.min_isr);
+        if acks == Acks::All && !self.metadata.meets_min_isr(in_sync) {
             return Err(ProduceError::NotEnoughReplicas { in_sync, min_isr });
         }
         Ok(current)
@@ -303,8 +316,8 @@ impl LeaderState {
 
     /// Rechecks `min.insync.replicas` once the high watermark covers an `acks=all` batch. Fails with
     /// `NotEnoughReplicasAfterAppend` if the maximal ISR is too small.
-    pub(crate) fn verdict(&self) -> Result<(), ProduceError> {
-        match self.terms.has_minimum(self.maximal_isr().len()) {
+    pub(crate) fn recheck_min_isr(&self) -> Result<(), ProduceError> {
+        match self.metadata.meets_min_isr(self.maximal_isr().len()) {
             true => Ok(()),
             false => Err(ProduceError::NotEnoughReplicasAfterAppend),
         }
@@ -317,21 +330,21 @@ impl LeaderState {
 
     /// Whether every replica that the high watermark waits for has durably deleted everything below `start`.
     pub(crate) fn is_deleted_everywhere(&self, start: Offset) -> bool {
-        let mut awaited = self.followers.iter().filter(|one| self.is_awaited(one));
-        awaited.all(|one| one.facts.is_some_and(|facts| facts.log_start >= start))
+        let mut awaited = self.followers.iter().filter(|follower| self.is_awaited(follower));
+        awaited.all(|follower| follower.report.is_some_and(|report| report.log_start >= start))
     }
 
     /// Whether written records count as replicated before they are synced.
     pub(crate) fn counts_written(&self) -> bool {
-        self.terms.durability == Durability::Async
+        self.metadata.durability == Durability::Async
     }
 
     pub(crate) fn epoch(&self) -> LeaderEpoch {
-        self.terms.leader_epoch
+        self.metadata.leader_epoch
     }
 
     pub(crate) fn epochs(&self) -> (LeaderEpoch, PartitionEpoch) {
-        (self.terms.leader_epoch, self.terms.partition_epoch)
+        (self.metadata.leader_epoch, self.metadata.partition_epoch)
     }
 
     pub(crate) fn high_watermark(&self) -> Offset {
@@ -340,7 +353,7 @@ impl LeaderState {
 
     /// The high watermark that clients may see. `None` on a new leader until it reaches the leader epoch's start offset
     /// (I14).
-    pub(crate) fn told_high_watermark(&self) -> Option<Offset> {
+    pub(crate) fn visible_high_watermark(&self) -> Option<Offset> {
         (self.high_watermark >= self.epoch_start).then_some(self.high_watermark)
     }
 
@@ -349,8 +362,8 @@ impl LeaderState {
     }
 }
 
-fn check(ends: Ends) {
-    let Ends { log, own } = ends;
+fn check_offsets(ends: LeaderOffsets) {
+    let LeaderOffsets { log, own } = ends;
     assert!(own <= log, "the replicated offset {own:?} is beyond the log end {log:?}");
 }
 

@@ -22,13 +22,13 @@ use bytes::Bytes;
 use cairn_base::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, TopicPartition};
 use cairn_metadata::Command;
 use cairn_storage::{Cleaning, DeletionCause};
-use receiver::FollowingQueue;
-use sender::FeedQueue;
+use receiver::ReceiverQueue;
+use sender::SenderQueue;
 use std::sync::Arc;
 
 /// Identifies the replication stream that a message belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stretch {
+pub struct StreamId {
     /// The replicated partition.
     pub partition: TopicPartition,
     /// The leader epoch that both brokers must be in.
@@ -41,17 +41,17 @@ pub struct Stretch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
     /// The stream id. A new number asks the leader to send from `next_offset`.
-    pub stretch: Stretch,
+    pub stream_id: StreamId,
     /// The follower's log end.
     pub next_offset: Offset,
     /// The latest leader epoch in the follower's log, if it has one.
     pub last_epoch: Option<LeaderEpoch>,
     /// The exclusive end of what counts towards the high watermark: synced, or written with `durability=async`.
-    pub counted: Offset,
+    pub replicated: Offset,
     /// The follower's durable log start.
     pub log_start: Offset,
     /// The follower could not apply a push. It drops all pushes until it restarts the stream, so the leader sends none.
-    pub pauses: bool,
+    pub is_paused: bool,
     /// Its input to the cleaning floor: [`Log::checkpointed_compacted_to`](cairn_storage::Log::checkpointed_compacted_to).
     pub compacted_to: Offset,
 }
@@ -60,7 +60,7 @@ pub struct Position {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     /// Record bytes consumed from this link since it opened. The leader measures its in-flight window from here.
-    pub bytes_taken: u64,
+    pub bytes_consumed: u64,
     /// At most one position per partition.
     pub positions: Vec<Position>,
 }
@@ -73,28 +73,28 @@ pub enum Push {
     /// The follower's log has records that the leader's lacks. Gives an upper bound for the point of divergence.
     Diverging {
         /// The stream of the position that this responds to.
-        stretch: Stretch,
+        stream_id: StreamId,
         /// The largest epoch of the leader's log that is not above the follower's last one.
         epoch: LeaderEpoch,
         /// The end offset of that epoch in the leader's log.
         end: Offset,
     },
     /// The leader rejects the position.
-    Refused {
+    Rejected {
         /// The stream of the position that this responds to.
-        stretch: Stretch,
+        stream_id: StreamId,
         /// The reason for the rejection.
-        reason: Refusal,
+        reason: PositionRejection,
     },
 }
 
 impl Push {
     /// Returns the stream that this push belongs to.
-    pub fn stretch(&self) -> &Stretch {
+    pub fn stream_id(&self) -> &StreamId {
         match self {
-            Self::Records(PushedRecords { stretch, .. })
-            | Self::Diverging { stretch, .. }
-            | Self::Refused { stretch, .. } => stretch,
+            Self::Records(PushedRecords { stream_id, .. })
+            | Self::Diverging { stream_id, .. }
+            | Self::Rejected { stream_id, .. } => stream_id,
         }
     }
 }
@@ -103,7 +103,7 @@ impl Push {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PushedRecords {
     /// The stream that these records belong to.
-    pub stretch: Stretch,
+    pub stream_id: StreamId,
     /// The log end that the follower must have when this arrives. A mismatch means that a push was lost.
     pub from: Offset,
     /// The offset after these batches.
@@ -129,7 +129,7 @@ impl PushedRecords {
 
 /// Why a position was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum PositionRejection {
     /// The leader has a newer leader epoch. The follower waits for its own image to catch up.
     FencedLeaderEpoch {
         /// The leader's current epoch.
@@ -154,22 +154,22 @@ pub enum Refusal {
 
 /// Notified when an end of a link has something to send. The thread that caused the event calls it with no lock held.
 /// It must not block or call back into [`Replicas`]. Wake-ups may be coalesced.
-pub trait LinkWaker: Send + Sync {
-    /// [`Feed::next`] or [`Following::report`] has something to return.
+pub trait StreamWaker: Send + Sync {
+    /// [`ReplicaSender::next`] or [`ReplicaReceiver::report`] has something to return.
     fn wake(&self);
-    /// [`Feed::next_cold`] has something to return.
+    /// [`ReplicaSender::next_cold`] has something to return.
     fn wake_cold(&self) {}
 }
 
 /// The leader's end of a link. Dropping it ends the link.
-pub struct Feed {
-    pub(crate) queue: Arc<FeedQueue>,
+pub struct ReplicaSender {
+    pub(crate) queue: Arc<SenderQueue>,
     pub(crate) replicas: Replicas,
 }
 
 /// The follower's end of a link. Dropping it ends the link.
-pub struct Following {
-    pub(crate) queue: Arc<FollowingQueue>,
+pub struct ReplicaReceiver {
+    pub(crate) queue: Arc<ReceiverQueue>,
     pub(crate) replicas: Replicas,
 }
 

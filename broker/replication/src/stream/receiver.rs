@@ -2,7 +2,7 @@
 //! applies that leader's pushes. After each journal sync, one report carries all changed positions and the number of
 //! bytes consumed, so that the leader sends no faster than the follower's disk can write.
 
-use super::{Following, LinkWaker, Push, Report};
+use super::{Push, ReplicaReceiver, Report, StreamWaker};
 use crate::{
     Replicas,
     partition::{Effects, Partition},
@@ -15,9 +15,9 @@ use std::{sync::Arc, time::Duration};
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// State shared between the replica receiver and the partitions.
-pub(crate) struct FollowingQueue {
+pub(crate) struct ReceiverQueue {
     pub(crate) leader: BrokerId,
-    waker: Arc<dyn LinkWaker>,
+    waker: Arc<dyn StreamWaker>,
     changes: Mutex<Changes>,
 }
 
@@ -25,27 +25,27 @@ pub(crate) struct FollowingQueue {
 struct Changes {
     ended: bool,
     /// Partitions whose position changed.
-    moved: Vec<Arc<Partition>>,
+    changed: Vec<Arc<Partition>>,
     /// Partitions that restart their stream at the given time.
     retries: Vec<(Monotonic, Arc<Partition>)>,
-    bytes_taken: u64,
-    bytes_told: u64,
-    /// `bytes_taken` at the last tick.
+    bytes_consumed: u64,
+    bytes_reported: u64,
+    /// `bytes_consumed` at the last tick.
     bytes_at_tick: u64,
-    /// Report `bytes_taken` even if no position changed.
-    is_late: bool,
+    /// Report `bytes_consumed` even if no position changed.
+    is_overdue: bool,
     /// The reporter needs a wake-up for the next change.
     asleep: bool,
 }
 
-impl FollowingQueue {
+impl ReceiverQueue {
     /// Records that a partition's position changed. Returns whether the reporter must be woken.
-    pub(crate) fn push_moved(&self, partition: &Arc<Partition>) -> bool {
+    pub(crate) fn push_changed(&self, partition: &Arc<Partition>) -> bool {
         let mut changes = self.changes.lock();
         if changes.ended {
             return false;
         }
-        changes.moved.push(Arc::clone(partition));
+        changes.changed.push(Arc::clone(partition));
         std::mem::take(&mut changes.asleep)
     }
 
@@ -68,9 +68,9 @@ impl FollowingQueue {
     /// Returns whether the reporter must be woken.
     pub(crate) fn on_tick(&self) -> bool {
         let mut changes = self.changes.lock();
-        changes.is_late = changes.bytes_told < changes.bytes_at_tick;
-        changes.bytes_at_tick = changes.bytes_taken;
-        changes.is_late && std::mem::take(&mut changes.asleep)
+        changes.is_overdue = changes.bytes_reported < changes.bytes_at_tick;
+        changes.bytes_at_tick = changes.bytes_consumed;
+        changes.is_overdue && std::mem::take(&mut changes.asleep)
     }
 
     /// Ends the link. Nothing more is reported.
@@ -79,22 +79,22 @@ impl FollowingQueue {
     }
 }
 
-impl Following {
+impl ReplicaReceiver {
     /// Returns the changes since the last report. After `None` there is nothing to report until the next
-    /// [`LinkWaker::wake`]. Does not block.
+    /// [`StreamWaker::wake`]. Does not block.
     pub fn report(&self) -> Option<Report> {
         let mut changes = self.queue.changes.lock();
         // This call drains all changes, so any later change must wake the reporter again.
         changes.asleep = true;
-        if changes.moved.is_empty() && !std::mem::take(&mut changes.is_late) {
+        if changes.changed.is_empty() && !std::mem::take(&mut changes.is_overdue) {
             return None;
         }
-        let moved = std::mem::take(&mut changes.moved);
-        changes.bytes_told = changes.bytes_taken;
-        let bytes_taken = changes.bytes_taken;
+        let changed = std::mem::take(&mut changes.changed);
+        changes.bytes_reported = changes.bytes_consumed;
+        let bytes_consumed = changes.bytes_consumed;
         drop(changes);
-        let positions = moved.iter().filter_map(|partition| partition.position(&self.queue)).collect();
-        Some(Report { bytes_taken, positions })
+        let positions = changed.iter().filter_map(|partition| partition.position(&self.queue)).collect();
+        Some(Report { bytes_consumed, positions })
     }
 
     /// Applies the leader's pushes in order, by appending or truncating. Blocking. Calls for different partitions may
@@ -106,14 +106,14 @@ impl Following {
             if let Push::Records(pushed) = &push {
                 // Count the bytes first: the report of their sync may be sent before the append returns, and the next
                 // report would have to wait for a tick.
-                self.queue.changes.lock().bytes_taken += pushed.batches.len() as u64;
+                self.queue.changes.lock().bytes_consumed += pushed.batches.len() as u64;
             }
             let mut effects = Effects::default();
-            if let Some(partition) = table.get(push.stretch().partition) {
-                if partition.take_push(push, &mut effects) {
+            if let Some(partition) = table.get(push.stream_id().partition) {
+                if partition.apply_push(push, &mut effects) {
                     deletes.push(Arc::clone(&partition));
                 }
-                table.note_records_of(&partition);
+                table.track_retention(&partition);
             }
             effects.run();
         }
@@ -129,10 +129,10 @@ impl Following {
     }
 }
 
-impl Drop for Following {
+impl Drop for ReplicaReceiver {
     fn drop(&mut self) {
         self.queue.end();
-        self.replicas.inner.links.remove_following(&self.queue);
+        self.replicas.inner.shared.remove_receiver(&self.queue);
     }
 }
 
@@ -145,16 +145,16 @@ impl Replicas {
 
     /// Opens the follower's end of a link to a leader, and ends any earlier link to it. Each partition followed from
     /// that leader restarts its stream with a new position.
-    pub fn follow(&self, leader: BrokerId, waker: Arc<dyn LinkWaker>) -> Following {
-        let queue = Arc::new(FollowingQueue { leader, waker, changes: Mutex::new(Changes::default()) });
-        if let Some(earlier) = self.inner.links.set_following(&queue) {
+    pub fn open_receiver(&self, leader: BrokerId, waker: Arc<dyn StreamWaker>) -> ReplicaReceiver {
+        let queue = Arc::new(ReceiverQueue { leader, waker, changes: Mutex::new(Changes::default()) });
+        if let Some(earlier) = self.inner.shared.set_receiver(&queue) {
             earlier.end();
         }
         let mut effects = Effects::default();
         for partition in self.inner.table.all() {
-            partition.begin_stretch(&queue, &mut effects);
+            partition.attach_receiver(&queue, &mut effects);
         }
         effects.run();
-        Following { queue, replicas: self.clone() }
+        ReplicaReceiver { queue, replicas: self.clone() }
     }
 }

@@ -2,11 +2,11 @@
 //! partitions that the tick must check. Every lock here is held briefly, and comes after a partition's lock in the lock
 //! order.
 
-use super::{receiver::FollowingQueue, sender::FeedQueue};
+use super::{receiver::ReceiverQueue, sender::SenderQueue};
 use crate::{
     ReplicasOptions,
     partition::Partition,
-    protocol::{leader::Moment, rejections::Rejections},
+    protocol::{leader::IsrContext, rejections::Rejections},
 };
 use cairn_base::{
     clock::{Monotonic, SharedClock},
@@ -28,7 +28,7 @@ use std::{
 use tokio::sync::watch;
 
 /// Shared by all partitions of a broker.
-pub(crate) struct Links {
+pub(crate) struct SharedState {
     pub(crate) broker: BrokerId,
     pub(crate) clock: SharedClock,
     /// The directory's failure, set once.
@@ -45,8 +45,8 @@ pub(crate) struct Links {
     /// See [`ClusterState::any_topic_may_be_recreated`](cairn_metadata::ClusterState::any_topic_may_be_recreated).
     pub(crate) any_topic_may_be_recreated: AtomicBool,
     brokers: RwLock<OrdMap<BrokerId, BrokerRecord>>,
-    feeds: RwLock<BTreeMap<BrokerId, Arc<FeedQueue>>>,
-    followings: RwLock<BTreeMap<BrokerId, Arc<FollowingQueue>>>,
+    senders: RwLock<BTreeMap<BrokerId, Arc<SenderQueue>>>,
+    receivers: RwLock<BTreeMap<BrokerId, Arc<ReceiverQueue>>>,
     /// For each leader whose link is down, the time when it broke.
     lost_leaders: Mutex<BTreeMap<BrokerId, Monotonic>>,
     /// Source of increasing stream and link numbers.
@@ -54,19 +54,19 @@ pub(crate) struct Links {
     /// Partitions that the next tick must check.
     watched: Mutex<BTreeMap<LogId, Arc<Partition>>>,
     /// Logs in which corruption was found or repaired.
-    doubtful: Mutex<Vec<LogId>>,
+    damage_changed: Mutex<Vec<LogId>>,
     /// Logs that have diverged completely from their leaders' logs.
-    parted: Mutex<Vec<LogId>>,
+    diverged: Mutex<Vec<LogId>>,
     /// Partitions whose new high watermark has not yet been passed to the log.
     advanced: Mutex<Vec<Arc<Partition>>>,
     /// Partitions whose ISR should change.
-    changing: Mutex<BTreeMap<LogId, Arc<Partition>>>,
-    pub(crate) changes: watch::Sender<u64>,
+    pending_isr: Mutex<BTreeMap<LogId, Arc<Partition>>>,
+    pub(crate) isr_events: watch::Sender<u64>,
     /// A counter that increases when there is something to report to the metadata that no image triggered.
-    pub(crate) news: watch::Sender<u64>,
+    pub(crate) report_events: watch::Sender<u64>,
 }
 
-impl Links {
+impl SharedState {
     /// Enables a planted bug.
     #[cfg(feature = "planted-bugs")]
     pub(crate) fn planted(mut self, plant: Option<crate::ReplicationPlant>) -> Self {
@@ -87,17 +87,17 @@ impl Links {
             rejections: Mutex::default(),
             any_topic_may_be_recreated: AtomicBool::new(false),
             brokers: RwLock::default(),
-            feeds: RwLock::default(),
-            followings: RwLock::default(),
+            senders: RwLock::default(),
+            receivers: RwLock::default(),
             lost_leaders: Mutex::default(),
             numbers: AtomicU64::new(0),
             watched: Mutex::default(),
-            doubtful: Mutex::default(),
-            parted: Mutex::default(),
+            damage_changed: Mutex::default(),
+            diverged: Mutex::default(),
             advanced: Mutex::default(),
-            changing: Mutex::default(),
-            changes: watch::Sender::new(0),
-            news: watch::Sender::new(0),
+            pending_isr: Mutex::default(),
+            isr_events: watch::Sender::new(0),
+            report_events: watch::Sender::new(0),
         }
     }
 
@@ -122,7 +122,7 @@ impl Links {
     }
 
     /// Returns the broker epoch of the broker's latest registration.
-    pub(crate) fn registered(&self, broker: BrokerId) -> Option<BrokerEpoch> {
+    pub(crate) fn registered_epoch(&self, broker: BrokerId) -> Option<BrokerEpoch> {
         self.brokers.read().get(&broker).map(|record| record.epoch)
     }
 
@@ -138,30 +138,30 @@ impl Links {
     }
 
     /// Runs a decision with the given time and the current broker state.
-    pub(crate) fn at<T>(&self, now: Monotonic, decide: impl FnOnce(Moment<'_>) -> T) -> T {
+    pub(crate) fn with_context<T>(&self, now: Monotonic, decide: impl FnOnce(IsrContext<'_>) -> T) -> T {
         let (live, joinable) = (&|broker| self.live(broker), &|broker| self.joinable(broker));
-        decide(Moment { now, lag_time: self.lag_time, live, joinable })
+        decide(IsrContext { now, lag_time: self.lag_time, live, joinable })
     }
 
-    pub(crate) fn feed(&self, follower: BrokerId) -> Option<Arc<FeedQueue>> {
-        self.feeds.read().get(&follower).cloned()
+    pub(crate) fn sender(&self, follower: BrokerId) -> Option<Arc<SenderQueue>> {
+        self.senders.read().get(&follower).cloned()
     }
 
-    pub(crate) fn feeds(&self) -> Vec<Arc<FeedQueue>> {
-        self.feeds.read().values().cloned().collect()
+    pub(crate) fn senders(&self) -> Vec<Arc<SenderQueue>> {
+        self.senders.read().values().cloned().collect()
     }
 
     /// Replaces and ends the follower's previous link. Returns `false`, and changes nothing, if a newer process of that
     /// follower has registered or already has a link.
-    pub(crate) fn set_feed(&self, feed: &Arc<FeedQueue>) -> bool {
-        let registered = self.registered(feed.follower);
-        let mut feeds = self.feeds.write();
-        let linked = feeds.get(&feed.follower).map(|known| known.epoch);
-        if registered.max(linked) > Some(feed.epoch) {
+    pub(crate) fn set_sender(&self, sender: &Arc<SenderQueue>) -> bool {
+        let registered = self.registered_epoch(sender.follower);
+        let mut senders = self.senders.write();
+        let connected = senders.get(&sender.follower).map(|known| known.epoch);
+        if registered.max(connected) > Some(sender.epoch) {
             return false;
         }
-        let earlier = feeds.insert(feed.follower, Arc::clone(feed));
-        drop(feeds);
+        let earlier = senders.insert(sender.follower, Arc::clone(sender));
+        drop(senders);
         if let Some(earlier) = earlier {
             earlier.end();
             earlier.wake();
@@ -169,32 +169,32 @@ impl Links {
         true
     }
 
-    pub(crate) fn remove_feed(&self, feed: &Arc<FeedQueue>) {
-        let mut feeds = self.feeds.write();
-        if feeds.get(&feed.follower).is_some_and(|known| Arc::ptr_eq(known, feed)) {
-            feeds.remove(&feed.follower);
+    pub(crate) fn remove_sender(&self, sender: &Arc<SenderQueue>) {
+        let mut senders = self.senders.write();
+        if senders.get(&sender.follower).is_some_and(|known| Arc::ptr_eq(known, sender)) {
+            senders.remove(&sender.follower);
         }
     }
 
-    pub(crate) fn following(&self, leader: BrokerId) -> Option<Arc<FollowingQueue>> {
-        self.followings.read().get(&leader).cloned()
+    pub(crate) fn receiver(&self, leader: BrokerId) -> Option<Arc<ReceiverQueue>> {
+        self.receivers.read().get(&leader).cloned()
     }
 
-    pub(crate) fn followings(&self) -> Vec<Arc<FollowingQueue>> {
-        self.followings.read().values().cloned().collect()
+    pub(crate) fn receivers(&self) -> Vec<Arc<ReceiverQueue>> {
+        self.receivers.read().values().cloned().collect()
     }
 
     /// Installs the link to a leader and returns the previous one.
-    pub(crate) fn set_following(&self, following: &Arc<FollowingQueue>) -> Option<Arc<FollowingQueue>> {
-        self.lost_leaders.lock().remove(&following.leader);
-        self.followings.write().insert(following.leader, Arc::clone(following))
+    pub(crate) fn set_receiver(&self, receiver: &Arc<ReceiverQueue>) -> Option<Arc<ReceiverQueue>> {
+        self.lost_leaders.lock().remove(&receiver.leader);
+        self.receivers.write().insert(receiver.leader, Arc::clone(receiver))
     }
 
-    pub(crate) fn remove_following(&self, following: &Arc<FollowingQueue>) {
-        let mut followings = self.followings.write();
-        if followings.get(&following.leader).is_some_and(|known| Arc::ptr_eq(known, following)) {
-            followings.remove(&following.leader);
-            self.lost_leaders.lock().insert(following.leader, self.clock.now());
+    pub(crate) fn remove_receiver(&self, receiver: &Arc<ReceiverQueue>) {
+        let mut receivers = self.receivers.write();
+        if receivers.get(&receiver.leader).is_some_and(|known| Arc::ptr_eq(known, receiver)) {
+            receivers.remove(&receiver.leader);
+            self.lost_leaders.lock().insert(receiver.leader, self.clock.now());
         }
     }
 
@@ -215,27 +215,27 @@ impl Links {
     }
 
     /// Records that corruption was found or repaired in a log, which must be reported to the metadata.
-    pub(crate) fn note_doubtful(&self, log: LogId) {
-        self.doubtful.lock().push(log);
-        self.news.send_modify(|count| *count += 1);
+    pub(crate) fn mark_damage_changed(&self, log: LogId) {
+        self.damage_changed.lock().push(log);
+        self.report_events.send_modify(|count| *count += 1);
     }
 
-    pub(crate) fn take_doubtful(&self) -> Vec<LogId> {
-        std::mem::take(&mut *self.doubtful.lock())
+    pub(crate) fn take_damage_changed(&self) -> Vec<LogId> {
+        std::mem::take(&mut *self.damage_changed.lock())
     }
 
     /// Marks a log to be recreated. The metadata reconciler does that.
-    pub(crate) fn note_parted(&self, log: LogId) {
-        self.parted.lock().push(log);
-        self.news.send_modify(|count| *count += 1);
+    pub(crate) fn mark_diverged(&self, log: LogId) {
+        self.diverged.lock().push(log);
+        self.report_events.send_modify(|count| *count += 1);
     }
 
-    pub(crate) fn take_parted(&self) -> Vec<LogId> {
-        std::mem::take(&mut *self.parted.lock())
+    pub(crate) fn take_diverged(&self) -> Vec<LogId> {
+        std::mem::take(&mut *self.diverged.lock())
     }
 
     /// Records that the partition has a new high watermark to pass to its log.
-    pub(crate) fn note_advanced(&self, partition: &Arc<Partition>) {
+    pub(crate) fn mark_advanced(&self, partition: &Arc<Partition>) {
         self.advanced.lock().push(Arc::clone(partition));
     }
 
@@ -244,34 +244,34 @@ impl Links {
     }
 
     /// Records that the partition has an ISR change or a resignation to propose.
-    pub(crate) fn note_change(&self, partition: &Arc<Partition>) {
-        if self.changing.lock().insert(partition.log_id, Arc::clone(partition)).is_none() {
-            self.changes.send_modify(|count| *count += 1);
+    pub(crate) fn queue_isr_change(&self, partition: &Arc<Partition>) {
+        if self.pending_isr.lock().insert(partition.log_id, Arc::clone(partition)).is_none() {
+            self.isr_events.send_modify(|count| *count += 1);
         }
     }
 
     /// Signals the pending changes again, because some may now be due.
-    pub(crate) fn remind_of_changes(&self) {
-        if !self.changing.lock().is_empty() {
-            self.changes.send_modify(|count| *count += 1);
+    pub(crate) fn signal_isr_changes(&self) {
+        if !self.pending_isr.lock().is_empty() {
+            self.isr_events.send_modify(|count| *count += 1);
         }
     }
 
-    pub(crate) fn changing(&self) -> Vec<Arc<Partition>> {
-        self.changing.lock().values().cloned().collect()
+    pub(crate) fn pending_isr(&self) -> Vec<Arc<Partition>> {
+        self.pending_isr.lock().values().cloned().collect()
     }
 
-    pub(crate) fn forget_change(&self, log: LogId) {
-        self.changing.lock().remove(&log);
+    pub(crate) fn clear_isr_change(&self, log: LogId) {
+        self.pending_isr.lock().remove(&log);
     }
 
     /// Ends all links and drops all references to partitions.
     pub(crate) fn clear(&self) {
-        let feeds = std::mem::take(&mut *self.feeds.write());
-        feeds.values().for_each(|feed| feed.end());
-        let followings = std::mem::take(&mut *self.followings.write());
-        followings.values().for_each(|following| following.end());
+        let senders = std::mem::take(&mut *self.senders.write());
+        senders.values().for_each(|sender| sender.end());
+        let receivers = std::mem::take(&mut *self.receivers.write());
+        receivers.values().for_each(|receiver| receiver.end());
         drop((self.take_watched(), self.take_advanced()));
-        self.changing.lock().clear();
+        self.pending_isr.lock().clear();
     }
 }

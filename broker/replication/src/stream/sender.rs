@@ -1,12 +1,12 @@
-//! The replica sender: the leader's end of a link. Tracks which partitions have data for one follower. `turns` decides
+//! The replica sender: the leader's end of a link. Tracks which partitions have data for one follower. `scheduler` decides
 //! their order and how much may be in flight. A partition is in one queue at a time, and what it sends is decided when
 //! it gets a send slot.
 
-use super::{Feed, LinkWaker, Position, Push, Report};
+use super::{Position, Push, ReplicaSender, Report, StreamWaker};
 use crate::{
     Replicas,
-    partition::{Effects, Partition, Turn},
-    protocol::scheduler::{Standing, Turns},
+    partition::{Effects, Partition, SendOutcome},
+    protocol::scheduler::{Priority, SendScheduler},
 };
 use cairn_base::{
     clock::Monotonic,
@@ -21,29 +21,29 @@ use std::{
 };
 
 /// Bytes that one partition may send before the next partition gets a slot.
-const TURN_BYTES: usize = 1 << 20;
+const SLOT_BYTES: usize = 1 << 20;
 /// The same limit for a partition that is catching up. It is half the in-flight limit, so that the follower receives
 /// the next push while it syncs the previous one.
-const BEHIND_TURN_BYTES: usize = 512 << 10;
+const CATCH_UP_SLOT_BYTES: usize = 512 << 10;
 /// Burst allowance of the catch-up rate limiter: unused rate accumulates for at most this long.
-const SAVED_MAX: Duration = Duration::from_millis(100);
+const BURST_MAX: Duration = Duration::from_millis(100);
 
 /// A partition's queue entry for one stream. If the follower has since restarted the stream, the new stream has its own
 /// entry and nothing is sent for this one.
-pub(crate) struct Place {
+pub(crate) struct QueueEntry {
     pub(crate) partition: Arc<Partition>,
     /// The stream's number.
     pub(crate) number: u64,
 }
 
 /// State shared between the replica sender and the partitions.
-pub(crate) struct FeedQueue {
+pub(crate) struct SenderQueue {
     pub(crate) follower: BrokerId,
     /// The broker epoch of the follower process on this link.
     pub(crate) epoch: BrokerEpoch,
     /// Link number. A later link has a higher one.
     pub(crate) number: u64,
-    waker: Arc<dyn LinkWaker>,
+    waker: Arc<dyn StreamWaker>,
     queues: Mutex<Queues>,
 }
 
@@ -53,21 +53,21 @@ struct Queues {
     /// Responses that carry no records.
     replies: VecDeque<Push>,
     /// Partitions with records, or a new high watermark, log start or cleaning floor, to send.
-    turns: Turns<Place>,
+    scheduler: SendScheduler<QueueEntry>,
     /// Partitions whose records must be read from disk.
-    cold: VecDeque<Place>,
+    cold: VecDeque<QueueEntry>,
     /// Partitions that the last in-memory pass found to need a disk read. They are held back because that pass may have
     /// returned their preceding records.
-    cold_next: Vec<Place>,
+    cold_next: Vec<QueueEntry>,
     /// The partition that the last disk read was for. It is queued again once that push has been sent.
-    cold_sent: Option<(Place, Standing)>,
+    cold_sent: Option<(QueueEntry, Priority)>,
     /// Partitions whose logs were blocked on disk I/O during their send slot.
-    held_up: Vec<(Place, Standing)>,
+    blocked: Vec<(QueueEntry, Priority)>,
     /// Positions for leader epochs in which this broker is not yet the leader.
-    early: BTreeMap<TopicPartition, Position>,
+    deferred: BTreeMap<TopicPartition, Position>,
     /// Partitions whose entry in `early` must be retried: this broker now leads them, or their logs were blocked on
     /// disk I/O.
-    recalled: Vec<Arc<Partition>>,
+    retries: Vec<Arc<Partition>>,
     /// The sender found nothing to send and needs a wake-up.
     asleep: bool,
     cold_asleep: bool,
@@ -76,20 +76,20 @@ struct Queues {
 }
 
 impl Queues {
-    fn wake_if(&mut self, something: bool) -> bool {
-        something && std::mem::take(&mut self.asleep)
+    fn wake_if(&mut self, has_work: bool) -> bool {
+        has_work && std::mem::take(&mut self.asleep)
     }
 }
 
-impl FeedQueue {
+impl SenderQueue {
     /// Queues a partition that has something to send. Returns whether the sender must be woken.
-    pub(crate) fn push(&self, place: Place, standing: Standing) -> bool {
+    pub(crate) fn push(&self, entry: QueueEntry, priority: Priority) -> bool {
         let mut queues = self.queues.lock();
         if queues.ended {
             return false;
         }
-        queues.turns.push(place, standing);
-        let has_next = queues.turns.has_next();
+        queues.scheduler.push(entry, priority);
+        let has_next = queues.scheduler.has_next();
         queues.wake_if(has_next)
     }
 
@@ -99,9 +99,9 @@ impl FeedQueue {
         queues.wake_if(true)
     }
 
-    fn push_cold(&self, place: Place) {
+    fn push_cold(&self, entry: QueueEntry) {
         let mut queues = self.queues.lock();
-        queues.cold.push_back(place);
+        queues.cold.push_back(entry);
         if std::mem::take(&mut queues.cold_asleep) {
             drop(queues);
             self.waker.wake_cold();
@@ -111,8 +111,8 @@ impl FeedQueue {
     /// Allows disk reads for the partitions in `cold_next`. Call it only after the pushes of the last in-memory pass
     /// have been sent.
     fn release_cold(&self) {
-        let places = std::mem::take(&mut self.queues.lock().cold_next);
-        places.into_iter().for_each(|place| self.push_cold(place));
+        let entries = std::mem::take(&mut self.queues.lock().cold_next);
+        entries.into_iter().for_each(|entry| self.push_cold(entry));
     }
 
     pub(crate) fn wake(&self) {
@@ -120,31 +120,31 @@ impl FeedQueue {
     }
 
     /// Keeps a position until this broker is the leader in its epoch.
-    pub(crate) fn keep_early(&self, position: &Position) {
-        self.queues.lock().early.insert(position.stretch.partition, *position);
+    pub(crate) fn defer_position(&self, position: &Position) {
+        self.queues.lock().deferred.insert(position.stream_id.partition, *position);
     }
 
     /// Called when this broker becomes the partition's leader or learns of new replicas. Returns whether an early
     /// position is waiting, in which case the caller must wake the link. Only the link applies positions, so that an
     /// old one never overwrites a newer one.
-    pub(crate) fn recall_early(&self, partition: &Arc<Partition>) -> bool {
+    pub(crate) fn retry_deferred(&self, partition: &Arc<Partition>) -> bool {
         let mut queues = self.queues.lock();
-        let waits = queues.early.contains_key(&partition.id);
-        if waits {
-            queues.recalled.push(Arc::clone(partition));
+        let is_pending = queues.deferred.contains_key(&partition.id);
+        if is_pending {
+            queues.retries.push(Arc::clone(partition));
         }
-        waits
+        is_pending
     }
 
-    /// Defers a position because the partition's log is blocked on disk I/O. [`Feed::next`] retries it. Returns whether
+    /// Defers a position because the partition's log is blocked on disk I/O. [`ReplicaSender::next`] retries it. Returns whether
     /// the sender must be woken.
-    pub(crate) fn keep_held_up(&self, partition: &Arc<Partition>, position: &Position) -> bool {
+    pub(crate) fn defer_blocked(&self, partition: &Arc<Partition>, position: &Position) -> bool {
         let mut queues = self.queues.lock();
         if queues.ended {
             return false;
         }
-        queues.early.insert(partition.id, *position);
-        queues.recalled.push(Arc::clone(partition));
+        queues.deferred.insert(partition.id, *position);
+        queues.retries.push(Arc::clone(partition));
         queues.wake_if(true)
     }
 
@@ -152,24 +152,24 @@ impl FeedQueue {
     fn resume(&self) {
         let mut queues = self.queues.lock();
         queues.asleep = false;
-        for (place, standing) in std::mem::take(&mut queues.held_up) {
-            queues.turns.push(place, standing);
+        for (entry, priority) in std::mem::take(&mut queues.blocked) {
+            queues.scheduler.push(entry, priority);
         }
     }
 
-    fn take_recalled(&self) -> Vec<(Arc<Partition>, Position)> {
+    fn take_retries(&self) -> Vec<(Arc<Partition>, Position)> {
         let mut queues = self.queues.lock();
-        let recalled = std::mem::take(&mut queues.recalled);
-        let early = |partition: Arc<Partition>| {
-            let position = queues.early.remove(&partition.id)?;
+        let retries = std::mem::take(&mut queues.retries);
+        let with_position = |partition: Arc<Partition>| {
+            let position = queues.deferred.remove(&partition.id)?;
             Some((partition, position))
         };
-        recalled.into_iter().filter_map(early).collect()
+        retries.into_iter().filter_map(with_position).collect()
     }
 
     /// Drops the early position because a newer one has arrived.
-    fn forget_early(&self, partition: TopicPartition) {
-        self.queues.lock().early.remove(&partition);
+    fn discard_deferred(&self, partition: TopicPartition) {
+        self.queues.lock().deferred.remove(&partition);
     }
 
     /// Ends the link. Nothing more is sent.
@@ -178,75 +178,75 @@ impl FeedQueue {
     }
 
     /// Returns the next partition to send. If there is none and `pushes` is empty, marks the sender as asleep.
-    fn next_turn(&self, pushes: &mut Vec<Push>) -> Option<(Place, Standing)> {
+    fn next_slot(&self, pushes: &mut Vec<Push>) -> Option<(QueueEntry, Priority)> {
         let mut queues = self.queues.lock();
         pushes.extend(queues.replies.drain(..));
-        let next = queues.turns.next();
+        let next = queues.scheduler.next();
         queues.asleep = next.is_none() && pushes.is_empty();
         next
     }
 
-    fn count_sent(&self, bytes: usize, standing: Standing) {
-        self.queues.lock().turns.sent(bytes as u64, standing);
+    fn record_sent(&self, bytes: usize, priority: Priority) {
+        self.queues.lock().scheduler.record_sent(bytes as u64, priority);
     }
 
     /// Delays the next disk read by the time that `bytes` take at this rate, minus the accumulated burst allowance.
-    fn pace(&self, bytes: usize, bytes_per_second: u64, now: Monotonic) {
-        let takes = Duration::from_secs_f64(bytes as f64 / bytes_per_second.max(1) as f64);
+    fn throttle(&self, bytes: usize, bytes_per_second: u64, now: Monotonic) {
+        let duration = Duration::from_secs_f64(bytes as f64 / bytes_per_second.max(1) as f64);
         let mut queues = self.queues.lock();
-        let from = queues.cold_due.0.max(now.0.saturating_sub(SAVED_MAX));
-        queues.cold_due = Monotonic(from + takes);
+        let from = queues.cold_due.0.max(now.0.saturating_sub(BURST_MAX));
+        queues.cold_due = Monotonic(from + duration);
     }
 
     /// Wakes the disk reader if its next read is due.
     pub(crate) fn on_tick(&self, now: Monotonic) {
         let mut queues = self.queues.lock();
-        let due = !queues.cold.is_empty() && queues.cold_due <= now && queues.turns.may_catch_up();
+        let due = !queues.cold.is_empty() && queues.cold_due <= now && queues.scheduler.may_catch_up();
         if due && std::mem::take(&mut queues.cold_asleep) {
             drop(queues);
             self.waker.wake_cold();
         }
     }
 
-    fn next_cold(&self, now: Monotonic) -> Option<Place> {
+    fn next_cold(&self, now: Monotonic) -> Option<QueueEntry> {
         let mut queues = self.queues.lock();
-        let may = queues.turns.may_catch_up() && queues.cold_due <= now;
-        let next = if may { queues.cold.pop_front() } else { None };
+        let may_read = queues.scheduler.may_catch_up() && queues.cold_due <= now;
+        let next = if may_read { queues.cold.pop_front() } else { None };
         queues.cold_asleep = next.is_none();
         next
     }
 }
 
-impl Feed {
+impl ReplicaSender {
     /// Whether this link has ended and sends nothing more: the follower opened a newer link, or another process
-    /// registered with its broker id. [`LinkWaker::wake`] is called when that happens.
+    /// registered with its broker id. [`StreamWaker::wake`] is called when that happens.
     pub fn has_ended(&self) -> bool {
         self.queue.queues.lock().ended
     }
 
     /// Whether work is waiting for a log that is blocked on disk I/O. No wake-up follows when the log unblocks, so the
-    /// caller must call [`Feed::next`] again soon.
-    pub fn is_held_up(&self) -> bool {
+    /// caller must call [`ReplicaSender::next`] again soon.
+    pub fn is_blocked(&self) -> bool {
         let queues = self.queue.queues.lock();
-        !queues.held_up.is_empty() || !queues.recalled.is_empty()
+        !queues.blocked.is_empty() || !queues.retries.is_empty()
     }
 
     /// Applies the follower's report, which may advance high watermarks and acknowledge producers.
     pub fn receive(&self, report: Report) {
-        let (links, table) = (&self.replicas.inner.links, &self.replicas.inner.table);
+        let (shared, table) = (&self.replicas.inner.shared, &self.replicas.inner.table);
         // After a newer registration, the report comes from a process that is dead or has yet to learn that it was
         // replaced.
-        if links.registered(self.queue.follower).is_some_and(|current| current > self.queue.epoch) {
+        if shared.registered_epoch(self.queue.follower).is_some_and(|current| current > self.queue.epoch) {
             self.queue.end();
             return self.queue.wake();
         }
-        let now = links.clock.now();
+        let now = shared.clock.now();
         let mut effects = Effects::default();
         for position in &report.positions {
-            let id = position.stretch.partition;
-            self.queue.forget_early(id);
+            let id = position.stream_id.partition;
+            self.queue.discard_deferred(id);
             if table.get(id).is_none() {
-                self.queue.keep_early(position);
+                self.queue.defer_position(position);
             }
             // Look it up again: this broker may have become its leader between the two lookups.
             if let Some(partition) = table.get(id) {
@@ -254,10 +254,10 @@ impl Feed {
             }
         }
         let mut queues = self.queue.queues.lock();
-        queues.turns.taken(report.bytes_taken);
-        let has_next = queues.turns.has_next();
+        queues.scheduler.record_consumed(report.bytes_consumed);
+        let has_next = queues.scheduler.has_next();
         let wake = queues.wake_if(has_next);
-        let cold = queues.turns.may_catch_up() && !queues.cold.is_empty();
+        let cold = queues.scheduler.may_catch_up() && !queues.cold.is_empty();
         let wake_cold = cold && std::mem::take(&mut queues.cold_asleep);
         drop(queues);
         effects.run();
@@ -270,39 +270,39 @@ impl Feed {
     }
 
     /// Applies the positions that arrived before this broker became the leader.
-    fn receive_early(&self) {
-        let (now, mut effects) = (self.replicas.inner.links.clock.now(), Effects::default());
-        for (partition, position) in self.queue.take_recalled() {
+    fn apply_deferred(&self) {
+        let (now, mut effects) = (self.replicas.inner.shared.clock.now(), Effects::default());
+        for (partition, position) in self.queue.take_retries() {
             partition.on_position(&self.queue, &position, now, &mut effects);
         }
         effects.run();
     }
 
     /// Returns the next pushes, with up to about `bytes_max` of records, shared fairly between partitions. After an
-    /// empty result there is nothing to send until the next [`LinkWaker::wake`], unless [`Feed::is_held_up`]. The
+    /// empty result there is nothing to send until the next [`StreamWaker::wake`], unless [`ReplicaSender::is_blocked`]. The
     /// caller must have sent the previous result before it calls again. Does not block. Must not run concurrently with
-    /// [`Feed::receive`].
+    /// [`ReplicaSender::receive`].
     pub fn next(&self, bytes_max: usize) -> Vec<Push> {
         self.queue.resume();
-        self.receive_early();
+        self.apply_deferred();
         self.queue.release_cold();
         let (mut pushes, mut bytes) = (Vec::new(), 0);
         while bytes < bytes_max {
-            let Some((place, standing)) = self.queue.next_turn(&mut pushes) else { break };
-            let turn_bytes = if standing == Standing::Behind { BEHIND_TURN_BYTES } else { TURN_BYTES };
-            let turn_bytes = turn_bytes.min(bytes_max - bytes);
-            match place.partition.turn((&self.queue, place.number), turn_bytes, Residency::Required) {
-                Turn::Push { push, bytes: sent, more } => {
+            let Some((entry, priority)) = self.queue.next_slot(&mut pushes) else { break };
+            let slot_bytes = if priority == Priority::CatchUp { CATCH_UP_SLOT_BYTES } else { SLOT_BYTES };
+            let slot_bytes = slot_bytes.min(bytes_max - bytes);
+            match entry.partition.next_push((&self.queue, entry.number), slot_bytes, Residency::Required) {
+                SendOutcome::Push { push, bytes: sent, more } => {
                     bytes += sent;
-                    self.queue.count_sent(sent, standing);
+                    self.queue.record_sent(sent, priority);
                     pushes.push(push);
-                    if let Some(standing) = more {
-                        self.queue.push(place, standing);
+                    if let Some(priority) = more {
+                        self.queue.push(entry, priority);
                     }
                 }
-                Turn::Cold => self.queue.queues.lock().cold_next.push(place),
-                Turn::HeldUp => self.queue.queues.lock().held_up.push((place, standing)),
-                Turn::Nothing => {}
+                SendOutcome::Cold => self.queue.queues.lock().cold_next.push(entry),
+                SendOutcome::Blocked => self.queue.queues.lock().blocked.push((entry, priority)),
+                SendOutcome::Nothing => {}
             }
         }
         if pushes.is_empty() {
@@ -312,52 +312,57 @@ impl Feed {
         pushes
     }
 
-    /// Like [`Feed::next`], for records that must be read from disk. Call it on a thread that may block. The caller
-    /// must have sent the previous result before it calls again, and later results of [`Feed::next`] are sent after it.
+    /// Like [`ReplicaSender::next`], for records that must be read from disk. Call it on a thread that may block. The caller
+    /// must have sent the previous result before it calls again, and later results of [`ReplicaSender::next`] are sent after it.
     pub fn next_cold(&self, bytes_max: usize) -> Vec<Push> {
         let sent = self.queue.queues.lock().cold_sent.take();
-        if let Some((place, standing)) = sent
-            && self.queue.push(place, standing)
+        if let Some((entry, priority)) = sent
+            && self.queue.push(entry, priority)
         {
             self.queue.waker.wake();
         }
-        let links = &self.replicas.inner.links;
-        let bytes_max = bytes_max.min(BEHIND_TURN_BYTES);
-        while let Some(place) = self.queue.next_cold(links.clock.now()) {
-            match place.partition.turn((&self.queue, place.number), bytes_max, Residency::MayBlock) {
-                Turn::Push { push, bytes, more } => {
-                    self.queue.count_sent(bytes, Standing::Behind);
-                    if let Some(rate) = links.catch_up_bytes_per_second {
-                        self.queue.pace(bytes, rate, links.clock.now());
+        let shared = &self.replicas.inner.shared;
+        let bytes_max = bytes_max.min(CATCH_UP_SLOT_BYTES);
+        while let Some(entry) = self.queue.next_cold(shared.clock.now()) {
+            match entry.partition.next_push((&self.queue, entry.number), bytes_max, Residency::MayBlock) {
+                SendOutcome::Push { push, bytes, more } => {
+                    self.queue.record_sent(bytes, Priority::CatchUp);
+                    if let Some(rate) = shared.catch_up_bytes_per_second {
+                        self.queue.throttle(bytes, rate, shared.clock.now());
                     }
-                    self.queue.queues.lock().cold_sent = more.map(|standing| (place, standing));
+                    self.queue.queues.lock().cold_sent = more.map(|priority| (entry, priority));
                     return vec![push];
                 }
-                Turn::Cold | Turn::HeldUp => self.queue.push_cold(place),
-                Turn::Nothing => {}
+                SendOutcome::Cold | SendOutcome::Blocked => self.queue.push_cold(entry),
+                SendOutcome::Nothing => {}
             }
         }
         Vec::new()
     }
 }
 
-impl Drop for Feed {
+impl Drop for ReplicaSender {
     fn drop(&mut self) {
         self.queue.end();
-        self.replicas.inner.links.remove_feed(&self.queue);
+        self.replicas.inner.shared.remove_sender(&self.queue);
     }
 }
 
 impl Replicas {
     /// Opens the leader's end of a link to the follower with this broker epoch, and ends any earlier link to it.
     /// Returns `None` if another process has since registered with that broker id.
-    pub fn feed(&self, follower: BrokerId, epoch: BrokerEpoch, waker: Arc<dyn LinkWaker>) -> Option<Feed> {
-        let links = &self.inner.links;
-        let number = links.next_number();
+    pub fn open_sender(
+        &self,
+        follower: BrokerId,
+        epoch: BrokerEpoch,
+        waker: Arc<dyn StreamWaker>,
+    ) -> Option<ReplicaSender> {
+        let shared = &self.inner.shared;
+        let number = shared.next_number();
         // The disk reader starts asleep.
-        let turns = Turns::new(links.window_bytes);
-        let queues = Mutex::new(Queues { cold_asleep: true, turns, ..Queues::default() });
-        let queue = Arc::new(FeedQueue { follower, epoch, number, waker, queues });
-        links.set_feed(&queue).then(|| Feed { queue, replicas: self.clone() })
+        let scheduler = SendScheduler::new(shared.window_bytes);
+        let queues = Mutex::new(Queues { cold_asleep: true, scheduler, ..Queues::default() });
+        let queue = Arc::new(SenderQueue { follower, epoch, number, waker, queues });
+        shared.set_sender(&queue).then(|| ReplicaSender { queue, replicas: self.clone() })
     }
 }

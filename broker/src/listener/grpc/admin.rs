@@ -6,11 +6,11 @@ mod quorum;
 
 use super::{
     Services,
-    convert::{self, Invalid, number},
-    error_code::{Coded, Parts, success},
+    convert::{self, InvalidField, saturating_u32},
+    error_code::{CodeAndMessage, ToErrorCode, success},
 };
 use crate::service::{
-    ConfigSource, Context, CreatedTopic, Deletion, DescribedConfig, DescribedTopic, NewTopic, Refusal,
+    AdmissionError, ConfigSource, Context, CreatedTopic, Deletion, DescribedConfig, DescribedTopic, NewTopic,
     TopicChange, TopicError, topic_configs,
 };
 use cairn_base::ids::{BrokerId, PartitionIndex};
@@ -25,13 +25,13 @@ impl Admin for Services {
         &self,
         request: Request<v1::CreateTopicRequest>,
     ) -> Result<Response<v1::CreateTopicResponse>, Status> {
-        let context = self.call(request.metadata());
+        let context = self.call_context(request.metadata());
         let response = match self.create(&context, request.into_inner()).await {
             Ok(created) => v1::CreateTopicResponse {
                 topic_id: created.topic.as_bytes().to_vec().into(),
                 partitions: created.partitions,
                 replication_factor: created.replication_factor,
-                metadata_index: self.shown(&context),
+                metadata_index: self.applied_index(&context),
                 ..v1::CreateTopicResponse::default()
             },
             Err((error, message)) => {
@@ -45,9 +45,9 @@ impl Admin for Services {
         &self,
         request: Request<v1::DeleteTopicRequest>,
     ) -> Result<Response<v1::DeleteTopicResponse>, Status> {
-        let context = self.call(request.metadata());
+        let context = self.call_context(request.metadata());
         let outcome = self.broker.delete_topic(&context, &request.get_ref().name).await;
-        let (error, message) = outcome.map_or_else(|error| error.parts(), |()| success());
+        let (error, message) = outcome.map_or_else(|error| error.code_and_message(), |()| success());
         Ok(Response::new(v1::DeleteTopicResponse { error, message }))
     }
 
@@ -55,10 +55,10 @@ impl Admin for Services {
         &self,
         request: Request<v1::AlterTopicRequest>,
     ) -> Result<Response<v1::AlterTopicResponse>, Status> {
-        let context = self.call(request.metadata());
+        let context = self.call_context(request.metadata());
         let response = match self.alter(&context, request.into_inner()).await {
             Ok(()) => {
-                let metadata_index = self.shown(&context);
+                let metadata_index = self.applied_index(&context);
                 v1::AlterTopicResponse { metadata_index, ..v1::AlterTopicResponse::default() }
             }
             Err((error, message)) => {
@@ -72,7 +72,7 @@ impl Admin for Services {
         &self,
         request: Request<v1::ListTopicsRequest>,
     ) -> Result<Response<v1::ListTopicsResponse>, Status> {
-        let context = self.call(request.metadata());
+        let context = self.call_context(request.metadata());
         let v1::ListTopicsRequest { after, limit } = request.into_inner();
         let (topics, more) = self
             .broker
@@ -86,11 +86,11 @@ impl Admin for Services {
         &self,
         request: Request<v1::DescribeTopicRequest>,
     ) -> Result<Response<v1::DescribeTopicResponse>, Status> {
-        let context = self.call(request.metadata());
+        let context = self.call_context(request.metadata());
         let response = match self.broker.describe_topic(&context, &request.get_ref().name).await {
             Ok(described) => description(&described),
             Err(error) => {
-                let (error, message) = error.parts();
+                let (error, message) = error.code_and_message();
                 v1::DescribeTopicResponse { error, message, ..v1::DescribeTopicResponse::default() }
             }
         };
@@ -101,7 +101,7 @@ impl Admin for Services {
         &self,
         request: Request<v1::DeleteRecordsRequest>,
     ) -> Result<Response<v1::DeleteRecordsResponse>, Status> {
-        let context = self.call(request.metadata());
+        let context = self.call_context(request.metadata());
         let response = match self.delete(&context, &request.into_inner()).await {
             Ok(log_start_offset) => {
                 v1::DeleteRecordsResponse { log_start_offset, ..v1::DeleteRecordsResponse::default() }
@@ -115,7 +115,7 @@ impl Admin for Services {
         &self,
         request: Request<v1::AlterReassignmentsRequest>,
     ) -> Result<Response<v1::AlterReassignmentsResponse>, Status> {
-        let context = self.call(request.metadata());
+        let context = self.call_context(request.metadata());
         Ok(Response::new(self.reassign(&context, request.into_inner()).await))
     }
 
@@ -123,7 +123,7 @@ impl Admin for Services {
         &self,
         request: Request<v1::ListReassignmentsRequest>,
     ) -> Result<Response<v1::ListReassignmentsResponse>, Status> {
-        let context = self.call(request.metadata());
+        let context = self.call_context(request.metadata());
         Ok(Response::new(self.reassignments(&context, &request.get_ref().topic)))
     }
 
@@ -131,7 +131,7 @@ impl Admin for Services {
         &self,
         request: Request<v1::DrainBrokerRequest>,
     ) -> Result<Response<v1::DrainBrokerResponse>, Status> {
-        let context = self.call(request.metadata());
+        let context = self.call_context(request.metadata());
         Ok(Response::new(self.drain(&context, request.get_ref()).await))
     }
 
@@ -139,9 +139,9 @@ impl Admin for Services {
         &self,
         request: Request<v1::RemoveBrokerRequest>,
     ) -> Result<Response<v1::RemoveBrokerResponse>, Status> {
-        let context = self.call(request.metadata());
+        let context = self.call_context(request.metadata());
         let removed = self.broker.remove_broker(&context, BrokerId(request.get_ref().broker_id)).await;
-        let (error, message) = removed.map_or_else(|error| error.parts(), |()| success());
+        let (error, message) = removed.map_or_else(|error| error.code_and_message(), |()| success());
         Ok(Response::new(v1::RemoveBrokerResponse { error, message }))
     }
 
@@ -149,7 +149,7 @@ impl Admin for Services {
         &self,
         request: Request<v1::ElectLeadersRequest>,
     ) -> Result<Response<v1::ElectLeadersResponse>, Status> {
-        let context = self.call(request.metadata());
+        let context = self.call_context(request.metadata());
         Ok(Response::new(self.elect(&context, request.into_inner()).await))
     }
 
@@ -157,7 +157,7 @@ impl Admin for Services {
         &self,
         request: Request<v1::DescribeQuorumRequest>,
     ) -> Result<Response<v1::DescribeQuorumResponse>, Status> {
-        let context = self.call(request.metadata());
+        let context = self.call_context(request.metadata());
         Ok(Response::new(self.quorum_description(&context)))
     }
 
@@ -165,7 +165,7 @@ impl Admin for Services {
         &self,
         request: Request<v1::AddVoterRequest>,
     ) -> Result<Response<v1::ChangeVotersResponse>, Status> {
-        let context = self.call(request.metadata());
+        let context = self.call_context(request.metadata());
         Ok(Response::new(self.change_voters(&context, request.get_ref().broker_id, true).await))
     }
 
@@ -173,7 +173,7 @@ impl Admin for Services {
         &self,
         request: Request<v1::RemoveVoterRequest>,
     ) -> Result<Response<v1::ChangeVotersResponse>, Status> {
-        let context = self.call(request.metadata());
+        let context = self.call_context(request.metadata());
         Ok(Response::new(self.change_voters(&context, request.get_ref().broker_id, false).await))
     }
 }
@@ -183,7 +183,7 @@ impl Services {
         &self,
         context: &Context,
         request: v1::CreateTopicRequest,
-    ) -> Result<CreatedTopic, Parts> {
+    ) -> Result<CreatedTopic, CodeAndMessage> {
         let count = |field, value, code: ErrorCode| {
             convert::count(field, value).map_err(|error| (code.into(), error.to_string()))
         };
@@ -199,15 +199,15 @@ impl Services {
             configs: request.configs.into_iter().collect(),
             validate_only: request.validate_only,
         };
-        self.broker.create_topic(context, new).await.map_err(|error| error.parts())
+        self.broker.create_topic(context, new).await.map_err(|error| error.code_and_message())
     }
 
     /// The index of this broker's published image, which includes the change that it has just made.
-    fn shown(&self, context: &Context) -> u64 {
+    fn applied_index(&self, context: &Context) -> u64 {
         self.broker.cluster(context).map_or(0, |image| image.index.get())
     }
 
-    async fn alter(&self, context: &Context, request: v1::AlterTopicRequest) -> Result<(), Parts> {
+    async fn alter(&self, context: &Context, request: v1::AlterTopicRequest) -> Result<(), CodeAndMessage> {
         let partitions = match request.partitions {
             0 => None,
             given => Some(u32::try_from(given).map_err(|_negative| {
@@ -220,23 +220,28 @@ impl Services {
         let v1::AlterTopicRequest { name, reset, .. } = request;
         let change =
             TopicChange { name, partitions, assignment: Vec::new(), set, reset, validate_only: false };
-        self.broker.alter_topic(context, change).await.map_err(|error| error.parts())
+        self.broker.alter_topic(context, change).await.map_err(|error| error.code_and_message())
     }
 
-    async fn delete(&self, context: &Context, request: &v1::DeleteRecordsRequest) -> Result<i64, Parts> {
+    async fn delete(
+        &self,
+        context: &Context,
+        request: &v1::DeleteRecordsRequest,
+    ) -> Result<i64, CodeAndMessage> {
         let before = match request.before_offset {
             -1 => Ok(None),
             given => convert::offset("before_offset", given).map(Some),
         };
-        let before = before.map_err(|error: Invalid| {
+        let before = before.map_err(|error: InvalidField| {
             (ErrorCode::InvalidRequest.into(), format!("{error}, or -1 for the high watermark"))
         })?;
         let partition = PartitionIndex(request.partition);
         let deletion = Deletion { topic: request.name.clone(), partition, before };
         let outcomes = self.broker.delete_records(context, vec![deletion]).await;
-        let outcome = outcomes.map_err(|refusal| refusal.parts())?.pop();
-        let outcome = outcome.unwrap_or_else(|| Err(TopicError::Refused(Refusal::ShuttingDown).into()));
-        outcome.map(|start| start.get()).map_err(|error| error.parts())
+        let outcome = outcomes.map_err(|rejection| rejection.code_and_message())?.pop();
+        let outcome =
+            outcome.unwrap_or_else(|| Err(TopicError::Rejected(AdmissionError::ShuttingDown).into()));
+        outcome.map(|start| start.get()).map_err(|error| error.code_and_message())
     }
 }
 
@@ -244,7 +249,7 @@ fn summary(topic: &Topic) -> v1::TopicSummary {
     v1::TopicSummary {
         name: topic.name.clone(),
         topic_id: topic.id.as_bytes().to_vec().into(),
-        partitions: number(topic.partitions.len()),
+        partitions: saturating_u32(topic.partitions.len()),
         replication_factor: topic.replication_factor,
         internal: topic.internal,
     }

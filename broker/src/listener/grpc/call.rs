@@ -1,7 +1,7 @@
 //! Builds a call's context from its gRPC headers: the client id and the deadline.
 
 use super::Services;
-use crate::service::{Context, ListenerKind, Principal, Refusal};
+use crate::service::{AdmissionError, Context, ListenerKind, Principal};
 use std::time::Duration;
 use tonic::{Status, metadata::MetadataMap};
 
@@ -16,17 +16,17 @@ const CLIENT_ID_CHARACTERS_MAX: usize = 255;
 
 impl Services {
     /// The context of a unary call.
-    pub(super) fn call(&self, metadata: &MetadataMap) -> Context {
+    pub(super) fn call_context(&self, metadata: &MetadataMap) -> Context {
         let now = self.broker.clock().now();
-        let mut context = self.stream(metadata);
+        let mut context = self.stream_context(metadata);
         context.deadline = header(metadata, TIMEOUT_HEADER)
-            .and_then(timeout)
+            .and_then(parse_timeout)
             .map(|timeout| cairn_base::clock::Monotonic(now.0.saturating_add(timeout)));
         context
     }
 
     /// The context of a streaming call, which has no deadline.
-    pub(super) fn stream(&self, metadata: &MetadataMap) -> Context {
+    pub(super) fn stream_context(&self, metadata: &MetadataMap) -> Context {
         let name = header(metadata, CLIENT_ID_HEADER).or_else(|| header(metadata, "user-agent"));
         let client_id: String = name.unwrap_or_default().chars().take(CLIENT_ID_CHARACTERS_MAX).collect();
         Context {
@@ -49,7 +49,7 @@ fn header<'a>(metadata: &'a MetadataMap, name: &str) -> Option<&'a str> {
 }
 
 /// Parses a gRPC timeout: at most eight digits and a unit.
-fn timeout(text: &str) -> Option<Duration> {
+fn parse_timeout(text: &str) -> Option<Duration> {
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let count: u64 = digits.parse().ok().filter(|_| digits.len() <= 8)?;
     match unit {
@@ -64,16 +64,16 @@ fn timeout(text: &str) -> Option<Duration> {
 }
 
 /// The status that rejects a whole stream.
-pub(super) fn refused(refusal: &Refusal) -> Status {
-    match refusal {
-        Refusal::ShuttingDown => Status::unavailable(refusal.to_string()),
-        Refusal::TooMuch { .. } => Status::resource_exhausted(refusal.to_string()),
+pub(super) fn rejection_status(rejection: &AdmissionError) -> Status {
+    match rejection {
+        AdmissionError::ShuttingDown => Status::unavailable(rejection.to_string()),
+        AdmissionError::LimitExceeded { .. } => Status::resource_exhausted(rejection.to_string()),
     }
 }
 
 /// The status that ends a stream when the broker shuts down.
 pub(super) fn shutting_down() -> Status {
-    refused(&Refusal::ShuttingDown)
+    rejection_status(&AdmissionError::ShuttingDown)
 }
 
 #[cfg(test)]
@@ -82,10 +82,10 @@ mod tests {
 
     #[test]
     fn grpc_timeout_header_is_parsed() {
-        assert_eq!(timeout("30S"), Some(Duration::from_secs(30)));
-        assert_eq!(timeout("1500m"), Some(Duration::from_millis(1500)));
+        assert_eq!(parse_timeout("30S"), Some(Duration::from_secs(30)));
+        assert_eq!(parse_timeout("1500m"), Some(Duration::from_millis(1500)));
         for wrong in ["", "S", "12", "123456789S", "-1S", "1ä", "1s"] {
-            assert_eq!(timeout(wrong), None, "{wrong}");
+            assert_eq!(parse_timeout(wrong), None, "{wrong}");
         }
     }
 }

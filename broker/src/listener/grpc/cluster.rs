@@ -2,11 +2,11 @@
 
 use super::{
     Services, admin,
-    call::{refused, shutting_down},
-    convert::number,
-    error_code::Coded,
+    call::{rejection_status, shutting_down},
+    convert::saturating_u32,
+    error_code::ToErrorCode,
 };
-use crate::service::{ClusterStatus, News, WatchSession};
+use crate::service::{ClusterStatus, MetadataUpdate, WatchSession};
 use cairn_base::{
     ids::{BrokerId, MetadataIndex, PartitionIndex},
     levels::FeatureLevel,
@@ -30,17 +30,17 @@ impl Cluster for Services {
     type WatchStream = ReceiverStream<Result<v1::WatchResponse, Status>>;
 
     async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        let context = self.stream(request.metadata());
+        let context = self.stream_context(request.metadata());
         let v1::WatchRequest { topics, cluster_id: seen_cluster, seen_index } = request.into_inner();
         // Ignore an index that the client saw from another cluster at this address.
-        let image = self.broker.cluster(&context).map_err(|refusal| refused(&refusal))?;
+        let image = self.broker.cluster(&context).map_err(|rejection| rejection_status(&rejection))?;
         let seen = if seen_cluster == cluster_id(&image) { seen_index } else { 0 };
         let session = self.broker.watch(&context, topics, MetadataIndex(seen));
-        let session = session.map_err(|refusal| refused(&refusal))?;
+        let session = session.map_err(|rejection| rejection_status(&rejection))?;
         let (to_client, responses) = mpsc::channel(1);
         let services = self.clone();
         self.streams.spawn(async move {
-            if let Err(status) = push_news(&services, session, &to_client).await {
+            if let Err(status) = push_updates(&services, session, &to_client).await {
                 // The send fails only if the client has disconnected.
                 let _ = to_client.send(Err(status)).await;
             }
@@ -52,7 +52,7 @@ impl Cluster for Services {
         &self,
         request: Request<v1::StatusRequest>,
     ) -> Result<Response<v1::StatusResponse>, Status> {
-        let context = self.call(request.metadata());
+        let context = self.call_context(request.metadata());
         let status = match request.metadata().contains_key(CHECK_QUORUM_HEADER) {
             true => self.broker.checked_status(&context).await,
             false => self.broker.status(&context).await,
@@ -60,7 +60,7 @@ impl Cluster for Services {
         let response = match status {
             Ok(status) => status_response(self.broker.id(), self.broker.level_limit(), status),
             Err(error) => {
-                let (error, message) = error.parts();
+                let (error, message) = error.code_and_message();
                 v1::StatusResponse { error, message, controller: -1, ..v1::StatusResponse::default() }
             }
         };
@@ -68,33 +68,33 @@ impl Cluster for Services {
     }
 }
 
-async fn push_news(
+async fn push_updates(
     services: &Services,
     mut session: WatchSession,
     to_client: &ToClient,
 ) -> Result<(), Status> {
     let draining = services.broker.admission().draining().clone();
     loop {
-        let news = tokio::select! {
+        let update = tokio::select! {
             biased;
             () = draining.cancelled() => return Err(shutting_down()),
             () = to_client.closed() => return Ok(()),
-            news = session.next() => news,
+            update = session.next() => update,
         };
-        let Some(news) = news else { return Err(shutting_down()) };
-        if to_client.send(Ok(response(news))).await.is_err() {
+        let Some(update) = update else { return Err(shutting_down()) };
+        if to_client.send(Ok(response(update))).await.is_err() {
             return Ok(());
         }
     }
 }
 
-fn response(news: News) -> v1::WatchResponse {
+fn response(update: MetadataUpdate) -> v1::WatchResponse {
     v1::WatchResponse {
-        metadata_index: news.image.index.get(),
-        cluster_id: cluster_id(&news.image),
-        brokers: news.brokers.iter().map(|(id, record)| endpoint(*id, record)).collect(),
-        topics: news.topics.iter().map(|topic| routing(topic)).collect(),
-        missing: news.missing,
+        metadata_index: update.image.index.get(),
+        cluster_id: cluster_id(&update.image),
+        brokers: update.brokers.iter().map(|(id, record)| endpoint(*id, record)).collect(),
+        topics: update.topics.iter().map(|topic| routing(topic)).collect(),
+        missing: update.missing,
     }
 }
 
@@ -132,17 +132,17 @@ fn routing(topic: &Topic) -> v1::TopicRouting {
 
 /// The stored settings were validated when they were set.
 fn max_message_bytes(topic: &Topic) -> u32 {
-    TopicConfig::parse(&topic.configs).map_or(0, |config| number(config.max_message_bytes))
+    TopicConfig::parse(&topic.configs).map_or(0, |config| saturating_u32(config.max_message_bytes))
 }
 
-/// Builds the status response. `told_by` is the responding broker, which knows only its own disk's state.
+/// Builds the status response. `own_id` is the responding broker, which knows only its own disk's state.
 pub(super) fn status_response(
-    told_by: BrokerId,
+    own_id: BrokerId,
     level_limit: FeatureLevel,
     status: ClusterStatus,
 ) -> v1::StatusResponse {
     let image = &status.image;
-    let held = held(image);
+    let counts = replica_counts(image);
     let brokers = image.brokers.iter().map(|(id, record)| {
         let mut broker = v1::BrokerStatus {
             broker_id: id.get(),
@@ -155,8 +155,8 @@ pub(super) fn status_response(
             draining: record.retiring,
             ..v1::BrokerStatus::default()
         };
-        (broker.leads, broker.replicas) = held.get(id).copied().unwrap_or_default();
-        if *id == told_by {
+        (broker.leads, broker.replicas) = counts.get(id).copied().unwrap_or_default();
+        if *id == own_id {
             env!("CARGO_PKG_VERSION").clone_into(&mut broker.version);
             broker.uptime_ms = status.uptime_ms;
             broker.feature_level_supported = FeatureLevel::LATEST.get();
@@ -169,7 +169,7 @@ pub(super) fn status_response(
         error: v1::ErrorCode::None.into(),
         message: String::new(),
         cluster_id: cluster_id(image),
-        controller: known(status.quorum.leader),
+        controller: broker_id_or_unknown(status.quorum.leader),
         metadata_index: image.index.get(),
         brokers: brokers.collect(),
         topics: u64::try_from(image.topics.len()).unwrap_or(u64::MAX),
@@ -189,15 +189,15 @@ pub(super) fn status_response(
 
 fn quorum_loss(loss: &QuorumLoss) -> v1::QuorumLoss {
     v1::QuorumLoss {
-        silent_for_ms: u64::try_from(loss.silent_for.as_millis()).unwrap_or(u64::MAX),
-        silent_voters: loss.silent.iter().copied().map(BrokerId::get).collect(),
+        silent_for_ms: u64::try_from(loss.since_last_contact.as_millis()).unwrap_or(u64::MAX),
+        silent_voters: loss.unresponsive.iter().copied().map(BrokerId::get).collect(),
         reason: loss.reason(),
         advice: loss.advice(),
     }
 }
 
 /// The broker's id, or -1 for `None`.
-pub(super) fn known(broker: Option<BrokerId>) -> i32 {
+pub(super) fn broker_id_or_unknown(broker: Option<BrokerId>) -> i32 {
     broker.and_then(|broker| i32::try_from(broker.get()).ok()).unwrap_or(-1)
 }
 
@@ -205,7 +205,7 @@ pub(super) fn quorum(view: &QuorumView) -> v1::Quorum {
     let voter =
         |voter: &Voter| v1::Voter { broker_id: voter.broker.get(), internal_address: voter.address.clone() };
     v1::Quorum {
-        leader: known(view.leader),
+        leader: broker_id_or_unknown(view.leader),
         term: view.term,
         voters: view.voters.iter().map(voter).collect(),
     }
@@ -221,16 +221,16 @@ fn degraded((topic, partition, reason): &(String, PartitionIndex, Reason)) -> v1
 }
 
 /// Counts each broker's leader partitions and total replicas.
-fn held(image: &ClusterState) -> BTreeMap<BrokerId, (u64, u64)> {
-    let mut held: BTreeMap<BrokerId, (u64, u64)> = BTreeMap::new();
+fn replica_counts(image: &ClusterState) -> BTreeMap<BrokerId, (u64, u64)> {
+    let mut counts: BTreeMap<BrokerId, (u64, u64)> = BTreeMap::new();
     for record in image.topics.values().flat_map(|topic| &topic.partitions) {
         for broker in record.replicas.iter() {
-            let (leads, replicas) = held.entry(broker).or_default();
+            let (leaders, replicas) = counts.entry(broker).or_default();
             *replicas += 1;
-            *leads += u64::from(record.leader == Some(broker));
+            *leaders += u64::from(record.leader == Some(broker));
         }
     }
-    held
+    counts
 }
 
 fn directory(status: &ClusterStatus) -> v1::DirectoryStatus {

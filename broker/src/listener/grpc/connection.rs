@@ -1,8 +1,8 @@
 //! A gRPC client connection: a socket with its connection slot, a deadline for the HTTP/2 preface, and a silence
 //! timeout.
 
-use super::silence::Silence;
-use crate::listener::Place;
+use super::silence::SilenceTimer;
+use crate::listener::ConnectionSlot;
 use std::{
     io,
     pin::Pin,
@@ -23,8 +23,8 @@ const PREFACE_BYTES: usize = 24;
 pub(super) struct Connection {
     stream: TcpStream,
     handshake: Option<Handshake>,
-    silence: Option<Silence>,
-    _place: Place,
+    silence: Option<SilenceTimer>,
+    _slot: ConnectionSlot,
 }
 
 struct Handshake {
@@ -34,15 +34,15 @@ struct Handshake {
 
 impl Connection {
     /// Wraps an accepted socket.
-    pub(super) fn new((stream, place): (TcpStream, Place), handshake_timeout: Duration) -> Self {
+    pub(super) fn new((stream, slot): (TcpStream, ConnectionSlot), handshake_timeout: Duration) -> Self {
         let deadline = Box::pin(tokio::time::sleep(handshake_timeout));
         let handshake = Some(Handshake { deadline, bytes_missing: PREFACE_BYTES });
-        Self { stream, handshake, silence: None, _place: place }
+        Self { stream, handshake, silence: None, _slot: slot }
     }
 
     /// Makes pending reads and writes fail once the client has been silent for `timeout`.
     pub(super) fn with_silence_timeout(self, timeout: Duration) -> Self {
-        Self { silence: Some(Silence::new(timeout)), ..self }
+        Self { silence: Some(SilenceTimer::new(timeout)), ..self }
     }
 
     fn after_write(
@@ -51,7 +51,7 @@ impl Connection {
         context: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
         if let Some(silence) = &mut self.silence {
-            silence.wrote(polled.is_pending());
+            silence.on_write(polled.is_pending());
             if polled.is_pending() {
                 silence.check(&self.stream, context)?;
             }
@@ -70,7 +70,7 @@ impl AsyncRead for Connection {
         let polled = Pin::new(&mut self.stream).poll_read(context, buffer);
         let Self { stream, handshake, silence, .. } = &mut *self;
         match silence {
-            Some(silence) if polled.is_ready() => silence.read(),
+            Some(silence) if polled.is_ready() => silence.on_read(),
             Some(silence) if handshake.is_none() => silence.check(stream, context)?,
             _ => {}
         }
@@ -133,13 +133,13 @@ impl Connected for Connection {
 
 /// The bytes sent to an excess connection before it is closed: the mandatory initial SETTINGS frame, then a GOAWAY with
 /// `ENHANCE_YOUR_CALM` and the reason as text.
-pub(super) fn refusal(connections_max: usize) -> Vec<u8> {
+pub(super) fn goaway_frame(connections_max: usize) -> Vec<u8> {
     const ENHANCE_YOUR_CALM: [u8; 4] = [0, 0, 0, 0x0b];
-    let words =
+    let message =
         format!("this broker has reached its connection limit (at most {connections_max}, connections-max)");
     // The length fits in a byte, because the text is fixed except for one number.
-    let length = u8::try_from(8 + words.len()).unwrap_or(u8::MAX);
+    let length = u8::try_from(8 + message.len()).unwrap_or(u8::MAX);
     let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
     let goaway = [0, 0, length, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0];
-    [&settings, goaway.as_slice(), &ENHANCE_YOUR_CALM, words.as_bytes()].concat()
+    [&settings, goaway.as_slice(), &ENHANCE_YOUR_CALM, message.as_bytes()].concat()
 }

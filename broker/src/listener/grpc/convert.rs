@@ -1,29 +1,29 @@
 //! Converts protobuf fields to the broker's types. Every number is range-checked, and the error states the valid range.
 
-use super::error_code::Coded;
+use super::error_code::ToErrorCode;
 use cairn_base::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use cairn_proto::v1::ErrorCode;
 
 /// A request field with an invalid value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{field} is {given}; expected {allowed}")]
-pub(super) struct Invalid {
+pub(super) struct InvalidField {
     pub(super) field: &'static str,
     pub(super) given: String,
     pub(super) allowed: &'static str,
 }
 
-impl Coded for Invalid {
+impl ToErrorCode for InvalidField {
     fn code(&self) -> ErrorCode {
         ErrorCode::InvalidRequest
     }
 }
 
-pub(super) fn invalid(field: &'static str, given: impl ToString, allowed: &'static str) -> Invalid {
-    Invalid { field, given: given.to_string(), allowed }
+pub(super) fn invalid(field: &'static str, given: impl ToString, allowed: &'static str) -> InvalidField {
+    InvalidField { field, given: given.to_string(), allowed }
 }
 
-pub(super) fn topic_partition(topic_id: &[u8], partition: u32) -> Result<TopicPartition, Invalid> {
+pub(super) fn topic_partition(topic_id: &[u8], partition: u32) -> Result<TopicPartition, InvalidField> {
     let wrong = || invalid("topic_id", format!("{} bytes long", topic_id.len()), "exactly 16 bytes");
     Ok(TopicPartition {
         topic: TopicId::from_slice(topic_id).ok_or_else(wrong)?,
@@ -32,7 +32,7 @@ pub(super) fn topic_partition(topic_id: &[u8], partition: u32) -> Result<TopicPa
 }
 
 /// Converts a leader epoch; -1 means unknown.
-pub(super) fn epoch(field: &'static str, epoch: i32) -> Result<Option<LeaderEpoch>, Invalid> {
+pub(super) fn epoch(field: &'static str, epoch: i32) -> Result<Option<LeaderEpoch>, InvalidField> {
     match epoch {
         -1 => Ok(None),
         0.. => Ok(Some(LeaderEpoch(epoch))),
@@ -40,7 +40,7 @@ pub(super) fn epoch(field: &'static str, epoch: i32) -> Result<Option<LeaderEpoc
     }
 }
 
-pub(super) fn offset(field: &'static str, offset: i64) -> Result<Offset, Invalid> {
+pub(super) fn offset(field: &'static str, offset: i64) -> Result<Offset, InvalidField> {
     match offset {
         0.. => Ok(Offset(offset)),
         _ => Err(invalid(field, offset, "0 to 9223372036854775807")),
@@ -48,7 +48,7 @@ pub(super) fn offset(field: &'static str, offset: i64) -> Result<Offset, Invalid
 }
 
 /// Converts a count; 0 and -1 select the default.
-pub(super) fn count(field: &'static str, count: i32) -> Result<Option<u32>, Invalid> {
+pub(super) fn count(field: &'static str, count: i32) -> Result<Option<u32>, InvalidField> {
     match count {
         -1 | 0 => Ok(None),
         _ => u32::try_from(count)
@@ -58,6 +58,6 @@ pub(super) fn count(field: &'static str, count: i32) -> Result<Option<u32>, Inva
 }
 
 /// Converts a count for a response, saturating at `u32::MAX`.
-pub(super) fn number(count: usize) -> u32 {
+pub(super) fn saturating_u32(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }

@@ -1,29 +1,29 @@
 //! Adds a leader hint to errors that may mean that the client contacted the wrong broker.
 
-use super::error_code::Coded;
-use crate::service::{Broker, CurrentLeader, Misdirected};
+use super::error_code::ToErrorCode;
+use crate::service::{Broker, CurrentLeader, NotLeader};
 use cairn_base::ids::{BrokerId, TopicPartition};
 use cairn_proto::v1::{self, ErrorCode};
 
 /// The error code, message and leader hint of a partition's response.
-pub(super) type Directed = (i32, String, Option<v1::CurrentLeader>);
+pub(super) type HintedError = (i32, String, Option<v1::CurrentLeader>);
 
 /// Converts a partition's error for the client, with a leader hint if there is one.
-pub(super) fn directed(
+pub(super) fn with_leader_hint(
     broker: &Broker,
     partition: TopicPartition,
-    error: &(impl Coded + Misdirected),
-) -> Directed {
-    let leader = error.is_misdirected().then(|| broker.leader_elsewhere(partition)).flatten();
+    error: &(impl ToErrorCode + NotLeader),
+) -> HintedError {
+    let leader = error.is_not_leader().then(|| broker.leader_hint(partition)).flatten();
     let code = match (error.code(), &leader) {
         // The partition exists, but not on this broker.
         (ErrorCode::UnknownTopicOrPartition, Some(_)) => ErrorCode::NotLeader,
         (code, _) => code,
     };
-    (code.into(), error.to_string(), leader.map(told))
+    (code.into(), error.to_string(), leader.map(encode_leader))
 }
 
-fn told(current: CurrentLeader) -> v1::CurrentLeader {
+fn encode_leader(current: CurrentLeader) -> v1::CurrentLeader {
     let number = |leader: BrokerId| i32::try_from(leader.get()).ok();
     v1::CurrentLeader {
         leader: current.leader.and_then(number).unwrap_or(-1),

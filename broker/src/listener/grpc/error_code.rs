@@ -1,7 +1,7 @@
 //! Maps the broker's errors to the error codes of the gRPC API.
 
 use crate::service::{
-    ConfigChangeError, DeleteError, InitProducerError, ListOffsetsError, Refusal, TopicError,
+    AdmissionError, ConfigChangeError, DeleteError, InitProducerError, ListOffsetsError, TopicError,
 };
 use cairn_metadata::ProposeError;
 use cairn_metadata::Rejection;
@@ -9,34 +9,34 @@ use cairn_proto::{record::BatchError, v1::ErrorCode};
 use cairn_replication::{DeleteRecordsError, FetchError, ProduceError};
 
 /// An error code and message.
-pub(super) type Parts = (i32, String);
+pub(super) type CodeAndMessage = (i32, String);
 
 /// The code and message of a successful response.
-pub(super) fn success() -> Parts {
+pub(super) fn success() -> CodeAndMessage {
     (ErrorCode::None.into(), String::new())
 }
 
 /// An error that has a gRPC API error code.
-pub(super) trait Coded: std::fmt::Display {
+pub(super) trait ToErrorCode: std::fmt::Display {
     /// The error code.
     fn code(&self) -> ErrorCode;
 
     /// The code and message, as every response carries them.
-    fn parts(&self) -> Parts {
+    fn code_and_message(&self) -> CodeAndMessage {
         (self.code().into(), self.to_string())
     }
 }
 
-impl Coded for Refusal {
+impl ToErrorCode for AdmissionError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::ShuttingDown => ErrorCode::ShuttingDown,
-            Self::TooMuch { .. } => ErrorCode::InvalidRequest,
+            Self::LimitExceeded { .. } => ErrorCode::InvalidRequest,
         }
     }
 }
 
-impl Coded for ProduceError {
+impl ToErrorCode for ProduceError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
@@ -63,7 +63,7 @@ impl Coded for ProduceError {
     }
 }
 
-impl Coded for FetchError {
+impl ToErrorCode for FetchError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
@@ -71,7 +71,7 @@ impl Coded for FetchError {
             Self::FencedLeaderEpoch { .. } => ErrorCode::FencedLeaderEpoch,
             Self::UnknownLeaderEpoch { .. } => ErrorCode::UnknownLeaderEpoch,
             Self::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
-            Self::NotAvailable | Self::Healing { .. } | Self::WouldBlock => ErrorCode::OffsetNotAvailable,
+            Self::NotAvailable | Self::Repairing { .. } | Self::WouldBlock => ErrorCode::OffsetNotAvailable,
             Self::Truncated { .. } => ErrorCode::LogTruncated,
             Self::Damaged { .. } => ErrorCode::Damaged,
             Self::Storage(_) => ErrorCode::StorageFailed,
@@ -79,14 +79,14 @@ impl Coded for FetchError {
     }
 }
 
-impl Coded for DeleteRecordsError {
+impl ToErrorCode for DeleteRecordsError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
             Self::NotLeader | Self::Offline(_) => ErrorCode::NotLeader,
             Self::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
             Self::NotEnoughReplicas { .. } => ErrorCode::NotEnoughReplicas,
-            Self::KeepsNewest => ErrorCode::InvalidRequest,
+            Self::CompactOnly => ErrorCode::InvalidRequest,
             Self::StorageFailed(_) => ErrorCode::StorageFailed,
             Self::StorageFull(_) => ErrorCode::StorageFull,
             Self::Overloaded { .. } => ErrorCode::Throttled,
@@ -95,7 +95,7 @@ impl Coded for DeleteRecordsError {
     }
 }
 
-impl Coded for DeleteError {
+impl ToErrorCode for DeleteError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::Topic(error) => error.code(),
@@ -104,15 +104,15 @@ impl Coded for DeleteError {
     }
 }
 
-impl Coded for TopicError {
+impl ToErrorCode for TopicError {
     fn code(&self) -> ErrorCode {
         match self {
-            Self::Refused(refusal) => refusal.code(),
+            Self::Rejected(rejection) => rejection.code(),
             Self::Unknown { .. } => ErrorCode::UnknownTopicOrPartition,
             Self::Internal { .. } => ErrorCode::InvalidRequest,
             Self::Partitions { .. } => ErrorCode::InvalidPartitions,
-            Self::BatchBeyondJournal { .. } => ErrorCode::InvalidConfig,
-            Self::Config(ConfigChangeError::Twice { .. }) | Self::NothingToChange => {
+            Self::BatchExceedsJournal { .. } => ErrorCode::InvalidConfig,
+            Self::Config(ConfigChangeError::Duplicate { .. }) | Self::NothingToChange => {
                 ErrorCode::InvalidRequest
             }
             Self::Config(_) => ErrorCode::InvalidConfig,
@@ -123,30 +123,30 @@ impl Coded for TopicError {
     }
 }
 
-impl Coded for ListOffsetsError {
+impl ToErrorCode for ListOffsetsError {
     fn code(&self) -> ErrorCode {
         match self {
-            Self::Refused(refusal) => refusal.code(),
+            Self::Rejected(rejection) => rejection.code(),
             Self::TimedOut => ErrorCode::TimedOut,
         }
     }
 }
 
-impl Coded for InitProducerError {
+impl ToErrorCode for InitProducerError {
     fn code(&self) -> ErrorCode {
         match self {
-            Self::Refused(refusal) => refusal.code(),
-            Self::NeverGiven { .. } => ErrorCode::InvalidRequest,
+            Self::Rejected(rejection) => rejection.code(),
+            Self::NeverIssued { .. } => ErrorCode::InvalidRequest,
             Self::Propose(error) => error.code(),
             Self::TimedOut => ErrorCode::TimedOut,
         }
     }
 }
 
-impl Coded for ProposeError {
+impl ToErrorCode for ProposeError {
     fn code(&self) -> ErrorCode {
         match self {
-            Self::Rejected(rejection) => rejected(rejection),
+            Self::Rejected(rejection) => rejection_code(rejection),
             Self::Busy { .. } => ErrorCode::Throttled,
             Self::TooLarge { .. } => ErrorCode::InvalidRequest,
             Self::NoSpace(_) => ErrorCode::StorageFull,
@@ -158,7 +158,7 @@ impl Coded for ProposeError {
     }
 }
 
-fn rejected(rejection: &Rejection) -> ErrorCode {
+fn rejection_code(rejection: &Rejection) -> ErrorCode {
     match rejection {
         Rejection::TopicName(_) | Rejection::TopicNameCollides { .. } => ErrorCode::InvalidTopic,
         Rejection::TopicExists { .. } | Rejection::TopicIdExists { .. } => ErrorCode::TopicExists,

@@ -2,10 +2,10 @@
 
 use super::{
     Services,
-    call::{refused, shutting_down},
+    call::{rejection_status, shutting_down},
     convert,
-    elsewhere::directed,
-    error_code::Coded,
+    elsewhere::with_leader_hint,
+    error_code::ToErrorCode,
 };
 use crate::{
     peers::Messages,
@@ -30,8 +30,8 @@ pub(super) fn open(
     metadata: &MetadataMap,
     requests: Messages<v1::FetchRequest>,
 ) -> Result<FetchResponses, Status> {
-    let context = services.stream(metadata);
-    let session = services.broker.fetch(&context).map_err(|refusal| refused(&refusal))?;
+    let context = services.stream_context(metadata);
+    let session = services.broker.fetch(&context).map_err(|rejection| rejection_status(&rejection))?;
     let (to_client, responses) = mpsc::channel(RESPONSES_QUEUED_MAX);
     let mut task = FetchTask { services: services.clone(), session, to_client, open: true };
     services.streams.spawn(async move {
@@ -54,9 +54,9 @@ struct FetchTask {
 }
 
 enum Event {
-    Said(Option<v1::FetchRequest>),
+    Request(Option<v1::FetchRequest>),
     Push(Push),
-    Gone,
+    Disconnected,
 }
 
 impl FetchTask {
@@ -67,14 +67,14 @@ impl FetchTask {
             let event = tokio::select! {
                 biased;
                 () = draining.cancelled() => return Err(shutting_down()),
-                () = self.to_client.closed() => Event::Gone,
-                request = requests.message(), if self.open => Event::Said(request?),
+                () = self.to_client.closed() => Event::Disconnected,
+                request = requests.message(), if self.open => Event::Request(request?),
                 push = self.session.next() => Event::Push(push),
             };
             match event {
-                Event::Gone => return Ok(()),
-                Event::Said(None) => self.open = false,
-                Event::Said(Some(request)) => self.apply(request).await,
+                Event::Disconnected => return Ok(()),
+                Event::Request(None) => self.open = false,
+                Event::Request(Some(request)) => self.apply(request).await,
                 Event::Push(push) => self.send(push).await,
             }
         }
@@ -87,9 +87,11 @@ impl FetchTask {
         }
         for subscribe in request.subscribe {
             let id = subscribe.subscription_id;
-            let outcome = match converted(&subscribe) {
-                Ok(subscription) => self.session.subscribe(subscription).map_err(|refusal| refusal.parts()),
-                Err(error) => Err(error.parts()),
+            let outcome = match parse_subscription(&subscribe) {
+                Ok(subscription) => {
+                    self.session.subscribe(subscription).map_err(|rejection| rejection.code_and_message())
+                }
+                Err(error) => Err(error.code_and_message()),
             };
             if let Err((code, message)) = outcome {
                 self.session.unsubscribe(id);
@@ -126,7 +128,8 @@ impl FetchTask {
                     FetchError::OutOfRange { start, end, .. } => (start.get(), end.get()),
                     _ => (-1, -1),
                 };
-                let (code, message, current_leader) = directed(&self.services.broker, partition, &error);
+                let (code, message, current_leader) =
+                    with_leader_hint(&self.services.broker, partition, &error);
                 v1::FetchResponse {
                     error: code,
                     message,
@@ -160,7 +163,7 @@ fn empty(subscription_id: u32) -> v1::FetchResponse {
     }
 }
 
-fn converted(subscribe: &v1::Subscribe) -> Result<Subscription, convert::Invalid> {
+fn parse_subscription(subscribe: &v1::Subscribe) -> Result<Subscription, convert::InvalidField> {
     // Without transactions, both isolation levels see the same records.
     if v1::Isolation::try_from(subscribe.isolation).is_err() {
         let allowed = "0 (read uncommitted) or 1 (read committed)";
@@ -168,7 +171,7 @@ fn converted(subscribe: &v1::Subscribe) -> Result<Subscription, convert::Invalid
     }
     Ok(Subscription {
         id: subscribe.subscription_id,
-        bytes_wanted: usize::try_from(subscribe.batch_bytes_max).unwrap_or(usize::MAX),
+        bytes_requested: usize::try_from(subscribe.batch_bytes_max).unwrap_or(usize::MAX),
         request: ReadRequest {
             partition: convert::topic_partition(&subscribe.topic_id, subscribe.partition)?,
             offset: convert::offset("offset", subscribe.offset)?,

@@ -5,15 +5,15 @@ mod understood;
 
 use super::{
     Services,
-    convert::{Invalid, number},
-    error_code::{Coded, Parts, success},
+    convert::{InvalidField, saturating_u32},
+    error_code::{CodeAndMessage, ToErrorCode, success},
 };
-use crate::service::{Context, GroupCallError, Refusal};
+use crate::service::{AdmissionError, Context, GroupCallError};
 use cairn_coordinator::{
-    CoordinatorError, FoundOffsets, OFFSETS_TOPIC,
+    CommittedOffsets, CoordinatorError, OFFSETS_TOPIC,
     group::{Description, GroupError},
-    groups::{DeleteGroupError, NativeCommit, Place},
-    native::{Directive, NativeError},
+    groups::{DeleteGroupError, NativeCommit, PartitionKey},
+    native::{AssignmentUpdate, NativeError},
 };
 use cairn_proto::v1::{self, ErrorCode, groups_server::Groups};
 use tonic::{Request, Response, Status};
@@ -21,12 +21,12 @@ use understood::Origin;
 
 /// Why a call fails.
 enum Failure {
-    Invalid(Invalid),
+    Invalid(InvalidField),
     Call(GroupCallError),
 }
 
-impl From<Invalid> for Failure {
-    fn from(invalid: Invalid) -> Self {
+impl From<InvalidField> for Failure {
+    fn from(invalid: InvalidField) -> Self {
         Self::Invalid(invalid)
     }
 }
@@ -37,25 +37,25 @@ impl From<GroupCallError> for Failure {
     }
 }
 
-impl From<Refusal> for Failure {
-    fn from(refusal: Refusal) -> Self {
-        Self::Call(refusal.into())
+impl From<AdmissionError> for Failure {
+    fn from(rejection: AdmissionError) -> Self {
+        Self::Call(rejection.into())
     }
 }
 
 impl Failure {
-    fn parts(&self) -> Parts {
+    fn code_and_message(&self) -> CodeAndMessage {
         match self {
-            Self::Invalid(invalid) => invalid.parts(),
-            Self::Call(error) => error.parts(),
+            Self::Invalid(invalid) => invalid.code_and_message(),
+            Self::Call(error) => error.code_and_message(),
         }
     }
 }
 
-fn outcome<T>(result: Result<T, Failure>) -> (Parts, Option<T>) {
+fn outcome<T>(result: Result<T, Failure>) -> (CodeAndMessage, Option<T>) {
     match result {
         Ok(value) => (success(), Some(value)),
-        Err(failure) => (failure.parts(), None),
+        Err(failure) => (failure.code_and_message(), None),
     }
 }
 
@@ -65,7 +65,7 @@ impl Groups for Services {
         &self,
         request: Request<v1::FindCoordinatorRequest>,
     ) -> Result<Response<v1::FindCoordinatorResponse>, Status> {
-        let context = self.call(request.metadata());
+        let context = self.call_context(request.metadata());
         let found = self.coordinator_of(&context, &request.get_ref().group).await;
         let ((error, message), found) = outcome(found);
         let (broker_id, grpc_address) = found.unwrap_or_default();
@@ -76,12 +76,12 @@ impl Groups for Services {
         &self,
         request: Request<v1::GroupHeartbeatRequest>,
     ) -> Result<Response<v1::GroupHeartbeatResponse>, Status> {
-        let context = self.call(request.metadata());
+        let context = self.call_context(request.metadata());
         let client_host = request.remote_addr().map(|peer| format!("/{}", peer.ip().to_canonical()));
         let origin =
             Origin { client_id: context.client_id.to_string(), client_host: client_host.unwrap_or_default() };
-        let heard = self.beat(&context, request.into_inner(), origin).await;
-        Ok(Response::new(match outcome(heard) {
+        let result = self.handle_heartbeat(&context, request.into_inner(), origin).await;
+        Ok(Response::new(match outcome(result) {
             (_, Some(directive)) => told::directive(directive),
             ((error, message), None) => {
                 v1::GroupHeartbeatResponse { error, message, ..v1::GroupHeartbeatResponse::default() }
@@ -93,7 +93,7 @@ impl Groups for Services {
         &self,
         request: Request<v1::LeaveGroupRequest>,
     ) -> Result<Response<v1::LeaveGroupResponse>, Status> {
-        let context = self.call(request.metadata());
+        let context = self.call_context(request.metadata());
         let request = request.get_ref();
         let left = self.broker.native_leave(&context, &request.group, &request.member_id);
         let ((error, message), _) = outcome(left.map_err(Failure::from));
@@ -104,7 +104,7 @@ impl Groups for Services {
         &self,
         request: Request<v1::CommitOffsetsRequest>,
     ) -> Result<Response<v1::CommitOffsetsResponse>, Status> {
-        let context = self.call(request.metadata());
+        let context = self.call_context(request.metadata());
         let committed = self.commit(&context, request.into_inner()).await;
         let ((error, message), refused) = outcome(committed);
         let refused = refused.unwrap_or_default();
@@ -115,7 +115,7 @@ impl Groups for Services {
         &self,
         request: Request<v1::FetchOffsetsRequest>,
     ) -> Result<Response<v1::FetchOffsetsResponse>, Status> {
-        let context = self.call(request.metadata());
+        let context = self.call_context(request.metadata());
         let found = self.fetch(&context, request.into_inner()).await;
         let ((error, message), found) = outcome(found);
         let offsets = told::offsets(found.unwrap_or_default());
@@ -126,8 +126,8 @@ impl Groups for Services {
         &self,
         request: Request<v1::DeleteOffsetsRequest>,
     ) -> Result<Response<v1::DeleteOffsetsResponse>, Status> {
-        let context = self.call(request.metadata());
-        let kept = self.forget(&context, request.into_inner()).await;
+        let context = self.call_context(request.metadata());
+        let kept = self.remove_offsets(&context, request.into_inner()).await;
         let ((error, message), kept) = outcome(kept);
         let kept = told::places(kept.unwrap_or_default());
         Ok(Response::new(v1::DeleteOffsetsResponse { error, message, kept }))
@@ -137,7 +137,7 @@ impl Groups for Services {
         &self,
         request: Request<v1::ListGroupsRequest>,
     ) -> Result<Response<v1::ListGroupsResponse>, Status> {
-        let context = self.call(request.metadata());
+        let context = self.call_context(request.metadata());
         let ((error, message), groups) = outcome(self.broker.list_groups(&context).map_err(Failure::from));
         let groups = groups.into_iter().flatten();
         let groups = groups.map(|(group, description)| told::summary(group, &description)).collect();
@@ -148,13 +148,13 @@ impl Groups for Services {
         &self,
         request: Request<v1::DescribeGroupRequest>,
     ) -> Result<Response<v1::DescribeGroupResponse>, Status> {
-        let context = self.call(request.metadata());
+        let context = self.call_context(request.metadata());
         let group = request.into_inner().group;
         let ((error, message), described) = outcome(self.describe(&context, &group));
         let Some((description, offsets)) = described else {
-            let refusal =
+            let rejection =
                 v1::DescribeGroupResponse { error, message, ..v1::DescribeGroupResponse::default() };
-            return Ok(Response::new(refusal));
+            return Ok(Response::new(rejection));
         };
         Ok(Response::new(v1::DescribeGroupResponse {
             error,
@@ -170,7 +170,7 @@ impl Groups for Services {
         &self,
         request: Request<v1::DeleteGroupRequest>,
     ) -> Result<Response<v1::DeleteGroupResponse>, Status> {
-        let context = self.call(request.metadata());
+        let context = self.call_context(request.metadata());
         let deleted = self.delete_group_named(&context, &request.get_ref().group).await;
         let ((error, message), _) = outcome(deleted);
         Ok(Response::new(v1::DeleteGroupResponse { error, message }))
@@ -186,15 +186,15 @@ impl Services {
         Ok((broker.get(), address))
     }
 
-    async fn beat(
+    async fn handle_heartbeat(
         &self,
         context: &Context,
         request: v1::GroupHeartbeatRequest,
         origin: Origin,
-    ) -> Result<Directive, Failure> {
+    ) -> Result<AssignmentUpdate, Failure> {
         let group = request.group.clone();
-        let beat = understood::heartbeat(request, origin)?;
-        Ok(self.broker.native_heartbeat(context, &group, beat).await?)
+        let heartbeat = understood::heartbeat(request, origin)?;
+        Ok(self.broker.native_heartbeat(context, &group, heartbeat).await?)
     }
 
     async fn commit(
@@ -203,50 +203,51 @@ impl Services {
         request: v1::CommitOffsetsRequest,
     ) -> Result<Vec<v1::RefusedOffset>, Failure> {
         let v1::CommitOffsetsRequest { group, member_id, member_epoch, commit_number, offsets } = request;
-        self.broker.check_places(offsets.len())?;
+        self.broker.check_item_count(offsets.len())?;
         let image = self.broker.cluster(context)?;
         let now_ms = self.broker.clock().wall_ms();
         let (offsets, unknown) = understood::offsets(offsets, &image, now_ms)?;
-        let no_partition = |place: Place| {
-            let message = format!("{} has no partition {}, or the topic was recreated", place.0, place.1);
-            refused(place, ErrorCode::UnknownTopicOrPartition, message)
+        let no_partition = |key: PartitionKey| {
+            let message = format!("{} has no partition {}, or the topic was recreated", key.0, key.1);
+            rejected_offset(key, ErrorCode::UnknownTopicOrPartition, message)
         };
-        let mut all_refused: Vec<v1::RefusedOffset> = unknown.into_iter().map(no_partition).collect();
+        let mut rejected: Vec<v1::RefusedOffset> = unknown.into_iter().map(no_partition).collect();
         if member_id.is_empty() {
             // An administrator's commit is all-or-nothing.
-            if all_refused.is_empty() {
+            if rejected.is_empty() {
                 self.broker.set_offsets(context, &group, offsets).await?;
             }
-            return Ok(all_refused);
+            return Ok(rejected);
         }
         let commit = NativeCommit { member_id, epoch: member_epoch, number: commit_number, offsets };
-        let not_held = self.broker.native_commit(context, &group, commit).await?;
+        let unassigned = self.broker.native_commit(context, &group, commit).await?;
         let text = "the partition is not currently assigned to this member";
-        let not_held = not_held.into_iter().map(|place| refused(place, ErrorCode::NotAssigned, text.into()));
-        all_refused.extend(not_held);
-        Ok(all_refused)
+        let unassigned =
+            unassigned.into_iter().map(|key| rejected_offset(key, ErrorCode::NotAssigned, text.into()));
+        rejected.extend(unassigned);
+        Ok(rejected)
     }
 
     async fn fetch(
         &self,
         context: &Context,
         request: v1::FetchOffsetsRequest,
-    ) -> Result<FoundOffsets, Failure> {
-        self.broker.check_consumed(named(&request.topics))?;
-        let wanted = understood::places(request.topics)?;
-        let wanted = Some(wanted.as_slice()).filter(|wanted| !wanted.is_empty());
+    ) -> Result<CommittedOffsets, Failure> {
+        self.broker.check_subscription_count(partition_count(&request.topics))?;
+        let partitions = understood::partition_keys(request.topics)?;
+        let partitions = Some(partitions.as_slice()).filter(|partitions| !partitions.is_empty());
         self.broker.wait_for_group(context, &request.group).await?;
-        Ok(self.broker.committed_offsets(context, &request.group, wanted)?)
+        Ok(self.broker.committed_offsets(context, &request.group, partitions)?)
     }
 
-    async fn forget(
+    async fn remove_offsets(
         &self,
         context: &Context,
         request: v1::DeleteOffsetsRequest,
-    ) -> Result<Vec<Place>, Failure> {
-        self.broker.check_places(named(&request.topics))?;
-        let places = understood::places(request.topics)?;
-        Ok(self.broker.delete_offsets(context, &request.group, places).await?.in_use)
+    ) -> Result<Vec<PartitionKey>, Failure> {
+        self.broker.check_item_count(partition_count(&request.topics))?;
+        let partitions = understood::partition_keys(request.topics)?;
+        Ok(self.broker.delete_offsets(context, &request.group, partitions).await?.in_use)
     }
 
     async fn delete_group_named(&self, context: &Context, group: &str) -> Result<(), Failure> {
@@ -260,14 +261,14 @@ impl Services {
         image.topic_by_name(OFFSETS_TOPIC).map(drop).ok_or_else(not_found)
     }
 
-    fn describe(&self, context: &Context, group: &str) -> Result<(Description, FoundOffsets), Failure> {
+    fn describe(&self, context: &Context, group: &str) -> Result<(Description, CommittedOffsets), Failure> {
         self.require_groups(context)?;
         let description = self.broker.describe_group(context, group)?.ok_or_else(not_found)?;
         Ok((description, self.broker.committed_offsets(context, group, None)?))
     }
 }
 
-fn named(topics: &[v1::TopicPartitions]) -> usize {
+fn partition_count(topics: &[v1::TopicPartitions]) -> usize {
     topics.iter().map(|topic| topic.partitions.len()).sum()
 }
 
@@ -275,26 +276,26 @@ fn not_found() -> Failure {
     Failure::Call(CoordinatorError::Delete(DeleteGroupError::NotFound).into())
 }
 
-fn refused((topic, partition): Place, error: ErrorCode, message: String) -> v1::RefusedOffset {
+fn rejected_offset((topic, partition): PartitionKey, error: ErrorCode, message: String) -> v1::RefusedOffset {
     v1::RefusedOffset {
         topic,
-        partition: number(usize::try_from(partition).unwrap_or(0)),
+        partition: saturating_u32(usize::try_from(partition).unwrap_or(0)),
         error: error.into(),
         message,
     }
 }
 
-impl Coded for GroupCallError {
+impl ToErrorCode for GroupCallError {
     fn code(&self) -> ErrorCode {
         match self {
-            Self::Refused(refusal) => refusal.code(),
+            Self::Rejected(rejection) => rejection.code(),
             Self::Topic(error) => error.code(),
             Self::Coordinator(error) => error.code(),
         }
     }
 }
 
-impl Coded for CoordinatorError {
+impl ToErrorCode for CoordinatorError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::NotCoordinator => ErrorCode::NotCoordinator,
@@ -311,7 +312,7 @@ impl Coded for CoordinatorError {
     }
 }
 
-impl Coded for NativeError {
+impl ToErrorCode for NativeError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::InvalidSessionTimeout { .. } | Self::InvalidTopics { .. } | Self::TooManyTopics { .. } => {
@@ -328,13 +329,13 @@ impl Coded for NativeError {
 }
 
 /// Errors of the classic group protocol, which gRPC clients do not use.
-impl Coded for GroupError {
+impl ToErrorCode for GroupError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::UnknownMember => ErrorCode::UnknownMember,
             Self::FencedInstance => ErrorCode::FencedInstance,
             Self::OtherKind => ErrorCode::GroupOfOtherKind,
-            Self::Full { .. } | Self::SaysTooMuch { .. } => ErrorCode::GroupFull,
+            Self::Full { .. } | Self::MetadataTooLarge { .. } => ErrorCode::GroupFull,
             Self::NotWritten => ErrorCode::CoordinatorNotReady,
             Self::IllegalGeneration { .. } | Self::RebalanceInProgress => ErrorCode::StaleMemberEpoch,
             Self::InvalidSessionTimeout { .. } | Self::MemberIdRequired(_) | Self::InconsistentProtocol => {

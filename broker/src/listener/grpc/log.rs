@@ -2,13 +2,13 @@
 
 use super::{
     Services, convert,
-    elsewhere::{Directed, directed},
-    error_code::Coded,
+    elsewhere::{HintedError, with_leader_hint},
+    error_code::ToErrorCode,
 };
 use crate::service::OffsetRequest;
 use cairn_base::ids::LeaderEpoch;
 use cairn_proto::v1::{self, log_server::Log, offset_query::At};
-use cairn_replication::{FetchError, OffsetAnswer, OffsetQuery};
+use cairn_replication::{FetchError, OffsetLookup, OffsetQuery};
 use tokio_stream::Empty;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -21,51 +21,51 @@ impl Log for Services {
         &self,
         _request: Request<Streaming<v1::ProduceRequest>>,
     ) -> Result<Response<Self::ProduceStream>, Status> {
-        Err(served_elsewhere())
+        Err(misrouted())
     }
 
     async fn fetch(
         &self,
         _request: Request<Streaming<v1::FetchRequest>>,
     ) -> Result<Response<Self::FetchStream>, Status> {
-        Err(served_elsewhere())
+        Err(misrouted())
     }
 
     async fn list_offsets(
         &self,
         request: Request<v1::ListOffsetsRequest>,
     ) -> Result<Response<v1::ListOffsetsResponse>, Status> {
-        let context = self.call(request.metadata());
+        let context = self.call_context(request.metadata());
         let queries = request.into_inner().queries;
         // Invalid queries get an error at their position. The valid ones run together.
-        let understood: Vec<_> = queries.iter().map(converted).collect();
-        let asked: Vec<_> = understood.iter().filter_map(|query| query.clone().ok()).collect();
-        let answers = match self.broker.list_offsets(&context, asked).await {
-            Ok(answers) => answers,
+        let parsed: Vec<_> = queries.iter().map(parse_query).collect();
+        let requests: Vec<_> = parsed.iter().filter_map(|query| query.clone().ok()).collect();
+        let results = match self.broker.list_offsets(&context, requests).await {
+            Ok(results) => results,
             Err(error) => {
-                let refused = v1::OffsetAnswer { ..offset_error(&error) };
-                let answers = vec![refused; queries.len()];
-                return Ok(Response::new(v1::ListOffsetsResponse { answers }));
+                let rejected = v1::OffsetAnswer { ..offset_error(&error) };
+                let results = vec![rejected; queries.len()];
+                return Ok(Response::new(v1::ListOffsetsResponse { answers: results }));
             }
         };
-        let mut answers = answers.into_iter();
-        let mut next = || answers.next().unwrap_or(Err(FetchError::UnknownPartition));
-        let answer = |query: Result<OffsetRequest, convert::Invalid>| match query {
+        let mut results = results.into_iter();
+        let mut next = || results.next().unwrap_or(Err(FetchError::UnknownPartition));
+        let respond = |query: Result<OffsetRequest, convert::InvalidField>| match query {
             Ok(request) => next().map_or_else(
-                |error| refused(directed(&self.broker, request.partition, &error)),
-                offset_answer,
+                |error| error_response(with_leader_hint(&self.broker, request.partition, &error)),
+                offset_response,
             ),
             Err(error) => offset_error(&error),
         };
-        let answers = understood.into_iter().map(answer).collect();
-        Ok(Response::new(v1::ListOffsetsResponse { answers }))
+        let results = parsed.into_iter().map(respond).collect();
+        Ok(Response::new(v1::ListOffsetsResponse { answers: results }))
     }
 
     async fn init_producer_id(
         &self,
         request: Request<v1::InitProducerIdRequest>,
     ) -> Result<Response<v1::InitProducerIdResponse>, Status> {
-        let context = self.call(request.metadata());
+        let context = self.call_context(request.metadata());
         let v1::InitProducerIdRequest { producer_id, producer_epoch } = request.into_inner();
         let response = match self.broker.init_producer_id(&context, producer_id, producer_epoch).await {
             Ok(identity) => v1::InitProducerIdResponse {
@@ -75,7 +75,7 @@ impl Log for Services {
                 producer_epoch: identity.epoch.into(),
             },
             Err(error) => {
-                let (code, message) = error.parts();
+                let (code, message) = error.code_and_message();
                 v1::InitProducerIdResponse { error: code, message, producer_id: -1, producer_epoch: -1 }
             }
         };
@@ -84,11 +84,11 @@ impl Log for Services {
 }
 
 /// Unreachable in practice: `LogService` intercepts the streams before the generated code sees them.
-fn served_elsewhere() -> Status {
+fn misrouted() -> Status {
     Status::internal("the stream was not routed to its dedicated handler")
 }
 
-fn converted(query: &v1::OffsetQuery) -> Result<OffsetRequest, convert::Invalid> {
+fn parse_query(query: &v1::OffsetQuery) -> Result<OffsetRequest, convert::InvalidField> {
     let at = match query.at {
         Some(At::Earliest(true)) => OffsetQuery::Earliest,
         Some(At::Latest(true)) => OffsetQuery::Latest,
@@ -113,22 +113,22 @@ fn converted(query: &v1::OffsetQuery) -> Result<OffsetRequest, convert::Invalid>
     })
 }
 
-fn offset_answer(answer: OffsetAnswer) -> v1::OffsetAnswer {
+fn offset_response(result: OffsetLookup) -> v1::OffsetAnswer {
     v1::OffsetAnswer {
         error: v1::ErrorCode::None.into(),
         message: String::new(),
-        offset: answer.offset.map_or(-1, |offset| offset.get()),
-        timestamp_ms: answer.timestamp_ms.unwrap_or(-1),
-        leader_epoch: answer.leader_epoch.map_or(-1, |epoch| epoch.get()),
+        offset: result.offset.map_or(-1, |offset| offset.get()),
+        timestamp_ms: result.timestamp_ms.unwrap_or(-1),
+        leader_epoch: result.leader_epoch.map_or(-1, |epoch| epoch.get()),
         current_leader: None,
     }
 }
 
-fn offset_error(error: &impl Coded) -> v1::OffsetAnswer {
-    let (code, message) = error.parts();
-    refused((code, message, None))
+fn offset_error(error: &impl ToErrorCode) -> v1::OffsetAnswer {
+    let (code, message) = error.code_and_message();
+    error_response((code, message, None))
 }
 
-fn refused((error, message, current_leader): Directed) -> v1::OffsetAnswer {
+fn error_response((error, message, current_leader): HintedError) -> v1::OffsetAnswer {
     v1::OffsetAnswer { error, message, offset: -1, timestamp_ms: -1, leader_epoch: -1, current_leader }
 }

@@ -20,7 +20,7 @@ mod waiting;
 
 pub use waiting::serve_waiting;
 
-use super::{Accept, ConnectionLimits};
+use super::{Acceptor, ConnectionLimits};
 use crate::{service::Broker, telemetry::metrics::Metrics};
 use cairn_proto::v1::{
     admin_server::AdminServer, cluster_server::ClusterServer, groups_server::GroupsServer,
@@ -82,7 +82,7 @@ pub async fn serve(
 ) -> Result<(), String> {
     let services = Services { broker: broker.clone(), streams: TaskTracker::new() };
     let (health, health_service) = tonic_health::server::health_reporter();
-    announce(&health, ServingStatus::Serving).await;
+    set_health(&health, ServingStatus::Serving).await;
     let batches_max = options.request_bytes_max.saturating_add(ENVELOPE_BYTES_MAX);
     let router = server(&options)
         .add_service(LogService::new(services.clone(), batches_max))
@@ -94,7 +94,7 @@ pub async fn serve(
     let incoming = incoming(listener, &options, broker.metrics().clone());
     let until = async {
         stop.cancelled().await;
-        announce(&health, ServingStatus::NotServing).await;
+        set_health(&health, ServingStatus::NotServing).await;
     };
     let outcome = router.serve_with_incoming_shutdown(incoming, until).await;
     services.streams.close();
@@ -119,15 +119,16 @@ fn incoming(
     options: &GrpcOptions,
     metrics: Metrics,
 ) -> impl Stream<Item = io::Result<Connection>> + use<> {
-    let refusal = connection::refusal(options.connections.connections_max);
-    let accepted = Accept::new(vec![listener], options.connections.clone(), refusal, metrics);
+    let rejection = connection::goaway_frame(options.connections.connections_max);
+    let accepted = Acceptor::new(vec![listener], options.connections.clone(), rejection, metrics);
     let handshake_timeout = options.connections.handshake_timeout;
     let silence_timeout = options.keepalive_interval + options.keepalive_timeout;
-    let connection = move |one| Connection::new(one, handshake_timeout).with_silence_timeout(silence_timeout);
+    let connection =
+        move |socket| Connection::new(socket, handshake_timeout).with_silence_timeout(silence_timeout);
     accepted.map(move |accepted| accepted.map(connection))
 }
 
-async fn announce(health: &HealthReporter, status: ServingStatus) {
+async fn set_health(health: &HealthReporter, status: ServingStatus) {
     let names = [
         "",
         LogServer::<Services>::NAME,

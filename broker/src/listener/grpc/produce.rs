@@ -3,14 +3,14 @@
 
 use super::{
     Services,
-    call::{keepalive_interval, refused, shutting_down},
-    convert::{self, Invalid},
-    elsewhere::{Directed, directed},
-    error_code::Coded,
+    call::{keepalive_interval, rejection_status, shutting_down},
+    convert::{self, InvalidField},
+    elsewhere::{HintedError, with_leader_hint},
+    error_code::ToErrorCode,
 };
 use crate::{
     peers::Messages,
-    service::{Broker, ProduceSession, Refusal, ReplyPlace},
+    service::{AdmissionError, Broker, ProduceSession, ReplySlot},
 };
 use cairn_base::ids::TopicPartition;
 use cairn_proto::{keepalive, v1};
@@ -29,7 +29,7 @@ use tokio_stream::Stream;
 use tonic::{Status, metadata::MetadataMap};
 
 /// A queued reply. It holds its request's slot until it is taken, which bounds the channel.
-type Reply = (v1::ProduceResponse, ReplyPlace);
+type Reply = (v1::ProduceResponse, ReplySlot);
 
 /// The replies of one stream.
 pub(super) struct ProduceReplies {
@@ -57,7 +57,7 @@ impl Stream for ProduceReplies {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         match self.replies.poll_recv(context) {
-            Poll::Ready(Some((reply, _place))) => return Poll::Ready(Some(Ok(reply))),
+            Poll::Ready(Some((reply, _slot))) => return Poll::Ready(Some(Ok(reply))),
             Poll::Pending => return self.poll_keepalive(context).map(|reply| Some(Ok(reply))),
             Poll::Ready(None) => {}
         }
@@ -75,8 +75,8 @@ pub(super) fn open(
     metadata: &MetadataMap,
     requests: Messages<v1::ProduceRequest>,
 ) -> Result<ProduceReplies, Status> {
-    let context = services.stream(metadata);
-    let session = services.broker.produce(&context).map_err(|refusal| refused(&refusal))?;
+    let context = services.stream_context(metadata);
+    let session = services.broker.produce(&context).map_err(|rejection| rejection_status(&rejection))?;
     let (to_client, replies) = unbounded_channel();
     let end = Arc::new(OnceLock::new());
     let reader = Reader { services: services.clone(), session, to_client };
@@ -111,13 +111,13 @@ impl Reader {
         let draining = self.services.broker.admission().draining();
         // The first branch is usually ready, so only a waiting stream polls the others.
         while !draining.is_cancelled() {
-            let place = tokio::select! {
+            let slot = tokio::select! {
                 biased;
-                place = self.session.place() => place,
+                slot = self.session.reserve_slot() => slot,
                 () = draining.cancelled() => break,
                 () = self.to_client.closed() => return Ok(()),
             };
-            let Some(place) = place else { break };
+            let Some(slot) = slot else { break };
             let request = tokio::select! {
                 biased;
                 request = requests.message() => request?,
@@ -125,28 +125,28 @@ impl Reader {
                 () = self.to_client.closed() => return Ok(()),
             };
             let Some(request) = request else { return Ok(()) };
-            self.handle(request, place).await;
+            self.handle(request, slot).await;
         }
         Err(shutting_down())
     }
 
-    async fn handle(&self, request: v1::ProduceRequest, place: ReplyPlace) {
+    async fn handle(&self, request: v1::ProduceRequest, slot: ReplySlot) {
         let replier = Replier {
             broker: self.services.broker.clone(),
             to_client: self.to_client.clone(),
             request_id: request.request_id,
-            place,
+            slot,
         };
-        let request = match converted(request) {
+        let request = match parse_request(request) {
             Ok(request) => request,
-            Err(error) => return replier.refuse(&error),
+            Err(error) => return replier.reject(&error),
         };
-        let (partition, silent) = (request.partition, request.acks == Acks::None);
-        let done = move |outcome| replier.answer(partition, outcome, silent);
-        if let Err((refusal, done)) = self.session.send(request, done).await {
-            done(Err(match refusal {
-                Refusal::ShuttingDown => ProduceError::ShuttingDown,
-                Refusal::TooMuch { given, max, .. } => {
+        let (partition, no_ack) = (request.partition, request.acks == Acks::None);
+        let done = move |outcome| replier.respond(partition, outcome, no_ack);
+        if let Err((rejection, done)) = self.session.send(request, done).await {
+            done(Err(match rejection {
+                AdmissionError::ShuttingDown => ProduceError::ShuttingDown,
+                AdmissionError::LimitExceeded { actual: given, max, .. } => {
                     ProduceError::TooLarge { bytes: given, bytes_max: max }
                 }
             }));
@@ -159,13 +159,13 @@ struct Replier {
     broker: Broker,
     to_client: UnboundedSender<Reply>,
     request_id: u64,
-    place: ReplyPlace,
+    slot: ReplySlot,
 }
 
 impl Replier {
-    fn answer(self, partition: TopicPartition, outcome: Result<Produced, ProduceError>, silent: bool) {
+    fn respond(self, partition: TopicPartition, outcome: Result<Produced, ProduceError>, no_ack: bool) {
         match outcome {
-            Ok(_) if silent => {}
+            Ok(_) if no_ack => {}
             Ok(produced) => {
                 let reply = v1::ProduceResponse {
                     request_id: self.request_id,
@@ -181,18 +181,23 @@ impl Replier {
                 self.send(reply);
             }
             Err(error) => {
-                let told = directed(&self.broker, partition, &error);
-                self.tell(error.code().as_str_name(), told, error.records().to_vec());
+                let hinted = with_leader_hint(&self.broker, partition, &error);
+                self.send_error(error.code().as_str_name(), hinted, error.records().to_vec());
             }
         }
     }
 
-    fn refuse(self, error: &impl Coded) {
-        let (code, message) = error.parts();
-        self.tell(error.code().as_str_name(), (code, message, None), Vec::new());
+    fn reject(self, error: &impl ToErrorCode) {
+        let (code, message) = error.code_and_message();
+        self.send_error(error.code().as_str_name(), (code, message, None), Vec::new());
     }
 
-    fn tell(self, name: &'static str, (code, message, current_leader): Directed, refused_records: Vec<i32>) {
+    fn send_error(
+        self,
+        name: &'static str,
+        (code, message, current_leader): HintedError,
+        refused_records: Vec<i32>,
+    ) {
         self.broker.metrics().count_error("produce", name);
         let reply = v1::ProduceResponse {
             request_id: self.request_id,
@@ -210,11 +215,11 @@ impl Replier {
 
     fn send(self, reply: v1::ProduceResponse) {
         // The send fails if the client has disconnected. The appended batch stays in the log.
-        let _ = self.to_client.send((reply, self.place));
+        let _ = self.to_client.send((reply, self.slot));
     }
 }
 
-fn converted(request: v1::ProduceRequest) -> Result<ProduceRequest, Invalid> {
+fn parse_request(request: v1::ProduceRequest) -> Result<ProduceRequest, InvalidField> {
     let acks = match v1::Acks::try_from(request.acks) {
         Ok(v1::Acks::All) => Acks::All,
         Ok(v1::Acks::Leader) => Acks::Leader,

@@ -15,7 +15,7 @@ use tokio_stream::{Stream as _, wrappers::ReceiverStream};
 use tonic::{Status, codegen::http::HeaderMap};
 
 /// A chunk of this size takes no more messages.
-const PIECE_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 
 /// A message whose last field has batches.
 pub(super) trait WithBatches: Message {
@@ -39,7 +39,7 @@ impl WithBatches for v1::FetchResponse {
 }
 
 /// A response body that encodes a stream of messages with batches.
-pub(super) struct Pushes<M> {
+pub(super) struct PushBody<M> {
     responses: ReceiverStream<Result<M, Status>>,
     /// The parts of the next chunk. Kept to reuse the allocation.
     parts: Vec<Bytes>,
@@ -50,7 +50,7 @@ pub(super) struct Pushes<M> {
     ended: bool,
 }
 
-impl<M: WithBatches> Pushes<M> {
+impl<M: WithBatches> PushBody<M> {
     pub(super) fn new(responses: ReceiverStream<Result<M, Status>>) -> Self {
         Self { responses, parts: Vec::new(), batches: Bytes::new(), end: None, ended: false }
     }
@@ -58,7 +58,7 @@ impl<M: WithBatches> Pushes<M> {
     /// Encodes the ready responses, up to the first with large batches. Returns an empty chunk if none is ready.
     fn gather(&mut self, context: &mut Context<'_>) -> Bytes {
         let mut bytes = 0;
-        while bytes < PIECE_BYTES && self.batches.is_empty() && self.end.is_none() {
+        while bytes < CHUNK_BYTES && self.batches.is_empty() && self.end.is_none() {
             let Poll::Ready(next) = Pin::new(&mut self.responses).poll_next(context) else { break };
             match next.unwrap_or_else(|| Err(Status::ok(""))).and_then(split) {
                 Ok((head, batches)) if batches.len() > M::COPIED_BYTES_MAX => {
@@ -85,7 +85,7 @@ fn split<M: WithBatches>(mut response: M) -> Result<(Bytes, Bytes), Status> {
     Ok((head.ok_or_else(|| Status::internal("the response exceeds the maximum message size"))?, batches))
 }
 
-impl<M: WithBatches> http_body::Body for Pushes<M> {
+impl<M: WithBatches> http_body::Body for PushBody<M> {
     type Data = Bytes;
     type Error = Status;
 
@@ -127,7 +127,7 @@ mod tests {
         let response = |bytes| Push { batches: vec![7; bytes].into(), ..Default::default() };
         let sent = [10, 0, Push::COPIED_BYTES_MAX, Push::COPIED_BYTES_MAX + 1, 20, 30].map(response);
         let (sender, receiver) = mpsc::channel(8);
-        let mut body = Pushes::new(ReceiverStream::new(receiver));
+        let mut body = PushBody::new(ReceiverStream::new(receiver));
         let mut poll = || Pin::new(&mut body).poll_frame(&mut Context::from_waker(Waker::noop()));
         assert!(poll().is_pending());
         for next in sent.iter().cloned().map(Ok).chain([Err(Status::aborted("over"))]) {

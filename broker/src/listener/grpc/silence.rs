@@ -16,7 +16,7 @@ use tokio::{
 const CHECKS: u32 = 8;
 
 /// The silence timer of one connection.
-pub(super) struct Silence {
+pub(super) struct SilenceTimer {
     timeout: Duration,
     timer: Pin<Box<Sleep>>,
     checks_since_progress: u32,
@@ -26,19 +26,19 @@ pub(super) struct Silence {
     write_is_blocked: bool,
 }
 
-impl Silence {
+impl SilenceTimer {
     pub(super) fn new(timeout: Duration) -> Self {
         let timer = Box::pin(sleep(timeout / CHECKS));
         Self { timeout, timer, checks_since_progress: 0, unread_bytes: 0, write_is_blocked: false }
     }
 
     /// Records that a read returned.
-    pub(super) fn read(&mut self) {
+    pub(super) fn on_read(&mut self) {
         (self.checks_since_progress, self.unread_bytes) = (0, 0);
     }
 
     /// Records the outcome of a write. A write that succeeds after a blocked one shows that the client has received data.
-    pub(super) fn wrote(&mut self, is_blocked: bool) {
+    pub(super) fn on_write(&mut self, is_blocked: bool) {
         if std::mem::replace(&mut self.write_is_blocked, is_blocked) && !is_blocked {
             self.checks_since_progress = 0;
         }

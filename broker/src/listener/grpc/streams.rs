@@ -1,7 +1,7 @@
 //! Routes calls of the `Log` service. Its two streams carry batches, so this module decodes and encodes them without
 //! the copies that generated code makes. All other calls go through the generated code.
 
-use super::{SMALL_REQUEST_BYTES_MAX, Services, fetch, produce, pushes::Pushes};
+use super::{SMALL_REQUEST_BYTES_MAX, Services, fetch, produce, pushes::PushBody};
 use crate::peers::Messages;
 use cairn_proto::v1::log_server::LogServer;
 use std::{
@@ -53,7 +53,7 @@ impl LogService {
     fn fetch(&self, request: http::Request<Body>) -> Result<Body, Status> {
         let (metadata, body) = split(request);
         let responses = fetch::open(&self.services, &metadata, Messages::new(body, self.bytes_max))?;
-        Ok(Body::new(Pushes::new(responses)))
+        Ok(Body::new(PushBody::new(responses)))
     }
 }
 

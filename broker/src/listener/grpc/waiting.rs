@@ -35,19 +35,19 @@ pub async fn serve_waiting(
 ) -> Result<(), String> {
     let failed =
         |problem: String| format!("cannot serve cluster status while waiting for the quorum: {problem}");
-    let listener = second_handle(listener).map_err(|error| failed(error.to_string()))?;
-    let service = Door(ClusterServer::new(broker));
+    let listener = clone_listener(listener).map_err(|error| failed(error.to_string()))?;
+    let service = StatusOnly(ClusterServer::new(broker));
     let incoming = incoming(listener, &options, metrics);
     // Passing a shutdown signal makes connections close gracefully when this future is dropped.
     let served = server(&options).serve_with_incoming_shutdown(service, incoming, pending());
     served.await.map_err(|error| failed(error.to_string()))
 }
 
-fn second_handle(listener: &TcpListener) -> io::Result<TcpListener> {
+fn clone_listener(listener: &TcpListener) -> io::Result<TcpListener> {
     TcpListener::from_std(listener.as_fd().try_clone_to_owned()?.into())
 }
 
-fn not_yet() -> Status {
+fn waiting_for_quorum() -> Status {
     // Clients treat this code as proof that the call had no effect, and try another broker.
     Status::resource_exhausted(
         "this broker is waiting for the metadata quorum: run `cairn cluster status` for details",
@@ -56,9 +56,9 @@ fn not_yet() -> Status {
 
 /// Passes `Status` calls through and rejects all others.
 #[derive(Clone)]
-struct Door(ClusterServer<WaitingBroker>);
+struct StatusOnly(ClusterServer<WaitingBroker>);
 
-impl Service<http::Request<Body>> for Door {
+impl Service<http::Request<Body>> for StatusOnly {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = BoxFuture<Self::Response, Infallible>;
@@ -70,7 +70,7 @@ impl Service<http::Request<Body>> for Door {
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         match request.uri().path() {
             STATUS_PATH => self.0.call(request),
-            _ => Box::pin(ready(Ok(not_yet().into_http()))),
+            _ => Box::pin(ready(Ok(waiting_for_quorum().into_http()))),
         }
     }
 }
@@ -80,11 +80,11 @@ impl Cluster for WaitingBroker {
     type WatchStream = Empty<Result<WatchResponse, Status>>;
 
     async fn watch(&self, _request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        Err(not_yet())
+        Err(waiting_for_quorum())
     }
 
     async fn status(&self, _request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
-        let status = self.status().await.ok_or_else(not_yet)?;
+        let status = self.status().await.ok_or_else(waiting_for_quorum)?;
         let response = status_response(self.id, self.metadata.level_limit(), status);
         Ok(Response::new(StatusResponse { is_waiting: true, ..response }))
     }

@@ -10,7 +10,7 @@ use super::{
         produce::{self, PendingProduce},
     },
 };
-use crate::service::{Context, ListenerKind, MemoryPermit, Principal, Refusal};
+use crate::service::{AdmissionError, Context, ListenerKind, MemoryPermit, Principal};
 use bytes::Bytes;
 use cairn_base::clock::Monotonic;
 use cairn_proto::kafka::{
@@ -30,44 +30,44 @@ const CLIENT_ID_CHARACTERS_MAX: usize = 255;
 
 /// Why a request gets no response. The connection must close.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum AnsweringError {
+pub(super) enum DispatchError {
     #[error("API {api} version {version} is not supported")]
-    NotServed { api: i16, version: i16 },
+    Unsupported { api: i16, version: i16 },
     #[error(transparent)]
     Decode(#[from] DecodeError),
     #[error("cannot encode the response: {0}")]
     Encode(#[from] EncodeError),
     #[error("a batch with acks=0 was rejected")]
-    Silenced,
+    NoAckRejected,
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Rejected(#[from] AdmissionError),
 }
 
 /// Repairs librdkafka's `Metadata` request for all topics. It encodes the topic count as four zero bytes instead of a
 /// one-byte varint, followed by two or three flags depending on the version (seen in 2.12 and 2.16). Apache Kafka
 /// ignores trailing bytes. Cairn rejects them, so it needs this exception.
-fn all_topics_in_four_bytes(version: i16, body: &Bytes) -> Option<Bytes> {
-    let is_it = match (version, &**body) {
+fn fix_librdkafka_all_topics(version: i16, body: &Bytes) -> Option<Bytes> {
+    let is_match = match (version, &**body) {
         (9..=10, [0, 0, 0, 0, flags @ .., 0]) => flags.len() == 3 && flags.iter().all(|flag| *flag <= 1),
         (11.., [0, 0, 0, 0, flags @ .., 0]) => flags.len() == 2 && flags.iter().all(|flag| *flag <= 1),
         _ => false,
     };
-    is_it.then(|| body.slice(3..))
+    is_match.then(|| body.slice(3..))
 }
 
 /// The result of decoding a request.
 pub(super) enum Reply {
     /// A complete response.
-    Now(Frame),
+    Ready(Frame),
     /// A produce request whose batches are in flight.
     Pending(PendingProduce),
     /// A request to handle after the earlier ones.
-    Asked(Call),
+    Deferred(Call),
 }
 
 /// Identifies the request that a response belongs to.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Replying {
+pub(super) struct ReplyHeader {
     pub(super) correlation_id: i32,
     pub(super) version: i16,
 }
@@ -96,7 +96,7 @@ impl Call {
         shared: &Arc<Shared>,
         peer: Option<SocketAddr>,
         frame: ReceivedFrame,
-    ) -> Result<Reply, AnsweringError> {
+    ) -> Result<Reply, DispatchError> {
         let ReceivedFrame { bytes, memory } = frame;
         let decoded_bytes_max = bytes.len().saturating_mul(DECODED_FACTOR).saturating_add(DECODED_BYTES);
         let mut reader = Reader::new(bytes, decoded_bytes_max.min(DECODED_BYTES_MAX));
@@ -104,25 +104,25 @@ impl Call {
         let RequestHeader { correlation_id, api_version: version, .. } = header;
         let Some(api) = header.api().filter(|api| handlers::serves(*api)) else {
             if header.api_key == ApiKey::ApiVersions.number() {
-                return Ok(Reply::Now(unknown_api_versions(correlation_id)?));
+                return Ok(Reply::Ready(unknown_api_versions(correlation_id)?));
             }
-            return Err(AnsweringError::NotServed { api: header.api_key, version });
+            return Err(DispatchError::Unsupported { api: header.api_key, version });
         };
         if api == ApiKey::Metadata
-            && let Some(meant) = all_topics_in_four_bytes(version, &reader.rest())
+            && let Some(fixed) = fix_librdkafka_all_topics(version, &reader.rest())
         {
-            reader = Reader::new(meant, DECODED_BYTES);
+            reader = Reader::new(fixed, DECODED_BYTES);
         }
         let body = RequestBody::decode(api, version, &mut reader)?;
         let context = context(header.client_id);
         match body {
             RequestBody::Produce(request) => {
-                let replying = Replying { correlation_id, version };
-                produce::start(&shared.broker, (&context, replying), request).map(Reply::Pending)
+                let reply_header = ReplyHeader { correlation_id, version };
+                produce::start(&shared.broker, (&context, reply_header), request).map(Reply::Pending)
             }
             body => {
                 let shared = Arc::clone(shared);
-                Ok(Reply::Asked(Self {
+                Ok(Reply::Deferred(Self {
                     shared,
                     context,
                     version,
@@ -136,7 +136,7 @@ impl Call {
     }
 
     /// The call's context with the client's timeout as its deadline. A timeout of 0 or less sets no deadline.
-    pub(super) fn until(&self, timeout_ms: i32) -> Context {
+    pub(super) fn context_with_timeout(&self, timeout_ms: i32) -> Context {
         let timeout = u64::try_from(timeout_ms).ok().filter(|timeout_ms| *timeout_ms > 0);
         let end =
             |timeout_ms| self.shared.broker.clock().now().0.saturating_add(Duration::from_millis(timeout_ms));
@@ -149,9 +149,9 @@ impl Call {
     }
 
     /// Runs the handler and encodes its response.
-    pub(super) async fn answer(mut self) -> Result<Frame, AnsweringError> {
-        let nothing = RequestBody::ApiVersions(Default::default());
-        let request = std::mem::replace(&mut self.body, nothing);
+    pub(super) async fn respond(mut self) -> Result<Frame, DispatchError> {
+        let placeholder = RequestBody::ApiVersions(Default::default());
+        let request = std::mem::replace(&mut self.body, placeholder);
         let response: ResponseBody = handlers::answer(&self, request).await?;
         Ok(response.frame(self.correlation_id, self.version)?)
     }

@@ -13,7 +13,7 @@ const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 
 /// An error code with a human-readable message.
-pub(super) type Problem = (ErrorCode, String);
+pub(super) type ApiError = (ErrorCode, String);
 
 /// A resource that has settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,20 +26,21 @@ pub(super) enum ConfigResource<'a> {
 }
 
 impl<'a> ConfigResource<'a> {
-    /// Parses the resource that a request names. Fails if broker `own` cannot serve it.
-    pub(super) fn parse(resource_type: i8, name: &'a str, own: BrokerId) -> Result<Self, Problem> {
-        let shown: String = name.chars().take(260).collect();
+    /// Parses the resource that a request names. Fails if broker `own_id` cannot serve it.
+    pub(super) fn parse(resource_type: i8, name: &'a str, own_id: BrokerId) -> Result<Self, ApiError> {
+        let short_name: String = name.chars().take(260).collect();
         match resource_type {
             TOPIC if is_topic_name(name) => Ok(Self::Topic(name)),
             TOPIC => {
-                Err((ErrorCode::INVALID_TOPIC_EXCEPTION, format!("{shown:?} is not a valid topic name")))
+                Err((ErrorCode::INVALID_TOPIC_EXCEPTION, format!("{short_name:?} is not a valid topic name")))
             }
             BROKER if name.is_empty() => Ok(Self::AllBrokers),
             BROKER => match name.parse::<i32>() {
-                Ok(number) if number == broker_number(own) => Ok(Self::OwnBroker),
+                Ok(number) if number == broker_number(own_id) => Ok(Self::OwnBroker),
                 _ => {
-                    let message =
-                        format!("this is broker {own}: it cannot access the settings of broker {shown:?}");
+                    let message = format!(
+                        "this is broker {own_id}: it cannot access the settings of broker {short_name:?}"
+                    );
                     Err((ErrorCode::INVALID_REQUEST, message))
                 }
             },

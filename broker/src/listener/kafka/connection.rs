@@ -3,11 +3,11 @@
 
 use super::{
     Shared,
-    answering::{AnsweringError, Call, Reply},
+    answering::{Call, DispatchError, Reply},
     frame_reader::{FrameError, FrameReader, ReadLimits, ReceivedFrame},
     handlers::produce::PendingProduce,
 };
-use crate::service::Refusal;
+use crate::service::AdmissionError;
 use bytes::{BufMut as _, BytesMut};
 use std::{collections::VecDeque, io, net::SocketAddr, sync::Arc};
 use tokio::{io::AsyncWriteExt as _, net::TcpStream, sync::watch, time::timeout};
@@ -20,26 +20,27 @@ const REPLY_BYTES: usize = 64 << 10;
 
 /// Why a connection ended other than by an orderly close.
 #[derive(Debug, thiserror::Error)]
-enum End {
+enum CloseReason {
     #[error(transparent)]
     Frame(#[from] FrameError),
     #[error(transparent)]
-    Answering(#[from] AnsweringError),
+    Dispatch(#[from] DispatchError),
     #[error("write failed: {0}")]
     Write(#[from] io::Error),
     #[error("the client is not reading responses")]
-    Stuck,
+    WriteTimeout,
     #[error("the client disconnected")]
-    Gone,
+    Disconnected,
 }
 
-impl End {
+impl CloseReason {
     /// Whether a request exceeded a configurable size or count limit.
-    fn is_beyond_limit(&self) -> bool {
+    fn exceeds_limit(&self) -> bool {
         matches!(
             self,
-            Self::Frame(FrameError::TooLarge { .. } | FrameError::Refused(Refusal::TooMuch { .. }))
-                | Self::Answering(AnsweringError::Refused(Refusal::TooMuch { .. }))
+            Self::Frame(
+                FrameError::TooLarge { .. } | FrameError::Rejected(AdmissionError::LimitExceeded { .. })
+            ) | Self::Dispatch(DispatchError::Rejected(AdmissionError::LimitExceeded { .. }))
         )
     }
 }
@@ -58,7 +59,7 @@ pub(super) struct Connection {
 
 /// The next event on the connection.
 enum Event {
-    Answered,
+    Completed,
     Received(Option<ReceivedFrame>),
     Draining,
 }
@@ -81,31 +82,31 @@ impl Connection {
     pub(super) async fn run(mut self) {
         match self.serve().await {
             // The client receives no error and retries indefinitely, so warn the operator.
-            Err(end) if end.is_beyond_limit() && self.shared.is_time_to_tell() => {
-                tracing::warn!(peer = ?self.peer, "Kafka connection closed: {end}");
+            Err(reason) if reason.exceeds_limit() && self.shared.should_warn() => {
+                tracing::warn!(peer = ?self.peer, "Kafka connection closed: {reason}");
             }
-            Err(end) => tracing::debug!(peer = ?self.peer, "Kafka connection closed: {end}"),
+            Err(reason) => tracing::debug!(peer = ?self.peer, "Kafka connection closed: {reason}"),
             Ok(()) => {}
         }
     }
 
-    async fn serve(&mut self) -> Result<(), End> {
+    async fn serve(&mut self) -> Result<(), CloseReason> {
         loop {
-            match self.event().await? {
-                Event::Answered => self.reply_in_turn().await?,
+            match self.next_event().await? {
+                Event::Completed => self.send_completed().await?,
                 // Boxed to keep an idle connection's future small.
                 Event::Received(Some(frame)) => Box::pin(self.handle(frame)).await?,
                 // A half-closed client still receives the responses to its in-flight requests.
-                Event::Received(None) | Event::Draining => return self.reply_to_all().await,
+                Event::Received(None) | Event::Draining => return self.flush_pending().await,
             }
         }
     }
 
     /// Waits until the oldest request completes, a new one arrives, or draining starts.
-    async fn event(&mut self) -> Result<Event, End> {
+    async fn next_event(&mut self) -> Result<Event, CloseReason> {
         let Self { shared, stream, frames, pending, draining, .. } = self;
-        let (room, busy) = (pending.len() < PENDING_MAX, !pending.is_empty());
-        let answered = async {
+        let (has_room, busy) = (pending.len() < PENDING_MAX, !pending.is_empty());
+        let completed = async {
             match pending.front_mut() {
                 Some(oldest) => oldest.wait(&shared.broker).await,
                 None => std::future::pending().await,
@@ -113,31 +114,31 @@ impl Connection {
         };
         tokio::select! {
             biased;
-            () = answered => Ok(Event::Answered),
+            () = completed => Ok(Event::Completed),
             () = draining.cancelled() => Ok(Event::Draining),
-            frame = frames.next(stream, shared.broker.admission(), busy), if room => Ok(Event::Received(frame?)),
+            frame = frames.next(stream, shared.broker.admission(), busy), if has_room => Ok(Event::Received(frame?)),
         }
     }
 
-    async fn handle(&mut self, frame: ReceivedFrame) -> Result<(), End> {
+    async fn handle(&mut self, frame: ReceivedFrame) -> Result<(), CloseReason> {
         match Call::decode(&self.shared, self.peer, frame)? {
-            Reply::Now(frame) => {
-                self.reply_to_all().await?;
+            Reply::Ready(frame) => {
+                self.flush_pending().await?;
                 self.write(frame).await
             }
             Reply::Pending(pending) => {
                 self.pending.push_back(pending);
                 Ok(())
             }
-            Reply::Asked(call) => {
+            Reply::Deferred(call) => {
                 if self.consumer.is_none() && call.is_from_consumer() {
                     self.consumer = Some(self.shared.broker.admission().track_consumer());
                 }
-                self.reply_to_all().await?;
+                self.flush_pending().await?;
                 let reply = tokio::select! {
                     biased;
-                    reply = call.answer() => reply?,
-                    () = self.frames.gone(&self.stream) => return Err(End::Gone),
+                    reply = call.respond() => reply?,
+                    () = self.frames.disconnected(&self.stream) => return Err(CloseReason::Disconnected),
                 };
                 self.write(reply).await
             }
@@ -145,7 +146,7 @@ impl Connection {
     }
 
     /// Writes the response to the oldest request, and to the completed requests that follow it.
-    async fn reply_in_turn(&mut self) -> Result<(), End> {
+    async fn send_completed(&mut self) -> Result<(), CloseReason> {
         let mut replies = BytesMut::new();
         let mut oldest = self.pending.pop_front();
         while let Some(complete) = oldest {
@@ -159,20 +160,20 @@ impl Connection {
     }
 
     /// Waits for all in-flight requests and writes their responses.
-    async fn reply_to_all(&mut self) -> Result<(), End> {
+    async fn flush_pending(&mut self) -> Result<(), CloseReason> {
         while let Some(oldest) = self.pending.front_mut() {
             oldest.wait(&self.shared.broker).await;
-            self.reply_in_turn().await?;
+            self.send_completed().await?;
         }
         Ok(())
     }
 
     /// Writes all of `bytes`, without copying slices of a log's memory map. Fails if the client reads nothing for the
     /// idle timeout.
-    async fn write(&mut self, mut bytes: impl bytes::Buf) -> Result<(), End> {
+    async fn write(&mut self, mut bytes: impl bytes::Buf) -> Result<(), CloseReason> {
         while bytes.has_remaining() {
             let written = timeout(self.shared.options.idle_timeout, self.stream.write_buf(&mut bytes)).await;
-            let count = written.map_err(|_elapsed| End::Stuck)??;
+            let count = written.map_err(|_elapsed| CloseReason::WriteTimeout)??;
             if count == 0 {
                 return Err(io::Error::from(io::ErrorKind::WriteZero).into());
             }

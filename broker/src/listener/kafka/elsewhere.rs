@@ -2,10 +2,10 @@
 //! request (KIP-951).
 
 use super::{
-    error_code::Coded,
+    error_code::ToErrorCode,
     names::{NONE, broker_number, host_and_port},
 };
-use crate::service::{Broker, CurrentLeader, Misdirected};
+use crate::service::{Broker, CurrentLeader, NotLeader};
 use cairn_base::ids::TopicPartition;
 use cairn_proto::kafka::{
     ErrorCode,
@@ -14,28 +14,28 @@ use cairn_proto::kafka::{
 
 /// The distinct endpoints of the leaders that one response names.
 #[derive(Debug, Default)]
-pub(super) struct Elsewhere {
+pub(super) struct LeaderHints {
     pub(super) endpoints: Vec<NodeEndpoint>,
 }
 
-impl Elsewhere {
+impl LeaderHints {
     /// Returns a partition's error code, and its leader if that is known and has a Kafka address.
-    pub(super) fn direct(
+    pub(super) fn code_and_hint(
         &mut self,
         broker: &Broker,
         partition: TopicPartition,
-        error: &(impl Coded + Misdirected),
+        error: &(impl ToErrorCode + NotLeader),
     ) -> (ErrorCode, LeaderIdAndEpoch) {
-        let leader = error.is_misdirected().then(|| broker.leader_elsewhere(partition)).flatten();
+        let leader = error.is_not_leader().then(|| broker.leader_hint(partition)).flatten();
         let code = match (error.code(), &leader) {
             // The partition exists, but not on this broker.
             (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, Some(_)) => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             (code, _) => code,
         };
-        (code, leader.and_then(|leader| self.name(leader)).unwrap_or_default())
+        (code, leader.and_then(|leader| self.add_leader(leader)).unwrap_or_default())
     }
 
-    fn name(&mut self, current: CurrentLeader) -> Option<LeaderIdAndEpoch> {
+    fn add_leader(&mut self, current: CurrentLeader) -> Option<LeaderIdAndEpoch> {
         let leader_id = current.leader.map(broker_number).filter(|number| *number != NONE)?;
         let (host, port) = host_and_port(current.endpoints.kafka.as_deref()?)?;
         if self.endpoints.iter().all(|endpoint| endpoint.node_id != leader_id) {

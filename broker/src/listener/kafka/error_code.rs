@@ -2,8 +2,8 @@
 //! makes clients retry if and only if a retry can help.
 
 use crate::service::{
-    BrokerConfigError, ConfigChangeError, DeleteError, GroupCallError, InitProducerError, ListOffsetsError,
-    Refusal, TopicError,
+    AdmissionError, BrokerConfigError, ConfigChangeError, DeleteError, GroupCallError, InitProducerError,
+    ListOffsetsError, TopicError,
 };
 use cairn_coordinator::{CoordinatorError, group::GroupError, groups::DeleteGroupError, native::NativeError};
 use cairn_metadata::ProposeError;
@@ -12,21 +12,21 @@ use cairn_proto::{kafka::ErrorCode, record::BatchError};
 use cairn_replication::{DeleteRecordsError, FetchError, ProduceError};
 
 /// An error that has a Kafka error code.
-pub(super) trait Coded {
+pub(super) trait ToErrorCode {
     /// The Kafka error code.
     fn code(&self) -> ErrorCode;
 }
 
-impl Coded for Refusal {
+impl ToErrorCode for AdmissionError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::ShuttingDown => ErrorCode::NOT_CONTROLLER,
-            Self::TooMuch { .. } => ErrorCode::INVALID_REQUEST,
+            Self::LimitExceeded { .. } => ErrorCode::INVALID_REQUEST,
         }
     }
 }
 
-impl Coded for BatchError {
+impl ToErrorCode for BatchError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::UnknownCompression { .. } => ErrorCode::UNSUPPORTED_COMPRESSION_TYPE,
@@ -44,7 +44,7 @@ impl Coded for BatchError {
     }
 }
 
-impl Coded for ProduceError {
+impl ToErrorCode for ProduceError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::UnknownPartition => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
@@ -77,12 +77,12 @@ impl Coded for ProduceError {
     }
 }
 
-impl Coded for FetchError {
+impl ToErrorCode for FetchError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::UnknownPartition => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
             // A corrupt leader hands over leadership or is repaired. Every client refreshes its metadata and continues.
-            Self::NotLeader | Self::Healing { .. } => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+            Self::NotLeader | Self::Repairing { .. } => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             Self::FencedLeaderEpoch { .. } => ErrorCode::FENCED_LEADER_EPOCH,
             Self::UnknownLeaderEpoch { .. } => ErrorCode::UNKNOWN_LEADER_EPOCH,
             Self::OutOfRange { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
@@ -95,25 +95,25 @@ impl Coded for FetchError {
     }
 }
 
-impl Coded for ListOffsetsError {
+impl ToErrorCode for ListOffsetsError {
     fn code(&self) -> ErrorCode {
         match self {
-            Self::Refused(Refusal::ShuttingDown) => ErrorCode::NOT_LEADER_OR_FOLLOWER,
-            Self::Refused(refusal) => refusal.code(),
+            Self::Rejected(AdmissionError::ShuttingDown) => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+            Self::Rejected(rejection) => rejection.code(),
             Self::TimedOut => ErrorCode::REQUEST_TIMED_OUT,
         }
     }
 }
 
-impl Coded for TopicError {
+impl ToErrorCode for TopicError {
     fn code(&self) -> ErrorCode {
         match self {
-            Self::Refused(refusal) => refusal.code(),
+            Self::Rejected(rejection) => rejection.code(),
             Self::Unknown { .. } => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
             Self::Internal { .. } => ErrorCode::INVALID_TOPIC_EXCEPTION,
             Self::Partitions { .. } => ErrorCode::INVALID_PARTITIONS,
-            Self::BatchBeyondJournal { .. } => ErrorCode::INVALID_CONFIG,
-            Self::Config(ConfigChangeError::Twice { .. }) | Self::NothingToChange => {
+            Self::BatchExceedsJournal { .. } => ErrorCode::INVALID_CONFIG,
+            Self::Config(ConfigChangeError::Duplicate { .. }) | Self::NothingToChange => {
                 ErrorCode::INVALID_REQUEST
             }
             Self::Config(_) => ErrorCode::INVALID_CONFIG,
@@ -124,35 +124,37 @@ impl Coded for TopicError {
     }
 }
 
-impl Coded for BrokerConfigError {
+impl ToErrorCode for BrokerConfigError {
     fn code(&self) -> ErrorCode {
         match self {
-            Self::Refused(refusal) => refusal.code(),
+            Self::Rejected(rejection) => rejection.code(),
             Self::Unknown { .. } => ErrorCode::INVALID_CONFIG,
             // Kafka returns this code for settings that are read only at startup.
-            Self::AtStart { .. } | Self::OfTopics { .. } => ErrorCode::INVALID_REQUEST,
+            Self::RequiresRestart { .. } | Self::TopicDefault { .. } => ErrorCode::INVALID_REQUEST,
         }
     }
 }
 
-impl Coded for DeleteError {
+impl ToErrorCode for DeleteError {
     fn code(&self) -> ErrorCode {
         match self {
-            Self::Topic(TopicError::Refused(Refusal::ShuttingDown)) => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+            Self::Topic(TopicError::Rejected(AdmissionError::ShuttingDown)) => {
+                ErrorCode::NOT_LEADER_OR_FOLLOWER
+            }
             Self::Topic(error) => error.code(),
             Self::Partition(error) => error.code(),
         }
     }
 }
 
-impl Coded for DeleteRecordsError {
+impl ToErrorCode for DeleteRecordsError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::UnknownPartition => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
             Self::NotLeader | Self::ShuttingDown => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             Self::OutOfRange { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
             Self::NotEnoughReplicas { .. } => ErrorCode::NOT_ENOUGH_REPLICAS,
-            Self::KeepsNewest => ErrorCode::POLICY_VIOLATION,
+            Self::CompactOnly => ErrorCode::POLICY_VIOLATION,
             Self::StorageFailed(_) | Self::StorageFull(_) | Self::Offline(_) => {
                 ErrorCode::KAFKA_STORAGE_ERROR
             }
@@ -162,31 +164,33 @@ impl Coded for DeleteRecordsError {
     }
 }
 
-impl Coded for InitProducerError {
+impl ToErrorCode for InitProducerError {
     fn code(&self) -> ErrorCode {
         match self {
-            Self::NeverGiven { .. } => ErrorCode::INVALID_PRODUCER_ID_MAPPING,
+            Self::NeverIssued { .. } => ErrorCode::INVALID_PRODUCER_ID_MAPPING,
             // Producers retry on this code. On `COORDINATOR_NOT_AVAILABLE`, the Java producer would look for a
             // coordinator without having a transactional id.
-            Self::Refused(Refusal::ShuttingDown) | Self::Propose(_) | Self::TimedOut => {
+            Self::Rejected(AdmissionError::ShuttingDown) | Self::Propose(_) | Self::TimedOut => {
                 ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
             }
-            Self::Refused(refusal) => refusal.code(),
+            Self::Rejected(rejection) => rejection.code(),
         }
     }
 }
 
-impl Coded for GroupCallError {
+impl ToErrorCode for GroupCallError {
     fn code(&self) -> ErrorCode {
         match self {
-            Self::Refused(Refusal::ShuttingDown) | Self::Topic(_) => ErrorCode::COORDINATOR_NOT_AVAILABLE,
-            Self::Refused(refusal) => refusal.code(),
+            Self::Rejected(AdmissionError::ShuttingDown) | Self::Topic(_) => {
+                ErrorCode::COORDINATOR_NOT_AVAILABLE
+            }
+            Self::Rejected(rejection) => rejection.code(),
             Self::Coordinator(error) => error.code(),
         }
     }
 }
 
-impl Coded for CoordinatorError {
+impl ToErrorCode for CoordinatorError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::NotCoordinator => ErrorCode::NOT_COORDINATOR,
@@ -203,7 +207,7 @@ impl Coded for CoordinatorError {
 }
 
 /// Kafka clients are never members of native groups, so only administrators can see these errors.
-impl Coded for NativeError {
+impl ToErrorCode for NativeError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::InvalidSessionTimeout { .. } => ErrorCode::INVALID_SESSION_TIMEOUT,
@@ -218,7 +222,7 @@ impl Coded for NativeError {
     }
 }
 
-impl Coded for GroupError {
+impl ToErrorCode for GroupError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::InvalidSessionTimeout { .. } => ErrorCode::INVALID_SESSION_TIMEOUT,
@@ -228,13 +232,13 @@ impl Coded for GroupError {
             Self::InconsistentProtocol | Self::OtherKind => ErrorCode::INCONSISTENT_GROUP_PROTOCOL,
             Self::RebalanceInProgress => ErrorCode::REBALANCE_IN_PROGRESS,
             Self::IllegalGeneration { .. } => ErrorCode::ILLEGAL_GENERATION,
-            Self::Full { .. } | Self::SaysTooMuch { .. } => ErrorCode::GROUP_MAX_SIZE_REACHED,
+            Self::Full { .. } | Self::MetadataTooLarge { .. } => ErrorCode::GROUP_MAX_SIZE_REACHED,
             Self::NotWritten => ErrorCode::COORDINATOR_NOT_AVAILABLE,
         }
     }
 }
 
-impl Coded for DeleteGroupError {
+impl ToErrorCode for DeleteGroupError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::NotFound => ErrorCode::GROUP_ID_NOT_FOUND,
@@ -243,7 +247,7 @@ impl Coded for DeleteGroupError {
     }
 }
 
-impl Coded for ProposeError {
+impl ToErrorCode for ProposeError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::Rejected(rejection) => rejection.code(),
@@ -256,7 +260,7 @@ impl Coded for ProposeError {
     }
 }
 
-impl Coded for Rejection {
+impl ToErrorCode for Rejection {
     fn code(&self) -> ErrorCode {
         match self {
             Self::TopicName(_) | Self::TopicNameCollides { .. } => ErrorCode::INVALID_TOPIC_EXCEPTION,

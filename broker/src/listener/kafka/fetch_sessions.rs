@@ -24,13 +24,13 @@ const SESSIONS_MAX: usize = 1000;
 /// Maximum number of partitions across all sessions.
 const PARTITIONS_MAX: usize = 200_000;
 /// A session that is unused for this long may be evicted for a new one.
-const UNUSED: Duration = Duration::from_secs(120);
+const EVICTION_AGE: Duration = Duration::from_secs(120);
 /// The session id that means "no session".
 const NO_SESSION: i32 = 0;
 /// The epoch of a sessionless request, which also closes the session that it names.
-const OUTSIDE: i32 = -1;
+const FINAL_EPOCH: i32 = -1;
 /// The epoch of a request that wants a new session.
-const FIRST: i32 = 0;
+const INITIAL_EPOCH: i32 = 0;
 
 /// One partition of a client's fetch.
 #[derive(Clone, Debug)]
@@ -40,13 +40,13 @@ pub(super) struct Entry {
     pub(super) topic: Arc<str>,
     /// Zero where topics are named by name.
     pub(super) topic_id: Uuid,
-    pub(super) wanted: FetchPartition,
-    told: Option<Told>,
+    pub(super) params: FetchPartition,
+    last_sent: Option<SentOffsets>,
 }
 
 /// The offsets last sent to the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Told {
+struct SentOffsets {
     high_watermark: i64,
     log_start_offset: i64,
 }
@@ -55,24 +55,24 @@ type EntryKey<'a> = (&'a str, Uuid, i32);
 
 impl Entry {
     fn key(&self) -> EntryKey<'_> {
-        (&self.topic, self.topic_id, self.wanted.partition)
+        (&self.topic, self.topic_id, self.params.partition)
     }
 }
 
 /// The partitions and session of one request.
 #[derive(Debug)]
-pub(super) struct Fetching {
+pub(super) struct FetchContext {
     pub(super) entries: Vec<Entry>,
     kind: Kind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    Outside,
+    Sessionless,
     /// The client requests a new session.
-    First,
+    Full,
     /// The session id and this request's epoch.
-    Within(i32, i32),
+    Incremental(i32, i32),
 }
 
 #[derive(Debug)]
@@ -81,7 +81,7 @@ struct Session {
     epoch: i32,
     by_id: bool,
     entries: Vec<Entry>,
-    used: Monotonic,
+    last_used: Monotonic,
 }
 
 /// The sessions of all clients.
@@ -95,12 +95,12 @@ impl FetchSessions {
     ///
     /// # Errors
     /// The session does not exist, or its epoch or topic naming does not match the request.
-    pub(super) fn begin(&self, request: &FetchRequest, by_id: bool) -> Result<Fetching, ErrorCode> {
+    pub(super) fn begin(&self, request: &FetchRequest, by_id: bool) -> Result<FetchContext, ErrorCode> {
         let (id, epoch) = (request.session_id, request.session_epoch);
-        if epoch == OUTSIDE || epoch == FIRST {
+        if epoch == FINAL_EPOCH || epoch == INITIAL_EPOCH {
             self.sessions.lock().remove(&id);
-            let kind = if epoch == FIRST { Kind::First } else { Kind::Outside };
-            return Ok(Fetching { entries: entries(request).collect(), kind });
+            let kind = if epoch == INITIAL_EPOCH { Kind::Full } else { Kind::Sessionless };
+            return Ok(FetchContext { entries: entries(request).collect(), kind });
         }
         let mut sessions = self.sessions.lock();
         let session = sessions.get(&id).ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
@@ -112,62 +112,63 @@ impl FetchSessions {
         }
         let session = sessions.remove(&id).ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
         drop(sessions);
-        let mut known = session.entries;
-        change(&mut known, request);
-        Ok(Fetching { entries: known, kind: Kind::Within(id, epoch) })
+        let mut cached = session.entries;
+        apply_changes(&mut cached, request);
+        Ok(FetchContext { entries: cached, kind: Kind::Incremental(id, epoch) })
     }
 
     /// Stores the session for its next request. Returns the session id and the partitions to send, in read order.
     pub(super) fn finish(
         &self,
-        fetching: Fetching,
-        answers: Vec<PartitionData>,
+        context: FetchContext,
+        results: Vec<PartitionData>,
         by_id: bool,
         now: Monotonic,
     ) -> (i32, Vec<(Entry, PartitionData)>) {
-        let Fetching { mut entries, kind } = fetching;
-        let within = matches!(kind, Kind::Within(..));
-        let mut answered = Vec::new();
+        let FetchContext { mut entries, kind } = context;
+        let is_incremental = matches!(kind, Kind::Incremental(..));
+        let mut responses = Vec::new();
         let (mut with_records, mut without) = (Vec::new(), Vec::new());
-        for (mut entry, answer) in entries.drain(..).zip(answers) {
-            let told =
-                Told { high_watermark: answer.high_watermark, log_start_offset: answer.log_start_offset };
-            let has_records = answer.records.as_ref().is_some_and(|records| !records.is_empty());
-            let failed = !answer.error_code.is_none() || answer.diverging_epoch.end_offset >= 0;
-            let sent_away = answer.preferred_read_replica >= 0;
-            let news = entry.told.replace(told) != Some(told);
+        for (mut entry, data) in entries.drain(..).zip(results) {
+            let offsets =
+                SentOffsets { high_watermark: data.high_watermark, log_start_offset: data.log_start_offset };
+            let has_records = data.records.as_ref().is_some_and(|records| !records.is_empty());
+            let failed = !data.error_code.is_none() || data.diverging_epoch.end_offset >= 0;
+            let is_redirected = data.preferred_read_replica >= 0;
+            let has_changed = entry.last_sent.replace(offsets) != Some(offsets);
             // Errors and redirects are repeated in every response until the client acts on them.
-            if !within || has_records || failed || sent_away || news {
-                answered.push((entry.clone(), answer));
+            if !is_incremental || has_records || failed || is_redirected || has_changed {
+                responses.push((entry.clone(), data));
             }
             if has_records { with_records.push(entry) } else { without.push(entry) }
         }
         // For fairness, partitions that returned records are read last next time.
         without.append(&mut with_records);
-        let session = |epoch| Session { epoch, by_id, entries: without, used: now };
+        let session = |epoch| Session { epoch, by_id, entries: without, last_used: now };
         let id = match kind {
-            Kind::Outside => NO_SESSION,
-            Kind::First => self.keep(None, session(1)),
-            Kind::Within(id, epoch) => self.keep(Some(id), session(epoch.checked_add(1).unwrap_or(1))),
+            Kind::Sessionless => NO_SESSION,
+            Kind::Full => self.store(None, session(1)),
+            Kind::Incremental(id, epoch) => self.store(Some(id), session(epoch.checked_add(1).unwrap_or(1))),
         };
-        (id, answered)
+        (id, responses)
     }
 
     /// Stores the session and returns its id, or 0 if it is empty or there is no room.
-    fn keep(&self, id: Option<i32>, session: Session) -> i32 {
+    fn store(&self, id: Option<i32>, session: Session) -> i32 {
         let mut sessions = self.sessions.lock();
         if sessions.len() >= SESSIONS_MAX {
-            let oldest = sessions.iter().min_by_key(|(_, session)| session.used);
-            let unused =
-                oldest.filter(|(_, other)| session.used.since(other.used) >= UNUSED).map(|(id, _)| *id);
+            let oldest = sessions.iter().min_by_key(|(_, session)| session.last_used);
+            let unused = oldest
+                .filter(|(_, other)| session.last_used.since(other.last_used) >= EVICTION_AGE)
+                .map(|(id, _)| *id);
             let Some(unused) = unused else { return NO_SESSION };
             sessions.remove(&unused);
         }
         let partitions: usize = sessions.values().map(|session| session.entries.len()).sum();
-        let nothing = session.entries.is_empty();
+        let is_empty = session.entries.is_empty();
         // No topic has a longer name. Such entries get a response but are not stored.
         let too_long = session.entries.iter().any(|entry| entry.topic.len() > TOPIC_NAME_LENGTH_MAX);
-        if nothing || too_long || partitions.saturating_add(session.entries.len()) > PARTITIONS_MAX {
+        if is_empty || too_long || partitions.saturating_add(session.entries.len()) > PARTITIONS_MAX {
             return NO_SESSION;
         }
         let id = id.unwrap_or_else(|| unused_id(&sessions));
@@ -179,39 +180,41 @@ impl FetchSessions {
 fn entries(request: &FetchRequest) -> impl Iterator<Item = Entry> + '_ {
     request.topics.iter().flat_map(|FetchTopic { topic, topic_id, partitions }| {
         let (topic, topic_id): (Arc<str>, Uuid) = (topic.as_str().into(), *topic_id);
-        let entry = move |wanted: &FetchPartition| {
-            let (topic, wanted) = (Arc::clone(&topic), wanted.clone());
-            Entry { topic, topic_id, wanted, told: None }
+        let entry = move |params: &FetchPartition| {
+            let (topic, params) = (Arc::clone(&topic), params.clone());
+            Entry { topic, topic_id, params, last_sent: None }
         };
         partitions.iter().map(entry)
     })
 }
 
 /// Applies a request's added, updated and forgotten partitions to its session.
-fn change(known: &mut Vec<Entry>, request: &FetchRequest) {
+fn apply_changes(cached: &mut Vec<Entry>, request: &FetchRequest) {
     let forgotten = request.forgotten_topics_data.iter();
     let forgotten: HashSet<EntryKey<'_>> = forgotten
         .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic.as_str(), topic.topic_id, *index)))
         .collect();
     if !forgotten.is_empty() {
-        known.retain(|entry| !forgotten.contains(&entry.key()));
+        cached.retain(|entry| !forgotten.contains(&entry.key()));
     }
     if request.topics.is_empty() {
         return;
     }
     let mut added = Vec::new();
-    let places: HashMap<(Arc<str>, Uuid, i32), usize> = (0..)
-        .zip(known.iter())
-        .map(|(place, entry)| ((Arc::clone(&entry.topic), entry.topic_id, entry.wanted.partition), place))
+    let positions: HashMap<(Arc<str>, Uuid, i32), usize> = (0..)
+        .zip(cached.iter())
+        .map(|(position, entry)| {
+            ((Arc::clone(&entry.topic), entry.topic_id, entry.params.partition), position)
+        })
         .collect();
     for entry in entries(request) {
-        let key = (Arc::clone(&entry.topic), entry.topic_id, entry.wanted.partition);
-        match places.get(&key).and_then(|place| known.get_mut(*place)) {
-            Some(present) => present.wanted = entry.wanted,
+        let key = (Arc::clone(&entry.topic), entry.topic_id, entry.params.partition);
+        match positions.get(&key).and_then(|position| cached.get_mut(*position)) {
+            Some(existing) => existing.params = entry.params,
             None => added.push(entry),
         }
     }
-    known.append(&mut added);
+    cached.append(&mut added);
 }
 
 /// Picks a random id, so that a client cannot guess another client's.

@@ -2,7 +2,7 @@
 //! allocation of exactly its length, after it passes the size limit and admission. Timeouts apply before the first
 //! frame, within a frame and between frames.
 
-use crate::service::{Admission, MemoryFor, MemoryPermit, Refusal};
+use crate::service::{Admission, AdmissionError, MemoryPermit, MemoryPool};
 use bytes::{Buf as _, Bytes, BytesMut};
 use cairn_proto::kafka::ApiKey;
 use std::{io, pin::Pin, time::Duration};
@@ -46,13 +46,13 @@ pub(super) enum FrameError {
     )]
     TooLarge { given: usize, max: usize, limit: &'static str },
     #[error("the connection closed in the middle of a frame")]
-    Cut,
+    Truncated,
     #[error("timed out waiting for a complete request")]
-    Slow,
+    TimedOut,
     #[error("the connection was idle for {0:?}")]
     Idle(Duration),
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Rejected(#[from] AdmissionError),
 }
 
 /// Size limits and timeouts for reading frames.
@@ -67,10 +67,10 @@ pub(super) struct ReadLimits {
 }
 
 /// The frame at the front of the buffer.
-struct Front {
+struct FrameHead {
     /// The frame's size, without its length prefix.
     bytes: usize,
-    purpose: MemoryFor,
+    pool: MemoryPool,
 }
 
 /// Reads one connection.
@@ -103,26 +103,26 @@ impl FrameReader {
         may_idle: bool,
     ) -> Result<Option<ReceivedFrame>, FrameError> {
         loop {
-            let front = self.front()?;
-            if let Some(front) = &front {
-                self.admit(front, admission).await?;
-                if let Some(frame) = self.take(front) {
+            let head = self.peek_head()?;
+            if let Some(head) = &head {
+                self.admit(head, admission).await?;
+                if let Some(frame) = self.take(head) {
                     return Ok(Some(frame));
                 }
             }
-            if !self.receive(stream, front.as_ref(), may_idle).await? {
-                return if self.buffer.is_empty() { Ok(None) } else { Err(FrameError::Cut) };
+            if !self.receive(stream, head.as_ref(), may_idle).await? {
+                return if self.buffer.is_empty() { Ok(None) } else { Err(FrameError::Truncated) };
             }
         }
     }
 
     /// Returns when the client disconnects, which it detects by reading ahead until the buffer is full. Cancel-safe.
-    pub(super) async fn gone(&mut self, stream: &TcpStream) {
+    pub(super) async fn disconnected(&mut self, stream: &TcpStream) {
         while self.buffer.len() < READ_AHEAD_BYTES {
             if stream.readable().await.is_err() {
                 return;
             }
-            self.make_room(None);
+            self.reserve(None);
             match stream.try_read_buf(&mut self.buffer) {
                 Ok(0) => return,
                 Err(error) if error.kind() != io::ErrorKind::WouldBlock => return,
@@ -133,90 +133,90 @@ impl FrameReader {
     }
 
     /// Parses the frame at the front, once its length and API key have arrived.
-    fn front(&self) -> Result<Option<Front>, FrameError> {
+    fn peek_head(&self) -> Result<Option<FrameHead>, FrameError> {
         let Some((length, rest)) = self.buffer.split_first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
         let length = i32::from_be_bytes(*length);
-        let refused = |length_max| FrameError::Length { length, length_max };
+        let invalid_length = |length_max| FrameError::Length { length, length_max };
         let frame_bytes_max = self.limits.frame_bytes_max;
-        let bytes = usize::try_from(length).map_err(|_negative| refused(frame_bytes_max))?;
+        let bytes = usize::try_from(length).map_err(|_negative| invalid_length(frame_bytes_max))?;
         if !(FRAME_BYTES_MIN..=LENGTH_MAX).contains(&bytes) {
-            return Err(refused(frame_bytes_max));
+            return Err(invalid_length(frame_bytes_max));
         }
         let Some(api) = rest.first_chunk::<2>() else { return Ok(None) };
-        let purpose = match i16::from_be_bytes(*api) == ApiKey::Produce.number() {
-            true => MemoryFor::Batches,
-            false => MemoryFor::Calls,
+        let pool = match i16::from_be_bytes(*api) == ApiKey::Produce.number() {
+            true => MemoryPool::Batches,
+            false => MemoryPool::Calls,
         };
-        if purpose == MemoryFor::Calls && bytes > CALL_BYTES_MAX.min(frame_bytes_max) {
-            return Err(refused(CALL_BYTES_MAX.min(frame_bytes_max)));
+        if pool == MemoryPool::Calls && bytes > CALL_BYTES_MAX.min(frame_bytes_max) {
+            return Err(invalid_length(CALL_BYTES_MAX.min(frame_bytes_max)));
         }
         if bytes > frame_bytes_max {
             let limit = "kafka-request-bytes-max";
             return Err(FrameError::TooLarge { given: bytes, max: frame_bytes_max, limit });
         }
-        Ok(Some(Front { bytes, purpose }))
+        Ok(Some(FrameHead { bytes, pool }))
     }
 
     /// Reserves memory for the frame at the front once it is complete or fills the read-ahead buffer. A client that
     /// sends only a length reserves nothing.
-    async fn admit(&mut self, front: &Front, admission: &Admission) -> Result<(), FrameError> {
-        let enough = (LENGTH_BYTES + front.bytes).min(READ_AHEAD_BYTES);
+    async fn admit(&mut self, head: &FrameHead, admission: &Admission) -> Result<(), FrameError> {
+        let enough = (LENGTH_BYTES + head.bytes).min(READ_AHEAD_BYTES);
         if self.memory.is_none() && self.buffer.len() >= enough {
-            self.memory = Some(admission.memory(front.purpose, front.bytes).await?);
+            self.memory = Some(admission.reserve_memory(head.pool, head.bytes).await?);
             self.deadline = None;
         }
         Ok(())
     }
 
-    fn take(&mut self, front: &Front) -> Option<ReceivedFrame> {
-        let whole = LENGTH_BYTES + front.bytes;
-        if self.buffer.len() < whole {
+    fn take(&mut self, head: &FrameHead) -> Option<ReceivedFrame> {
+        let total_bytes = LENGTH_BYTES + head.bytes;
+        if self.buffer.len() < total_bytes {
             return None;
         }
         let memory = self.memory.take()?;
         self.deadline = None;
         self.buffer.advance(LENGTH_BYTES);
-        let bytes = if whole <= READ_AHEAD_BYTES {
+        let bytes = if total_bytes <= READ_AHEAD_BYTES {
             // Copy, because a slice would keep the whole buffer alive while the batch is in flight.
-            let copy = Bytes::copy_from_slice(self.buffer.get(..front.bytes).unwrap_or_default());
-            self.buffer.advance(front.bytes);
+            let copy = Bytes::copy_from_slice(self.buffer.get(..head.bytes).unwrap_or_default());
+            self.buffer.advance(head.bytes);
             copy
         } else {
-            self.buffer.split_to(front.bytes).freeze()
+            self.buffer.split_to(head.bytes).freeze()
         };
-        self.let_go();
-        Some(match front.purpose {
-            MemoryFor::Batches => ReceivedFrame { bytes: memory.cover(bytes), memory: None },
-            MemoryFor::Calls => ReceivedFrame { bytes, memory: Some(memory) },
+        self.release_buffer();
+        Some(match head.pool {
+            MemoryPool::Batches => ReceivedFrame { bytes: memory.attach(bytes), memory: None },
+            MemoryPool::Calls => ReceivedFrame { bytes, memory: Some(memory) },
         })
     }
 
     /// Makes room for the rest of an admitted frame, or else for the read-ahead.
-    fn make_room(&mut self, front: Option<&Front>) {
-        let wanted = match front {
-            Some(front) if self.memory.is_some() => LENGTH_BYTES + front.bytes,
+    fn reserve(&mut self, head: Option<&FrameHead>) {
+        let capacity = match head {
+            Some(head) if self.memory.is_some() => LENGTH_BYTES + head.bytes,
             _ => READ_AHEAD_BYTES,
         };
-        if self.buffer.capacity() >= wanted {
+        if self.buffer.capacity() >= capacity {
             return;
         }
         // Allocate the exact size, because growing in place would double it.
-        let mut roomy = BytesMut::with_capacity(wanted);
-        roomy.extend_from_slice(&self.buffer);
-        self.buffer = roomy;
+        let mut larger = BytesMut::with_capacity(capacity);
+        larger.extend_from_slice(&self.buffer);
+        self.buffer = larger;
     }
 
     /// Reads the available bytes. Returns `false` at the end of the stream.
     async fn receive(
         &mut self,
         stream: &TcpStream,
-        front: Option<&Front>,
+        head: Option<&FrameHead>,
         may_idle: bool,
     ) -> Result<bool, FrameError> {
         loop {
             self.readable(stream, may_idle).await?;
             // Allocate only now, so that a silent client holds no buffer.
-            self.make_room(front);
+            self.reserve(head);
             match stream.try_read_buf(&mut self.buffer) {
                 Ok(count) => {
                     let before = self.buffer.len() - count;
@@ -225,14 +225,14 @@ impl FrameReader {
                     }
                     return Ok(count > 0);
                 }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.let_go(),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.release_buffer(),
                 Err(error) => return Err(error.into()),
             }
         }
     }
 
     /// An idle connection holds no buffer.
-    fn let_go(&mut self) {
+    fn release_buffer(&mut self) {
         if self.buffer.is_empty() {
             self.buffer = BytesMut::new();
         }
@@ -246,7 +246,7 @@ impl FrameReader {
             return tokio::select! {
                 biased;
                 ready = stream.readable() => Ok(ready?),
-                () = deadline.as_mut() => Err(FrameError::Slow),
+                () = deadline.as_mut() => Err(FrameError::TimedOut),
             };
         }
         if may_idle {

@@ -19,7 +19,7 @@ mod frame_reader;
 mod handlers;
 mod names;
 
-use super::{Accept, ConnectionLimits};
+use super::{Acceptor, ConnectionLimits};
 use crate::service::Broker;
 use cairn_base::clock::Monotonic;
 use connection::Connection;
@@ -48,21 +48,21 @@ struct Shared {
     options: KafkaOptions,
     fetch_sessions: FetchSessions,
     /// When a request over a limit was last logged.
-    told_at: Mutex<Option<Monotonic>>,
+    warned_at: Mutex<Option<Monotonic>>,
 }
 
 /// The minimum interval between warnings about requests over a limit.
-const TOLD_EVERY: Duration = Duration::from_secs(60);
+const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Shared {
     /// Rate-limits the warning about a request over a limit, because clients resend it several times per second.
-    fn is_time_to_tell(&self) -> bool {
-        let (now, mut told_at) = (self.broker.clock().now(), self.told_at.lock());
-        let is_time = told_at.is_none_or(|at| now.since(at) >= TOLD_EVERY);
-        if is_time {
-            *told_at = Some(now);
+    fn should_warn(&self) -> bool {
+        let (now, mut warned_at) = (self.broker.clock().now(), self.warned_at.lock());
+        let is_due = warned_at.is_none_or(|at| now.since(at) >= WARN_INTERVAL);
+        if is_due {
+            *warned_at = Some(now);
         }
-        is_time
+        is_due
     }
 }
 
@@ -77,10 +77,11 @@ pub async fn serve(
     stop: CancellationToken,
 ) -> Result<(), String> {
     // The protocol has no unsolicited responses, so an excess connection is simply closed.
-    let refusal = Vec::new();
-    let mut accepted = Accept::new(listeners, options.connections.clone(), refusal, broker.metrics().clone());
-    let (fetch_sessions, told_at) = (FetchSessions::default(), Mutex::new(None));
-    let shared = Arc::new(Shared { broker, options, fetch_sessions, told_at });
+    let rejection = Vec::new();
+    let mut accepted =
+        Acceptor::new(listeners, options.connections.clone(), rejection, broker.metrics().clone());
+    let (fetch_sessions, warned_at) = (FetchSessions::default(), Mutex::new(None));
+    let shared = Arc::new(Shared { broker, options, fetch_sessions, warned_at });
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
@@ -89,11 +90,11 @@ pub async fn serve(
             Some(_ended) = connections.join_next(), if !connections.is_empty() => continue,
             accepted = accepted.next() => accepted,
         };
-        if let Some(Ok((stream, place))) = accepted {
+        if let Some(Ok((stream, slot))) = accepted {
             let connection = Connection::new(Arc::clone(&shared), stream);
             connections.spawn(async move {
                 connection.run().await;
-                drop(place);
+                drop(slot);
             });
         }
     }

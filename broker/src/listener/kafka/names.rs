@@ -38,7 +38,7 @@ pub(super) fn partition(topic: &Topic, index: i32) -> Result<TopicPartition, Err
 
 /// How much a topic's partitions count against request limits. Each partition gets a copy of the name, so a name longer
 /// than any valid one counts several times.
-pub(super) fn weight(name: &str, partitions: usize) -> usize {
+pub(super) fn item_weight(name: &str, partitions: usize) -> usize {
     name.len().div_ceil(TOPIC_NAME_LENGTH_MAX).max(1).saturating_mul(partitions)
 }
 
@@ -65,11 +65,11 @@ pub(super) fn kafka_brokers_with<'a>(
     image: &'a ClusterState,
     others: &'a [BrokerId],
 ) -> impl Iterator<Item = (i32, &'a BrokerRecord, String, i32)> + 'a {
-    let known = image
+    let candidate = image
         .brokers
         .iter()
         .filter(|(id, record)| !record.fenced || (others.contains(*id) && !record.shutting_down));
-    known.filter_map(|(id, record)| {
+    candidate.filter_map(|(id, record)| {
         let (host, port) = host_and_port(record.endpoints.kafka.as_deref()?)?;
         Some((broker_number(*id), record, host, port))
     })
@@ -87,7 +87,10 @@ pub(super) fn host_and_port(address: &str) -> Option<(String, i32)> {
 pub(super) fn controller_number(broker: &Broker, image: &ClusterState) -> i32 {
     let (own, listed) = (broker_number(broker.id()), || kafka_brokers(image).map(|(number, ..)| number));
     let mut preferred = broker.controller().map(broker_number).into_iter().chain([own]);
-    preferred.find(|number| listed().any(|known| known == *number)).or_else(|| listed().next()).unwrap_or(own)
+    preferred
+        .find(|number| listed().any(|candidate| candidate == *number))
+        .or_else(|| listed().next())
+        .unwrap_or(own)
 }
 
 pub(super) fn cluster_id(image: &ClusterState) -> String {

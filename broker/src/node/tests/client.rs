@@ -18,16 +18,16 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Streaming, transport::Channel};
 
 /// A timeout longer than any step takes on a busy machine.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) struct Connected {
+pub(super) struct TestClient {
     pub(super) log: LogClient<Channel>,
     pub(super) admin: AdminClient<Channel>,
     pub(super) cluster: ClusterClient<Channel>,
 }
 
-impl Connected {
-    pub(super) async fn to(node: &Node) -> Self {
+impl TestClient {
+    pub(super) async fn connect(node: &Node) -> Self {
         let address = node.grpc_address().expect("the gRPC listener is on");
         let endpoint = Channel::from_shared(format!("http://{address}")).expect("a URI");
         let channel = endpoint.connect().await.expect("connects");
@@ -56,7 +56,7 @@ impl Connected {
         let mut replies = self.log.produce(stream).await.expect("a stream").into_inner();
         let mut all = Vec::new();
         while let Some(reply) =
-            tokio::time::timeout(PATIENCE, replies.message()).await.expect("in time").expect("no error")
+            tokio::time::timeout(TIMEOUT, replies.message()).await.expect("in time").expect("no error")
         {
             all.push(reply);
         }
@@ -91,7 +91,7 @@ pub(super) struct FetchStream {
 
 impl FetchStream {
     pub(super) async fn next(&mut self) -> v1::FetchResponse {
-        let next = tokio::time::timeout(PATIENCE, self.responses.message()).await;
+        let next = tokio::time::timeout(TIMEOUT, self.responses.message()).await;
         next.expect("in time").expect("no error").expect("not the end")
     }
 
@@ -151,8 +151,8 @@ pub(super) async fn get(node: &Node, path: &str) -> (String, String) {
     let mut socket = tokio::net::TcpStream::connect(address).await.expect("connects");
     let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
     socket.write_all(request.as_bytes()).await.expect("writes");
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).await.expect("reads");
-    let (head, body) = answer.split_once("\r\n\r\n").expect("a head");
+    let mut response = String::new();
+    socket.read_to_string(&mut response).await.expect("reads");
+    let (head, body) = response.split_once("\r\n\r\n").expect("a head");
     (head.lines().next().expect("a status line").to_owned(), body.to_owned())
 }

@@ -2,7 +2,7 @@
 //! blocked one as soon as the disk resumes.
 
 use super::{
-    client::{Connected, PATIENCE, batch, request, values_of},
+    client::{TIMEOUT, TestClient, batch, request, values_of},
     config, runtime,
 };
 use crate::{
@@ -11,12 +11,12 @@ use crate::{
 };
 use cairn_base::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
 use cairn_disk::OsDisk;
-use cairn_disk::testing::{Stall, Step};
+use cairn_disk::testing::{DiskOp, Stall};
 use cairn_replication::{Acks, ProduceRequest, ReadRequest};
 use std::{sync::Arc, time::Duration};
 
 /// A fetch from offset 0 with a minimum of one byte.
-fn question(partitions: &[TopicPartition]) -> FetchOnce {
+fn fetch_request(partitions: &[TopicPartition]) -> FetchOnce {
     let from_start = |partition: &TopicPartition| ReadRequest {
         partition: *partition,
         offset: Offset(0),
@@ -26,7 +26,7 @@ fn question(partitions: &[TopicPartition]) -> FetchOnce {
         from_follower: false,
     };
     let partitions = partitions.iter().map(from_start).collect();
-    FetchOnce { partitions, bytes_max: 1 << 20, bytes_min: 1, wait_max: PATIENCE }
+    FetchOnce { partitions, bytes_max: 1 << 20, bytes_min: 1, wait_max: TIMEOUT }
 }
 
 #[test]
@@ -35,11 +35,11 @@ fn partition_blocked_on_disk_does_not_block_others_in_a_fetch() {
     let (data, stall) = (directory.path().join("data"), Arc::new(Stall::default()));
     runtime().block_on(async {
         let node = Node::start_on(stall.disk(OsDisk::shared()), config(&data)).await.expect("starts");
-        let mut client = Connected::to(&node).await;
+        let mut client = TestClient::connect(&node).await;
         let topic = client.create("held-up", 2).await;
         client.produce((0..2_u32).map(|n| request(n.into(), &topic, n, batch(&["there"]))).collect()).await;
         let topic = TopicId::from_slice(&topic).expect("an id");
-        let [hangs, other] =
+        let [blocked, other] =
             [0, 1].map(|partition| TopicPartition { topic, partition: PartitionIndex(partition) });
         let context = Context {
             principal: Principal::Anonymous,
@@ -49,26 +49,27 @@ fn partition_blocked_on_disk_does_not_block_others_in_a_fetch() {
         };
         // Larger than the segment's allocated space.
         let long = batch(&["x".repeat(900_000).as_str()]);
-        let produce = ProduceRequest { partition: hangs, leader_epoch: None, acks: Acks::All, batch: long };
-        stall.begin(Step::Allocate, &data.join("data/logs"));
+        let produce = ProduceRequest { partition: blocked, leader_epoch: None, acks: Acks::All, batch: long };
+        stall.begin(DiskOp::Allocate, &data.join("data/logs"));
         let mut produced = node.broker.produce_batches(&context, vec![produce]).expect("admitted");
-        stall.wait_until_met();
+        stall.wait_until_stalled();
 
-        let reads = node.broker.fetch_once(&context, question(&[hangs, other])).await.expect("admitted");
+        let reads =
+            node.broker.fetch_once(&context, fetch_request(&[blocked, other])).await.expect("admitted");
         let values: Vec<_> =
             reads.into_iter().map(|read| values_of(read.expect("no error").batches)).collect();
         assert_eq!(values, [vec![], vec!["there".to_owned()]]);
 
-        let goes_on = async {
+        let resume = async {
             tokio::time::sleep(Duration::from_millis(50)).await;
             stall.end()
         };
-        let fetch = node.broker.fetch_once(&context, question(&[hangs]));
-        let (reads, was_hung) = tokio::join!(tokio::time::timeout(PATIENCE / 2, fetch), goes_on);
-        assert!(was_hung, "a fetch waited for the disk");
+        let fetch = node.broker.fetch_once(&context, fetch_request(&[blocked]));
+        let (reads, was_blocked) = tokio::join!(tokio::time::timeout(TIMEOUT / 2, fetch), resume);
+        assert!(was_blocked, "a fetch waited for the disk");
         let read = reads.expect("as soon as it goes on").expect("admitted").remove(0);
         assert_eq!(values_of(read.expect("no error").batches), ["there"]);
-        produced.wait(PATIENCE).await;
+        produced.wait(TIMEOUT).await;
         assert!(produced.is_complete());
         node.shutdown().await.expect("a clean shutdown");
     });

@@ -2,7 +2,7 @@
 
 use super::{
     StartError,
-    client::{Connected, batch, get, request, subscribe},
+    client::{TestClient, batch, get, request, subscribe},
     config, runtime, start,
 };
 use crate::{config::Listen, node::Node};
@@ -15,10 +15,10 @@ fn second_broker_on_the_same_directory_is_rejected() {
     let data = directory.path().join("data");
     runtime().block_on(async {
         let (node, _client) = start(&data).await;
-        let refusal = Node::start(config(&data)).await.err().expect("is refused");
-        assert!(matches!(refusal, StartError::Locked { .. }), "{refusal:?}");
-        let said = refusal.to_string();
-        assert!(said.contains(&*data.to_string_lossy()) && said.contains("--data-dir"), "{said}");
+        let error = Node::start(config(&data)).await.err().expect("is refused");
+        assert!(matches!(error, StartError::Locked { .. }), "{error:?}");
+        let message = error.to_string();
+        assert!(message.contains(&*data.to_string_lossy()) && message.contains("--data-dir"), "{message}");
         node.shutdown().await.expect("a clean shutdown");
     });
 }
@@ -31,8 +31,11 @@ fn port_in_use_error_names_the_listener() {
         let address = taken.local_addr().expect("bound").to_string();
         let mut config = config(&directory.path().join("data"));
         config.listen_http = Listen::At(address.clone());
-        let said = Node::start(config).await.err().expect("is refused").to_string();
-        assert!(said.contains("listen-http") && said.contains(&address) && said.contains("off"), "{said}");
+        let message = Node::start(config).await.err().expect("is refused").to_string();
+        assert!(
+            message.contains("listen-http") && message.contains(&address) && message.contains("off"),
+            "{message}"
+        );
     });
 }
 
@@ -42,11 +45,11 @@ fn non_loopback_listener_requires_insecure_and_an_advertised_address() {
     runtime().block_on(async {
         let mut config = config(&directory.path().join("data"));
         config.listen_grpc = Listen::At("0.0.0.0:0".into());
-        let said = Node::start(config.clone()).await.err().expect("is refused").to_string();
-        assert!(said.contains("--insecure"), "{said}");
+        let message = Node::start(config.clone()).await.err().expect("is refused").to_string();
+        assert!(message.contains("--insecure"), "{message}");
         config.insecure = true;
-        let said = Node::start(config.clone()).await.err().expect("is refused").to_string();
-        assert!(said.contains("--advertise-grpc"), "{said}");
+        let message = Node::start(config.clone()).await.err().expect("is refused").to_string();
+        assert!(message.contains("--advertise-grpc"), "{message}");
         assert!(!directory.path().join("data").exists(), "a refused start leaves nothing behind");
     });
 }
@@ -97,16 +100,16 @@ fn watch_reports_a_new_topic_and_ends_at_shutdown() {
     runtime().block_on(async {
         let (node, mut client) = start(&directory.path().join("data")).await;
         let watch = v1::WatchRequest { topics: vec!["late".into()], ..v1::WatchRequest::default() };
-        let mut news = client.cluster.watch(watch).await.expect("a stream").into_inner();
-        let first = news.message().await.expect("no error").expect("news");
+        let mut updates = client.cluster.watch(watch).await.expect("a stream").into_inner();
+        let first = updates.message().await.expect("no error").expect("news");
         assert_eq!(first.missing, ["late"]);
         assert_eq!(first.brokers[0].grpc_address, node.grpc_address().expect("on").to_string());
         let topic = client.create("late", 3).await;
-        let second = news.message().await.expect("no error").expect("news");
+        let second = updates.message().await.expect("no error").expect("news");
         assert_eq!((second.topics[0].topic_id.clone(), second.topics[0].partitions.len()), (topic, 3));
         assert!(second.topics[0].partitions.iter().all(|partition| partition.leader == 1));
         node.shutdown().await.expect("a clean shutdown");
-        let end = news.message().await.expect_err("the end has a reason");
+        let end = updates.message().await.expect_err("the end has a reason");
         assert_eq!(end.code(), Code::Unavailable);
     });
 }
@@ -143,7 +146,7 @@ fn dropped_node_loses_no_acknowledged_records() {
     });
     runtime().block_on(async {
         let node = Node::start(config(&data)).await.expect("starts again");
-        let mut client = Connected::to(&node).await;
+        let mut client = TestClient::connect(&node).await;
         let mut stream = client.fetch(subscribe(&topic, 0, 0, 1 << 20)).await;
         assert_eq!(stream.values(1).await, ["acknowledged"]);
         node.shutdown().await.expect("a clean shutdown");

@@ -45,7 +45,7 @@ fn waiting_subscription_receives_records_within_its_credit() {
     runtime().block_on(async {
         let (node, mut client) = start(&directory.path().join("data")).await;
         let topic = client.create("pushed", 1).await;
-        let one = batch(&["x"]);
+        let single = batch(&["x"]);
         let mut stream = client.fetch(subscribe(&topic, 0, 0, 1)).await;
         let first = stream.next().await;
         assert_eq!(
@@ -53,12 +53,12 @@ fn waiting_subscription_receives_records_within_its_credit() {
             (0, 0),
             "the first response reports the partition's position"
         );
-        client.produce(vec![request(1, &topic, 0, one.clone())]).await;
+        client.produce(vec![request(1, &topic, 0, single.clone())]).await;
         assert_eq!(values_of(stream.next().await.batches), ["x"]);
         // The one byte of credit is overdrawn, so nothing arrives until new credit covers the debt.
-        client.produce(vec![request(2, &topic, 0, one.clone())]).await;
-        assert_nothing_comes(&mut stream).await;
-        let debt = u64::try_from(one.len()).expect("small");
+        client.produce(vec![request(2, &topic, 0, single.clone())]).await;
+        assert_no_response(&mut stream).await;
+        let debt = u64::try_from(single.len()).expect("small");
         stream
             .requests
             .send(FetchRequest { add_credit_bytes: debt, ..Default::default() })
@@ -69,10 +69,10 @@ fn waiting_subscription_receives_records_within_its_credit() {
     });
 }
 
-async fn assert_nothing_comes(stream: &mut FetchStream) {
+async fn assert_no_response(stream: &mut FetchStream) {
     let wait = std::time::Duration::from_millis(150);
-    let came = tokio::time::timeout(wait, stream.responses.message()).await;
-    assert!(came.is_err(), "{came:?} without credit");
+    let received = tokio::time::timeout(wait, stream.responses.message()).await;
+    assert!(received.is_err(), "{received:?} without credit");
 }
 
 #[test]
@@ -82,14 +82,14 @@ fn error_ends_one_subscription_but_not_the_stream() {
         let (node, mut client) = start(&directory.path().join("data")).await;
         let topic = client.create("errors", 2).await;
         let mut stream = client.fetch(subscribe(&topic, 0, 5, 1 << 20)).await;
-        let answer = stream.next().await;
+        let response = stream.next().await;
         assert_eq!(
-            (answer.subscription_id, answer.error()),
+            (response.subscription_id, response.error()),
             (100, ErrorCode::OffsetOutOfRange),
             "{}",
-            answer.message
+            response.message
         );
-        assert_eq!((answer.log_start_offset, answer.high_watermark), (0, 0), "what there is instead");
+        assert_eq!((response.log_start_offset, response.high_watermark), (0, 0), "what there is instead");
         stream.requests.send(subscribe(&topic, 9, 0, 0)).await.expect("open");
         assert_eq!(stream.next().await.error(), ErrorCode::UnknownTopicOrPartition);
         stream.requests.send(subscribe(&topic, 1, 0, 0)).await.expect("open");

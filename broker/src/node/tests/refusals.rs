@@ -40,9 +40,9 @@ fn invalid_topics_are_rejected() {
             assert_eq!(response.error(), code, "{name}: {}", response.message);
             assert!(response.message.contains(word), "{name}: {}", response.message);
         }
-        let only_checked =
+        let dry_run =
             v1::CreateTopicRequest { name: "maybe".into(), validate_only: true, ..Default::default() };
-        let response = client.admin.create_topic(only_checked).await.expect("answers").into_inner();
+        let response = client.admin.create_topic(dry_run).await.expect("answers").into_inner();
         assert_eq!((response.message.as_str(), response.partitions), ("", 1));
         assert_eq!(client.describe("maybe").await.error(), ErrorCode::UnknownTopicOrPartition);
         node.shutdown().await.expect("a clean shutdown");
@@ -107,9 +107,9 @@ fn producer_ids_are_new_each_time_and_epochs_rise() {
         let again = init(first.producer_id, 0).await;
         assert_eq!((again.producer_id, again.producer_epoch), (first.producer_id, 1));
         for (id, epoch) in [(i64::MAX, 0), (-2, 0), (first.producer_id, -7), (first.producer_id, 40_000)] {
-            let refused = init(id, epoch).await;
-            assert_eq!(refused.error(), ErrorCode::InvalidRequest);
-            assert!(refused.message.contains("-1 and -1"), "{}", refused.message);
+            let rejected = init(id, epoch).await;
+            assert_eq!(rejected.error(), ErrorCode::InvalidRequest);
+            assert!(rejected.message.contains("-1 and -1"), "{}", rejected.message);
         }
         node.shutdown().await.expect("a clean shutdown");
     });

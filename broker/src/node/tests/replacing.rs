@@ -1,7 +1,7 @@
 //! Tests that only one process acts as a broker: a replaced process exits with a reason, and its replication streams
 //! end.
 
-use super::{client::PATIENCE, runtime, start};
+use super::{client::TIMEOUT, runtime, start};
 use crate::node::{Node, NodeFailure};
 use bytes::Bytes;
 use cairn_base::ids::{BrokerEpoch, DirectoryId, IncarnationId};
@@ -36,9 +36,9 @@ fn process_fails_when_another_registers_with_its_broker_id() {
         };
         let registration = Command::RegisterBroker(registration);
         node.metadata.propose(registration).await.expect("another one is this broker now");
-        let failure = timeout(PATIENCE, node.failed()).await.expect("it hears of it");
-        let NodeFailure::Replaced(said) = failure else { panic!("{failure:?}") };
-        assert!(said.contains("elsewhere:9096") && said.contains("--broker-id"), "{said}");
+        let failure = timeout(TIMEOUT, node.failed()).await.expect("it hears of it");
+        let NodeFailure::Replaced(message) = failure else { panic!("{failure:?}") };
+        assert!(message.contains("elsewhere:9096") && message.contains("--broker-id"), "{message}");
     });
 }
 
@@ -51,19 +51,19 @@ fn process_fails_when_its_broker_is_removed() {
         for command in [Command::FenceBroker { broker, epoch }, Command::RemoveBroker { broker }] {
             node.metadata.propose(command).await.expect("it holds nothing");
         }
-        let failure = timeout(PATIENCE, node.failed()).await.expect("it hears of it");
-        let NodeFailure::Replaced(said) = failure else { panic!("{failure:?}") };
-        assert!(said.contains("was removed from the cluster"), "{said}");
+        let failure = timeout(TIMEOUT, node.failed()).await.expect("it hears of it");
+        let NodeFailure::Replaced(message) = failure else { panic!("{failure:?}") };
+        assert!(message.contains("was removed from the cluster"), "{message}");
     });
 }
 
 /// A follower's replication stream to this broker. It ends when the sender is dropped.
-struct Link {
+struct FollowerStream {
     _reports: mpsc::Sender<wire::Report>,
     pushes: Streaming<wire::Push>,
 }
 
-impl Link {
+impl FollowerStream {
     async fn open(node: &Node, follower_epoch: BrokerEpoch) -> Self {
         let address = node.internal_address().expect("the internal listener is on");
         let endpoint = Channel::from_shared(format!("http://{address}")).expect("a URI");
@@ -83,7 +83,7 @@ impl Link {
     }
 
     async fn end(&mut self) -> Status {
-        timeout(PATIENCE, self.pushes.message()).await.expect("it ends").expect_err("with a reason")
+        timeout(TIMEOUT, self.pushes.message()).await.expect("it ends").expect_err("with a reason")
     }
 }
 
@@ -92,12 +92,12 @@ fn newer_follower_epoch_ends_the_old_stream_and_rejects_reopening() {
     let directory = tempfile::tempdir().expect("a directory");
     runtime().block_on(async {
         let (node, _client) = start(&directory.path().join("data")).await;
-        let mut replaced = Link::open(&node, BrokerEpoch(100)).await;
-        let mut successor = Link::open(&node, BrokerEpoch(101)).await;
+        let mut replaced = FollowerStream::open(&node, BrokerEpoch(100)).await;
+        let mut successor = FollowerStream::open(&node, BrokerEpoch(101)).await;
         replaced.end().await;
-        let refused = Link::open(&node, BrokerEpoch(100)).await.end().await;
-        assert_eq!(refused.code(), Code::FailedPrecondition);
-        assert!(refused.message().contains("broker 2"), "{refused}");
+        let rejected = FollowerStream::open(&node, BrokerEpoch(100)).await.end().await;
+        assert_eq!(rejected.code(), Code::FailedPrecondition);
+        assert!(rejected.message().contains("broker 2"), "{rejected}");
         let quiet = timeout(Duration::from_millis(100), successor.pushes.message()).await;
         assert!(quiet.is_err(), "the newer stream stays open: {quiet:?}");
         node.shutdown().await.expect("a clean shutdown");

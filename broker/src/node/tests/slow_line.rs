@@ -4,7 +4,7 @@ use super::{
     client::{batch, request},
     runtime, start,
 };
-use crate::peers::Ranges;
+use crate::peers::GrpcRangeSource;
 use cairn_base::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
 use cairn_metadata::ClusterState;
 use cairn_replication::{RangeRequest, RangeSource as _};
@@ -17,19 +17,20 @@ use tokio::{
 
 /// Relays one connection, limiting data from the broker to 200 kB/s.
 async fn relay(listener: TcpListener, broker: SocketAddr) -> Infallible {
-    let (mut near, _) = listener.accept().await.expect("a connection");
-    let mut far = TcpStream::connect(broker).await.expect("it listens");
-    let ((mut questions, mut hears), (mut says, mut asked)) = (near.split(), far.split());
-    let slowly = async {
+    let (mut client, _) = listener.accept().await.expect("a connection");
+    let mut server = TcpStream::connect(broker).await.expect("it listens");
+    let ((mut client_read, mut client_write), (mut server_read, mut server_write)) =
+        (client.split(), server.split());
+    let throttled = async {
         let mut piece = vec![0; 20_000];
-        while let Ok(length @ 1..) = says.read(&mut piece).await {
-            if hears.write_all(&piece[..length]).await.is_err() {
+        while let Ok(length @ 1..) = server_read.read(&mut piece).await {
+            if client_write.write_all(&piece[..length]).await.is_err() {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    let _ = tokio::join!(tokio::io::copy(&mut questions, &mut asked), slowly);
+    let _ = tokio::join!(tokio::io::copy(&mut client_read, &mut server_write), throttled);
     // The caller that waits for the response reports any failure.
     std::future::pending().await
 }
@@ -52,14 +53,14 @@ fn range_read_completes_over_a_slow_link() {
         record.endpoints.internal = Some(address);
         image.brokers.insert(broker, record);
         let leader_epoch = image.partition(partition).expect("created").leader_epoch;
-        let ranges = Ranges::new(watch::channel(Arc::new(image)).1);
+        let ranges = GrpcRangeSource::new(watch::channel(Arc::new(image)).1);
         let all =
             RangeRequest { partition, leader_epoch, from: Offset(0), to: Offset(1), bytes_max: 1 << 20 };
         let internal = node.internal_address().expect("the internal listener is on");
-        let answer = tokio::select! {
-            answer = tokio::task::spawn_blocking(move || ranges.range(broker, all)) => answer.expect("no panic"),
+        let response = tokio::select! {
+            response = tokio::task::spawn_blocking(move || ranges.range(broker, all)) => response.expect("no panic"),
             never = relay(listener, internal) => match never {},
         };
-        assert!(answer.expect("it arrives").batches.len() > value.len());
+        assert!(response.expect("it arrives").batches.len() > value.len());
     });
 }

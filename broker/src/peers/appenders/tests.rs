@@ -3,7 +3,7 @@
 use super::*;
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
-use cairn_replication::stream::{PushedRecords, Stretch};
+use cairn_replication::stream::{PushedRecords, StreamId};
 use std::time::Duration;
 use tokio::{sync::mpsc, time::timeout};
 
@@ -12,7 +12,7 @@ fn push(number: u64, partition: u32, is_backlog: bool) -> Push {
     let partition =
         TopicPartition { topic: TopicId(uuid::Uuid::nil()), partition: PartitionIndex(partition) };
     Push::Records(PushedRecords {
-        stretch: Stretch { partition, leader_epoch: LeaderEpoch(0), number },
+        stream_id: StreamId { partition, leader_epoch: LeaderEpoch(0), number },
         from: Offset(0),
         next_offset: Offset(1),
         batches: Bytes::from_static(b"a batch"),
@@ -27,23 +27,23 @@ fn push(number: u64, partition: u32, is_backlog: bool) -> Push {
 async fn push_overtakes_the_other_kind_but_never_its_own_partition() {
     for is_backlog in [true, false] {
         let (stall, stalled) = std::sync::mpsc::channel::<()>();
-        let (stalled, (tell, mut taken)) = (Arc::new(Mutex::new(stalled)), mpsc::unbounded_channel());
-        let take = move |pushes: Vec<Push>| {
-            for number in pushes.iter().map(|push| push.stretch().number) {
+        let (stalled, (sender, mut applied)) = (Arc::new(Mutex::new(stalled)), mpsc::unbounded_channel());
+        let apply = move |pushes: Vec<Push>| {
+            for number in pushes.iter().map(|push| push.stream_id().number) {
                 if number == 1 {
                     stalled.lock().recv().expect_err("nothing is sent");
                 }
-                let is_aside = thread::current().name() == Some("catch-up-1");
-                tell.send((number, is_aside)).expect("the test listens");
+                let on_backlog_thread = thread::current().name() == Some("catch-up-1");
+                sender.send((number, on_backlog_thread)).expect("the test listens");
             }
         };
-        let appenders = Appenders::start(BrokerId(1), take).expect("threads");
+        let appenders = Appenders::start(BrokerId(1), apply).expect("threads");
         for push in [push(1, 0, is_backlog), push(2, 0, !is_backlog), push(3, 1, !is_backlog)] {
-            appenders.give(push).await;
+            appenders.enqueue(push).await;
         }
-        assert_eq!(timeout(Duration::from_secs(30), taken.recv()).await, Ok(Some((3, !is_backlog))));
+        assert_eq!(timeout(Duration::from_secs(30), applied.recv()).await, Ok(Some((3, !is_backlog))));
         drop(stall);
         appenders.finish().await;
-        assert_eq!([taken.try_recv(), taken.try_recv()], [Ok((1, is_backlog)), Ok((2, !is_backlog))]);
+        assert_eq!([applied.try_recv(), applied.try_recv()], [Ok((1, is_backlog)), Ok((2, !is_backlog))]);
     }
 }

@@ -1,8 +1,10 @@
 //! This broker's settings as clients see them: under Cairn's key names, under Kafka's names where the meaning is the
 //! same, and the topic defaults. None can be changed while the broker runs.
 
-use super::configs::{ConfigSource, ConfigSynonym, ConfigType, DescribedConfig, config_type, name_at_broker};
-use crate::service::{Broker, Context, Refusal};
+use super::configs::{
+    ConfigSource, ConfigSynonym, ConfigType, DescribedConfig, broker_level_name, config_type,
+};
+use crate::service::{AdmissionError, Broker, Context};
 use cairn_metadata::topic_config;
 
 /// A key of the broker's configuration, with the value that this broker runs with.
@@ -47,7 +49,7 @@ pub const KAFKA_NAMES: &[(&str, &str)] = &[
 pub enum BrokerConfigError {
     /// Admission control rejected the call.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Rejected(#[from] AdmissionError),
     /// No such setting.
     #[error("there is no broker setting {name:?}: did you mean {nearest:?}?")]
     Unknown {
@@ -60,7 +62,7 @@ pub enum BrokerConfigError {
     #[error(
         "{name} cannot be changed while the broker runs: set {key} in its configuration file, environment or flags, and restart it"
     )]
-    AtStart {
+    RequiresRestart {
         /// The requested name.
         name: &'static str,
         /// The configuration key to set.
@@ -68,7 +70,7 @@ pub enum BrokerConfigError {
     },
     /// The setting is a built-in topic default.
     #[error("{name} cannot be changed because it is a built-in topic default: set {setting} on each topic")]
-    OfTopics {
+    TopicDefault {
         /// The requested name.
         name: &'static str,
         /// The topic setting to change instead.
@@ -77,15 +79,15 @@ pub enum BrokerConfigError {
 }
 
 /// Describes all settings, starting with those under Cairn's key names.
-fn described(settings: &[BrokerSetting]) -> Vec<DescribedConfig> {
-    let own = settings.iter().map(|setting| as_named(setting.name, setting));
-    let by_kafkas_name = KAFKA_NAMES.iter().filter_map(|(name, key)| {
-        settings.iter().find(|setting| setting.name == *key).map(|setting| as_named(name, setting))
+fn describe_all(settings: &[BrokerSetting]) -> Vec<DescribedConfig> {
+    let own = settings.iter().map(|setting| describe_as(setting.name, setting));
+    let kafka_aliases = KAFKA_NAMES.iter().filter_map(|(name, key)| {
+        settings.iter().find(|setting| setting.name == *key).map(|setting| describe_as(name, setting))
     });
-    own.chain(by_kafkas_name).chain(defaults_of_topics().map(|(_, described)| described)).collect()
+    own.chain(kafka_aliases).chain(topic_defaults().map(|(_, described)| described)).collect()
 }
 
-fn as_named(name: &'static str, setting: &BrokerSetting) -> DescribedConfig {
+fn describe_as(name: &'static str, setting: &BrokerSetting) -> DescribedConfig {
     let given = (setting.value != setting.default).then(|| ConfigSynonym {
         name: setting.name,
         value: setting.value.clone(),
@@ -106,9 +108,9 @@ fn as_named(name: &'static str, setting: &BrokerSetting) -> DescribedConfig {
 }
 
 /// The topic defaults under their broker-level names, each paired with its topic-level name.
-fn defaults_of_topics() -> impl Iterator<Item = (&'static str, DescribedConfig)> {
+fn topic_defaults() -> impl Iterator<Item = (&'static str, DescribedConfig)> {
     topic_config::SETTINGS.iter().filter_map(|setting| {
-        let name = name_at_broker(setting.name)?;
+        let name = broker_level_name(setting.name)?;
         let default =
             ConfigSynonym { name, value: setting.default.to_owned(), source: ConfigSource::Default };
         let described = DescribedConfig {
@@ -122,21 +124,21 @@ fn defaults_of_topics() -> impl Iterator<Item = (&'static str, DescribedConfig)>
     })
 }
 
-fn refusal(settings: &[BrokerSetting], name: &str) -> BrokerConfigError {
+fn alter_error(settings: &[BrokerSetting], name: &str) -> BrokerConfigError {
     if let Some(setting) = settings.iter().find(|setting| setting.name == name) {
-        return BrokerConfigError::AtStart { name: setting.name, key: setting.name };
+        return BrokerConfigError::RequiresRestart { name: setting.name, key: setting.name };
     }
     if let Some((name, key)) = KAFKA_NAMES.iter().find(|(kafka, _)| *kafka == name) {
-        return BrokerConfigError::AtStart { name, key };
+        return BrokerConfigError::RequiresRestart { name, key };
     }
-    if let Some((setting, described)) = defaults_of_topics().find(|(_, described)| described.name == name) {
-        return BrokerConfigError::OfTopics { name: described.name, setting };
+    if let Some((setting, described)) = topic_defaults().find(|(_, described)| described.name == name) {
+        return BrokerConfigError::TopicDefault { name: described.name, setting };
     }
     // The name can have any length, so truncate it before computing string distances.
-    let shown: String = name.chars().take(64).collect();
-    let likeness = |known: &DescribedConfig| strsim::jaro_winkler(known.name, &shown);
-    let nearest = described(settings).into_iter().max_by(|a, b| likeness(a).total_cmp(&likeness(b)));
-    BrokerConfigError::Unknown { name: shown, nearest: nearest.map_or("", |nearest| nearest.name) }
+    let short_name: String = name.chars().take(64).collect();
+    let similarity = |known: &DescribedConfig| strsim::jaro_winkler(known.name, &short_name);
+    let nearest = describe_all(settings).into_iter().max_by(|a, b| similarity(a).total_cmp(&similarity(b)));
+    BrokerConfigError::Unknown { name: short_name, nearest: nearest.map_or("", |nearest| nearest.name) }
 }
 
 impl Broker {
@@ -144,9 +146,9 @@ impl Broker {
     ///
     /// # Errors
     /// The broker is shutting down.
-    pub fn describe_broker_configs(&self, context: &Context) -> Result<Vec<DescribedConfig>, Refusal> {
+    pub fn describe_broker_configs(&self, context: &Context) -> Result<Vec<DescribedConfig>, AdmissionError> {
         self.admission().admit(context)?;
-        Ok(described(self.settings()))
+        Ok(describe_all(self.settings()))
     }
 
     /// Handles a request to change broker settings. None can change at runtime, so only an empty change succeeds. The
@@ -160,7 +162,7 @@ impl Broker {
         first_name: Option<&str>,
     ) -> Result<(), BrokerConfigError> {
         self.admission().admit(context)?;
-        first_name.map_or(Ok(()), |name| Err(refusal(self.settings(), name)))
+        first_name.map_or(Ok(()), |name| Err(alter_error(self.settings(), name)))
     }
 }
 
@@ -185,7 +187,7 @@ mod tests {
 
     #[test]
     fn value_and_source_are_listed_under_every_alias() {
-        let all = described(&settings());
+        let all = describe_all(&settings());
         let named = |name: &str| all.iter().find(|config| config.name == name).expect("described");
         for name in ["default-partitions", "num.partitions"] {
             let config = named(name);
@@ -205,14 +207,15 @@ mod tests {
 
     #[test]
     fn rejection_names_the_setting_to_change() {
-        let refused = |name: &str| refusal(&settings(), name);
-        let at_start = |name, key| BrokerConfigError::AtStart { name, key };
-        assert_eq!(refused("num.partitions"), at_start("num.partitions", "default-partitions"));
-        assert_eq!(refused("data-dir"), at_start("data-dir", "data-dir"));
-        let of_topics = BrokerConfigError::OfTopics { name: "log.retention.ms", setting: "retention.ms" };
-        assert_eq!(refused("log.retention.ms"), of_topics);
+        let error_for = |name: &str| alter_error(&settings(), name);
+        let requires_restart = |name, key| BrokerConfigError::RequiresRestart { name, key };
+        assert_eq!(error_for("num.partitions"), requires_restart("num.partitions", "default-partitions"));
+        assert_eq!(error_for("data-dir"), requires_restart("data-dir", "data-dir"));
+        let topic_default =
+            BrokerConfigError::TopicDefault { name: "log.retention.ms", setting: "retention.ms" };
+        assert_eq!(error_for("log.retention.ms"), topic_default);
         let unknown = BrokerConfigError::Unknown { name: "num.partition".into(), nearest: "num.partitions" };
-        assert_eq!(refused("num.partition"), unknown);
-        assert!(refused(&"x".repeat(1 << 20)).to_string().len() < 200);
+        assert_eq!(error_for("num.partition"), unknown);
+        assert!(error_for(&"x".repeat(1 << 20)).to_string().len() < 200);
     }
 }

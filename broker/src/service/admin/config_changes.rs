@@ -2,7 +2,7 @@
 //! an exclusive lock and no update is lost.
 
 use super::configs::{ConfigType, config_type};
-use crate::service::{Broker, Context, TopicChange, TopicError, within};
+use crate::service::{Broker, Context, TopicChange, TopicError, with_timeout};
 use cairn_metadata::{ConfigError, topic_config};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,7 @@ pub enum ConfigChanges {
     /// Sets these values and resets all other settings to their defaults.
     Replace(Vec<(String, String)>),
     /// Applies these changes and leaves all other settings unchanged.
-    Each(Vec<(String, ConfigChange)>),
+    Incremental(Vec<(String, ConfigChange)>),
 }
 
 /// Why a change to a topic's settings was rejected before its values were validated.
@@ -33,7 +33,7 @@ pub enum ConfigChanges {
 pub enum ConfigChangeError {
     /// The request names a setting twice.
     #[error("the request names the setting {name:?} twice")]
-    Twice {
+    Duplicate {
         /// The setting's name, truncated if it is long.
         name: String,
     },
@@ -56,27 +56,27 @@ impl ConfigChanges {
     pub fn first_name(&self) -> Option<&str> {
         match self {
             Self::Replace(values) => values.first().map(|(name, _)| name.as_str()),
-            Self::Each(changes) => changes.first().map(|(name, _)| name.as_str()),
+            Self::Incremental(changes) => changes.first().map(|(name, _)| name.as_str()),
         }
     }
 
-    /// Resolves the changes against the `present` values. Does not validate the values.
-    fn resolve(self, present: &BTreeMap<String, String>) -> Result<Resolved, ConfigChangeError> {
+    /// Resolves the changes against the `current` values. Does not validate the values.
+    fn resolve(self, current: &BTreeMap<String, String>) -> Result<Resolved, ConfigChangeError> {
         let (mut set, mut reset) = (BTreeMap::new(), Vec::new());
         match self {
             Self::Replace(values) => {
-                all_different(values.iter().map(|(name, _)| name))?;
+                check_unique(values.iter().map(|(name, _)| name))?;
                 set.extend(values);
-                let settings = topic_config::resettable(present);
+                let settings = topic_config::resettable(current);
                 reset.extend(settings.filter(|name| !set.contains_key(*name)).map(str::to_owned));
             }
-            Self::Each(changes) => {
-                all_different(changes.iter().map(|(name, _)| name))?;
+            Self::Incremental(changes) => {
+                check_unique(changes.iter().map(|(name, _)| name))?;
                 for (name, change) in changes {
                     match change {
                         ConfigChange::Reset => reset.push(name),
                         change => {
-                            let value = changed(&name, change, present)?;
+                            let value = apply_change(&name, change, current)?;
                             set.insert(name, value);
                         }
                     }
@@ -87,48 +87,48 @@ impl ConfigChanges {
     }
 }
 
-fn all_different<'a>(names: impl Iterator<Item = &'a String>) -> Result<(), ConfigChangeError> {
+fn check_unique<'a>(names: impl Iterator<Item = &'a String>) -> Result<(), ConfigChangeError> {
     let mut seen = BTreeSet::new();
     for name in names {
         if !seen.insert(name) {
-            return Err(ConfigChangeError::Twice { name: name.chars().take(64).collect() });
+            return Err(ConfigChangeError::Duplicate { name: name.chars().take(64).collect() });
         }
     }
     Ok(())
 }
 
 /// Computes the setting's value after `change`.
-fn changed(
+fn apply_change(
     name: &str,
     change: ConfigChange,
-    present: &BTreeMap<String, String>,
+    current: &BTreeMap<String, String>,
 ) -> Result<String, ConfigChangeError> {
-    let (words, append) = match change {
+    let (items, append) = match change {
         ConfigChange::Set(value) => return Ok(value),
-        ConfigChange::Append(words) => (words, true),
-        ConfigChange::Subtract(words) => (words, false),
+        ConfigChange::Append(items) => (items, true),
+        ConfigChange::Subtract(items) => (items, false),
         ConfigChange::Reset => (String::new(), false),
     };
     let setting = topic_config::setting(name)?;
     if config_type(setting) != ConfigType::List {
         return Err(ConfigChangeError::NotAList { name: setting.name });
     }
-    let now = present.get(name).map_or(setting.default, String::as_str);
-    let mut list: Vec<&str> = words_of(now).collect();
+    let current_value = current.get(name).map_or(setting.default, String::as_str);
+    let mut list: Vec<&str> = list_items(current_value).collect();
     if append {
-        for word in words_of(&words) {
-            if !list.contains(&word) {
-                list.push(word);
+        for item in list_items(&items) {
+            if !list.contains(&item) {
+                list.push(item);
             }
         }
     } else {
-        list.retain(|word| !words_of(&words).any(|gone| gone == *word));
+        list.retain(|item| !list_items(&items).any(|removed| removed == *item));
     }
     Ok(list.join(","))
 }
 
-fn words_of(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').map(str::trim).filter(|word| !word.is_empty())
+fn list_items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
 impl Broker {
@@ -143,12 +143,12 @@ impl Broker {
         changes: ConfigChanges,
         validate_only: bool,
     ) -> Result<(), TopicError> {
-        let patience = self.admission().admit(context)?;
+        let timeout = self.admission().admit(context)?;
         let alter = async {
             // Another broker may have created the topic a moment ago.
-            self.topic_soon(name).await?;
-            let _alone = self.config_changes().write().await;
-            let topic = self.topic_of_clients(name)?;
+            self.await_topic(name).await?;
+            let _exclusive = self.config_changes().write().await;
+            let topic = self.user_topic(name)?;
             let (set, reset) = changes.resolve(&topic.configs)?;
             if set.is_empty() && reset.is_empty() {
                 return Ok(());
@@ -163,7 +163,7 @@ impl Broker {
             };
             self.alter(change).await
         };
-        within(patience, alter).await.ok_or(TopicError::TimedOut)?
+        with_timeout(timeout, alter).await.ok_or(TopicError::TimedOut)?
     }
 }
 
@@ -175,12 +175,12 @@ mod tests {
         pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
     }
 
-    fn each(
-        present: &[(&str, &str)],
+    fn resolve_one(
+        current: &[(&str, &str)],
         name: &str,
         change: ConfigChange,
     ) -> Result<Resolved, ConfigChangeError> {
-        ConfigChanges::Each(vec![(name.to_owned(), change)]).resolve(&map(present))
+        ConfigChanges::Incremental(vec![(name.to_owned(), change)]).resolve(&map(current))
     }
 
     #[test]
@@ -195,10 +195,10 @@ mod tests {
 
     #[test]
     fn append_and_subtract_start_from_the_current_list() {
-        let append = |words: &str| ConfigChange::Append(words.to_owned());
-        let subtract = |words: &str| ConfigChange::Subtract(words.to_owned());
-        let policy = |present: &[(&str, &str)], change| {
-            let (set, reset) = each(present, "cleanup.policy", change).expect("a list");
+        let append = |items: &str| ConfigChange::Append(items.to_owned());
+        let subtract = |items: &str| ConfigChange::Subtract(items.to_owned());
+        let policy = |current: &[(&str, &str)], change| {
+            let (set, reset) = resolve_one(current, "cleanup.policy", change).expect("a list");
             assert!(reset.is_empty());
             set.get("cleanup.policy").cloned().expect("a value")
         };
@@ -210,23 +210,23 @@ mod tests {
         assert_eq!(policy(&both, subtract("compact")), "delete");
         assert_eq!(policy(&both, subtract("compact,delete")), "");
         assert_eq!(policy(&both, subtract("other")), "compact,delete");
-        let refused = each(&[], "retention.ms", append("1")).expect_err("not a list");
-        assert_eq!(refused, ConfigChangeError::NotAList { name: "retention.ms" });
-        let refused = each(&[], "cleanup.polic", subtract("x")).expect_err("unknown");
-        assert!(refused.to_string().contains("cleanup.policy"), "{refused}");
+        let rejected = resolve_one(&[], "retention.ms", append("1")).expect_err("not a list");
+        assert_eq!(rejected, ConfigChangeError::NotAList { name: "retention.ms" });
+        let rejected = resolve_one(&[], "cleanup.polic", subtract("x")).expect_err("unknown");
+        assert!(rejected.to_string().contains("cleanup.policy"), "{rejected}");
     }
 
     #[test]
     fn set_and_reset_resolve_and_duplicate_names_are_rejected() {
-        let (set, reset) = each(&[], "retention.ms", ConfigChange::Set("1".into())).expect("changes");
+        let (set, reset) = resolve_one(&[], "retention.ms", ConfigChange::Set("1".into())).expect("changes");
         assert_eq!((set, reset), (map(&[("retention.ms", "1")]), Vec::new()));
-        let (set, reset) = each(&[], "retention.ms", ConfigChange::Reset).expect("changes");
+        let (set, reset) = resolve_one(&[], "retention.ms", ConfigChange::Reset).expect("changes");
         assert_eq!((set, reset), (map(&[]), vec!["retention.ms".to_owned()]));
-        let twice = vec![("a".to_owned(), ConfigChange::Reset); 2];
-        let refused = ConfigChanges::Each(twice).resolve(&map(&[])).expect_err("twice");
-        assert_eq!(refused, ConfigChangeError::Twice { name: "a".into() });
-        let twice = vec![("x".repeat(1 << 20), String::new()); 2];
-        let refused = ConfigChanges::Replace(twice).resolve(&map(&[])).expect_err("twice");
-        assert!(refused.to_string().len() < 200);
+        let duplicates = vec![("a".to_owned(), ConfigChange::Reset); 2];
+        let rejected = ConfigChanges::Incremental(duplicates).resolve(&map(&[])).expect_err("twice");
+        assert_eq!(rejected, ConfigChangeError::Duplicate { name: "a".into() });
+        let duplicates = vec![("x".repeat(1 << 20), String::new()); 2];
+        let rejected = ConfigChanges::Replace(duplicates).resolve(&map(&[])).expect_err("twice");
+        assert!(rejected.to_string().len() < 200);
     }
 }

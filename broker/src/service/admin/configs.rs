@@ -62,12 +62,12 @@ pub struct DescribedConfig {
 impl DescribedConfig {
     /// The effective value.
     pub fn value(&self) -> &str {
-        self.synonyms.first().map_or("", |decides| &decides.value)
+        self.synonyms.first().map_or("", |effective| &effective.value)
     }
 
     /// The source of the effective value.
     pub fn source(&self) -> ConfigSource {
-        self.synonyms.first().map_or(ConfigSource::Default, |decides| decides.source)
+        self.synonyms.first().map_or(ConfigSource::Default, |effective| effective.source)
     }
 
     /// The built-in default.
@@ -101,7 +101,7 @@ const BROKER_NAMES: &[(&str, &str)] = &[
 ];
 
 /// Kafka's broker-level name for a topic setting, if it has one.
-pub(in crate::service) fn name_at_broker(setting: &str) -> Option<&'static str> {
+pub(in crate::service) fn broker_level_name(setting: &str) -> Option<&'static str> {
     BROKER_NAMES.iter().find(|(topic, _)| *topic == setting).map(|(_, broker)| *broker)
 }
 
@@ -119,7 +119,7 @@ pub fn topic_configs(set: &BTreeMap<String, String>, read_only: bool) -> Vec<Des
             source: ConfigSource::Topic,
         });
         let default = ConfigSynonym {
-            name: name_at_broker(setting.name).unwrap_or(setting.name),
+            name: broker_level_name(setting.name).unwrap_or(setting.name),
             value: setting.default.to_owned(),
             source: ConfigSource::Default,
         };

@@ -1,13 +1,13 @@
 //! Leader elections that an operator requests: preferred leader election or, as a last resort, unclean election.
 
-use crate::service::{Broker, Context, Refusal, TopicError, within};
+use crate::service::{AdmissionError, Broker, Context, TopicError, with_timeout};
 use cairn_base::ids::{BrokerId, PartitionEpoch, PartitionIndex, TopicPartition};
 use cairn_metadata::ProposeError;
 use cairn_metadata::{ClusterState, Command, PartitionRecord, Rejection};
 use futures_util::{StreamExt as _, stream};
 
 /// Maximum number of elections proposed concurrently.
-const AT_A_TIME: usize = 256;
+const CONCURRENCY: usize = 256;
 
 /// Why no leader was elected.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -30,7 +30,7 @@ pub enum ElectionError {
 
 /// An unclean election: makes a replica that may lack records the leader of a leaderless partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LossyElection {
+pub struct UncleanElection {
     /// The topic's name.
     pub topic: String,
     /// The partition.
@@ -56,46 +56,46 @@ impl Broker {
         &self,
         context: &Context,
         partitions: Vec<NamedPartition>,
-    ) -> Result<Vec<(NamedPartition, Result<BrokerId, ElectionError>)>, Refusal> {
-        let patience = self.admission().admit(context)?;
-        self.check_places(partitions.len())?;
+    ) -> Result<Vec<(NamedPartition, Result<BrokerId, ElectionError>)>, AdmissionError> {
+        let timeout = self.admission().admit(context)?;
+        self.check_item_count(partitions.len())?;
         let partitions =
-            if partitions.is_empty() { led_by_others(&self.metadata().image()) } else { partitions };
-        let one = |named: NamedPartition| async move {
-            let outcome = within(patience, self.elect_preferred_one(&named)).await;
+            if partitions.is_empty() { led_by_non_preferred(&self.metadata().image()) } else { partitions };
+        let elect = |named: NamedPartition| async move {
+            let outcome = with_timeout(timeout, self.elect_preferred_one(&named)).await;
             (named, outcome.unwrap_or(Err(TopicError::TimedOut.into())))
         };
-        Ok(stream::iter(partitions).map(one).buffered(AT_A_TIME).collect().await)
+        Ok(stream::iter(partitions).map(elect).buffered(CONCURRENCY).collect().await)
     }
 
     async fn elect_preferred_one(&self, (topic, index): &NamedPartition) -> Result<BrokerId, ElectionError> {
-        let topic = self.topic_soon(topic).await?.id;
+        let topic = self.await_topic(topic).await?.id;
         let partition = TopicPartition { topic, partition: *index };
-        let mut refused = None;
+        let mut decision = None;
         let changed = self.change_partition(partition, |image, record| {
-            let checked = preferred(image, record);
+            let checked = check_preferred(image, record);
             let command = checked.as_ref().ok().map(|_| Command::MoveLeader {
                 partition,
                 partition_epoch: record.partition_epoch,
                 to: None,
             });
-            refused = Some(checked);
+            decision = Some(checked);
             Ok(command)
         });
         changed.await.map_err(TopicError::Propose)?;
-        refused.unwrap_or(Err(ElectionError::NotNeeded))
+        decision.unwrap_or(Err(ElectionError::NotNeeded))
     }
 
     /// Elects a leader even if it lacks records.
     ///
     /// # Errors
     /// The partition has changed, has a leader, or the loss is not accepted: see [`Rejection`].
-    pub async fn elect_lossy(
+    pub async fn elect_unclean(
         &self,
         context: &Context,
-        election: &LossyElection,
+        election: &UncleanElection,
     ) -> Result<BrokerId, ElectionError> {
-        let patience = self.admission().admit(context).map_err(TopicError::Refused)?;
+        let timeout = self.admission().admit(context).map_err(TopicError::Rejected)?;
         let partition =
             TopicPartition { topic: self.topic_named(&election.topic)?.id, partition: election.partition };
         let command = Command::ElectUnclean {
@@ -104,14 +104,14 @@ impl Broker {
             replica: election.replica,
             accept_data_loss: election.accept_data_loss,
         };
-        let proposed = within(patience, self.metadata().propose(command)).await;
+        let proposed = with_timeout(timeout, self.metadata().propose(command)).await;
         proposed.ok_or(TopicError::TimedOut)?.map_err(TopicError::Propose)?;
         Ok(election.replica)
     }
 }
 
 /// The preferred leader, if it can take over.
-fn preferred(image: &ClusterState, record: &PartitionRecord) -> Result<BrokerId, ElectionError> {
+fn check_preferred(image: &ClusterState, record: &PartitionRecord) -> Result<BrokerId, ElectionError> {
     let first = record.replicas.iter().next();
     let unknown = || TopicError::Propose(ProposeError::Rejected(Rejection::Invalid("no replicas".into())));
     let preferred = first.ok_or_else(unknown)?;
@@ -125,13 +125,14 @@ fn preferred(image: &ClusterState, record: &PartitionRecord) -> Result<BrokerId,
     }
 }
 
-fn led_by_others(image: &ClusterState) -> Vec<NamedPartition> {
+fn led_by_non_preferred(image: &ClusterState) -> Vec<NamedPartition> {
     let topics = image.names.values().filter_map(|id| image.topic(*id));
-    let of_topic = topics.flat_map(|topic| {
-        let elsewhere = topic.numbered().filter(|(_, record)| record.leader != record.replicas.iter().next());
-        elsewhere.map(|(index, _)| (topic.name.clone(), index))
+    let partitions = topics.flat_map(|topic| {
+        let non_preferred =
+            topic.numbered().filter(|(_, record)| record.leader != record.replicas.iter().next());
+        non_preferred.map(|(index, _)| (topic.name.clone(), index))
     });
-    of_topic.collect()
+    partitions.collect()
 }
 
 #[cfg(test)]
@@ -140,20 +141,20 @@ mod tests {
     use crate::service::fixture::{PARTITION, fence, three_brokers};
 
     fn decide(state: &ClusterState) -> Result<BrokerId, ElectionError> {
-        preferred(state, state.partition(PARTITION).expect("there"))
+        check_preferred(state, state.partition(PARTITION).expect("there"))
     }
 
     #[test]
     fn first_replica_is_preferred_only_while_in_sync() {
         let mut state = three_brokers();
         assert!(matches!(decide(&state), Err(ElectionError::NotNeeded)));
-        assert!(led_by_others(&state).is_empty());
+        assert!(led_by_non_preferred(&state).is_empty());
         fence(&mut state, 1);
-        let away = decide(&state);
+        let result = decide(&state);
         assert!(
-            matches!(away, Err(ElectionError::PreferredNotAvailable { preferred: BrokerId(1) })),
-            "{away:?}"
+            matches!(result, Err(ElectionError::PreferredNotAvailable { preferred: BrokerId(1) })),
+            "{result:?}"
         );
-        assert_eq!(led_by_others(&state), [("t".to_owned(), PartitionIndex(0))]);
+        assert_eq!(led_by_non_preferred(&state), [("t".to_owned(), PartitionIndex(0))]);
     }
 }

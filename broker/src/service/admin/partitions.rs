@@ -1,12 +1,12 @@
 //! Partition administration: adding partitions, deleting records, and describing sizes and producers.
 
-use crate::service::{Broker, Context, Refusal, TopicChange, TopicError, within};
+use crate::service::{AdmissionError, Broker, Context, TopicChange, TopicError, with_timeout};
 use cairn_base::{
     clock::Monotonic,
     ids::{Offset, PartitionIndex, TopicPartition},
 };
 use cairn_metadata::{BrokerSet, ClusterState};
-use cairn_replication::{DeleteRecordsError, FetchError, ProducerFacts};
+use cairn_replication::{DeleteRecordsError, FetchError, ProducerInfo};
 use std::{collections::BTreeMap, path::PathBuf};
 use tokio::sync::oneshot;
 
@@ -59,7 +59,7 @@ pub struct DirectorySize {
 
 /// A request to add partitions to a topic.
 #[derive(Clone, Debug)]
-pub struct MorePartitions {
+pub struct NewPartitions {
     /// The topic's name.
     pub name: String,
     /// The new total number of partitions.
@@ -75,16 +75,16 @@ impl Broker {
     ///
     /// # Errors
     /// The total is not above the current count or exceeds a limit, or another [`TopicError`] occurred.
-    pub async fn add_partitions(&self, context: &Context, more: MorePartitions) -> Result<(), TopicError> {
+    pub async fn add_partitions(&self, context: &Context, request: NewPartitions) -> Result<(), TopicError> {
         self.admission().admit(context)?;
-        let MorePartitions { name, total, assignment, validate_only } = more;
-        let topic = self.topic_of_clients_soon(&name).await?;
-        let present = topic.partitions.len();
-        let more = usize::try_from(total).is_ok_and(|total| total > present);
+        let NewPartitions { name, total, assignment, validate_only } = request;
+        let topic = self.await_user_topic(&name).await?;
+        let current = topic.partitions.len();
+        let is_increase = usize::try_from(total).is_ok_and(|total| total > current);
         let total = match u32::try_from(total) {
-            Ok(total) if more => total,
+            Ok(total) if is_increase => total,
             _ => {
-                let allowed = format!("the topic has {present} already, and partitions can only be added");
+                let allowed = format!("the topic has {current} already, and partitions can only be added");
                 return Err(TopicError::Partitions { given: total, allowed });
             }
         };
@@ -103,19 +103,19 @@ impl Broker {
         &self,
         context: &Context,
         deletions: Vec<Deletion>,
-    ) -> Result<Vec<Result<Offset, DeleteError>>, Refusal> {
-        let patience = self.admission().admit(context)?;
-        self.check_places(deletions.len())?;
-        let end = Monotonic(self.clock().now().0.saturating_add(patience));
+    ) -> Result<Vec<Result<Offset, DeleteError>>, AdmissionError> {
+        let timeout = self.admission().admit(context)?;
+        self.check_item_count(deletions.len())?;
+        let end = Monotonic(self.clock().now().0.saturating_add(timeout));
         // Start all deletions before waiting for the first.
-        let begun: Vec<_> = deletions.into_iter().map(|deletion| self.begin_deletion(&deletion)).collect();
-        let mut outcomes = Vec::with_capacity(begun.len());
-        for deletion in begun {
+        let pending: Vec<_> = deletions.into_iter().map(|deletion| self.begin_deletion(&deletion)).collect();
+        let mut outcomes = Vec::with_capacity(pending.len());
+        for deletion in pending {
             outcomes.push(match deletion {
                 Err(error) => Err(error.into()),
-                Ok(answered) => match within(end.since(self.clock().now()), answered).await {
+                Ok(receiver) => match with_timeout(end.since(self.clock().now()), receiver).await {
                     Some(Ok(outcome)) => outcome.map_err(DeleteError::Partition),
-                    Some(Err(_dropped)) => Err(TopicError::Refused(Refusal::ShuttingDown).into()),
+                    Some(Err(_dropped)) => Err(TopicError::Rejected(AdmissionError::ShuttingDown).into()),
                     None => Err(TopicError::TimedOut.into()),
                 },
             });
@@ -128,10 +128,10 @@ impl Broker {
         &self,
         deletion: &Deletion,
     ) -> Result<oneshot::Receiver<Result<Offset, DeleteRecordsError>>, TopicError> {
-        let topic = self.topic_of_clients(&deletion.topic)?;
+        let topic = self.user_topic(&deletion.topic)?;
         let partition = TopicPartition { topic: topic.id, partition: deletion.partition };
         let is_known = topic.partition(deletion.partition).is_some();
-        let (answer, answered) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let done = Box::new(move |outcome| {
             // The partition exists in the cluster but not on this broker, so another broker leads it.
             let outcome = match outcome {
@@ -139,10 +139,10 @@ impl Broker {
                 outcome => outcome,
             };
             // The send fails if the caller has timed out.
-            let _ = answer.send(outcome);
+            let _ = sender.send(outcome);
         });
         self.replicas().delete_records(partition, deletion.before, done);
-        Ok(answered)
+        Ok(receiver)
     }
 
     /// Returns the producer state of each partition, in request order.
@@ -153,43 +153,43 @@ impl Broker {
         &self,
         context: &Context,
         partitions: Vec<TopicPartition>,
-    ) -> Result<Vec<Result<Vec<ProducerFacts>, FetchError>>, Refusal> {
+    ) -> Result<Vec<Result<Vec<ProducerInfo>, FetchError>>, AdmissionError> {
         self.admission().admit(context)?;
-        self.check_places(partitions.len())?;
+        self.check_item_count(partitions.len())?;
         let broker = self.clone();
-        let asked = tokio::task::spawn_blocking(move || {
-            let one = |partition| {
+        let task = tokio::task::spawn_blocking(move || {
+            let describe = |partition| {
                 let producers = broker.replicas().producers(partition);
-                producers.map_err(|error| broker.led_elsewhere(partition, error))
+                producers.map_err(|error| broker.map_not_leader(partition, error))
             };
-            partitions.into_iter().map(one).collect()
+            partitions.into_iter().map(describe).collect()
         });
         // The task is cancelled only when the process exits.
-        asked.await.map_err(|_cancelled| Refusal::ShuttingDown)
+        task.await.map_err(|_cancelled| AdmissionError::ShuttingDown)
     }
 
-    /// Describes this broker's data directory, with the sizes of the partitions that `wanted` selects.
+    /// Describes this broker's data directory, with the sizes of the partitions that `filter` selects.
     ///
     /// # Errors
     /// The broker is shutting down.
     pub async fn directory_size(
         &self,
         context: &Context,
-        wanted: impl Fn(&str, PartitionIndex) -> bool + Send + 'static,
-    ) -> Result<DirectorySize, Refusal> {
+        filter: impl Fn(&str, PartitionIndex) -> bool + Send + 'static,
+    ) -> Result<DirectorySize, AdmissionError> {
         self.admission().admit(context)?;
         let broker = self.clone();
-        tokio::task::spawn_blocking(move || broker.directory_size_blocking(wanted))
+        tokio::task::spawn_blocking(move || broker.directory_size_blocking(filter))
             .await
-            .map_err(|_cancelled| Refusal::ShuttingDown)
+            .map_err(|_cancelled| AdmissionError::ShuttingDown)
     }
 
-    fn directory_size_blocking(&self, wanted: impl Fn(&str, PartitionIndex) -> bool) -> DirectorySize {
+    fn directory_size_blocking(&self, filter: impl Fn(&str, PartitionIndex) -> bool) -> DirectorySize {
         let directory = self.directory();
         let image: &ClusterState = &self.image();
         let mut partitions = BTreeMap::new();
         for (id, topic) in &image.topics {
-            for (partition, _) in topic.numbered().filter(|(partition, _)| wanted(&topic.name, *partition)) {
+            for (partition, _) in topic.numbered().filter(|(partition, _)| filter(&topic.name, *partition)) {
                 if let Some(status) = self.replicas().describe(TopicPartition { topic: *id, partition }) {
                     partitions.insert((topic.name.clone(), partition), status.size_bytes);
                 }

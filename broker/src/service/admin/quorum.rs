@@ -1,9 +1,9 @@
 //! Describes and changes the voters of the metadata quorum.
 
-use crate::service::{Broker, Context, Refusal, within};
+use crate::service::{AdmissionError, Broker, Context, with_timeout};
 use cairn_base::ids::{BrokerId, MetadataIndex};
 use cairn_metadata::ClusterState;
-use cairn_quorum::{Attendance, Handle, MembershipError, QuorumView, RollCall, Voter};
+use cairn_quorum::{Handle, MembershipError, QuorumHealth, QuorumView, Voter, VoterHealth};
 
 /// The metadata quorum and its observers.
 #[derive(Clone, Debug)]
@@ -21,7 +21,7 @@ pub struct QuorumDescription {
 pub enum VoterError {
     /// Admission control rejected the call.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Rejected(#[from] AdmissionError),
     /// The broker to add is not registered.
     #[error("broker {broker} is not registered: start it with the same --quorum first")]
     UnknownBroker {
@@ -53,12 +53,12 @@ impl Broker {
     ///
     /// # Errors
     /// The broker is shutting down.
-    pub fn quorum(&self, context: &Context) -> Result<QuorumDescription, Refusal> {
+    pub fn quorum(&self, context: &Context) -> Result<QuorumDescription, AdmissionError> {
         self.admission().admit(context)?;
         let view = self.quorum_view();
         let image = self.metadata().image();
-        let votes = |broker: BrokerId| view.voters.iter().any(|voter| voter.broker == broker);
-        let observers = image.brokers.keys().copied().filter(|broker| !votes(*broker)).collect();
+        let is_voter = |broker: BrokerId| view.voters.iter().any(|voter| voter.broker == broker);
+        let observers = image.brokers.keys().copied().filter(|broker| !is_voter(*broker)).collect();
         Ok(QuorumDescription { observers, index: image.index, view })
     }
 
@@ -81,7 +81,7 @@ impl Broker {
         broker: BrokerId,
         add: bool,
     ) -> Result<QuorumView, VoterError> {
-        let patience = self.admission().admit(context)?;
+        let timeout = self.admission().admit(context)?;
         let metadata = self.metadata();
         let change = async {
             if !add {
@@ -93,14 +93,14 @@ impl Broker {
             metadata.add_voter(Voter { broker, address }).await.map_err(|error| self.voter_error(error))
         };
         let unknown = || VoterError::Unknown("the request timed out".into());
-        within(patience, change).await.ok_or_else(unknown)??;
+        with_timeout(timeout, change).await.ok_or_else(unknown)??;
         Ok(self.quorum_view())
     }
 
     fn voter_error(&self, error: MembershipError) -> VoterError {
         match error {
             MembershipError::NotLeader => VoterError::NotController { leader: self.controller() },
-            MembershipError::Refused(reason) => VoterError::Membership(reason),
+            MembershipError::Rejected(reason) => VoterError::Membership(reason),
             MembershipError::Unknown(reason) => VoterError::Unknown(reason),
         }
     }
@@ -119,30 +119,30 @@ pub(in crate::service) fn quorum_view(metadata: &Handle) -> QuorumView {
 /// Reports each fenced voter, with advice. Even if no partition is affected, stopping another voter can lose the
 /// majority. Every broker uses the same text.
 pub(in crate::service) fn absent_voters(image: &ClusterState, view: &QuorumView) -> Vec<String> {
-    let is_away = |broker: &BrokerId| image.broker(*broker).is_some_and(|record| record.fenced);
-    let away = view.voters.iter().map(|voter| voter.broker).filter(is_away);
+    let is_fenced = |broker: &BrokerId| image.broker(*broker).is_some_and(|record| record.fenced);
+    let fenced = view.voters.iter().map(|voter| voter.broker).filter(is_fenced);
     let problem = |broker: BrokerId| {
         format!(
             "broker {broker} votes on the metadata and is not running: start it before another voter stops, or replace it with another voter (cairn cluster add-voter, then remove-voter {broker})"
         )
     };
-    away.map(problem).collect()
+    fenced.map(problem).collect()
 }
 
-/// The problems that a roll call by broker `own` found. [`absent_voters`] reports the voters that are fenced.
+/// The problems that a roll call by broker `own_id` found. [`absent_voters`] reports the voters that are fenced.
 pub(in crate::service) fn roll_call_problems(
-    own: BrokerId,
+    own_id: BrokerId,
     image: &ClusterState,
-    roll: &RollCall,
+    roll: &QuorumHealth,
 ) -> Vec<String> {
     let no_quorum = (!roll.has_quorum()).then(|| {
-        format!("broker {own} finds no leader of the metadata quorum that has a majority: if this lasts, check that a majority of voters are running and can reach each other")
+        format!("broker {own_id} finds no leader of the metadata quorum that has a majority: if this lasts, check that a majority of voters are running and can reach each other")
     });
     let is_unfenced = |broker: &BrokerId| image.broker(*broker).is_none_or(|record| !record.fenced);
-    let silent = roll.with(Attendance::Silent).filter(is_unfenced).map(|broker| {
-        format!("broker {broker} votes on the metadata and does not respond to broker {own}: start it, or check the network between them")
+    let silent = roll.voters_with(VoterHealth::Unresponsive).filter(is_unfenced).map(|broker| {
+        format!("broker {broker} votes on the metadata and does not respond to broker {own_id}: start it, or check the network between them")
     });
-    let without_vote = roll.with(Attendance::WithoutVote).map(|broker| {
+    let without_vote = roll.voters_with(VoterHealth::WithoutVote).map(|broker| {
         format!("broker {broker} has a new data directory and has not regained its vote: wait before you stop another voter")
     });
     no_quorum.into_iter().chain(silent).chain(without_vote).collect()

@@ -4,7 +4,7 @@
 //! Invariant: a change is proposed against the partition epoch that this broker saw. If the partition has changed
 //! since, the change is computed again instead of overwriting the newer state.
 
-use crate::service::{Broker, Context, Refusal, TopicError, within};
+use crate::service::{AdmissionError, Broker, Context, TopicError, with_timeout};
 use cairn_base::ids::{BrokerId, PartitionIndex, TopicPartition};
 use cairn_metadata::ProposeError;
 use cairn_metadata::{
@@ -14,7 +14,7 @@ use futures_util::{StreamExt as _, stream};
 use std::{sync::Arc, time::Duration};
 
 /// Maximum number of partition changes proposed concurrently.
-const AT_A_TIME: usize = 256;
+const CONCURRENCY: usize = 256;
 /// Maximum attempts to change a partition that is being modified concurrently.
 const ATTEMPTS: usize = 5;
 
@@ -22,21 +22,21 @@ const ATTEMPTS: usize = 5;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Placement {
     /// On these brokers, the preferred leader first.
-    On(BrokerSet),
+    Explicit(BrokerSet),
     /// Replicas that the broker chooses, keeping the current ones where possible.
-    Chosen {
+    Automatic {
         /// The candidate brokers; empty means all brokers.
-        among: Arc<[BrokerId]>,
+        candidates: Arc<[BrokerId]>,
         /// The number of replicas; 0 keeps the current number.
         replication_factor: u32,
     },
     /// The replicas from before the current reassignment, which cancels it.
-    AsBefore,
+    Cancel,
 }
 
 /// A request to start or cancel one partition's reassignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Move {
+pub struct Reassignment {
     /// The topic's name.
     pub topic: String,
     /// The partition.
@@ -49,7 +49,7 @@ pub struct Move {
 #[derive(Clone, Debug, Default)]
 pub struct DrainProgress {
     /// The number of partitions that still have a replica on the broker.
-    pub held: u64,
+    pub remaining: u64,
     /// How many of them cannot currently be reassigned.
     pub stuck: u64,
     /// The first 100 stuck partitions, each with the reason.
@@ -67,23 +67,23 @@ impl Broker {
     pub async fn reassign(
         &self,
         context: &Context,
-        moves: Vec<Move>,
-    ) -> Result<Vec<Result<BrokerSet, TopicError>>, Refusal> {
-        let patience = self.admission().admit(context)?;
-        self.check_places(moves.len())?;
-        let one = |wanted: Move| async move {
-            let outcome = within(patience, self.reassign_one(&wanted)).await;
+        reassignments: Vec<Reassignment>,
+    ) -> Result<Vec<Result<BrokerSet, TopicError>>, AdmissionError> {
+        let timeout = self.admission().admit(context)?;
+        self.check_item_count(reassignments.len())?;
+        let run = |request: Reassignment| async move {
+            let outcome = with_timeout(timeout, self.reassign_one(&request)).await;
             outcome.unwrap_or(Err(TopicError::TimedOut))
         };
-        Ok(stream::iter(moves).map(one).buffered(AT_A_TIME).collect().await)
+        Ok(stream::iter(reassignments).map(run).buffered(CONCURRENCY).collect().await)
     }
 
-    async fn reassign_one(&self, wanted: &Move) -> Result<BrokerSet, TopicError> {
-        let topic = self.topic_soon(&wanted.topic).await?.id;
-        let partition = TopicPartition { topic, partition: wanted.partition };
+    async fn reassign_one(&self, request: &Reassignment) -> Result<BrokerSet, TopicError> {
+        let topic = self.await_topic(&request.topic).await?.id;
+        let partition = TopicPartition { topic, partition: request.partition };
         let mut target = BrokerSet::default();
         self.change_partition(partition, |image, record| {
-            let (chosen, command) = decide(image, (partition, record), &wanted.to)?;
+            let (chosen, command) = plan_reassignment(image, (partition, record), &request.to)?;
             target = chosen;
             Ok(command)
         })
@@ -132,8 +132,8 @@ impl Broker {
         let topics = image.names.iter().filter(|(name, _)| topic.is_empty() || *name == topic);
         let mut moving = Vec::new();
         for topic in topics.filter_map(|(_, id)| image.topic(*id)) {
-            let on_their_way = topic.numbered().filter(|(_, record)| !record.target.is_empty());
-            moving.extend(on_their_way.map(|(index, record)| (topic.name.clone(), index, record.clone())));
+            let in_progress = topic.numbered().filter(|(_, record)| !record.target.is_empty());
+            moving.extend(in_progress.map(|(index, record)| (topic.name.clone(), index, record.clone())));
         }
         Ok(moving)
     }
@@ -147,16 +147,16 @@ impl Broker {
         &self,
         context: &Context,
         broker: BrokerId,
-        retiring: bool,
+        draining: bool,
     ) -> Result<DrainProgress, TopicError> {
-        let patience = self.admission().admit(context)?;
-        let is_said =
-            |image: &ClusterState| image.broker(broker).is_some_and(|known| known.retiring == retiring);
-        if !is_said(&self.metadata().image()) {
-            let command = Command::RetireBroker { broker, retiring };
-            within(patience, self.metadata().propose(command)).await.ok_or(TopicError::TimedOut)??;
+        let timeout = self.admission().admit(context)?;
+        let is_applied =
+            |image: &ClusterState| image.broker(broker).is_some_and(|state| state.retiring == draining);
+        if !is_applied(&self.metadata().image()) {
+            let command = Command::RetireBroker { broker, retiring: draining };
+            with_timeout(timeout, self.metadata().propose(command)).await.ok_or(TopicError::TimedOut)??;
         }
-        Ok(held(&self.metadata().image(), broker))
+        Ok(drain_progress(&self.metadata().image(), broker))
     }
 }
 
@@ -166,36 +166,36 @@ impl Broker {
     /// # Errors
     /// The broker is running, is a voter or holds replicas, or the proposal failed.
     pub async fn remove_broker(&self, context: &Context, broker: BrokerId) -> Result<(), TopicError> {
-        let patience = self.admission().admit(context)?;
+        let timeout = self.admission().admit(context)?;
         if self.quorum_view().voters.iter().any(|voter| voter.broker == broker) {
-            let votes = format!(
+            let message = format!(
                 "broker {broker} is a voter: remove it from the quorum first (cairn cluster remove-voter {broker})"
             );
-            return Err(ProposeError::Rejected(Rejection::Invalid(votes)).into());
+            return Err(ProposeError::Rejected(Rejection::Invalid(message)).into());
         }
         let propose = self.metadata().propose(Command::RemoveBroker { broker });
-        within(patience, propose).await.ok_or(TopicError::TimedOut)??;
+        with_timeout(timeout, propose).await.ok_or(TopicError::TimedOut)??;
         Ok(())
     }
 }
 
 /// Returns the partition's target replicas and the command to propose, or no command if it already has them.
-fn decide(
+fn plan_reassignment(
     image: &ClusterState,
     (partition, record): (TopicPartition, &PartitionRecord),
     to: &Placement,
 ) -> Result<(BrokerSet, Option<Command>), Rejection> {
     let target = match to {
-        Placement::On(brokers) => brokers.clone(),
-        Placement::Chosen { among, replication_factor } => {
-            image.choose_replicas(partition, among, *replication_factor)?
+        Placement::Explicit(brokers) => brokers.clone(),
+        Placement::Automatic { candidates, replication_factor } => {
+            image.choose_replicas(partition, candidates, *replication_factor)?
         }
-        Placement::AsBefore => record.replicas.filter(|broker| !record.adding.contains(broker)),
+        Placement::Cancel => record.replicas.filter(|broker| !record.adding.contains(broker)),
     };
-    keep_the_last(record, &target)?;
+    check_no_data_loss(record, &target)?;
     let partition_epoch = record.partition_epoch;
     let command = match to {
-        Placement::AsBefore => Some(Command::CancelReassignment { partition, partition_epoch }),
+        Placement::Cancel => Some(Command::CancelReassignment { partition, partition_epoch }),
         _ if record.target.is_empty() && target == record.replicas => None,
         _ => {
             let replicas = target.clone();
@@ -209,7 +209,7 @@ fn decide(
 /// deleted immediately, and an older replica that has missed every record since could then become leader. The target
 /// also must not have fewer replicas than the minimum ISR: the next leader is chosen by comparing that many, and a sole
 /// replica would be elected without a comparison.
-fn keep_the_last(record: &PartitionRecord, target: &BrokerSet) -> Result<(), Rejection> {
+fn check_no_data_loss(record: &PartitionRecord, target: &BrokerSet) -> Result<(), Rejection> {
     let is_complete = |broker: BrokerId| record.isr.contains(broker) || record.elr.contains(broker);
     if record.leader.is_some() || target.iter().any(is_complete) {
         return Ok(());
@@ -221,7 +221,7 @@ fn keep_the_last(record: &PartitionRecord, target: &BrokerSet) -> Result<(), Rej
         )));
     }
     let was_complete = |broker: BrokerId| {
-        let is_candidate = |known: &Leaderless| known.candidates.contains(broker);
+        let is_candidate = |state: &Leaderless| state.candidates.contains(broker);
         record.last_elr.contains(broker) || record.leaderless.as_deref().is_some_and(is_candidate)
     };
     let dropped = record.adding.filter(|broker| !target.contains(broker) && was_complete(broker));
@@ -235,19 +235,21 @@ fn keep_the_last(record: &PartitionRecord, target: &BrokerSet) -> Result<(), Rej
     )))
 }
 
-fn held(image: &ClusterState, broker: BrokerId) -> DrainProgress {
+fn drain_progress(image: &ClusterState, broker: BrokerId) -> DrainProgress {
     let mut progress = DrainProgress::default();
     // A leaderless partition has no source to copy from, and a broker that is down or full cannot receive a replica.
-    let holds_up = |record: &PartitionRecord, reason: &Reason| match reason {
-        Reason::NowhereToGo { .. } | Reason::WaitingFor { .. } | Reason::NoCompleteReplica { .. } => true,
-        Reason::BrokerAway { broker } | Reason::Disk { broker, .. } => record.adding.contains(*broker),
+    let blocks_drain = |record: &PartitionRecord, reason: &Reason| match reason {
+        Reason::NoDrainTarget { .. } | Reason::WaitingFor { .. } | Reason::NoCompleteReplica { .. } => true,
+        Reason::BrokerDown { broker } | Reason::Disk { broker, .. } => record.adding.contains(*broker),
         _ => false,
     };
     for (id, topic) in &image.topics {
         for (partition, record) in topic.numbered().filter(|(_, record)| record.replicas.contains(broker)) {
-            progress.held += 1;
+            progress.remaining += 1;
             let reasons = explain(image, TopicPartition { topic: *id, partition });
-            let Some(reason) = reasons.into_iter().find(|reason| holds_up(record, reason)) else { continue };
+            let Some(reason) = reasons.into_iter().find(|reason| blocks_drain(record, reason)) else {
+                continue;
+            };
             progress.stuck += 1;
             if progress.reasons.len() < REASONS_MAX {
                 progress.reasons.push((topic.name.clone(), partition, reason));

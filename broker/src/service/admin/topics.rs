@@ -5,7 +5,7 @@ mod error;
 
 pub use error::TopicError;
 
-use crate::service::{Broker, Context, Refusal, within};
+use crate::service::{AdmissionError, Broker, Context, with_timeout};
 use cairn_base::ids::{MetadataIndex, TopicId, TopicPartition};
 use cairn_coordinator::OFFSETS_TOPIC;
 use cairn_metadata::ProposeError;
@@ -20,7 +20,7 @@ use uuid::Uuid;
 /// The default number of topics per response.
 const LIST_LIMIT: usize = 1000;
 /// The time in which an image published on one broker reaches all others in a healthy cluster.
-const NEWS_WITHIN: Duration = Duration::from_millis(200);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_millis(200);
 /// The maximum number of topics per response.
 const LIST_LIMIT_MAX: usize = 10_000;
 
@@ -86,24 +86,24 @@ impl Broker {
     /// # Errors
     /// See [`TopicError`].
     pub async fn create_topic(&self, context: &Context, new: NewTopic) -> Result<CreatedTopic, TopicError> {
-        let patience = self.admission().admit(context)?;
+        let timeout = self.admission().admit(context)?;
         if new.name == OFFSETS_TOPIC {
             return Err(TopicError::Internal { name: new.name });
         }
-        self.make_topic(patience, new, false).await
+        self.propose_topic(timeout, new, false).await
     }
 
     /// Creates a client topic or an internal topic.
-    pub(in crate::service) async fn make_topic(
+    pub(in crate::service) async fn propose_topic(
         &self,
-        patience: Duration,
+        timeout: Duration,
         new: NewTopic,
         internal: bool,
     ) -> Result<CreatedTopic, TopicError> {
         let partitions = new.partitions.unwrap_or(self.limits().default_partitions);
         let replication_factor = new.replication_factor.unwrap_or(self.limits().default_replication_factor);
         self.check_partitions(partitions, partitions)?;
-        self.check_batches(&new.configs).await?;
+        self.check_max_message_bytes(&new.configs).await?;
         let command = Command::CreateTopic {
             topic: TopicId(Uuid::new_v4()),
             name: new.name,
@@ -116,7 +116,7 @@ impl Broker {
         let outcome = if new.validate_only {
             self.image().check(&command).map_err(ProposeError::Rejected)?
         } else {
-            within(patience, self.change(command)).await.ok_or(TopicError::TimedOut)??
+            with_timeout(timeout, self.commit(command)).await.ok_or(TopicError::TimedOut)??
         };
         match outcome {
             Outcome::TopicCreated { topic, partitions, replication_factor } => {
@@ -131,9 +131,9 @@ impl Broker {
     /// # Errors
     /// See [`TopicError`].
     pub async fn delete_topic(&self, context: &Context, name: &str) -> Result<(), TopicError> {
-        let patience = self.admission().admit(context)?;
-        let topic = self.topic_of_clients_soon(name).await?.id;
-        self.delete(topic, patience).await
+        let timeout = self.admission().admit(context)?;
+        let topic = self.await_user_topic(name).await?.id;
+        self.delete(topic, timeout).await
     }
 
     /// Deletes the topic with this id.
@@ -141,15 +141,17 @@ impl Broker {
     /// # Errors
     /// See [`TopicError`].
     pub async fn delete_topic_by_id(&self, context: &Context, topic: TopicId) -> Result<(), TopicError> {
-        let patience = self.admission().admit(context)?;
+        let timeout = self.admission().admit(context)?;
         if let Some(topic) = self.image().topic(topic).filter(|topic| topic.internal) {
             return Err(TopicError::Internal { name: topic.name.clone() });
         }
-        self.delete(topic, patience).await
+        self.delete(topic, timeout).await
     }
 
-    async fn delete(&self, topic: TopicId, patience: Duration) -> Result<(), TopicError> {
-        within(patience, self.change(Command::DeleteTopic { topic })).await.ok_or(TopicError::TimedOut)??;
+    async fn delete(&self, topic: TopicId, timeout: Duration) -> Result<(), TopicError> {
+        with_timeout(timeout, self.commit(Command::DeleteTopic { topic }))
+            .await
+            .ok_or(TopicError::TimedOut)??;
         Ok(())
     }
 
@@ -158,12 +160,12 @@ impl Broker {
     /// # Errors
     /// See [`TopicError`].
     pub async fn alter_topic(&self, context: &Context, change: TopicChange) -> Result<(), TopicError> {
-        let patience = self.admission().admit(context)?;
+        let timeout = self.admission().admit(context)?;
         let alter = async {
             let _shared = self.config_changes().read().await;
             self.alter(change).await
         };
-        within(patience, alter).await.ok_or(TopicError::TimedOut)?
+        with_timeout(timeout, alter).await.ok_or(TopicError::TimedOut)?
     }
 
     /// Alters a topic without a timeout. The caller must hold the `config_changes` lock.
@@ -172,16 +174,16 @@ impl Broker {
         if partitions.is_none() && set.is_empty() && reset.is_empty() {
             return Err(TopicError::NothingToChange);
         }
-        let topic = self.topic_of_clients_soon(&name).await?;
+        let topic = self.await_user_topic(&name).await?;
         if let Some(total) = partitions {
-            let present = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
-            self.check_partitions(total, total.saturating_sub(present))?;
+            let current = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
+            self.check_partitions(total, total.saturating_sub(current))?;
         }
-        self.check_batches(&set).await?;
+        self.check_max_message_bytes(&set).await?;
         let command = Command::AlterTopic { topic: topic.id, partitions, assignment, set, reset };
         match validate_only {
             true => self.image().check(&command).map_err(ProposeError::Rejected)?,
-            false => self.change(command).await?,
+            false => self.commit(command).await?,
         };
         Ok(())
     }
@@ -199,8 +201,8 @@ impl Broker {
             return Ok(topic);
         }
         if name == OFFSETS_TOPIC {
-            let patience = self.admission().admit(context)?;
-            self.make_offsets_topic(patience).await?;
+            let timeout = self.admission().admit(context)?;
+            self.ensure_offsets_topic(timeout).await?;
             return self.topic_named(name);
         }
         let (name, configs) = (name.to_owned(), BTreeMap::new());
@@ -226,7 +228,7 @@ impl Broker {
     ///
     /// # Errors
     /// The broker is shutting down.
-    pub fn cluster(&self, context: &Context) -> Result<Arc<ClusterState>, Refusal> {
+    pub fn cluster(&self, context: &Context) -> Result<Arc<ClusterState>, AdmissionError> {
         self.admission().admit(context)?;
         Ok(self.image())
     }
@@ -247,8 +249,8 @@ impl Broker {
             limit => limit.min(LIST_LIMIT_MAX),
         };
         let image = self.image();
-        let behind: (Bound<&str>, Bound<&str>) = (Bound::Excluded(after), Bound::Unbounded);
-        let mut names = image.names.range::<_, str>(behind);
+        let range: (Bound<&str>, Bound<&str>) = (Bound::Excluded(after), Bound::Unbounded);
+        let mut names = image.names.range::<_, str>(range);
         let topics = names.by_ref().take(limit).filter_map(|(_, id)| image.topic(*id).cloned()).collect();
         Ok((topics, names.next().is_some()))
     }
@@ -259,63 +261,63 @@ impl Broker {
     /// See [`TopicError`].
     pub async fn describe_topic(&self, context: &Context, name: &str) -> Result<DescribedTopic, TopicError> {
         self.admission().admit(context)?;
-        let topic = self.topic_soon(name).await?;
-        let (replicas, asked) = (self.replicas().clone(), Arc::clone(&topic));
+        let topic = self.await_topic(name).await?;
+        let (replicas, target) = (self.replicas().clone(), Arc::clone(&topic));
         let described = tokio::task::spawn_blocking(move || {
-            let describe = |(partition, _)| replicas.describe(TopicPartition { topic: asked.id, partition });
-            asked.numbered().map(describe).collect()
+            let describe = |(partition, _)| replicas.describe(TopicPartition { topic: target.id, partition });
+            target.numbered().map(describe).collect()
         });
         // The task is cancelled only when the process exits.
-        let partitions = described.await.map_err(|_cancelled| Refusal::ShuttingDown)?;
+        let partitions = described.await.map_err(|_cancelled| AdmissionError::ShuttingDown)?;
         let image = self.image();
-        let why = |(partition, _)| explain(&image, TopicPartition { topic: topic.id, partition });
-        let reasons = topic.numbered().map(why).collect();
+        let explain_partition =
+            |(partition, _)| explain(&image, TopicPartition { topic: topic.id, partition });
+        let reasons = topic.numbered().map(explain_partition).collect();
         Ok(DescribedTopic { topic, partitions, reasons })
     }
 
     /// Proposes a command and waits until this broker has applied it.
-    async fn change(&self, command: Command) -> Result<Outcome, TopicError> {
+    async fn commit(&self, command: Command) -> Result<Outcome, TopicError> {
         let committed = self.metadata().propose(command).await?;
-        self.applied(committed.index).await?;
+        self.wait_applied(committed.index).await?;
         Ok(committed.outcome)
     }
 
     /// Waits until this broker has published the image at `index` and its partitions are usable.
-    async fn applied(&self, index: MetadataIndex) -> Result<(), TopicError> {
-        let (mut images, mut settled) = (self.images(), self.replicas().applied());
+    async fn wait_applied(&self, index: MetadataIndex) -> Result<(), TopicError> {
+        let (mut images, mut reconciled) = (self.images(), self.replicas().applied());
         // The senders live as long as the broker; without them there is nothing left to wait for.
         let _ = images.wait_for(|image| image.index >= index).await;
-        if *settled.borrow() < index {
+        if *reconciled.borrow() < index {
             let replicas = self.replicas().clone();
             let failure = tokio::task::spawn_blocking(move || replicas.status().failure).await;
             if let Ok(Some(failure)) = failure {
                 return Err(TopicError::DirectoryFailed(failure));
             }
         }
-        let _ = settled.wait_for(|settled| *settled >= index).await;
+        let _ = reconciled.wait_for(|reconciled| *reconciled >= index).await;
         self.maintenance().wake();
         Ok(())
     }
 
     /// Looks up a topic, waiting briefly in case it was just created through another broker.
-    pub(in crate::service) async fn topic_soon(&self, name: &str) -> Result<Arc<Topic>, TopicError> {
+    pub(in crate::service) async fn await_topic(&self, name: &str) -> Result<Arc<Topic>, TopicError> {
         let found = self.topic_named(name);
         if found.is_ok() || self.image().brokers.len() <= 1 {
             return found;
         }
         let mut images = self.images();
         // The sender lives as long as the broker. A topic that is still missing after the wait is unknown.
-        let _ = within(NEWS_WITHIN, images.wait_for(|image| image.topic_by_name(name).is_some())).await;
+        let _ =
+            with_timeout(PROPAGATION_TIMEOUT, images.wait_for(|image| image.topic_by_name(name).is_some()))
+                .await;
         self.topic_named(name)
     }
 
-    /// Like `topic_soon`, but rejects internal topics.
-    pub(in crate::service) async fn topic_of_clients_soon(
-        &self,
-        name: &str,
-    ) -> Result<Arc<Topic>, TopicError> {
-        self.topic_soon(name).await?;
-        self.topic_of_clients(name)
+    /// Like `await_topic`, but rejects internal topics.
+    pub(in crate::service) async fn await_user_topic(&self, name: &str) -> Result<Arc<Topic>, TopicError> {
+        self.await_topic(name).await?;
+        self.user_topic(name)
     }
 
     pub(in crate::service) fn topic_named(&self, name: &str) -> Result<Arc<Topic>, TopicError> {
@@ -324,7 +326,7 @@ impl Broker {
     }
 
     /// Like `topic_named`, but rejects internal topics.
-    pub(in crate::service) fn topic_of_clients(&self, name: &str) -> Result<Arc<Topic>, TopicError> {
+    pub(in crate::service) fn user_topic(&self, name: &str) -> Result<Arc<Topic>, TopicError> {
         let topic = self.topic_named(name)?;
         if topic.internal { Err(TopicError::Internal { name: name.to_owned() }) } else { Ok(topic) }
     }
@@ -336,10 +338,10 @@ impl Broker {
             let allowed = format!("1 to {topic_max} (partitions-per-topic-max)");
             return Err(TopicError::Partitions { given, allowed });
         }
-        let present = u32::try_from(self.image().partition_count).unwrap_or(u32::MAX);
-        if present.saturating_add(added) > max {
+        let current = u32::try_from(self.image().partition_count).unwrap_or(u32::MAX);
+        if current.saturating_add(added) > max {
             let allowed =
-                format!("the cluster has {present} partitions and allows at most {max} (partitions-max)");
+                format!("the cluster has {current} partitions and allows at most {max} (partitions-max)");
             return Err(TopicError::Partitions { given, allowed });
         }
         Ok(())
@@ -347,15 +349,15 @@ impl Broker {
 
     /// Rejects a `max.message.bytes` that would admit batches too large for the journal. The metadata state machine
     /// validates all other values.
-    async fn check_batches(&self, configs: &BTreeMap<String, String>) -> Result<(), TopicError> {
+    async fn check_max_message_bytes(&self, configs: &BTreeMap<String, String>) -> Result<(), TopicError> {
         let Some(Ok(given)) = configs.get(MAX_MESSAGE_BYTES).map(|value| value.parse::<usize>()) else {
             return Ok(());
         };
         let replicas = self.replicas().clone();
         // A journal that accepts the largest size that any topic may set imposes no further limit.
-        let asked = given.min(MAX_MESSAGE_BYTES_MAX);
-        match tokio::task::spawn_blocking(move || replicas.beyond_journal(asked)).await {
-            Ok(Some(max)) => Err(TopicError::BatchBeyondJournal { given, max }),
+        let capped = given.min(MAX_MESSAGE_BYTES_MAX);
+        match tokio::task::spawn_blocking(move || replicas.beyond_journal(capped)).await {
+            Ok(Some(max)) => Err(TopicError::BatchExceedsJournal { given, max }),
             Ok(None) | Err(_) => Ok(()),
         }
     }

@@ -9,7 +9,7 @@ pub(super) mod offsets;
 pub(super) mod once;
 pub(super) mod ready_queue;
 
-use super::{Broker, Refusal, admission::Context};
+use super::{AdmissionError, Broker, admission::Context};
 use cairn_base::ids::{Offset, TopicPartition};
 use cairn_replication::{FetchError, FetchWaker, Read, ReadRequest, Residency};
 use ready_queue::ReadyQueue;
@@ -17,7 +17,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::task::JoinSet;
 
 /// How often a log that is blocked on disk I/O is polled.
-pub(super) const HELD_UP_RETRY: Duration = Duration::from_millis(5);
+pub(super) const BLOCKED_RETRY: Duration = Duration::from_millis(5);
 
 /// A client's request to read one partition.
 #[derive(Clone, Debug)]
@@ -25,7 +25,7 @@ pub struct Subscription {
     /// The id that the client chose for the subscription.
     pub id: u32,
     /// Maximum batch bytes per response; 0 selects the broker's default.
-    pub bytes_wanted: usize,
+    pub bytes_requested: usize,
     /// The read position and epoch checks. The session advances `offset` and sets `bytes_max`.
     pub request: ReadRequest,
 }
@@ -46,17 +46,17 @@ pub struct FetchSession {
     broker: Broker,
     ready: Arc<ReadyQueue>,
     waker: Arc<dyn FetchWaker>,
-    subscriptions: HashMap<u64, Active>,
+    subscriptions: HashMap<u64, ActiveSubscription>,
     tokens: HashMap<u32, u64>,
     next_token: u64,
     credit_bytes: i64,
     cold: JoinSet<ColdRead>,
 }
 
-struct Active {
+struct ActiveSubscription {
     subscription: Subscription,
     /// Whether a response was sent. The first is sent even if empty, because it reports the partition's offsets.
-    answered: bool,
+    has_responded: bool,
 }
 
 struct ColdRead {
@@ -85,17 +85,22 @@ impl FetchSession {
     ///
     /// # Errors
     /// The session has too many subscriptions.
-    pub fn subscribe(&mut self, subscription: Subscription) -> Result<(), Refusal> {
+    pub fn subscribe(&mut self, subscription: Subscription) -> Result<(), AdmissionError> {
         let max = self.broker.limits().subscriptions_per_stream_max;
         self.unsubscribe(subscription.id);
         if self.subscriptions.len() >= max {
-            let (what, limit) = ("subscriptions", "subscriptions-per-stream-max");
-            return Err(Refusal::TooMuch { what, given: self.subscriptions.len() + 1, max, limit });
+            let (subject, limit) = ("subscriptions", "subscriptions-per-stream-max");
+            return Err(AdmissionError::LimitExceeded {
+                subject,
+                actual: self.subscriptions.len() + 1,
+                max,
+                limit,
+            });
         }
         let token = self.next_token;
         self.next_token += 1;
         self.tokens.insert(subscription.id, token);
-        self.subscriptions.insert(token, Active { subscription, answered: false });
+        self.subscriptions.insert(token, ActiveSubscription { subscription, has_responded: false });
         self.ready.push(token);
         Ok(())
     }
@@ -161,17 +166,17 @@ impl FetchSession {
                 self.read_cold(token, request);
                 None
             }
-            outcome => self.hand_out(token, outcome),
+            outcome => self.complete_read(token, outcome),
         }
     }
 
     /// The size limit for one response: the client's limit, capped by the broker's limit and the remaining credit.
     fn bytes_max(&self, token: u64) -> Option<usize> {
         let limits = self.broker.limits();
-        let wanted = self.subscriptions.get(&token)?.subscription.bytes_wanted;
-        let wanted = if wanted == 0 { limits.fetch_response_bytes } else { wanted };
+        let requested = self.subscriptions.get(&token)?.subscription.bytes_requested;
+        let requested = if requested == 0 { limits.fetch_response_bytes } else { requested };
         let credit = usize::try_from(self.credit_bytes).unwrap_or(0).max(1);
-        Some(wanted.min(limits.fetch_response_bytes_max).min(credit))
+        Some(requested.min(limits.fetch_response_bytes_max).min(credit))
     }
 
     /// Starts a disk read. Reserves the credit that it may need, so that concurrent reads do not overdraw it.
@@ -181,8 +186,8 @@ impl FetchSession {
         let broker = self.broker.clone();
         self.cold.spawn(async move {
             // Wait for a blocked log before taking a read permit, so that reads of other logs can proceed.
-            while broker.replicas().is_held_up(request.partition) {
-                tokio::time::sleep(HELD_UP_RETRY).await;
+            while broker.replicas().is_blocked(request.partition) {
+                tokio::time::sleep(BLOCKED_RETRY).await;
             }
             let outcome = broker.read_blocking(request).await;
             ColdRead { token, reserved_bytes, outcome }
@@ -194,11 +199,11 @@ impl FetchSession {
         if !self.subscriptions.contains_key(&cold.token) {
             return None;
         }
-        self.hand_out(cold.token, cold.outcome)
+        self.complete_read(cold.token, cold.outcome)
     }
 
     /// Advances the subscription past the batches read, then queues it or registers it as a waiter.
-    fn hand_out(&mut self, token: u64, outcome: Result<Read, FetchError>) -> Option<Push> {
+    fn complete_read(&mut self, token: u64, outcome: Result<Read, FetchError>) -> Option<Push> {
         let active = self.subscriptions.get_mut(&token)?;
         let (subscription, partition) = (active.subscription.id, active.subscription.request.partition);
         let read = match outcome {
@@ -216,7 +221,7 @@ impl FetchSession {
             request.last_epoch = None;
         }
         let offset = request.offset;
-        let first = !std::mem::replace(&mut active.answered, true);
+        let first = !std::mem::replace(&mut active.has_responded, true);
         self.credit_bytes =
             self.credit_bytes.saturating_sub(i64::try_from(read.batches.len()).unwrap_or(i64::MAX));
         self.wait_or_queue(partition, offset, token);
@@ -248,14 +253,14 @@ impl Broker {
     ///
     /// # Errors
     /// The broker is shutting down.
-    pub fn fetch(&self, context: &Context) -> Result<FetchSession, Refusal> {
+    pub fn fetch(&self, context: &Context) -> Result<FetchSession, AdmissionError> {
         self.admission().admit(context)?;
         Ok(FetchSession::new(self.clone()))
     }
 
     /// Reads on a blocking thread. Read permits are scarce, so do not call this for a log that is blocked on disk I/O.
     pub(super) async fn read_blocking(&self, request: ReadRequest) -> Result<Read, FetchError> {
-        let permit = self.admission().cold_read().await;
+        let permit = self.admission().acquire_cold_read().await;
         self.metrics().cold_reads.inc();
         let replicas = self.replicas().clone();
         let read = tokio::task::spawn_blocking(move || {

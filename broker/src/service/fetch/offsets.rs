@@ -1,9 +1,9 @@
 //! Offset lookups by position or timestamp. A timestamp lookup may read an index or a batch from disk, so all lookups
 //! of a request run on one blocking thread, under one read permit.
 
-use crate::service::{Broker, Context, ListenerKind, Refusal, within};
+use crate::service::{AdmissionError, Broker, Context, ListenerKind, with_timeout};
 use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
-use cairn_replication::{FetchError, OffsetAnswer, OffsetQuery, Residency};
+use cairn_replication::{FetchError, OffsetLookup, OffsetQuery, Residency};
 
 /// One offset lookup.
 #[derive(Clone, Debug)]
@@ -21,7 +21,7 @@ pub struct OffsetRequest {
 pub enum ListOffsetsError {
     /// Admission control rejected the call.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Rejected(#[from] AdmissionError),
     /// The deadline passed; nothing was changed.
     #[error("the offset lookup timed out: request fewer partitions, or retry")]
     TimedOut,
@@ -31,7 +31,7 @@ impl ListOffsetsError {
     /// Whether the same request may succeed later.
     pub fn retryable(&self) -> bool {
         match self {
-            Self::Refused(refusal) => refusal.retryable(),
+            Self::Rejected(rejection) => rejection.retryable(),
             Self::TimedOut => true,
         }
     }
@@ -60,15 +60,15 @@ impl Broker {
     pub async fn epoch_end(&self, request: EpochRequest) -> Result<EpochEnd, FetchError> {
         let EpochRequest { partition, leader_epoch, epoch } = request;
         let replicas = self.replicas().clone();
-        let ask = move |residency| replicas.epoch_end(partition, epoch, leader_epoch, residency);
-        let end = match ask(Residency::Required) {
+        let lookup = move |residency| replicas.epoch_end(partition, epoch, leader_epoch, residency);
+        let end = match lookup(Residency::Required) {
             // The log is blocked on disk I/O.
-            Err(FetchError::WouldBlock) => tokio::task::spawn_blocking(move || ask(Residency::MayBlock))
+            Err(FetchError::WouldBlock) => tokio::task::spawn_blocking(move || lookup(Residency::MayBlock))
                 .await
                 .unwrap_or_else(|_cancelled| Err(FetchError::Storage("the broker is shutting down".into()))),
             end => end,
         };
-        end.map_err(|error| self.led_elsewhere(partition, error))
+        end.map_err(|error| self.map_not_leader(partition, error))
     }
 
     /// Returns one result per lookup, in request order.
@@ -79,38 +79,38 @@ impl Broker {
         &self,
         context: &Context,
         requests: Vec<OffsetRequest>,
-    ) -> Result<Vec<Result<OffsetAnswer, FetchError>>, ListOffsetsError> {
-        let patience = self.admission().admit(context)?;
+    ) -> Result<Vec<Result<OffsetLookup, FetchError>>, ListOffsetsError> {
+        let timeout = self.admission().admit(context)?;
         match context.listener {
             // A consumer looks up all its partitions at once, and retries indefinitely if rejected. The lower limit
             // therefore applies only to lookups that read the log.
             ListenerKind::Kafka => {
-                let looks = |request: &&OffsetRequest| {
+                let reads_disk = |request: &&OffsetRequest| {
                     matches!(request.query, OffsetQuery::Timestamp(_) | OffsetQuery::MaxTimestamp)
                 };
-                self.check_places(requests.iter().filter(looks).count())?;
-                self.check_consumed(requests.len())?;
+                self.check_item_count(requests.iter().filter(reads_disk).count())?;
+                self.check_subscription_count(requests.len())?;
             }
-            ListenerKind::Grpc => self.check_places(requests.len())?,
+            ListenerKind::Grpc => self.check_item_count(requests.len())?,
         }
-        within(patience, self.list_blocking(requests)).await.ok_or(ListOffsetsError::TimedOut)
+        with_timeout(timeout, self.list_blocking(requests)).await.ok_or(ListOffsetsError::TimedOut)
     }
 
-    async fn list_blocking(&self, requests: Vec<OffsetRequest>) -> Vec<Result<OffsetAnswer, FetchError>> {
-        let permit = self.admission().cold_read().await;
+    async fn list_blocking(&self, requests: Vec<OffsetRequest>) -> Vec<Result<OffsetLookup, FetchError>> {
+        let permit = self.admission().acquire_cold_read().await;
         let broker = self.clone();
         let count = requests.len();
-        let answers = tokio::task::spawn_blocking(move || {
+        let results = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            let one = |request: OffsetRequest| {
+            let lookup = |request: OffsetRequest| {
                 let partition = request.partition;
-                let answer = broker.replicas().list_offset(partition, request.query, request.leader_epoch);
-                answer.map_err(|error| broker.led_elsewhere(partition, error))
+                let result = broker.replicas().list_offset(partition, request.query, request.leader_epoch);
+                result.map_err(|error| broker.map_not_leader(partition, error))
             };
-            requests.into_iter().map(one).collect()
+            requests.into_iter().map(lookup).collect()
         });
         // The task is cancelled only when the process exits.
-        answers
+        results
             .await
             .unwrap_or_else(|_| vec![Err(FetchError::Storage("the broker is shutting down".into())); count])
     }

@@ -5,8 +5,8 @@
 //! batch is returned if one is available. All waiters are removed when the response is built. A log that is blocked on
 //! disk I/O counts as having no new data and does not delay the others.
 
-use super::{HELD_UP_RETRY, ready_queue::ReadyQueue};
-use crate::service::{Broker, Context, Refusal};
+use super::{BLOCKED_RETRY, ready_queue::ReadyQueue};
+use crate::service::{AdmissionError, Broker, Context};
 use bytes::Bytes;
 use cairn_base::ids::Offset;
 use cairn_replication::{FetchError, FetchWaker, Read, ReadRequest, Residency};
@@ -34,15 +34,15 @@ impl Broker {
     pub async fn fetch_once(
         &self,
         context: &Context,
-        wanted: FetchOnce,
-    ) -> Result<Vec<Result<Read, FetchError>>, Refusal> {
+        params: FetchOnce,
+    ) -> Result<Vec<Result<Read, FetchError>>, AdmissionError> {
         self.admission().admit(context)?;
-        let mut fetch = Fetch::new(self, wanted);
+        let mut fetch = Fetch::new(self, params);
         fetch.read_all().await;
-        if !fetch.is_enough() && !fetch.wait_max.is_zero() {
+        if !fetch.is_satisfied() && !fetch.wait_max.is_zero() {
             fetch.wait().await;
         }
-        Ok(fetch.answer())
+        Ok(fetch.finish())
     }
 }
 
@@ -50,7 +50,7 @@ struct Fetch<'a> {
     broker: &'a Broker,
     ready: Arc<ReadyQueue>,
     waker: Arc<dyn FetchWaker>,
-    places: Vec<Place>,
+    entries: Vec<PartitionFetch>,
     bytes_max: usize,
     bytes_min: usize,
     wait_max: Duration,
@@ -58,19 +58,19 @@ struct Fetch<'a> {
     is_full: bool,
 }
 
-struct Place {
+struct PartitionFetch {
     request: ReadRequest,
     outcome: Result<Read, FetchError>,
     parked: bool,
 }
 
-impl Place {
+impl PartitionFetch {
     fn bytes(&self) -> usize {
         self.outcome.as_ref().map_or(0, |read| read.batches.len())
     }
 
     /// The offset to wait on, if the partition is read to its end and only new data can change the result.
-    fn awaits(&self) -> Option<Offset> {
+    fn wait_offset(&self) -> Option<Offset> {
         match &self.outcome {
             Ok(read) => (read.next_offset >= read.high_watermark).then_some(read.next_offset),
             // Wake as soon as the records before the requested offset are committed.
@@ -80,95 +80,97 @@ impl Place {
     }
 
     /// Whether the log is blocked on disk I/O. The fetch polls such logs while it waits.
-    fn is_held_up(&self) -> bool {
+    fn is_blocked(&self) -> bool {
         matches!(self.outcome, Err(FetchError::WouldBlock))
     }
 
-    fn is_refused(&self) -> bool {
-        self.outcome.is_err() && self.awaits().is_none() && !self.is_held_up()
+    fn has_failed(&self) -> bool {
+        self.outcome.is_err() && self.wait_offset().is_none() && !self.is_blocked()
     }
 }
 
 impl<'a> Fetch<'a> {
-    fn new(broker: &'a Broker, wanted: FetchOnce) -> Self {
+    fn new(broker: &'a Broker, params: FetchOnce) -> Self {
         let ready = Arc::new(ReadyQueue::default());
         let waker: Arc<dyn FetchWaker> = ready.clone();
-        let FetchOnce { partitions, bytes_max, bytes_min, wait_max } = wanted;
-        let place = |request| Place { request, outcome: Err(FetchError::WouldBlock), parked: false };
-        let places = partitions.into_iter().map(place).collect();
+        let FetchOnce { partitions, bytes_max, bytes_min, wait_max } = params;
+        let entry = |request| PartitionFetch { request, outcome: Err(FetchError::WouldBlock), parked: false };
+        let entries = partitions.into_iter().map(entry).collect();
         let bytes_max = bytes_max.min(broker.limits().fetch_response_bytes_max).max(1);
         let bytes_min = bytes_min.min(bytes_max);
-        Self { broker, ready, waker, places, bytes_max, bytes_min, wait_max, is_full: false }
+        Self { broker, ready, waker, entries, bytes_max, bytes_min, wait_max, is_full: false }
     }
 
     async fn read_all(&mut self) {
         let mut bytes = 0;
-        for index in 0..self.places.len() {
+        for index in 0..self.entries.len() {
             bytes += self.read(index, bytes).await;
         }
     }
 
-    /// Reads one partition, given that `others` bytes of the limit are used. Returns the bytes read.
-    async fn read(&mut self, index: usize, others: usize) -> usize {
-        let Some(place) = self.places.get_mut(index) else { return 0 };
-        let mut request = place.request;
-        let left = if self.is_full { 0 } else { self.bytes_max.saturating_sub(others) };
+    /// Reads one partition, given that `other_bytes` bytes of the limit are used. Returns the bytes read.
+    async fn read(&mut self, index: usize, other_bytes: usize) -> usize {
+        let Some(entry) = self.entries.get_mut(index) else { return 0 };
+        let mut request = entry.request;
+        let left = if self.is_full { 0 } else { self.bytes_max.saturating_sub(other_bytes) };
         request.bytes_max = request.bytes_max.max(1).min(left);
         let replicas = self.broker.replicas();
-        place.outcome = match replicas.read(&request, Residency::Required) {
-            Err(FetchError::WouldBlock) if !replicas.is_held_up(request.partition) => {
+        entry.outcome = match replicas.read(&request, Residency::Required) {
+            Err(FetchError::WouldBlock) if !replicas.is_blocked(request.partition) => {
                 self.broker.read_blocking(request).await
             }
             outcome => outcome,
         };
         // A read returns at least one batch, whatever its size. Only the first batch of a response may exceed the
         // limit, because clients have no room for more.
-        if others > 0
-            && let Ok(read) = &mut place.outcome
+        if other_bytes > 0
+            && let Ok(read) = &mut entry.outcome
             && read.batches.len() > left
         {
             (read.batches, read.next_offset) = (Bytes::new(), request.offset);
             self.is_full = true;
         }
-        place.bytes()
+        entry.bytes()
     }
 
     fn bytes(&self) -> usize {
-        self.places.iter().map(Place::bytes).sum()
+        self.entries.iter().map(PartitionFetch::bytes).sum()
     }
 
     /// Whether to respond now, because waiting would be wrong or useless.
-    fn is_enough(&self) -> bool {
-        let refused = self.places.iter().any(Place::is_refused);
-        let is_of_use = self.places.iter().any(|place| place.awaits().is_some() || place.is_held_up());
+    fn is_satisfied(&self) -> bool {
+        let has_error = self.entries.iter().any(PartitionFetch::has_failed);
+        let can_progress =
+            self.entries.iter().any(|entry| entry.wait_offset().is_some() || entry.is_blocked());
         // A read may stop before the end of the log. The client can fetch the rest sooner than new data arrives.
-        let has_more = self.places.iter().any(|place| place.bytes() > 0 && place.awaits().is_none());
-        refused || self.is_full || self.bytes() >= self.bytes_min || !is_of_use || has_more
+        let has_more = self.entries.iter().any(|entry| entry.bytes() > 0 && entry.wait_offset().is_none());
+        has_error || self.is_full || self.bytes() >= self.bytes_min || !can_progress || has_more
     }
 
     async fn wait(&mut self) {
         let draining = self.broker.admission().draining().clone();
         let end = tokio::time::sleep(self.wait_max);
         tokio::pin!(end);
-        (0..self.places.len()).for_each(|index| self.park(index));
-        while !self.is_enough() {
+        (0..self.entries.len()).for_each(|index| self.park(index));
+        while !self.is_satisfied() {
             let ready = Arc::clone(&self.ready);
             tokio::select! {
                 biased;
                 () = ready.pushed() => {}
                 () = &mut end => return,
                 () = draining.cancelled() => return,
-                () = tokio::time::sleep(HELD_UP_RETRY), if self.places.iter().any(Place::is_held_up) => {
-                    self.look_again();
+                () = tokio::time::sleep(BLOCKED_RETRY), if self.entries.iter().any(PartitionFetch::is_blocked) => {
+                    self.retry_blocked();
                 }
             }
             while !self.is_full
                 && let Some(index) = self.ready.pop().and_then(|token| usize::try_from(token).ok())
             {
-                let Some(place) = self.places.get_mut(index) else { continue };
-                place.parked = false;
-                let others = self.bytes().saturating_sub(self.places.get(index).map_or(0, Place::bytes));
-                self.read(index, others).await;
+                let Some(entry) = self.entries.get_mut(index) else { continue };
+                entry.parked = false;
+                let other_bytes =
+                    self.bytes().saturating_sub(self.entries.get(index).map_or(0, PartitionFetch::bytes));
+                self.read(index, other_bytes).await;
                 self.park(index);
             }
         }
@@ -176,42 +178,42 @@ impl<'a> Fetch<'a> {
 
     /// Registers a waiter for a partition that is read to its end. Queues it at once if data has already arrived.
     fn park(&mut self, index: usize) {
-        let Some(place) = self.places.get_mut(index) else { return };
-        let Some(offset) = place.awaits() else { return };
+        let Some(entry) = self.entries.get_mut(index) else { return };
+        let Some(offset) = entry.wait_offset() else { return };
         let token = u64::try_from(index).unwrap_or(u64::MAX);
         let replicas = self.broker.replicas();
-        place.parked = replicas.wait_readable(place.request.partition, offset, &self.waker, token);
-        if !place.parked {
+        entry.parked = replicas.wait_readable(entry.request.partition, offset, &self.waker, token);
+        if !entry.parked {
             self.ready.push(token);
         }
     }
 
     /// Queues the blocked logs for another attempt.
-    fn look_again(&self) {
-        for (token, place) in (0..).zip(&self.places) {
-            if place.is_held_up() {
+    fn retry_blocked(&self) {
+        for (token, entry) in (0..).zip(&self.entries) {
+            if entry.is_blocked() {
                 self.ready.push(token);
             }
         }
     }
 
-    fn answer(mut self) -> Vec<Result<Read, FetchError>> {
-        self.leave();
+    fn finish(mut self) -> Vec<Result<Read, FetchError>> {
+        self.cancel_waits();
         let replicas = self.broker.replicas();
-        let answer = |place: Place| {
-            if place.is_held_up() {
+        let result_of = |entry: PartitionFetch| {
+            if entry.is_blocked() {
                 // Report the partition's offsets without data. Some clients would back off after an error.
-                return replicas.read(&ReadRequest { bytes_max: 0, ..place.request }, Residency::Required);
+                return replicas.read(&ReadRequest { bytes_max: 0, ..entry.request }, Residency::Required);
             }
-            place.outcome
+            entry.outcome
         };
-        std::mem::take(&mut self.places).into_iter().map(answer).collect()
+        std::mem::take(&mut self.entries).into_iter().map(result_of).collect()
     }
 
-    fn leave(&mut self) {
-        for (token, place) in (0..).zip(&mut self.places) {
-            if std::mem::take(&mut place.parked) {
-                self.broker.replicas().cancel_wait(place.request.partition, &self.waker, token);
+    fn cancel_waits(&mut self) {
+        for (token, entry) in (0..).zip(&mut self.entries) {
+            if std::mem::take(&mut entry.parked) {
+                self.broker.replicas().cancel_wait(entry.request.partition, &self.waker, token);
             }
         }
     }
@@ -220,6 +222,6 @@ impl<'a> Fetch<'a> {
 impl Drop for Fetch<'_> {
     /// Removes the waiters, because the client may disconnect during a wait.
     fn drop(&mut self) {
-        self.leave();
+        self.cancel_waits();
     }
 }

@@ -8,15 +8,15 @@
 pub(super) mod once;
 pub(super) mod producer_ids;
 
-use super::{AppliedImages, Broker, Context, MemoryPermit, Refusal, admission::take};
+use super::{AdmissionError, AppliedImages, Broker, Context, MemoryPermit, admission::acquire_bytes};
 use cairn_replication::{ProduceError, ProduceRequest, Produced};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A slot for one in-flight request of a stream, held until the response is written.
 #[derive(Debug)]
-pub struct ReplyPlace {
-    _place: OwnedSemaphorePermit,
+pub struct ReplySlot {
+    _permit: OwnedSemaphorePermit,
 }
 
 /// One producer's stream.
@@ -24,7 +24,7 @@ pub struct ReplyPlace {
 pub struct ProduceSession {
     broker: Broker,
     bytes: Arc<Semaphore>,
-    places: Arc<Semaphore>,
+    slots: Arc<Semaphore>,
 }
 
 impl Broker {
@@ -32,13 +32,13 @@ impl Broker {
     ///
     /// # Errors
     /// The broker is shutting down.
-    pub fn produce(&self, context: &Context) -> Result<ProduceSession, Refusal> {
+    pub fn produce(&self, context: &Context) -> Result<ProduceSession, AdmissionError> {
         self.admission().admit(context)?;
         let limits = self.limits();
         Ok(ProduceSession {
             broker: self.clone(),
             bytes: Arc::new(Semaphore::new(limits.produce_stream_bytes_max)),
-            places: Arc::new(Semaphore::new(limits.produce_stream_requests_max)),
+            slots: Arc::new(Semaphore::new(limits.produce_stream_requests_max)),
         })
     }
 }
@@ -62,9 +62,9 @@ impl Broker {
 
 impl ProduceSession {
     /// Waits for a slot for another request. Never returns `None` while the session exists.
-    pub async fn place(&self) -> Option<ReplyPlace> {
-        let place = Arc::clone(&self.places).acquire_owned().await.ok()?;
-        Some(ReplyPlace { _place: place })
+    pub async fn reserve_slot(&self) -> Option<ReplySlot> {
+        let permit = Arc::clone(&self.slots).acquire_owned().await.ok()?;
+        Some(ReplySlot { _permit: permit })
     }
 
     /// Waits for memory, then passes the batch to its partition. `done` is called exactly once, possibly before this
@@ -72,21 +72,21 @@ impl ProduceSession {
     ///
     /// # Errors
     /// Nothing was appended. `done` is returned without being called.
-    pub async fn send<D>(&self, mut request: ProduceRequest, done: D) -> Result<(), (Refusal, D)>
+    pub async fn send<D>(&self, mut request: ProduceRequest, done: D) -> Result<(), (AdmissionError, D)>
     where
         D: FnOnce(Result<Produced, ProduceError>) + Send + 'static,
     {
-        let (own, memory) = match self.permits(request.batch.len()).await {
+        let (stream_permit, memory) = match self.permits(request.batch.len()).await {
             Ok(permits) => permits,
-            Err(refusal) => return Err((refusal, done)),
+            Err(rejection) => return Err((rejection, done)),
         };
-        request.batch = memory.cover(request.batch);
+        request.batch = memory.attach(request.batch);
         let broker = self.broker.clone();
         let admitted = broker.clock().now();
         broker.metrics().produce_requests.inc();
         broker.metrics().produce_bytes.inc_by(u64::try_from(request.batch.len()).unwrap_or(u64::MAX));
         let complete = move |outcome: Result<Produced, ProduceError>| {
-            drop(own);
+            drop(stream_permit);
             if let Some(histogram) = &broker.metrics().produce_seconds {
                 histogram.observe(broker.clock().now().since(admitted).as_secs_f64());
             }
@@ -98,14 +98,14 @@ impl ProduceSession {
     }
 
     /// Acquires stream memory before broker memory, so a stream at its own limit holds nothing that others need.
-    async fn permits(&self, bytes: usize) -> Result<(OwnedSemaphorePermit, MemoryPermit), Refusal> {
+    async fn permits(&self, bytes: usize) -> Result<(OwnedSemaphorePermit, MemoryPermit), AdmissionError> {
         let max = self.broker.limits().produce_stream_bytes_max;
         let draining = self.broker.admission().draining();
-        let own = tokio::select! {
+        let stream_permit = tokio::select! {
             biased;
-            own = take(&self.bytes, bytes, max) => own?,
-            () = draining.cancelled() => return Err(Refusal::ShuttingDown),
+            stream_permit = acquire_bytes(&self.bytes, bytes, max) => stream_permit?,
+            () = draining.cancelled() => return Err(AdmissionError::ShuttingDown),
         };
-        Ok((own, self.broker.admission().request_memory(bytes).await?))
+        Ok((stream_permit, self.broker.admission().request_memory(bytes).await?))
     }
 }

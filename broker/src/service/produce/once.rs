@@ -3,7 +3,7 @@
 //!
 //! Invariant: each batch completes exactly once, even if the caller has stopped waiting.
 
-use crate::service::{Broker, Context, Refusal};
+use crate::service::{AdmissionError, Broker, Context};
 use cairn_base::clock::Monotonic;
 use cairn_replication::{ProduceError, ProduceRequest, Produced};
 use parking_lot::Mutex;
@@ -36,20 +36,20 @@ impl Broker {
         &self,
         context: &Context,
         requests: Vec<ProduceRequest>,
-    ) -> Result<PendingBatches, Refusal> {
+    ) -> Result<PendingBatches, AdmissionError> {
         self.admission().admit(context)?;
         let admitted = self.clock().now();
-        let (told, complete) = oneshot::channel();
+        let (sender, complete) = oneshot::channel();
         let missing = requests.len();
         let outcomes = (0..missing).map(|_| None).collect();
-        let on_complete = (missing > 0).then_some(told);
+        let on_complete = (missing > 0).then_some(sender);
         let shared = Arc::new(Mutex::new(Shared { outcomes, missing, on_complete }));
         for (index, request) in requests.into_iter().enumerate() {
             let metrics = self.metrics();
             metrics.produce_requests.inc();
             metrics.produce_bytes.inc_by(u64::try_from(request.batch.len()).unwrap_or(u64::MAX));
             let (broker, shared) = (self.clone(), Arc::clone(&shared));
-            let done = move |outcome| broker.note_outcome(&shared, (index, outcome), admitted);
+            let done = move |outcome| broker.record_outcome(&shared, (index, outcome), admitted);
             self.append(request, done);
         }
         Ok(PendingBatches { shared, complete })
@@ -60,33 +60,38 @@ impl Broker {
         self.replicas().record_rejection(batch);
     }
 
-    fn note_outcome(&self, shared: &Mutex<Shared>, (index, outcome): (usize, Outcome), admitted: Monotonic) {
+    fn record_outcome(
+        &self,
+        shared: &Mutex<Shared>,
+        (index, outcome): (usize, Outcome),
+        admitted: Monotonic,
+    ) {
         if let Some(histogram) = &self.metrics().produce_seconds {
             histogram.observe(self.clock().now().since(admitted).as_secs_f64());
         }
         self.maintenance().wake();
         let mut shared = shared.lock();
-        if let Some(place) = shared.outcomes.get_mut(index) {
-            *place = Some(outcome);
+        if let Some(slot) = shared.outcomes.get_mut(index) {
+            *slot = Some(outcome);
         }
         shared.missing = shared.missing.saturating_sub(1);
         let finished = if shared.missing == 0 { shared.on_complete.take() } else { None };
         drop(shared);
-        if let Some(told) = finished {
+        if let Some(sender) = finished {
             // The send fails if the client has disconnected.
-            let _ = told.send(());
+            let _ = sender.send(());
         }
     }
 }
 
 impl PendingBatches {
-    /// Waits until every batch has completed, or for at most `patience`. Cancel-safe.
-    pub async fn wait(&mut self, patience: Duration) {
+    /// Waits until every batch has completed, or for at most `timeout`. Cancel-safe.
+    pub async fn wait(&mut self, timeout: Duration) {
         if self.is_complete() {
             return;
         }
         // A dropped sender means that there was nothing to wait for.
-        let _ = tokio::time::timeout(patience, &mut self.complete).await;
+        let _ = tokio::time::timeout(timeout, &mut self.complete).await;
     }
 
     /// Whether every batch has completed.

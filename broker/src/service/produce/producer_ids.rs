@@ -1,6 +1,6 @@
 //! Issues ids to idempotent producers from blocks allocated through the metadata log. No id is issued twice.
 
-use crate::service::{Broker, Context, Refusal, within};
+use crate::service::{AdmissionError, Broker, Context, with_timeout};
 use cairn_base::{
     ids::{LogId, ProducerId},
     levels::FeatureLevel,
@@ -23,7 +23,7 @@ const PRODUCER_EPOCH_MAX: i16 = i16::MAX - 1;
 pub(in crate::service) struct ProducerIds {
     block: Mutex<Block>,
     /// The end of the blocks allocated to this broker. The published image may briefly lag behind it.
-    given_below: AtomicI64,
+    issued_below: AtomicI64,
 }
 
 #[derive(Debug, Default)]
@@ -63,13 +63,13 @@ pub struct ProducerIdentity {
 pub enum InitProducerError {
     /// Admission control rejected the call.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Rejected(#[from] AdmissionError),
     /// The cluster never issued this id and epoch.
     #[error(
         "producer id {producer} with epoch {epoch} was never issued: send -1 and -1 for a new one, or an id below {known_below} \
          with an epoch of 0 to {PRODUCER_EPOCH_MAX}"
     )]
-    NeverGiven {
+    NeverIssued {
         /// The producer id in the request.
         producer: i64,
         /// The producer epoch in the request.
@@ -89,8 +89,8 @@ impl InitProducerError {
     /// Whether the same request may succeed later.
     pub fn retryable(&self) -> bool {
         match self {
-            Self::Refused(refusal) => refusal.retryable(),
-            Self::NeverGiven { .. } => false,
+            Self::Rejected(rejection) => rejection.retryable(),
+            Self::NeverIssued { .. } => false,
             Self::Propose(error) => error.retryable(),
             Self::TimedOut => true,
         }
@@ -108,25 +108,27 @@ impl Broker {
         producer: i64,
         epoch: i32,
     ) -> Result<ProducerIdentity, InitProducerError> {
-        let patience = self.admission().admit(context)?;
+        let timeout = self.admission().admit(context)?;
         if (producer, epoch) != (-1, -1) {
-            let given_below = self.producer_ids().given_below.load(Ordering::Acquire);
-            let known_below = self.image().next_producer.get().max(given_below);
-            let given = i16::try_from(epoch).ok().filter(|epoch| (0..=PRODUCER_EPOCH_MAX).contains(epoch));
-            let Some(given) = given.filter(|_| (0..known_below).contains(&producer)) else {
-                return Err(InitProducerError::NeverGiven { producer, epoch, known_below });
+            let issued_below = self.producer_ids().issued_below.load(Ordering::Acquire);
+            let known_below = self.image().next_producer.get().max(issued_below);
+            let valid_epoch =
+                i16::try_from(epoch).ok().filter(|epoch| (0..=PRODUCER_EPOCH_MAX).contains(epoch));
+            let Some(valid_epoch) = valid_epoch.filter(|_| (0..known_below).contains(&producer)) else {
+                return Err(InitProducerError::NeverIssued { producer, epoch, known_below });
             };
-            if given < PRODUCER_EPOCH_MAX {
-                return Ok(ProducerIdentity { producer: ProducerId(producer), epoch: given + 1 });
+            if valid_epoch < PRODUCER_EPOCH_MAX {
+                return Ok(ProducerIdentity { producer: ProducerId(producer), epoch: valid_epoch + 1 });
             }
         }
-        let fresh = within(patience, self.next_producer_id()).await.ok_or(InitProducerError::TimedOut)?;
+        let fresh =
+            with_timeout(timeout, self.next_producer_id()).await.ok_or(InitProducerError::TimedOut)?;
         Ok(ProducerIdentity { producer: fresh?, epoch: 0 })
     }
 
     async fn next_producer_id(&self) -> Result<ProducerId, ProposeError> {
         let mut block = self.producer_ids().block.lock().await;
-        let is_outdated = block.predates_a_topic(&self.image()) && self.metadata().hears_quorum();
+        let is_outdated = block.predates_a_topic(&self.image()) && self.metadata().has_quorum_contact();
         if !is_outdated && let Some(id) = block.ids.next() {
             return Ok(ProducerId(id));
         }
@@ -137,7 +139,7 @@ impl Broker {
         let first = first.get();
         // Ids that are unused at a restart are skipped, never reissued.
         block.ids = first + 1..first + i64::from(count);
-        self.producer_ids().given_below.fetch_max(block.ids.end, Ordering::AcqRel);
+        self.producer_ids().issued_below.fetch_max(block.ids.end, Ordering::AcqRel);
         Ok(ProducerId(first))
     }
 }

@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Progress {
     in_sync: usize,
-    behind: Vec<TopicPartition>,
+    lagging: Vec<TopicPartition>,
 }
 
 fn progress(image: &ClusterState, broker: BrokerId) -> Progress {
@@ -28,7 +28,7 @@ fn progress(image: &ClusterState, broker: BrokerId) -> Progress {
             if record.isr.contains(broker) {
                 progress.in_sync += 1;
             } else if counts && record.leader.is_some() {
-                progress.behind.push(TopicPartition { topic: *id, partition });
+                progress.lagging.push(TopicPartition { topic: *id, partition });
             }
         }
     }
@@ -39,7 +39,7 @@ impl Broker {
     /// Checks until the broker has caught up, so that it becomes ready at that moment even if no probe is running.
     pub async fn watch_catch_up(self, stop: CancellationToken) {
         let caught_up = async {
-            while self.catching_up().is_some() {
+            while self.catch_up_progress().is_some() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
@@ -47,28 +47,28 @@ impl Broker {
     }
 
     /// Describes what the broker still waits for since its start; `None` once it has caught up. May block on a log's lock.
-    pub(super) fn catch_up_obstacle(&self) -> Option<String> {
-        let Progress { in_sync, behind } = self.catching_up()?;
-        if behind.is_empty() {
+    pub(super) fn catch_up_reason(&self) -> Option<String> {
+        let Progress { in_sync, lagging } = self.catch_up_progress()?;
+        if lagging.is_empty() {
             return Some(
                 "catching up: this voter has a new data directory and has not regained its vote".into(),
             );
         }
-        let logs = behind.iter().filter_map(|partition| self.replicas().describe(*partition));
+        let logs = lagging.iter().filter_map(|partition| self.replicas().describe(*partition));
         let bytes: u64 = logs.map(|log| log.size_bytes).sum();
-        let (total, names) = (in_sync + behind.len(), partition_list(&self.metadata().image(), &behind));
+        let (total, names) = (in_sync + lagging.len(), partition_list(&self.metadata().image(), &lagging));
         Some(format!(
             "catching up: {in_sync} of {total} replicas are in sync; waiting for {names} ({bytes} bytes so far)"
         ))
     }
 
     /// Returns the progress while the broker catches up, and records the moment when it is done.
-    fn catching_up(&self) -> Option<Progress> {
+    fn catch_up_progress(&self) -> Option<Progress> {
         if self.readiness().has_caught_up() {
             return None;
         }
         let progress = progress(&self.metadata().image(), self.id());
-        if progress.behind.is_empty() && !self.metadata().awaits_vote() {
+        if progress.lagging.is_empty() && !self.metadata().awaits_vote() {
             self.readiness().set_caught_up();
             return None;
         }
@@ -84,9 +84,9 @@ mod tests {
     #[test]
     fn only_replicas_of_partitions_with_a_leader_are_awaited() {
         let mut state = three_brokers();
-        assert_eq!(progress(&state, BrokerId(3)), Progress { in_sync: 1, behind: vec![] });
+        assert_eq!(progress(&state, BrokerId(3)), Progress { in_sync: 1, lagging: vec![] });
         fence(&mut state, 3);
-        assert_eq!(progress(&state, BrokerId(3)), Progress { in_sync: 0, behind: vec![PARTITION] });
+        assert_eq!(progress(&state, BrokerId(3)), Progress { in_sync: 0, lagging: vec![PARTITION] });
         assert_eq!(progress(&state, BrokerId(4)), Progress::default(), "it holds no replica");
         fence(&mut state, 2);
         fence(&mut state, 1);

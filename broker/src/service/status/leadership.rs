@@ -3,19 +3,19 @@
 //!
 //! Invariant: a broker never names itself in a hint. If it knows of no other leader, it sends no hint.
 
-use crate::service::{Broker, within};
+use crate::service::{Broker, with_timeout};
 use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use cairn_metadata::{BrokerRecord, ClusterState, Endpoints};
 use cairn_replication::{DeleteRecordsError, FetchError, ProduceError};
 use std::time::Duration;
 
 /// The time within which a lost leader is fenced and replaced.
-const SUCCESSORS_WITHIN: Duration = Duration::from_secs(1);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How much earlier than this broker a client may notice the loss of a leader.
-const LOSS_IS_NOTICED_WITHIN: Duration = Duration::from_millis(10);
+const LOSS_DETECTION_DELAY: Duration = Duration::from_millis(10);
 /// How long a lost broker stays in metadata responses. If a response names the new leader but omits the old one,
 /// librdkafka switches only at its next refresh, a second later. This does not apply after a controlled shutdown.
-const LOST_IS_NAMED_FOR: Duration = Duration::from_secs(30);
+const LOST_LEADER_LISTED_FOR: Duration = Duration::from_secs(30);
 
 /// A partition's leader according to the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,13 +31,13 @@ pub struct CurrentLeader {
 }
 
 /// An error that may mean that the request went to the wrong broker.
-pub trait Misdirected {
+pub trait NotLeader {
     /// Whether another broker may be able to serve the request.
-    fn is_misdirected(&self) -> bool;
+    fn is_not_leader(&self) -> bool;
 }
 
-impl Misdirected for ProduceError {
-    fn is_misdirected(&self) -> bool {
+impl NotLeader for ProduceError {
+    fn is_not_leader(&self) -> bool {
         matches!(
             self,
             Self::UnknownPartition | Self::NotLeader | Self::FencedLeaderEpoch { .. } | Self::Offline(_)
@@ -45,21 +45,21 @@ impl Misdirected for ProduceError {
     }
 }
 
-impl Misdirected for FetchError {
-    fn is_misdirected(&self) -> bool {
+impl NotLeader for FetchError {
+    fn is_not_leader(&self) -> bool {
         matches!(
             self,
             Self::UnknownPartition
                 | Self::NotLeader
-                | Self::Healing { .. }
+                | Self::Repairing { .. }
                 | Self::FencedLeaderEpoch { .. }
                 | Self::Offline(_)
         )
     }
 }
 
-impl Misdirected for DeleteRecordsError {
-    fn is_misdirected(&self) -> bool {
+impl NotLeader for DeleteRecordsError {
+    fn is_not_leader(&self) -> bool {
         matches!(self, Self::UnknownPartition | Self::NotLeader | Self::Offline(_))
     }
 }
@@ -67,41 +67,41 @@ impl Misdirected for DeleteRecordsError {
 impl Broker {
     /// Returns the leader hint for a partition, if this broker has one. Send it with an error that [is
     /// misdirected](Misdirected::is_misdirected).
-    pub fn leader_elsewhere(&self, partition: TopicPartition) -> Option<CurrentLeader> {
+    pub fn leader_hint(&self, partition: TopicPartition) -> Option<CurrentLeader> {
         // Use the newest image, not the applied one: this broker may be about to lose leadership.
-        elsewhere(&self.metadata().image(), self.id(), partition)
+        remote_leader(&self.metadata().image(), self.id(), partition)
     }
 
     /// Leaders that this broker recently lost contact with, and that clients may still treat as leaders.
-    pub fn lately_lost(&self) -> Vec<BrokerId> {
-        self.replicas().lost_leaders(LOST_IS_NAMED_FOR)
+    pub fn recently_lost_leaders(&self) -> Vec<BrokerId> {
+        self.replicas().lost_leaders(LOST_LEADER_LISTED_FOR)
     }
 
     /// Waits briefly if a leader was just lost and has no successor yet. Clients that request metadata at that moment
     /// have lost it too. An immediate response would send them back to it, and most do not refresh again soon.
-    pub async fn await_successors(&self) {
+    pub async fn await_failover(&self) {
         let mut images = self.images();
         if images.borrow().brokers.len() < 2 {
             return;
         }
-        tokio::time::sleep(LOSS_IS_NOTICED_WITHIN).await;
-        let lost = self.replicas().lost_leaders(SUCCESSORS_WITHIN);
+        tokio::time::sleep(LOSS_DETECTION_DELAY).await;
+        let lost = self.replicas().lost_leaders(FAILOVER_TIMEOUT);
         if lost.is_empty() {
             return;
         }
-        let is_settled = |image: &ClusterState| {
+        let has_failed_over = |image: &ClusterState| {
             !lost.iter().any(|leader| image.broker(*leader).is_some_and(BrokerRecord::is_live))
         };
-        let settled = async { images.wait_for(|image| is_settled(image)).await.is_ok() };
+        let failed_over = async { images.wait_for(|image| has_failed_over(image)).await.is_ok() };
         // On timeout the leader may be alive after all, and the current metadata is correct.
-        let _ = within(SUCCESSORS_WITHIN, settled).await;
+        let _ = with_timeout(FAILOVER_TIMEOUT, failed_over).await;
     }
 }
 
 impl Broker {
     /// Maps `UnknownPartition` to `NotLeader` if the partition exists on other brokers, so that clients look for its
     /// leader instead of giving up.
-    pub(in crate::service) fn led_elsewhere(
+    pub(in crate::service) fn map_not_leader(
         &self,
         partition: TopicPartition,
         error: FetchError,
@@ -123,30 +123,30 @@ impl Broker {
         (partition, offset): (TopicPartition, Offset),
         rack: &str,
     ) -> Option<BrokerId> {
-        let has = |broker| self.replicas().follower_has(partition, broker, offset);
-        near(image, self.id(), partition, rack, has)
+        let has_offset = |broker| self.replicas().follower_has(partition, broker, offset);
+        find_rack_replica(image, self.id(), partition, rack, has_offset)
     }
 }
 
-fn near(
+fn find_rack_replica(
     image: &ClusterState,
     own: BrokerId,
     partition: TopicPartition,
     rack: &str,
-    has: impl Fn(BrokerId) -> bool,
+    has_offset: impl Fn(BrokerId) -> bool,
 ) -> Option<BrokerId> {
-    let stands = |broker: BrokerId| {
+    let is_in_rack = |broker: BrokerId| {
         let record = image.broker(broker).filter(|record| record.is_live());
         record.is_some_and(|record| record.rack.as_deref() == Some(rack))
     };
     let record = image.partition(partition)?;
-    if rack.is_empty() || record.leader != Some(own) || stands(own) {
+    if rack.is_empty() || record.leader != Some(own) || is_in_rack(own) {
         return None;
     }
-    record.isr.iter().find(|broker| stands(*broker) && has(*broker))
+    record.isr.iter().find(|broker| is_in_rack(*broker) && has_offset(*broker))
 }
 
-fn elsewhere(image: &ClusterState, own: BrokerId, partition: TopicPartition) -> Option<CurrentLeader> {
+fn remote_leader(image: &ClusterState, own: BrokerId, partition: TopicPartition) -> Option<CurrentLeader> {
     let record = image.partition(partition)?;
     if record.leader == Some(own) {
         return None;
@@ -168,28 +168,34 @@ mod tests {
     #[test]
     fn hint_names_the_leader_and_never_this_broker() {
         let mut state = three_brokers();
-        assert_eq!(elsewhere(&state, BrokerId(1), PARTITION), None, "broker 1 is the leader");
-        let told = elsewhere(&state, BrokerId(2), PARTITION).expect("led by broker 1");
-        assert_eq!((told.leader, told.endpoints.grpc.as_deref()), (Some(BrokerId(1)), Some("host-1:1")));
+        assert_eq!(remote_leader(&state, BrokerId(1), PARTITION), None, "broker 1 is the leader");
+        let hint = remote_leader(&state, BrokerId(2), PARTITION).expect("led by broker 1");
+        assert_eq!((hint.leader, hint.endpoints.grpc.as_deref()), (Some(BrokerId(1)), Some("host-1:1")));
         fence(&mut state, 1);
-        let next = elsewhere(&state, BrokerId(1), PARTITION).expect("led by another one");
+        let next = remote_leader(&state, BrokerId(1), PARTITION).expect("led by another one");
         assert_eq!(next.leader, Some(BrokerId(2)));
-        assert!(next.leader_epoch > told.leader_epoch);
-        let nowhere = TopicPartition { partition: cairn_base::ids::PartitionIndex(7), ..PARTITION };
-        assert_eq!(elsewhere(&state, BrokerId(2), nowhere), None);
+        assert!(next.leader_epoch > hint.leader_epoch);
+        let unknown = TopicPartition { partition: cairn_base::ids::PartitionIndex(7), ..PARTITION };
+        assert_eq!(remote_leader(&state, BrokerId(2), unknown), None);
     }
 
     #[test]
     fn consumer_is_redirected_to_an_in_sync_replica_in_its_rack() {
         let mut state = three_brokers();
-        let sent = |state: &ClusterState, own, rack| near(state, BrokerId(own), PARTITION, rack, |_| true);
-        assert_eq!(sent(&state, 1, "rack-3"), Some(BrokerId(3)));
+        let redirect = |state: &ClusterState, own, rack| {
+            find_rack_replica(state, BrokerId(own), PARTITION, rack, |_| true)
+        };
+        assert_eq!(redirect(&state, 1, "rack-3"), Some(BrokerId(3)));
         for rack in ["", "rack-1", "elsewhere"] {
-            assert_eq!(sent(&state, 1, rack), None, "{rack:?} is served here");
+            assert_eq!(redirect(&state, 1, rack), None, "{rack:?} is served here");
         }
-        assert_eq!(sent(&state, 2, "rack-3"), None, "only the leader redirects");
-        assert_eq!(near(&state, BrokerId(1), PARTITION, "rack-3", |_| false), None, "it lacks the offset");
+        assert_eq!(redirect(&state, 2, "rack-3"), None, "only the leader redirects");
+        assert_eq!(
+            find_rack_replica(&state, BrokerId(1), PARTITION, "rack-3", |_| false),
+            None,
+            "it lacks the offset"
+        );
         fence(&mut state, 3);
-        assert_eq!(sent(&state, 1, "rack-3"), None);
+        assert_eq!(redirect(&state, 1, "rack-3"), None);
     }
 }

@@ -9,7 +9,7 @@ pub(super) mod waiting;
 pub(super) mod watch;
 
 use super::{
-    Broker, Context, Refusal,
+    AdmissionError, Broker, Context,
     admin::quorum::{absent_voters, roll_call_problems},
 };
 use crate::telemetry::metrics::{PartitionScrape, Scrape};
@@ -25,7 +25,7 @@ const FREE_BYTES_LOW: u64 = 1 << 30;
 
 /// Describes a data directory for status reports.
 #[derive(Clone)]
-pub struct DirectoryFacts {
+pub struct DirectoryInfo {
     /// The directory id.
     pub id: DirectoryId,
     /// The directory's path.
@@ -34,14 +34,14 @@ pub struct DirectoryFacts {
     pub disk: SharedDisk,
 }
 
-impl DirectoryFacts {
+impl DirectoryInfo {
     /// Space left on its file system.
     fn free_bytes(&self) -> u64 {
         self.disk.free_bytes(&self.path).unwrap_or(0)
     }
 }
 
-impl fmt::Debug for DirectoryFacts {
+impl fmt::Debug for DirectoryInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("DirectoryFacts").field("path", &self.path).finish_non_exhaustive()
     }
@@ -53,7 +53,7 @@ pub struct ClusterStatus {
     /// The image that the status is based on.
     pub image: Arc<ClusterState>,
     /// This broker's directory.
-    pub directory: DirectoryFacts,
+    pub directory: DirectoryInfo,
     /// Why the directory rejects appends, if it does.
     pub directory_problem: Option<String>,
     /// Space left on its file system.
@@ -111,11 +111,11 @@ impl Broker {
     ///
     /// # Errors
     /// The broker is shutting down.
-    pub async fn status(&self, context: &Context) -> Result<ClusterStatus, Refusal> {
+    pub async fn status(&self, context: &Context) -> Result<ClusterStatus, AdmissionError> {
         self.admission().admit(context)?;
         let (broker, quorum_loss) = (self.clone(), self.metadata().quorum_loss().await);
         let status = tokio::task::spawn_blocking(move || broker.status_blocking()).await;
-        let status = status.map_err(|_cancelled| Refusal::ShuttingDown)?;
+        let status = status.map_err(|_cancelled| AdmissionError::ShuttingDown)?;
         Ok(status.with_quorum_loss(quorum_loss))
     }
 
@@ -123,8 +123,8 @@ impl Broker {
     ///
     /// # Errors
     /// The broker is shutting down.
-    pub async fn checked_status(&self, context: &Context) -> Result<ClusterStatus, Refusal> {
-        let (status, roll) = tokio::join!(self.status(context), self.metadata().roll_call());
+    pub async fn checked_status(&self, context: &Context) -> Result<ClusterStatus, AdmissionError> {
+        let (status, roll) = tokio::join!(self.status(context), self.metadata().quorum_health());
         let mut status = status?;
         if status.quorum_loss.is_none() {
             status.problems.extend(roll_call_problems(self.id(), &status.image, &roll));
@@ -134,11 +134,13 @@ impl Broker {
     }
 
     /// Why this broker is not ready; `None` when it is.
-    pub async fn obstacle(&self) -> Option<String> {
+    pub async fn not_ready_reason(&self) -> Option<String> {
         let broker = self.clone();
-        let check = move || broker.replicas().status().failure.or_else(|| broker.catch_up_obstacle());
-        let asked = tokio::task::spawn_blocking(check).await;
-        self.readiness().obstacle().or_else(|| asked.unwrap_or_else(|_| Some("shutting down".into())))
+        let check = move || broker.replicas().status().failure.or_else(|| broker.catch_up_reason());
+        let checked = tokio::task::spawn_blocking(check).await;
+        self.readiness()
+            .not_ready_reason()
+            .or_else(|| checked.unwrap_or_else(|_| Some("shutting down".into())))
     }
 
     /// The text of one scrape of the metrics.
@@ -153,14 +155,14 @@ impl Broker {
     }
 
     fn status_blocking(&self) -> ClusterStatus {
-        let setting = Setting {
+        let input = StatusInput {
             broker: self.id(),
             image: self.image(),
             directory: self.directory(),
             uptime: self.clock().now().since(self.inner.started),
             quorum: self.quorum_view(),
         };
-        describe(self.replicas(), setting)
+        describe(self.replicas(), input)
     }
 
     fn scrape_blocking(&self) -> Scrape {
@@ -168,8 +170,8 @@ impl Broker {
         let status = self.replicas().status();
         let (mut partitions, mut loss_events) = (Vec::new(), 0);
         for (topic, record) in &image.topics {
-            for (partition, known) in record.numbered() {
-                loss_events += u64::try_from(known.loss_events.len()).unwrap_or(u64::MAX);
+            for (partition, entry) in record.numbered() {
+                loss_events += u64::try_from(entry.loss_events.len()).unwrap_or(u64::MAX);
                 let Some(state) = self.replicas().describe(TopicPartition { topic: *topic, partition })
                 else {
                     continue;
@@ -186,11 +188,11 @@ impl Broker {
         }
         let compaction = status.store.compaction;
         Scrape {
-            ready: self.readiness().obstacle().is_none()
+            ready: self.readiness().not_ready_reason().is_none()
                 && status.failure.is_none()
-                && self.catch_up_obstacle().is_none(),
+                && self.catch_up_reason().is_none(),
             directory_healthy: status.failure.is_none(),
-            hears_quorum: self.metadata().hears_quorum(),
+            has_quorum_contact: self.metadata().has_quorum_contact(),
             uptime_ms: milliseconds(self.clock().now().since(self.inner.started)),
             metadata_index: image.index.get(),
             free_bytes: self.directory().free_bytes(),
@@ -201,7 +203,7 @@ impl Broker {
             compaction_read_bytes: compaction.bytes_read,
             compaction_written_bytes: compaction.bytes_written,
             compaction_freed_bytes: compaction.bytes_freed,
-            compaction_segments_left_alone: compaction.segments_left_alone,
+            compaction_segments_skipped: compaction.segments_left_alone,
             compaction_waiting: u64::try_from(compaction.logs_waiting).unwrap_or(u64::MAX),
             scrub_passes: status.store.scrub.passes,
             scrub_read_bytes: status.store.scrub.bytes_read,
@@ -213,17 +215,17 @@ impl Broker {
 }
 
 /// The inputs of a status report, other than this broker's replicas.
-pub(super) struct Setting<'a> {
+pub(super) struct StatusInput<'a> {
     pub(super) broker: BrokerId,
     pub(super) image: Arc<ClusterState>,
-    pub(super) directory: &'a DirectoryFacts,
+    pub(super) directory: &'a DirectoryInfo,
     pub(super) uptime: Duration,
     pub(super) quorum: QuorumView,
 }
 
 /// Builds the cluster's status, without checking for quorum loss. Queries the file system.
-pub(super) fn describe(replicas: &Replicas, setting: Setting<'_>) -> ClusterStatus {
-    let Setting { broker, image, directory, uptime, quorum } = setting;
+pub(super) fn describe(replicas: &Replicas, input: StatusInput<'_>) -> ClusterStatus {
+    let StatusInput { broker, image, directory, uptime, quorum } = input;
     let status = replicas.status();
     let free_bytes = directory.free_bytes();
     let directory_problem = status.failure.clone();
@@ -237,7 +239,7 @@ pub(super) fn describe(replicas: &Replicas, setting: Setting<'_>) -> ClusterStat
     problems.extend(status.problems);
     // Name the broker, because the problems of all brokers are shown together and their paths may be identical.
     let problems = problems.into_iter().map(|problem| format!("broker {broker}: {problem}")).collect();
-    let (partitions_without_leader, partitions_under_min_isr) = counted(&image);
+    let (partitions_without_leader, partitions_under_min_isr) = count_unavailable(&image);
     let degraded = degraded(&image);
     ClusterStatus {
         image,
@@ -271,11 +273,11 @@ fn milliseconds(duration: Duration) -> u64 {
 }
 
 /// Partitions without a leader, and with too few in-sync replicas.
-fn counted(image: &ClusterState) -> (u64, u64) {
+fn count_unavailable(image: &ClusterState) -> (u64, u64) {
     let records = image.topics.values().flat_map(|topic| &topic.partitions);
-    records.fold((0, 0), |(leaderless, thin), record| {
+    records.fold((0, 0), |(leaderless, under_min_isr), record| {
         let too_few = u32::try_from(record.isr.len()).is_ok_and(|members| members < record.min_isr);
-        (leaderless + u64::from(record.leader.is_none()), thin + u64::from(too_few))
+        (leaderless + u64::from(record.leader.is_none()), under_min_isr + u64::from(too_few))
     })
 }
 
@@ -287,7 +289,7 @@ fn degraded(image: &ClusterState) -> Degraded {
         for (partition, record) in topic.numbered() {
             degraded.moving += u64::from(!record.target.is_empty());
             let reasons = explain(image, TopicPartition { topic: *id, partition });
-            let worst = reasons.into_iter().find(|reason| !matches!(reason, Reason::Moving { .. }));
+            let worst = reasons.into_iter().find(|reason| !matches!(reason, Reason::Reassigning { .. }));
             let Some(worst) = worst else { continue };
             degraded.partitions += 1;
             // Leaderless partitions are unavailable, so they come first.

@@ -58,10 +58,10 @@ impl Readiness {
     }
 
     /// Why the phase makes the broker unready, or `None` while it is serving.
-    pub fn obstacle(&self) -> Option<String> {
+    pub fn not_ready_reason(&self) -> Option<String> {
         match self.phase() {
             Phase::Serving => None,
-            Phase::Starting(what) => Some(format!("starting: {what}")),
+            Phase::Starting(step) => Some(format!("starting: {step}")),
             Phase::ShuttingDown => Some("shutting down".into()),
         }
     }

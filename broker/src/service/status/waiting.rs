@@ -1,8 +1,8 @@
 //! A broker that is waiting for the metadata quorum. It serves only status requests, which show the voters that it is
 //! waiting for.
 
-use super::{Setting, describe};
-use crate::service::{ClusterStatus, DirectoryFacts, admin::quorum::quorum_view};
+use super::{StatusInput, describe};
+use crate::service::{ClusterStatus, DirectoryInfo, admin::quorum::quorum_view};
 use cairn_base::{
     clock::{Monotonic, SharedClock},
     ids::BrokerId,
@@ -13,7 +13,7 @@ use std::{fmt, time::Duration};
 use tokio::time::sleep;
 
 /// How often to check whether the quorum is lost.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The components of a broker that has not registered yet.
 #[derive(Clone)]
@@ -29,7 +29,7 @@ pub struct WaitingBroker {
     /// This broker's replicas, none of which is served yet.
     pub replicas: Replicas,
     /// The data directory, for status reports.
-    pub directory: DirectoryFacts,
+    pub directory: DirectoryInfo,
 }
 
 impl fmt::Debug for WaitingBroker {
@@ -40,9 +40,9 @@ impl fmt::Debug for WaitingBroker {
 
 impl WaitingBroker {
     /// Returns once the quorum is known to be lost, because a majority of voters is unreachable.
-    pub async fn lost_quorum(&self) {
+    pub async fn await_quorum_loss(&self) {
         while self.metadata.quorum_loss().await.is_none() {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -50,14 +50,14 @@ impl WaitingBroker {
     pub async fn status(&self) -> Option<ClusterStatus> {
         let (this, quorum_loss) = (self.clone(), self.metadata.quorum_loss().await);
         let described = tokio::task::spawn_blocking(move || {
-            let setting = Setting {
+            let input = StatusInput {
                 broker: this.id,
                 image: this.metadata.image(),
                 directory: &this.directory,
                 uptime: this.clock.now().since(this.since),
                 quorum: quorum_view(&this.metadata),
             };
-            describe(&this.replicas, setting)
+            describe(&this.replicas, input)
         });
         let mut status = described.await.ok()?.with_quorum_loss(quorum_loss);
         if status.image.cluster.is_none() {

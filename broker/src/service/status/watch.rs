@@ -2,7 +2,7 @@
 //! applied images, so no client is routed to this broker before it is ready. A slow client skips to the newest image
 //! and never misses the latest state.
 
-use crate::service::{Broker, Context, Refusal};
+use crate::service::{AdmissionError, Broker, Context};
 use cairn_base::ids::{BrokerId, MetadataIndex};
 use cairn_metadata::{BrokerRecord, ClusterState, Topic};
 use std::{collections::BTreeSet, sync::Arc};
@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 /// One metadata update.
 #[derive(Clone, Debug)]
-pub struct News {
+pub struct MetadataUpdate {
     /// The image that the update is based on.
     pub image: Arc<ClusterState>,
     /// Brokers that are new or have changed.
@@ -42,11 +42,16 @@ impl Broker {
         context: &Context,
         names: Vec<String>,
         seen: MetadataIndex,
-    ) -> Result<WatchSession, Refusal> {
+    ) -> Result<WatchSession, AdmissionError> {
         self.admission().admit(context)?;
         let (given, max) = (names.len(), self.limits().watch_topics_max);
         if given > max {
-            return Err(Refusal::TooMuch { what: "topic names", given, max, limit: "watch-topics-max" });
+            return Err(AdmissionError::LimitExceeded {
+                subject: "topic names",
+                actual: given,
+                max,
+                limit: "watch-topics-max",
+            });
         }
         let names = (!names.is_empty()).then(|| names.into_iter().collect());
         Ok(WatchSession { images: self.images(), names, seen: None, index_min: seen })
@@ -55,7 +60,7 @@ impl Broker {
 
 impl WatchSession {
     /// Waits for the next update. Returns `None` when the broker stops. Cancel-safe.
-    pub async fn next(&mut self) -> Option<News> {
+    pub async fn next(&mut self) -> Option<MetadataUpdate> {
         loop {
             match self.seen {
                 Some(_) => self.images.changed().await.ok()?,
@@ -66,29 +71,29 @@ impl WatchSession {
             }
             let image = self.images.borrow_and_update().clone();
             let before = self.seen.replace(image.clone());
-            if let Some(news) = news(before.as_deref(), image, self.names.as_ref()) {
-                return Some(news);
+            if let Some(update) = diff_images(before.as_deref(), image, self.names.as_ref()) {
+                return Some(update);
             }
         }
     }
 }
 
 /// Computes the update from `before` to `image`. Returns `None` if nothing relevant changed.
-fn news(
+fn diff_images(
     before: Option<&ClusterState>,
     image: Arc<ClusterState>,
     names: Option<&BTreeSet<String>>,
-) -> Option<News> {
-    let nothing = ClusterState::new();
-    let old = before.unwrap_or(&nothing);
+) -> Option<MetadataUpdate> {
+    let empty = ClusterState::new();
+    let old = before.unwrap_or(&empty);
     let brokers = changed_brokers(old, &image);
     let (topics, missing) = match names {
-        Some(names) => changed_named(before, &image, names),
-        None => changed_of_all(old, &image),
+        Some(names) => changed_named_topics(before, &image, names),
+        None => changed_topics(old, &image),
     };
-    let something = before.is_none_or(|before| before.index < image.index)
+    let has_changes = before.is_none_or(|before| before.index < image.index)
         && (before.is_none() || !(brokers.is_empty() && topics.is_empty() && missing.is_empty()));
-    something.then_some(News { image, brokers, topics, missing })
+    has_changes.then_some(MetadataUpdate { image, brokers, topics, missing })
 }
 
 fn changed_brokers(old: &ClusterState, image: &ClusterState) -> Vec<(BrokerId, BrokerRecord)> {
@@ -96,7 +101,7 @@ fn changed_brokers(old: &ClusterState, image: &ClusterState) -> Vec<(BrokerId, B
     changed.map(|(id, record)| (*id, record.clone())).collect()
 }
 
-fn changed_named(
+fn changed_named_topics(
     before: Option<&ClusterState>,
     image: &ClusterState,
     names: &BTreeSet<String>,
@@ -115,7 +120,7 @@ fn changed_named(
 }
 
 /// Images share their unchanged parts, so this visits only the differences.
-fn changed_of_all(old: &ClusterState, image: &ClusterState) -> (Vec<Arc<Topic>>, Vec<String>) {
+fn changed_topics(old: &ClusterState, image: &ClusterState) -> (Vec<Arc<Topic>>, Vec<String>) {
     use imbl::ordmap::DiffItem;
     let (mut topics, mut missing) = (Vec::new(), Vec::new());
     for change in old.topics.diff(&image.topics) {

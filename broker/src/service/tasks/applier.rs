@@ -2,7 +2,7 @@
 //! a reader of a published image can rely on this broker acting on it. The applier also reports the replicas' changes
 //! to the metadata log, so that the loss of a log is detected later.
 
-use crate::service::{LevelFollower, offsets_topic};
+use crate::service::{LevelRecorder, offsets_topic};
 use cairn_metadata::{ClusterState, Command};
 use cairn_quorum::Handle;
 use cairn_replication::Replicas;
@@ -11,9 +11,9 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// The delay before retrying commands that the metadata log did not accept.
-const TELL_AGAIN_AFTER: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Commands proposed together, sharing one sync. An image is published only after all its commands are proposed.
-const TOLD_TOGETHER: usize = 100;
+const COMMANDS_PER_PROPOSAL: usize = 100;
 
 /// The images that this broker has applied.
 pub type AppliedImages = watch::Receiver<Arc<ClusterState>>;
@@ -22,10 +22,10 @@ pub type AppliedImages = watch::Receiver<Arc<ClusterState>>;
 pub struct Applier {
     metadata: Handle,
     replicas: Replicas,
-    level: LevelFollower,
+    level: LevelRecorder,
     applied: watch::Sender<Arc<ClusterState>>,
     /// Some commands were not accepted and must be proposed again after a delay.
-    untold: bool,
+    proposal_failed: bool,
 }
 
 impl Applier {
@@ -33,11 +33,11 @@ impl Applier {
     pub async fn start(
         metadata: Handle,
         replicas: Replicas,
-        level: LevelFollower,
+        level: LevelRecorder,
         first: Arc<ClusterState>,
     ) -> (Self, AppliedImages) {
         let (applied, images) = watch::channel(Arc::clone(&first));
-        let mut applier = Self { metadata, replicas, level, applied, untold: false };
+        let mut applier = Self { metadata, replicas, level, applied, proposal_failed: false };
         applier.apply(first).await;
         (applier, images)
     }
@@ -45,21 +45,21 @@ impl Applier {
     /// Runs until `stop` is cancelled or the metadata log closes, finishing the current image first. Of the images that
     /// arrive during an apply, only the newest is applied.
     pub async fn run(mut self, stop: CancellationToken) {
-        let mut news = self.metadata.watch();
+        let mut updates = self.metadata.watch();
         // Pick up any change between the first image and this call.
-        news.mark_changed();
-        let mut own_news = self.replicas.news();
+        updates.mark_changed();
+        let mut replica_events = self.replicas.report_events();
         loop {
-            let (mut has_own, must_retry) = (false, self.untold || self.level.is_failing());
+            let (mut has_event, must_retry) = (false, self.proposal_failed || self.level.is_failing());
             tokio::select! {
                 () = stop.cancelled() => return,
-                changed = news.changed() => if changed.is_err() { return },
-                Ok(()) = own_news.changed() => has_own = true,
-                () = tokio::time::sleep(TELL_AGAIN_AFTER), if must_retry => {}
+                changed = updates.changed() => if changed.is_err() { return },
+                Ok(()) = replica_events.changed() => has_event = true,
+                () = tokio::time::sleep(RETRY_INTERVAL), if must_retry => {}
             }
-            let image = news.borrow_and_update().clone();
+            let image = updates.borrow_and_update().clone();
             let newer = image.index > self.applied.borrow().index;
-            if newer || has_own || must_retry {
+            if newer || has_event || must_retry {
                 self.apply(image).await;
             }
         }
@@ -69,16 +69,17 @@ impl Applier {
     /// records only once the metadata records that it exists. Commands that were not accepted are retried later.
     async fn apply(&mut self, mut image: Arc<ClusterState>) {
         loop {
-            image = self.level.follow(&self.metadata, &self.replicas, image).await;
+            image = self.level.reconcile(&self.metadata, &self.replicas, image).await;
             let (replicas, next) = (self.replicas.clone(), Arc::clone(&image));
-            let Ok(mut news) = tokio::task::spawn_blocking(move || replicas.apply_image(&next)).await else {
+            let Ok(mut commands) = tokio::task::spawn_blocking(move || replicas.apply_image(&next)).await
+            else {
                 // Happens only when the process exits.
                 return;
             };
-            news.extend(offsets_topic::correction(&image));
-            let something = !news.is_empty();
-            self.untold = !self.tell(&news).await;
-            if self.untold || !something {
+            commands.extend(offsets_topic::config_correction(&image));
+            let has_commands = !commands.is_empty();
+            self.proposal_failed = !self.propose(&commands).await;
+            if self.proposal_failed || !has_commands {
                 self.applied.send_replace(image);
                 return;
             }
@@ -87,9 +88,9 @@ impl Applier {
     }
 
     /// Proposes the commands in order. Returns `false` if any is not accepted.
-    async fn tell(&self, news: &[Command]) -> bool {
-        for together in news.chunks(TOLD_TOGETHER) {
-            let outcomes = self.metadata.propose_all(together).await;
+    async fn propose(&self, commands: &[Command]) -> bool {
+        for chunk in commands.chunks(COMMANDS_PER_PROPOSAL) {
+            let outcomes = self.metadata.propose_all(chunk).await;
             if let Some(error) = outcomes.into_iter().find_map(Result::err) {
                 tracing::warn!(
                     "cannot commit this broker's replica state to the metadata log, retrying: {error}"

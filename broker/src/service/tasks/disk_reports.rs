@@ -9,38 +9,38 @@ use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 /// How often the directory is checked when the cluster has other brokers.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long no append must have been rejected before a full disk counts as healthy again. A nearly full disk still
 /// accepts small appends.
-const QUIET: Duration = Duration::from_secs(10);
+const REJECTION_WINDOW: Duration = Duration::from_secs(10);
 
 /// A snapshot of the directory's state.
 #[derive(Clone, Copy, Debug)]
-struct Facts {
+struct DiskProbe {
     has_failed: bool,
-    refused_lately: bool,
+    rejected_recently: bool,
     /// There is space for more than just the next append.
     has_space: bool,
 }
 
 /// Applies hysteresis: one rejected append makes the disk full, and it is healthy again only with room for many.
-fn judge(known: DiskCondition, facts: Facts) -> DiskCondition {
-    match known {
-        _ if facts.has_failed => DiskCondition::Failed,
-        _ if facts.refused_lately => DiskCondition::Full,
-        DiskCondition::Full if !facts.has_space => DiskCondition::Full,
+fn next_condition(condition: DiskCondition, probe: DiskProbe) -> DiskCondition {
+    match condition {
+        _ if probe.has_failed => DiskCondition::Failed,
+        _ if probe.rejected_recently => DiskCondition::Full,
+        DiskCondition::Full if !probe.has_space => DiskCondition::Full,
         _ => DiskCondition::Healthy,
     }
 }
 
 /// The task that reports the disk condition through the broker's heartbeats.
 #[derive(Clone, Debug)]
-pub struct DiskReports {
+pub struct DiskReporter {
     replicas: Replicas,
     heartbeats: Heartbeats,
 }
 
-impl DiskReports {
+impl DiskReporter {
     /// Creates the task for the directory that holds `replicas`.
     pub fn new(replicas: Replicas, heartbeats: Heartbeats) -> Self {
         Self { replicas, heartbeats }
@@ -50,25 +50,25 @@ impl DiskReports {
     pub async fn run(self, mut images: watch::Receiver<Arc<ClusterState>>, stop: CancellationToken) {
         let _ = stop
             .run_until_cancelled(async {
-                let mut known = DiskCondition::Healthy;
+                let mut condition = DiskCondition::Healthy;
                 // An error means that the metadata is closed.
                 while images.wait_for(|image| image.brokers.len() > 1).await.is_ok() {
-                    known = judge(known, self.facts(known).await);
-                    self.heartbeats.set_disk(known);
-                    sleep(LOOK_EVERY).await;
+                    condition = next_condition(condition, self.probe(condition).await);
+                    self.heartbeats.set_disk(condition);
+                    sleep(POLL_INTERVAL).await;
                 }
             })
             .await;
     }
 
-    async fn facts(&self, known: DiskCondition) -> Facts {
+    async fn probe(&self, condition: DiskCondition) -> DiskProbe {
         let replicas = self.replicas.clone();
         // Check free space only for a full disk, on a blocking thread.
-        let has_space = known != DiskCondition::Full
+        let has_space = condition != DiskCondition::Full
             || tokio::task::spawn_blocking(move || replicas.has_space()).await.unwrap_or(false);
-        Facts {
+        DiskProbe {
             has_failed: self.replicas.has_failed(),
-            refused_lately: self.replicas.refused_appends(QUIET),
+            rejected_recently: self.replicas.rejected_appends(REJECTION_WINDOW),
             has_space,
         }
     }
@@ -78,28 +78,31 @@ impl DiskReports {
 mod tests {
     use super::*;
 
-    const CALM: Facts = Facts { has_failed: false, refused_lately: false, has_space: true };
+    const HEALTHY: DiskProbe = DiskProbe { has_failed: false, rejected_recently: false, has_space: true };
 
     #[test]
     fn nearly_full_disk_does_not_flap() {
-        let refusing = Facts { refused_lately: true, has_space: false, ..CALM };
-        let mut known = judge(DiskCondition::Healthy, CALM);
-        assert_eq!(known, DiskCondition::Healthy);
-        known = judge(known, refusing);
-        assert_eq!(known, DiskCondition::Full);
+        let rejecting = DiskProbe { rejected_recently: true, has_space: false, ..HEALTHY };
+        let mut condition = next_condition(DiskCondition::Healthy, HEALTHY);
+        assert_eq!(condition, DiskCondition::Healthy);
+        condition = next_condition(condition, rejecting);
+        assert_eq!(condition, DiskCondition::Full);
         // Leadership has moved away, so no more appends arrive.
-        known = judge(known, Facts { has_space: false, ..CALM });
-        assert_eq!(known, DiskCondition::Full, "nothing was freed");
-        known = judge(known, Facts { refused_lately: true, ..CALM });
-        assert_eq!(known, DiskCondition::Full, "an append was rejected recently");
-        known = judge(known, CALM);
-        assert_eq!(known, DiskCondition::Healthy);
+        condition = next_condition(condition, DiskProbe { has_space: false, ..HEALTHY });
+        assert_eq!(condition, DiskCondition::Full, "nothing was freed");
+        condition = next_condition(condition, DiskProbe { rejected_recently: true, ..HEALTHY });
+        assert_eq!(condition, DiskCondition::Full, "an append was rejected recently");
+        condition = next_condition(condition, HEALTHY);
+        assert_eq!(condition, DiskCondition::Healthy);
     }
 
     #[test]
     fn a_failed_directory_stays_failed() {
-        for known in [DiskCondition::Healthy, DiskCondition::Full, DiskCondition::Failed] {
-            assert_eq!(judge(known, Facts { has_failed: true, ..CALM }), DiskCondition::Failed);
+        for condition in [DiskCondition::Healthy, DiskCondition::Full, DiskCondition::Failed] {
+            assert_eq!(
+                next_condition(condition, DiskProbe { has_failed: true, ..HEALTHY }),
+                DiskCondition::Failed
+            );
         }
     }
 }

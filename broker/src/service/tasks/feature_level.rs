@@ -21,33 +21,33 @@ impl Broker {
 }
 
 /// Keeps a registered broker at the cluster's level. The [`Applier`](crate::service::Applier) calls it before each image.
-pub struct LevelFollower {
+pub struct LevelRecorder {
     registration: (BrokerId, BrokerEpoch),
     file: LevelFile,
     /// The last attempt failed, and that was logged.
     is_failing: bool,
 }
 
-impl LevelFollower {
+impl LevelRecorder {
     /// For the broker with this registration and data directory.
     pub fn new(broker: BrokerId, epoch: BrokerEpoch, file: LevelFile) -> Self {
         Self { registration: (broker, epoch), file, is_failing: false }
     }
 
-    /// Whether [`Self::follow`] failed and must be called again, even without a new image.
+    /// Whether [`Self::reconcile`] failed and must be called again, even without a new image.
     pub(in crate::service) fn is_failing(&self) -> bool {
         self.is_failing
     }
 
     /// Raises the level if this broker is alone, and records it. Returns `image`, or a later one that has the raised level.
     /// After a failure the broker keeps working at its previous level.
-    pub(in crate::service) async fn follow(
+    pub(in crate::service) async fn reconcile(
         &mut self,
         metadata: &Handle,
         replicas: &Replicas,
         mut image: Arc<ClusterState>,
     ) -> Arc<ClusterState> {
-        let result = match self.raise_alone(metadata, &mut image).await {
+        let result = match self.raise_single_broker_level(metadata, &mut image).await {
             Ok(()) => self.record(replicas, &image).await,
             Err(error) => Err(error.to_string()),
         };
@@ -63,7 +63,7 @@ impl LevelFollower {
         image
     }
 
-    async fn raise_alone(
+    async fn raise_single_broker_level(
         &self,
         metadata: &Handle,
         image: &mut Arc<ClusterState>,

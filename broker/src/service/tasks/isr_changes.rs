@@ -9,16 +9,16 @@ use tokio::{sync::watch, task::JoinSet, time::MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
 /// How often to check for lagging followers when the cluster has other brokers.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const TICK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The task that proposes ISR changes.
 #[derive(Clone, Debug)]
-pub struct IsrChanges {
+pub struct IsrProposer {
     metadata: Handle,
     replicas: Replicas,
 }
 
-impl IsrChanges {
+impl IsrProposer {
     /// Creates the task for the partitions that this broker leads.
     pub fn new(metadata: Handle, replicas: Replicas) -> Self {
         Self { metadata, replicas }
@@ -26,18 +26,18 @@ impl IsrChanges {
 
     /// Runs until `stop` is cancelled. Sleeps while this is the only broker.
     pub async fn run(self, images: watch::Receiver<Arc<ClusterState>>, stop: CancellationToken) {
-        let mut news = self.replicas.isr_news();
+        let mut isr_events = self.replicas.isr_events();
         let mut images = images;
         let mut proposals = JoinSet::new();
-        let mut look = tokio::time::interval(LOOK_EVERY);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticker = tokio::time::interval(TICK_INTERVAL);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let has_company = images.borrow_and_update().brokers.len() > 1;
+            let has_peers = images.borrow_and_update().brokers.len() > 1;
             tokio::select! {
                 () = stop.cancelled() => return,
-                changed = news.changed() => if changed.is_err() { return },
+                changed = isr_events.changed() => if changed.is_err() { return },
                 changed = images.changed() => if changed.is_err() { return },
-                _ = look.tick(), if has_company => self.look().await,
+                _ = ticker.tick(), if has_peers => self.tick().await,
                 // Do not rescan: a result that needs a new proposal is signalled separately, and the other changes are
                 // still in flight. With thousands of them, a scan per result would dominate the cost.
                 Some(_) = proposals.join_next() => continue,
@@ -45,14 +45,14 @@ impl IsrChanges {
             for change in self.replicas.isr_changes() {
                 let Self { metadata, replicas } = self.clone();
                 proposals.spawn(async move {
-                    let answer = metadata.propose(change.command()).await;
-                    replicas.isr_answered(&change, answer);
+                    let result = metadata.propose(change.command()).await;
+                    replicas.on_isr_response(&change, result);
                 });
             }
         }
     }
     /// Checks for lagging followers on a blocking thread, because the check takes partition locks.
-    async fn look(&self) {
+    async fn tick(&self) {
         let replicas = self.replicas.clone();
         // Fails only when the process exits.
         let _ = tokio::task::spawn_blocking(move || replicas.tick()).await;

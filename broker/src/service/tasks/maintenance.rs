@@ -13,7 +13,7 @@ use std::{
 };
 
 /// The minimum delay between rounds that writes trigger. Each round visits everything that was modified.
-const ROUND_EVERY_MIN: Duration = Duration::from_millis(20);
+const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(20);
 
 /// A handle that wakes the thread. Cheap to clone. While a wake is pending, another costs one atomic operation.
 #[derive(Clone, Debug, Default)]
@@ -84,7 +84,7 @@ impl Maintenance {
             }
         }
         if !*stop && self.shared.pending.load(Ordering::Acquire) {
-            self.shared.changed.wait_for(&mut stop, ROUND_EVERY_MIN);
+            self.shared.changed.wait_for(&mut stop, ROUND_INTERVAL_MIN);
         }
         !*stop
     }
@@ -93,10 +93,10 @@ impl Maintenance {
 impl MaintenanceThread {
     /// Stops the thread after its current round. Blocking.
     pub fn stop(mut self) {
-        self.end();
+        self.stop_and_join();
     }
 
-    fn end(&mut self) {
+    fn stop_and_join(&mut self) {
         *self.maintenance.shared.stop.lock() = true;
         self.maintenance.shared.changed.notify_all();
         if let Some(thread) = self.thread.take() {
@@ -108,7 +108,7 @@ impl MaintenanceThread {
 
 impl Drop for MaintenanceThread {
     fn drop(&mut self) {
-        self.end();
+        self.stop_and_join();
     }
 }
 

@@ -9,23 +9,23 @@ use tokio_util::sync::CancellationToken;
 
 /// The initial delay before retrying a source that had no data. It doubles each time, because every attempt reads and
 /// rewrites the intact part of the segment. A new source is tried immediately.
-const RETRY_AFTER: Duration = Duration::from_secs(5);
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(600);
+const BACKOFF_MIN: Duration = Duration::from_secs(5);
+const BACKOFF_MAX: Duration = Duration::from_secs(600);
 
 /// The task that repairs corrupt replicas.
 #[derive(Clone)]
-pub struct Healing {
+pub struct Repair {
     replicas: Replicas,
     source: Arc<dyn RangeSource + Send + Sync>,
 }
 
-impl std::fmt::Debug for Healing {
+impl std::fmt::Debug for Repair {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Healing").finish_non_exhaustive()
     }
 }
 
-impl Healing {
+impl Repair {
     /// Creates the task that repairs `replicas` from `source`.
     pub fn new(replicas: Replicas, source: Arc<dyn RangeSource + Send + Sync>) -> Self {
         Self { replicas, source }
@@ -33,39 +33,39 @@ impl Healing {
 
     /// Runs until `stop` is cancelled. Sleeps while there is no corruption or no other broker.
     pub async fn run(self, mut images: watch::Receiver<Arc<ClusterState>>, stop: CancellationToken) {
-        let mut news = self.replicas.damage_news();
-        let mut wait = RETRY_AFTER;
+        let mut damage_events = self.replicas.damage_events();
+        let mut backoff = BACKOFF_MIN;
         loop {
             let image = Arc::clone(&images.borrow_and_update());
             let is_alone = image.brokers.len() < 2;
             // Corruption found from here on triggers another round. The first round covers any known at startup.
-            news.mark_unchanged();
-            let is_left = !is_alone && self.heal(Arc::clone(&image)).await;
-            let is_worthwhile = |now: &Arc<ClusterState>| {
-                if is_alone { now.brokers.len() > 1 } else { self.replicas.may_heal(&image, now) }
+            damage_events.mark_unchanged();
+            let has_damage = !is_alone && self.repair(Arc::clone(&image)).await;
+            let should_retry = |latest: &Arc<ClusterState>| {
+                if is_alone { latest.brokers.len() > 1 } else { self.replicas.may_repair(&image, latest) }
             };
             tokio::select! {
                 () = stop.cancelled() => return,
-                changed = news.changed() => {
+                changed = damage_events.changed() => {
                     if changed.is_err() {
                         return;
                     }
-                    wait = RETRY_AFTER;
+                    backoff = BACKOFF_MIN;
                 }
-                is_open = async { images.wait_for(is_worthwhile).await.is_ok() }, if is_alone || is_left => {
+                is_open = async { images.wait_for(should_retry).await.is_ok() }, if is_alone || has_damage => {
                     if !is_open {
                         return;
                     }
-                    wait = RETRY_AFTER;
+                    backoff = BACKOFF_MIN;
                 }
-                () = tokio::time::sleep(wait), if is_left => wait = (2 * wait).min(RETRY_AFTER_MAX),
+                () = tokio::time::sleep(backoff), if has_damage => backoff = (2 * backoff).min(BACKOFF_MAX),
             }
         }
     }
 
-    async fn heal(&self, image: Arc<ClusterState>) -> bool {
+    async fn repair(&self, image: Arc<ClusterState>) -> bool {
         let Self { replicas, source } = self.clone();
-        tokio::task::spawn_blocking(move || replicas.heal(&image, &*source)).await.unwrap_or(true)
+        tokio::task::spawn_blocking(move || replicas.repair(&image, &*source)).await.unwrap_or(true)
     }
 }
 

@@ -38,19 +38,19 @@ const SNAPSHOTS_KEPT: usize = 2;
 const SYNC_POLL: Duration = Duration::from_millis(1);
 
 /// One log's checkpoint entry and the files it depends on.
-struct Plan {
+struct CheckpointPlan {
     log: LogId,
     entry: Box<[u8]>,
     /// Segments with unsynced bytes.
-    dirty: Vec<Dirty>,
+    dirty: Vec<DirtySegment>,
     /// Complete small files to write: indexes and producer snapshots.
-    small: Vec<(LogFile, Vec<u8>)>,
+    small_files: Vec<(LogFile, Vec<u8>)>,
     /// Producer snapshots to remove once the checkpoint is durable.
     old_snapshots: Vec<Offset>,
     /// Segments that the entry no longer lists because compaction replaced them.
     replaced: Vec<SegmentId>,
-    names_changed: u32,
-    sync_names: bool,
+    dir_changes: u32,
+    needs_dir_sync: bool,
     /// The entry includes every frame of the log below this sequence.
     covers: u64,
     /// Sequence of a pending truncate frame that the entry does not include yet.
@@ -59,7 +59,7 @@ struct Plan {
     indexed: Vec<(Offset, u32, usize)>,
 }
 
-struct Dirty {
+struct DirtySegment {
     id: SegmentId,
     generation: u32,
     bytes: u64,
@@ -81,16 +81,16 @@ impl Engine {
         self.write_checkpoint_if(true)
     }
 
-    fn write_checkpoint_if(&self, anyway: bool) -> Result<bool, StoreFailure> {
-        let mut newest = self.checkpoint.lock();
+    fn write_checkpoint_if(&self, force: bool) -> Result<bool, StoreFailure> {
+        let mut latest = self.checkpoint.lock();
         if let Some(failure) = self.journal.failure() {
             return Err(failure);
         }
         let mut covers = self.journal.synced();
-        let touched = std::mem::take(&mut *self.touched.lock());
+        let touched = std::mem::take(&mut *self.dirty_logs.lock());
         // Frames that the last checkpoint already included may have been synced since, so a new one can cover them.
-        let more_covered = covers > newest.covers && self.checkpoint_is_urgent();
-        if !anyway && touched.is_empty() && !more_covered && *self.deleted.lock() == newest.deleted {
+        let more_covered = covers > latest.covers && self.checkpoint_is_urgent();
+        if !force && touched.is_empty() && !more_covered && *self.deleted.lock() == latest.deleted {
             return Ok(false);
         }
         let now_ms = self.trusted_wall_ms();
@@ -101,45 +101,45 @@ impl Engine {
         }
         match self.make_durable(&plans) {
             Ok(()) => {}
-            Err(error) => return self.refused(&touched, plans, error),
+            Err(error) => return self.handle_checkpoint_error(&touched, plans, error),
         }
-        self.wait_for_known(&plans)?;
+        self.wait_for_included_frames(&plans)?;
         // Read in this order, so that a log missing from `existing` is found in `deleted`.
         let existing: BTreeSet<LogId> = self.logs.read().keys().copied().collect();
         let deleted = self.deleted.lock().clone();
-        newest.logs.retain(|log, _| existing.contains(log));
+        latest.logs.retain(|log, _| existing.contains(log));
         for plan in &mut plans {
             covers = plan.truncating.map_or(covers, |sequence| covers.min(sequence));
             if existing.contains(&plan.log) {
-                newest.logs.insert(plan.log, std::mem::take(&mut plan.entry));
+                latest.logs.insert(plan.log, std::mem::take(&mut plan.entry));
             }
         }
-        let written_before = (newest.covers, std::mem::replace(&mut newest.deleted, deleted));
-        newest.covers = newest.covers.max(covers);
-        let written = newest.check_size(&self.files.path).and_then(|()| {
-            let file = newest.encode_file();
+        let written_before = (latest.covers, std::mem::replace(&mut latest.deleted, deleted));
+        latest.covers = latest.covers.max(covers);
+        let written = latest.check_size(&self.files.path).and_then(|()| {
+            let file = latest.encode_file();
             let replace = || replace_file(&*self.files.disk, &self.files.path, CHECKPOINT_FILE, &file);
             self.reserve.with_space(replace)
         });
         if let Err(error) = written {
             // Roll back. Otherwise, if no log is left to mark as changed, the next attempt would see nothing to write.
-            (newest.covers, newest.deleted) = written_before;
-            return self.refused(&touched, plans, error);
+            (latest.covers, latest.deleted) = written_before;
+            return self.handle_checkpoint_error(&touched, plans, error);
         }
         self.checkpoints_written.fetch_add(1, Ordering::Relaxed);
-        *self.refused_at.lock() = None;
-        self.journal.recycle(newest.covers);
-        self.settle(&plans).map_err(|error| self.fail(error))?;
+        *self.checkpoint_failed_at.lock() = None;
+        self.journal.recycle(latest.covers);
+        self.complete_checkpoint(&plans).map_err(|error| self.fail(error))?;
         Ok(true)
     }
 
     /// Waits until the frames that the entries include are synced, unless those frames are waiting for this checkpoint.
     /// If the broker crashes before they are synced, recovery has to write the entries again, which is slow but
     /// correct.
-    fn wait_for_known(&self, plans: &[Plan]) -> Result<(), StoreFailure> {
-        let known = plans.iter().map(|plan| plan.covers).max().unwrap_or(0);
-        while self.journal.synced() < known {
-            self.journal.want_sync();
+    fn wait_for_included_frames(&self, plans: &[CheckpointPlan]) -> Result<(), StoreFailure> {
+        let included_below = plans.iter().map(|plan| plan.covers).max().unwrap_or(0);
+        while self.journal.synced() < included_below {
+            self.journal.request_sync();
             if let Some(failure) = self.journal.failure() {
                 return Err(failure);
             }
@@ -154,13 +154,13 @@ impl Engine {
     }
 
     /// Captures the log's current state and the files it depends on.
-    fn plan(&self, core: &LogCore, now_ms: Option<i64>) -> Plan {
+    fn plan(&self, core: &LogCore, now_ms: Option<i64>) -> CheckpointPlan {
         let mut state = core.state.lock();
-        state.touched = false;
+        state.dirty = false;
         if state.truncating.is_some() {
             // The truncation is still pending, so the next checkpoint must not skip this log and cover its truncate
             // frame.
-            self.touch(core.id, &mut state);
+            self.mark_dirty(core.id, &mut state);
         }
         // Idle time counts from when the store was opened or the wall clock last jumped. The time elapsed before that
         // is unknown, and if a producer expires too early its retries are treated as new batches.
@@ -170,22 +170,22 @@ impl Engine {
             state.producers.expire(now_ms, expiry_ms);
             state.producers.limit_to(self.level.get());
         }
-        let mut plan = Plan {
+        let mut plan = CheckpointPlan {
             log: core.id,
             entry: Box::default(),
             dirty: dirty_segments(&state),
-            small: Vec::new(),
+            small_files: Vec::new(),
             old_snapshots: Vec::new(),
             replaced: std::mem::take(&mut state.replaced),
-            names_changed: state.names_changed,
-            sync_names: state.has_directory && state.names_changed != state.names_synced,
+            dir_changes: state.dir_changes,
+            needs_dir_sync: state.has_directory && state.dir_changes != state.dir_changes_synced,
             covers: state.covers,
             truncating: state.truncating,
             indexed: Vec::new(),
         };
         self.plan_indexes(&mut state, &mut plan);
         self.plan_snapshot(&mut state, &mut plan);
-        plan.sync_names |= !plan.small.is_empty();
+        plan.needs_dir_sync |= !plan.small_files.is_empty();
         state.plan_cleaning();
         plan.entry = state.encode();
         plan
@@ -193,20 +193,20 @@ impl Engine {
 
     /// Plans index files. A sealed segment's index is written in full. The active segment's is written once enough
     /// entries have accumulated in the checkpoint.
-    fn plan_indexes(&self, state: &mut LogState, plan: &mut Plan) {
+    fn plan_indexes(&self, state: &mut LogState, plan: &mut CheckpointPlan) {
         let active = state.segments.last().map(|segment| segment.base);
         for segment in &mut state.segments {
             let sealed = Some(segment.base) != active;
             let tail = segment.index_tail_entries();
             let full = tail >= index_tail_max(segment.index_on_disk);
             if tail > 0 && (sealed || full) {
-                if !segment.index_whole && !segment.load_index(&self.files, plan.log) {
+                if !segment.index_complete && !segment.load_index(&self.files, plan.log) {
                     continue;
                 }
-                plan.small.push((segment.index_name(), segment.index.encode_file(segment.bytes)));
+                plan.small_files.push((segment.index_name(), segment.index.encode_file(segment.bytes)));
                 segment.index_on_disk = segment.index.len();
             }
-            if sealed && segment.index_whole && segment.index_on_disk > 0 {
+            if sealed && segment.index_complete && segment.index_on_disk > 0 {
                 plan.indexed.push((segment.base, segment.generation, segment.index.len()));
             }
         }
@@ -214,19 +214,19 @@ impl Engine {
 
     /// Plans the producer snapshots taken at segment rolls, plus a current one if many producers changed since the
     /// last.
-    fn plan_snapshot(&self, state: &mut LogState, plan: &mut Plan) {
+    fn plan_snapshot(&self, state: &mut LogState, plan: &mut CheckpointPlan) {
         if state.truncating.is_some() {
             return;
         }
         for (end, snapshot) in std::mem::take(&mut state.snapshots_due) {
-            plan.small.push((LogFile::Producers(end), snapshot));
+            plan.small_files.push((LogFile::Producers(end), snapshot));
             state.snapshots.push(end);
         }
         let mut changed = Vec::new();
         state.producers.encode_since(state.snapshot_base.unwrap_or(Offset::ZERO), &mut changed);
         if changed.len() > PRODUCERS_BYTES_MAX || self.is_closed() && !state.producers.is_empty() {
             let end = state.end;
-            plan.small.push((LogFile::Producers(end), state.producers.encode_snapshot(end)));
+            plan.small_files.push((LogFile::Producers(end), state.producers.encode_snapshot(end)));
             state.snapshot_base = Some(end);
             state.snapshots.push(end);
         }
@@ -243,19 +243,19 @@ impl Engine {
     }
 
     /// Makes every file that the entries depend on durable.
-    fn make_durable(&self, plans: &[Plan]) -> DiskResult<()> {
+    fn make_durable(&self, plans: &[CheckpointPlan]) -> DiskResult<()> {
         let mut new_directories = false;
         for plan in plans {
             for dirty in &plan.dirty {
                 self.sync_segment(plan.log, dirty)?;
             }
-            if !plan.small.is_empty() {
+            if !plan.small_files.is_empty() {
                 self.reserve.with_space(|| self.make_directory(plan.log))?;
             }
-            for (file, content) in &plan.small {
-                self.reserve.with_space(|| self.write_small(plan.log, *file, content))?;
+            for (file, content) in &plan.small_files {
+                self.reserve.with_space(|| self.write_small_file(plan.log, *file, content))?;
             }
-            if plan.sync_names {
+            if plan.needs_dir_sync {
                 self.files.disk.sync_dir(&self.files.directory(plan.log))?;
                 new_directories = true;
             }
@@ -268,7 +268,7 @@ impl Engine {
 
     /// Syncs the file that currently holds a segment. If the file is gone, it was truncated or deleted concurrently, or
     /// is known to be missing; a frame or a corrupt range records that.
-    fn sync_segment(&self, log: LogId, dirty: &Dirty) -> DiskResult<()> {
+    fn sync_segment(&self, log: LogId, dirty: &DirtySegment) -> DiskResult<()> {
         let open = match &dirty.open {
             Some(open) => Arc::clone(open),
             None => match self.files.open_segment(log, dirty.id) {
@@ -286,11 +286,11 @@ impl Engine {
     /// deleted concurrently, none of its files are removed before this checkpoint is written.
     fn make_directory(&self, log: LogId) -> DiskResult<()> {
         let Some(core) = self.logs.read().get(&log).cloned() else { return self.files.create_directory(log) };
-        self.files.make_directory(log, &mut core.state.lock().has_directory)
+        self.files.ensure_directory(log, &mut core.state.lock().has_directory)
     }
 
     /// Replaces an index or snapshot file. The caller syncs the directory once for all files.
-    fn write_small(&self, log: LogId, file: LogFile, content: &[u8]) -> DiskResult<()> {
+    fn write_small_file(&self, log: LogId, file: LogFile, content: &[u8]) -> DiskResult<()> {
         let directory = self.files.directory(log);
         let temporary = directory.join(format!("{}{TEMPORARY_SUFFIX}", file.name()));
         let opened = self.files.disk.open(&temporary, OpenMode::CreateOrTruncate, Caching::Buffered)?;
@@ -301,12 +301,12 @@ impl Engine {
     }
 
     /// Runs once the checkpoint is durable: records in each log what is synced, and removes obsolete files.
-    fn settle(&self, plans: &[Plan]) -> DiskResult<()> {
+    fn complete_checkpoint(&self, plans: &[CheckpointPlan]) -> DiskResult<()> {
         for plan in plans {
             let core = self.logs.read().get(&plan.log).cloned();
             let Some(core) = core else { continue };
             let mut state = core.state.lock();
-            state.names_synced = plan.names_changed;
+            state.dir_changes_synced = plan.dir_changes;
             state.reused_by.take_if(|sequence| *sequence < plan.covers);
             for dirty in &plan.dirty {
                 let segment = state.segment_of_base(dirty.id.base);
@@ -316,19 +316,19 @@ impl Engine {
                 }
             }
             for (base, generation, entries) in &plan.indexed {
-                let same = |segment: &&mut Segment| {
+                let is_unchanged = |segment: &&mut Segment| {
                     segment.generation == *generation && segment.index.len() == *entries
                 };
-                if let Some(segment) = state.segment_of_base(*base).filter(same) {
+                if let Some(segment) = state.segment_of_base(*base).filter(is_unchanged) {
                     segment.index = segment.index.without_entries();
-                    segment.index_whole = false;
+                    segment.index_complete = false;
                 }
             }
             if !plan.replaced.is_empty() {
-                state.names_changed += 1;
-                self.touch(plan.log, &mut state);
+                state.dir_changes += 1;
+                self.mark_dirty(plan.log, &mut state);
             }
-            let is_cleaning_changed = state.settle_cleaning();
+            let is_cleaning_changed = state.commit_cleaning();
             core.cleaning.publish(&state);
             drop(state);
             if is_cleaning_changed {
@@ -356,14 +356,14 @@ fn index_tail_max(index_on_disk: usize) -> usize {
     (index_on_disk / 4).clamp(64, 256).max(index_on_disk / 64)
 }
 
-fn dirty_segments(state: &LogState) -> Vec<Dirty> {
+fn dirty_segments(state: &LogState) -> Vec<DirtySegment> {
     let active = state.segments.last().map(|segment| segment.base);
     let dirty = state.segments.iter().filter(|segment| {
         let to_trim = Some(segment.base) != active && segment.allocated > segment.bytes;
         segment.synced_bytes < segment.bytes || to_trim
     });
     dirty
-        .map(|segment| Dirty {
+        .map(|segment| DirtySegment {
             id: segment.id(),
             generation: segment.generation,
             bytes: segment.bytes,

@@ -11,33 +11,33 @@ pub(crate) const DRIFT_MAX_MS: u64 = 60_000;
 
 /// A period without a clock jump.
 #[derive(Clone, Debug)]
-struct Steady {
+struct SteadyPeriod {
     /// The wall-clock readings during the period.
-    said_ms: RangeInclusive<i64>,
+    readings_ms: RangeInclusive<i64>,
     /// How far the clock was behind during the period: the sum of all later jumps.
-    behind_ms: i64,
+    lag_ms: i64,
 }
 
 /// The wall clock's past errors, as revealed by its jumps.
 #[derive(Clone, Debug, Default)]
-pub struct ClockErrors(Vec<Steady>);
+pub struct ClockErrors(Vec<SteadyPeriod>);
 
 impl ClockErrors {
-    /// Converts a timestamp to the current clock. The result is never earlier than `stamp_ms`, so a correction never
+    /// Converts a timestamp to the current clock. The result is never earlier than `timestamp_ms`, so a correction never
     /// makes anything older.
-    pub fn corrected_ms(&self, stamp_ms: i64) -> i64 {
-        let then = self.0.iter().filter(|steady| steady.said_ms.contains(&stamp_ms));
-        stamp_ms.saturating_add(then.map(|steady| steady.behind_ms).fold(0, i64::max))
+    pub fn corrected_ms(&self, timestamp_ms: i64) -> i64 {
+        let periods = self.0.iter().filter(|period| period.readings_ms.contains(&timestamp_ms));
+        timestamp_ms.saturating_add(periods.map(|period| period.lag_ms).fold(0, i64::max))
     }
 
     /// Records that the clock ran steadily from `from_ms` to `to_ms` and then jumped by `by_ms` (forward if positive).
-    pub(crate) fn note_jump(&mut self, (from_ms, to_ms): (i64, i64), by_ms: i64) {
+    pub(crate) fn record_jump(&mut self, (from_ms, to_ms): (i64, i64), by_ms: i64) {
         // A negative timestamp means that there is none.
         let from_ms = from_ms.saturating_sub_unsigned(DRIFT_MAX_MS).max(0);
-        let said_ms = from_ms..=to_ms.saturating_add_unsigned(DRIFT_MAX_MS);
-        self.0.push(Steady { said_ms, behind_ms: 0 });
-        for steady in &mut self.0 {
-            steady.behind_ms = steady.behind_ms.saturating_add(by_ms);
+        let readings_ms = from_ms..=to_ms.saturating_add_unsigned(DRIFT_MAX_MS);
+        self.0.push(SteadyPeriod { readings_ms, lag_ms: 0 });
+        for period in &mut self.0 {
+            period.lag_ms = period.lag_ms.saturating_add(by_ms);
         }
         self.0.drain(..self.0.len().saturating_sub(JUMPS_MAX));
     }
@@ -50,15 +50,15 @@ mod tests {
     #[test]
     fn correction_sums_later_jumps_and_never_increases_age() {
         let mut errors = ClockErrors::default();
-        errors.note_jump((1_000_000, 2_000_000), 5_000_000);
-        errors.note_jump((7_000_000, 8_000_000), 300_000);
+        errors.record_jump((1_000_000, 2_000_000), 5_000_000);
+        errors.record_jump((7_000_000, 8_000_000), 300_000);
         let corrected =
             [-1, 900_000, 1_500_000, 7_500_000, 9_000_000].map(|stamp| errors.corrected_ms(stamp));
         assert_eq!(corrected, [-1, 900_000, 6_800_000, 7_800_000, 9_000_000]);
-        errors.note_jump((8_300_000, 9_000_000), -6_000_000);
+        errors.record_jump((8_300_000, 9_000_000), -6_000_000);
         assert_eq!(errors.corrected_ms(1_500_000), 1_500_000);
         for _ in 0..JUMPS_MAX {
-            errors.note_jump((20_000_000, 21_000_000), 1);
+            errors.record_jump((20_000_000, 21_000_000), 1);
         }
         assert_eq!((errors.0.len(), errors.corrected_ms(20_500_000)), (JUMPS_MAX, 20_500_100));
     }

@@ -43,7 +43,7 @@ impl ClockWatch {
                 BASELINE.as_secs() / 60
             );
             let by_ms = now.wall_ms.saturating_sub(expected_ms);
-            self.errors.note_jump((self.steady_since_ms, expected_ms), by_ms);
+            self.errors.record_jump((self.steady_since_ms, expected_ms), by_ms);
             self.paused_until = Some(Monotonic(now.at.0.saturating_add(BASELINE)));
             (self.baseline, self.steady_since_ms) = (now, now.wall_ms);
         } else if elapsed >= BASELINE {
@@ -76,7 +76,7 @@ impl ClockWatch {
 
 impl Baseline {
     fn now(clock: &dyn Clock) -> Self {
-        Self { wall_ms: clock.wall_ms(), at: clock.now_with_sleep() }
+        Self { wall_ms: clock.wall_ms(), at: clock.now_with_suspend() }
     }
 }
 
@@ -86,16 +86,16 @@ pub(crate) mod tests {
     use parking_lot::Mutex;
 
     /// A clock whose wall time and monotonic time the test advances separately.
-    pub(crate) struct Hands(pub(crate) Mutex<(i64, Duration)>);
+    pub(crate) struct ManualClock(pub(crate) Mutex<(i64, Duration)>);
 
-    impl Hands {
+    impl ManualClock {
         pub(crate) fn advance(&self, wall_ms: i64, monotonic: Duration) {
-            let mut hands = self.0.lock();
-            *hands = (hands.0 + wall_ms, hands.1 + monotonic);
+            let mut times = self.0.lock();
+            *times = (times.0 + wall_ms, times.1 + monotonic);
         }
     }
 
-    impl Clock for Hands {
+    impl Clock for ManualClock {
         fn wall_ms(&self) -> i64 {
             self.0.lock().0
         }
@@ -110,34 +110,34 @@ pub(crate) mod tests {
     #[test]
     fn jump_in_either_direction_pauses_deletion_for_an_hour() {
         for jump_ms in [3_600_000, -3_600_000] {
-            let hands = Hands(Mutex::new((1_000_000_000, Duration::ZERO)));
-            let mut watch = ClockWatch::new(&hands);
-            hands.advance(60_000, MINUTE);
-            assert!(watch.trusts_age(&hands));
-            hands.advance(60_000 + jump_ms, MINUTE);
-            assert!(!watch.trusts_age(&hands));
+            let clock = ManualClock(Mutex::new((1_000_000_000, Duration::ZERO)));
+            let mut watch = ClockWatch::new(&clock);
+            clock.advance(60_000, MINUTE);
+            assert!(watch.trusts_age(&clock));
+            clock.advance(60_000 + jump_ms, MINUTE);
+            assert!(!watch.trusts_age(&clock));
             assert!(watch.problem().is_some());
             for _ in 0..59 {
-                hands.advance(60_000, MINUTE);
-                assert!(!watch.trusts_age(&hands));
+                clock.advance(60_000, MINUTE);
+                assert!(!watch.trusts_age(&clock));
             }
-            hands.advance(60_000, MINUTE);
-            assert!(watch.trusts_age(&hands));
+            clock.advance(60_000, MINUTE);
+            assert!(watch.trusts_age(&clock));
             assert_eq!(watch.problem(), None);
         }
     }
 
     /// The clock of a machine that is suspended almost all the time.
-    struct Sleeper(Hands);
+    struct SuspendedClock(ManualClock);
 
-    impl Clock for Sleeper {
+    impl Clock for SuspendedClock {
         fn wall_ms(&self) -> i64 {
             self.0.wall_ms()
         }
         fn now(&self) -> Monotonic {
             Monotonic::default()
         }
-        fn now_with_sleep(&self) -> Monotonic {
+        fn now_with_suspend(&self) -> Monotonic {
             self.0.now()
         }
         fn sleep(&self, _: Duration) {}
@@ -145,20 +145,20 @@ pub(crate) mod tests {
 
     #[test]
     fn suspend_is_not_a_clock_jump() {
-        let sleeper = Sleeper(Hands(Mutex::new((1_000_000_000, Duration::ZERO))));
-        let mut watch = ClockWatch::new(&sleeper);
-        sleeper.0.advance(8 * 3_600_000, 480 * MINUTE);
-        assert!(watch.trusts_age(&sleeper));
+        let clock = SuspendedClock(ManualClock(Mutex::new((1_000_000_000, Duration::ZERO))));
+        let mut watch = ClockWatch::new(&clock);
+        clock.0.advance(8 * 3_600_000, 480 * MINUTE);
+        assert!(watch.trusts_age(&clock));
         assert_eq!(watch.errors().corrected_ms(1_000_000_000), 1_000_000_000);
     }
 
     #[test]
     fn clock_running_ten_percent_fast_is_detected() {
-        let hands = Hands(Mutex::new((0, Duration::ZERO)));
-        let mut watch = ClockWatch::new(&hands);
+        let clock = ManualClock(Mutex::new((0, Duration::ZERO)));
+        let mut watch = ClockWatch::new(&clock);
         let trusted = (0..60).filter(|_| {
-            hands.advance(66_000, MINUTE);
-            watch.trusts_age(&hands)
+            clock.advance(66_000, MINUTE);
+            watch.trusts_age(&clock)
         });
         assert_eq!(trusted.count(), 10);
     }

@@ -15,7 +15,7 @@ use cairn_disk::{Caching, CopyOnWrite, Disk, DiskResult, OpenMode};
 use std::path::Path;
 
 /// Bytes of a journal file that are copied at a time.
-const PIECE_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 
 /// Turns copy-on-write off for the store's new files and for its journal. Call it before recovery opens any file.
 pub(crate) fn prepare(mut files: SegmentFiles, reserve: &Reserve) -> SegmentFiles {
@@ -110,13 +110,13 @@ fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> DiskResult<()> {
     let source = disk.open(from, OpenMode::Read, Caching::Buffered)?;
     let target = disk.open(to, OpenMode::CreateOrTruncate, Caching::Buffered)?;
     target.allocate(0, source.len()?)?;
-    let (mut piece, mut position) = (vec![0; PIECE_BYTES], 0);
+    let (mut chunk, mut position) = (vec![0; CHUNK_BYTES], 0);
     loop {
-        let bytes = source.read_at(position, &mut piece)?;
+        let bytes = source.read_at(position, &mut chunk)?;
         if bytes == 0 {
             break;
         }
-        target.write_at(position, &[piece.get(..bytes).unwrap_or_default()])?;
+        target.write_at(position, &[chunk.get(..bytes).unwrap_or_default()])?;
         position += bytes as u64;
     }
     target.sync_data()?;

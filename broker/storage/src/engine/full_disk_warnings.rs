@@ -10,40 +10,40 @@ use std::{
 };
 
 /// Minimum time between two disk-full warnings.
-const BETWEEN: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Tracks which disk-full messages have been logged.
 #[derive(Debug, Default)]
-pub(crate) struct Refusals {
+pub(crate) struct DiskFullTracker {
     /// Whether a disk-full warning was logged and the matching recovery message was not yet.
-    is_told: AtomicBool,
-    told_at: Mutex<Option<Monotonic>>,
+    is_logged: AtomicBool,
+    logged_at: Mutex<Option<Monotonic>>,
     /// Time of the last rejection, logged or not.
-    last: Mutex<Option<Monotonic>>,
+    last_rejection: Mutex<Option<Monotonic>>,
 }
 
-impl Refusals {
+impl DiskFullTracker {
     /// Records a rejected append. Returns whether to log a warning.
-    pub(crate) fn refused(&self, now: Monotonic) -> bool {
-        *self.last.lock() = Some(now);
-        let mut told_at = self.told_at.lock();
-        let is_news =
-            !self.is_told.load(Ordering::Relaxed) && told_at.is_none_or(|at| now.since(at) >= BETWEEN);
-        if is_news {
-            *told_at = Some(now);
-            self.is_told.store(true, Ordering::Relaxed);
+    pub(crate) fn record_rejection(&self, now: Monotonic) -> bool {
+        *self.last_rejection.lock() = Some(now);
+        let mut logged_at = self.logged_at.lock();
+        let should_log = !self.is_logged.load(Ordering::Relaxed)
+            && logged_at.is_none_or(|at| now.since(at) >= WARNING_INTERVAL);
+        if should_log {
+            *logged_at = Some(now);
+            self.is_logged.store(true, Ordering::Relaxed);
         }
-        is_news
+        should_log
     }
 
     /// Returns when an append was last rejected.
-    pub(crate) fn last(&self) -> Option<Monotonic> {
-        *self.last.lock()
+    pub(crate) fn last_rejection(&self) -> Option<Monotonic> {
+        *self.last_rejection.lock()
     }
 
     /// Records that an append got space. Returns whether to log the recovery.
-    pub(crate) fn given(&self) -> bool {
-        self.is_told.load(Ordering::Relaxed) && self.is_told.swap(false, Ordering::Relaxed)
+    pub(crate) fn record_success(&self) -> bool {
+        self.is_logged.load(Ordering::Relaxed) && self.is_logged.swap(false, Ordering::Relaxed)
     }
 }
 
@@ -54,13 +54,21 @@ mod tests {
     #[test]
     fn disk_full_and_recovery_are_each_logged_once() {
         let at = |seconds| Monotonic(Duration::from_secs(seconds));
-        let refusals = Refusals::default();
-        assert!(!refusals.given(), "no append was rejected");
-        assert!(refusals.refused(at(1)) && !refusals.refused(at(2)) && !refusals.refused(at(900)));
-        assert!(refusals.given() && !refusals.given());
-        assert!(refusals.refused(at(901)) && refusals.given());
+        let tracker = DiskFullTracker::default();
+        assert!(!tracker.record_success(), "no append was rejected");
+        assert!(
+            tracker.record_rejection(at(1))
+                && !tracker.record_rejection(at(2))
+                && !tracker.record_rejection(at(900))
+        );
+        assert!(tracker.record_success() && !tracker.record_success());
+        assert!(tracker.record_rejection(at(901)) && tracker.record_success());
         // A nearly full disk is logged again only if the condition persists.
-        assert!(!refusals.refused(at(902)) && !refusals.given() && !refusals.refused(at(930)));
-        assert!(refusals.refused(at(961)) && refusals.given());
+        assert!(
+            !tracker.record_rejection(at(902))
+                && !tracker.record_success()
+                && !tracker.record_rejection(at(930))
+        );
+        assert!(tracker.record_rejection(at(961)) && tracker.record_success());
     }
 }

@@ -1,6 +1,6 @@
 //! State shared by all logs of a store.
 //!
-//! Lock order: a log's `changing` lock, the file removal lock, the checkpoint, the table of logs, a log's state, then
+//! Lock order: a log's `write_lock` lock, the file removal lock, the checkpoint, the table of logs, a log's state, then
 //! any of the small locks (changed logs, files pending deletion, open files, the journal's locks). A thread never locks
 //! the states of two logs at once.
 
@@ -15,13 +15,13 @@ pub(crate) mod try_lock;
 use crate::{
     AppendError, CommitDriver, DeletionCause, StoreFailure, StoreOptions, TruncateError,
     journal::{
-        Home, Journal, Queued, Room,
+        BatchLocation, Journal, Queued, Room,
         commits::{Commits, JournaledEnds},
         frame::{Frame, FrameBody},
     },
-    maintenance::{Upkeep, compact::Compactor, scrub::Scrubber},
+    maintenance::{Maintenance, compact::Compactor, scrub::Scrubber},
     segment::{files::SegmentFiles, layout::LogFile},
-    state::{LogState, checkpoint::Checkpoint, cleaning::CleaningMarks},
+    state::{LogState, checkpoint::Checkpoint, cleaning::CleaningOffsets},
 };
 use cairn_base::{
     clock::{Monotonic, SharedClock},
@@ -30,7 +30,7 @@ use cairn_base::{
 };
 use cairn_disk::{DiskError, DiskErrorKind, DiskResult};
 use clock_watch::ClockWatch;
-use full_disk_warnings::Refusals;
+use full_disk_warnings::DiskFullTracker;
 use parking_lot::{Mutex, RwLock};
 use reserve::Reserve;
 use std::{
@@ -47,7 +47,7 @@ const SYNC_POLL: Duration = Duration::from_micros(200);
 
 /// Back-off after a checkpoint finds no space. During it, retries are left to other threads or the next maintenance
 /// round.
-pub(crate) const REFUSED: Duration = Duration::from_secs(1);
+pub(crate) const NO_SPACE_BACKOFF: Duration = Duration::from_secs(1);
 
 /// One log, shared by its handles.
 pub(crate) struct LogCore {
@@ -58,16 +58,16 @@ pub(crate) struct LogCore {
     /// The first corrupt offset, or `i64::MAX` if there is none.
     pub(crate) first_damaged: AtomicI64,
     pub(crate) journaled: Arc<JournaledEnds>,
-    pub(crate) cleaning: CleaningMarks,
+    pub(crate) cleaning: CleaningOffsets,
     /// The high watermark recovered when the store was opened.
     pub(crate) stored_high_watermark: AtomicI64,
     /// Serializes changes to the log. Taken before the state lock, which a writer may release midway: a truncation does
     /// so while its frame is being synced, so that a checkpoint can proceed, and an append while it writes, so that
     /// reads can.
-    pub(crate) changing: Mutex<()>,
+    pub(crate) write_lock: Mutex<()>,
     pub(crate) state: Mutex<LogState>,
     /// Set when a non-blocking caller timed out on the state lock, and cleared when such a caller next acquires it.
-    pub(crate) is_held_up: AtomicBool,
+    pub(crate) is_blocked: AtomicBool,
 }
 
 impl LogCore {
@@ -79,10 +79,10 @@ impl LogCore {
             first_damaged: AtomicI64::new(state.first_damaged().get()),
             journaled: JournaledEnds::new(state.end),
             stored_high_watermark: AtomicI64::new(state.high_watermark.get()),
-            cleaning: CleaningMarks::of(&mut state),
-            changing: Mutex::new(()),
+            cleaning: CleaningOffsets::new(&mut state),
+            write_lock: Mutex::new(()),
             state: Mutex::new(state),
-            is_held_up: AtomicBool::new(false),
+            is_blocked: AtomicBool::new(false),
         })
     }
 
@@ -99,7 +99,7 @@ impl LogCore {
 }
 
 /// Files to remove once a frame is durable.
-pub(crate) struct Doomed {
+pub(crate) struct PendingDeletion {
     /// Sequence of the frame that makes the files obsolete.
     pub(crate) sequence: u64,
     pub(crate) log: LogId,
@@ -125,11 +125,11 @@ pub(crate) struct Engine {
     pub(crate) checkpoint: Mutex<Checkpoint>,
     pub(crate) checkpoints_written: AtomicU64,
     /// Logs that changed since a checkpoint last captured their state.
-    pub(crate) touched: Mutex<BTreeSet<LogId>>,
+    pub(crate) dirty_logs: Mutex<BTreeSet<LogId>>,
     /// Deleted logs whose files may still exist.
     pub(crate) deleted: Mutex<BTreeMap<LogId, DeletionCause>>,
-    pub(crate) doomed: Mutex<Vec<Doomed>>,
-    pub(crate) upkeep: Upkeep,
+    pub(crate) pending_deletions: Mutex<Vec<PendingDeletion>>,
+    pub(crate) maintenance: Maintenance,
     pub(crate) clock_watch: Mutex<ClockWatch>,
     pub(crate) closed: AtomicBool,
     /// Cached batch size limit of the journal. Refreshed when a batch exceeds it.
@@ -137,8 +137,8 @@ pub(crate) struct Engine {
     /// The largest batch that fits in an existing journal file, as last reported by the journal.
     pub(crate) batch_bytes_now: AtomicUsize,
     /// When the last checkpoint attempt failed for lack of space, if it did.
-    pub(crate) refused_at: Mutex<Option<Monotonic>>,
-    pub(crate) refusals: Refusals,
+    pub(crate) checkpoint_failed_at: Mutex<Option<Monotonic>>,
+    pub(crate) disk_full: DiskFullTracker,
     /// Requests a checkpoint in the next maintenance round, so that the next startup need not repeat work. Set when
     /// recovery replayed frames or a log is no longer suspect.
     pub(crate) checkpoint_wanted: AtomicBool,
@@ -159,21 +159,21 @@ impl Engine {
     /// directory.
     pub(crate) fn append_error(&self, cause: DiskError) -> AppendError {
         match cause.kind {
-            DiskErrorKind::NoSpace => self.refuse_append(cause),
+            DiskErrorKind::NoSpace => self.reject_append(cause),
             _ => AppendError::Failed(self.fail(cause)),
         }
     }
 
-    fn refuse_append(&self, cause: DiskError) -> AppendError {
-        if self.refusals.refused(self.clock.now()) {
+    fn reject_append(&self, cause: DiskError) -> AppendError {
+        if self.disk_full.record_rejection(self.clock.now()) {
             tracing::warn!("rejecting appends until disk space is available: {cause}");
         }
         AppendError::NoSpace(Arc::new(cause))
     }
 
     /// Records that an append was able to allocate disk space.
-    pub(crate) fn note_space_given(&self) {
-        if self.refusals.given() {
+    pub(crate) fn record_allocation(&self) {
+        if self.disk_full.record_success() {
             tracing::info!(
                 "disk space is available again in {}: accepting appends",
                 self.files.path.display()
@@ -193,7 +193,7 @@ impl Engine {
     /// Called before an append allocates space. Fails while the reserve is incomplete, unless appends may use the
     /// reserve.
     pub(crate) fn check_reserve(&self) -> DiskResult<()> {
-        if self.options.reserve_for_appends || self.reserve.leaves_space()? {
+        if self.options.reserve_for_appends || self.reserve.allows_allocation()? {
             return Ok(());
         }
         Err(self.no_space("the remaining space is reserved for startup, checkpoints and deletions"))
@@ -210,10 +210,10 @@ impl Engine {
 
     /// Prepares a chunk of the journal's next file, if there is space for it. Returns whether more work remains.
     pub(crate) fn prepare(&self) -> Result<bool, StoreFailure> {
-        let may = self.options.reserve_for_appends
+        let may_allocate = self.options.reserve_for_appends
             || !self.journal.wants_space()
-            || self.reserve.leaves_space().map_err(|error| self.fail(error))?;
-        if may { self.journal.prepare() } else { Ok(false) }
+            || self.reserve.allows_allocation().map_err(|error| self.fail(error))?;
+        if may_allocate { self.journal.prepare() } else { Ok(false) }
     }
 
     /// Waits until the journal can accept an append. The caller must hold no lock.
@@ -224,12 +224,13 @@ impl Engine {
     pub(crate) fn wait_for_room(&self, batch_bytes: usize) -> Result<(), AppendError> {
         self.wait_for_file(batch_bytes)?;
         while let Room::RingFull = self.journal.wait_for_room()? {
-            let helped = !self.is_refused_lately() && (self.write_checkpoint()? | self.prepare()?);
-            let nobody_else = self.driver == CommitDriver::Stepped || self.is_refused_lately();
-            if !helped && nobody_else && matches!(self.journal.wait_for_room()?, Room::RingFull) {
+            let made_progress =
+                !self.in_checkpoint_backoff() && (self.write_checkpoint()? | self.prepare()?);
+            let must_give_up = self.driver == CommitDriver::Stepped || self.in_checkpoint_backoff();
+            if !made_progress && must_give_up && matches!(self.journal.wait_for_room()?, Room::RingFull) {
                 let cause =
                     self.no_space("the journal's ring is full and there is no space for a checkpoint");
-                return Err(self.refuse_append(cause));
+                return Err(self.reject_append(cause));
             }
         }
         Ok(())
@@ -239,38 +240,38 @@ impl Engine {
     /// block every frame after it.
     fn wait_for_file(&self, batch_bytes: usize) -> Result<(), AppendError> {
         if batch_bytes <= self.batch_bytes_now.load(Ordering::Relaxed)
-            || self.too_large(batch_bytes).is_some()
+            || self.exceeded_batch_limit(batch_bytes).is_some()
         {
             return Ok(());
         }
         loop {
-            let bytes_now = self.journal.make_fit(batch_bytes);
+            let bytes_now = self.journal.request_capacity(batch_bytes);
             self.batch_bytes_now.store(bytes_now, Ordering::Relaxed);
             if batch_bytes <= bytes_now {
                 return Ok(());
             }
-            if !self.prepare()? && self.journal.make_fit(batch_bytes) < batch_bytes {
+            if !self.prepare()? && self.journal.request_capacity(batch_bytes) < batch_bytes {
                 let cause = self.no_space("no journal file is large enough for this batch");
-                return Err(self.refuse_append(cause));
+                return Err(self.reject_append(cause));
             }
         }
     }
 
     /// Returns whether a checkpoint recently failed for lack of space. The next maintenance round retries it.
-    fn is_refused_lately(&self) -> bool {
-        let refused_at = *self.refused_at.lock();
-        refused_at.is_some_and(|at| self.clock.now().since(at) < REFUSED)
+    fn in_checkpoint_backoff(&self) -> bool {
+        let checkpoint_failed_at = *self.checkpoint_failed_at.lock();
+        checkpoint_failed_at.is_some_and(|at| self.clock.now().since(at) < NO_SPACE_BACKOFF)
     }
 
     /// Waits until all frames below sequence `below` are durable. If the ring is full, this thread checkpoints and
     /// prepares files itself, so the wait ends even without background maintenance.
     pub(crate) fn wait_synced(&self, below: u64) -> Result<(), StoreFailure> {
         while self.driver == CommitDriver::Thread && self.journal.synced() < below {
-            self.journal.want_sync();
+            self.journal.request_sync();
             if let Some(failure) = self.journal.failure() {
                 return Err(failure);
             }
-            if self.journal.is_ring_full() && !self.is_refused_lately() {
+            if self.journal.is_ring_full() && !self.in_checkpoint_backoff() {
                 self.write_checkpoint()?;
                 self.prepare()?;
             }
@@ -289,7 +290,7 @@ impl Engine {
     /// was repaired, deleted or truncated, or has become readable again.
     pub(crate) fn publish(&self, core: &LogCore, state: &LogState) {
         if core.publish(state) {
-            self.commits.tell_damage_gone(core.id);
+            self.commits.notify_damage_cleared(core.id);
         }
     }
 
@@ -308,18 +309,23 @@ impl Engine {
         &self,
         log: LogId,
         state: &mut LogState,
-        (body, home): (FrameBody, Home),
+        (body, location): (FrameBody, BatchLocation),
     ) -> Result<u64, StoreFailure> {
-        self.note_written(log, state);
-        let may_stay = state.reused_by.is_none();
+        self.schedule_write_back(log, state);
+        let in_place_allowed = state.reused_by.is_none();
         #[cfg(feature = "planted-bugs")]
-        let may_stay = may_stay || self.options.plant == Some(crate::options::StorePlant::InPlaceReused);
-        self.enqueue_frame(log, state, Queued { frame: Frame { log, body }, home: may_stay.then_some(home) })
+        let in_place_allowed =
+            in_place_allowed || self.options.planted_bug == Some(crate::options::StoreBug::InPlaceReused);
+        self.enqueue_frame(
+            log,
+            state,
+            Queued { frame: Frame { log, body }, location: in_place_allowed.then_some(location) },
+        )
     }
 
     fn enqueue_frame(&self, log: LogId, state: &mut LogState, frame: Queued) -> Result<u64, StoreFailure> {
-        self.touch(log, state);
-        let may_reuse = state.may_reuse_places_behind(&frame.frame.body);
+        self.mark_dirty(log, state);
+        let may_reuse = state.may_reuse_positions_after(&frame.frame.body);
         let sequence = self.journal.enqueue(frame)?;
         state.covers = sequence + 1;
         if may_reuse {
@@ -329,10 +335,10 @@ impl Engine {
     }
 
     /// Marks the log as changed, for the next checkpoint.
-    pub(crate) fn touch(&self, log: LogId, state: &mut LogState) {
-        if !state.touched {
-            state.touched = true;
-            self.touched.lock().insert(log);
+    pub(crate) fn mark_dirty(&self, log: LogId, state: &mut LogState) {
+        if !state.dirty {
+            state.dirty = true;
+            self.dirty_logs.lock().insert(log);
         }
     }
 
@@ -343,7 +349,7 @@ impl Engine {
     }
 
     /// Returns the journal's batch size limit if `bytes` exceeds it.
-    pub(crate) fn too_large(&self, bytes: usize) -> Option<usize> {
+    pub(crate) fn exceeded_batch_limit(&self, bytes: usize) -> Option<usize> {
         if bytes <= self.batch_bytes_max.load(Ordering::Relaxed) {
             return None;
         }
@@ -359,14 +365,14 @@ impl Engine {
     }
 
     /// Schedules the files of segments removed from a log for deletion once frame `sequence` is durable.
-    pub(crate) fn doom_segments(&self, log: LogId, segments: &[crate::segment::Segment], sequence: u64) {
-        let mut doomed = self.doomed.lock();
+    pub(crate) fn schedule_deletion(&self, log: LogId, segments: &[crate::segment::Segment], sequence: u64) {
+        let mut pending_deletions = self.pending_deletions.lock();
         for segment in segments {
             if let Some(open) = segment.open.upgrade() {
-                self.files.forget(&open);
+                self.files.evict(&open);
             }
-            doomed.push(Doomed { sequence, log, file: Some(segment.name()) });
-            doomed.push(Doomed { sequence, log, file: Some(segment.index_name()) });
+            pending_deletions.push(PendingDeletion { sequence, log, file: Some(segment.name()) });
+            pending_deletions.push(PendingDeletion { sequence, log, file: Some(segment.index_name()) });
         }
     }
 }

@@ -18,7 +18,7 @@ use std::{
 };
 
 /// A smaller allocation is not worth a system call.
-const PIECE_BYTES_MIN: u64 = 4096;
+const CHUNK_BYTES_MIN: u64 = 4096;
 /// The reserve is allocated in this many parts, unless they would be smaller than [`EXTENT_BYTES_MIN`].
 const EXTENTS: u64 = 16;
 const EXTENT_BYTES_MIN: u64 = 64 << 10;
@@ -32,19 +32,19 @@ pub(crate) struct Reserve {
     /// a time.
     held: Mutex<Option<u64>>,
     /// Whether nothing needs refilling: the file has its full size, or there was never room to create it.
-    is_whole: AtomicBool,
+    is_full: AtomicBool,
 }
 
 impl Reserve {
     /// Reads the current size of the reserve file.
-    pub(crate) fn find(disk: &SharedDisk, store: &Path, bytes: u64) -> DiskResult<Self> {
+    pub(crate) fn open(disk: &SharedDisk, store: &Path, bytes: u64) -> DiskResult<Self> {
         let file = store.join(RESERVE_FILE);
         let held = match disk.exists(&file)? {
             true => Some(disk.open(&file, OpenMode::ReadWrite, Caching::Buffered)?.len()?),
             false => None,
         };
-        let is_whole = AtomicBool::new(held.is_none_or(|held| held >= bytes));
-        Ok(Self { disk: disk.clone(), file, bytes, held: Mutex::new(held), is_whole })
+        let is_full = AtomicBool::new(held.is_none_or(|held| held >= bytes));
+        Ok(Self { disk: disk.clone(), file, bytes, held: Mutex::new(held), is_full })
     }
 
     /// Returns whether the reserve file has its full size.
@@ -63,14 +63,14 @@ impl Reserve {
         let before = held.unwrap_or(0);
         let extent = self.extent_bytes();
         for keep in [before.saturating_sub(extent) / extent * extent, 0] {
-            if lacks_space(&outcome) && self.give_up(&mut held, keep)? {
+            if lacks_space(&outcome) && self.release(&mut held, keep)? {
                 tracing::warn!(bytes = before - keep, "the disk is full: using reserved space");
                 outcome = run();
             }
         }
-        let lent_bytes = before - held.unwrap_or(0);
-        if lent_bytes > 0
-            && let Err(error) = self.take_back(&mut held, lent_bytes)
+        let released_bytes = before - held.unwrap_or(0);
+        if released_bytes > 0
+            && let Err(error) = self.refill(&mut held, released_bytes)
         {
             tracing::warn!(%error, "cannot refill the reserved space");
         }
@@ -81,17 +81,17 @@ impl Reserve {
     ///
     /// # Errors
     /// An I/O error other than lack of space.
-    pub(crate) fn leaves_space(&self) -> DiskResult<bool> {
-        if self.is_whole.load(Ordering::Acquire) {
+    pub(crate) fn allows_allocation(&self) -> DiskResult<bool> {
+        if self.is_full.load(Ordering::Acquire) {
             return Ok(true);
         }
         // While another thread is using the reserve, its space is not available.
         let Some(mut held) = self.held.try_lock() else { return Ok(false) };
         let missing = self.bytes.saturating_sub(held.unwrap_or(self.bytes));
         if self.disk.free_bytes(self.directory())? >= missing {
-            self.take_back(&mut held, 0)?;
+            self.refill(&mut held, 0)?;
         }
-        Ok(self.is_whole.load(Ordering::Acquire))
+        Ok(self.is_full.load(Ordering::Acquire))
     }
 
     /// Refills the reserve as far as space allows. Creates the file once there is room for twice its size. Lack of
@@ -99,36 +99,36 @@ impl Reserve {
     pub(crate) fn restore(&self) -> DiskResult<()> {
         let Some(mut held) = self.held.try_lock() else { return Ok(()) };
         if held.is_some() {
-            return self.take_back(&mut held, 0);
+            return self.refill(&mut held, 0);
         }
         if self.bytes == 0 || self.disk.free_bytes(self.directory())? < self.bytes.saturating_mul(2) {
             return Ok(());
         }
         *held = Some(0);
-        self.take_back(&mut held, 0)
+        self.refill(&mut held, 0)
     }
 
     fn directory(&self) -> &Path {
         self.file.parent().unwrap_or(Path::new("."))
     }
 
-    fn emptied(&self) -> DiskResult<Arc<dyn DiskFile>> {
+    fn truncate_file(&self) -> DiskResult<Arc<dyn DiskFile>> {
         self.disk.open(&self.file, OpenMode::CreateOrTruncate, Caching::Buffered)
     }
 
     /// No allocation crosses a multiple of this size, because btrfs frees an extent only when all of it is truncated.
     fn extent_bytes(&self) -> u64 {
-        (self.bytes / EXTENTS).next_multiple_of(PIECE_BYTES_MIN).max(EXTENT_BYTES_MIN)
+        (self.bytes / EXTENTS).next_multiple_of(CHUNK_BYTES_MIN).max(EXTENT_BYTES_MIN)
     }
 
     /// Releases all space after the first `keep` bytes, or returns `false` if there is none. An empty file remains, to
     /// record that the reserve needs refilling.
-    fn give_up(&self, held: &mut Option<u64>, keep: u64) -> DiskResult<bool> {
+    fn release(&self, held: &mut Option<u64>, keep: u64) -> DiskResult<bool> {
         if held.is_none_or(|held| held <= keep) {
             return Ok(false);
         }
         if keep == 0 {
-            self.emptied()?;
+            self.truncate_file()?;
         } else {
             let file = self.disk.open(&self.file, OpenMode::ReadWrite, Caching::Buffered);
             // If the file was removed externally or cannot be shortened, the caller's next step empties it.
@@ -138,13 +138,13 @@ impl Reserve {
         }
         self.disk.reclaim_space(self.directory());
         *held = Some(keep);
-        self.is_whole.store(false, Ordering::Release);
+        self.is_full.store(false, Ordering::Release);
         Ok(true)
     }
 
-    /// Refills the reserve. `lent_bytes` were just released and may not show as free space, because ext4 excludes the
+    /// Refills the reserve. `released_bytes` were just released and may not show as free space, because ext4 excludes the
     /// blocks that only root may use.
-    fn take_back(&self, held: &mut Option<u64>, lent_bytes: u64) -> DiskResult<()> {
+    fn refill(&self, held: &mut Option<u64>, released_bytes: u64) -> DiskResult<()> {
         if held.is_none_or(|held| held >= self.bytes) {
             return Ok(());
         }
@@ -152,34 +152,34 @@ impl Reserve {
             // The file was removed externally to free its space.
             Err(error) if error.kind == DiskErrorKind::NotFound => {
                 *held = Some(0);
-                self.emptied()
+                self.truncate_file()
             }
             other => other,
         };
-        match no_space_is_fine(file.map(Some))? {
-            Some(file) => self.extend(held, &*file, lent_bytes),
+        match ignore_no_space(file.map(Some))? {
+            Some(file) => self.extend(held, &*file, released_bytes),
             None => Ok(()),
         }
     }
 
     /// Allocates all missing bytes, or as many as the disk allows.
-    fn extend(&self, held: &mut Option<u64>, file: &dyn DiskFile, lent_bytes: u64) -> DiskResult<()> {
+    fn extend(&self, held: &mut Option<u64>, file: &dyn DiskFile, released_bytes: u64) -> DiskResult<()> {
         let mut from = held.unwrap_or(0);
-        let free = self.disk.free_bytes(self.directory())?.max(lent_bytes);
+        let free = self.disk.free_bytes(self.directory())?.max(released_bytes);
         let missing = self.bytes.saturating_sub(from);
-        let end = from + if free >= missing { missing } else { free - free % PIECE_BYTES_MIN };
+        let end = from + if free >= missing { missing } else { free - free % CHUNK_BYTES_MIN };
         let extent = self.extent_bytes();
         let mut piece_max = extent;
         while piece_max > 0 && from < end {
-            let piece = piece_max.min(end - from).min(extent - from % extent);
-            if no_space_is_fine(file.allocate(from, piece).map(Some))?.is_some() {
-                from += piece;
+            let chunk = piece_max.min(end - from).min(extent - from % extent);
+            if ignore_no_space(file.allocate(from, chunk).map(Some))?.is_some() {
+                from += chunk;
                 *held = Some(from);
             } else {
-                piece_max = piece / 2 - piece / 2 % PIECE_BYTES_MIN;
+                piece_max = chunk / 2 - chunk / 2 % CHUNK_BYTES_MIN;
             }
         }
-        self.is_whole.store(held.is_some_and(|held| held >= self.bytes), Ordering::Release);
+        self.is_full.store(held.is_some_and(|held| held >= self.bytes), Ordering::Release);
         Ok(())
     }
 }
@@ -188,7 +188,7 @@ fn lacks_space<T>(result: &DiskResult<T>) -> bool {
     matches!(result, Err(DiskError { kind: DiskErrorKind::NoSpace, .. }))
 }
 
-fn no_space_is_fine<T>(result: DiskResult<Option<T>>) -> DiskResult<Option<T>> {
+fn ignore_no_space<T>(result: DiskResult<Option<T>>) -> DiskResult<Option<T>> {
     match result {
         Err(DiskError { kind: DiskErrorKind::NoSpace, .. }) => Ok(None),
         other => other,
@@ -206,7 +206,7 @@ mod tests {
     fn sizes_during_attempts(needed: u64) -> anyhow::Result<Vec<u64>> {
         let directory = tempfile::tempdir()?;
         let disk = OsDisk::shared();
-        let reserve = Reserve::find(&disk, directory.path(), BYTES)?;
+        let reserve = Reserve::open(&disk, directory.path(), BYTES)?;
         reserve.restore()?;
         let size = || disk.open(&reserve.file, OpenMode::ReadWrite, Caching::Buffered)?.len();
         let mut sizes = Vec::new();

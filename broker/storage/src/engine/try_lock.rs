@@ -7,16 +7,16 @@ use parking_lot::MutexGuard;
 use std::{sync::atomic::Ordering, time::Duration};
 
 /// Longer than any thread holds a log's state lock unless it is blocked on disk I/O.
-const PATIENCE: Duration = Duration::from_millis(2);
+const LOCK_TIMEOUT: Duration = Duration::from_millis(2);
 
 impl LogCore {
     /// Locks the log state, waiting at most 2 ms. Returns `None` on timeout, which usually means the holder is blocked
     /// on disk I/O. After a timeout, calls do not wait until one of them gets the lock.
-    pub(crate) fn state_at_once(&self) -> Option<MutexGuard<'_, LogState>> {
-        let was_held_up = self.is_held_up.load(Ordering::Relaxed);
-        let state = if was_held_up { self.state.try_lock() } else { self.state.try_lock_for(PATIENCE) };
-        if state.is_none() != was_held_up {
-            self.is_held_up.store(state.is_none(), Ordering::Relaxed);
+    pub(crate) fn try_lock_state(&self) -> Option<MutexGuard<'_, LogState>> {
+        let was_blocked = self.is_blocked.load(Ordering::Relaxed);
+        let state = if was_blocked { self.state.try_lock() } else { self.state.try_lock_for(LOCK_TIMEOUT) };
+        if state.is_none() != was_blocked {
+            self.is_blocked.store(state.is_none(), Ordering::Relaxed);
         }
         state
     }

@@ -3,14 +3,14 @@
 
 use super::{
     file::RingFile,
-    header::{FileHeader, HEADER_PAGES_BYTES, HeaderPage, PAGE_BYTES, choose},
+    header::{FileHeader, HEADER_PAGES_BYTES, HeaderPage, PAGE_BYTES, choose_header},
 };
 use crate::{OpenError, segment::layout::journal_file_number};
 use cairn_disk::{AlignedBuffer, Disk, OpenMode};
 use std::path::{Path, PathBuf};
 
 /// A ring file and its header.
-pub(super) struct HeadedFile {
+pub(super) struct FileWithHeader {
     pub(super) file: RingFile,
     pub(super) header: FileHeader,
 }
@@ -19,10 +19,10 @@ pub(super) struct HeadedFile {
 #[derive(Default)]
 pub(super) struct RingFiles {
     /// Files that hold a lap, in lap order.
-    pub(super) headed: Vec<HeadedFile>,
+    pub(super) with_header: Vec<FileWithHeader>,
     /// Files that have never held a lap.
     pub(super) blank: Vec<RingFile>,
-    pub(super) blemishes: Vec<(PathBuf, u64, String)>,
+    pub(super) minor_damage: Vec<(PathBuf, u64, String)>,
 }
 
 impl RingFiles {
@@ -37,9 +37,9 @@ impl RingFiles {
                 files.read_one(RingFile::open(disk, directory, number, mode)?)?;
             }
         }
-        files.headed.sort_by_key(|headed| headed.header.lap);
-        for (lower, higher) in files.headed.iter().zip(files.headed.iter().skip(1)) {
-            if lower.header.lap == higher.header.lap {
+        files.with_header.sort_by_key(|entry| entry.header.generation);
+        for (lower, higher) in files.with_header.iter().zip(files.with_header.iter().skip(1)) {
+            if lower.header.generation == higher.header.generation {
                 let detail = format!(
                     "the file has the same generation as {}: one of the two is a copy, move it away",
                     lower.file.file.path().display()
@@ -57,14 +57,14 @@ impl RingFiles {
                           may have held";
             return Err(damaged(&file, 0, detail.to_string()));
         }
-        let (page, damaged_at) = choose(read_pages(&file)?);
+        let (page, damaged_at) = choose_header(read_pages(&file)?);
         if let Some(position) = damaged_at {
             let detail = "one copy of the file's header is corrupt, the other was used".to_string();
-            self.blemishes.push((file.file.path().to_path_buf(), position, detail));
+            self.minor_damage.push((file.file.path().to_path_buf(), position, detail));
         }
         match page {
             HeaderPage::Blank => self.blank.push(file),
-            HeaderPage::Valid(header) => self.headed.push(HeadedFile { file, header }),
+            HeaderPage::Valid(header) => self.with_header.push(FileWithHeader { file, header }),
             HeaderPage::Newer(found) => {
                 let file = file.file.path().to_path_buf();
                 return Err(OpenError::NewerFormat { file, found, known: super::header::JOURNAL_FORMAT });
@@ -82,18 +82,22 @@ impl RingFiles {
     /// `from`. The chain ends early if a predecessor is missing.
     pub(super) fn chain(&self, from: u64) -> Vec<usize> {
         let mut chain = Vec::new();
-        let mut next = self.headed.len().checked_sub(1);
+        let mut next = self.with_header.len().checked_sub(1);
         while let Some(index) = next {
             chain.push(index);
-            let Some(header) = self.headed.get(index).map(|headed| headed.header) else { break };
-            next = if header.first_sequence > from { self.index_of(header.predecessor.lap) } else { None };
+            let Some(header) = self.with_header.get(index).map(|entry| entry.header) else { break };
+            next = if header.first_sequence > from {
+                self.index_of(header.predecessor.generation)
+            } else {
+                None
+            };
         }
         chain.reverse();
         chain
     }
 
-    fn index_of(&self, lap: u64) -> Option<usize> {
-        self.headed.iter().position(|headed| headed.header.lap == lap)
+    fn index_of(&self, generation: u64) -> Option<usize> {
+        self.with_header.iter().position(|entry| entry.header.generation == generation)
     }
 }
 

@@ -31,7 +31,7 @@ pub(crate) fn check(disk: &dyn Disk, directory: &Path, from: u64) -> Result<Jour
         }
         other => other?,
     };
-    let mut damage = scan.blemishes.clone();
+    let mut damage = scan.minor_damage.clone();
     damage.extend(scan.damage.iter().map(|found| (found.file.clone(), found.position, found.detail.clone())));
     let mut frames = 0;
     let replayed = scan.replay(&mut |_, frame| {

@@ -22,11 +22,11 @@ pub(crate) struct JournaledEnds {
     /// At least `durable`.
     written: AtomicI64,
     /// Whether `written` is tracked separately and may run ahead of `durable`.
-    counts_written: AtomicBool,
+    tracks_written: AtomicBool,
     /// Whether appends are synced immediately even though `written` is tracked.
-    syncs_at_once: AtomicBool,
+    syncs_immediately: AtomicBool,
     /// Sequence of the last truncate frame. Older frames no longer advance either end.
-    cut: Mutex<u64>,
+    truncate_sequence: Mutex<u64>,
 }
 
 impl JournaledEnds {
@@ -34,9 +34,9 @@ impl JournaledEnds {
         Arc::new(Self {
             durable: AtomicI64::new(end.get()),
             written: AtomicI64::new(end.get()),
-            counts_written: AtomicBool::new(false),
-            syncs_at_once: AtomicBool::new(false),
-            cut: Mutex::new(0),
+            tracks_written: AtomicBool::new(false),
+            syncs_immediately: AtomicBool::new(false),
+            truncate_sequence: Mutex::new(0),
         })
     }
 
@@ -49,26 +49,26 @@ impl JournaledEnds {
     }
 
     /// Sets whether appends are synced as soon as they are written, even if no caller waits for the sync.
-    pub(crate) fn sync_at_once(&self, wanted: bool) {
-        self.syncs_at_once.store(wanted, Ordering::Release);
+    pub(crate) fn set_sync_immediately(&self, enabled: bool) {
+        self.syncs_immediately.store(enabled, Ordering::Release);
     }
 
     /// Returns whether the sync of an append may be deferred.
-    fn is_patient(&self) -> bool {
-        self.counts_written.load(Ordering::Acquire) && !self.syncs_at_once.load(Ordering::Acquire)
+    fn may_defer_sync(&self) -> bool {
+        self.tracks_written.load(Ordering::Acquire) && !self.syncs_immediately.load(Ordering::Acquire)
     }
 
     /// Records that the truncate frame `sequence` lowered the log's end to `end`. Writes and syncs of earlier frames no
     /// longer advance the ends.
-    pub(crate) fn cut(&self, sequence: u64, end: Offset) {
-        let mut cut = self.cut.lock();
-        *cut = (*cut).max(sequence);
+    pub(crate) fn truncate(&self, sequence: u64, end: Offset) {
+        let mut truncate_sequence = self.truncate_sequence.lock();
+        *truncate_sequence = (*truncate_sequence).max(sequence);
         self.durable.fetch_min(end.get(), Ordering::AcqRel);
         self.written.fetch_min(end.get(), Ordering::AcqRel);
     }
 
     /// Records that the log was durably reset to `start`, after its old end. It holds nothing below `start`.
-    pub(crate) fn begin_at(&self, start: Offset) {
+    pub(crate) fn reset_to(&self, start: Offset) {
         self.written.fetch_max(start.get(), Ordering::AcqRel);
         self.durable.fetch_max(start.get(), Ordering::AcqRel);
     }
@@ -76,11 +76,11 @@ impl JournaledEnds {
     /// Records that frame `sequence`, after which the log ends at `end`, is written. Returns the new written end if it
     /// is tracked and advanced.
     fn raise_written(&self, sequence: u64, end: Offset) -> Option<Offset> {
-        if !self.counts_written.load(Ordering::Acquire) {
+        if !self.tracks_written.load(Ordering::Acquire) {
             return None;
         }
-        let cut = self.cut.lock();
-        if sequence < *cut {
+        let truncate_sequence = self.truncate_sequence.lock();
+        if sequence < *truncate_sequence {
             return None;
         }
         let before = self.written.fetch_max(end.get(), Ordering::AcqRel);
@@ -89,8 +89,8 @@ impl JournaledEnds {
 
     /// Records that frame `sequence` is durable. Returns the new durable end if it advanced.
     fn raise_durable(&self, sequence: u64, end: Offset) -> Option<Offset> {
-        let cut = self.cut.lock();
-        if sequence < *cut {
+        let truncate_sequence = self.truncate_sequence.lock();
+        if sequence < *truncate_sequence {
             return None;
         }
         self.written.fetch_max(end.get(), Ordering::AcqRel);
@@ -103,13 +103,13 @@ impl JournaledEnds {
 pub(crate) struct Commits {
     ends: RwLock<BTreeMap<LogId, Arc<JournaledEnds>>>,
     /// Number of logs that track their written end.
-    counting_written: AtomicUsize,
+    logs_tracking_written: AtomicUsize,
     listener: Arc<dyn StoreListener>,
 }
 
 impl Commits {
     pub(crate) fn new(listener: Arc<dyn StoreListener>) -> Self {
-        Self { ends: RwLock::default(), counting_written: AtomicUsize::new(0), listener }
+        Self { ends: RwLock::default(), logs_tracking_written: AtomicUsize::new(0), listener }
     }
 
     pub(crate) fn insert(&self, log: LogId, ends: Arc<JournaledEnds>) {
@@ -118,19 +118,19 @@ impl Commits {
 
     pub(crate) fn remove(&self, log: LogId) {
         let removed = self.ends.write().remove(&log);
-        if removed.is_some_and(|ends| ends.counts_written.load(Ordering::Acquire)) {
-            self.counting_written.fetch_sub(1, Ordering::AcqRel);
+        if removed.is_some_and(|ends| ends.tracks_written.load(Ordering::Acquire)) {
+            self.logs_tracking_written.fetch_sub(1, Ordering::AcqRel);
         }
     }
 
     /// Notifies the listener of corruption. The caller holds none of the log's locks.
-    pub(crate) fn tell_damage(&self, log: LogId, range: &DamagedRange) {
+    pub(crate) fn notify_damage(&self, log: LogId, range: &DamagedRange) {
         self.listener.damage_found(log, range);
     }
 
     /// Notifies the listener that some or all of the corruption is gone. The caller may hold the log's lock.
-    pub(crate) fn tell_damage_gone(&self, log: LogId) {
-        self.listener.damage_gone(log);
+    pub(crate) fn notify_damage_cleared(&self, log: LogId) {
+        self.listener.damage_cleared(log);
     }
 
     /// Notifies the listener that a log's input to the cleaning floor changed. The log's state is not locked.
@@ -139,13 +139,13 @@ impl Commits {
     }
 
     /// Sets whether the listener is notified of this log's written end.
-    pub(crate) fn count_written(&self, log: LogId, wanted: bool) {
+    pub(crate) fn track_written(&self, log: LogId, enabled: bool) {
         // Hold the lock so that the log is not removed concurrently.
-        let known = self.ends.read();
-        let Some(ends) = known.get(&log) else { return };
-        match (ends.counts_written.swap(wanted, Ordering::AcqRel), wanted) {
-            (false, true) => self.counting_written.fetch_add(1, Ordering::AcqRel),
-            (true, false) => self.counting_written.fetch_sub(1, Ordering::AcqRel),
+        let logs = self.ends.read();
+        let Some(ends) = logs.get(&log) else { return };
+        match (ends.tracks_written.swap(enabled, Ordering::AcqRel), enabled) {
+            (false, true) => self.logs_tracking_written.fetch_add(1, Ordering::AcqRel),
+            (true, false) => self.logs_tracking_written.fetch_sub(1, Ordering::AcqRel),
             _ => 0,
         };
     }
@@ -156,11 +156,11 @@ impl Commits {
         ends: &[(LogId, JournalEnd)],
         raise: impl Fn(&JournaledEnds, u64, Offset) -> Option<Offset>,
     ) -> Vec<(LogId, Offset)> {
-        let known = self.ends.read();
+        let logs = self.ends.read();
         let mut advances = Vec::with_capacity(ends.len());
         for (log, journal_end) in ends {
             if let JournalEnd::At { sequence, end } = journal_end
-                && let Some(journaled) = known.get(log)
+                && let Some(journaled) = logs.get(log)
                 && let Some(advanced) = raise(journaled, *sequence, *end)
             {
                 advances.push((*log, advanced));
@@ -172,7 +172,7 @@ impl Commits {
 
 impl CommitListener for Commits {
     fn wants_written(&self) -> bool {
-        self.counting_written.load(Ordering::Acquire) > 0
+        self.logs_tracking_written.load(Ordering::Acquire) > 0
     }
 
     fn written(&self, ends: &[(LogId, JournalEnd)]) -> bool {
@@ -180,8 +180,8 @@ impl CommitListener for Commits {
         if !advances.is_empty() {
             self.listener.written_advanced(&advances);
         }
-        let known = self.ends.read();
-        ends.iter().all(|(log, _)| known.get(log).is_some_and(|ends| ends.is_patient()))
+        let logs = self.ends.read();
+        ends.iter().all(|(log, _)| logs.get(log).is_some_and(|ends| ends.may_defer_sync()))
     }
 
     fn synced(&self, _below: u64, ends: &[(LogId, JournalEnd)]) {
@@ -204,9 +204,9 @@ mod tests {
 
     /// The notifications received: `true` for a write or `false` for a sync, and the end offset.
     #[derive(Default)]
-    struct Told(Mutex<Vec<(bool, Offset)>>);
+    struct Recorder(Mutex<Vec<(bool, Offset)>>);
 
-    impl StoreListener for Told {
+    impl StoreListener for Recorder {
         fn written_advanced(&self, advances: &[(LogId, Offset)]) {
             self.0.lock().extend(advances.iter().map(|(_, end)| (true, *end)));
         }
@@ -216,12 +216,12 @@ mod tests {
         fn store_failed(&self, _failure: &StoreFailure) {}
     }
 
-    fn rig() -> (Arc<Told>, Commits, Arc<JournaledEnds>) {
-        let told = Arc::new(Told::default());
-        let commits = Commits::new(Arc::clone(&told) as Arc<dyn StoreListener>);
+    fn fixture() -> (Arc<Recorder>, Commits, Arc<JournaledEnds>) {
+        let recorder = Arc::new(Recorder::default());
+        let commits = Commits::new(Arc::clone(&recorder) as Arc<dyn StoreListener>);
         let ends = JournaledEnds::new(Offset(0));
         commits.insert(LOG, Arc::clone(&ends));
-        (told, commits, ends)
+        (recorder, commits, ends)
     }
 
     fn at(sequence: u64, end: i64) -> [(LogId, JournalEnd); 1] {
@@ -230,44 +230,44 @@ mod tests {
 
     #[test]
     fn writes_are_reported_only_for_logs_that_opt_in() {
-        let (told, commits, ends) = rig();
+        let (recorder, commits, ends) = fixture();
         assert!(!commits.wants_written());
         commits.written(&at(1, 10));
         assert_eq!((ends.durable(), ends.written()), (Offset(0), Offset(0)));
         commits.synced(2, &at(1, 10));
         assert_eq!((ends.durable(), ends.written()), (Offset(10), Offset(10)));
-        commits.count_written(LOG, true);
-        commits.count_written(LOG, true);
+        commits.track_written(LOG, true);
+        commits.track_written(LOG, true);
         assert!(commits.wants_written());
         commits.written(&at(2, 20));
         assert_eq!((ends.durable(), ends.written()), (Offset(10), Offset(20)));
         commits.synced(3, &at(2, 20));
         assert_eq!(ends.durable(), Offset(20));
-        assert_eq!(*told.0.lock(), [(false, Offset(10)), (true, Offset(20)), (false, Offset(20))]);
+        assert_eq!(*recorder.0.lock(), [(false, Offset(10)), (true, Offset(20)), (false, Offset(20))]);
         commits.remove(LOG);
         assert!(!commits.wants_written(), "no remaining log tracks its written end");
     }
 
     #[test]
     fn sync_is_deferred_only_if_every_log_in_the_group_allows_it() {
-        let (_told, commits, ends) = rig();
+        let (_recorder, commits, ends) = fixture();
         assert!(!commits.written(&at(1, 10)));
-        commits.count_written(LOG, true);
+        commits.track_written(LOG, true);
         assert!(commits.written(&at(2, 20)));
         let [of_log] = at(3, 30);
         assert!(!commits.written(&[of_log, (LogId(8), of_log.1)]));
-        ends.sync_at_once(true);
+        ends.set_sync_immediately(true);
         assert!(!commits.written(&at(4, 40)));
     }
 
     #[test]
     fn truncation_lowers_written_end_and_ignores_older_frames() {
-        let (told, commits, ends) = rig();
-        commits.count_written(LOG, true);
+        let (recorder, commits, ends) = fixture();
+        commits.track_written(LOG, true);
         commits.written(&at(1, 10));
         commits.synced(2, &at(1, 10));
         commits.written(&at(2, 20));
-        ends.cut(4, Offset(15));
+        ends.truncate(4, Offset(15));
         assert_eq!((ends.durable(), ends.written()), (Offset(10), Offset(15)));
         commits.written(&at(3, 30));
         commits.synced(4, &at(3, 30));
@@ -276,6 +276,6 @@ mod tests {
         commits.written(&at(5, 25));
         assert_eq!((ends.durable(), ends.written()), (Offset(15), Offset(25)));
         let expected = [(true, 10), (false, 10), (true, 20), (false, 15), (true, 25)];
-        assert_eq!(*told.0.lock(), expected.map(|(written, end)| (written, Offset(end))));
+        assert_eq!(*recorder.0.lock(), expected.map(|(written, end)| (written, Offset(end))));
     }
 }

@@ -5,8 +5,8 @@
 use super::{
     JournalEnd,
     frame::{Frame, FrameBody},
-    frame_codec::{FramePlace, encode, encoded_bytes},
-    header::LapEnd,
+    frame_codec::{FramePosition, encode, encoded_bytes},
+    header::GenerationEnd,
     in_place::InPlace,
     queue::Queued,
     ring::Ring,
@@ -33,7 +33,7 @@ enum Gathered {
     /// The queue is empty, or the first frame does not fit and waits for a checkpoint or a prepared file.
     Nothing,
     /// The next lap must begin. A sync comes first, because the new header declares everything before it durable.
-    LapOver,
+    GenerationEnded,
 }
 
 /// The committer's buffers, reused for each group.
@@ -72,7 +72,7 @@ impl Committer {
     fn try_step(&mut self, shared: &Shared) -> DiskResult<bool> {
         match self.gather(shared)? {
             Gathered::Nothing if !shared.queue.lock().is_sync_due(shared.clock.now()) => return Ok(false),
-            Gathered::Nothing | Gathered::LapOver => self.sync(shared)?,
+            Gathered::Nothing | Gathered::GenerationEnded => self.sync(shared)?,
             Gathered::Group(group) => {
                 self.write(shared, group)?;
                 if shared.queue.lock().is_sync_due(shared.clock.now()) {
@@ -91,7 +91,7 @@ impl Committer {
         loop {
             let mut queue = shared.queue.lock();
             if queue.frames.is_empty() {
-                if !queue.is_witness_due(shared.clock.now(), shared.options.witness_after) {
+                if !queue.is_sync_marker_due(shared.clock.now(), shared.options.sync_marker_delay) {
                     return Ok(Gathered::Nothing);
                 }
                 // The sync marker is an ordinary frame, but no caller waits for it.
@@ -104,7 +104,7 @@ impl Committer {
             self.in_place.choose(&queue.frames, queue.queued_bytes, &shared.options);
             let Some(first) = queue.frames.front() else { return Ok(Gathered::Nothing) };
             let first_bytes = (self.in_place.bytes_of(first) as u64).next_multiple_of(shared.block_bytes);
-            if ring.space(is_append(&first.frame)) >= first_bytes && !ring.wants_next_lap() {
+            if ring.space(is_append(&first.frame)) >= first_bytes && !ring.wants_next_generation() {
                 let bytes = take_group(
                     &mut self.group,
                     (&mut queue.frames, &self.in_place),
@@ -116,9 +116,9 @@ impl Committer {
                 return Ok(Gathered::Group(bytes));
             }
             if !self.unsynced.is_empty() {
-                return Ok(Gathered::LapOver);
+                return Ok(Gathered::GenerationEnded);
             }
-            let Some((file, header)) = ring.next_lap(first_bytes) else {
+            let Some((file, header)) = ring.next_generation(first_bytes) else {
                 queue.blocked = true;
                 drop(queue);
                 shared.publish(&ring);
@@ -154,13 +154,14 @@ impl Committer {
         ring.advance((padded as u64, (group.bytes - group.written) as u64), sequence, chain);
         shared.publish(&ring);
         drop(ring);
-        let told = shared.tell(|listener| listener.wants_written() && listener.written(&self.ends));
-        let is_awaited = told != Some(true) || !self.group.iter().all(is_append);
-        let only_witness = matches!(self.group.as_slice(), [Frame { body: FrameBody::Synced, .. }]);
+        let may_defer =
+            shared.notify_listener(|listener| listener.wants_written() && listener.written(&self.ends));
+        let is_awaited = may_defer != Some(true) || !self.group.iter().all(is_append);
+        let only_sync_marker = matches!(self.group.as_slice(), [Frame { body: FrameBody::Synced, .. }]);
         self.group.clear();
         self.unsynced.append(&mut self.ends);
         merge(&mut self.unsynced);
-        shared.group_written(group, only_witness, is_awaited);
+        shared.group_written(group, only_sync_marker, is_awaited);
         Ok(())
     }
 
@@ -172,7 +173,7 @@ impl Committer {
         };
         file.sync_data()?;
         // Notify the listener first, so that a caller waiting for this sync finds the log ends already advanced.
-        shared.tell(|listener| listener.synced(sequence, &self.unsynced));
+        shared.notify_listener(|listener| listener.synced(sequence, &self.unsynced));
         self.unsynced.clear();
         shared.group_synced(sequence);
         Ok(())
@@ -180,13 +181,18 @@ impl Committer {
 
     /// Encodes the frames consecutively into the staging buffer and pads it with zeros. Returns the last frame's
     /// checksum.
-    fn encode_group(&mut self, (end, synced): (LapEnd, u64), group_bytes: usize, padded: usize) -> u32 {
+    fn encode_group(
+        &mut self,
+        (end, synced): (GenerationEnd, u64),
+        group_bytes: usize,
+        padded: usize,
+    ) -> u32 {
         let (mut at, mut chain, count) = (0, end.chain, self.group.len());
         for (index, (frame, sequence)) in self.group.iter().zip(end.sequence..).enumerate() {
             let (first, last) = (index == 0, index + 1 == count);
-            let place = FramePlace { lap: end.lap, sequence, synced, chain, first, last };
+            let position = FramePosition { generation: end.generation, sequence, synced, chain, first, last };
             let out = self.staging.as_mut_slice().get_mut(at..group_bytes).unwrap_or_default();
-            chain = encode(frame, place, out);
+            chain = encode(frame, position, out);
             at += encoded_bytes(frame);
         }
         assert!(at == group_bytes, "a group of {group_bytes} bytes was gathered and {at} were written");
@@ -255,7 +261,7 @@ fn end_after(frame: &Frame, sequence: u64) -> Option<JournalEnd> {
         FrameBody::Truncate { end, .. } => JournalEnd::At { sequence, end: *end },
         FrameBody::Create { start } => JournalEnd::At { sequence, end: *start },
         FrameBody::Delete { .. } => JournalEnd::Deleted { sequence },
-        FrameBody::LogStart { .. } | FrameBody::BeginAnew { .. } | FrameBody::Epoch { .. } => {
+        FrameBody::LogStart { .. } | FrameBody::Reset { .. } | FrameBody::Epoch { .. } => {
             JournalEnd::Unmoved { sequence }
         }
         FrameBody::Synced => return None,

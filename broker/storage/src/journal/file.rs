@@ -60,14 +60,14 @@ fn block_bytes(file: &dyn DiskFile) -> u64 {
 }
 
 /// A ring file that is being prepared under a temporary name.
-pub(super) struct Unfinished {
+pub(super) struct UnfinishedFile {
     number: u32,
     file: Arc<dyn DiskFile>,
     bytes: u64,
     written: u64,
 }
 
-impl Unfinished {
+impl UnfinishedFile {
     /// Creates the file and allocates its space. Running out of space here is recoverable.
     pub(super) fn create(disk: &dyn Disk, directory: &Path, number: u32, bytes: u64) -> DiskResult<Self> {
         let path = directory.join(temporary_name(number));
@@ -108,7 +108,7 @@ impl Unfinished {
     }
 
     /// Removes the file to free its space. A failure is harmless, because the next startup removes it.
-    pub(super) fn give_up(disk: &dyn Disk, directory: &Path, number: u32) {
+    pub(super) fn discard(disk: &dyn Disk, directory: &Path, number: u32) {
         let path = directory.join(temporary_name(number));
         if let Err(error) = disk.remove_file(&path) {
             tracing::debug!(%error, "cannot remove an unfinished journal file");

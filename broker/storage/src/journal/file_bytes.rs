@@ -33,8 +33,8 @@ impl FileBytes {
     pub(super) fn from_slice(content: &[u8]) -> DiskResult<Self> {
         let length = content.len();
         let mut buffer = AlignedBuffer::new(length)?;
-        if let Some(place) = buffer.as_mut_slice().get_mut(..length) {
-            place.copy_from_slice(content);
+        if let Some(target) = buffer.as_mut_slice().get_mut(..length) {
+            target.copy_from_slice(content);
         }
         Ok(Self { file: None, buffer, length, filled: length, block_bytes: 4096, unreadable: None })
     }

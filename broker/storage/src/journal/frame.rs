@@ -24,7 +24,7 @@ pub(crate) enum FrameKind {
     /// A leader epoch begins.
     Epoch = 6,
     /// A follower's log is reset to the leader's log start offset.
-    BeginAnew = 8,
+    Reset = 8,
     /// A sync marker: all earlier frames were synced.
     Synced = 9,
     /// A batch is appended that was already durable in its segment.
@@ -79,7 +79,7 @@ pub(crate) enum FrameBody {
         cause: DeletionCause,
     },
     /// Removes everything. The log continues at the leader's log start offset, which is at or after the old end.
-    BeginAnew {
+    Reset {
         /// The new log start and end offset.
         start: Offset,
         /// The reason why the leader deleted the older records.

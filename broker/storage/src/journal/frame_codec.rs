@@ -40,8 +40,8 @@ const FLAG_LAST: u8 = 2;
 
 /// A frame's position in the journal and in its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct FramePlace {
-    pub(super) lap: u64,
+pub(super) struct FramePosition {
+    pub(super) generation: u64,
     pub(super) sequence: u64,
     /// Every frame below this sequence was synced when this one was written.
     pub(super) synced: u64,
@@ -59,29 +59,30 @@ pub(super) fn encoded_bytes(frame: &Frame) -> usize {
         FrameBody::Append { batch, .. } => APPEND_BYTES + batch.total_bytes(),
         FrameBody::InPlace { .. } => IN_PLACE_BYTES,
         FrameBody::LogStart { .. } | FrameBody::Delete { .. } => FRAME_HEADER_BYTES + 1,
-        FrameBody::BeginAnew { producers, .. } => FRAME_HEADER_BYTES + 1 + producers.len(),
+        FrameBody::Reset { producers, .. } => FRAME_HEADER_BYTES + 1 + producers.len(),
         FrameBody::Truncate { producers, .. } => FRAME_HEADER_BYTES + 8 + producers.len(),
         FrameBody::Create { .. } | FrameBody::Epoch { .. } | FrameBody::Synced => FRAME_HEADER_BYTES,
     }
 }
 
 /// Writes a frame to the beginning of `out`, which has room for [`encoded_bytes`]. Returns its checksum.
-pub(super) fn encode(frame: &Frame, place: FramePlace, out: &mut [u8]) -> u32 {
+pub(super) fn encode(frame: &Frame, frame_position: FramePosition, out: &mut [u8]) -> u32 {
     let length = encoded_bytes(frame);
     let Ok(length_field) = u32::try_from(length) else { panic!("a frame of {length} bytes") };
-    let (kind, offset, epoch) = head_of(&frame.body);
+    let (kind, offset, epoch) = header_fields(&frame.body);
     let mut writer = Writer { out, at: 4 };
     writer.put(&length_field.to_le_bytes());
-    let flags = if place.first { FLAG_FIRST } else { 0 } | if place.last { FLAG_LAST } else { 0 };
+    let flags =
+        if frame_position.first { FLAG_FIRST } else { 0 } | if frame_position.last { FLAG_LAST } else { 0 };
     writer.put(&[FRAME_VERSION, kind as u8, flags, 0]);
-    writer.put(&place.chain.to_le_bytes());
-    writer.put(&place.lap.to_le_bytes());
-    writer.put(&place.sequence.to_le_bytes());
+    writer.put(&frame_position.chain.to_le_bytes());
+    writer.put(&frame_position.generation.to_le_bytes());
+    writer.put(&frame_position.sequence.to_le_bytes());
     writer.put(&frame.log.get().to_le_bytes());
     writer.put(&offset.get().to_le_bytes());
     writer.put(&epoch.get().to_le_bytes());
     writer.put(&[0; 4]);
-    writer.put(&place.synced.to_le_bytes());
+    writer.put(&frame_position.synced.to_le_bytes());
     match &frame.body {
         FrameBody::Append { segment_base, position, batch } => {
             writer.put(&segment_base.get().to_le_bytes());
@@ -94,9 +95,11 @@ pub(super) fn encode(frame: &Frame, place: FramePlace, out: &mut [u8]) -> u32 {
             writer.put(&position.to_le_bytes());
             writer.put(&header.encode());
         }
-        FrameBody::LogStart { cause, .. } | FrameBody::Delete { cause } => writer.put(&[number_of(*cause)]),
-        FrameBody::BeginAnew { cause, producers, .. } => {
-            writer.put(&[number_of(*cause)]);
+        FrameBody::LogStart { cause, .. } | FrameBody::Delete { cause } => {
+            writer.put(&[encode_cause(*cause)])
+        }
+        FrameBody::Reset { cause, producers, .. } => {
+            writer.put(&[encode_cause(*cause)]);
             writer.put(producers);
         }
         FrameBody::Truncate { position, producers, .. } => {
@@ -106,11 +109,11 @@ pub(super) fn encode(frame: &Frame, place: FramePlace, out: &mut [u8]) -> u32 {
         FrameBody::Create { .. } | FrameBody::Epoch { .. } | FrameBody::Synced => {}
     }
     assert!(writer.at == length, "a frame of {length} bytes was written with {}", writer.at);
-    writer.seal(covered_bytes(kind as u8, length))
+    writer.write_checksum(covered_bytes(kind as u8, length))
 }
 
 /// Returns the kind, offset and epoch for a frame's header.
-fn head_of(body: &FrameBody) -> (FrameKind, Offset, LeaderEpoch) {
+fn header_fields(body: &FrameBody) -> (FrameKind, Offset, LeaderEpoch) {
     let none = LeaderEpoch(0);
     match body {
         FrameBody::Append { batch, .. } => {
@@ -122,7 +125,7 @@ fn head_of(body: &FrameBody) -> (FrameKind, Offset, LeaderEpoch) {
         }
         FrameBody::Truncate { end, .. } => (FrameKind::Truncate, *end, none),
         FrameBody::LogStart { start, .. } => (FrameKind::LogStart, *start, none),
-        FrameBody::BeginAnew { start, .. } => (FrameKind::BeginAnew, *start, none),
+        FrameBody::Reset { start, .. } => (FrameKind::Reset, *start, none),
         FrameBody::Create { start } => (FrameKind::Create, *start, none),
         FrameBody::Delete { .. } => (FrameKind::Delete, Offset::ZERO, none),
         FrameBody::Epoch { epoch, start } => (FrameKind::Epoch, *start, *epoch),
@@ -140,17 +143,17 @@ impl Writer<'_> {
     fn put(&mut self, bytes: &[u8]) {
         let end = self.at + bytes.len();
         match self.out.get_mut(self.at..end) {
-            Some(place) => place.copy_from_slice(bytes),
+            Some(target) => target.copy_from_slice(bytes),
             None => panic!("a frame does not fit its buffer of {} bytes", self.out.len()),
         }
         self.at = end;
     }
 
     /// Computes the checksum and stores it before the bytes that it covers.
-    fn seal(self, covered_bytes: usize) -> u32 {
+    fn write_checksum(self, covered_bytes: usize) -> u32 {
         let checksum = crc32fast::hash(self.out.get(4..covered_bytes).unwrap_or_default());
-        if let Some(place) = self.out.first_chunk_mut::<4>() {
-            *place = checksum.to_le_bytes();
+        if let Some(target) = self.out.first_chunk_mut::<4>() {
+            *target = checksum.to_le_bytes();
         }
         checksum
     }
@@ -159,7 +162,7 @@ impl Writer<'_> {
 /// A parsed frame header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FrameHead {
-    pub(super) place: FramePlace,
+    pub(super) position: FramePosition,
     /// Length of the whole frame.
     pub(super) length: usize,
     pub(super) checksum: u32,
@@ -171,24 +174,24 @@ pub(super) struct FrameHead {
 }
 
 impl FrameHead {
-    /// Parses the header at the start of `bytes`. Trust none of its fields until [`FrameHead::checks`] succeeds.
+    /// Parses the header at the start of `bytes`. Trust none of its fields until [`FrameHead::is_intact`] succeeds.
     pub(super) fn parse(bytes: &[u8]) -> Option<FrameHead> {
-        let mut from = Cursor::new(bytes);
-        let checksum = from.u32().ok()?;
-        let length = usize::try_from(from.u32().ok()?).ok()?;
-        let [version, kind, flags, _] = from.array().ok()?;
-        let chain = from.u32().ok()?;
-        let lap = from.u64().ok()?;
-        let sequence = from.u64().ok()?;
-        let log = LogId(from.u64().ok()?);
-        let offset = from.i64().ok()?;
-        let epoch = from.i32().ok()?;
-        from.u32().ok()?;
-        let synced = from.u64().ok()?;
+        let mut cursor = Cursor::new(bytes);
+        let checksum = cursor.u32().ok()?;
+        let length = usize::try_from(cursor.u32().ok()?).ok()?;
+        let [version, kind, flags, _] = cursor.array().ok()?;
+        let chain = cursor.u32().ok()?;
+        let generation = cursor.u64().ok()?;
+        let sequence = cursor.u64().ok()?;
+        let log = LogId(cursor.u64().ok()?);
+        let offset = cursor.i64().ok()?;
+        let epoch = cursor.i32().ok()?;
+        cursor.u32().ok()?;
+        let synced = cursor.u64().ok()?;
         let (first, last) = (flags & FLAG_FIRST != 0, flags & FLAG_LAST != 0);
-        let place = FramePlace { lap, sequence, synced, chain, first, last };
+        let position = FramePosition { generation, sequence, synced, chain, first, last };
         (length >= FRAME_HEADER_BYTES).then_some(FrameHead {
-            place,
+            position,
             length,
             checksum,
             version,
@@ -200,14 +203,14 @@ impl FrameHead {
     }
 
     /// Whether the checksums match the whole frame at the start of `bytes`.
-    pub(super) fn checks(&self, bytes: &[u8]) -> bool {
+    pub(super) fn is_intact(&self, bytes: &[u8]) -> bool {
         let covered = bytes.get(4..covered_bytes(self.kind, self.length));
         covered.is_some_and(|covered| crc32fast::hash(covered) == self.checksum)
-            && (self.kind != FrameKind::Append as u8 || self.batch_checks(bytes))
+            && (self.kind != FrameKind::Append as u8 || self.is_batch_intact(bytes))
     }
 
     /// Verifies the batch's own CRC. The frame checksum has already verified the batch header that holds it.
-    fn batch_checks(&self, bytes: &[u8]) -> bool {
+    fn is_batch_intact(&self, bytes: &[u8]) -> bool {
         let batch = bytes.get(APPEND_BYTES..self.length).unwrap_or_default();
         let header = BatchHeader::parse(batch);
         header.is_ok_and(|header| {
@@ -224,7 +227,7 @@ fn covered_bytes(kind: u8, length: usize) -> usize {
 
 /// Why this build cannot use an intact frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum FrameProblem {
+pub(super) enum FrameError {
     /// A newer build wrote this version or kind.
     Newer {
         /// The unknown version or kind.
@@ -235,9 +238,9 @@ pub(super) enum FrameProblem {
 }
 
 /// Checks that this build knows the frame's version and kind.
-pub(super) fn check_known(head: &FrameHead) -> Result<FrameKind, FrameProblem> {
+pub(super) fn check_known(head: &FrameHead) -> Result<FrameKind, FrameError> {
     if head.version != FRAME_VERSION {
-        return Err(FrameProblem::Newer { found: head.version });
+        return Err(FrameError::Newer { found: head.version });
     }
     Ok(match head.kind {
         1 => FrameKind::Append,
@@ -246,47 +249,43 @@ pub(super) fn check_known(head: &FrameHead) -> Result<FrameKind, FrameProblem> {
         4 => FrameKind::Create,
         5 => FrameKind::Delete,
         6 => FrameKind::Epoch,
-        8 => FrameKind::BeginAnew,
+        8 => FrameKind::Reset,
         9 => FrameKind::Synced,
         10 => FrameKind::InPlace,
-        found => return Err(FrameProblem::Newer { found }),
+        found => return Err(FrameError::Newer { found }),
     })
 }
 
 /// Decodes a frame whose checksum has been verified. `frame` is the whole frame.
-pub(super) fn decode(head: &FrameHead, frame: &Bytes) -> Result<Frame, FrameProblem> {
+pub(super) fn decode(head: &FrameHead, frame: &Bytes) -> Result<Frame, FrameError> {
     let kind = check_known(head)?;
     let payload = frame.get(FRAME_HEADER_BYTES..head.length);
-    let payload = payload.ok_or(FrameProblem::Malformed("it is shorter than its length"))?;
+    let payload = payload.ok_or(FrameError::Malformed("it is shorter than its length"))?;
     let offset = Offset(head.offset);
     if head.offset < 0 {
-        return Err(FrameProblem::Malformed("its offset is negative"));
+        return Err(FrameError::Malformed("its offset is negative"));
     }
     let without_payload = |body| {
-        if payload.is_empty() {
-            Ok(body)
-        } else {
-            Err(FrameProblem::Malformed("it has an unexpected payload"))
-        }
+        if payload.is_empty() { Ok(body) } else { Err(FrameError::Malformed("it has an unexpected payload")) }
     };
     let body = match kind {
-        FrameKind::Append => append_of(head, frame.slice(FRAME_HEADER_BYTES..head.length))?,
-        FrameKind::InPlace => in_place_of(head, payload)?,
+        FrameKind::Append => decode_append(head, frame.slice(FRAME_HEADER_BYTES..head.length))?,
+        FrameKind::InPlace => decode_in_place(head, payload)?,
         FrameKind::Truncate => {
             let Ok(position) = Cursor::new(payload).u64() else {
-                return Err(FrameProblem::Malformed("a truncation has no position"));
+                return Err(FrameError::Malformed("a truncation has no position"));
             };
             let producers = frame.slice(FRAME_HEADER_BYTES + 8..head.length);
             FrameBody::Truncate { end: offset, position, producers }
         }
-        FrameKind::LogStart => FrameBody::LogStart { start: offset, cause: cause_of(payload)? },
-        FrameKind::BeginAnew => FrameBody::BeginAnew {
+        FrameKind::LogStart => FrameBody::LogStart { start: offset, cause: decode_cause(payload)? },
+        FrameKind::Reset => FrameBody::Reset {
             start: offset,
-            cause: cause_of(payload.get(..1).unwrap_or_default())?,
+            cause: decode_cause(payload.get(..1).unwrap_or_default())?,
             producers: frame.slice(FRAME_HEADER_BYTES + 1..head.length),
         },
         FrameKind::Create => without_payload(FrameBody::Create { start: offset })?,
-        FrameKind::Delete => FrameBody::Delete { cause: cause_of(payload)? },
+        FrameKind::Delete => FrameBody::Delete { cause: decode_cause(payload)? },
         FrameKind::Epoch => {
             without_payload(FrameBody::Epoch { epoch: LeaderEpoch(head.epoch), start: offset })?
         }
@@ -295,47 +294,47 @@ pub(super) fn decode(head: &FrameHead, frame: &Bytes) -> Result<Frame, FrameProb
     Ok(Frame { log: head.log, body })
 }
 
-fn append_of(head: &FrameHead, payload: Bytes) -> Result<FrameBody, FrameProblem> {
-    let mut from = Cursor::new(&payload);
-    let (segment_base, position) = place_of(&mut from)?;
-    let batch = payload.slice(payload.len() - from.remaining()..);
+fn decode_append(head: &FrameHead, payload: Bytes) -> Result<FrameBody, FrameError> {
+    let mut cursor = Cursor::new(&payload);
+    let (segment_base, position) = decode_location(&mut cursor)?;
+    let batch = payload.slice(payload.len() - cursor.remaining()..);
     let Ok(batch) = Batch::parse(batch) else {
-        return Err(FrameProblem::Malformed("an append does not have exactly one batch"));
+        return Err(FrameError::Malformed("an append does not have exactly one batch"));
     };
-    check_place(head, segment_base, batch.header())?;
+    check_location(head, segment_base, batch.header())?;
     let (base, epoch) = (batch.header().base_offset, batch.header().leader_epoch);
     let batch: StampedBatch = batch.stamp(base, epoch, None);
     Ok(FrameBody::Append { segment_base, position, batch })
 }
 
-fn in_place_of(head: &FrameHead, payload: &[u8]) -> Result<FrameBody, FrameProblem> {
-    let mut from = Cursor::new(payload);
-    let (segment_base, position) = place_of(&mut from)?;
-    let header = payload.get(payload.len() - from.remaining()..).unwrap_or_default();
+fn decode_in_place(head: &FrameHead, payload: &[u8]) -> Result<FrameBody, FrameError> {
+    let mut cursor = Cursor::new(payload);
+    let (segment_base, position) = decode_location(&mut cursor)?;
+    let header = payload.get(payload.len() - cursor.remaining()..).unwrap_or_default();
     let Some(header) = BatchHeader::parse(header).ok().filter(|_| header.len() == HEADER_BYTES) else {
-        return Err(FrameProblem::Malformed("an in-place append does not have exactly one batch header"));
+        return Err(FrameError::Malformed("an in-place append does not have exactly one batch header"));
     };
-    check_place(head, segment_base, &header)?;
+    check_location(head, segment_base, &header)?;
     Ok(FrameBody::InPlace { segment_base, position, header })
 }
 
 /// Reads the segment base and position that precede a batch or its header.
-fn place_of(from: &mut Cursor<'_>) -> Result<(Offset, u64), FrameProblem> {
-    match (from.i64(), from.u64()) {
+fn decode_location(cursor: &mut Cursor<'_>) -> Result<(Offset, u64), FrameError> {
+    match (cursor.i64(), cursor.u64()) {
         (Ok(segment_base), Ok(position)) => Ok((Offset(segment_base), position)),
-        _ => Err(FrameProblem::Malformed("an append has no segment position")),
+        _ => Err(FrameError::Malformed("an append has no segment position")),
     }
 }
 
-fn check_place(head: &FrameHead, segment_base: Offset, header: &BatchHeader) -> Result<(), FrameProblem> {
+fn check_location(head: &FrameHead, segment_base: Offset, header: &BatchHeader) -> Result<(), FrameError> {
     let (base, epoch) = (header.base_offset, header.leader_epoch);
     if segment_base.get() < 0 || segment_base.get() > base || base != head.offset || epoch != head.epoch {
-        return Err(FrameProblem::Malformed("an append's frame header and batch disagree"));
+        return Err(FrameError::Malformed("an append's frame header and batch disagree"));
     }
     Ok(())
 }
 
-fn number_of(cause: DeletionCause) -> u8 {
+fn encode_cause(cause: DeletionCause) -> u8 {
     match cause {
         DeletionCause::Retention => 1,
         DeletionCause::DeleteRecords => 2,
@@ -345,13 +344,13 @@ fn number_of(cause: DeletionCause) -> u8 {
     }
 }
 
-fn cause_of(payload: &[u8]) -> Result<DeletionCause, FrameProblem> {
+fn decode_cause(payload: &[u8]) -> Result<DeletionCause, FrameError> {
     match payload {
         [1] => Ok(DeletionCause::Retention),
         [2] => Ok(DeletionCause::DeleteRecords),
         [3] => Ok(DeletionCause::TopicDelete),
         [4] => Ok(DeletionCause::Snapshot),
         [5] => Ok(DeletionCause::Moved),
-        _ => Err(FrameProblem::Malformed("its deletion cause is unknown")),
+        _ => Err(FrameError::Malformed("its deletion cause is unknown")),
     }
 }

@@ -3,7 +3,7 @@
 use super::{
     file_bytes::FileBytes,
     frame_codec::{FrameHead, decode},
-    header::{FileHeader, HeaderPage, LapEnd},
+    header::{FileHeader, GenerationEnd, HeaderPage},
     walk::{Limits, walk},
 };
 use bytes::Bytes;
@@ -12,20 +12,20 @@ use bytes::Bytes;
 pub fn fuzz_journal_frame(data: &[u8]) {
     let bytes = Bytes::copy_from_slice(data);
     if let Some(head) = FrameHead::parse(&bytes) {
-        let whole = bytes.slice(..head.length.min(bytes.len()));
+        let frame_bytes = bytes.slice(..head.length.min(bytes.len()));
         // Decode even if the checksum is wrong: the decoder must reject bad content by itself.
-        if let Ok(frame) = decode(&head, &whole) {
+        if let Ok(frame) = decode(&head, &frame_bytes) {
             assert!(frame.log == head.log, "a frame of another log was read");
         }
     }
     let header = match FileHeader::decode(data) {
         HeaderPage::Valid(header) => header,
         _ => FileHeader {
-            lap: FrameHead::parse(&bytes).map_or(1, |head| head.place.lap.max(1)),
+            generation: FrameHead::parse(&bytes).map_or(1, |head| head.position.generation.max(1)),
             file_bytes: data.len() as u64,
             block_bytes: 4096,
             first_sequence: 0,
-            predecessor: LapEnd::default(),
+            predecessor: GenerationEnd::default(),
         },
     };
     // The file header precedes the frames.

@@ -37,7 +37,7 @@ impl Handle {
     }
 
     /// Drains or stops the journal, according to `stage`, and waits for the thread to exit.
-    pub(super) fn end(&self, stage: Stage) {
+    pub(super) fn shut_down(&self, stage: Stage) {
         self.shared.queue.set_stage(stage);
         if self.is_stepped() {
             while stage == Stage::Draining && self.shared.step() {}
@@ -52,6 +52,6 @@ impl Handle {
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        self.end(Stage::Stopped);
+        self.shut_down(Stage::Stopped);
     }
 }

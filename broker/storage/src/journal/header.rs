@@ -26,9 +26,9 @@ const COVERED_BYTES: usize = 96;
 
 /// Where a lap ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct LapEnd {
+pub(super) struct GenerationEnd {
     /// The lap, or 0 for none.
-    pub(super) lap: u64,
+    pub(super) generation: u64,
     /// The file position after its last group.
     pub(super) position: u64,
     /// The sequence after its last frame.
@@ -40,11 +40,11 @@ pub(super) struct LapEnd {
 /// The contents of a file header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FileHeader {
-    pub(super) lap: u64,
+    pub(super) generation: u64,
     pub(super) file_bytes: u64,
     pub(super) block_bytes: u32,
     pub(super) first_sequence: u64,
-    pub(super) predecessor: LapEnd,
+    pub(super) predecessor: GenerationEnd,
 }
 
 /// The contents of one header page.
@@ -67,13 +67,13 @@ impl FileHeader {
         page.extend_from_slice(&[0; 4]);
         page.extend_from_slice(MAGIC);
         page.extend_from_slice(&JOURNAL_FORMAT.to_le_bytes());
-        page.extend_from_slice(&self.lap.to_le_bytes());
+        page.extend_from_slice(&self.generation.to_le_bytes());
         page.extend_from_slice(&self.file_bytes.to_le_bytes());
         page.extend_from_slice(&self.block_bytes.to_le_bytes());
         page.extend_from_slice(&[0; 4]);
         page.extend_from_slice(&self.first_sequence.to_le_bytes());
         page.extend_from_slice(&u64::from(self.predecessor.chain).to_le_bytes());
-        page.extend_from_slice(&self.predecessor.lap.to_le_bytes());
+        page.extend_from_slice(&self.predecessor.generation.to_le_bytes());
         page.extend_from_slice(&self.predecessor.position.to_le_bytes());
         page.extend_from_slice(&self.predecessor.sequence.to_le_bytes());
         page.resize(COVERED_BYTES, 0);
@@ -108,21 +108,25 @@ impl FileHeader {
         if format != JOURNAL_FORMAT {
             return Some(HeaderPage::Newer(format));
         }
-        let lap = from.u64().ok()?;
+        let generation = from.u64().ok()?;
         let file_bytes = from.u64().ok()?;
         let block_bytes = from.u32().ok()?;
         from.u32().ok()?;
         let first_sequence = from.u64().ok()?;
         let chain = u32::try_from(from.u64().ok()?).ok()?;
-        let predecessor =
-            LapEnd { lap: from.u64().ok()?, position: from.u64().ok()?, sequence: from.u64().ok()?, chain };
-        let sane = block_bytes.is_power_of_two()
+        let predecessor = GenerationEnd {
+            generation: from.u64().ok()?,
+            position: from.u64().ok()?,
+            sequence: from.u64().ok()?,
+            chain,
+        };
+        let is_valid = block_bytes.is_power_of_two()
             && block_bytes as usize >= PAGE_BYTES
             && block_bytes <= 1 << 24
-            && lap > predecessor.lap
+            && generation > predecessor.generation
             && first_sequence >= predecessor.sequence;
-        sane.then_some(HeaderPage::Valid(FileHeader {
-            lap,
+        is_valid.then_some(HeaderPage::Valid(FileHeader {
+            generation,
             file_bytes,
             block_bytes,
             first_sequence,
@@ -143,13 +147,13 @@ pub(super) fn data_start(block_bytes: u64) -> u64 {
 
 /// Combines the two pages. Returns the valid one with the higher lap, and the byte position of a corrupt page. A blank
 /// page next to a corrupt one means that the file was never used, because a header in use is on both pages.
-pub(super) fn choose(pages: [HeaderPage; 2]) -> (HeaderPage, Option<u64>) {
+pub(super) fn choose_header(pages: [HeaderPage; 2]) -> (HeaderPage, Option<u64>) {
     let damaged = pages.iter().position(|page| *page == HeaderPage::Damaged);
     let damaged_at = damaged.map(|page| (page * PAGE_BYTES) as u64);
     let rank = |page: &HeaderPage| match page {
         HeaderPage::Damaged => (0, 0),
         HeaderPage::Blank => (1, 0),
-        HeaderPage::Valid(header) => (2, header.lap),
+        HeaderPage::Valid(header) => (2, header.generation),
         HeaderPage::Newer(format) => (3, u64::from(*format)),
     };
     let [first, second] = pages;

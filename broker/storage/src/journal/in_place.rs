@@ -8,7 +8,7 @@
 use super::{
     frame::{Frame, FrameBody},
     frame_codec::{IN_PLACE_BYTES, encoded_bytes},
-    queue::{Home, Queued},
+    queue::{BatchLocation, Queued},
 };
 use crate::{JournalOptions, segment::files::OpenSegment};
 use cairn_base::ids::{LogId, Offset};
@@ -19,10 +19,10 @@ use std::{
 };
 
 /// A segment gets its own sync if it receives at least `in_place_bytes_min` divided by this number.
-const SHARE: usize = 8;
+const SEGMENT_MIN_DIVISOR: usize = 8;
 
 /// The bytes that the next group adds to one segment.
-struct Share {
+struct SegmentWrite {
     file: Arc<OpenSegment>,
     bytes: usize,
     /// The segment position of the first of these bytes.
@@ -31,7 +31,7 @@ struct Share {
 
 /// The segments that the next group makes durable.
 #[derive(Default)]
-pub(super) struct InPlace(BTreeMap<(LogId, Offset), Share>);
+pub(super) struct InPlace(BTreeMap<(LogId, Offset), SegmentWrite>);
 
 impl InPlace {
     /// Chooses the segments to sync, from the frames that fit in one group. `queued_bytes` is the size of the whole
@@ -48,60 +48,60 @@ impl InPlace {
                 break;
             }
             all_bytes += bytes;
-            let Some((key, segment, position)) = place_of(queued) else { continue };
+            let Some((key, segment, position)) = location_of(queued) else { continue };
             match self.0.entry(key) {
-                Entry::Occupied(mut share) => share.get_mut().bytes += bytes,
-                Entry::Vacant(place) => {
+                Entry::Occupied(mut write) => write.get_mut().bytes += bytes,
+                Entry::Vacant(slot) => {
                     // A segment that receives many bytes still has its file open.
                     let Some(file) = segment.upgrade() else { continue };
-                    place.insert(Share { file, bytes, position });
+                    slot.insert(SegmentWrite { file, bytes, position });
                 }
             }
             in_place_bytes += bytes;
         }
-        let is_much = in_place_bytes >= options.in_place_bytes_min;
-        self.0.retain(|_, share| is_much && share.bytes >= options.in_place_bytes_min / SHARE);
+        let is_large = in_place_bytes >= options.in_place_bytes_min;
+        self.0.retain(|_, write| is_large && write.bytes >= options.in_place_bytes_min / SEGMENT_MIN_DIVISOR);
     }
 
-    fn holds(&self, queued: &Queued) -> bool {
-        matches!(queued.home, Some(Home::Synced))
-            || !self.0.is_empty() && place_of(queued).is_some_and(|(key, ..)| self.0.contains_key(&key))
+    fn is_in_place(&self, queued: &Queued) -> bool {
+        matches!(queued.location, Some(BatchLocation::Synced))
+            || !self.0.is_empty() && location_of(queued).is_some_and(|(key, ..)| self.0.contains_key(&key))
     }
 
     /// Bytes of the frame as it will be written.
     pub(super) fn bytes_of(&self, queued: &Queued) -> usize {
-        if self.holds(queued) { IN_PLACE_BYTES } else { encoded_bytes(&queued.frame) }
+        if self.is_in_place(queued) { IN_PLACE_BYTES } else { encoded_bytes(&queued.frame) }
     }
 
     /// The frame as it will be written.
     pub(super) fn frame_of(&self, queued: Queued) -> Frame {
-        let in_place = self.holds(&queued);
+        let in_place = self.is_in_place(&queued);
         match queued.frame {
             Frame { log, body: FrameBody::Append { segment_base, position, batch } } if in_place => {
                 let header = *batch.header();
                 Frame { log, body: FrameBody::InPlace { segment_base, position, header } }
             }
-            whole => whole,
+            unchanged => unchanged,
         }
     }
 
     /// Makes the segments and their names durable, then releases them. Starts writeback on all of them before it waits
     /// for any.
     pub(super) fn sync(&mut self, disk: &dyn Disk) -> DiskResult<()> {
-        let shares: Vec<Share> = std::mem::take(&mut self.0).into_values().collect();
-        for share in &shares {
-            share.file.file.start_writeback(share.position, share.bytes as u64)?;
+        let writes: Vec<SegmentWrite> = std::mem::take(&mut self.0).into_values().collect();
+        for write in &writes {
+            write.file.file.start_writeback(write.position, write.bytes as u64)?;
         }
         let syncs =
-            shares.iter().map(|share| -> DiskCall<'_> { Box::new(|| share.file.sync_with_name(disk)) });
+            writes.iter().map(|write| -> DiskCall<'_> { Box::new(|| write.file.sync_with_directory(disk)) });
         disk.together(&syncs.collect::<Vec<_>>())
     }
 }
 
 /// Returns the location of a batch that can stay in place once its segment is synced.
-fn place_of(queued: &Queued) -> Option<((LogId, Offset), &Weak<OpenSegment>, u64)> {
-    match (&queued.frame.body, &queued.home) {
-        (FrameBody::Append { segment_base, position, .. }, Some(Home::Written(segment))) => {
+fn location_of(queued: &Queued) -> Option<((LogId, Offset), &Weak<OpenSegment>, u64)> {
+    match (&queued.frame.body, &queued.location) {
+        (FrameBody::Append { segment_base, position, .. }, Some(BatchLocation::Written(segment))) => {
             Some(((queued.frame.log, *segment_base), segment, *position))
         }
         _ => None,

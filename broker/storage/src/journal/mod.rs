@@ -34,7 +34,7 @@ mod walk;
 #[allow(unused_imports, reason = "the store's verification uses it next")]
 pub(crate) use check::{JournalCheck, check};
 pub use fuzz::fuzz_journal_frame;
-pub(crate) use queue::{Home, Queued};
+pub(crate) use queue::{BatchLocation, Queued};
 #[allow(unused_imports, reason = "the store's recovery uses it next")]
 pub(crate) use scan::{JournalDamage, Scan};
 
@@ -145,7 +145,7 @@ impl Journal {
         let queued = frame.into();
         let bytes = encoded_bytes(&queued.frame);
         let ring_bytes = (bytes as u64).next_multiple_of(self.0.shared.block_bytes);
-        self.0.shared.queue.push(queued, bytes, ring_bytes).ok_or_else(|| self.0.shared.refusal())
+        self.0.shared.queue.push(queued, bytes, ring_bytes).ok_or_else(|| self.0.shared.closed_error())
     }
 
     /// Blocks (or steps) while the queue is full, and briefly while the ring is full. Call it before an append, outside
@@ -157,18 +157,22 @@ impl Journal {
         let shared = &self.0.shared;
         if !self.0.is_stepped() {
             let room = shared.queue.wait_for_room(shared.options.queue_bytes_max);
-            return room.ok_or_else(|| shared.refusal());
+            return room.ok_or_else(|| shared.closed_error());
         }
         while shared.failure().is_none() {
             if shared.queue.lock().has_room(shared.options.queue_bytes_max) {
                 return Ok(Room::Free);
             }
-            shared.queue.want_sync();
+            shared.queue.request_sync();
             if !shared.step() {
-                return if shared.failure().is_none() { Ok(Room::RingFull) } else { Err(shared.refusal()) };
+                return if shared.failure().is_none() {
+                    Ok(Room::RingFull)
+                } else {
+                    Err(shared.closed_error())
+                };
             }
         }
-        Err(shared.refusal())
+        Err(shared.closed_error())
     }
 
     /// Blocks (or steps) until all frames below this sequence are durable and the listener has been notified. Returns
@@ -179,10 +183,10 @@ impl Journal {
     pub(crate) fn wait_synced(&self, below: u64) -> Result<bool, StoreFailure> {
         let shared = &self.0.shared;
         if !self.0.is_stepped() {
-            return if shared.queue.wait_synced(below) { Ok(true) } else { Err(shared.refusal()) };
+            return if shared.queue.wait_synced(below) { Ok(true) } else { Err(shared.closed_error()) };
         }
         while self.synced() < below {
-            shared.queue.want_sync();
+            shared.queue.request_sync();
             if !shared.step() {
                 return shared.failure().map_or(Ok(false), Err);
             }
@@ -197,8 +201,8 @@ impl Journal {
     }
 
     /// Requests a prompt sync, for a caller that polls [`Journal::synced`].
-    pub(crate) fn want_sync(&self) {
-        self.0.shared.queue.want_sync();
+    pub(crate) fn request_sync(&self) {
+        self.0.shared.queue.request_sync();
     }
 
     /// All frames below this sequence are durable, and the listener has been notified.
@@ -224,7 +228,7 @@ impl Journal {
 
     /// Returns the largest batch that a ring file can hold now. If `batch_bytes` is larger, the next prepared file is
     /// made large enough for it.
-    pub(crate) fn make_fit(&self, batch_bytes: usize) -> usize {
+    pub(crate) fn request_capacity(&self, batch_bytes: usize) -> usize {
         let shared = &self.0.shared;
         let mut ring = shared.ring.lock();
         let bytes_now = batch_bytes_in(ring.sizes().1);
@@ -232,7 +236,7 @@ impl Journal {
             // Include the file's overhead. Otherwise a file that only seems large enough would hide the need for a
             // larger one.
             let frame_bytes = (batch_bytes + APPEND_BYTES) as u64;
-            ring.need(frame_bytes + prepare::extra_bytes(frame_bytes));
+            ring.require_capacity(frame_bytes + prepare::extra_bytes(frame_bytes));
             shared.publish(&ring);
         }
         bytes_now
@@ -243,7 +247,7 @@ impl Journal {
         let shared = &self.0.shared;
         let (bytes, largest) = shared.ring.lock().sizes();
         let next = shared.options.file_bytes_max.min(shared.ring_bytes_max.saturating_sub(bytes));
-        let file_bytes = largest.max(next.saturating_sub(kept_bytes(next)));
+        let file_bytes = largest.max(next.saturating_sub(reserved_bytes(next)));
         batch_bytes_in(file_bytes)
     }
 
@@ -262,8 +266,8 @@ impl Journal {
     }
 
     /// The maximum number of [`Journal::prepare`] calls in one round of background work. Call it once per round.
-    pub(crate) fn pieces_due(&self) -> u64 {
-        self.0.shared.pieces_due()
+    pub(crate) fn chunks_due(&self) -> u64 {
+        self.0.shared.chunks_due()
     }
 
     /// Whether [`Journal::prepare`] would allocate more disk space.
@@ -296,7 +300,7 @@ impl Journal {
     /// # Errors
     /// The directory failed, now or before.
     pub(crate) fn close(&self) -> Result<(), StoreFailure> {
-        self.0.end(Stage::Draining);
+        self.0.shut_down(Stage::Draining);
         *self.0.shared.listener.lock() = None;
         if let Some(failure) = self.failure() {
             return Err(failure);
@@ -308,11 +312,11 @@ impl Journal {
 
 /// The largest batch that is guaranteed to fit in a file of this size.
 fn batch_bytes_in(file_bytes: u64) -> usize {
-    let free_bytes = file_bytes.saturating_sub(kept_bytes(file_bytes));
+    let free_bytes = file_bytes.saturating_sub(reserved_bytes(file_bytes));
     usize::try_from(free_bytes).unwrap_or(usize::MAX).saturating_sub(APPEND_BYTES)
 }
 
 /// An upper bound on the bytes that the header and the control frame reserve take in a file of this size.
-fn kept_bytes(file_bytes: u64) -> u64 {
+fn reserved_bytes(file_bytes: u64) -> u64 {
     (file_bytes / 4).clamp(16 << 10, 2 << 20)
 }

@@ -5,12 +5,12 @@
 use super::{
     Journal, JournalSetup, Scan,
     committer::Committer,
-    file::{RingFile, Unfinished},
+    file::{RingFile, UnfinishedFile},
     handle::Handle,
-    header::{FileHeader, LapEnd},
+    header::{FileHeader, GenerationEnd},
     prepare::Preparation,
     queue::Queue,
-    ring::{Ring, Used, lap_begun},
+    ring::{Ring, UsedFile, generation_start},
     scan::LiveFile,
     shared::Shared,
 };
@@ -27,7 +27,7 @@ use std::{
 };
 
 /// The ring may take the file system's free space divided by this number.
-const FREE_SPACE_PART: u64 = 8;
+const FREE_SPACE_DIVISOR: u64 = 8;
 
 impl Journal {
     /// Begins a new lap after what the scan found. If there is no free file and no space for one, the caller must begin
@@ -37,41 +37,41 @@ impl Journal {
     /// # Errors
     /// A disk operation failed. `NoSpace` occurs only if the journal had no file at all: free some space and call
     /// again.
-    pub(crate) fn open(setup: JournalSetup, found: &Scan) -> DiskResult<Journal> {
+    pub(crate) fn open(setup: JournalSetup, scan: &Scan) -> DiskResult<Journal> {
         let JournalSetup { disk, directory, options, clock } = setup;
         let mut next_number = clear_directory(&*disk, &directory)?;
         // An earlier startup may have crashed before the names of its new files were durable.
         disk.sync_dir(&directory)?;
-        found.make_durable()?;
-        let present: u64 =
-            found.live.iter().map(|live| &live.file).chain(&found.free).map(|file| file.bytes).sum();
-        let free_space = disk.free_bytes(&directory)? / FREE_SPACE_PART;
+        scan.make_durable()?;
+        let existing_bytes: u64 =
+            scan.live.iter().map(|live| &live.file).chain(&scan.free).map(|file| file.bytes).sum();
+        let free_space = disk.free_bytes(&directory)? / FREE_SPACE_DIVISOR;
         let first_bytes = options.file_bytes_first;
         let start_bytes = options.file_bytes_at_start;
-        let small_disk_max = (present + free_space).max(2 * first_bytes);
+        let small_disk_max = (existing_bytes + free_space).max(2 * first_bytes);
         let ring_bytes_max = options.ring_bytes_max.min(small_disk_max);
 
-        let mut free: VecDeque<RingFile> = found.free.iter().cloned().collect();
+        let mut free: VecDeque<RingFile> = scan.free.iter().cloned().collect();
         let begun = match free.pop_front() {
-            Some(file) => begin_in(file, found).map(Some)?,
+            Some(file) => begin_generation(file, scan).map(Some)?,
             None => {
                 next_number += 1;
-                match make_first(&*disk, &directory, (next_number - 1, start_bytes), found) {
-                    Err(error) if error.kind == DiskErrorKind::NoSpace && !found.live.is_empty() => None,
-                    made => made.map(Some)?,
+                match create_first_file(&*disk, &directory, (next_number - 1, start_bytes), scan) {
+                    Err(error) if error.kind == DiskErrorKind::NoSpace && !scan.live.is_empty() => None,
+                    created => created.map(Some)?,
                 }
             }
         };
-        let mut used: VecDeque<Used> = found.live.iter().map(used_up).collect();
+        let mut used: VecDeque<UsedFile> = scan.live.iter().map(to_used_file).collect();
         let has_begun = begun.is_some();
         let (current, end) = match begun {
-            Some((file, header)) => (file.clone(), lap_begun(&file, &header)),
+            Some((file, header)) => (file.clone(), generation_start(&file, &header)),
             None => {
                 let Some(last) = used.pop_back() else { panic!("a journal without a file") };
-                (last.file, LapEnd { sequence: found.next_sequence, ..found.end })
+                (last.file, GenerationEnd { sequence: scan.next_sequence, ..scan.end })
             }
         };
-        let files = found.live.iter().map(|live| &live.file).chain(&found.free).chain([&current]);
+        let files = scan.live.iter().map(|live| &live.file).chain(&scan.free).chain([&current]);
         let largest = files.map(|file| file.bytes).max().unwrap_or(0);
         // The next file is twice as large as this.
         let last_bytes = if largest > start_bytes { largest } else { largest.max(first_bytes / 2) };
@@ -112,19 +112,19 @@ impl Journal {
     ///
     /// # Errors
     /// As [`Journal::open`]: there is still no free file, and no space for one.
-    pub(crate) fn begin(&self, found: &Scan) -> DiskResult<()> {
+    pub(crate) fn begin(&self, scan: &Scan) -> DiskResult<()> {
         let shared = &self.0.shared;
         assert!(!self.has_begun(), "this startup has already begun its generation");
         let mut preparation = shared.preparation.lock();
         let mut ring = shared.ring.lock();
         let (file, header) = match ring.take_covered() {
-            Some(file) => begin_in(file, found)?,
+            Some(file) => begin_generation(file, scan)?,
             None => {
                 let number = preparation.next_number;
                 let bytes = shared.options.file_bytes_at_start;
-                let made = make_first(&*shared.disk, &shared.directory, (number, bytes), found)?;
+                let created = create_first_file(&*shared.disk, &shared.directory, (number, bytes), scan)?;
                 preparation.next_number = number + 1;
-                made
+                created
             }
         };
         ring.begin_first(file, &header);
@@ -134,49 +134,49 @@ impl Journal {
     }
 }
 
-fn used_up(live: &LiveFile) -> Used {
-    Used { file: live.file.clone(), free_at: live.free_at, bytes: live.bytes_used() }
+fn to_used_file(live: &LiveFile) -> UsedFile {
+    UsedFile { file: live.file.clone(), free_at: live.free_at, bytes: live.bytes_used() }
 }
 
-fn begin_in(file: RingFile, found: &Scan) -> DiskResult<(RingFile, FileHeader)> {
-    let header = first_header(found, (file.bytes, file.block_bytes()));
+fn begin_generation(file: RingFile, scan: &Scan) -> DiskResult<(RingFile, FileHeader)> {
+    let header = first_header(scan, (file.bytes, file.block_bytes()));
     file.begin(&header)?;
     Ok((file, header))
 }
 
-fn first_header(found: &Scan, (file_bytes, block_bytes): (u64, u64)) -> FileHeader {
+fn first_header(scan: &Scan, (file_bytes, block_bytes): (u64, u64)) -> FileHeader {
     FileHeader {
-        lap: found.lap_max + 1,
+        generation: scan.generation_max + 1,
         file_bytes,
         block_bytes: u32::try_from(block_bytes).unwrap_or(u32::MAX),
-        first_sequence: found.next_sequence,
-        predecessor: found.end,
+        first_sequence: scan.next_sequence,
+        predecessor: scan.end,
     }
 }
 
 /// Creates a file and begins a lap in it. The zeros and the header are synced before the file gets its name.
-fn make_first(
+fn create_first_file(
     disk: &dyn Disk,
     directory: &Path,
     (number, bytes): (u32, u64),
-    found: &Scan,
+    scan: &Scan,
 ) -> DiskResult<(RingFile, FileHeader)> {
-    let made = make(disk, directory, (number, bytes), found);
-    if made.is_err() {
-        Unfinished::give_up(disk, directory, number);
+    let created = create_file(disk, directory, (number, bytes), scan);
+    if created.is_err() {
+        UnfinishedFile::discard(disk, directory, number);
     }
-    made
+    created
 }
 
-fn make(
+fn create_file(
     disk: &dyn Disk,
     directory: &Path,
     (number, bytes): (u32, u64),
-    found: &Scan,
+    scan: &Scan,
 ) -> DiskResult<(RingFile, FileHeader)> {
-    let mut unfinished = Unfinished::create(disk, directory, number, bytes)?;
+    let mut unfinished = UnfinishedFile::create(disk, directory, number, bytes)?;
     while unfinished.write_zeros(bytes)? {}
-    let header = first_header(found, (unfinished.bytes(), unfinished.block_bytes()));
+    let header = first_header(scan, (unfinished.bytes(), unfinished.block_bytes()));
     unfinished.write_header(&header)?;
     Ok((unfinished.finish(disk, directory)?, header))
 }

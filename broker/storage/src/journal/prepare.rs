@@ -2,20 +2,20 @@
 //! concurrent journal write waits for at most one piece. Running out of space frees the unfinished file and changes
 //! nothing else. Any other error fences the directory.
 
-use super::{file::Unfinished, ring::Ring, shared::Shared};
+use super::{file::UnfinishedFile, ring::Ring, shared::Shared};
 use crate::StoreFailure;
 use cairn_disk::{DiskError, DiskErrorKind, DiskResult};
 
 /// Bytes of zeros per call.
-const PIECE_BYTES: u64 = 1 << 20;
+const CHUNK_BYTES: u64 = 1 << 20;
 /// Maximum pieces per round, enough for the largest file.
-const PIECES_MAX: u64 = 64;
+const CHUNKS_MAX: u64 = 64;
 /// Free files to keep ready: one for the next lap, and one for control frames and the next startup.
 const FREE_FILES: usize = 2;
 
 /// The state of preparing the next file.
 pub(super) struct Preparation {
-    pub(super) unfinished: Option<Unfinished>,
+    pub(super) unfinished: Option<UnfinishedFile>,
     /// The number of the next file.
     pub(super) next_number: u32,
     /// The size of the last file made; the next one is twice as large.
@@ -39,12 +39,12 @@ impl Shared {
             return Err(failure);
         }
         let mut preparation = self.preparation.lock();
-        match self.prepare_piece(&mut preparation) {
+        match self.prepare_chunk(&mut preparation) {
             Ok(more) => Ok(more),
             Err(error) if error.kind == DiskErrorKind::NoSpace => {
                 let number =
                     preparation.unfinished.take().map_or(preparation.next_number, |file| file.number());
-                Unfinished::give_up(&*self.disk, &self.directory, number);
+                UnfinishedFile::discard(&*self.disk, &self.directory, number);
                 tracing::debug!(%error, "the journal's ring cannot grow");
                 Ok(false)
             }
@@ -55,33 +55,34 @@ impl Shared {
     /// Removes an unfinished file to free its space.
     pub(super) fn abandon_preparation(&self) {
         if let Some(unfinished) = self.preparation.lock().unfinished.take() {
-            Unfinished::give_up(&*self.disk, &self.directory, unfinished.number());
+            UnfinishedFile::discard(&*self.disk, &self.directory, unfinished.number());
         }
     }
 
     /// Returns the number of pieces to write in this round. At the append rate since the last round, the largest file
     /// is ready before appends have used half of their remaining room.
-    pub(super) fn pieces_due(&self) -> u64 {
+    pub(super) fn chunks_due(&self) -> u64 {
         let mut preparation = self.preparation.lock();
         let ring = self.ring.lock();
         let written = ring.bytes_written();
-        let taken = written - std::mem::replace(&mut preparation.bytes_seen, written);
+        let written_since = written - std::mem::replace(&mut preparation.bytes_seen, written);
         let is_short = ring.free_count() == 0 || ring.needed_bytes().is_some();
         let room = if is_short { 0 } else { ring.append_room() };
-        let pieces = (2 * taken * PIECES_MAX).checked_div(room);
-        pieces.unwrap_or(PIECES_MAX).clamp(1, PIECES_MAX)
+        let chunks = (2 * written_since * CHUNKS_MAX).checked_div(room);
+        chunks.unwrap_or(CHUNKS_MAX).clamp(1, CHUNKS_MAX)
     }
 
-    fn prepare_piece(&self, preparation: &mut Preparation) -> DiskResult<bool> {
+    fn prepare_chunk(&self, preparation: &mut Preparation) -> DiskResult<bool> {
         let Some(unfinished) = preparation.unfinished.as_mut() else {
             let Some(bytes) = self.next_file_bytes(preparation.last_bytes) else { return Ok(false) };
-            let created = Unfinished::create(&*self.disk, &self.directory, preparation.next_number, bytes);
+            let created =
+                UnfinishedFile::create(&*self.disk, &self.directory, preparation.next_number, bytes);
             // Nothing has been written yet, so any failure to create the file is recoverable, like a full disk.
             preparation.unfinished =
                 Some(created.map_err(|error| DiskError { kind: DiskErrorKind::NoSpace, ..error })?);
             return Ok(true);
         };
-        if unfinished.write_zeros(PIECE_BYTES)? {
+        if unfinished.write_zeros(CHUNK_BYTES)? {
             return Ok(true);
         }
         let Some(unfinished) = preparation.unfinished.take() else { return Ok(false) };

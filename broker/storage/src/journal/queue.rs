@@ -11,11 +11,11 @@ use std::{collections::VecDeque, sync::Weak, time::Duration};
 const RING_WAIT: Duration = Duration::from_millis(20);
 /// A group with this many frames came from several writers, or from one that pipelines. More are likely, so the next
 /// group waits for as many. A single writer that waits for each frame is never delayed.
-const COMPANY_FRAMES: usize = 4;
+const LINGER_FRAMES: usize = 4;
 /// A group of this many bytes is committed without waiting for more.
-const COMPANY_BYTES: usize = 256 << 10;
+const LINGER_BYTES: usize = 256 << 10;
 /// The longest wait for more frames. It is shorter than a write and sync on most disks.
-const COMPANY_WAIT: Duration = Duration::from_millis(1);
+const LINGER_TIMEOUT: Duration = Duration::from_millis(1);
 /// Written frames that no caller waits for are synced after this long. Each sync delays the next group.
 const SYNC_AFTER: Duration = Duration::from_millis(200);
 
@@ -34,11 +34,11 @@ pub(super) enum Stage {
 pub(crate) struct Queued {
     pub(crate) frame: Frame,
     /// For an append, where the batch is already stored, if the frame need not hold a copy.
-    pub(crate) home: Option<Home>,
+    pub(crate) location: Option<BatchLocation>,
 }
 
 /// The state of a batch in its segment.
-pub(crate) enum Home {
+pub(crate) enum BatchLocation {
     /// The batch is written to this segment. The reference is weak so that the queue keeps no file open: a hundred
     /// thousand logs may be waiting in it.
     Written(Weak<OpenSegment>),
@@ -48,7 +48,7 @@ pub(crate) enum Home {
 
 impl From<Frame> for Queued {
     fn from(frame: Frame) -> Self {
-        Self { frame, home: None }
+        Self { frame, location: None }
     }
 }
 
@@ -79,7 +79,7 @@ pub(super) struct State {
     /// Number of frames in the last group.
     pub(super) last_group_frames: usize,
     /// The committer is waiting for a fuller group, so only the frame that completes it needs to wake the committer.
-    is_gathering: bool,
+    is_lingering: bool,
     /// Bytes of the frames in the queue.
     pub(super) queued_bytes: usize,
     pub(super) stage: Stage,
@@ -95,18 +95,18 @@ impl State {
     }
 
     /// Whether the next group should wait, because more frames are likely and have not arrived yet.
-    fn expects_company(&self, now: Monotonic) -> bool {
-        let is_busy = self.last_group_at.is_some_and(|at| now.since(at) < COMPANY_WAIT);
-        is_busy && self.last_group_frames >= COMPANY_FRAMES && !self.is_company_here()
+    fn should_linger(&self, now: Monotonic) -> bool {
+        let is_busy = self.last_group_at.is_some_and(|at| now.since(at) < LINGER_TIMEOUT);
+        is_busy && self.last_group_frames >= LINGER_FRAMES && !self.is_group_ready()
     }
 
     /// Whether the next group is as large as the last one, or large enough.
-    fn is_company_here(&self) -> bool {
-        self.frames.len() >= self.last_group_frames || self.queued_bytes >= COMPANY_BYTES
+    fn is_group_ready(&self) -> bool {
+        self.frames.len() >= self.last_group_frames || self.queued_bytes >= LINGER_BYTES
     }
 
     /// Returns the time until written frames must be synced, or `None` if all are synced.
-    fn sync_in(&self, now: Monotonic) -> Option<Duration> {
+    fn time_to_sync(&self, now: Monotonic) -> Option<Duration> {
         let is_urgent = self.is_sync_wanted || self.stage != Stage::Open;
         let wait =
             |since| if is_urgent { Duration::ZERO } else { SYNC_AFTER.saturating_sub(now.since(since)) };
@@ -115,19 +115,19 @@ impl State {
 
     /// Whether written frames must be synced now.
     pub(super) fn is_sync_due(&self, now: Monotonic) -> bool {
-        self.sync_in(now).is_some_and(|wait| wait.is_zero())
+        self.time_to_sync(now).is_some_and(|wait| wait.is_zero())
     }
 
     /// Returns the time until the last group needs a sync marker, or `None` if it has one or is not synced yet.
-    fn witness_in(&self, now: Monotonic, witness_after: Duration) -> Option<Duration> {
+    fn time_to_sync_marker(&self, now: Monotonic, sync_marker_delay: Duration) -> Option<Duration> {
         let last_group_at = self.last_group_at.filter(|_| self.unsynced_since.is_none());
-        last_group_at.map(|at| witness_after.saturating_sub(now.since(at)))
+        last_group_at.map(|at| sync_marker_delay.saturating_sub(now.since(at)))
     }
 
     /// Whether the last group's sync marker is due.
-    pub(super) fn is_witness_due(&self, now: Monotonic, witness_after: Duration) -> bool {
-        let waits = self.witness_in(now, witness_after);
-        waits.is_some_and(|waits| waits.is_zero() || self.stage == Stage::Draining)
+    pub(super) fn is_sync_marker_due(&self, now: Monotonic, sync_marker_delay: Duration) -> bool {
+        let remaining = self.time_to_sync_marker(now, sync_marker_delay);
+        remaining.is_some_and(|remaining| remaining.is_zero() || self.stage == Stage::Draining)
     }
 }
 
@@ -155,7 +155,7 @@ impl Queue {
             unsynced_bytes: 0,
             is_sync_wanted: false,
             last_group_frames: 0,
-            is_gathering: false,
+            is_lingering: false,
             queued_bytes: 0,
             stage: Stage::Open,
         };
@@ -178,7 +178,7 @@ impl Queue {
         state.ring_bytes += ring_bytes;
         state.frames.push_back(frame);
         state.queued_bytes += bytes;
-        let is_awaited = !state.is_gathering || state.is_company_here();
+        let is_awaited = !state.is_lingering || state.is_group_ready();
         drop(state);
         if is_awaited {
             self.work.notify_one();
@@ -193,7 +193,7 @@ impl Queue {
     }
 
     /// Requests that queued and written frames be synced as soon as possible.
-    pub(super) fn want_sync(&self) {
+    pub(super) fn request_sync(&self) {
         self.state.lock().is_sync_wanted = true;
         self.work.notify_one();
     }
@@ -251,7 +251,7 @@ impl Queue {
 
     /// Parks the committer until there is work. Returns `false` if it should exit. An idle committer has no periodic
     /// wake-ups.
-    pub(super) fn wait_for_work(&self, clock: &dyn Clock, witness_after: Duration) -> bool {
+    pub(super) fn wait_for_work(&self, clock: &dyn Clock, sync_marker_delay: Duration) -> bool {
         let mut state = self.state.lock();
         loop {
             match state.stage {
@@ -261,10 +261,10 @@ impl Queue {
                 Stage::Open => {}
             }
             let now = clock.now();
-            match state.sync_in(now).or(state.witness_in(now, witness_after)) {
+            match state.time_to_sync(now).or(state.time_to_sync_marker(now, sync_marker_delay)) {
                 _ if state.blocked => self.work.wait(&mut state),
                 _ if !state.frames.is_empty() => {
-                    self.gather_company(&mut state, clock);
+                    self.linger(&mut state, clock);
                     return true;
                 }
                 Some(wait) if wait.is_zero() => return true,
@@ -278,14 +278,14 @@ impl Queue {
 
     /// After a group of several frames, waits briefly for the queue to fill, because fewer and larger groups are
     /// cheaper for all writers. Returns early when enough is queued or the journal shuts down.
-    fn gather_company(&self, state: &mut MutexGuard<'_, State>, clock: &dyn Clock) {
-        if !state.expects_company(clock.now()) {
+    fn linger(&self, state: &mut MutexGuard<'_, State>, clock: &dyn Clock) {
+        if !state.should_linger(clock.now()) {
             return;
         }
-        state.is_gathering = true;
+        state.is_lingering = true;
         // Other notifications may end the wait early. That is rare and harmless.
-        self.work.wait_for(state, COMPANY_WAIT);
-        state.is_gathering = false;
+        self.work.wait_for(state, LINGER_TIMEOUT);
+        state.is_lingering = false;
     }
 }
 
@@ -300,7 +300,7 @@ mod tests {
     }
 
     /// Returns a queue whose last group had this many frames and was synced at time 0.
-    fn behind(last_group_frames: usize) -> Queue {
+    fn queue_after_group(last_group_frames: usize) -> Queue {
         let queue = Queue::new(0, u64::MAX);
         let mut state = queue.lock();
         state.last_group_frames = last_group_frames;
@@ -309,31 +309,31 @@ mod tests {
         queue
     }
 
-    fn expects_company(queue: &Queue, after: Duration) -> bool {
-        queue.lock().expects_company(Monotonic(after))
+    fn should_linger(queue: &Queue, after: Duration) -> bool {
+        queue.lock().should_linger(Monotonic(after))
     }
 
     #[test]
     fn next_group_waits_only_after_a_group_of_several_frames() {
-        for (frames, waits) in [(0, false), (1, false), (COMPANY_FRAMES - 1, false), (COMPANY_FRAMES, true)] {
-            let queue = behind(frames);
+        for (frames, waits) in [(0, false), (1, false), (LINGER_FRAMES - 1, false), (LINGER_FRAMES, true)] {
+            let queue = queue_after_group(frames);
             push(&queue, 100);
-            assert_eq!(expects_company(&queue, Duration::ZERO), waits, "after {frames} frames");
+            assert_eq!(should_linger(&queue, Duration::ZERO), waits, "after {frames} frames");
         }
     }
 
     #[test]
     fn group_wait_ends_with_enough_frames_or_bytes_and_is_skipped_when_idle() {
-        let queue = behind(6);
+        let queue = queue_after_group(6);
         for _ in 0..5 {
             push(&queue, 100);
-            assert!(expects_company(&queue, Duration::ZERO));
-            assert!(!expects_company(&queue, COMPANY_WAIT), "an occasional writer does not wait");
+            assert!(should_linger(&queue, Duration::ZERO));
+            assert!(!should_linger(&queue, LINGER_TIMEOUT), "an occasional writer does not wait");
         }
         push(&queue, 100);
-        assert!(!expects_company(&queue, Duration::ZERO), "all six frames have arrived");
-        let queue = behind(6);
-        push(&queue, COMPANY_BYTES);
-        assert!(!expects_company(&queue, Duration::ZERO), "the group is large enough");
+        assert!(!should_linger(&queue, Duration::ZERO), "all six frames have arrived");
+        let queue = queue_after_group(6);
+        push(&queue, LINGER_BYTES);
+        assert!(!should_linger(&queue, Duration::ZERO), "the group is large enough");
     }
 }

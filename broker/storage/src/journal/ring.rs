@@ -9,7 +9,7 @@
 
 use super::{
     file::RingFile,
-    header::{FileHeader, LapEnd},
+    header::{FileHeader, GenerationEnd},
 };
 use std::collections::VecDeque;
 
@@ -22,7 +22,7 @@ const MARK_BYTES: u64 = 256 << 10;
 const IN_PLACE_WEIGHT: u64 = 8;
 
 /// A file whose lap is over and whose frames are not all covered yet.
-pub(super) struct Used {
+pub(super) struct UsedFile {
     pub(super) file: RingFile,
     /// A checkpoint that covers all frames below this sequence frees the file.
     pub(super) free_at: u64,
@@ -32,10 +32,10 @@ pub(super) struct Used {
 
 /// The ring's files and the write position in the current one.
 pub(super) struct Ring {
-    used: VecDeque<Used>,
+    used: VecDeque<UsedFile>,
     current: RingFile,
     /// The lap, position and sequence of the next group, and the previous frame's checksum.
-    end: LapEnd,
+    end: GenerationEnd,
     free: VecDeque<RingFile>,
     /// A checkpoint covers all frames below this sequence.
     covered: u64,
@@ -53,9 +53,9 @@ pub(super) struct Ring {
 impl Ring {
     /// Creates a ring that continues in `current` at `end`.
     pub(super) fn new(
-        used: VecDeque<Used>,
+        used: VecDeque<UsedFile>,
         current: RingFile,
-        end: LapEnd,
+        end: GenerationEnd,
         free: VecDeque<RingFile>,
     ) -> Self {
         let bytes_written = used.iter().map(|used| used.bytes).sum();
@@ -90,30 +90,33 @@ impl Ring {
     }
 
     /// Where the next group goes.
-    pub(super) fn end(&self) -> LapEnd {
+    pub(super) fn end(&self) -> GenerationEnd {
         self.end
     }
 
     /// The largest group that fits in the current file.
     pub(super) fn space(&self, has_appends: bool) -> u64 {
         let left = self.current.bytes.saturating_sub(self.end.position);
-        let kept = if has_appends && self.free.is_empty() { control_bytes(&self.current) } else { 0 };
-        left.saturating_sub(kept)
+        let reserved = if has_appends && self.free.is_empty() { control_bytes(&self.current) } else { 0 };
+        left.saturating_sub(reserved)
     }
 
     /// Bytes of appends that may still be admitted.
     pub(super) fn append_room(&self) -> u64 {
-        let again = self.all_covered();
+        let reuses_current = self.all_covered();
         // A fully covered current file counts as free.
-        let kept = if again { 0 } else { 1 };
-        let ahead: u64 = self.free.iter().skip(kept).map(RingFile::capacity).sum();
+        let reserved = if reuses_current { 0 } else { 1 };
+        let ahead: u64 = self.free.iter().skip(reserved).map(RingFile::capacity).sum();
         if !self.free.is_empty() {
             return self.space(true) + ahead;
         }
-        let here = if self.in_reserve { 0 } else { self.space(true) };
-        let lap =
-            if again { self.current.capacity().saturating_sub(control_bytes(&self.current)) } else { 0 };
-        here.max(lap)
+        let current_room = if self.in_reserve { 0 } else { self.space(true) };
+        let reused_room = if reuses_current {
+            self.current.capacity().saturating_sub(control_bytes(&self.current))
+        } else {
+            0
+        };
+        current_room.max(reused_room)
     }
 
     fn all_covered(&self) -> bool {
@@ -122,13 +125,13 @@ impl Ring {
 
     /// Whether to end a lap early because it is fully covered and more than half used. With few files, that is the only
     /// way to reclaim space.
-    pub(super) fn wants_next_lap(&self) -> bool {
+    pub(super) fn wants_next_generation(&self) -> bool {
         let used = self.end.position.saturating_sub(self.current.data_start());
         self.all_covered() && used > self.current.capacity() / 2
     }
 
     /// Returns the file and header for the next lap, or `None` if no file has space for a group of this size.
-    pub(super) fn next_lap(&mut self, group_bytes: u64) -> Option<(RingFile, FileHeader)> {
+    pub(super) fn next_generation(&mut self, group_bytes: u64) -> Option<(RingFile, FileHeader)> {
         let free = self.free.iter().position(|file| file.capacity() >= group_bytes);
         let file = match free {
             Some(index) => self.free.remove(index)?,
@@ -140,7 +143,7 @@ impl Ring {
             }
         };
         let header = FileHeader {
-            lap: self.end.lap + 1,
+            generation: self.end.generation + 1,
             file_bytes: file.bytes,
             block_bytes: u32::try_from(file.block_bytes()).unwrap_or(u32::MAX),
             first_sequence: self.end.sequence,
@@ -151,13 +154,13 @@ impl Ring {
 
     /// Starts the next lap, once its header is durable.
     pub(super) fn begin(&mut self, file: RingFile, header: &FileHeader) {
-        let again = file.number == self.current.number;
+        let reuses_current = file.number == self.current.number;
         let before = std::mem::replace(&mut self.current, file);
         let bytes = self.end.position.saturating_sub(before.data_start());
-        self.end = lap_begun(&self.current, header);
-        self.in_reserve = !again && self.free.is_empty();
-        if !again {
-            self.used.push_back(Used { file: before, free_at: header.first_sequence, bytes });
+        self.end = generation_start(&self.current, header);
+        self.in_reserve = !reuses_current && self.free.is_empty();
+        if !reuses_current {
+            self.used.push_back(UsedFile { file: before, free_at: header.first_sequence, bytes });
             self.free_used();
         }
     }
@@ -165,7 +168,7 @@ impl Ring {
     /// Records a written group, and the bytes that it left in place in the segments.
     pub(super) fn advance(&mut self, (group_bytes, in_place_bytes): (u64, u64), sequence: u64, chain: u32) {
         self.bytes_written += group_bytes + in_place_bytes / IN_PLACE_WEIGHT;
-        self.end = LapEnd { position: self.end.position + group_bytes, sequence, chain, ..self.end };
+        self.end = GenerationEnd { position: self.end.position + group_bytes, sequence, chain, ..self.end };
         assert!(self.end.position <= self.current.bytes, "a group was written beyond its journal file");
         if self.marks.back().is_none_or(|(_, bytes)| self.bytes_written - bytes >= MARK_BYTES) {
             self.marks.push_back((sequence, self.bytes_written));
@@ -209,7 +212,7 @@ impl Ring {
     }
 
     /// Records that a frame of this size is expected and fits in no file.
-    pub(super) fn need(&mut self, bytes: u64) {
+    pub(super) fn require_capacity(&mut self, bytes: u64) {
         let bytes = bytes.next_multiple_of(self.current.block_bytes());
         self.needed_bytes = self.needed_bytes.max(Some(bytes));
     }
@@ -234,9 +237,9 @@ impl Ring {
 }
 
 /// Where a lap begins.
-pub(super) fn lap_begun(file: &RingFile, header: &FileHeader) -> LapEnd {
-    LapEnd {
-        lap: header.lap,
+pub(super) fn generation_start(file: &RingFile, header: &FileHeader) -> GenerationEnd {
+    GenerationEnd {
+        generation: header.generation,
         position: file.data_start(),
         sequence: header.first_sequence,
         chain: header.predecessor.chain,

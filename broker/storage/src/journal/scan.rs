@@ -8,13 +8,13 @@
 //!   the sequence, which its header records.
 
 use super::{
-    chain::{HeadedFile, RingFiles},
+    chain::{FileWithHeader, RingFiles},
     file::RingFile,
     file_bytes::FileBytes,
     frame::Frame,
-    frame_codec::{FRAME_VERSION, FrameHead, FrameProblem, decode},
-    header::LapEnd,
-    walk::{Behind, Limits, Span, Stop, Walked, search, walk},
+    frame_codec::{FRAME_VERSION, FrameError, FrameHead, decode},
+    header::GenerationEnd,
+    walk::{LaterGroups, Limits, Span, Stop, WalkResult, search, walk},
 };
 use crate::OpenError;
 use bytes::Bytes;
@@ -53,7 +53,7 @@ pub(crate) struct Scan {
     /// The position and description of a torn final write, if there was one.
     pub(crate) torn_tail: Option<String>,
     /// Corruption that lost nothing, such as one bad header copy or non-zero padding: file, position and description.
-    pub(crate) blemishes: Vec<(PathBuf, u64, String)>,
+    pub(crate) minor_damage: Vec<(PathBuf, u64, String)>,
     /// Bytes read from the disk.
     pub(crate) bytes_read: u64,
     /// Sequence of the first frame after this recovery.
@@ -65,9 +65,9 @@ pub(crate) struct Scan {
     pub(super) live: Vec<LiveFile>,
     pub(super) free: Vec<RingFile>,
     /// Where the accepted frames end.
-    pub(super) end: LapEnd,
+    pub(super) end: GenerationEnd,
     /// The highest lap of any file.
-    pub(super) lap_max: u64,
+    pub(super) generation_max: u64,
 }
 
 impl std::fmt::Debug for Scan {
@@ -76,7 +76,7 @@ impl std::fmt::Debug for Scan {
         f.debug_struct("Scan")
             .field("damage", &self.damage)
             .field("torn_tail", &self.torn_tail)
-            .field("blemishes", &self.blemishes)
+            .field("blemishes", &self.minor_damage)
             .field("next_sequence", &self.next_sequence)
             .field("live", &live)
             .finish_non_exhaustive()
@@ -103,79 +103,80 @@ impl Scan {
     ) -> Result<Scan, OpenError> {
         let files = RingFiles::read(disk, directory, mode)?;
         let chain = files.chain(from);
-        let oldest = chain.first().and_then(|first| files.headed.get(*first)).map(|first| first.header);
-        let oldest_lap = oldest.map(|oldest| oldest.lap);
+        let oldest = chain.first().and_then(|first| files.with_header.get(*first)).map(|first| first.header);
+        let oldest_generation = oldest.map(|oldest| oldest.generation);
         let mut scan = Scan {
             damage: Vec::new(),
             torn_tail: None,
-            blemishes: files.blemishes,
+            minor_damage: files.minor_damage,
             bytes_read: 0,
             next_sequence: from,
             first_sequence: oldest.map(|oldest| oldest.first_sequence),
             from,
             live: Vec::new(),
             free: files.blank,
-            end: LapEnd { sequence: from, ..LapEnd::default() },
-            lap_max: files.headed.last().map_or(0, |last| last.header.lap),
+            end: GenerationEnd { sequence: from, ..GenerationEnd::default() },
+            generation_max: files.with_header.last().map_or(0, |last| last.header.generation),
         };
-        let (mut in_chain, mut beside) = (Vec::new(), Vec::new());
-        for (index, headed) in files.headed.into_iter().enumerate() {
+        let (mut in_chain, mut off_chain) = (Vec::new(), Vec::new());
+        for (index, entry) in files.with_header.into_iter().enumerate() {
             if chain.contains(&index) {
-                in_chain.push(headed);
-            } else if oldest_lap.is_some_and(|lap| headed.header.lap > lap) {
-                beside.push(headed);
+                in_chain.push(entry);
+            } else if oldest_generation.is_some_and(|generation| entry.header.generation > generation) {
+                off_chain.push(entry);
             } else {
-                scan.free.push(headed.file);
+                scan.free.push(entry.file);
             }
         }
         scan.free.sort_by_key(|file| file.number);
         scan.read_chain(in_chain, directory)?;
         // Laps that corruption cut out of the chain are kept until a checkpoint covers the lap that followed.
-        for headed in beside {
-            scan.keep(headed, None, Vec::new());
+        for entry in off_chain {
+            scan.keep_live(entry, None, Vec::new());
         }
         let next_sequence = scan.next_sequence;
         scan.live.iter_mut().for_each(|live| live.free_at = live.free_at.min(next_sequence));
         Ok(scan)
     }
 
-    fn read_chain(&mut self, chain: Vec<HeadedFile>, directory: &Path) -> Result<(), OpenError> {
-        let mut replays = self.check_beginning(chain.first(), directory);
+    fn read_chain(&mut self, chain: Vec<FileWithHeader>, directory: &Path) -> Result<(), OpenError> {
+        let mut replays = self.check_oldest_file(chain.first(), directory);
         // One more than the highest sequence found after new corruption.
-        let mut behind_end = 0;
+        let mut later_end = 0;
         let successors: Vec<_> = chain.iter().skip(1).map(|next| Some(next.header)).chain([None]).collect();
-        for (headed, successor) in chain.into_iter().zip(successors) {
-            let mut bytes = FileBytes::new(std::sync::Arc::clone(&headed.file.file))?;
+        for (entry, successor) in chain.into_iter().zip(successors) {
+            let mut bytes = FileBytes::new(std::sync::Arc::clone(&entry.file.file))?;
             if !replays {
-                let behind = all_groups(&mut bytes, &headed);
-                behind_end = behind_end.max(headed.header.first_sequence).max(behind.sequence_end);
+                let later = all_groups(&mut bytes, &entry);
+                later_end = later_end.max(entry.header.first_sequence).max(later.sequence_end);
                 self.bytes_read += bytes.bytes_read();
-                self.keep(headed, Some(bytes), behind.spans);
+                self.keep_live(entry, Some(bytes), later.spans);
                 continue;
             }
             let bound = successor.map(|next| next.predecessor);
-            let in_memory =
-                |end: LapEnd| (usize::try_from(end.position).unwrap_or(usize::MAX), end.sequence, end.chain);
+            let in_memory = |end: GenerationEnd| {
+                (usize::try_from(end.position).unwrap_or(usize::MAX), end.sequence, end.chain)
+            };
             let mut walked =
-                walk(&mut bytes, &headed.header, Limits { bound: bound.map(in_memory), from: self.from });
-            replays = self.take(&headed, &mut walked)?;
-            behind_end = behind_end.max(walked.behind.sequence_end);
+                walk(&mut bytes, &entry.header, Limits { bound: bound.map(in_memory), from: self.from });
+            replays = self.record_walk(&entry, &mut walked)?;
+            later_end = later_end.max(walked.later.sequence_end);
             if let Some(next) = successor.filter(|next| replays && next.first_sequence > walked.sequence) {
-                self.note_known_gap(&mut bytes, &headed, &mut walked, next.first_sequence);
+                self.record_known_gap(&mut bytes, &entry, &mut walked, next.first_sequence);
             }
             self.bytes_read += bytes.bytes_read();
-            self.keep(headed, Some(bytes), walked.spans);
+            self.keep_live(entry, Some(bytes), walked.spans);
             if let (Some(live), Some(next)) = (self.live.last_mut(), successor) {
                 live.free_at = next.first_sequence;
             }
         }
-        self.finish(behind_end);
+        self.finish(later_end);
         Ok(())
     }
 
     /// Checks that the oldest file begins at or before the end of the checkpoint. Returns whether its frames can be
     /// replayed.
-    fn check_beginning(&mut self, oldest: Option<&HeadedFile>, directory: &Path) -> bool {
+    fn check_oldest_file(&mut self, oldest: Option<&FileWithHeader>, directory: &Path) -> bool {
         let from = self.from;
         let lost = |detail: String, is_known: bool| JournalDamage {
             file: directory.to_path_buf(),
@@ -192,7 +193,7 @@ impl Scan {
                 false
             }
             Some(header) if header.first_sequence <= from => true,
-            Some(header) if header.predecessor.lap == 0 && header.predecessor.sequence <= from => {
+            Some(header) if header.predecessor.generation == 0 && header.predecessor.sequence <= from => {
                 if header.first_sequence > header.predecessor.sequence {
                     self.damage
                         .push(lost("an earlier startup found that the journal was gone".to_string(), true));
@@ -200,10 +201,10 @@ impl Scan {
                 true
             }
             Some(header) => {
-                let lap = header.predecessor.lap;
+                let generation = header.predecessor.generation;
                 let detail = format!(
-                    "the journal file of generation {lap}, which precedes generation {}, is missing",
-                    header.lap
+                    "the journal file of generation {generation}, which precedes generation {}, is missing",
+                    header.generation
                 );
                 self.damage.push(lost(detail, false));
                 false
@@ -212,13 +213,14 @@ impl Scan {
     }
 
     /// Records how a file's walk ended. Returns whether the chain continues intact into the next file.
-    fn take(&mut self, headed: &HeadedFile, walked: &mut Walked) -> Result<bool, OpenError> {
-        let path = headed.file.file.path();
+    fn record_walk(&mut self, entry: &FileWithHeader, walked: &mut WalkResult) -> Result<bool, OpenError> {
+        let path = entry.file.file.path();
         let position = walked.position as u64;
-        let blemishes = walked.blemishes.iter();
-        self.blemishes.extend(blemishes.map(|(at, what)| (path.to_path_buf(), *at as u64, what.clone())));
+        let minor_damage = walked.minor_damage.iter();
+        self.minor_damage
+            .extend(minor_damage.map(|(at, reason)| (path.to_path_buf(), *at as u64, reason.clone())));
         let (sequence, chain) = (walked.sequence, walked.chain);
-        self.end = LapEnd { lap: headed.header.lap, position, sequence, chain };
+        self.end = GenerationEnd { generation: entry.header.generation, position, sequence, chain };
         match &walked.stop {
             Stop::Bound => return Ok(true),
             Stop::Clean => {}
@@ -227,7 +229,7 @@ impl Scan {
                     Some(format!("{} has a torn write at byte {position}: {detail}", path.display()));
             }
             Stop::Damaged(detail) => {
-                walked.spans.append(&mut walked.behind.spans);
+                walked.spans.append(&mut walked.later.spans);
                 self.damage.push(damage_at(path, walked, detail.clone(), false));
             }
             Stop::Newer(found) => {
@@ -239,35 +241,42 @@ impl Scan {
     }
 
     /// Records a sequence gap before the next lap, which means that an earlier startup found corruption here.
-    fn note_known_gap(&mut self, bytes: &mut FileBytes, headed: &HeadedFile, walked: &mut Walked, next: u64) {
+    fn record_known_gap(
+        &mut self,
+        bytes: &mut FileBytes,
+        entry: &FileWithHeader,
+        walked: &mut WalkResult,
+        next: u64,
+    ) {
         if next <= self.from {
             return;
         }
-        let (block, end) = (headed.header.block_bytes as usize, bytes.len());
-        let mut behind = search(bytes, headed.header.lap, block, (walked.position, end), walked.sequence);
-        walked.spans.append(&mut behind.spans);
+        let (block, end) = (entry.header.block_bytes as usize, bytes.len());
+        let mut later =
+            search(bytes, entry.header.generation, block, (walked.position, end), walked.sequence);
+        walked.spans.append(&mut later.spans);
         let detail =
             format!("an earlier startup found corruption among frames {} to {}", walked.sequence, next - 1);
-        self.damage.push(damage_at(headed.file.file.path(), walked, detail, true));
+        self.damage.push(damage_at(entry.file.file.path(), walked, detail, true));
     }
 
-    fn keep(&mut self, headed: HeadedFile, bytes: Option<FileBytes>, spans: Vec<Span>) {
-        let block_bytes = headed.header.block_bytes as usize;
+    fn keep_live(&mut self, entry: FileWithHeader, bytes: Option<FileBytes>, spans: Vec<Span>) {
+        let block_bytes = entry.header.block_bytes as usize;
         let bytes = bytes.map_or_else(Bytes::new, FileBytes::into_bytes);
-        self.live.push(LiveFile { file: headed.file, free_at: u64::MAX, bytes, spans, block_bytes });
+        self.live.push(LiveFile { file: entry.file, free_at: u64::MAX, bytes, spans, block_bytes });
     }
 
-    fn finish(&mut self, behind_end: u64) {
+    fn finish(&mut self, later_end: u64) {
         let is_new = self.damage.last().is_some_and(|damage| !damage.is_known);
         self.next_sequence = self.end.sequence.max(self.from);
         if is_new {
             // Leave a gap so that the next startup reports the corruption again, even if nothing after it was readable.
-            self.next_sequence = behind_end.max(self.next_sequence + 1);
+            self.next_sequence = later_end.max(self.next_sequence + 1);
         } else if self.end.sequence < self.from {
             let (ended, from) = (self.end.sequence, self.from);
             let detail = format!("the journal ends at frame {ended}, the checkpoint covers all below {from}");
             let file = self.live.last().map(|live| live.file.file.path().to_path_buf());
-            self.blemishes.push((file.unwrap_or_default(), self.end.position, detail));
+            self.minor_damage.push((file.unwrap_or_default(), self.end.position, detail));
         }
     }
 
@@ -314,34 +323,34 @@ impl LiveFile {
             while position < span.end {
                 let Some(head) = self.bytes.get(position..).and_then(FrameHead::parse) else { break };
                 let end = position.saturating_add(head.length).min(self.bytes.len());
-                if head.place.sequence >= from {
+                if head.position.sequence >= from {
                     let frame = decode(&head, &self.bytes.slice(position..end));
                     on_frame(
-                        head.place.sequence,
-                        frame.map_err(|problem| self.malformed(position, problem))?,
+                        head.position.sequence,
+                        frame.map_err(|error| self.malformed(position, error))?,
                     )?;
                 }
-                position = if head.place.last { end.next_multiple_of(self.block_bytes) } else { end };
+                position = if head.position.last { end.next_multiple_of(self.block_bytes) } else { end };
             }
         }
         Ok(())
     }
 
-    fn malformed(&self, position: usize, problem: FrameProblem) -> OpenError {
+    fn malformed(&self, position: usize, error: FrameError) -> OpenError {
         let file = self.file.file.path().to_path_buf();
-        match problem {
-            FrameProblem::Newer { found } => {
+        match error {
+            FrameError::Newer { found } => {
                 OpenError::NewerFormat { file, found: u32::from(found), known: u32::from(FRAME_VERSION) }
             }
-            FrameProblem::Malformed(what) => {
-                let detail = format!("a frame with a valid checksum is malformed: {what}");
+            FrameError::Malformed(reason) => {
+                let detail = format!("a frame with a valid checksum is malformed: {reason}");
                 OpenError::Damaged { file, position: position as u64, detail }
             }
         }
     }
 }
 
-fn damage_at(path: &Path, walked: &Walked, detail: String, is_known: bool) -> JournalDamage {
+fn damage_at(path: &Path, walked: &WalkResult, detail: String, is_known: bool) -> JournalDamage {
     JournalDamage {
         file: path.to_path_buf(),
         position: walked.position as u64,
@@ -352,8 +361,8 @@ fn damage_at(path: &Path, walked: &Walked, detail: String, is_known: bool) -> Jo
 }
 
 /// Finds all intact groups in a file.
-fn all_groups(bytes: &mut FileBytes, headed: &HeadedFile) -> Behind {
-    let (block, end) = (headed.header.block_bytes as usize, bytes.len());
-    let start = usize::try_from(headed.header.data_start()).unwrap_or(usize::MAX);
-    search(bytes, headed.header.lap, block, (start, end), 0)
+fn all_groups(bytes: &mut FileBytes, entry: &FileWithHeader) -> LaterGroups {
+    let (block, end) = (entry.header.block_bytes as usize, bytes.len());
+    let start = usize::try_from(entry.header.data_start()).unwrap_or(usize::MAX);
+    search(bytes, entry.header.generation, block, (start, end), 0)
 }

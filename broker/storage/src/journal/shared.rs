@@ -50,7 +50,7 @@ impl Shared {
 
     /// The committer thread's main loop.
     pub(super) fn run(&self) {
-        while self.queue.wait_for_work(&*self.clock, self.options.witness_after) {
+        while self.queue.wait_for_work(&*self.clock, self.options.sync_marker_delay) {
             self.step();
         }
         self.queue.set_stage(Stage::Stopped);
@@ -71,12 +71,12 @@ impl Shared {
     }
 
     /// Records a written group. If a caller waits for it, its sync becomes due.
-    pub(super) fn group_written(&self, group: GroupBytes, only_witness: bool, is_awaited: bool) {
+    pub(super) fn group_written(&self, group: GroupBytes, only_sync_marker: bool, is_awaited: bool) {
         let now = self.clock.now();
         let mut queue = self.queue.lock();
         queue.bytes -= group.bytes;
         queue.ring_bytes -= group.ring_bytes;
-        queue.last_group_at = if only_witness { None } else { Some(now) };
+        queue.last_group_at = if only_sync_marker { None } else { Some(now) };
         queue.unsynced_since.get_or_insert(now);
         queue.unsynced_bytes += group.bytes;
         queue.is_sync_wanted |= is_awaited || queue.unsynced_bytes >= self.options.group_bytes_max;
@@ -97,7 +97,7 @@ impl Shared {
     }
 
     /// Calls the listener, if there is one.
-    pub(super) fn tell<T>(&self, call: impl FnOnce(&dyn CommitListener) -> T) -> Option<T> {
+    pub(super) fn notify_listener<T>(&self, call: impl FnOnce(&dyn CommitListener) -> T) -> Option<T> {
         let listener = self.listener.lock().clone();
         listener.map(|listener| call(&*listener))
     }
@@ -111,7 +111,7 @@ impl Shared {
         });
         if is_first {
             self.queue.set_stage(Stage::Stopped);
-            self.tell(|listener| listener.failed(failure));
+            self.notify_listener(|listener| listener.failed(failure));
         }
         failure.clone()
     }
@@ -121,7 +121,7 @@ impl Shared {
     }
 
     /// The error for a call on a journal that has failed or is closed.
-    pub(super) fn refusal(&self) -> StoreFailure {
+    pub(super) fn closed_error(&self) -> StoreFailure {
         self.failure().unwrap_or_else(|| {
             let detail = "the journal is closed".to_string();
             let kind = cairn_disk::DiskErrorKind::Failed;

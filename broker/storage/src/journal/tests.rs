@@ -47,21 +47,21 @@ impl Clock for ManualClock {
 }
 
 /// A synced sequence and the log ends reported with it.
-type Told = (u64, Vec<(LogId, JournalEnd)>);
+type SyncNotification = (u64, Vec<(LogId, JournalEnd)>);
 
 /// Records the listener's notifications.
 #[derive(Default)]
 struct Recorder {
     /// Whether it counts written frames and does not wait for their sync.
-    is_patient: AtomicBool,
+    defers_sync: AtomicBool,
     written: Mutex<Vec<(LogId, JournalEnd)>>,
-    synced: Mutex<Vec<Told>>,
+    synced: Mutex<Vec<SyncNotification>>,
     failed: Mutex<Vec<StoreFailure>>,
 }
 
 impl CommitListener for Recorder {
     fn wants_written(&self) -> bool {
-        self.is_patient.load(Ordering::Relaxed)
+        self.defers_sync.load(Ordering::Relaxed)
     }
     fn written(&self, ends: &[(LogId, JournalEnd)]) -> bool {
         self.written.lock().extend_from_slice(ends);
@@ -84,12 +84,12 @@ fn small_options() -> JournalOptions {
         group_bytes_max: 16 << 10,
         in_place_bytes_min: 4 << 10,
         queue_bytes_max: 64 << 10,
-        witness_after: Duration::from_millis(5),
+        sync_marker_delay: Duration::from_millis(5),
     }
 }
 
 /// A journal directory that is kept across restarts.
-struct Rig {
+struct Fixture {
     root: tempfile::TempDir,
     disk: SharedDisk,
     options: JournalOptions,
@@ -97,7 +97,7 @@ struct Rig {
     recorder: Arc<Recorder>,
 }
 
-impl Rig {
+impl Fixture {
     fn new() -> Self {
         Self::with_disk(OsDisk::shared())
     }
@@ -146,13 +146,13 @@ impl Rig {
     }
 
     /// Changes the bytes of a file.
-    fn spoil(&self, number: u32, change: impl FnOnce(&mut Vec<u8>)) {
-        spoil(&self.path_of(number), change);
+    fn corrupt(&self, number: u32, change: impl FnOnce(&mut Vec<u8>)) {
+        corrupt(&self.path_of(number), change);
     }
 }
 
 #[expect(clippy::disallowed_methods, reason = "a test spoils a file behind the disk's back")]
-fn spoil(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
+fn corrupt(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
     let mut content = std::fs::read(path).unwrap();
     change(&mut content);
     std::fs::write(path, content).unwrap();
@@ -204,8 +204,8 @@ fn commit(journal: &Journal, frames: impl IntoIterator<Item = Frame>) -> u64 {
     last
 }
 
-fn same(one: &Frame, other: &Frame) -> bool {
-    format!("{one:?}") == format!("{other:?}")
+fn frames_equal(left: &Frame, right: &Frame) -> bool {
+    format!("{left:?}") == format!("{right:?}")
 }
 
 fn bytes_of(text: &str) -> Bytes {

@@ -7,7 +7,7 @@
 
 use super::{
     file_bytes::FileBytes,
-    frame_codec::{FRAME_HEADER_BYTES, FRAME_VERSION, FrameHead, FrameProblem, check_known},
+    frame_codec::{FRAME_HEADER_BYTES, FRAME_VERSION, FrameError, FrameHead, check_known},
     header::FileHeader,
 };
 
@@ -35,33 +35,33 @@ pub(super) enum Stop {
 
 /// The result of a walk.
 #[derive(Debug)]
-pub(super) struct Walked {
+pub(super) struct WalkResult {
     pub(super) spans: Vec<Span>,
     /// The position after the last accepted group, or after the last frame if its group was torn.
     pub(super) position: usize,
     pub(super) sequence: u64,
     pub(super) chain: u32,
     pub(super) stop: Stop,
-    pub(super) blemishes: Vec<(usize, String)>,
-    pub(super) behind: Behind,
+    pub(super) minor_damage: Vec<(usize, String)>,
+    pub(super) later: LaterGroups,
 }
 
 /// The intact groups found after a position.
 #[derive(Debug, Default)]
-pub(super) struct Behind {
+pub(super) struct LaterGroups {
     /// Their frames.
     pub(super) spans: Vec<Span>,
     /// One more than the highest sequence found.
     pub(super) sequence_end: u64,
     /// One of them was written after the missing frame had been synced.
-    has_witness: bool,
+    has_sync_marker: bool,
     /// The first of their frames.
-    first: Option<FirstBehind>,
+    first: Option<FirstLaterFrame>,
 }
 
 /// The first intact frame after a position.
 #[derive(Clone, Copy, Debug)]
-struct FirstBehind {
+struct FirstLaterFrame {
     position: usize,
     sequence: u64,
     /// The checksum of the frame that it follows.
@@ -79,166 +79,168 @@ pub(super) struct Limits {
 }
 
 /// What was found at a position.
-enum Found {
-    Whole(FrameHead),
+enum FrameLookup {
+    Intact(FrameHead),
     Absent,
     Broken(&'static str),
 }
 
-fn find(bytes: &mut FileBytes, position: usize, lap: u64) -> Found {
+fn find(bytes: &mut FileBytes, position: usize, generation: u64) -> FrameLookup {
     let Some(head) = bytes.get(position, FRAME_HEADER_BYTES).and_then(FrameHead::parse) else {
-        return Found::Absent;
+        return FrameLookup::Absent;
     };
-    if head.place.lap != lap {
-        return Found::Absent;
+    if head.position.generation != generation {
+        return FrameLookup::Absent;
     }
     match bytes.get(position, head.length) {
-        Some(frame) if head.checks(frame) => Found::Whole(head),
-        Some(_) => Found::Broken("its checksum does not match"),
-        None => Found::Broken("it is longer than the file"),
+        Some(frame) if head.is_intact(frame) => FrameLookup::Intact(head),
+        Some(_) => FrameLookup::Broken("its checksum does not match"),
+        None => FrameLookup::Broken("it is longer than the file"),
     }
 }
 
 /// The state of a walk.
 struct Walker<'a> {
     bytes: &'a mut FileBytes,
-    lap: u64,
+    generation: u64,
     /// The file's size when the lap began.
     file_bytes: u64,
     block: usize,
     limits: Limits,
     in_group: bool,
-    walked: Walked,
+    result: WalkResult,
 }
 
 /// Walks a file from its first group.
-pub(super) fn walk(bytes: &mut FileBytes, header: &FileHeader, limits: Limits) -> Walked {
+pub(super) fn walk(bytes: &mut FileBytes, header: &FileHeader, limits: Limits) -> WalkResult {
     let position = usize::try_from(header.data_start()).unwrap_or(usize::MAX);
-    let walked = Walked {
+    let result = WalkResult {
         spans: vec![Span { start: position, end: position }],
         position,
         sequence: header.first_sequence,
         chain: header.predecessor.chain,
         stop: Stop::Clean,
-        blemishes: Vec::new(),
-        behind: Behind::default(),
+        minor_damage: Vec::new(),
+        later: LaterGroups::default(),
     };
     let block = header.block_bytes as usize;
-    let (lap, file_bytes) = (header.lap, header.file_bytes);
-    let mut walker = Walker { bytes, lap, file_bytes, block, limits, in_group: false, walked };
+    let (generation, file_bytes) = (header.generation, header.file_bytes);
+    let mut walker = Walker { bytes, generation, file_bytes, block, limits, in_group: false, result };
     while walker.step() {}
-    walker.walked
+    walker.result
 }
 
 impl Walker<'_> {
     /// Processes one frame. Returns `false` at the end.
     fn step(&mut self) -> bool {
         if let Some((position, sequence, chain)) = self.limits.bound
-            && self.walked.position >= position
+            && self.result.position >= position
         {
-            let here = (self.walked.position, self.walked.sequence, self.walked.chain);
+            let here = (self.result.position, self.result.sequence, self.result.chain);
             if here == (position, sequence, chain) {
-                self.walked.stop = Stop::Bound;
+                self.result.stop = Stop::Bound;
                 return false;
             }
-            return self.missing("the next file's header records different frames here");
+            return self.handle_missing("the next file's header records different frames here");
         }
-        match find(self.bytes, self.walked.position, self.lap) {
-            Found::Whole(head) => self.take(&head),
-            Found::Absent => self.missing("no frame at this position"),
-            Found::Broken(what) => self.missing(what),
+        match find(self.bytes, self.result.position, self.generation) {
+            FrameLookup::Intact(head) => self.accept(&head),
+            FrameLookup::Absent => self.handle_missing("no frame at this position"),
+            FrameLookup::Broken(reason) => self.handle_missing(reason),
         }
     }
 
-    fn take(&mut self, head: &FrameHead) -> bool {
-        let place = head.place;
-        if (place.sequence, place.chain) != (self.walked.sequence, self.walked.chain) {
-            return self.missing("the frame at this position does not follow the previous one");
+    fn accept(&mut self, head: &FrameHead) -> bool {
+        let frame_position = head.position;
+        if (frame_position.sequence, frame_position.chain) != (self.result.sequence, self.result.chain) {
+            return self.handle_missing("the frame at this position does not follow the previous one");
         }
-        if place.first == self.in_group || place.synced > place.sequence {
-            return self.missing("the frame at this position has inconsistent group flags or sync marker");
+        if frame_position.first == self.in_group || frame_position.synced > frame_position.sequence {
+            return self
+                .handle_missing("the frame at this position has inconsistent group flags or sync marker");
         }
-        if let Err(FrameProblem::Newer { found }) = check_known(head) {
-            self.walked.stop = Stop::Newer(found);
+        if let Err(FrameError::Newer { found }) = check_known(head) {
+            self.result.stop = Stop::Newer(found);
             return false;
         }
-        let end = self.walked.position + head.length;
-        let next = if place.last { end.next_multiple_of(self.block) } else { end };
-        if place.last && self.bytes.get(end, next - end).is_none_or(|padding| padding.iter().any(|b| *b != 0))
+        let end = self.result.position + head.length;
+        let next = if frame_position.last { end.next_multiple_of(self.block) } else { end };
+        if frame_position.last
+            && self.bytes.get(end, next - end).is_none_or(|padding| padding.iter().any(|b| *b != 0))
         {
-            self.walked.blemishes.push((end, "the padding after a group is not zero".to_string()));
+            self.result.minor_damage.push((end, "the padding after a group is not zero".to_string()));
         }
-        self.in_group = !place.last;
-        self.walked.position = next;
-        self.walked.sequence += 1;
-        self.walked.chain = head.checksum;
-        if let Some(span) = self.walked.spans.last_mut() {
+        self.in_group = !frame_position.last;
+        self.result.position = next;
+        self.result.sequence += 1;
+        self.result.chain = head.checksum;
+        if let Some(span) = self.result.spans.last_mut() {
             span.end = next;
         }
         true
     }
 
     /// Returns the file's length if it has been truncated and the expected frame may have extended beyond that.
-    fn cut_off_at(&mut self) -> Option<usize> {
-        let (position, length) = (self.walked.position, self.bytes.len());
+    fn truncated_at(&mut self) -> Option<usize> {
+        let (position, length) = (self.result.position, self.bytes.len());
         if length as u64 >= self.file_bytes {
             return None;
         }
         let frame_bytes = self.bytes.get(position, FRAME_HEADER_BYTES).map(|bytes| {
-            let head = FrameHead::parse(bytes).filter(|head| head.place.lap == self.lap);
+            let head = FrameHead::parse(bytes).filter(|head| head.position.generation == self.generation);
             head.map_or(0, |head| head.length)
         });
         frame_bytes.is_none_or(|bytes| position.saturating_add(bytes) > length).then_some(length)
     }
 
     /// Handles a missing frame. Continues after the gap if the checkpoint covers all missing frames.
-    fn missing(&mut self, what: &'static str) -> bool {
-        let (position, sequence) = (self.walked.position, self.walked.sequence);
+    fn handle_missing(&mut self, reason: &'static str) -> bool {
+        let (position, sequence) = (self.result.position, self.result.sequence);
         let end = self.limits.bound.map_or(self.bytes.len(), |(end, _, _)| end);
-        let mut behind = search(self.bytes, self.lap, self.block, (position, end), sequence);
-        let cut_off_at = self.cut_off_at();
-        let detail = match (self.bytes.unreadable_from(position), cut_off_at) {
-            (Some(error), _) => format!("frame {sequence}: {what} ({error})"),
+        let mut later = search(self.bytes, self.generation, self.block, (position, end), sequence);
+        let truncated_at = self.truncated_at();
+        let detail = match (self.bytes.unreadable_from(position), truncated_at) {
+            (Some(error), _) => format!("frame {sequence}: {reason} ({error})"),
             (None, Some(end)) => {
                 format!("frame {sequence}: the file ends at byte {end}, its size was {}", self.file_bytes)
             }
-            (None, None) => format!("frame {sequence}: {what}"),
+            (None, None) => format!("frame {sequence}: {reason}"),
         };
-        if let Some(next) = behind.first
+        if let Some(next) = later.first
             && next.sequence <= self.limits.from
             && next.sequence > sequence
         {
-            self.walked
-                .blemishes
+            self.result
+                .minor_damage
                 .push((position, format!("{detail}; the checkpoint covers what is missing")));
-            self.walked.spans.push(Span { start: next.position, end: next.position });
-            self.walked.position = next.position;
-            (self.walked.sequence, self.walked.chain) = (next.sequence, next.chain);
+            self.result.spans.push(Span { start: next.position, end: next.position });
+            self.result.position = next.position;
+            (self.result.sequence, self.result.chain) = (next.sequence, next.chain);
             self.in_group = !next.begins_group;
             return true;
         }
         // Groups are written consecutively. A frame here that chains to a different predecessor contradicts the frames
         // before it.
-        let contradicts = behind.first.is_some_and(|first| {
-            (first.position, first.sequence) == (position, sequence) && first.chain != self.walked.chain
+        let contradicts = later.first.is_some_and(|first| {
+            (first.position, first.sequence) == (position, sequence) && first.chain != self.result.chain
         });
         if contradicts {
             // That frame does not belong to this journal, and neither does anything after it.
-            behind.spans.clear();
+            later.spans.clear();
         }
         let was_synced = self.limits.bound.is_some()
-            || behind.has_witness
+            || later.has_sync_marker
             || contradicts
-            || cut_off_at.is_some()
+            || truncated_at.is_some()
             || self.bytes.unreadable_from(position).is_some();
-        self.walked.stop = if was_synced {
+        self.result.stop = if was_synced {
             Stop::Damaged(detail)
-        } else if self.in_group || what != "no frame at this position" {
+        } else if self.in_group || reason != "no frame at this position" {
             Stop::Torn(detail)
         } else {
             Stop::Clean
         };
-        self.walked.behind = behind;
+        self.result.later = later;
         false
     }
 }
@@ -247,31 +249,39 @@ impl Walker<'_> {
 /// corrupt frame's length leads to the next frame, the rest of its group is searched too.
 pub(super) fn search(
     bytes: &mut FileBytes,
-    lap: u64,
+    generation: u64,
     block: usize,
     range: (usize, usize),
     missing: u64,
-) -> Behind {
-    let mut behind = Behind::default();
+) -> LaterGroups {
+    let mut later = LaterGroups::default();
     let mut position = range.0;
-    if let Some(next) = behind_broken(bytes, lap, position, missing) {
-        position = rest_at(bytes, lap, next, Expected::After(missing), &mut behind).unwrap_or(position);
+    if let Some(next) = position_after_broken(bytes, generation, position, missing) {
+        position =
+            collect_group(bytes, generation, next, Expected::After(missing), &mut later).unwrap_or(position);
     }
     position = position.next_multiple_of(block);
     while position < range.1 {
-        let group = rest_at(bytes, lap, position, Expected::Group { from: missing }, &mut behind);
+        let group = collect_group(bytes, generation, position, Expected::Group { from: missing }, &mut later);
         position = group.map_or(position + block, |end| end.next_multiple_of(block));
     }
-    behind
+    later
 }
 
 /// Returns the position of the frame after a corrupt one. The corrupt frame's length is trusted only if the expected
 /// frame is found there.
-fn behind_broken(bytes: &mut FileBytes, lap: u64, position: usize, missing: u64) -> Option<usize> {
+fn position_after_broken(
+    bytes: &mut FileBytes,
+    generation: u64,
+    position: usize,
+    missing: u64,
+) -> Option<usize> {
     let head = bytes.get(position, FRAME_HEADER_BYTES).and_then(FrameHead::parse)?;
     let next = position.checked_add(head.length)?;
-    match find(bytes, next, lap) {
-        Found::Whole(found) if found.place.sequence == missing + 1 && !found.place.first => Some(next),
+    match find(bytes, next, generation) {
+        FrameLookup::Intact(found) if found.position.sequence == missing + 1 && !found.position.first => {
+            Some(next)
+        }
         _ => None,
     }
 }
@@ -288,50 +298,51 @@ enum Expected {
 }
 
 impl Expected {
-    fn is(self, head: &FrameHead) -> bool {
-        let place = head.place;
+    fn accepts(self, head: &FrameHead) -> bool {
+        let frame_position = head.position;
         let fits = match self {
-            Expected::Group { from } => place.first && place.sequence >= from,
-            Expected::After(missing) => !place.first && place.sequence == missing + 1,
+            Expected::Group { from } => frame_position.first && frame_position.sequence >= from,
+            Expected::After(missing) => !frame_position.first && frame_position.sequence == missing + 1,
             Expected::Exactly(sequence, chain) => {
-                !place.first && (place.sequence, place.chain) == (sequence, chain)
+                !frame_position.first && (frame_position.sequence, frame_position.chain) == (sequence, chain)
             }
         };
-        fits && place.synced <= place.sequence && head.version == FRAME_VERSION
+        fits && frame_position.synced <= frame_position.sequence && head.version == FRAME_VERSION
     }
 }
 
 /// Records a group's frames for as long as they are intact. Returns their end position.
-fn rest_at(
+fn collect_group(
     bytes: &mut FileBytes,
-    lap: u64,
+    generation: u64,
     position: usize,
     mut expected: Expected,
-    behind: &mut Behind,
+    later: &mut LaterGroups,
 ) -> Option<usize> {
     let mut at = position;
     let missing = match expected {
         Expected::Group { from } => from,
         Expected::After(missing) | Expected::Exactly(missing, _) => missing,
     };
-    while let Found::Whole(head) = find(bytes, at, lap) {
-        let place = head.place;
-        if !expected.is(&head) {
+    while let FrameLookup::Intact(head) = find(bytes, at, generation) {
+        let frame_position = head.position;
+        if !expected.accepts(&head) {
             break;
         }
-        let (sequence, chain, begins_group) = (place.sequence, place.chain, place.first);
-        behind.first.get_or_insert(FirstBehind { position, sequence, chain, begins_group });
-        behind.has_witness |= place.synced > missing;
-        behind.sequence_end = behind.sequence_end.max(place.sequence + 1);
-        expected = Expected::Exactly(place.sequence + 1, head.checksum);
+        let (sequence, chain, begins_group) =
+            (frame_position.sequence, frame_position.chain, frame_position.first);
+        later.first.get_or_insert(FirstLaterFrame { position, sequence, chain, begins_group });
+        later.has_sync_marker |= frame_position.synced > missing;
+        later.sequence_end = later.sequence_end.max(frame_position.sequence + 1);
+        expected = Expected::Exactly(frame_position.sequence + 1, head.checksum);
         at += head.length;
-        if place.last {
+        if frame_position.last {
             break;
         }
     }
     if at == position {
         return None;
     }
-    behind.spans.push(Span { start: position, end: at });
+    later.spans.push(Span { start: position, end: at });
     Some(at)
 }

@@ -5,9 +5,9 @@ use super::Log;
 use crate::{
     AppendError, Appended, StoreFailure,
     engine::Engine,
-    journal::{Home, frame::FrameBody},
-    segment::{Segment, files::OpenSegment, tail::Seat},
-    state::{LogState, producers::Verdict},
+    journal::{BatchLocation, frame::FrameBody},
+    segment::{Segment, files::OpenSegment, tail::BufferLease},
+    state::{LogState, producers::SequenceCheck},
 };
 use cairn_base::ids::{LeaderEpoch, LogId, Offset};
 use cairn_disk::{DiskErrorKind, DiskResult};
@@ -41,7 +41,7 @@ impl Log {
     ) -> Result<Appended, AppendError> {
         self.engine.wait_for_room(batch.total_bytes())?;
         let now_ms = self.engine.clock.wall_ms();
-        let _changing = self.core.changing.lock();
+        let _write_guard = self.core.write_lock.lock();
         let mut state = self.core.state.lock();
         check_open(&self.engine, &state)?;
         self.check_size(batch.total_bytes(), state.options.batch_bytes_max)?;
@@ -51,10 +51,10 @@ impl Log {
         }
         let header = batch.header();
         #[cfg(feature = "planted-bugs")]
-        if self.engine.options.plant == Some(crate::options::StorePlant::FourBatchesKnown) {
+        if self.engine.options.planted_bug == Some(crate::options::StoreBug::FourBatchesKnown) {
             state.producers.forget_fifth_batches();
         }
-        if let Verdict::Duplicate { base_offset, end_offset, append_time_ms } =
+        if let SequenceCheck::Duplicate { base_offset, end_offset, append_time_ms } =
             state.producers.check(header, resumes)?
         {
             return Ok(Appended { base_offset, end_offset, append_time_ms, duplicate: true });
@@ -71,11 +71,11 @@ impl Log {
     pub(super) fn allocate_for(&self, bytes: usize) -> Result<(), AppendError> {
         self.engine.wait_for_room(bytes)?;
         let now_ms = self.engine.clock.wall_ms();
-        let _changing = self.core.changing.lock();
+        let _write_guard = self.core.write_lock.lock();
         let mut state = self.core.state.lock();
         check_open(&self.engine, &state)?;
         let end = state.end;
-        self.place_for(&mut state, end, bytes as u64, now_ms)?;
+        self.reserve_position(&mut state, end, bytes as u64, now_ms)?;
         Ok(())
     }
 
@@ -83,7 +83,7 @@ impl Log {
         if bytes > bytes_max {
             return Err(AppendError::TooLarge { bytes, bytes_max });
         }
-        let too_large = self.engine.too_large(bytes);
+        let too_large = self.engine.exceeded_batch_limit(bytes);
         too_large.map_or(Ok(()), |bytes_max| Err(AppendError::BeyondJournal { bytes, bytes_max }))
     }
 
@@ -97,46 +97,46 @@ impl Log {
         let engine = &self.engine;
         let base = Offset(batch.header().base_offset);
         let bytes = batch.total_bytes() as u64;
-        let (open, position) = self.place_for(locked, base, bytes, now_ms)?;
-        let may_bypass = engine.options.tail.for_leaders;
-        let seat = may_bypass.then(|| self.seat_for(locked, &open, bytes)).flatten();
-        let padded = locked.segments.last_mut().filter(|_| seat.is_none());
+        let (open, position) = self.reserve_position(locked, base, bytes, now_ms)?;
+        let may_bypass = engine.options.write_buffer.for_leaders;
+        let lease = may_bypass.then(|| self.buffer_lease(locked, &open, bytes)).flatten();
+        let padded = locked.segments.last_mut().filter(|_| lease.is_none());
         let padding = padded.map(|last| last.padding(bytes, engine.options.window_bytes));
         let parts: [&[u8]; 3] = [batch.header_bytes(), batch.body(), padding.unwrap_or_default()];
         // Release the state lock so that readers do not wait for the disk. No other thread can change the log
         // meanwhile, and bytes after the log end are not visible.
-        let written = MutexGuard::unlocked(locked, || open.append(seat, position, &parts));
+        let written = MutexGuard::unlocked(locked, || open.append(lease, position, &parts));
         written.map_err(|error| engine.fail(error))?;
-        self.note(locked, batch, Home::Written(Arc::downgrade(&open)), now_ms)
+        self.record_append(locked, batch, BatchLocation::Written(Arc::downgrade(&open)), now_ms)
     }
 
     /// Returns a buffer lease for appending `bytes` to the active segment with direct I/O, or `None` to use the page
     /// cache.
-    pub(super) fn seat_for(
+    pub(super) fn buffer_lease(
         &self,
         state: &mut LogState,
         open: &Arc<OpenSegment>,
         bytes: u64,
-    ) -> Option<Arc<Seat>> {
+    ) -> Option<Arc<BufferLease>> {
         let (engine, now) = (&self.engine, self.engine.clock.now());
-        let is_wanted = state.demand.on_append(bytes, now, &engine.options.tail);
+        let is_wanted = state.activity.on_append(bytes, now, &engine.options.write_buffer);
         let active = state.segments.last_mut().filter(|_| is_wanted)?;
         let end = active.bytes + bytes;
         if end.next_multiple_of(open.file.block_bytes() as u64) > active.allocated {
             return None;
         }
-        let seat = engine.files.tails.seat(&open.tailed, Arc::clone(open) as _, now)?;
+        let lease = engine.files.write_buffers.lease(&open.direct, Arc::clone(open) as _, now)?;
         // These bytes bypass the page cache, so readers load them from disk.
         active.fresh_from = end;
-        Some(seat)
+        Some(lease)
     }
 
     /// Adds a batch already written at the end of the active segment to the log's state, and queues its frames.
-    pub(super) fn note(
+    pub(super) fn record_append(
         &self,
         state: &mut LogState,
         batch: StampedBatch,
-        home: Home,
+        location: BatchLocation,
         now_ms: i64,
     ) -> Result<(), AppendError> {
         let base = Offset(batch.header().base_offset);
@@ -147,7 +147,7 @@ impl Log {
             state.epochs.assign(epoch, base.max(state.start));
             state.epoch_frame_due = true;
         }
-        state.note_batch(batch.header(), batch.total_bytes(), now_ms);
+        state.record_batch(batch.header(), batch.total_bytes(), now_ms);
         // Publish before queuing the frame, so that the durable end never exceeds the log end. If queuing fails, the
         // directory is fenced and this batch is never acknowledged.
         self.engine.publish(&self.core, state);
@@ -157,7 +157,7 @@ impl Log {
         self.engine.enqueue_append(
             self.core.id,
             state,
-            (FrameBody::Append { segment_base, position, batch }, home),
+            (FrameBody::Append { segment_base, position, batch }, location),
         )?;
         Ok(())
     }
@@ -172,7 +172,7 @@ impl Log {
     }
 
     /// Returns the file and position for the next batch, with space allocated. Rolls the segment if necessary.
-    pub(super) fn place_for(
+    pub(super) fn reserve_position(
         &self,
         state: &mut LogState,
         base: Offset,
@@ -180,13 +180,13 @@ impl Log {
         now_ms: i64,
     ) -> Result<(Arc<OpenSegment>, u64), AppendError> {
         let engine = &self.engine;
-        let mut place = || self.place(state, base, bytes, now_ms);
-        let placed =
-            if engine.options.reserve_for_appends { engine.reserve.with_space(place) } else { place() };
-        placed.map_err(|error| engine.append_error(error))
+        let mut allocate = || self.allocate_position(state, base, bytes, now_ms);
+        let allocated =
+            if engine.options.reserve_for_appends { engine.reserve.with_space(allocate) } else { allocate() };
+        allocated.map_err(|error| engine.append_error(error))
     }
 
-    fn place(
+    fn allocate_position(
         &self,
         state: &mut LogState,
         base: Offset,
@@ -206,19 +206,19 @@ impl Log {
         {
             active.allocate(&engine.files, &open, bytes)?;
             if needs_space {
-                engine.note_space_given();
+                engine.record_allocation();
             }
             return Ok((open, active.bytes));
         }
         let (mut segment, open) = new_segment(engine, log, state, base, now_ms)?;
         segment.allocate(&engine.files, &open, bytes)?;
-        engine.note_space_given();
-        state.note_producers();
+        engine.record_allocation();
+        state.snapshot_producers();
         state.segments.push(segment);
         state.roll_due = false;
-        engine.scrubber.note_data(false);
+        engine.scrubber.record_data(false);
         if state.options.compaction.is_some() {
-            engine.compactor.note(log);
+            engine.compactor.schedule(log);
         }
         Ok((open, 0))
     }
@@ -273,10 +273,10 @@ fn new_segment(
     base: Offset,
     now_ms: i64,
 ) -> DiskResult<(Segment, Arc<OpenSegment>)> {
-    engine.files.make_directory(log, &mut state.has_directory)?;
+    engine.files.ensure_directory(log, &mut state.has_directory)?;
     let mut segment = Segment::new(base, engine.options.index_interval_bytes, now_ms);
     let open = engine.files.create_segment(log, segment.id())?;
-    state.names_changed += 1;
+    state.dir_changes += 1;
     segment.open = Arc::downgrade(&open);
     segment.generation = engine.files.next_generation();
     Ok((segment, open))

@@ -1,7 +1,7 @@
 //! Handles reads that find no valid batch. The cause is either corruption, which is recorded by offset range so that
 //! all other offsets are still served, or a read plan that a concurrent change made stale.
 
-use super::{Log, read::Plan, rewrite::Source};
+use super::{Log, read::ReadPlan, rewrite::Source};
 use crate::{
     DamagedRange, ReadError,
     segment::{
@@ -10,8 +10,8 @@ use crate::{
         hole::Hole,
         index::Index,
         layout::LogFile,
-        resync::readable_behind,
-        scan::{BadBatch, Paging, Stretch, Walk, WalkError},
+        resync::find_next_readable,
+        scan::{BadBatch, ByteRange, Paging, Walk, WalkError},
     },
 };
 use cairn_base::ids::Offset;
@@ -19,9 +19,9 @@ use cairn_disk::{DiskErrorKind, read_file};
 use std::sync::Arc;
 
 /// The diagnosis of a failed read.
-pub(super) enum Found {
+pub(super) enum ReadFailure {
     /// The log changed concurrently. Retry the read.
-    Overtaken,
+    Stale,
     Error(ReadError),
 }
 
@@ -34,9 +34,9 @@ impl From<&DamagedRange> for ReadError {
 
 impl Log {
     /// Diagnoses a failed scan of `plan`, and records any corruption.
-    pub(super) fn explain(&self, plan: &Plan, error: WalkError) -> Found {
+    pub(super) fn diagnose(&self, plan: &ReadPlan, error: WalkError) -> ReadFailure {
         let bad = match error {
-            WalkError::WouldBlock => return Found::Error(ReadError::WouldBlock),
+            WalkError::WouldBlock => return ReadFailure::Error(ReadError::WouldBlock),
             WalkError::Bad(bad) => *bad,
             WalkError::Disk(error) if error.kind == DiskErrorKind::NotFound => BadBatch {
                 position: 0,
@@ -44,52 +44,53 @@ impl Log {
                 header: None,
                 detail: format!("the segment is missing ({error})"),
             },
-            WalkError::Disk(error) if self.is_overtaken(plan) => {
+            WalkError::Disk(error) if self.is_stale(plan) => {
                 tracing::debug!(%error, "the log changed during a read, retrying");
-                return Found::Overtaken;
+                return ReadFailure::Stale;
             }
-            WalkError::Disk(error) => return Found::Error(ReadError::Disk(Arc::new(error))),
+            WalkError::Disk(error) => return ReadFailure::Error(ReadError::Disk(Arc::new(error))),
         };
         match self.quarantine(plan, bad) {
-            Some((range, _)) => Found::Error((&range).into()),
-            None => Found::Overtaken,
+            Some((range, _)) => ReadFailure::Error((&range).into()),
+            None => ReadFailure::Stale,
         }
     }
 
     /// Records and reports corruption. Returns the corrupt range and the position of the next intact batch, or `None`
     /// if the plan is stale and proves nothing.
-    pub(crate) fn quarantine(&self, plan: &Plan, bad: BadBatch) -> Option<(DamagedRange, u64)> {
-        if self.is_overtaken(plan) {
+    pub(crate) fn quarantine(&self, plan: &ReadPlan, bad: BadBatch) -> Option<(DamagedRange, u64)> {
+        if self.is_stale(plan) {
             return None;
         }
-        let (to, behind) = self.readable_behind(plan, &bad);
+        let (to, resume_at) = self.find_next_readable(plan, &bad);
         let file = self.engine.files.file(self.core.id, LogFile::Segment(plan.id));
         let BadBatch { offset: from, position, detail, .. } = bad;
         let range = DamagedRange { from, to, file, position, detail };
         let mut state = self.core.state.lock();
-        let same = state.segment_of_base(plan.base).is_some_and(|found| found.generation == plan.generation);
-        if !same {
+        let is_unchanged =
+            state.segment_of_base(plan.base).is_some_and(|found| found.generation == plan.generation);
+        if !is_unchanged {
             return None;
         }
         let segment = plan.base;
-        if state.note_damage(range.clone()) {
+        if state.record_damage(range.clone()) {
             // Persist the range: after a restart, a replica with corruption must rank lower without being read first.
             state.holes.push(Hole { from, to, segment, position });
-            self.engine.touch(self.core.id, &mut state);
+            self.engine.mark_dirty(self.core.id, &mut state);
             self.engine.publish(&self.core, &state);
             drop(state);
             tracing::error!(log = %self.core.id, from = %range.from, to = %range.to, file = %range.file.display(),
                 position, detail = %range.detail, "damaged batches are quarantined: reads of these offsets fail");
-            self.engine.commits.tell_damage(self.core.id, &range);
+            self.engine.commits.notify_damage(self.core.id, &range);
         }
-        Some((range, behind))
+        Some((range, resume_at))
     }
 
     /// Clears a segment's known corrupt ranges after the whole segment was read without error. Their offsets are served
     /// again.
-    pub(crate) fn release_damage(&self, source: &Source, known: &[DamagedRange]) {
+    pub(crate) fn clear_damage(&self, source: &Source, known: &[DamagedRange]) {
         let mut state = self.core.state.lock();
-        if !state.segment_of_base(source.id.base).is_some_and(|segment| source.is_in(segment)) {
+        if !state.segment_of_base(source.id.base).is_some_and(|segment| source.is_prefix_of(segment)) {
             return;
         }
         state.damaged.retain(|range| !known.contains(range));
@@ -97,65 +98,65 @@ impl Log {
         // Compaction may have skipped the segment.
         let compacted_to = state.compacted_to;
         state.rewind_compaction(compacted_to);
-        self.engine.compactor.note(self.core.id);
-        self.engine.touch(self.core.id, &mut state);
+        self.engine.compactor.schedule(self.core.id);
+        self.engine.mark_dirty(self.core.id, &mut state);
         self.engine.publish(&self.core, &state);
         tracing::info!(log = %self.core.id, segment = %source.id.base, "damaged batches can be read again");
     }
 
-    /// Runs `take` on a segment from offset `wanted` on. Skips corruption before `wanted`, which the caller did not
+    /// Runs `visit` on a segment from offset `wanted` on. Skips corruption before `wanted`, which the caller did not
     /// request.
-    pub(super) fn take_from<'a, T>(
+    pub(super) fn scan_from<'a, T>(
         &self,
-        (plan, wanted): (&Plan, Offset),
+        (plan, wanted): (&ReadPlan, Offset),
         mut walk: Walk<'a>,
-        mut take: impl FnMut(&mut Walk<'a>) -> Result<T, WalkError>,
+        mut visit: impl FnMut(&mut Walk<'a>) -> Result<T, WalkError>,
     ) -> Result<T, WalkError> {
-        let may_wait = plan.whole_stretch().paging == Paging::Read;
+        let may_wait = plan.full_range().paging == Paging::Read;
         loop {
-            match take(&mut walk) {
+            match visit(&mut walk) {
                 // Finding the next intact batch needs disk I/O and the log's lock.
                 Err(WalkError::Bad(_)) if !may_wait => return Err(WalkError::WouldBlock),
                 Err(WalkError::Bad(bad)) => {
                     let bad = walk.first_damage(bad);
-                    let behind = self.readable_behind(plan, &bad);
-                    if behind.0 > wanted {
+                    let resume_at = self.find_next_readable(plan, &bad);
+                    if resume_at.0 > wanted {
                         return Err(WalkError::Bad(bad));
                     }
-                    walk.go_on_at(behind);
+                    walk.resume_at(resume_at);
                 }
                 other => return other,
             }
         }
     }
 
-    fn is_overtaken(&self, plan: &Plan) -> bool {
+    fn is_stale(&self, plan: &ReadPlan) -> bool {
         let mut state = self.core.state.lock();
         let closed = state.closed;
         closed || state.segment_of_base(plan.base).is_none_or(|found| found.generation != plan.generation)
     }
 
     /// Returns the offset and position of the first readable batch after `bad`, or the segment's end.
-    pub(super) fn readable_behind(&self, plan: &Plan, bad: &BadBatch) -> (Offset, u64) {
-        let whole = plan.whole_stretch();
-        let at_end = (whole.end, whole.limit);
+    pub(super) fn find_next_readable(&self, plan: &ReadPlan, bad: &BadBatch) -> (Offset, u64) {
+        let byte_range = plan.full_range();
+        let at_end = (byte_range.end, byte_range.limit);
         let Ok(open) = self.open(plan) else { return at_end };
-        readable_behind(&*open.file, whole, bad, |position| self.indexed_behind(plan, &open, position))
+        find_next_readable(&*open.file, byte_range, bad, |position| self.next_indexed(plan, &open, position))
     }
 
-    fn indexed_behind(&self, plan: &Plan, open: &OpenSegment, position: u64) -> Option<(Offset, u64)> {
+    fn next_indexed(&self, plan: &ReadPlan, open: &OpenSegment, position: u64) -> Option<(Offset, u64)> {
         let mut state = self.core.state.lock();
         let segment = state.segment_of_base(plan.base)?;
-        if segment.index_whole {
-            return segment.index.first_behind(position);
+        if segment.index_complete {
+            return segment.index.first_after(position);
         }
         drop(state);
-        self.whole_index(plan, open).ok()?.first_behind(position)
+        self.full_index(plan, open).ok()?.first_after(position)
     }
 
     /// Returns the complete index of a segment whose older entries are in its index file. If that file is missing or
     /// corrupt, rebuilds the index from the batches.
-    pub(crate) fn whole_index(&self, plan: &Plan, open: &OpenSegment) -> Result<Arc<Index>, WalkError> {
+    pub(crate) fn full_index(&self, plan: &ReadPlan, open: &OpenSegment) -> Result<Arc<Index>, WalkError> {
         if let Some(index) = open.index.get() {
             return Ok(Arc::clone(index));
         }
@@ -166,13 +167,13 @@ impl Log {
         Ok(Arc::clone(open.index.get_or_init(|| Arc::new(index))))
     }
 
-    fn index_from_file(&self, plan: &Plan) -> Option<Index> {
+    fn index_from_file(&self, plan: &ReadPlan) -> Option<Index> {
         let path = self.engine.files.file(self.core.id, LogFile::Index(plan.id));
         let interval = self.engine.options.index_interval_bytes;
         let read = read_file(&*self.engine.files.disk, &path, INDEX_BYTES_MAX);
         let problem = match read {
             Err(error) => error.to_string(),
-            Ok(sealed) => match Index::decode_file(&sealed, plan.base, interval) {
+            Ok(content) => match Index::decode_file(&content, plan.base, interval) {
                 Err(error) => error.to_string(),
                 Ok((mut index, _)) => {
                     let mut state = self.core.state.lock();
@@ -197,29 +198,29 @@ impl Log {
     }
 
     /// Builds the index by scanning the whole segment, skipping corrupt ranges.
-    fn index_from_batches(&self, plan: &Plan, open: &OpenSegment) -> Result<Index, WalkError> {
-        let stretch = Stretch { paging: Paging::Read, ..plan.whole_stretch() };
+    fn index_from_batches(&self, plan: &ReadPlan, open: &OpenSegment) -> Result<Index, WalkError> {
+        let byte_range = ByteRange { paging: Paging::Read, ..plan.full_range() };
         let mut index = Index::new(plan.base, self.engine.options.index_interval_bytes);
-        let mut walk = Walk::new(&*open.file, stretch);
+        let mut walk = Walk::new(&*open.file, byte_range);
         loop {
             match walk.peek() {
                 Ok(Some(header)) => {
-                    index.note(
+                    index.record(
                         Offset(header.base_offset),
                         walk.position,
                         header.max_timestamp_ms,
                         header.max_timestamp_ms,
                     );
-                    walk.pass(&header);
+                    walk.advance(&header);
                 }
                 Ok(None) => return Ok(index),
                 Err(WalkError::Bad(bad)) => {
                     let bad = walk.first_damage(bad);
-                    let (offset, position) = readable_behind(&*open.file, stretch, &bad, |_| None);
-                    if position < stretch.limit {
-                        index.mark(offset, position);
+                    let (offset, position) = find_next_readable(&*open.file, byte_range, &bad, |_| None);
+                    if position < byte_range.limit {
+                        index.force_entry(offset, position);
                     }
-                    walk.go_on_at((offset, position));
+                    walk.resume_at((offset, position));
                 }
                 Err(error) => return Err(error),
             }

@@ -8,7 +8,7 @@ use super::{
     Log,
     append::{check_open, segment_room_bytes},
 };
-use crate::{AppendError, journal::Home, state::LogState};
+use crate::{AppendError, journal::BatchLocation, state::LogState};
 use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_record::Batch;
 use parking_lot::MutexGuard;
@@ -17,7 +17,7 @@ use std::sync::{Arc, atomic::Ordering};
 /// Maximum number of batches per write. The log is locked while they are added to its state.
 const RUN_BATCHES_MAX: usize = 512;
 /// A backlog run is synced separately if it has at least `in_place_bytes_min` divided by this many bytes.
-const SYNCED_PART: usize = 4;
+const BACKLOG_SYNC_DIVISOR: usize = 4;
 
 /// Whether producers may be waiting for a follower to append some batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,20 +29,20 @@ pub enum Urgency {
 }
 
 impl Log {
-    pub(super) fn append_of_leader(&self, batches: &[Batch], urgency: Urgency) -> Result<(), AppendError> {
+    pub(super) fn append_replicated(&self, batches: &[Batch], urgency: Urgency) -> Result<(), AppendError> {
         let mut rest = batches;
         while let Some(first) = rest.first() {
             self.engine.wait_for_room(first.total_bytes())?;
             let now_ms = self.engine.clock.wall_ms();
-            let _changing = self.core.changing.lock();
+            let _write_guard = self.core.write_lock.lock();
             let mut state = self.core.state.lock();
             self.check_follows(&state, first)?;
             // The journal admits one batch beyond its capacity, so limit a run to the size of the largest such batch.
             let journal_bytes = self.engine.batch_bytes_now.load(Ordering::Relaxed) as u64;
             let bytes_max = segment_room_bytes(&state, first.total_bytes() as u64, now_ms).min(journal_bytes);
-            let (run, behind) = rest.split_at(run_length(rest, bytes_max));
+            let (run, remaining) = rest.split_at(run_length(rest, bytes_max));
             self.write_run(&mut state, run, urgency, now_ms)?;
-            rest = behind;
+            rest = remaining;
         }
         Ok(())
     }
@@ -53,7 +53,7 @@ impl Log {
         let header = batch.header();
         let (base_offset, leader_epoch) = (Offset(header.base_offset), LeaderEpoch(header.leader_epoch));
         let stale = state.latest_epoch().is_some_and(|latest| leader_epoch < latest);
-        if !state.takes(header) || stale || leader_epoch.get() < 0 {
+        if !state.can_append(header) || stale || leader_epoch.get() < 0 {
             return Err(AppendError::NotContiguous { base_offset, leader_epoch, log_end: state.end });
         }
         Ok(())
@@ -69,25 +69,27 @@ impl Log {
         let engine = &self.engine;
         let base = run.first().map_or(state.end, |first| Offset(first.header().base_offset));
         let bytes: usize = run.iter().map(Batch::total_bytes).sum();
-        let (open, position) = self.place_for(state, base, bytes as u64, now_ms)?;
-        let is_much = bytes >= engine.options.journal.in_place_bytes_min / SYNCED_PART;
-        let syncs = urgency == Urgency::Backlog && is_much && state.reused_by.is_none();
-        let seat = self.seat_for(state, &open, bytes as u64);
-        let padded = state.segments.last_mut().filter(|_| !syncs && seat.is_none());
+        let (open, position) = self.reserve_position(state, base, bytes as u64, now_ms)?;
+        let is_large = bytes >= engine.options.journal.in_place_bytes_min / BACKLOG_SYNC_DIVISOR;
+        let syncs = urgency == Urgency::Backlog && is_large && state.reused_by.is_none();
+        let lease = self.buffer_lease(state, &open, bytes as u64);
+        let padded = state.segments.last_mut().filter(|_| !syncs && lease.is_none());
         let padding = padded.map(|last| last.padding(bytes as u64, engine.options.window_bytes));
         let parts: Vec<&[u8]> = run.iter().map(|batch| &**batch.bytes()).chain(padding).collect();
         // Write without the state lock, as the leader's append does.
         let written = MutexGuard::unlocked(state, || {
-            open.append(seat, position, &parts)?;
+            open.append(lease, position, &parts)?;
             #[cfg(feature = "planted-bugs")]
-            let syncs = syncs && engine.options.plant != Some(crate::options::StorePlant::BacklogNotSynced);
-            if syncs { open.sync_with_name(&*engine.files.disk) } else { Ok(()) }
+            let syncs =
+                syncs && engine.options.planted_bug != Some(crate::options::StoreBug::BacklogNotSynced);
+            if syncs { open.sync_with_directory(&*engine.files.disk) } else { Ok(()) }
         });
         written.map_err(|error| engine.fail(error))?;
         for batch in run {
-            let home = if syncs { Home::Synced } else { Home::Written(Arc::downgrade(&open)) };
+            let location =
+                if syncs { BatchLocation::Synced } else { BatchLocation::Written(Arc::downgrade(&open)) };
             let stamped = batch.stamp(batch.header().base_offset, batch.header().leader_epoch, None);
-            self.note(state, stamped, home, now_ms)?;
+            self.record_append(state, stamped, location, now_ms)?;
         }
         Ok(())
     }

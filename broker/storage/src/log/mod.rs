@@ -13,7 +13,7 @@ mod times;
 mod truncate;
 
 use crate::{
-    AppendError, Appended, DamagedRange, DeletionCause, LogOptions, ProducerFacts, ReadError, ReadRun,
+    AppendError, Appended, DamagedRange, DeletionCause, LogOptions, ProducerInfo, ReadError, ReadRun,
     TimestampedOffset, TruncateError,
     engine::{Engine, LogCore, load},
 };
@@ -23,9 +23,9 @@ use cairn_record::Batch;
 use std::sync::Arc;
 
 pub use follow::Urgency;
-pub use healing::{Healing, Lacking};
-pub(crate) use read::Plan;
-pub(crate) use truncate::{cut_index, position_of, rebuild_producers};
+pub use healing::{MissingRange, Repair};
+pub(crate) use read::ReadPlan;
+pub(crate) use truncate::{rebuild_producers, truncate_index, truncation_point};
 
 /// Whether a read may touch pages that are not in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,10 +69,10 @@ impl Log {
     pub fn set_options(&self, options: LogOptions) {
         let mut state = self.core.state.lock();
         let is_compacted = options.compaction.is_some();
-        self.core.journaled.sync_at_once(options.syncs_at_once);
+        self.core.journaled.set_sync_immediately(options.syncs_immediately);
         state.options = options;
         if is_compacted {
-            self.engine.compactor.note(self.core.id);
+            self.engine.compactor.schedule(self.core.id);
         }
     }
 
@@ -91,7 +91,7 @@ impl Log {
         self.core.journaled.durable()
     }
 
-    /// Returns the exclusive end of what the journal has written, if enabled with [`Log::count_written`]. Records below
+    /// Returns the exclusive end of what the journal has written, if enabled with [`Log::track_written`]. Records below
     /// it survive a process crash. At least [`Log::durable`]. Takes no lock.
     pub fn written(&self) -> Offset {
         self.core.journaled.written()
@@ -99,8 +99,8 @@ impl Log {
 
     /// Sets whether [`Log::written`] runs ahead of [`Log::durable`] and is reported to the listener. If enabled, a sync
     /// that nothing else waits for may be deferred by up to 200 ms.
-    pub fn count_written(&self, wanted: bool) {
-        self.engine.commits.count_written(self.core.id, wanted);
+    pub fn track_written(&self, enabled: bool) {
+        self.engine.commits.track_written(self.core.id, enabled);
     }
 
     /// Returns the first offset that this replica is known to be unable to serve. The replica does not count as holding
@@ -118,7 +118,7 @@ impl Log {
     /// Begins leader epoch `epoch` at the log end. Updates the epoch cache immediately, and queues the epoch's frame
     /// before the next append. Does nothing unless `epoch` is above the latest epoch.
     pub fn begin_epoch(&self, epoch: LeaderEpoch) {
-        let _changing = self.core.changing.lock();
+        let _write_guard = self.core.write_lock.lock();
         let mut state = self.core.state.lock();
         let end = state.end;
         if !state.closed && state.latest_epoch().is_none_or(|latest| latest < epoch) {
@@ -142,7 +142,7 @@ impl Log {
     ///
     /// # Errors
     /// As [`Log::append`]; nothing changed.
-    pub fn make_room(&self, bytes: usize) -> Result<(), AppendError> {
+    pub fn preallocate(&self, bytes: usize) -> Result<(), AppendError> {
         self.allocate_for(bytes)
     }
 
@@ -152,7 +152,7 @@ impl Log {
     /// # Errors
     /// As [`Log::append`], and `NotContiguous` for a batch below the log end or from an older epoch.
     pub fn append_as_follower(&self, batch: &Batch) -> Result<Appended, AppendError> {
-        self.append_of_leader(std::slice::from_ref(batch), Urgency::Awaited)?;
+        self.append_replicated(std::slice::from_ref(batch), Urgency::Awaited)?;
         let (base_offset, end_offset) =
             (Offset(batch.header().base_offset), Offset(batch.header().next_offset()));
         Ok(Appended { base_offset, end_offset, append_time_ms: None, duplicate: false })
@@ -163,7 +163,7 @@ impl Log {
     /// # Errors
     /// As [`Log::append_as_follower`]. The batches before the rejected one are appended, up to [`Log::end`].
     pub fn append_all_as_follower(&self, batches: &[Batch], urgency: Urgency) -> Result<(), AppendError> {
-        self.append_of_leader(batches, urgency)
+        self.append_replicated(batches, urgency)
     }
 
     /// Reads whole batches, from the one that contains `offset` up to `bound` (exclusive, clamped to the log end).
@@ -178,7 +178,7 @@ impl Log {
         bytes_max: usize,
         residency: Residency,
     ) -> Result<ReadRun, ReadError> {
-        self.read_run(read::Wanted { offset, bound, bytes_max }, residency)
+        self.read_run(read::ReadRequest { offset, bound, bytes_max }, residency)
     }
 
     /// Returns the first record below `bound` whose timestamp is at least `timestamp_ms`. May block.
@@ -203,8 +203,8 @@ impl Log {
 
     /// Returns whether the holder of the log's lock appears to be blocked on disk I/O (a space allocation or a file
     /// copy). Any method that takes the lock would then block too, so callers that must not block check this first.
-    pub fn is_held_up(&self) -> bool {
-        self.core.state_at_once().is_none()
+    pub fn is_blocked(&self) -> bool {
+        self.core.try_lock_state().is_none()
     }
 
     /// Returns the log's largest epoch that is not above `epoch`, and that epoch's end offset.
@@ -221,7 +221,7 @@ impl Log {
         if state.epochs.latest().is_some_and(|latest| latest.start >= end) {
             state.epochs.truncate_from_end(end);
             state.epoch_frame_due = false;
-            self.engine.touch(self.core.id, &mut state);
+            self.engine.mark_dirty(self.core.id, &mut state);
         }
         state.latest_epoch()
     }
@@ -252,22 +252,17 @@ impl Log {
     }
 
     /// Removes everything and continues the log at `start`. A follower calls this when the leader has deleted the
-    /// records it needs next. `producers` comes from the leader's [`Log::beginning`]. The reset is durable on return.
+    /// records it needs next. `producers` comes from the leader's [`Log::start_snapshot`]. The reset is durable on return.
     ///
     /// # Errors
     /// Except after `Failed`, either nothing changed or only the records at or above `start` were removed.
-    pub fn begin_anew(
-        &self,
-        start: Offset,
-        cause: DeletionCause,
-        producers: Bytes,
-    ) -> Result<(), TruncateError> {
-        self.begin_at(start, cause, producers)
+    pub fn reset(&self, start: Offset, cause: DeletionCause, producers: Bytes) -> Result<(), TruncateError> {
+        self.reset_to(start, cause, producers)
     }
 
     /// Returns the log start offset and the state of producers whose batches were below it. A replica that starts there
     /// cannot derive this state from the records, and without it would treat a retry as a new batch.
-    pub fn beginning(&self) -> (Offset, Bytes) {
+    pub fn start_snapshot(&self) -> (Offset, Bytes) {
         self.start_with_producers()
     }
 
@@ -276,14 +271,14 @@ impl Log {
     /// # Errors
     /// Nothing changed, except after `Failed`.
     pub fn apply_retention(&self, high_watermark: Offset) -> Result<Option<Offset>, TruncateError> {
-        self.retain(high_watermark)
+        self.enforce_retention(high_watermark)
     }
 
     /// Records the high watermark for the next checkpoint to store.
-    pub fn note_high_watermark(&self, high_watermark: Offset) {
+    pub fn record_high_watermark(&self, high_watermark: Offset) {
         let mut state = self.core.state.lock();
-        let noted = high_watermark.clamp(state.start, state.end);
-        state.high_watermark = noted;
+        let clamped = high_watermark.clamp(state.start, state.end);
+        state.high_watermark = clamped;
     }
 
     /// Returns the high watermark recovered when the store was opened, at most the log end.
@@ -293,8 +288,8 @@ impl Log {
 
     /// Returns the producers that this log has state for, by ascending id. May wait for an append that is blocked on
     /// disk I/O.
-    pub fn producers(&self) -> Vec<ProducerFacts> {
-        self.core.state.lock().producers.facts()
+    pub fn producers(&self) -> Vec<ProducerInfo> {
+        self.core.state.lock().producers.describe()
     }
 
     /// Returns the ranges that cannot be read from this replica, in ascending order.

@@ -1,7 +1,7 @@
 //! The read path. A read is planned under the log's lock and accesses the data without it. If a truncation or a
 //! deletion makes the plan stale, the read is planned again, so a replaced file is never mistaken for corruption.
 
-use super::{Log, damage::Found};
+use super::{Log, damage::ReadFailure};
 use crate::{
     ReadError, ReadRun, Residency,
     engine::load,
@@ -10,7 +10,7 @@ use crate::{
         files::OpenSegment,
         index::Index,
         layout::SegmentId,
-        scan::{Paging, Stretch, Walk, WalkError},
+        scan::{ByteRange, Paging, Walk, WalkError},
     },
     state::LogState,
 };
@@ -24,13 +24,13 @@ const RECENT_BYTES: u64 = 16 << 20;
 const ATTEMPTS_MAX: usize = 20;
 
 /// The location to read from, captured under the log's lock.
-pub(crate) struct Plan {
+pub(crate) struct ReadPlan {
     pub(crate) base: Offset,
     pub(crate) id: SegmentId,
     pub(crate) generation: u32,
     open: Option<Arc<OpenSegment>>,
     index: PlanIndex,
-    stretch: Stretch,
+    byte_range: ByteRange,
     /// The leader epoch of the requested offset. It ends at `epoch_end`.
     epoch: Option<LeaderEpoch>,
     epoch_end: Offset,
@@ -38,43 +38,43 @@ pub(crate) struct Plan {
 
 /// Whether the position in the segment is known.
 enum PlanIndex {
-    Placed,
+    Resolved,
     /// The position must be looked up in the index file.
     OnDisk,
 }
 
 /// A read request.
 #[derive(Clone, Copy)]
-pub(crate) struct Wanted {
+pub(crate) struct ReadRequest {
     pub(crate) offset: Offset,
     pub(crate) bound: Offset,
     pub(crate) bytes_max: usize,
 }
 
 impl Log {
-    pub(super) fn read_run(&self, wanted: Wanted, residency: Residency) -> Result<ReadRun, ReadError> {
+    pub(super) fn read_run(&self, request: ReadRequest, residency: Residency) -> Result<ReadRun, ReadError> {
         let paging = match residency {
             Residency::Required => Paging::Resident,
             Residency::MayBlock => Paging::Read,
         };
-        let mut wanted = wanted;
+        let mut request = request;
         for _ in 0..ATTEMPTS_MAX {
-            let bound = wanted.bound.min(load(&self.core.end));
-            wanted = Wanted { bound, ..wanted };
-            let Some(plan) = self.plan(wanted, paging)? else {
-                return Ok(ReadRun { bytes: Bytes::new(), next_offset: wanted.offset });
+            let bound = request.bound.min(load(&self.core.end));
+            request = ReadRequest { bound, ..request };
+            let Some(plan) = self.plan(request, paging)? else {
+                return Ok(ReadRun { bytes: Bytes::new(), next_offset: request.offset });
             };
-            match self.run(&plan, wanted) {
+            match self.execute(&plan, request) {
                 // The offsets below `next_offset` belong to no batch.
-                Ok(run) if run.bytes.is_empty() && run.next_offset > wanted.offset => {
-                    wanted.offset = run.next_offset;
+                Ok(run) if run.bytes.is_empty() && run.next_offset > request.offset => {
+                    request.offset = run.next_offset;
                 }
                 Ok(run) => return Ok(run),
                 // Leave the diagnosis to a read that may wait for the disk and the log's lock.
                 Err(_) if paging == Paging::Resident => return Err(ReadError::WouldBlock),
-                Err(error) => match self.explain(&plan, error) {
-                    Found::Overtaken => {}
-                    Found::Error(error) => return Err(error),
+                Err(error) => match self.diagnose(&plan, error) {
+                    ReadFailure::Stale => {}
+                    ReadFailure::Error(error) => return Err(error),
                 },
             }
         }
@@ -82,16 +82,16 @@ impl Log {
     }
 
     /// Plans a read. Returns `None` if there is nothing below the bound.
-    fn plan(&self, wanted: Wanted, paging: Paging) -> Result<Option<Plan>, ReadError> {
+    fn plan(&self, request: ReadRequest, paging: Paging) -> Result<Option<ReadPlan>, ReadError> {
         let mut state = match paging {
-            Paging::Resident => self.core.state_at_once().ok_or(ReadError::WouldBlock)?,
+            Paging::Resident => self.core.try_lock_state().ok_or(ReadError::WouldBlock)?,
             Paging::Read => self.core.state.lock(),
         };
         if state.closed {
             return Err(ReadError::Closed);
         }
-        state.demand.on_read();
-        let Wanted { offset, bound, .. } = wanted;
+        state.activity.on_read();
+        let ReadRequest { offset, bound, .. } = request;
         let (start, end) = (state.start, state.end);
         if offset < start || offset > end {
             return Err(ReadError::OutOfRange { offset, start, end });
@@ -105,43 +105,43 @@ impl Log {
         let Some(segment) = state.segment_index(offset).and_then(|index| state.segments.get(index)) else {
             return Ok(None);
         };
-        Ok(Some(Plan::new(&state, segment, paging, |index| index.lookup(offset), offset)))
+        Ok(Some(ReadPlan::new(&state, segment, paging, |index| index.lookup(offset), offset)))
     }
 
     /// Reads the run of batches that `plan` points to.
-    fn run(&self, plan: &Plan, wanted: Wanted) -> Result<ReadRun, WalkError> {
+    fn execute(&self, plan: &ReadPlan, request: ReadRequest) -> Result<ReadRun, WalkError> {
         let open = self.open(plan)?;
-        let stretch = self.placed(plan, &open, |index| index.lookup(wanted.offset))?;
-        let walk = Walk::new(&*open.file, stretch);
-        self.take_from((plan, wanted.offset), walk, |walk| self.run_in(plan, wanted, &open, walk))
+        let byte_range = self.resolve_range(plan, &open, |index| index.lookup(request.offset))?;
+        let walk = Walk::new(&*open.file, byte_range);
+        self.scan_from((plan, request.offset), walk, |walk| self.collect_run(plan, request, &open, walk))
     }
 
-    fn run_in(
+    fn collect_run(
         &self,
-        plan: &Plan,
-        wanted: Wanted,
+        plan: &ReadPlan,
+        request: ReadRequest,
         open: &OpenSegment,
         walk: &mut Walk<'_>,
     ) -> Result<ReadRun, WalkError> {
         let first = loop {
             match walk.peek()? {
-                Some(header) if header.next_offset() <= wanted.offset.get() => walk.pass(&header),
+                Some(header) if header.next_offset() <= request.offset.get() => walk.advance(&header),
                 first => break first,
             }
         };
         // After an offset gap, the log may continue in another segment or in a later epoch than the plan's.
-        let elsewhere = match first {
-            None => Some(plan.stretch.end),
+        let continue_at = match first {
+            None => Some(plan.byte_range.end),
             Some(header) => Some(Offset(header.base_offset))
-                .filter(|base| *base >= plan.epoch_end || *base >= wanted.bound),
+                .filter(|base| *base >= plan.epoch_end || *base >= request.bound),
         };
-        if let Some(offset) = elsewhere {
-            return Ok(ReadRun { bytes: Bytes::new(), next_offset: offset.min(wanted.bound) });
+        if let Some(offset) = continue_at {
+            return Ok(ReadRun { bytes: Bytes::new(), next_offset: offset.min(request.bound) });
         }
         let from = walk.position;
-        let mut next_offset = wanted.offset;
+        let mut next_offset = request.offset;
         loop {
-            let step = self.extend(plan, wanted, walk, from);
+            let step = self.extend(plan, request, walk, from);
             match step {
                 Ok(true) => next_offset = walk.offset,
                 Ok(false) => break,
@@ -156,27 +156,33 @@ impl Log {
     }
 
     /// Adds one more batch to the run that began at `from`. Returns `false` if the run is complete.
-    fn extend(&self, plan: &Plan, wanted: Wanted, walk: &mut Walk<'_>, from: u64) -> Result<bool, WalkError> {
+    fn extend(
+        &self,
+        plan: &ReadPlan,
+        request: ReadRequest,
+        walk: &mut Walk<'_>,
+        from: u64,
+    ) -> Result<bool, WalkError> {
         let Some(header) = walk.peek()? else { return Ok(false) };
         let bytes = walk.position - from + header.total_bytes() as u64;
-        let too_much = bytes > wanted.bytes_max as u64 && walk.position > from;
-        if too_much
-            || header.next_offset() > wanted.bound.get()
+        let exceeds_limit = bytes > request.bytes_max as u64 && walk.position > from;
+        if exceeds_limit
+            || header.next_offset() > request.bound.get()
             || (header.base_offset >= plan.epoch_end.get() && walk.position > from)
         {
             return Ok(false);
         }
         walk.check(&header, plan.epoch)?;
-        walk.pass(&header);
+        walk.advance(&header);
         Ok(true)
     }
 
     /// Returns the segment's file. Blocks if it has to be opened.
-    pub(crate) fn open(&self, plan: &Plan) -> Result<Arc<OpenSegment>, WalkError> {
+    pub(crate) fn open(&self, plan: &ReadPlan) -> Result<Arc<OpenSegment>, WalkError> {
         if let Some(open) = &plan.open {
             return Ok(Arc::clone(open));
         }
-        if plan.stretch.paging == Paging::Resident {
+        if plan.byte_range.paging == Paging::Resident {
             return Err(WalkError::WouldBlock);
         }
         let open = self.engine.files.open_segment(self.core.id, plan.id).map_err(WalkError::Disk)?;
@@ -192,25 +198,25 @@ impl Log {
     }
 
     /// Returns the byte range to scan, looking up its start in the index file if necessary.
-    pub(crate) fn placed(
+    pub(crate) fn resolve_range(
         &self,
-        plan: &Plan,
+        plan: &ReadPlan,
         open: &OpenSegment,
         lookup: impl Fn(&Index) -> (Offset, u64),
-    ) -> Result<Stretch, WalkError> {
-        if matches!(plan.index, PlanIndex::Placed) {
-            return Ok(plan.stretch);
+    ) -> Result<ByteRange, WalkError> {
+        if matches!(plan.index, PlanIndex::Resolved) {
+            return Ok(plan.byte_range);
         }
-        if open.index.get().is_none() && plan.stretch.paging == Paging::Resident {
+        if open.index.get().is_none() && plan.byte_range.paging == Paging::Resident {
             return Err(WalkError::WouldBlock);
         }
-        let index = self.whole_index(plan, open)?;
+        let index = self.full_index(plan, open)?;
         let (offset, position) = lookup(&index);
-        Ok(Stretch { offset, position, ..plan.stretch })
+        Ok(ByteRange { offset, position, ..plan.byte_range })
     }
 }
 
-impl Plan {
+impl ReadPlan {
     /// Plans a read of `segment`. The caller holds the log's state lock.
     pub(crate) fn new(
         state: &LogState,
@@ -220,18 +226,18 @@ impl Plan {
         offset: Offset,
     ) -> Self {
         let (batch_offset, position) = lookup(&segment.index);
-        let on_disk = position == 0 && !segment.index_whole;
+        let on_disk = position == 0 && !segment.index_complete;
         let active = state.segments.last().is_some_and(|last| last.base == segment.base);
         let recent_from = if active { segment.bytes.saturating_sub(RECENT_BYTES) } else { u64::MAX };
         let epochs = state.epochs.entries();
-        let behind = epochs.partition_point(|entry| entry.start <= offset);
+        let next_epoch = epochs.partition_point(|entry| entry.start <= offset);
         Self {
             base: segment.base,
             id: segment.id(),
             generation: segment.generation,
             open: segment.opened(),
-            index: if on_disk { PlanIndex::OnDisk } else { PlanIndex::Placed },
-            stretch: Stretch {
+            index: if on_disk { PlanIndex::OnDisk } else { PlanIndex::Resolved },
+            byte_range: ByteRange {
                 position,
                 offset: batch_offset,
                 limit: segment.bytes,
@@ -240,13 +246,13 @@ impl Plan {
                 end: segment.end,
                 paging,
             },
-            epoch: behind.checked_sub(1).and_then(|index| epochs.get(index)).map(|entry| entry.epoch),
-            epoch_end: epochs.get(behind).map_or(Offset(i64::MAX), |entry| entry.start),
+            epoch: next_epoch.checked_sub(1).and_then(|index| epochs.get(index)).map(|entry| entry.epoch),
+            epoch_end: epochs.get(next_epoch).map_or(Offset(i64::MAX), |entry| entry.start),
         }
     }
 
     /// Returns the byte range of the whole segment.
-    pub(crate) fn whole_stretch(&self) -> Stretch {
-        Stretch { position: 0, offset: self.base, ..self.stretch }
+    pub(crate) fn full_range(&self) -> ByteRange {
+        ByteRange { position: 0, offset: self.base, ..self.byte_range }
     }
 }

@@ -9,7 +9,7 @@ use crate::{
     state::{
         LogState,
         producers::Producers,
-        retention::{SegmentFacts, start_after_retention},
+        retention::{SegmentInfo, start_after_retention},
     },
 };
 use bytes::Bytes;
@@ -18,11 +18,11 @@ use cairn_disk::DiskResult;
 
 /// Maximum number of producers sent to a follower. The most recent are chosen, which include those with batches in
 /// flight. At about 200 bytes each, they fit in any journal.
-pub(super) const PRODUCERS_TOLD_MAX: usize = 2048;
+pub(super) const PRODUCERS_SENT_MAX: usize = 2048;
 
 impl Log {
     pub(super) fn raise_start(&self, start: Offset, cause: DeletionCause) -> Result<(), TruncateError> {
-        let _changing = self.core.changing.lock();
+        let _write_guard = self.core.write_lock.lock();
         let mut state = self.core.state.lock();
         self.raise_locked(&mut state, start, cause)
     }
@@ -30,12 +30,12 @@ impl Log {
     /// Returns the log start offset and a snapshot of the producers that wrote below it.
     pub(super) fn start_with_producers(&self) -> (Offset, Bytes) {
         let state = self.core.state.lock();
-        let mut known = state.producers.for_replica_starting_at(state.start, PRODUCERS_TOLD_MAX);
-        known.limit_to(self.engine.level.get());
-        (state.start, known.encode_snapshot(state.start).into())
+        let mut producer_state = state.producers.for_replica_starting_at(state.start, PRODUCERS_SENT_MAX);
+        producer_state.limit_to(self.engine.level.get());
+        (state.start, producer_state.encode_snapshot(state.start).into())
     }
 
-    pub(super) fn begin_at(
+    pub(super) fn reset_to(
         &self,
         start: Offset,
         cause: DeletionCause,
@@ -45,21 +45,21 @@ impl Log {
             self.truncate_to(start)?;
         }
         let (engine, log) = (&*self.engine, self.core.id);
-        let mut known = Producers::decode_snapshot(&producers, start).unwrap_or_else(|problem| {
+        let mut producer_state = Producers::decode_snapshot(&producers, start).unwrap_or_else(|problem| {
             tracing::error!(%log, %start, %problem, "cannot decode the leader's producer snapshot, resetting the log without earlier producer state");
             Producers::lost()
         });
         // The leader may have learned of a higher level first.
-        known.limit_to(engine.level.get());
-        let producers: Bytes = known.encode_snapshot(start).into();
+        producer_state.limit_to(engine.level.get());
+        let producers: Bytes = producer_state.encode_snapshot(start).into();
         engine.wait_for_room(producers.len()).map_err(|error| match error {
             AppendError::Failed(failure) => TruncateError::Failed(failure),
             AppendError::NoSpace(error) => TruncateError::NoSpace(error),
             _ => TruncateError::Closed,
         })?;
-        let _changing = self.core.changing.lock();
+        let _write_guard = self.core.write_lock.lock();
         // Hold the checkpoint lock so that no checkpoint writes a snapshot of the old state after this point.
-        let no_checkpoint = engine.checkpoint.lock();
+        let checkpoint_guard = engine.checkpoint.lock();
         let mut state = self.core.state.lock();
         if let Some(failure) = engine.journal.failure() {
             return Err(failure.into());
@@ -68,15 +68,15 @@ impl Log {
             return Err(TruncateError::Closed);
         }
         self.remove_snapshots(&mut state).map_err(|error| engine.fail(error))?;
-        drop(no_checkpoint);
-        let sequence = engine.enqueue(log, &mut state, FrameBody::BeginAnew { start, cause, producers })?;
-        let gone = state.begin_anew(start, known);
+        drop(checkpoint_guard);
+        let sequence = engine.enqueue(log, &mut state, FrameBody::Reset { start, cause, producers })?;
+        let removed = state.reset(start, producer_state);
         engine.publish(&self.core, &state);
         drop(state);
         tracing::info!(%log, %start, ?cause, "log reset to a new start offset");
-        engine.doom_segments(log, &gone, sequence);
+        engine.schedule_deletion(log, &removed, sequence);
         engine.wait_synced(sequence + 1)?;
-        self.core.journaled.begin_at(start);
+        self.core.journaled.reset_to(start);
         Ok(())
     }
 
@@ -116,30 +116,30 @@ impl Log {
         }
         let log = self.core.id;
         let sequence = self.engine.enqueue(log, state, FrameBody::LogStart { start, cause })?;
-        let gone = state.raise_start(start);
+        let removed = state.raise_start(start);
         self.engine.publish(&self.core, state);
-        tracing::debug!(%log, %start, ?cause, segments = gone.len(), "log start moved");
-        self.engine.doom_segments(log, &gone, sequence);
+        tracing::debug!(%log, %start, ?cause, segments = removed.len(), "log start moved");
+        self.engine.schedule_deletion(log, &removed, sequence);
         Ok(())
     }
 
-    pub(super) fn retain(&self, high_watermark: Offset) -> Result<Option<Offset>, TruncateError> {
-        let _changing = self.core.changing.lock();
+    pub(super) fn enforce_retention(&self, high_watermark: Offset) -> Result<Option<Offset>, TruncateError> {
+        let _write_guard = self.core.write_lock.lock();
         let mut state = self.core.state.lock();
         let by_age = state.options.retention_ms.is_some();
         let now_ms = if by_age { self.engine.trusted_wall_ms() } else { None };
         let errors = self.engine.clock_watch.lock().errors();
-        let facts: Vec<SegmentFacts> = state
+        let infos: Vec<SegmentInfo> = state
             .segments
             .iter()
-            .map(|segment| SegmentFacts {
+            .map(|segment| SegmentInfo {
                 end: segment.end,
                 bytes: segment.bytes,
                 max_timestamp_ms: errors.corrected_ms(segment.index.max_timestamp_ms()),
                 last_append_ms: errors.corrected_ms(segment.index.last_append_ms()),
             })
             .collect();
-        let Some(start) = start_after_retention(&facts, &state.options, high_watermark, now_ms) else {
+        let Some(start) = start_after_retention(&infos, &state.options, high_watermark, now_ms) else {
             return Ok(None);
         };
         if start <= state.start {

@@ -1,6 +1,6 @@
 //! Timestamp lookups. The index gives the position to start from, and batch headers determine which batches to decode.
 
-use super::{Log, damage::Found, read::Plan};
+use super::{Log, damage::ReadFailure, read::ReadPlan};
 use crate::{
     ReadError, TimestampedOffset,
     engine::load,
@@ -33,10 +33,10 @@ impl Log {
         while let Some(plan) = self.plan_for_timestamp(search, from)? {
             match self.first_in(&plan, search) {
                 Ok(Some(found)) => return Ok(Some(found)),
-                Ok(None) => from = plan.whole_stretch().end,
-                Err(error) => match self.explain(&plan, error) {
-                    Found::Overtaken => return self.first_at_or_after(timestamp_ms, bound),
-                    Found::Error(error) => return Err(error),
+                Ok(None) => from = plan.full_range().end,
+                Err(error) => match self.diagnose(&plan, error) {
+                    ReadFailure::Stale => return self.first_at_or_after(timestamp_ms, bound),
+                    ReadFailure::Error(error) => return Err(error),
                 },
             }
         }
@@ -44,7 +44,7 @@ impl Log {
     }
 
     /// Plans a read of the first segment at or after `from` that may hold a matching record.
-    fn plan_for_timestamp(&self, search: Search, from: Offset) -> Result<Option<Plan>, ReadError> {
+    fn plan_for_timestamp(&self, search: Search, from: Offset) -> Result<Option<ReadPlan>, ReadError> {
         let state = self.core.state.lock();
         if state.closed {
             return Err(ReadError::Closed);
@@ -55,13 +55,14 @@ impl Log {
                 && segment.index.max_timestamp_ms() >= search.timestamp_ms
         });
         let lookup = |index: &crate::segment::index::Index| index.lookup_timestamp(search.timestamp_ms);
-        Ok(found.map(|segment| Plan::new(&state, segment, Paging::Read, lookup, segment.base)))
+        Ok(found.map(|segment| ReadPlan::new(&state, segment, Paging::Read, lookup, segment.base)))
     }
 
-    fn first_in(&self, plan: &Plan, search: Search) -> Result<Option<TimestampedOffset>, WalkError> {
+    fn first_in(&self, plan: &ReadPlan, search: Search) -> Result<Option<TimestampedOffset>, WalkError> {
         let open = self.open(plan)?;
-        let stretch = self.placed(plan, &open, |index| index.lookup_timestamp(search.timestamp_ms))?;
-        self.take_from((plan, search.start), Walk::new(&*open.file, stretch), |walk| {
+        let byte_range =
+            self.resolve_range(plan, &open, |index| index.lookup_timestamp(search.timestamp_ms))?;
+        self.scan_from((plan, search.start), Walk::new(&*open.file, byte_range), |walk| {
             while let Some(header) = walk.peek()?.filter(|header| header.base_offset < search.bound.get()) {
                 let is_new = header.max_timestamp_ms >= search.timestamp_ms;
                 if is_new && header.next_offset() > search.start.get() {
@@ -70,7 +71,7 @@ impl Log {
                         return Ok(Some(found));
                     }
                 }
-                walk.pass(&header);
+                walk.advance(&header);
             }
             Ok(None)
         })
@@ -86,21 +87,21 @@ impl Log {
         {
             match self.greatest_in(&plan, start, bound) {
                 Ok(found) => greatest = greatest.max(found),
-                Err(error) => match self.explain(&plan, error) {
-                    Found::Overtaken => return self.greatest_timestamp(bound),
-                    Found::Error(error) => return Err(error),
+                Err(error) => match self.diagnose(&plan, error) {
+                    ReadFailure::Stale => return self.greatest_timestamp(bound),
+                    ReadFailure::Error(error) => return Err(error),
                 },
             }
-            from = plan.whole_stretch().end;
+            from = plan.full_range().end;
         }
         if greatest < 0 { Ok(None) } else { self.first_at_or_after(greatest, bound) }
     }
 
     /// The greatest timestamp of a segment's records between two offsets, negative if there is none.
-    fn greatest_in(&self, plan: &Plan, start: Offset, bound: Offset) -> Result<i64, WalkError> {
+    fn greatest_in(&self, plan: &ReadPlan, start: Offset, bound: Offset) -> Result<i64, WalkError> {
         let open = self.open(plan)?;
         let mut greatest = -1;
-        self.take_from((plan, start), Walk::new(&*open.file, plan.whole_stretch()), |walk| {
+        self.scan_from((plan, start), Walk::new(&*open.file, plan.full_range()), |walk| {
             greatest = greatest.max(greatest_of(walk, start, bound)?);
             Ok(greatest)
         })
@@ -122,7 +123,7 @@ fn greatest_of(walk: &mut Walk<'_>, start: Offset, bound: Offset) -> Result<i64,
             let times = matching(&batch, search).map(|record| record.timestamp_ms);
             greatest = greatest.max(times.max().unwrap_or(-1));
         }
-        walk.pass(&header);
+        walk.advance(&header);
     }
     Ok(greatest)
 }

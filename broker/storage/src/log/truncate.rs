@@ -5,9 +5,9 @@
 
 mod prefix;
 
-use super::{Log, start::PRODUCERS_TOLD_MAX};
+use super::{Log, start::PRODUCERS_SENT_MAX};
 #[cfg(feature = "planted-bugs")]
-use crate::{DeletionCause, options::StorePlant};
+use crate::{DeletionCause, options::StoreBug};
 use crate::{
     TruncateError,
     journal::frame::FrameBody,
@@ -15,8 +15,8 @@ use crate::{
         Segment,
         files::{OpenSegment, SegmentFiles},
         layout::{LogFile, TEMPORARY_SUFFIX},
-        resync::readable_behind,
-        scan::{BadBatch, Paging, Stretch, Walk, WalkError},
+        resync::find_next_readable,
+        scan::{BadBatch, ByteRange, Paging, Walk, WalkError},
     },
     state::{LogState, producers::Producers},
 };
@@ -33,8 +33,8 @@ const SNAPSHOT_BYTES_MAX: usize = 1 << 30;
 impl Log {
     pub(super) fn truncate_to(&self, end: Offset) -> Result<(), TruncateError> {
         let (engine, log) = (&*self.engine, self.core.id);
-        let _changing = self.core.changing.lock();
-        self.settle_replaced()?;
+        let _write_guard = self.core.write_lock.lock();
+        self.checkpoint_replaced()?;
         let mut state = self.core.state.lock();
         if let Some(failure) = engine.journal.failure() {
             return Err(failure.into());
@@ -49,35 +49,39 @@ impl Log {
             return Ok(());
         }
         if let Some(at) = state.segment_index(end)
-            && let Some(segment) = state.segments.get_mut(at).filter(|segment| !segment.index_whole)
+            && let Some(segment) = state.segments.get_mut(at).filter(|segment| !segment.index_complete)
             && !segment.load_index(&engine.files, log)
         {
             tracing::debug!(%log, segment = %segment.base, "its place is looked for from the first batch on");
         }
-        let place = position_of(&engine.files, log, &mut state, end);
-        let (end, position) = place.map_err(|error| engine.truncate_error(error))?;
+        let point = truncation_point(&engine.files, log, &mut state, end);
+        let (end, position) = point.map_err(|error| engine.truncate_error(error))?;
         let copy = self.copy_kept(&mut state, end, position)?;
         let producers = self.producers_at(&mut state, end).map_err(|error| engine.truncate_error(error))?;
         let covers = state.covers;
-        let body = FrameBody::Truncate { end, position, producers: told(producers.as_ref(), end, &state) };
+        let body = FrameBody::Truncate {
+            end,
+            position,
+            producers: encode_frame_producers(producers.as_ref(), end, &state),
+        };
         #[cfg(feature = "planted-bugs")]
-        let body = match engine.options.plant {
-            Some(StorePlant::TruncateNotJournaled) => {
+        let body = match engine.options.planted_bug {
+            Some(StoreBug::TruncateNotJournaled) => {
                 FrameBody::LogStart { start: state.start, cause: DeletionCause::Retention }
             }
             _ => body,
         };
         let sequence = engine.enqueue(log, &mut state, body)?;
-        self.core.journaled.cut(sequence, end);
+        self.core.journaled.truncate(sequence, end);
         // A checkpoint may read the log while the frame is in flight. It must see the state before the frame.
         (state.covers, state.truncating) = (covers, Some(sequence));
         drop(state);
         engine.wait_synced(sequence + 1)?;
         // The lock keeps a checkpoint from writing an index or a snapshot for the old end after the swap.
-        let _no_checkpoint = engine.checkpoint.lock();
+        let _checkpoint_guard = engine.checkpoint.lock();
         let mut state = self.core.state.lock();
         (state.covers, state.truncating) = (sequence + 1, None);
-        engine.touch(log, &mut state);
+        engine.mark_dirty(log, &mut state);
         if let Some(producers) = producers {
             (state.producers, state.snapshot_base) = (producers, None);
         }
@@ -88,7 +92,7 @@ impl Log {
 
     /// Ensures that a checkpoint records the files that compaction installed before the log is truncated. A recovery
     /// that still found the older files would truncate them at another position, and later appends would not fit.
-    fn settle_replaced(&self) -> Result<(), TruncateError> {
+    fn checkpoint_replaced(&self) -> Result<(), TruncateError> {
         let engine = &*self.engine;
         let is_pending = || {
             // A checkpoint in progress has already collected them, and may still be rejected.
@@ -122,8 +126,8 @@ impl Log {
         position: u64,
     ) -> Result<Option<PathBuf>, TruncateError> {
         let (engine, log) = (&*self.engine, self.core.id);
-        let is_cut = |segment: &&mut Segment| segment.base < end && end < segment.end;
-        let kept = state.segments.iter_mut().find(is_cut).filter(|_| position > 0);
+        let is_split = |segment: &&mut Segment| segment.base < end && end < segment.end;
+        let kept = state.segments.iter_mut().find(is_split).filter(|_| position > 0);
         let Some(segment) = kept else { return Ok(None) };
         let name = format!("{}{TEMPORARY_SUFFIX}", segment.name().name());
         let copy = engine.files.directory(log).join(name);
@@ -155,7 +159,7 @@ impl Log {
         copy: Option<PathBuf>,
     ) -> DiskResult<()> {
         let (files, log) = (&self.engine.files, self.core.id);
-        let gone = state.lower_end(end, position);
+        let removed = state.lower_end(end, position);
         if let Some(kept) = state.segments.last_mut() {
             // Treat nothing as recently written: a page of the copy may be lost, and a reactivated segment may have
             // been evicted from memory.
@@ -164,9 +168,9 @@ impl Log {
             // was then rejected.
             kept.allocated = 0;
         }
-        for segment in &gone {
+        for segment in &removed {
             if let Some(open) = segment.open.upgrade() {
-                files.forget(&open);
+                files.evict(&open);
             }
             files.remove(log, segment.name())?;
             files.remove(log, segment.index_name())?;
@@ -179,32 +183,32 @@ impl Log {
             && let Some(segment) = state.segments.last_mut()
         {
             if let Some(open) = segment.open.upgrade() {
-                files.forget(&open);
+                files.evict(&open);
             }
             files.disk.rename(&copy, &files.file(log, segment.name()))?;
             segment.open = std::sync::Weak::new();
             segment.generation = files.next_generation();
             segment.synced_bytes = segment.bytes;
             files.remove(log, segment.index_name())?;
-            cut_index(files, log, segment)?;
+            truncate_index(files, log, segment)?;
         }
         crate::engine::copy_on_write::roll_if_copy_on_write(files, log, state);
         if state.has_directory {
             files.disk.sync_dir(&files.directory(log))?;
         }
         // The next checkpoint syncs them too, and with them the directory's own name, which may be as new as the log.
-        state.names_changed += 1;
+        state.dir_changes += 1;
         Ok(())
     }
 }
 
 /// Encodes the producer state that replay cannot derive from batches, because a log truncated to its start has none.
-fn told(producers: Option<&Producers>, end: Offset, state: &LogState) -> Bytes {
+fn encode_frame_producers(producers: Option<&Producers>, end: Offset, state: &LogState) -> Bytes {
     if end > state.start {
         return Bytes::new();
     }
     let producers = producers.unwrap_or(&state.producers);
-    producers.known_at(end, PRODUCERS_TOLD_MAX).encode_snapshot(end).into()
+    producers.as_of(end, PRODUCERS_SENT_MAX).encode_snapshot(end).into()
 }
 
 /// Returns the end offset and the size of the last segment after a truncation to `end`. `end` is lowered to the start
@@ -213,7 +217,7 @@ fn told(producers: Option<&Producers>, end: Offset, state: &LogState) -> Bytes {
 ///
 /// # Errors
 /// An I/O error.
-pub(crate) fn position_of(
+pub(crate) fn truncation_point(
     files: &SegmentFiles,
     log: LogId,
     state: &mut LogState,
@@ -248,33 +252,33 @@ fn position_in_segment(
         other => other?,
     };
     let (offset, position) = segment.index.lookup(end);
-    let mut walk = Walk::new(&*open.file, stretch_of(segment, offset, position));
+    let mut walk = Walk::new(&*open.file, byte_range_of(segment, offset, position));
     loop {
-        match walk.peek_whole() {
-            Ok(Some(header)) if header.next_offset() <= end.get() => walk.pass(&header),
+        match walk.peek_verified() {
+            Ok(Some(header)) if header.next_offset() <= end.get() => walk.advance(&header),
             // Compaction left nothing before the end. The segment is removed, including its first offsets.
             Ok(Some(_)) if walk.position == 0 => return Ok((segment.base, 0)),
             Ok(Some(header)) => return Ok((end.min(Offset(header.base_offset)), walk.position)),
             Ok(None) | Err(WalkError::WouldBlock) => return Ok((end, walk.position)),
             Err(WalkError::Bad(bad)) => {
-                let behind = behind(segment, &open, &bad);
-                if behind.0 > end {
+                let resume_at = next_readable(segment, &open, &bad);
+                if resume_at.0 > end {
                     return Ok((end.min(bad.offset), bad.position));
                 }
-                walk.go_on_at(behind);
+                walk.resume_at(resume_at);
             }
             Err(WalkError::Disk(error)) => return Err(error),
         }
     }
 }
 
-fn behind(segment: &Segment, open: &OpenSegment, bad: &BadBatch) -> (Offset, u64) {
-    let indexed = |position| segment.index.first_behind(position);
-    readable_behind(&*open.file, stretch_of(segment, segment.base, 0), bad, indexed)
+fn next_readable(segment: &Segment, open: &OpenSegment, bad: &BadBatch) -> (Offset, u64) {
+    let indexed = |position| segment.index.first_after(position);
+    find_next_readable(&*open.file, byte_range_of(segment, segment.base, 0), bad, indexed)
 }
 
-fn stretch_of(segment: &Segment, offset: Offset, position: u64) -> Stretch {
-    Stretch {
+fn byte_range_of(segment: &Segment, offset: Offset, position: u64) -> ByteRange {
+    ByteRange {
         position,
         offset,
         limit: segment.bytes,
@@ -286,17 +290,17 @@ fn stretch_of(segment: &Segment, offset: Offset, position: u64) -> Stretch {
 }
 
 /// Trims a segment's index to its lowered end. The index file has been or will be removed.
-pub(crate) fn cut_index(files: &SegmentFiles, log: LogId, segment: &mut Segment) -> DiskResult<()> {
+pub(crate) fn truncate_index(files: &SegmentFiles, log: LogId, segment: &mut Segment) -> DiskResult<()> {
     let append_ms = segment.index.last_append_ms();
     let open = segment.file(files, log)?;
-    if !segment.index_whole {
+    if !segment.index_complete {
         segment.index = segment.index.emptied();
     }
     let from = segment.index.truncate(segment.bytes);
     let (offset, _) = segment.index.lookup_position(from);
-    (segment.index_whole, segment.index_on_disk) = (true, 0);
+    (segment.index_complete, segment.index_on_disk) = (true, 0);
     for_each_batch(segment, &open, (offset, from), |segment, header, position| {
-        segment.index.note(Offset(header.base_offset), position, header.max_timestamp_ms, append_ms);
+        segment.index.record(Offset(header.base_offset), position, header.max_timestamp_ms, append_ms);
     })
     .map(|_damage| ())
 }
@@ -306,18 +310,18 @@ fn for_each_batch(
     segment: &mut Segment,
     open: &OpenSegment,
     (offset, position): (Offset, u64),
-    mut take: impl FnMut(&mut Segment, &BatchHeader, u64),
+    mut visit: impl FnMut(&mut Segment, &BatchHeader, u64),
 ) -> DiskResult<Option<BadBatch>> {
-    let (mut walk, mut damage) = (Walk::new(&*open.file, stretch_of(segment, offset, position)), None);
+    let (mut walk, mut damage) = (Walk::new(&*open.file, byte_range_of(segment, offset, position)), None);
     loop {
-        match walk.peek_whole() {
+        match walk.peek_verified() {
             Ok(Some(header)) => {
-                take(segment, &header, walk.position);
-                walk.pass(&header);
+                visit(segment, &header, walk.position);
+                walk.advance(&header);
             }
             Ok(None) | Err(WalkError::WouldBlock) => return Ok(damage),
             Err(WalkError::Bad(bad)) => {
-                walk.go_on_at(behind(segment, open, &bad));
+                walk.resume_at(next_readable(segment, open, &bad));
                 damage.get_or_insert(*bad);
             }
             Err(WalkError::Disk(error)) => return Err(error),
@@ -348,8 +352,8 @@ pub(crate) fn rebuild_producers(
             }
             other => other?,
         };
-        let place = segment.index.lookup(from);
-        let damage = for_each_batch(segment, &open, place, |_, header, _| {
+        let point = segment.index.lookup(from);
+        let damage = for_each_batch(segment, &open, point, |_, header, _| {
             if header.base_offset >= from.get() && header.next_offset() <= end.get() {
                 producers.record(header, now_ms);
             }
@@ -360,24 +364,25 @@ pub(crate) fn rebuild_producers(
         }
     }
     if !is_complete {
-        producers.complete(Producers::lost());
+        producers.merge(Producers::lost());
     }
-    producers.complete(state.producers.known_at(end, usize::MAX));
+    producers.merge(state.producers.as_of(end, usize::MAX));
     Ok(producers)
 }
 
 fn newest_snapshot(files: &SegmentFiles, log: LogId, state: &LogState, bound: Offset) -> (Producers, Offset) {
     // A snapshot that no checkpoint has written yet is newer than those on disk.
-    if let Some((end, sealed)) = state.snapshots_due.iter().rev().find(|(end, _)| *end <= bound)
-        && let Ok(producers) = Producers::decode_snapshot(sealed, *end)
+    if let Some((end, content)) = state.snapshots_due.iter().rev().find(|(end, _)| *end <= bound)
+        && let Ok(producers) = Producers::decode_snapshot(content, *end)
     {
         return (producers, *end);
     }
     for end in state.snapshots.iter().rev().filter(|end| **end <= bound) {
         let path = files.file(log, LogFile::Producers(*end));
-        let decoded = read_file(&*files.disk, &path, SNAPSHOT_BYTES_MAX)
-            .map_err(|error| error.to_string())
-            .and_then(|sealed| Producers::decode_snapshot(&sealed, *end).map_err(|error| error.to_string()));
+        let decoded =
+            read_file(&*files.disk, &path, SNAPSHOT_BYTES_MAX).map_err(|error| error.to_string()).and_then(
+                |content| Producers::decode_snapshot(&content, *end).map_err(|error| error.to_string()),
+            );
         match decoded {
             Ok(producers) => return (producers, *end),
             Err(problem) => {

@@ -8,7 +8,7 @@ pub(crate) mod scrub;
 
 use crate::{
     CommitDriver, StoreFailure,
-    engine::{Doomed, Engine, REFUSED},
+    engine::{Engine, NO_SPACE_BACKOFF, PendingDeletion},
     segment::{
         Segment,
         layout::{LOGS_DIRECTORY, LogFile},
@@ -27,11 +27,11 @@ use std::{
 /// Write-back of a segment starts when this many bytes are pending.
 const WRITE_BACK_BYTES: u64 = 1 << 20;
 /// Interval between rounds while appends continue.
-const BUSY: Duration = Duration::from_millis(50);
+const BUSY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// State shared between maintenance rounds.
 #[derive(Default)]
-pub(crate) struct Upkeep {
+pub(crate) struct Maintenance {
     /// Held while removing files.
     pub(crate) removing: Mutex<()>,
     /// Logs with enough new data to start write-back.
@@ -56,29 +56,29 @@ impl Engine {
             return Err(failure);
         }
         let mut busy = self.write_back().map_err(|error| self.fail(error))?;
-        busy |= self.files.tails.maintain(self.clock.now()).map_err(|error| self.fail(error))?;
-        let mut refused = false;
+        busy |= self.files.write_buffers.maintain(self.clock.now()).map_err(|error| self.fail(error))?;
+        let mut out_of_space = false;
         if self.checkpoint_is_due() {
             let written = self.write_checkpoint()?;
-            (busy, refused) = (busy || written, !written);
+            (busy, out_of_space) = (busy || written, !written);
         }
-        let mut pieces = self.journal.pieces_due();
+        let mut chunks = self.journal.chunks_due();
         let mut more = true;
-        while more && self.journal.wants_prepare() && pieces > 0 {
-            pieces -= 1;
+        while more && self.journal.wants_prepare() && chunks > 0 {
+            chunks -= 1;
             more = self.prepare()?;
         }
         // If the journal still needs a file and preparation cannot continue, the disk is full.
         busy |= more && self.journal.wants_prepare();
-        refused |= !more && self.journal.wants_prepare();
-        busy |= self.remove_doomed().map_err(|error| self.fail(error))?;
+        out_of_space |= !more && self.journal.wants_prepare();
+        busy |= self.run_pending_deletions().map_err(|error| self.fail(error))?;
         // The journal's writer does not report a frame that found no room. It has tried all frames only once none is in
         // flight.
         busy |= self.driver == CommitDriver::Thread && self.journal.synced() < self.journal.next_sequence();
         self.reserve.restore().map_err(|error| self.fail(error))?;
         let (compaction, scrub) = (self.compact()?, self.scrub());
-        let own = if busy { Some(BUSY) } else { refused.then_some(REFUSED) };
-        Ok([own, compaction, scrub].into_iter().flatten().min())
+        let own_delay = if busy { Some(BUSY_INTERVAL) } else { out_of_space.then_some(NO_SPACE_BACKOFF) };
+        Ok([own_delay, compaction, scrub].into_iter().flatten().min())
     }
 
     fn checkpoint_is_due(&self) -> bool {
@@ -93,17 +93,17 @@ impl Engine {
 
     /// Called after an append, with the log's state locked. Queues the log for write-back once enough data is pending,
     /// so that the frequent rounds need not scan all logs.
-    pub(crate) fn note_written(&self, log: LogId, state: &mut LogState) {
-        let waits = |active: &Segment| active.bytes - active.written_back >= WRITE_BACK_BYTES;
-        if !state.write_back_due && state.segments.last().is_some_and(waits) {
+    pub(crate) fn schedule_write_back(&self, log: LogId, state: &mut LogState) {
+        let needs_write_back = |active: &Segment| active.bytes - active.written_back >= WRITE_BACK_BYTES;
+        if !state.write_back_due && state.segments.last().is_some_and(needs_write_back) {
             state.write_back_due = true;
-            self.upkeep.written.lock().push(log);
+            self.maintenance.written.lock().push(log);
         }
     }
 
     /// Starts write-back of recently appended data. Returns whether there was any.
     fn write_back(&self) -> DiskResult<bool> {
-        let written = std::mem::take(&mut *self.upkeep.written.lock());
+        let written = std::mem::take(&mut *self.maintenance.written.lock());
         let mut any = false;
         for log in written {
             let Some(core) = self.logs.read().get(&log).cloned() else { continue };
@@ -129,35 +129,35 @@ impl Engine {
     }
 
     /// Removes the files pending deletion whose frames are durable. Returns whether any remain pending.
-    fn remove_doomed(&self) -> DiskResult<bool> {
+    fn run_pending_deletions(&self) -> DiskResult<bool> {
         // Another thread may be removing a deleted log. Wait for it, so that the log can be created again after this
         // call.
-        if self.doomed.lock().is_empty() && self.deleted.lock().is_empty() {
+        if self.pending_deletions.lock().is_empty() && self.deleted.lock().is_empty() {
             return Ok(false);
         }
-        let _removing = self.upkeep.removing.lock();
+        let _removing = self.maintenance.removing.lock();
         let synced = self.journal.synced();
-        let ready: Vec<Doomed> =
-            self.doomed.lock().extract_if(.., |doomed| doomed.sequence < synced).collect();
-        let mut gone = BTreeSet::new();
-        for Doomed { log, file, .. } in ready {
+        let ready: Vec<PendingDeletion> =
+            self.pending_deletions.lock().extract_if(.., |deletion| deletion.sequence < synced).collect();
+        let mut removed = BTreeSet::new();
+        for PendingDeletion { log, file, .. } in ready {
             // Keep checkpoints away from these files, but release the lock after each removal: producers may be waiting
             // for a checkpoint.
-            let _no_checkpoint = self.checkpoint.lock();
+            let _checkpoint_guard = self.checkpoint.lock();
             match file {
                 Some(file) => self.remove_unused(log, file)?,
                 None => {
                     self.files.remove_log(log)?;
-                    gone.insert(log);
+                    removed.insert(log);
                 }
             }
         }
-        if !gone.is_empty() {
+        if !removed.is_empty() {
             // One directory sync covers all removed logs, however many partitions a topic had.
             self.files.disk.sync_dir(&self.files.path.join(LOGS_DIRECTORY))?;
-            self.deleted.lock().retain(|log, _| !gone.contains(log));
+            self.deleted.lock().retain(|log, _| !removed.contains(log));
         }
-        Ok(!self.doomed.lock().is_empty())
+        Ok(!self.pending_deletions.lock().is_empty())
     }
 
     /// Removes a file unless a segment uses its name again. Locks the log so that no such segment is created
@@ -177,8 +177,8 @@ impl Engine {
         };
         if !is_used {
             self.files.remove(log, file)?;
-            state.names_changed += 1;
-            self.touch(log, &mut state);
+            state.dir_changes += 1;
+            self.mark_dirty(log, &mut state);
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ const STEP_BYTES_MIN: u64 = 64 << 10;
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A token bucket, counted in bytes.
-pub(crate) struct Pace {
+pub(crate) struct RateLimiter {
     bytes_per_second: u64,
     at: Monotonic,
     bytes: u64,
@@ -19,7 +19,7 @@ pub(crate) struct Pace {
     owed_bytes: u64,
 }
 
-impl Pace {
+impl RateLimiter {
     /// Creates a full bucket.
     pub(crate) fn new(bytes_per_second: u64, now: Monotonic) -> Self {
         Self { bytes_per_second: bytes_per_second.max(1), at: now, bytes: STEP_BYTES_MAX, owed_bytes: 0 }
@@ -41,13 +41,13 @@ impl Pace {
     }
 
     /// Consumes `bytes` of the budget.
-    pub(crate) fn use_up(&mut self, bytes: u64) {
+    pub(crate) fn consume(&mut self, bytes: u64) {
         self.owed_bytes = self.owed_bytes.saturating_add(bytes.saturating_sub(self.bytes));
         self.bytes = self.bytes.saturating_sub(bytes);
     }
 
     /// Returns the time until budget is available.
-    pub(crate) fn wait(&self) -> Duration {
+    pub(crate) fn delay(&self) -> Duration {
         let missing = self.owed_bytes.saturating_add(STEP_BYTES_MIN.saturating_sub(self.bytes));
         let millis = missing.saturating_mul(1_000) / self.bytes_per_second;
         Duration::from_millis(millis).min(WAIT_MAX)
@@ -66,13 +66,13 @@ mod tests {
 
     #[test]
     fn average_throughput_matches_the_rate() {
-        let mut pace = Pace::new(RATE, at(0.0));
+        let mut limiter = RateLimiter::new(RATE, at(0.0));
         let mut used = 0;
         for step in 0..10_000_u32 {
-            let budget = pace.budget_bytes(at(f64::from(step) / 100.0));
+            let budget = limiter.budget_bytes(at(f64::from(step) / 100.0));
             // A batch occasionally exceeds the budget.
             let bytes = if budget > 0 { budget + u64::from(step % 7) * 10_000 } else { 0 };
-            pace.use_up(bytes);
+            limiter.consume(bytes);
             used += bytes;
         }
         let allowed = 100 * RATE + STEP_BYTES_MAX + 70_000;
@@ -81,11 +81,11 @@ mod tests {
 
     #[test]
     fn wait_reports_the_time_until_budget_is_available() {
-        let mut pace = Pace::new(RATE, at(0.0));
-        assert_eq!((pace.budget_bytes(at(0.0)), pace.wait()), (STEP_BYTES_MAX, Duration::ZERO));
-        pace.use_up(STEP_BYTES_MAX + RATE / 2);
-        assert_eq!(pace.budget_bytes(at(0.1)), 0);
-        assert!(pace.wait() > Duration::from_millis(400) && pace.wait() < Duration::from_millis(500));
-        assert!(pace.budget_bytes(at(0.7)) > 0);
+        let mut limiter = RateLimiter::new(RATE, at(0.0));
+        assert_eq!((limiter.budget_bytes(at(0.0)), limiter.delay()), (STEP_BYTES_MAX, Duration::ZERO));
+        limiter.consume(STEP_BYTES_MAX + RATE / 2);
+        assert_eq!(limiter.budget_bytes(at(0.1)), 0);
+        assert!(limiter.delay() > Duration::from_millis(400) && limiter.delay() < Duration::from_millis(500));
+        assert!(limiter.budget_bytes(at(0.7)) > 0);
     }
 }

@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Frames missing from the journal's tail.
 #[derive(Debug, Default)]
-pub(crate) struct Missing {
+pub(crate) struct MissingFrames {
     /// Number of missing frames.
     pub(crate) frames: u64,
     /// Number of recovered frames: one for each batch found in a segment, and one for each epoch that such a batch
     /// begins.
-    pub(crate) found: u64,
+    pub(crate) recovered: u64,
     /// Whether more frames may be missing than `frames` counts.
     pub(crate) uncounted: bool,
     /// Logs with an append after the last gap. That frame shows where the log ended, so no loss in these logs goes
@@ -20,17 +20,17 @@ pub(crate) struct Missing {
     confirmed: BTreeSet<LogId>,
 }
 
-impl Missing {
+impl MissingFrames {
     /// Records a gap in the frame sequence.
-    pub(crate) fn note_gap(&mut self, frames: u64) {
+    pub(crate) fn record_gap(&mut self, frames: u64) {
         self.frames += frames;
         self.confirmed.clear();
     }
 
     /// Records a gap at the end of the tail. No later frame shows its length.
-    pub(crate) fn note_tail(&mut self, frames_at_least: u64) {
+    pub(crate) fn record_tail_gap(&mut self, frames_at_least: u64) {
         if frames_at_least > 0 {
-            self.note_gap(frames_at_least);
+            self.record_gap(frames_at_least);
             self.uncounted = true;
         }
     }
@@ -48,9 +48,9 @@ impl Missing {
     /// Returns the logs that may have lost synced frames undetectably. These are the logs affected by the current gaps,
     /// and those that the checkpoint marks as suspect because their possible loss has not been resolved since.
     pub(crate) fn suspects(&self, logs: &mut BTreeMap<LogId, LogState>) -> Vec<LogId> {
-        if self.frames > self.found || self.uncounted {
+        if self.frames > self.recovered || self.uncounted {
             for (_, state) in logs.iter_mut().filter(|(log, _)| !self.confirmed.contains(*log)) {
-                (state.suspect, state.touched) = (true, true);
+                (state.suspect, state.dirty) = (true, true);
             }
         }
         logs.iter().filter(|(_, state)| state.suspect).map(|(log, _)| *log).collect()

@@ -11,7 +11,7 @@ pub(crate) mod truncations;
 use crate::{
     OpenError, RecoveryReport, StoreFailure, StoreSetup,
     engine::{
-        Engine, LogCore, clock_watch::ClockWatch, copy_on_write, full_disk_warnings::Refusals,
+        Engine, LogCore, clock_watch::ClockWatch, copy_on_write, full_disk_warnings::DiskFullTracker,
         reserve::Reserve,
     },
     journal::{Journal, JournalSetup, Scan, commits::Commits, frame::FrameBody},
@@ -23,7 +23,7 @@ use crate::{
     },
     state::{
         LogState,
-        checkpoint::{CHECKPOINT_FILE, Checkpoint, Found},
+        checkpoint::{CHECKPOINT_FILE, Checkpoint, LoadedCheckpoint},
     },
     store::CommitDriver,
 };
@@ -32,9 +32,9 @@ use cairn_base::{
     levels::AtomicLevel,
 };
 use cairn_disk::{Disk, DiskError, DiskErrorKind, read_file};
-use missing::Missing;
+use missing::MissingFrames;
 use parking_lot::{Mutex, RwLock};
-use replay::{Replay, rebuild_at_start};
+use replay::{Replay, rebuild_at_startup};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
@@ -44,7 +44,7 @@ use std::{
     },
 };
 use sweep::Sweep;
-use truncations::Cuts;
+use truncations::PendingRemovals;
 
 /// A snapshot of a million producers is smaller than this.
 const SNAPSHOT_BYTES_MAX: usize = 1 << 30;
@@ -65,7 +65,7 @@ pub(crate) struct Recovered {
 pub(crate) fn open(setup: StoreSetup) -> Result<(Arc<Engine>, RecoveryReport), OpenError> {
     let StoreSetup { disk, path, options, clock, driver, listener } = setup;
     make_directories(&*disk, &path)?;
-    let reserve = Reserve::find(&disk, &path, options.reserve_bytes)?;
+    let reserve = Reserve::open(&disk, &path, options.reserve_bytes)?;
     let files = copy_on_write::prepare(SegmentFiles::new(disk.clone(), &path, &options), &reserve);
     // Refill the reserve while there is space. This startup or the next may need it.
     reserve.restore()?;
@@ -105,14 +105,14 @@ pub(crate) fn open(setup: StoreSetup) -> Result<(Arc<Engine>, RecoveryReport), O
         deleted: Mutex::new(checkpoint.deleted.clone()),
         checkpoint: Mutex::new(checkpoint),
         checkpoints_written: AtomicU64::new(0),
-        touched: Mutex::default(),
-        doomed: Mutex::default(),
-        upkeep: Default::default(),
+        dirty_logs: Mutex::default(),
+        pending_deletions: Mutex::default(),
+        maintenance: Default::default(),
         closed: AtomicBool::new(false),
         batch_bytes_max: AtomicUsize::new(0),
         batch_bytes_now: AtomicUsize::new(0),
-        refused_at: Mutex::new(None),
-        refusals: Refusals::default(),
+        checkpoint_failed_at: Mutex::new(None),
+        disk_full: DiskFullTracker::default(),
         checkpoint_wanted: AtomicBool::new(report.frames_replayed > 0),
     });
     engine.deleted.lock().retain(|log, _| !deleted.contains(log) && !logs.contains_key(log));
@@ -131,7 +131,7 @@ pub(crate) fn open(setup: StoreSetup) -> Result<(Arc<Engine>, RecoveryReport), O
         // so no entry may claim to include them.
         let written = engine.write_covering_checkpoint().map_err(open_error)?;
         if (ahead || is_damaged) && !written {
-            return Err(OpenError::Disk(no_space_to_heal(&path)));
+            return Err(OpenError::Disk(no_space_after_salvage(&path)));
         }
     }
     match driver {
@@ -143,7 +143,7 @@ pub(crate) fn open(setup: StoreSetup) -> Result<(Arc<Engine>, RecoveryReport), O
 
 /// The error for a full disk after data for missing frames was recovered. That data is in no journal, so a checkpoint
 /// must record it before any further append.
-fn no_space_to_heal(path: &Path) -> DiskError {
+fn no_space_after_salvage(path: &Path) -> DiskError {
     let detail =
         "the journal has lost frames, and there is no space for the checkpoint that makes that good: free some".into();
     DiskError { kind: DiskErrorKind::NoSpace, operation: "recover", path: path.to_path_buf(), detail }
@@ -180,18 +180,18 @@ fn make_directories(disk: &dyn Disk, path: &Path) -> Result<(), OpenError> {
 /// Adds the logs to the tables. Returns whether any log includes frames that the journal lacks.
 fn install(engine: &Engine, logs: BTreeMap<LogId, LogState>, next_sequence: u64) -> bool {
     let mut table = engine.logs.write();
-    let mut touched = engine.touched.lock();
+    let mut touched = engine.dirty_logs.lock();
     let mut any_ahead = false;
     for (log, mut state) in logs {
         copy_on_write::roll_if_copy_on_write(&engine.files, log, &mut state);
         if state.covers > next_sequence {
-            (state.covers, state.touched, any_ahead) = (next_sequence, true, true);
+            (state.covers, state.dirty, any_ahead) = (next_sequence, true, true);
         }
-        if state.touched {
+        if state.dirty {
             touched.insert(log);
         }
         if !state.segments.is_empty() {
-            engine.scrubber.note_data(!state.damaged.is_empty());
+            engine.scrubber.record_data(!state.damaged.is_empty());
         }
         engine.insert(&mut table, &LogCore::new(log, state));
     }
@@ -199,11 +199,11 @@ fn install(engine: &Engine, logs: BTreeMap<LogId, LogState>, next_sequence: u64)
 }
 
 /// Establishes the state that every log must have after recovery.
-fn settle(state: &mut LogState) {
+fn finalize_log(state: &mut LogState) {
     state.high_watermark = state.high_watermark.clamp(state.start, state.end);
     if let Some(active) = state.segments.last_mut() {
         // The bytes after the log end are unknown, whether or not frames were replayed.
-        (active.cut_due, active.allocated) = (true, 0);
+        (active.trim_due, active.allocated) = (true, 0);
     }
 }
 
@@ -217,9 +217,9 @@ pub(crate) fn recover(
     let mut report = RecoveryReport::default();
     let found = Checkpoint::read(&*files.disk, &files.path)?;
     let checkpoint_missing = found.is_none();
-    let Found { checkpoint, damaged_copy } =
-        found.unwrap_or(Found { checkpoint: Checkpoint::default(), damaged_copy: None });
-    report.problems.extend(damaged_copy.map(|damage| with_one_copy(&files.path, &damage)));
+    let LoadedCheckpoint { checkpoint, damaged_copy } =
+        found.unwrap_or(LoadedCheckpoint { checkpoint: Checkpoint::default(), damaged_copy: None });
+    report.problems.extend(damaged_copy.map(|damage| describe_damaged_copy(&files.path, &damage)));
     let mut logs = BTreeMap::new();
     for (log, entry) in &checkpoint.logs {
         let state = read_entry(files, (*log, entry), now_ms, &mut report)?;
@@ -227,10 +227,10 @@ pub(crate) fn recover(
     }
     let scan = Scan::read(&*files.disk, &files.path.join(JOURNAL_DIRECTORY), checkpoint.covers)?;
     if checkpoint_missing {
-        refuse_without_checkpoint(files, &scan)?;
+        check_missing_checkpoint(files, &scan)?;
     }
     let mut deleted: BTreeSet<LogId> = checkpoint.deleted.keys().copied().collect();
-    let (mut cuts, mut reborn) = (Cuts::default(), BTreeMap::new());
+    let (mut removals, mut recreated) = (PendingRemovals::default(), BTreeMap::new());
     scan.replay(&mut |sequence, frame| {
         match frame.body {
             FrameBody::Delete { .. } => {
@@ -238,21 +238,22 @@ pub(crate) fn recover(
             }
             // The partition was recreated. The log's previous incarnation does not apply to it.
             FrameBody::Create { .. } if deleted.remove(&frame.log) => {
-                cuts.forget(frame.log);
-                reborn.insert(frame.log, sequence);
+                removals.forget(frame.log);
+                recreated.insert(frame.log, sequence);
             }
-            FrameBody::Truncate { end, .. } => cuts.note(frame.log, sequence, end),
+            FrameBody::Truncate { end, .. } => removals.record_truncation(frame.log, sequence, end),
             FrameBody::Append { segment_base, batch, .. } => {
-                cuts.note_batch(frame.log, segment_base, Offset(batch.header().next_offset()));
+                removals.record_batch(frame.log, segment_base, Offset(batch.header().next_offset()));
             }
-            FrameBody::LogStart { start, .. } | FrameBody::BeginAnew { start, .. } => {
-                cuts.note_start(frame.log, start);
+            FrameBody::LogStart { start, .. } | FrameBody::Reset { start, .. } => {
+                removals.record_start(frame.log, start);
             }
             _ => {}
         }
         Ok(())
     })?;
-    let is_former = |log: &LogId, state: &LogState| reborn.get(log).is_some_and(|from| state.covers <= *from);
+    let is_former =
+        |log: &LogId, state: &LogState| recreated.get(log).is_some_and(|from| state.covers <= *from);
     logs.retain(|log, state| !deleted.contains(log) && !is_former(log, state));
     let mut replay = Replay {
         files,
@@ -261,34 +262,34 @@ pub(crate) fn recover(
         now_ms,
         logs,
         deleted,
-        reborn,
-        cuts,
+        recreated,
+        removals,
         frames: 0,
         next_sequence: checkpoint.covers,
-        missing: Missing::default(),
+        missing: MissingFrames::default(),
         problems: Vec::new(),
     };
     scan.replay(&mut |sequence, frame| replay.apply(sequence, frame))?;
     if !scan.damage.is_empty() {
-        replay.missing.note_tail(scan.next_sequence.saturating_sub(replay.next_sequence));
-        replay.heal_rest()?;
+        replay.missing.record_tail_gap(scan.next_sequence.saturating_sub(replay.next_sequence));
+        replay.salvage_remaining()?;
     }
     let Replay { mut logs, deleted, frames, problems, missing, .. } = replay;
     report.frames_replayed = frames;
     describe_journal(&scan, &missing, &mut report);
     report.problems.extend(problems);
     report.suspect_logs = missing.suspects(&mut logs);
-    logs.values_mut().for_each(settle);
+    logs.values_mut().for_each(finalize_log);
     Ok(Recovered { checkpoint, scan, logs, deleted, report })
 }
 
-fn with_one_copy(path: &Path, (position, detail): &(u64, String)) -> String {
+fn describe_damaged_copy(path: &Path, (position, detail): &(u64, String)) -> String {
     let file = path.join(CHECKPOINT_FILE);
     format!("{} has a damaged copy at byte {position} ({detail}); its other copy is used", file.display())
 }
 
 /// Rejects a store without a checkpoint unless its journal is complete from the first frame.
-fn refuse_without_checkpoint(files: &SegmentFiles, scan: &Scan) -> Result<(), OpenError> {
+fn check_missing_checkpoint(files: &SegmentFiles, scan: &Scan) -> Result<(), OpenError> {
     if scan.first_sequence.is_none_or(|sequence| sequence == 0) {
         return Ok(());
     }
@@ -301,10 +302,10 @@ fn refuse_without_checkpoint(files: &SegmentFiles, scan: &Scan) -> Result<(), Op
     })
 }
 
-fn describe_journal(scan: &Scan, missing: &Missing, report: &mut RecoveryReport) {
+fn describe_journal(scan: &Scan, missing: &MissingFrames, report: &mut RecoveryReport) {
     report.journal_bytes_read = scan.bytes_read;
     report.torn_tail = scan.torn_tail.clone();
-    for (file, position, detail) in &scan.blemishes {
+    for (file, position, detail) in &scan.minor_damage {
         report.problems.push(format!("{} at byte {position}: {detail}", file.display()));
     }
     for damage in &scan.damage {
@@ -316,7 +317,7 @@ fn describe_journal(scan: &Scan, missing: &Missing, report: &mut RecoveryReport)
         ));
     }
     if missing.any() {
-        let (frames, found) = (missing.frames, missing.found);
+        let (frames, found) = (missing.frames, missing.recovered);
         let more = if missing.uncounted { " or more" } else { "" };
         report.problems.push(format!(
             "the journal's damage took {frames}{more} synced frames; {found} were made good from the segments"
@@ -332,26 +333,26 @@ fn read_entry(
     report: &mut RecoveryReport,
 ) -> Result<LogState, OpenError> {
     let decoded = LogState::decode(entry, LogOptions::default(), files.index_interval_bytes);
-    let (mut state, over_snapshot) = decoded.map_err(|error| OpenError::Damaged {
+    let (mut state, producer_delta) = decoded.map_err(|error| OpenError::Damaged {
         file: files.path.join(CHECKPOINT_FILE),
         position: 0,
         detail: format!("the entry of log {log} cannot be read though its checksum is right: {error}"),
     })?;
     for hole in state.holes.clone() {
-        state.note_damage(hole.range(files, log));
+        state.record_damage(hole.range(files, log));
     }
     let Some(base) = state.snapshot_base else { return Ok(state) };
     let path = files.file(log, LogFile::Producers(base));
     let file = read_file(&*files.disk, &path, SNAPSHOT_BYTES_MAX);
     // A truncation after the checkpoint removes the snapshot.
-    let is_gone = matches!(&file, Err(error) if error.kind == DiskErrorKind::NotFound);
+    let is_missing = matches!(&file, Err(error) if error.kind == DiskErrorKind::NotFound);
     let producers = file
         .map_err(|error| error.to_string())
-        .and_then(|sealed| {
-            crate::state::producers::Producers::decode_snapshot(&sealed, base).map_err(|e| e.to_string())
+        .and_then(|content| {
+            crate::state::producers::Producers::decode_snapshot(&content, base).map_err(|e| e.to_string())
         })
         .and_then(|mut producers| {
-            let mut bytes = crate::decode::Cursor::new(&over_snapshot);
+            let mut bytes = crate::decode::Cursor::new(&producer_delta);
             producers.decode_onto(&mut bytes).map_err(|error| error.to_string())?;
             bytes.finish().map_err(|error| error.to_string())?;
             Ok(producers)
@@ -359,15 +360,15 @@ fn read_entry(
     match producers {
         Ok(producers) => state.producers = producers,
         Err(problem) => {
-            if !is_gone {
+            if !is_missing {
                 report.problems.push(format!("{}: {problem}; built again from the batches", path.display()));
             }
             state.snapshot_base = None;
             state.producers = {
                 let end = state.end;
-                rebuild_at_start(files, log, &mut state, (end, now_ms))?
+                rebuild_at_startup(files, log, &mut state, (end, now_ms))?
             };
-            state.touched = true;
+            state.dirty = true;
         }
     }
     Ok(state)

@@ -4,12 +4,12 @@
 //! Appends are rewritten at their exact position, which restores a segment's lost page, size, directory entry or file.
 //! Replay reads segments only to index the end of a truncated one, and where frames are missing.
 
-use super::{missing::Missing, truncations::Cuts};
+use super::{missing::MissingFrames, truncations::PendingRemovals};
 use crate::{
     DamagedRange, LogOptions, OpenError, StoreOptions,
     engine::reserve::Reserve,
     journal::frame::{Frame, FrameBody},
-    log::{cut_index, position_of, rebuild_producers},
+    log::{rebuild_producers, truncate_index, truncation_point},
     segment::{
         Segment,
         files::{OpenSegment, SegmentFiles},
@@ -36,13 +36,13 @@ pub(crate) struct Replay<'a> {
     /// Logs whose delete frame is in the tail. Their other frames are ignored.
     pub(crate) deleted: BTreeSet<LogId>,
     /// Logs that were deleted and created again, with the sequence of the create frame. Earlier frames are ignored.
-    pub(crate) reborn: BTreeMap<LogId, u64>,
+    pub(crate) recreated: BTreeMap<LogId, u64>,
     /// Truncations in the tail.
-    pub(crate) cuts: Cuts,
+    pub(crate) removals: PendingRemovals,
     pub(crate) frames: u64,
     /// The sequence of the next frame, if none is missing.
     pub(crate) next_sequence: u64,
-    pub(crate) missing: Missing,
+    pub(crate) missing: MissingFrames,
     pub(crate) problems: Vec<String>,
 }
 
@@ -54,10 +54,10 @@ impl Replay<'_> {
     pub(crate) fn apply(&mut self, sequence: u64, frame: Frame) -> Result<(), OpenError> {
         let Frame { log, body } = frame;
         if sequence > self.next_sequence {
-            self.missing.note_gap(sequence - self.next_sequence);
+            self.missing.record_gap(sequence - self.next_sequence);
         }
         self.next_sequence = sequence + 1;
-        let is_former = self.reborn.get(&log).is_some_and(|from| sequence < *from);
+        let is_former = self.recreated.get(&log).is_some_and(|from| sequence < *from);
         if matches!(body, FrameBody::Synced) || self.deleted.contains(&log) || is_former {
             return Ok(());
         }
@@ -81,9 +81,9 @@ impl Replay<'_> {
         }
         self.frames += 1;
         let applied = self.apply_to(log, &mut state, sequence, body);
-        (state.covers, state.touched) = (sequence + 1, true);
+        (state.covers, state.dirty) = (sequence + 1, true);
         // The previous process may not have synced its directory changes for this frame.
-        state.names_changed += 1;
+        state.dir_changes += 1;
         self.logs.insert(log, state);
         applied
     }
@@ -96,21 +96,21 @@ impl Replay<'_> {
         body: FrameBody,
     ) -> Result<(), OpenError> {
         if self.missing.any() {
-            self.heal_before((log, sequence), state, &body)?;
+            self.salvage_before((log, sequence), state, &body)?;
         }
-        if state.may_reuse_places_behind(&body) {
+        if state.may_reuse_positions_after(&body) {
             state.reused_by = Some(sequence);
         }
         match body {
-            FrameBody::Truncate { end, .. } if self.cuts.undo(log, sequence, end) => {}
+            FrameBody::Truncate { end, .. } if self.removals.is_undone(log, sequence, end) => {}
             FrameBody::Append { segment_base, position, batch } => {
-                if self.fits((log, sequence), state, (segment_base, position), batch.header()) {
+                if self.check_continues((log, sequence), state, (segment_base, position), batch.header()) {
                     self.append(log, state, segment_base, &batch)?;
                 }
             }
             FrameBody::InPlace { segment_base, position, header } => {
-                if self.fits((log, sequence), state, (segment_base, position), &header) {
-                    self.note_in_place(state, segment_base, &header);
+                if self.check_continues((log, sequence), state, (segment_base, position), &header) {
+                    self.record_in_place(state, segment_base, &header);
                 }
             }
             FrameBody::Truncate { end, position, producers } => {
@@ -121,18 +121,20 @@ impl Replay<'_> {
                     ));
                     return Ok(());
                 }
-                let known = Some(producers).filter(|producers| !producers.is_empty());
-                let known = known.map(|producers| self.known(producers, (log, sequence), end));
+                let snapshot = Some(producers).filter(|producers| !producers.is_empty());
+                let snapshot =
+                    snapshot.map(|producers| self.decode_producers(producers, (log, sequence), end));
                 // If frames are missing, the segment may not be the one that was truncated.
                 let is_certain = !self.missing.any();
-                let place = if is_certain { (end, position) } else { self.place_of_end(log, state, end)? };
-                self.truncate(log, state, place, known)?;
+                let location =
+                    if is_certain { (end, position) } else { self.find_truncation_point(log, state, end)? };
+                self.truncate(log, state, location, snapshot)?;
             }
             FrameBody::LogStart { start, .. } => {
                 state.raise_start(start);
             }
-            FrameBody::BeginAnew { start, producers, .. } => {
-                state.begin_anew(start, self.known(producers, (log, sequence), start));
+            FrameBody::Reset { start, producers, .. } => {
+                state.reset(start, self.decode_producers(producers, (log, sequence), start));
             }
             FrameBody::Epoch { epoch, start } => {
                 state.epochs.assign(epoch, start);
@@ -144,17 +146,17 @@ impl Replay<'_> {
 
     /// Returns whether a batch continues its log. If not, reports a problem, unless later frames remove the batch
     /// anyway.
-    fn fits(
+    fn check_continues(
         &mut self,
         (log, sequence): (LogId, u64),
         state: &LogState,
-        place: (Offset, u64),
+        location: (Offset, u64),
         header: &BatchHeader,
     ) -> bool {
-        let Some(problem) = misfit(state, place, header) else { return true };
+        let Some(problem) = discontinuity(state, location, header) else { return true };
         // After a skipped truncation no batch fits, and none is retained. The same holds below a later log start.
-        if !self.cuts.undo(log, sequence, Offset(header.base_offset))
-            && !self.cuts.is_below_start(log, Offset(header.next_offset()))
+        if !self.removals.is_undone(log, sequence, Offset(header.base_offset))
+            && !self.removals.is_below_start(log, Offset(header.next_offset()))
         {
             self.problems.push(format!("journal frame {sequence} of log {log}: {problem}"));
         }
@@ -162,7 +164,7 @@ impl Replay<'_> {
     }
 
     /// Decodes the producer snapshot in a frame.
-    fn known(&mut self, producers: Bytes, (log, sequence): (LogId, u64), at: Offset) -> Producers {
+    fn decode_producers(&mut self, producers: Bytes, (log, sequence): (LogId, u64), at: Offset) -> Producers {
         Producers::decode_snapshot(&producers, at).unwrap_or_else(|problem| {
             self.problems.push(format!("journal frame {sequence} of log {log}: {problem}"));
             Producers::lost()
@@ -176,32 +178,32 @@ impl Replay<'_> {
         segment_base: Offset,
         batch: &StampedBatch,
     ) -> Result<(), OpenError> {
-        if self.cuts.removes_segment(log, segment_base) {
+        if self.removals.removes_segment(log, segment_base) {
             let version =
                 state.segments.last().filter(|last| last.base == segment_base).map_or(0, |last| last.version);
             let file = self.files.file(log, LogFile::Segment(SegmentId { base: segment_base, version }));
             // Do not recreate a deleted segment: other files may have taken its space by now.
             if !self.files.disk.exists(&file)? {
-                self.note_in_place(state, segment_base, batch.header());
+                self.record_in_place(state, segment_base, batch.header());
                 return Ok(());
             }
         }
         self.enter_segment(state, segment_base);
         let bytes = batch.total_bytes();
         self.reserve.with_space(|| {
-            let open = self.place(log, state, bytes as u64)?;
+            let open = self.allocate_position(log, state, bytes as u64)?;
             let position = state.segments.last().map_or(0, |segment| segment.bytes);
             open.file.write_at(position, &[batch.header_bytes(), batch.body()])
         })?;
-        state.note_batch(batch.header(), bytes, self.now_ms);
+        state.record_batch(batch.header(), bytes, self.now_ms);
         Ok(())
     }
 
     /// Records a batch that was durable in its segment before the frame was written. If the segment is missing, either
     /// a later frame removed it, or recovery detects the loss when it compares the directory with the logs.
-    fn note_in_place(&self, state: &mut LogState, segment_base: Offset, header: &BatchHeader) {
+    fn record_in_place(&self, state: &mut LogState, segment_base: Offset, header: &BatchHeader) {
         self.enter_segment(state, segment_base);
-        state.note_batch(header, header.total_bytes(), self.now_ms);
+        state.record_batch(header, header.total_bytes(), self.now_ms);
         if let Some(segment) = state.segments.last_mut() {
             // This process has not verified these bytes.
             segment.fresh_from = segment.bytes;
@@ -210,14 +212,19 @@ impl Replay<'_> {
 
     fn enter_segment(&self, state: &mut LogState, segment_base: Offset) {
         if state.segments.last().is_none_or(|last| last.base != segment_base) {
-            state.note_producers();
+            state.snapshot_producers();
             let interval = self.options.index_interval_bytes;
             state.segments.push(Segment::new(segment_base, interval, self.now_ms));
         }
     }
 
     /// Returns the active segment's file with space allocated at its end. Recreates the file if it is missing.
-    fn place(&self, log: LogId, state: &mut LogState, bytes: u64) -> DiskResult<Arc<OpenSegment>> {
+    fn allocate_position(
+        &self,
+        log: LogId,
+        state: &mut LogState,
+        bytes: u64,
+    ) -> DiskResult<Arc<OpenSegment>> {
         let Some(active) = state.segments.last_mut() else {
             panic!("cannot replay an append frame: the log has no segment");
         };
@@ -227,7 +234,7 @@ impl Replay<'_> {
                 self.files.create_directory(log)?;
                 let open = self.files.create_segment(log, id)?;
                 active.open = Arc::downgrade(&open);
-                state.names_changed += 1;
+                state.dir_changes += 1;
                 if published > 0 {
                     let file = self.files.file(log, LogFile::Segment(id));
                     let (from, to) = (id.base, active.end);
@@ -242,21 +249,21 @@ impl Replay<'_> {
             if active.allocated == 0 {
                 active.generation = self.files.next_generation();
             }
-            active.allocate_again(self.files, &open, bytes)?;
+            active.allocate_for_replay(self.files, &open, bytes)?;
         }
         Ok(open)
     }
 
     /// Finds the truncation point by scanning the segment, for use when frames are missing.
-    pub(crate) fn place_of_end(
+    pub(crate) fn find_truncation_point(
         &mut self,
         log: LogId,
         state: &mut LogState,
         end: Offset,
     ) -> DiskResult<(Offset, u64)> {
-        match position_of(self.files, log, state, end) {
+        match truncation_point(self.files, log, state, end) {
             // Do not search for data that a later log start removed.
-            Ok((found, _)) if found != end && self.cuts.is_below_start(log, end) => Ok((end, 0)),
+            Ok((found, _)) if found != end && self.removals.is_below_start(log, end) => Ok((end, 0)),
             Ok((found, position)) => {
                 if found != end {
                     let problem = "the following data is damaged or missing";
@@ -275,23 +282,23 @@ impl Replay<'_> {
         log: LogId,
         state: &mut LogState,
         (end, position): (Offset, u64),
-        known: Option<Producers>,
+        snapshot: Option<Producers>,
     ) -> DiskResult<()> {
         for open in state.lower_end(end, position).iter().filter_map(|segment| segment.open.upgrade()) {
-            self.files.forget(&open);
+            self.files.evict(&open);
         }
         if let Some(segment) = state.segments.last_mut().filter(|_| position > 0) {
-            match cut_index(self.files, log, segment) {
+            match truncate_index(self.files, log, segment) {
                 // A later log start removed the segment, or it is missing, which a read of it will report.
                 Err(error) if error.kind == DiskErrorKind::NotFound => {}
                 other => other?,
             }
             // The file is truncated again before the next append. There are no readers yet.
-            (segment.cut_due, segment.allocated) = (true, 0);
+            (segment.trim_due, segment.allocated) = (true, 0);
         }
-        if known.is_some() || state.producers.reaches_beyond(end) {
-            let rebuild = || rebuild_at_start(self.files, log, state, (end, self.now_ms));
-            state.producers = known.map_or_else(rebuild, Ok)?;
+        if snapshot.is_some() || state.producers.reaches_beyond(end) {
+            let rebuild = || rebuild_at_startup(self.files, log, state, (end, self.now_ms));
+            state.producers = snapshot.map_or_else(rebuild, Ok)?;
             state.snapshot_base = None;
         }
         Ok(())
@@ -300,7 +307,7 @@ impl Replay<'_> {
 
 /// Rebuilds producer state before recovery has compared the directory with the logs. The producer snapshots have not
 /// been listed yet, so this lists them first. Without them it would read every batch of the log.
-pub(crate) fn rebuild_at_start(
+pub(crate) fn rebuild_at_startup(
     files: &SegmentFiles,
     log: LogId,
     state: &mut LogState,
@@ -311,9 +318,13 @@ pub(crate) fn rebuild_at_start(
 }
 
 /// Returns the reason why a batch does not continue its log, if it does not.
-fn misfit(state: &LogState, (segment_base, position): (Offset, u64), header: &BatchHeader) -> Option<String> {
+fn discontinuity(
+    state: &LogState,
+    (segment_base, position): (Offset, u64),
+    header: &BatchHeader,
+) -> Option<String> {
     let base = Offset(header.base_offset);
-    if !state.takes(header) {
+    if !state.can_append(header) {
         return Some(format!("a batch at {base} where the log ends at {}", state.end));
     }
     let expected = match state.segments.last() {

@@ -13,7 +13,7 @@ use crate::{
         files::SegmentFiles,
         hole::Hole,
         layout::{LOGS_DIRECTORY, LogFile, SegmentId, log_of_directory},
-        scan::{Paging, Stretch, Walk, WalkError},
+        scan::{ByteRange, Paging, Walk, WalkError},
     },
     state::LogState,
 };
@@ -24,13 +24,13 @@ use std::path::PathBuf;
 
 /// The location of a batch according to its append frame. Recovery must extend the log exactly to it.
 #[derive(Clone, Copy)]
-struct Goal {
+struct RecoveryTarget {
     segment: Offset,
     position: u64,
     base: Offset,
 }
 
-impl Goal {
+impl RecoveryTarget {
     fn new(segment: Offset, position: u64, header: &BatchHeader) -> Self {
         Self { segment, position, base: Offset(header.base_offset) }
     }
@@ -47,7 +47,7 @@ impl Goal {
 
 impl Replay<'_> {
     /// Recovers what is missing before a frame that follows a gap in the journal. Runs before the frame is applied.
-    pub(crate) fn heal_before(
+    pub(crate) fn salvage_before(
         &mut self,
         (log, sequence): (LogId, u64),
         state: &mut LogState,
@@ -55,47 +55,47 @@ impl Replay<'_> {
     ) -> Result<(), OpenError> {
         match body {
             FrameBody::Append { segment_base, position, batch } => {
-                let goal = Goal::new(*segment_base, *position, batch.header());
-                self.heal_up_to((log, sequence), state, (goal, batch.header()))
+                let target = RecoveryTarget::new(*segment_base, *position, batch.header());
+                self.salvage_up_to((log, sequence), state, (target, batch.header()))
             }
             FrameBody::InPlace { segment_base, position, header } => {
-                let goal = Goal::new(*segment_base, *position, header);
-                self.heal_up_to((log, sequence), state, (goal, header))
+                let target = RecoveryTarget::new(*segment_base, *position, header);
+                self.salvage_up_to((log, sequence), state, (target, header))
             }
             FrameBody::Truncate { end: offset, .. }
             | FrameBody::LogStart { start: offset, .. }
-            | FrameBody::BeginAnew { start: offset, .. }
+            | FrameBody::Reset { start: offset, .. }
             | FrameBody::Epoch { start: offset, .. }
                 if *offset > state.end =>
             {
-                self.heal(log, state, None)
+                self.salvage(log, state, None)
             }
             _ => Ok(()),
         }
     }
 
-    fn heal_up_to(
+    fn salvage_up_to(
         &mut self,
         (log, sequence): (LogId, u64),
         state: &mut LogState,
-        (goal, header): (Goal, &BatchHeader),
+        (target, header): (RecoveryTarget, &BatchHeader),
     ) -> Result<(), OpenError> {
         let end = Offset(header.next_offset());
-        if self.cuts.undo(log, sequence, goal.base) || self.cuts.is_below_start(log, end) {
+        if self.removals.is_undone(log, sequence, target.base) || self.removals.is_below_start(log, end) {
             return Ok(());
         }
         self.missing.confirm(log);
-        if goal.base < state.end && goal.base >= state.start {
+        if target.base < state.end && target.base >= state.start {
             // The log was truncated here: only a truncation lowers the end.
-            let place = self.place_of_end(log, state, goal.base)?;
-            self.truncate(log, state, place, None)?;
+            let truncation_point = self.find_truncation_point(log, state, target.base)?;
+            self.truncate(log, state, truncation_point, None)?;
         }
-        self.reach(log, state, goal)
+        self.extend_to(log, state, target)
     }
 
     /// Runs at the end of the journal's tail. Any log's segments may hold batches whose frames are missing, including
     /// logs whose create frame is missing.
-    pub(crate) fn heal_rest(&mut self) -> Result<(), OpenError> {
+    pub(crate) fn salvage_remaining(&mut self) -> Result<(), OpenError> {
         let mut logs = std::mem::take(&mut self.logs);
         for entry in self.files.disk.read_dir(&self.files.path.join(LOGS_DIRECTORY))? {
             let Some(log) = log_of_directory(&entry.name).filter(|_| entry.is_directory) else { continue };
@@ -105,8 +105,8 @@ impl Replay<'_> {
         }
         for (log, state) in &mut logs {
             let end = state.end;
-            self.heal(*log, state, None)?;
-            state.touched |= state.end > end;
+            self.salvage(*log, state, None)?;
+            state.dirty |= state.end > end;
         }
         self.logs = logs;
         Ok(())
@@ -126,9 +126,9 @@ impl Replay<'_> {
         });
         let Some(start) = bases.min() else { return Ok(None) };
         let mut state = LogState::new(start, LogOptions::default());
-        state.touched = true;
-        self.heal(log, &mut state, None)?;
-        self.missing.found += 1;
+        state.dirty = true;
+        self.salvage(log, &mut state, None)?;
+        self.missing.recovered += 1;
         self.problems.push(format!(
             "the creation of log {log} is missing from the damaged journal: recovered offsets {start} to {} from its files",
             state.end
@@ -137,37 +137,42 @@ impl Replay<'_> {
     }
 
     /// Extends a log to the location of its next frame. Offsets that cannot be recovered become a hole.
-    fn reach(&mut self, log: LogId, state: &mut LogState, goal: Goal) -> Result<(), OpenError> {
-        if goal.is_reached(state) || goal.base < state.end {
+    fn extend_to(
+        &mut self,
+        log: LogId,
+        state: &mut LogState,
+        target: RecoveryTarget,
+    ) -> Result<(), OpenError> {
+        if target.is_reached(state) || target.base < state.end {
             return Ok(());
         }
-        self.heal(log, state, Some(goal))?;
-        if goal.is_reached(state) {
+        self.salvage(log, state, Some(target))?;
+        if target.is_reached(state) {
             return Ok(());
         }
-        if !state.segments.last().is_some_and(|last| goal.is_in(last)) {
+        if !state.segments.last().is_some_and(|last| target.is_in(last)) {
             let position = state.segments.last().map_or(0, |last| last.bytes);
-            let segment = state.segments.last().map_or(goal.segment, |last| last.base);
-            let hole = Hole { from: state.end, to: goal.segment, segment, position };
-            self.leave_hole((log, state), hole);
-            if goal.position > 0 {
-                state.segments.push(self.found_segment(goal.segment));
-                self.heal_segment(log, state, Some(goal))?;
+            let segment = state.segments.last().map_or(target.segment, |last| last.base);
+            let hole = Hole { from: state.end, to: target.segment, segment, position };
+            self.record_hole((log, state), hole);
+            if target.position > 0 {
+                state.segments.push(self.new_salvaged_segment(target.segment));
+                self.salvage_segment(log, state, Some(target))?;
             }
         }
         let end = state.end;
-        if let Some(last) = state.segments.last_mut().filter(|last| goal.is_in(last) && end < goal.base) {
-            let hole = Hole { from: end, to: goal.base, segment: last.base, position: last.bytes };
-            (last.end, last.bytes) = (goal.base, goal.position);
+        if let Some(last) = state.segments.last_mut().filter(|last| target.is_in(last) && end < target.base) {
+            let hole = Hole { from: end, to: target.base, segment: last.base, position: last.bytes };
+            (last.end, last.bytes) = (target.base, target.position);
             // Trust nothing before this position: reads there must verify the bytes.
-            last.fresh_from = goal.position;
-            last.index.mark(goal.base, goal.position);
-            self.leave_hole((log, state), hole);
+            last.fresh_from = target.position;
+            last.index.force_entry(target.base, target.position);
+            self.record_hole((log, state), hole);
         }
         Ok(())
     }
 
-    fn leave_hole(&mut self, (log, state): (LogId, &mut LogState), hole: Hole) {
+    fn record_hole(&mut self, (log, state): (LogId, &mut LogState), hole: Hole) {
         if hole.from >= hole.to {
             return;
         }
@@ -181,23 +186,31 @@ impl Replay<'_> {
             range.position
         ));
         state.end = hole.to;
-        state.note_damage(range);
+        state.record_damage(range);
         state.holes.push(hole);
     }
 
     /// Adds the batches stored after the log's end in its segments, as long as they are intact and consecutive.
-    fn heal(&mut self, log: LogId, state: &mut LogState, goal: Option<Goal>) -> Result<(), OpenError> {
+    fn salvage(
+        &mut self,
+        log: LogId,
+        state: &mut LogState,
+        target: Option<RecoveryTarget>,
+    ) -> Result<(), OpenError> {
         loop {
-            self.heal_segment(log, state, goal)?;
-            let is_there =
-                goal.is_some_and(|goal| state.segments.last().is_some_and(|last| goal.is_in(last)));
+            self.salvage_segment(log, state, target)?;
+            let is_target_segment =
+                target.is_some_and(|target| state.segments.last().is_some_and(|last| target.is_in(last)));
             let is_next = state.segments.last().is_none_or(|last| last.base < state.end);
-            if is_there || !is_next || !self.files.disk.exists(&next(self.files, log, state.end))? {
+            if is_target_segment
+                || !is_next
+                || !self.files.disk.exists(&segment_path(self.files, log, state.end))?
+            {
                 return Ok(());
             }
             let before = state.end;
-            state.segments.push(self.found_segment(before));
-            self.heal_segment(log, state, goal)?;
+            state.segments.push(self.new_salvaged_segment(before));
+            self.salvage_segment(log, state, target)?;
             if state.end == before {
                 state.segments.pop();
                 return Ok(());
@@ -205,28 +218,29 @@ impl Replay<'_> {
         }
     }
 
-    fn found_segment(&self, base: Offset) -> Segment {
+    fn new_salvaged_segment(&self, base: Offset) -> Segment {
         let mut segment = Segment::new(base, self.options.index_interval_bytes, self.now_ms);
-        (segment.cut_due, segment.generation) = (true, self.files.next_generation());
+        (segment.trim_due, segment.generation) = (true, self.files.next_generation());
         segment
     }
 
-    fn heal_segment(
+    fn salvage_segment(
         &mut self,
         log: LogId,
         state: &mut LogState,
-        goal: Option<Goal>,
+        target: Option<RecoveryTarget>,
     ) -> Result<(), OpenError> {
         let Some(segment) = state.segments.last_mut() else { return Ok(()) };
         let open = match segment.file(self.files, log) {
             Err(error) if error.kind == DiskErrorKind::NotFound => return Ok(()),
             other => other?,
         };
-        let is_in = goal.filter(|goal| goal.is_in(segment));
-        let end = goal.map_or(Offset(i64::MAX), |goal| is_in.map_or(goal.segment, |goal| goal.base));
-        let limit = is_in.map_or(u64::MAX, |goal| goal.position).min(open.file.len()?);
+        let local_target = target.filter(|target| target.is_in(segment));
+        let end = target
+            .map_or(Offset(i64::MAX), |target| local_target.map_or(target.segment, |target| target.base));
+        let limit = local_target.map_or(u64::MAX, |target| target.position).min(open.file.len()?);
         let (position, gapless) = (segment.bytes, segment.gapless);
-        let stretch = Stretch {
+        let byte_range = ByteRange {
             position,
             offset: state.end,
             limit,
@@ -235,25 +249,25 @@ impl Replay<'_> {
             end,
             paging: Paging::Read,
         };
-        let mut walk = Walk::new(&*open.file, stretch);
-        while let Some(header) = next_whole(&mut walk, state.latest_epoch())? {
+        let mut walk = Walk::new(&*open.file, byte_range);
+        while let Some(header) = next_intact(&mut walk, state.latest_epoch())? {
             let begins_epoch = state.latest_epoch().is_none_or(|latest| latest.get() < header.leader_epoch);
-            walk.pass(&header);
-            state.note_batch(&header, header.total_bytes(), self.now_ms);
-            state.touched = true;
-            self.missing.found += if begins_epoch { 2 } else { 1 };
+            walk.advance(&header);
+            state.record_batch(&header, header.total_bytes(), self.now_ms);
+            state.dirty = true;
+            self.missing.recovered += if begins_epoch { 2 } else { 1 };
         }
         Ok(())
     }
 }
 
 /// Returns the path of the original (version 0) segment with this base offset.
-fn next(files: &SegmentFiles, log: LogId, base: Offset) -> PathBuf {
-    files.file(log, LogFile::Segment(SegmentId::appended(base)))
+fn segment_path(files: &SegmentFiles, log: LogId, base: Offset) -> PathBuf {
+    files.file(log, LogFile::Segment(SegmentId::original(base)))
 }
 
 /// Returns the header of the next batch if the batch is intact and its leader epoch may follow `latest`.
-fn next_whole(walk: &mut Walk<'_>, latest: Option<LeaderEpoch>) -> DiskResult<Option<BatchHeader>> {
+fn next_intact(walk: &mut Walk<'_>, latest: Option<LeaderEpoch>) -> DiskResult<Option<BatchHeader>> {
     let header = match walk.peek() {
         Ok(header) => header,
         Err(WalkError::Disk(error)) => return Err(error),

@@ -44,7 +44,7 @@ impl Sweep<'_> {
                 }
                 Some(log) if logs.contains_key(&log) => {
                     if let Some(state) = logs.get_mut(&log) {
-                        self.log(log, state)?;
+                        self.sweep_log(log, state)?;
                     }
                 }
                 _ => self.quarantine(&directory, &entry.name, "it belongs to no known log")?,
@@ -54,15 +54,15 @@ impl Sweep<'_> {
             self.files.disk.sync_dir(&directory)?;
         }
         for (log, state) in logs.iter_mut().filter(|(_, state)| !state.has_directory) {
-            self.missing(*log, state, &BTreeSet::new());
+            self.record_missing_segments(*log, state, &BTreeSet::new());
         }
         Ok(())
     }
 
-    fn log(&mut self, log: LogId, state: &mut LogState) -> DiskResult<()> {
+    fn sweep_log(&mut self, sweep_log: LogId, state: &mut LogState) -> DiskResult<()> {
         state.has_directory = true;
         state.snapshots.clear();
-        let directory = self.files.directory(log);
+        let directory = self.files.directory(sweep_log);
         let mut segments = BTreeSet::new();
         let mut removed = false;
         for entry in self.files.disk.read_dir(&directory)? {
@@ -106,12 +106,12 @@ impl Sweep<'_> {
             self.files.disk.sync_dir(&directory)?;
         }
         state.snapshots.sort();
-        self.missing(log, state, &segments);
+        self.record_missing_segments(sweep_log, state, &segments);
         Ok(())
     }
 
     /// Records as corrupt the segments that the log lists but whose files are missing.
-    fn missing(&mut self, log: LogId, state: &mut LogState, found: &BTreeSet<Offset>) {
+    fn record_missing_segments(&mut self, log: LogId, state: &mut LogState, found: &BTreeSet<Offset>) {
         let missing: Vec<_> = state
             .segments
             .iter()
@@ -121,14 +121,14 @@ impl Sweep<'_> {
         for (from, to, file) in missing {
             let detail = "the segment is missing".to_string();
             self.problems.push(format!("{}: {detail}: offsets {from} to {to} of log {log}", file.display()));
-            state.note_damage(DamagedRange { from, to, file, position: 0, detail });
+            state.record_damage(DamagedRange { from, to, file, position: 0, detail });
         }
         // If the active segment's file is missing, the next append starts a new segment.
         state.roll_due |= state.segments.last().is_some_and(|active| !found.contains(&active.base));
     }
 
     /// Moves a file or directory to quarantine, under a name that includes its original path.
-    fn quarantine(&mut self, directory: &Path, name: &str, why: &str) -> DiskResult<()> {
+    fn quarantine(&mut self, directory: &Path, name: &str, reason: &str) -> DiskResult<()> {
         let files = self.files;
         let quarantine = files.path.join(QUARANTINE_DIRECTORY);
         self.reserve.with_space(|| files.disk.create_dir(&quarantine))?;
@@ -145,7 +145,7 @@ impl Sweep<'_> {
         files.disk.rename(&from, &target)?;
         files.disk.sync_dir(&quarantine)?;
         files.disk.sync_dir(directory)?;
-        self.problems.push(format!("{} was moved to {}: {why}", from.display(), target.display()));
+        self.problems.push(format!("{} was moved to {}: {reason}", from.display(), target.display()));
         Ok(())
     }
 }

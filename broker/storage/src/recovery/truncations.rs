@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 /// The data that frames in the journal's tail remove.
 #[derive(Debug, Default)]
-pub(crate) struct Cuts {
+pub(crate) struct PendingRemovals {
     /// Each log's truncate frames in order: the sequence, and the lowest end among this frame and all later ones.
     ends: BTreeMap<LogId, Vec<(u64, Offset)>>,
     /// The highest start of each log.
@@ -18,9 +18,9 @@ pub(crate) struct Cuts {
     segments: BTreeMap<(LogId, Offset), Offset>,
 }
 
-impl Cuts {
+impl PendingRemovals {
     /// Records a truncate frame. Frames must be passed in sequence order.
-    pub(crate) fn note(&mut self, log: LogId, sequence: u64, end: Offset) {
+    pub(crate) fn record_truncation(&mut self, log: LogId, sequence: u64, end: Offset) {
         let frames = self.ends.entry(log).or_default();
         for (_, lowest) in frames.iter_mut().rev().take_while(|(_, lowest)| *lowest > end) {
             *lowest = end;
@@ -29,13 +29,13 @@ impl Cuts {
     }
 
     /// Records a log-start frame.
-    pub(crate) fn note_start(&mut self, log: LogId, start: Offset) {
+    pub(crate) fn record_start(&mut self, log: LogId, start: Offset) {
         let highest = self.starts.entry(log).or_default();
         *highest = start.max(*highest);
     }
 
     /// Records an append frame.
-    pub(crate) fn note_batch(&mut self, log: LogId, segment_base: Offset, end: Offset) {
+    pub(crate) fn record_batch(&mut self, log: LogId, segment_base: Offset, end: Offset) {
         let highest = self.segments.entry((log, segment_base)).or_default();
         *highest = end.max(*highest);
     }
@@ -44,7 +44,7 @@ impl Cuts {
     pub(crate) fn forget(&mut self, log: LogId) {
         self.ends.remove(&log);
         self.starts.remove(&log);
-        self.segments.retain(|(of, _), _| *of != log);
+        self.segments.retain(|(owner, _), _| *owner != log);
     }
 
     /// Returns whether everything the tail appends to a segment is below a later log start. Its file may be permanently
@@ -60,7 +60,7 @@ impl Cuts {
     }
 
     /// Returns whether a later truncation undoes what frame `sequence` did at or above `offset`.
-    pub(crate) fn undo(&self, log: LogId, sequence: u64, offset: Offset) -> bool {
+    pub(crate) fn is_undone(&self, log: LogId, sequence: u64, offset: Offset) -> bool {
         let Some(frames) = self.ends.get(&log) else { return false };
         let later = frames.partition_point(|(at, _)| *at <= sequence);
         frames.get(later).is_some_and(|(_, lowest)| *lowest <= offset)
@@ -73,9 +73,9 @@ mod tests {
 
     #[test]
     fn only_later_and_lower_truncations_undo_a_frame() {
-        let (log, mut cuts) = (LogId(1), Cuts::default());
+        let (log, mut removals) = (LogId(1), PendingRemovals::default());
         for (sequence, end) in [(10, 50), (20, 40), (30, 45)] {
-            cuts.note(log, sequence, Offset(end));
+            removals.record_truncation(log, sequence, Offset(end));
         }
         for (sequence, offset, undone) in [
             (5, 39, false),
@@ -87,8 +87,12 @@ mod tests {
             (25, 44, false),
             (30, 99, false),
         ] {
-            assert_eq!(cuts.undo(log, sequence, Offset(offset)), undone, "frame {sequence} at {offset}");
+            assert_eq!(
+                removals.is_undone(log, sequence, Offset(offset)),
+                undone,
+                "frame {sequence} at {offset}"
+            );
         }
-        assert!(!cuts.undo(LogId(2), 5, Offset(99)));
+        assert!(!removals.is_undone(LogId(2), 5, Offset(99)));
     }
 }

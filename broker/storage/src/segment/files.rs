@@ -5,11 +5,11 @@
 use super::{
     index::Index,
     layout::{LogFile, SegmentId, log_directory},
-    tail::{Seat, TailedFile, Tails},
+    tail::{BufferLease, DirectWriteFile, WriteBuffers},
 };
 use crate::StoreOptions;
 #[cfg(feature = "planted-bugs")]
-use crate::options::StorePlant;
+use crate::options::StoreBug;
 use cairn_base::ids::{LogId, Offset};
 use cairn_disk::{
     Caching, DirectoryEntry, Disk, DiskError, DiskErrorKind, DiskFile, DiskResult, OpenMode, SharedDisk,
@@ -28,16 +28,16 @@ use std::{
 pub(crate) struct OpenSegment {
     pub(crate) file: Arc<dyn DiskFile>,
     /// The same file, for appends that bypass the page cache.
-    pub(crate) tailed: Arc<TailedFile>,
+    pub(crate) direct: Arc<DirectWriteFile>,
     /// The full index of a sealed segment, loaded on first use.
     pub(crate) index: OnceLock<Arc<Index>>,
     used: AtomicBool,
     /// Whether the file's directory entry is known to be durable.
-    is_named: AtomicBool,
+    is_dir_synced: AtomicBool,
     /// Whether a sync has failed. Locked during a sync.
     sync_failed: Mutex<bool>,
     #[cfg(feature = "planted-bugs")]
-    plant: Option<StorePlant>,
+    planted_bug: Option<StoreBug>,
 }
 
 /// The files of all logs of one store.
@@ -48,14 +48,14 @@ pub(crate) struct SegmentFiles {
     /// The smallest and the largest step in which space is allocated.
     pub(crate) allocate_bytes: (u64, u64),
     pub(crate) index_interval_bytes: u64,
-    pub(crate) tails: Tails,
+    pub(crate) write_buffers: WriteBuffers,
     /// New files are overwritten in place, but older ones may be copy-on-write.
     pub(crate) may_have_copy_on_write: bool,
     open_max: usize,
     generations: AtomicU32,
     open: Mutex<VecDeque<Arc<OpenSegment>>>,
     #[cfg(feature = "planted-bugs")]
-    plant: Option<StorePlant>,
+    planted_bug: Option<StoreBug>,
 }
 
 impl SegmentFiles {
@@ -66,13 +66,13 @@ impl SegmentFiles {
             path: path.to_path_buf(),
             allocate_bytes: (step_min, options.allocate_bytes_max.max(step_min)),
             index_interval_bytes: options.index_interval_bytes,
-            tails: Tails::new(&options.tail),
+            write_buffers: WriteBuffers::new(&options.write_buffer),
             may_have_copy_on_write: false,
             open_max: options.open_segments_max.max(1),
             generations: AtomicU32::new(0),
             open: Mutex::new(VecDeque::new()),
             #[cfg(feature = "planted-bugs")]
-            plant: options.plant,
+            planted_bug: options.planted_bug,
         }
     }
 
@@ -92,25 +92,25 @@ impl SegmentFiles {
     }
 
     /// Opens a segment outside the cache, for the caller only. The file contains everything appended so far.
-    pub(crate) fn open_apart(
+    pub(crate) fn open_unshared(
         &self,
         log: LogId,
         id: SegmentId,
         mode: OpenMode,
     ) -> DiskResult<Arc<dyn DiskFile>> {
         let path = self.file(log, LogFile::Segment(id));
-        self.tails.end_at(&path)?;
+        self.write_buffers.close_buffer_of(&path)?;
         self.disk.open(&path, mode, Caching::Buffered)
     }
 
     /// Opens an existing segment.
     pub(crate) fn open_segment(&self, log: LogId, id: SegmentId) -> DiskResult<Arc<OpenSegment>> {
-        Ok(self.keep(self.open_apart(log, id, OpenMode::ReadWrite)?))
+        Ok(self.cache(self.open_unshared(log, id, OpenMode::ReadWrite)?))
     }
 
     /// Creates an empty segment. An existing file with that name is an orphan and is emptied.
     pub(crate) fn create_segment(&self, log: LogId, id: SegmentId) -> DiskResult<Arc<OpenSegment>> {
-        Ok(self.keep(self.open_apart(log, id, OpenMode::CreateOrTruncate)?))
+        Ok(self.cache(self.open_unshared(log, id, OpenMode::CreateOrTruncate)?))
     }
 
     /// Returns the end offsets of a log's producer snapshots on disk, in ascending order.
@@ -131,18 +131,18 @@ impl SegmentFiles {
         self.disk.create_dir(&self.directory(log))
     }
 
-    /// Creates a log's directory unless `is_there` is set. The directory is created together with its first file.
-    pub(crate) fn make_directory(&self, log: LogId, is_there: &mut bool) -> DiskResult<()> {
-        if !*is_there {
+    /// Creates a log's directory unless `exists` is set. The directory is created together with its first file.
+    pub(crate) fn ensure_directory(&self, log: LogId, exists: &mut bool) -> DiskResult<()> {
+        if !*exists {
             self.create_directory(log)?;
-            *is_there = true;
+            *exists = true;
         }
         Ok(())
     }
 
     /// Removes one of a log's files. A missing file is not an error.
     pub(crate) fn remove(&self, log: LogId, file: LogFile) -> DiskResult<()> {
-        missing_is_fine(self.disk.remove_file(&self.file(log, file)))
+        ignore_not_found(self.disk.remove_file(&self.file(log, file)))
     }
 
     /// Removes all files of a log. The caller must have made the cause durable, and must sync the logs directory.
@@ -152,13 +152,13 @@ impl SegmentFiles {
             return Ok(());
         }
         for entry in self.disk.read_dir(&directory)? {
-            missing_is_fine(self.disk.remove_file(&directory.join(entry.name)))?;
+            ignore_not_found(self.disk.remove_file(&directory.join(entry.name)))?;
         }
-        missing_is_fine(self.disk.remove_dir(&directory))
+        ignore_not_found(self.disk.remove_dir(&directory))
     }
 
     /// Evicts a segment from the cache. Its file closes when the last user drops it.
-    pub(crate) fn forget(&self, segment: &Arc<OpenSegment>) {
+    pub(crate) fn evict(&self, segment: &Arc<OpenSegment>) {
         self.open.lock().retain(|open| !Arc::ptr_eq(open, segment));
     }
 
@@ -168,20 +168,20 @@ impl SegmentFiles {
     }
 
     /// Adds a file to the cache. Eviction is second-chance: it removes the oldest file not used since its last check.
-    fn keep(&self, file: Arc<dyn DiskFile>) -> Arc<OpenSegment> {
-        let tailed = TailedFile::new(file);
+    fn cache(&self, file: Arc<dyn DiskFile>) -> Arc<OpenSegment> {
+        let direct = DirectWriteFile::new(file);
         #[cfg(feature = "planted-bugs")]
-        let tailed = tailed.planted(self.plant == Some(StorePlant::TailNotSynced));
-        let tailed = Arc::new(tailed);
+        let direct = direct.planted(self.planted_bug == Some(StoreBug::WriteBufferNotSynced));
+        let direct = Arc::new(direct);
         let opened = Arc::new(OpenSegment {
-            file: Arc::clone(&tailed) as _,
-            tailed,
+            file: Arc::clone(&direct) as _,
+            direct,
             index: OnceLock::new(),
             used: AtomicBool::new(true),
-            is_named: AtomicBool::new(false),
+            is_dir_synced: AtomicBool::new(false),
             sync_failed: Mutex::new(false),
             #[cfg(feature = "planted-bugs")]
-            plant: self.plant,
+            planted_bug: self.planted_bug,
         });
         let mut open = self.open.lock();
         while open.len() >= self.open_max {
@@ -201,10 +201,15 @@ impl OpenSegment {
         self.used.store(true, Ordering::Relaxed);
     }
 
-    /// Writes at the log end: to the direct I/O write buffer if `seat` holds a lease, otherwise to the page cache.
-    pub(crate) fn append(&self, seat: Option<Arc<Seat>>, position: u64, parts: &[&[u8]]) -> DiskResult<()> {
-        match seat {
-            Some(seat) => seat.append(position, parts),
+    /// Writes at the log end: to the direct I/O write buffer if `lease` holds a lease, otherwise to the page cache.
+    pub(crate) fn append(
+        &self,
+        lease: Option<Arc<BufferLease>>,
+        position: u64,
+        parts: &[&[u8]],
+    ) -> DiskResult<()> {
+        match lease {
+            Some(lease) => lease.append(position, parts),
             None => self.file.write_at(position, parts),
         }
     }
@@ -226,28 +231,28 @@ impl OpenSegment {
     ///
     /// # Errors
     /// As [`OpenSegment::sync`].
-    pub(crate) fn sync_with_name(&self, disk: &dyn Disk) -> DiskResult<()> {
+    pub(crate) fn sync_with_directory(&self, disk: &dyn Disk) -> DiskResult<()> {
         #[cfg(feature = "planted-bugs")]
-        match self.plant {
-            Some(StorePlant::InPlaceNotSynced) => return Ok(()),
-            Some(StorePlant::InPlaceNotNamed) => return self.sync(),
+        match self.planted_bug {
+            Some(StoreBug::InPlaceNotSynced) => return Ok(()),
+            Some(StoreBug::InPlaceDirNotSynced) => return self.sync(),
             _ => {}
         }
         self.sync()?;
-        if !self.is_named.load(Ordering::Acquire) {
+        if !self.is_dir_synced.load(Ordering::Acquire) {
             self.file
                 .path()
                 .ancestors()
                 .skip(1)
                 .take(2)
                 .try_for_each(|directory| disk.sync_dir(directory))?;
-            self.is_named.store(true, Ordering::Release);
+            self.is_dir_synced.store(true, Ordering::Release);
         }
         Ok(())
     }
 }
 
-fn missing_is_fine(result: DiskResult<()>) -> DiskResult<()> {
+fn ignore_not_found(result: DiskResult<()>) -> DiskResult<()> {
     match result {
         Err(DiskError { kind: DiskErrorKind::NotFound, .. }) => Ok(()),
         other => other,

@@ -11,7 +11,7 @@ use crate::DamagedRange;
 use cairn_base::ids::{LogId, Offset};
 
 /// The description reported for a hole.
-pub(crate) const DETAIL: &str = "these offsets were lost or damaged when they were last checked";
+pub(crate) const HOLE_DETAIL: &str = "these offsets were lost or damaged when they were last checked";
 
 /// A range of offsets that is missing on this replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,8 +26,8 @@ pub(crate) struct Hole {
 impl Hole {
     /// Converts the hole to the range that is reported to callers.
     pub(crate) fn range(&self, files: &SegmentFiles, log: LogId) -> DamagedRange {
-        let file = files.file(log, LogFile::Segment(SegmentId::appended(self.segment)));
-        let detail = DETAIL.to_string();
+        let file = files.file(log, LogFile::Segment(SegmentId::original(self.segment)));
+        let detail = HOLE_DETAIL.to_string();
         DamagedRange { from: self.from, to: self.to, file, position: self.position, detail }
     }
 }

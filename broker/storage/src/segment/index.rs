@@ -1,7 +1,7 @@
 //! The sparse index of one segment: where to start scanning for an offset or a timestamp. A lookup always points at or
 //! before the requested batch, so a missing entry costs time but never changes the result.
 
-use crate::decode::{Cursor, DecodeError, count_of, seal, unseal};
+use crate::decode::{Cursor, DecodeError, append_checksum, encode_count, verify_checksum};
 use cairn_base::ids::Offset;
 
 /// Encoded size of one entry.
@@ -42,7 +42,13 @@ impl Index {
     /// Records the batch written at `position`. Batches must be recorded in position order; recording the last indexed
     /// one again changes nothing. Batches whose relative offset or position exceeds 32 bits are not indexed and are
     /// found by scanning.
-    pub(crate) fn note(&mut self, base_offset: Offset, position: u64, max_timestamp_ms: i64, append_ms: i64) {
+    pub(crate) fn record(
+        &mut self,
+        base_offset: Offset,
+        position: u64,
+        max_timestamp_ms: i64,
+        append_ms: i64,
+    ) {
         let last_position = self.entries.last().map_or(0, |entry| u64::from(entry.position));
         if position >= last_position.saturating_add(self.interval_bytes.max(1)) {
             let relative = u32::try_from(base_offset.get().saturating_sub(self.base.get()));
@@ -56,9 +62,9 @@ impl Index {
     }
 
     /// Adds an entry at `position` regardless of the index interval, because a scan cannot cross the bytes before it.
-    pub(crate) fn mark(&mut self, base_offset: Offset, position: u64) {
+    pub(crate) fn force_entry(&mut self, base_offset: Offset, position: u64) {
         let interval_bytes = std::mem::replace(&mut self.interval_bytes, 1);
-        self.note(base_offset, position, NO_TIMESTAMP_MS, NO_TIMESTAMP_MS);
+        self.record(base_offset, position, NO_TIMESTAMP_MS, NO_TIMESTAMP_MS);
         self.interval_bytes = interval_bytes;
     }
 
@@ -88,25 +94,25 @@ impl Index {
 
     /// Returns the first indexed batch after `position`, where a scan can resume if the bytes at `position` are
     /// unreadable.
-    pub(crate) fn first_behind(&self, position: u64) -> Option<(Offset, u64)> {
-        let behind = self.entries.partition_point(|entry| u64::from(entry.position) <= position);
-        self.entries.get(behind).map(|entry| self.place(entry))
+    pub(crate) fn first_after(&self, position: u64) -> Option<(Offset, u64)> {
+        let next_index = self.entries.partition_point(|entry| u64::from(entry.position) <= position);
+        self.entries.get(next_index).map(|entry| self.location_of(entry))
     }
 
-    fn last_batch(&self, holds: impl Fn(&IndexEntry) -> bool) -> (Offset, u64) {
-        let behind = self.entries.partition_point(holds);
-        let found = behind.checked_sub(1).and_then(|index| self.entries.get(index));
-        found.map_or((self.base, 0), |entry| self.place(entry))
+    fn last_batch(&self, predicate: impl Fn(&IndexEntry) -> bool) -> (Offset, u64) {
+        let next_index = self.entries.partition_point(predicate);
+        let found = next_index.checked_sub(1).and_then(|index| self.entries.get(index));
+        found.map_or((self.base, 0), |entry| self.location_of(entry))
     }
 
-    fn place(&self, entry: &IndexEntry) -> (Offset, u64) {
+    fn location_of(&self, entry: &IndexEntry) -> (Offset, u64) {
         (self.base.advance(i64::from(entry.relative_offset)), u64::from(entry.position))
     }
 
     #[cfg(test)]
-    fn last_entry(&self, holds: impl Fn(&IndexEntry) -> bool) -> u64 {
-        let behind = self.entries.partition_point(holds);
-        let found = behind.checked_sub(1).and_then(|index| self.entries.get(index));
+    fn last_entry(&self, predicate: impl Fn(&IndexEntry) -> bool) -> u64 {
+        let next_index = self.entries.partition_point(predicate);
+        let found = next_index.checked_sub(1).and_then(|index| self.entries.get(index));
         found.map_or(0, |entry| u64::from(entry.position))
     }
 
@@ -140,7 +146,7 @@ impl Index {
         out.extend_from_slice(&self.max_timestamp_ms.to_le_bytes());
         out.extend_from_slice(&self.last_append_ms.to_le_bytes());
         let tail = self.entries.get(from..).unwrap_or_default();
-        out.extend_from_slice(&count_of(tail.len()));
+        out.extend_from_slice(&encode_count(tail.len()));
         for entry in tail {
             out.extend_from_slice(&entry.relative_offset.to_le_bytes());
             out.extend_from_slice(&entry.position.to_le_bytes());
@@ -184,9 +190,9 @@ impl Index {
 
     /// Keeps only the first `entries` entries. Returns `false` if there are fewer.
     pub(crate) fn keep_first(&mut self, entries: usize) -> bool {
-        let has_them = self.entries.len() >= entries;
+        let has_enough = self.entries.len() >= entries;
         self.entries.truncate(entries);
-        has_them
+        has_enough
     }
 
     /// Appends the entries of an index that continues this one.
@@ -203,7 +209,7 @@ impl Index {
     /// Returns the batch indexed at exactly this position, or else the segment's first batch.
     pub(crate) fn lookup_position(&self, position: u64) -> (Offset, u64) {
         let found = self.entries.iter().rev().find(|entry| u64::from(entry.position) == position);
-        found.map_or((self.base, 0), |entry| self.place(entry))
+        found.map_or((self.base, 0), |entry| self.location_of(entry))
     }
 
     /// Returns an empty index for the same segment.
@@ -227,7 +233,7 @@ impl Index {
         out.extend_from_slice(&self.base.get().to_le_bytes());
         out.extend_from_slice(&segment_bytes.to_le_bytes());
         self.encode_tail(0, &mut out);
-        seal(out)
+        append_checksum(out)
     }
 
     /// Decodes a complete index file. Returns the index and the segment size it was written for.
@@ -236,11 +242,11 @@ impl Index {
     /// The file is corrupt, has another version or belongs to another segment. The index can be rebuilt from the
     /// batches.
     pub(crate) fn decode_file(
-        sealed: &[u8],
+        file: &[u8],
         base: Offset,
         interval_bytes: u64,
     ) -> Result<(Self, u64), DecodeError> {
-        let mut bytes = Cursor::new(unseal(sealed)?);
+        let mut bytes = Cursor::new(verify_checksum(file)?);
         if bytes.array()? != FILE_MAGIC {
             return Err(bytes.error("this is not an index"));
         }

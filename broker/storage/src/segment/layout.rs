@@ -27,7 +27,7 @@ pub(crate) struct SegmentId {
 
 impl SegmentId {
     /// Returns the id of the original file, version 0.
-    pub(crate) fn appended(base: Offset) -> Self {
+    pub(crate) fn original(base: Offset) -> Self {
         Self { base, version: 0 }
     }
 

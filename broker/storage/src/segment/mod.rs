@@ -11,7 +11,7 @@ pub(crate) mod scan;
 pub(crate) mod tail;
 
 use crate::{
-    decode::{Cursor, DecodeError, count_of},
+    decode::{Cursor, DecodeError, encode_count},
     options::WINDOW_BYTES_MAX,
 };
 use cairn_base::ids::{LogId, Offset};
@@ -25,7 +25,7 @@ use std::sync::{Arc, Weak};
 /// Upper bound on the size of an index file: positions have 32 bits, and there is one 16-byte entry every few KiB.
 pub(crate) const INDEX_BYTES_MAX: usize = 256 << 20;
 const GAPLESS: u8 = 1;
-const CUT_DUE: u8 = 2;
+const TRIM_DUE: u8 = 2;
 const COMPACTED: u8 = 4;
 /// Minimum encoded size: base, end, bytes, first append time, flags, index entries on disk, and an empty index tail.
 const SEGMENT_BYTES_MIN: usize = 8 + 8 + 8 + 8 + 1 + 4 + 20;
@@ -45,11 +45,11 @@ pub(crate) struct Segment {
     /// Whether every batch begins at the offset where the previous one ends.
     pub(crate) gapless: bool,
     /// Whether the file may have non-zero data after `bytes`, which must be truncated before the next append.
-    pub(crate) cut_due: bool,
-    /// The index entries in memory: all of them if `index_whole`, otherwise those after the first `index_on_disk`.
+    pub(crate) trim_due: bool,
+    /// The index entries in memory: all of them if `index_complete`, otherwise those after the first `index_on_disk`.
     pub(crate) index: Index,
     /// Whether `index` holds the entries of the index file too.
-    pub(crate) index_whole: bool,
+    pub(crate) index_complete: bool,
     /// Entries in the index file.
     pub(crate) index_on_disk: usize,
     /// Bytes allocated to the file; 0 until it is opened for an append.
@@ -78,9 +78,9 @@ impl Segment {
             bytes: 0,
             first_append_ms: now_ms,
             gapless: true,
-            cut_due: false,
+            trim_due: false,
             index: Index::new(base, index_interval_bytes),
-            index_whole: true,
+            index_complete: true,
             index_on_disk: 0,
             allocated: 0,
             filled_to: 0,
@@ -119,12 +119,12 @@ impl Segment {
         open: &OpenSegment,
         bytes: u64,
     ) -> DiskResult<()> {
-        if self.cut_due {
+        if self.trim_due {
             // No journal frame records anything after the published end.
             if open.file.len()? > self.bytes {
                 open.file.set_len(self.bytes)?;
             }
-            self.cut_due = false;
+            self.trim_due = false;
         }
         self.extend(files, open, bytes)
     }
@@ -135,7 +135,7 @@ impl Segment {
     ///
     /// # Errors
     /// As [`Segment::allocate`].
-    pub(crate) fn allocate_again(
+    pub(crate) fn allocate_for_replay(
         &mut self,
         files: &SegmentFiles,
         open: &OpenSegment,
@@ -186,17 +186,17 @@ impl Segment {
     }
 
     /// Records a batch that was written at the published end.
-    pub(crate) fn note(&mut self, header: &BatchHeader, bytes: u64, now_ms: i64) {
+    pub(crate) fn record_batch(&mut self, header: &BatchHeader, bytes: u64, now_ms: i64) {
         let (base, end) = (Offset(header.base_offset), Offset(header.next_offset()));
         assert!(base >= self.end && end > base, "a batch at {base} cannot follow {}", self.end);
         self.gapless &= base == self.end;
-        self.index.note(base, self.bytes, header.max_timestamp_ms, now_ms);
+        self.index.record(base, self.bytes, header.max_timestamp_ms, now_ms);
         self.bytes += bytes;
         self.end = end;
     }
 
     /// Extends the segment's offset range to `end`, past its last batch.
-    pub(crate) fn end_at(&mut self, end: Offset) {
+    pub(crate) fn extend_to(&mut self, end: Offset) {
         self.gapless &= end <= self.end;
         self.end = self.end.max(end);
     }
@@ -218,7 +218,7 @@ impl Segment {
 
     /// Returns the position in `index` of the first entry that is not in the index file.
     fn index_tail_from(&self) -> usize {
-        if self.index_whole { self.index_on_disk } else { 0 }
+        if self.index_complete { self.index_on_disk } else { 0 }
     }
 
     /// Loads the index file's entries to complete the in-memory index. Returns `false` if the file is not the expected
@@ -229,13 +229,13 @@ impl Segment {
     /// removes the file, is recorded in the journal.
     pub(crate) fn load_index(&mut self, files: &SegmentFiles, log: LogId) -> bool {
         let path = files.file(log, self.index_name());
-        let Ok(sealed) = read_file(&*files.disk, &path, INDEX_BYTES_MAX) else { return false };
-        let decoded = Index::decode_file(&sealed, self.base, files.index_interval_bytes);
-        let Ok((mut whole, _)) = decoded else { return false };
-        if !whole.keep_first(self.index_on_disk) || whole.extend_from(&self.index).is_err() {
+        let Ok(content) = read_file(&*files.disk, &path, INDEX_BYTES_MAX) else { return false };
+        let decoded = Index::decode_file(&content, self.base, files.index_interval_bytes);
+        let Ok((mut complete, _)) = decoded else { return false };
+        if !complete.keep_first(self.index_on_disk) || complete.extend_from(&self.index).is_err() {
             return false;
         }
-        (self.index, self.index_whole) = (whole, true);
+        (self.index, self.index_complete) = (complete, true);
         true
     }
 
@@ -251,13 +251,13 @@ impl Segment {
         out.extend_from_slice(&self.bytes.to_le_bytes());
         out.extend_from_slice(&self.first_append_ms.to_le_bytes());
         let gapless = if self.gapless { GAPLESS } else { 0 };
-        let cut_due = if self.cut_due { CUT_DUE } else { 0 };
+        let trim_due = if self.trim_due { TRIM_DUE } else { 0 };
         let compacted = if self.version > 0 { COMPACTED } else { 0 };
-        out.push(gapless | cut_due | compacted);
+        out.push(gapless | trim_due | compacted);
         if self.version > 0 {
             out.extend_from_slice(&self.version.to_le_bytes());
         }
-        out.extend_from_slice(&count_of(self.index_on_disk));
+        out.extend_from_slice(&encode_count(self.index_on_disk));
         self.index.encode_tail(self.index_tail_from(), out);
     }
 
@@ -286,8 +286,8 @@ impl Segment {
             end,
             bytes: length,
             gapless: flags & GAPLESS != 0,
-            cut_due: flags & CUT_DUE != 0,
-            index_whole: index_on_disk == 0,
+            trim_due: flags & TRIM_DUE != 0,
+            index_complete: index_on_disk == 0,
             index_on_disk,
             synced_bytes: length,
             written_back: length,

@@ -8,7 +8,7 @@ use cairn_disk::{DiskError, DiskFile, DiskResult};
 use cairn_record::{Batch, BatchHeader, HEADER_BYTES};
 
 /// Bytes checked for residency, or loaded, at a time.
-const STRETCH_BYTES: u64 = 1 << 20;
+const PREFAULT_BYTES: u64 = 1 << 20;
 
 /// A position that does not hold the expected batch.
 #[derive(Clone, Debug)]
@@ -41,7 +41,7 @@ pub(crate) enum Paging {
 /// The byte range to scan and what the log expects in it. The expectations are needed because a batch's checksum does
 /// not cover its offset, epoch or length.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stretch {
+pub(crate) struct ByteRange {
     /// Position of the first batch to scan.
     pub(crate) position: u64,
     /// Offset of the first batch to scan.
@@ -87,7 +87,7 @@ impl Pages for dyn DiskFile {
 /// A cursor on a batch boundary in a segment.
 pub(crate) struct Walk<'a, P: ?Sized = dyn DiskFile> {
     file: &'a P,
-    stretch: Stretch,
+    byte_range: ByteRange,
     /// Where the next batch begins.
     pub(crate) position: u64,
     /// The lowest offset that the next batch may have.
@@ -97,9 +97,9 @@ pub(crate) struct Walk<'a, P: ?Sized = dyn DiskFile> {
 }
 
 impl<'a, P: Pages + ?Sized> Walk<'a, P> {
-    pub(crate) fn new(file: &'a P, stretch: Stretch) -> Self {
-        let Stretch { position, offset, .. } = stretch;
-        Self { file, stretch, position, offset, ready: position }
+    pub(crate) fn new(file: &'a P, byte_range: ByteRange) -> Self {
+        let ByteRange { position, offset, .. } = byte_range;
+        Self { file, byte_range, position, offset, ready: position }
     }
 
     fn bad(&self, header: Option<BatchHeader>, detail: impl Into<String>) -> WalkError {
@@ -109,13 +109,13 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
 
     /// Classifies an I/O error. A file shorter than its published length is corrupt; other errors do not imply
     /// corruption.
-    fn failed(&self, error: DiskError, length: u64) -> WalkError {
+    fn classify_error(&self, error: DiskError, length: u64) -> WalkError {
         match self.file.len() {
             Ok(file_bytes) if file_bytes < self.position + length => self.bad(
                 None,
                 format!(
                     "the file ends at byte {file_bytes}, but the segment's length is {}",
-                    self.stretch.limit
+                    self.byte_range.limit
                 ),
             ),
             _ => WalkError::Disk(error),
@@ -123,26 +123,26 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
     }
 
     fn slice(&self, length: usize) -> Result<Bytes, WalkError> {
-        self.file.slice(self.position, length).map_err(|error| self.failed(error, length as u64))
+        self.file.slice(self.position, length).map_err(|error| self.classify_error(error, length as u64))
     }
 
     /// Ensures that the next `length` bytes are safe to access.
     fn make_ready(&mut self, length: u64) -> Result<(), WalkError> {
         let end = self.position + length;
-        if end <= self.ready || self.position >= self.stretch.trusted_from {
+        if end <= self.ready || self.position >= self.byte_range.trusted_from {
             return Ok(());
         }
-        let stretch = length.max(STRETCH_BYTES).min(self.stretch.limit - self.position);
-        for bytes in [stretch, length] {
+        let window = length.max(PREFAULT_BYTES).min(self.byte_range.limit - self.position);
+        for bytes in [window, length] {
             let Ok(count) = usize::try_from(bytes) else { break };
-            match self.stretch.paging {
+            match self.byte_range.paging {
                 Paging::Resident => match self.file.is_resident(self.position, count) {
                     Ok(true) => {}
                     Ok(false) if bytes > length => continue,
                     Ok(false) => return Err(WalkError::WouldBlock),
                     // The file may be shorter than its published length.
                     Err(_) if bytes > length => continue,
-                    Err(error) => return Err(self.failed(error, length)),
+                    Err(error) => return Err(self.classify_error(error, length)),
                 },
                 Paging::Read => match self.file.prefault(self.position, count) {
                     Ok(()) => {}
@@ -158,7 +158,7 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
 
     /// Returns the next batch's header without advancing, or `None` at the end.
     pub(crate) fn peek(&mut self) -> Result<Option<BatchHeader>, WalkError> {
-        let left = self.stretch.limit.saturating_sub(self.position);
+        let left = self.byte_range.limit.saturating_sub(self.position);
         if left == 0 {
             return Ok(None);
         }
@@ -175,46 +175,46 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
             );
         }
         let base = Offset(header.base_offset);
-        let follows = if self.stretch.gapless { base == self.offset } else { base >= self.offset };
-        if !follows || header.next_offset() > self.stretch.end.get() {
-            let belongs = self.offset;
-            return Err(self.bad(None, format!("found a batch at offset {base}, expected {belongs}")));
+        let follows = if self.byte_range.gapless { base == self.offset } else { base >= self.offset };
+        if !follows || header.next_offset() > self.byte_range.end.get() {
+            let expected = self.offset;
+            return Err(self.bad(None, format!("found a batch at offset {base}, expected {expected}")));
         }
         Ok(Some(header))
     }
 
     /// Like [`Walk::peek`], but also verifies the batch's checksum. After that, only the offset and length fields that
     /// precede the checksum can still be wrong.
-    pub(crate) fn peek_whole(&mut self) -> Result<Option<BatchHeader>, WalkError> {
+    pub(crate) fn peek_verified(&mut self) -> Result<Option<BatchHeader>, WalkError> {
         let Some(header) = self.peek()? else { return Ok(None) };
         self.batch(&header, None)?;
         Ok(Some(header))
     }
 
     /// Advances past the batch with this header.
-    pub(crate) fn pass(&mut self, header: &BatchHeader) {
+    pub(crate) fn advance(&mut self, header: &BatchHeader) {
         self.position += header.total_bytes() as u64;
         self.offset = Offset(header.next_offset());
     }
 
     /// Jumps forward to the batch with this offset and position.
-    pub(crate) fn go_on_at(&mut self, (offset, position): (Offset, u64)) {
+    pub(crate) fn resume_at(&mut self, (offset, position): (Offset, u64)) {
         (self.offset, self.position) = (offset, position);
-        (self.stretch.offset, self.stretch.position) = (offset, position);
+        (self.byte_range.offset, self.byte_range.position) = (offset, position);
     }
 
     /// Rescans with checksums to find the first corrupt batch. A scan of headers alone may have been misled by a wrong
-    /// field before it failed at `met`.
-    pub(crate) fn first_damage(&self, met: Box<BadBatch>) -> Box<BadBatch> {
-        let mut walk = Walk::new(self.file, self.stretch);
-        while walk.position < met.position {
-            match walk.peek_whole() {
-                Ok(Some(header)) => walk.pass(&header),
+    /// field before it failed at `detected`.
+    pub(crate) fn first_damage(&self, detected: Box<BadBatch>) -> Box<BadBatch> {
+        let mut walk = Walk::new(self.file, self.byte_range);
+        while walk.position < detected.position {
+            match walk.peek_verified() {
+                Ok(Some(header)) => walk.advance(&header),
                 Err(WalkError::Bad(first)) => return first,
                 _ => break,
             }
         }
-        met
+        detected
     }
 
     /// Ensures that the batch with this header can be served: it is in memory, and verified unless it was written
@@ -224,7 +224,7 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
         header: &BatchHeader,
         epoch: Option<LeaderEpoch>,
     ) -> Result<(), WalkError> {
-        if self.position >= self.stretch.trusted_from {
+        if self.position >= self.byte_range.trusted_from {
             return Ok(());
         }
         self.batch(header, epoch).map(|_| ())

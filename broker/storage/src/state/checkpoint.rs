@@ -3,7 +3,7 @@
 
 use crate::{
     DeletionCause, OpenError,
-    decode::{Cursor, DecodeError, count_of},
+    decode::{Cursor, DecodeError, encode_count},
 };
 use cairn_base::ids::LogId;
 use cairn_disk::{Disk, DiskError, DiskErrorKind, DiskResult, read_file};
@@ -32,14 +32,14 @@ pub(crate) struct Checkpoint {
 
 /// A checkpoint read from disk.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct LoadedCheckpoint {
     pub(crate) checkpoint: Checkpoint,
     /// Position and description of the corruption, if one of the two copies is corrupt.
     pub(crate) damaged_copy: Option<(u64, String)>,
 }
 
 /// Returns the on-disk code of a deletion cause.
-fn cause_number(cause: DeletionCause) -> u8 {
+fn encode_cause(cause: DeletionCause) -> u8 {
     match cause {
         DeletionCause::Retention => 1,
         DeletionCause::DeleteRecords => 2,
@@ -49,16 +49,16 @@ fn cause_number(cause: DeletionCause) -> u8 {
     }
 }
 
-fn cause_of(number: u8) -> Option<DeletionCause> {
+fn decode_cause(number: u8) -> Option<DeletionCause> {
     use DeletionCause::{DeleteRecords, Moved, Retention, Snapshot, TopicDelete};
     let all = [Retention, DeleteRecords, TopicDelete, Snapshot, Moved];
-    all.into_iter().find(|cause| cause_number(*cause) == number)
+    all.into_iter().find(|cause| encode_cause(*cause) == number)
 }
 
 impl Checkpoint {
     /// Encodes the complete file, with both copies.
     pub(crate) fn encode_file(&self) -> Vec<u8> {
-        Self::file_of(&self.encode())
+        Self::encode_copies(&self.encode())
     }
 
     /// Checks, before writing, that the file will be small enough for recovery to read.
@@ -66,10 +66,10 @@ impl Checkpoint {
     /// # Errors
     /// `TooLarge`: the existing checkpoint must stay in place.
     pub(crate) fn check_size(&self, store: &Path) -> DiskResult<()> {
-        self.check_within(store, FILE_BYTES_MAX)
+        self.check_size_limit(store, FILE_BYTES_MAX)
     }
 
-    fn check_within(&self, store: &Path, bytes_max: usize) -> DiskResult<()> {
+    fn check_size_limit(&self, store: &Path, bytes_max: usize) -> DiskResult<()> {
         let bytes = 2 * (HEADER_BYTES + self.content_bytes());
         if bytes <= bytes_max {
             return Ok(());
@@ -85,7 +85,7 @@ impl Checkpoint {
     }
 
     /// Builds a file with two valid copies of `content`.
-    pub(crate) fn file_of(content: &[u8]) -> Vec<u8> {
+    pub(crate) fn encode_copies(content: &[u8]) -> Vec<u8> {
         let mut file = Vec::with_capacity(2 * (HEADER_BYTES + content.len()));
         for _ in 0..2 {
             file.extend_from_slice(&MAGIC);
@@ -100,15 +100,15 @@ impl Checkpoint {
     fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.content_bytes());
         out.extend_from_slice(&self.covers.to_le_bytes());
-        out.extend_from_slice(&count_of(self.deleted.len()));
+        out.extend_from_slice(&encode_count(self.deleted.len()));
         for (log, cause) in &self.deleted {
             out.extend_from_slice(&log.get().to_le_bytes());
-            out.push(cause_number(*cause));
+            out.push(encode_cause(*cause));
         }
-        out.extend_from_slice(&count_of(self.logs.len()));
+        out.extend_from_slice(&encode_count(self.logs.len()));
         for (log, entry) in &self.logs {
             out.extend_from_slice(&log.get().to_le_bytes());
-            out.extend_from_slice(&count_of(entry.len()));
+            out.extend_from_slice(&encode_count(entry.len()));
             out.extend_from_slice(entry);
         }
         out
@@ -120,7 +120,7 @@ impl Checkpoint {
         for _ in 0..bytes.count(9)? {
             let before = bytes;
             let (log, cause) = (LogId(bytes.u64()?), bytes.u8()?);
-            let cause = cause_of(cause).ok_or_else(|| before.error("unknown deletion cause"))?;
+            let cause = decode_cause(cause).ok_or_else(|| before.error("unknown deletion cause"))?;
             found.deleted.insert(log, cause);
         }
         for _ in 0..bytes.count(12)? {
@@ -140,7 +140,7 @@ impl Checkpoint {
     ///
     /// # Errors
     /// Both copies are corrupt, the format is newer than this build supports, or I/O fails.
-    pub(crate) fn read(disk: &dyn Disk, store: &Path) -> Result<Option<Found>, OpenError> {
+    pub(crate) fn read(disk: &dyn Disk, store: &Path) -> Result<Option<LoadedCheckpoint>, OpenError> {
         let path = store.join(CHECKPOINT_FILE);
         let file = match read_file(disk, &path, FILE_BYTES_MAX) {
             Ok(file) => file,
@@ -151,9 +151,9 @@ impl Checkpoint {
     }
 
     /// Decodes a complete checkpoint file.
-    pub(crate) fn decode_file(path: &Path, file: &[u8]) -> Result<Found, OpenError> {
+    pub(crate) fn decode_file(path: &Path, file: &[u8]) -> Result<LoadedCheckpoint, OpenError> {
         let (first, second) = file.split_at(file.len() / 2);
-        let (first, second) = (sealed_copy(path, first, 0)?, sealed_copy(path, second, first.len())?);
+        let (first, second) = (verify_copy(path, first, 0)?, verify_copy(path, second, first.len())?);
         let (content, damaged_copy) = match (first, second) {
             (Ok(content), Ok(_)) => (content, None),
             (Ok(content), Err(damage)) | (Err(damage), Ok(content)) => (content, Some(damage)),
@@ -166,7 +166,7 @@ impl Checkpoint {
             }
         };
         match Self::decode(content) {
-            Ok(checkpoint) => Ok(Found { checkpoint, damaged_copy }),
+            Ok(checkpoint) => Ok(LoadedCheckpoint { checkpoint, damaged_copy }),
             Err(error) => {
                 let (position, detail) = ((HEADER_BYTES + error.at) as u64, error.to_string());
                 Err(OpenError::Damaged { file: path.to_path_buf(), position, detail })
@@ -179,7 +179,7 @@ impl Checkpoint {
 type CopyDamage = (u64, String);
 
 /// Returns the content of one copy if its checksum matches, or else the position and description of the corruption.
-fn sealed_copy<'a>(
+fn verify_copy<'a>(
     path: &Path,
     copy: &'a [u8],
     at: usize,
@@ -224,8 +224,8 @@ mod tests {
             logs: BTreeMap::from([(LogId(2), [0_u8; 100].into()), (LogId(3), [0_u8; 30].into())]),
         };
         let (store, bytes) = (Path::new("store"), checkpoint.encode_file().len());
-        assert!(checkpoint.check_within(store, bytes).is_ok());
-        let refused = checkpoint.check_within(store, bytes - 1).expect_err("one byte too many");
-        assert_eq!(refused.kind, DiskErrorKind::TooLarge);
+        assert!(checkpoint.check_size_limit(store, bytes).is_ok());
+        let error = checkpoint.check_size_limit(store, bytes - 1).expect_err("one byte too many");
+        assert_eq!(error.kind, DiskErrorKind::TooLarge);
     }
 }

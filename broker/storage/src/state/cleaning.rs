@@ -50,7 +50,7 @@ impl LogState {
     }
 
     /// Records that the planned checkpoint is durable. Returns whether the checkpointed offset changed.
-    pub(crate) fn settle_cleaning(&mut self) -> bool {
+    pub(crate) fn commit_cleaning(&mut self) -> bool {
         let planned = self.cleaning.planned;
         std::mem::replace(&mut self.cleaning.checkpointed, planned) != planned
     }
@@ -71,7 +71,7 @@ impl LogState {
 
 /// The part that is read and written without the log's lock.
 #[derive(Default)]
-pub(crate) struct CleaningMarks {
+pub(crate) struct CleaningOffsets {
     reported: AtomicI64,
     wanted: AtomicI64,
     floor: AtomicI64,
@@ -79,15 +79,15 @@ pub(crate) struct CleaningMarks {
     dropped_below: AtomicI64,
 }
 
-impl CleaningMarks {
+impl CleaningOffsets {
     /// Returns the marks of a log that was just created or recovered. Earlier floors are not stored, so any tombstone in the
     /// compacted part may have been dropped.
-    pub(crate) fn of(state: &mut LogState) -> Self {
+    pub(crate) fn new(state: &mut LogState) -> Self {
         state.plan_cleaning();
-        state.settle_cleaning();
-        let marks = Self { dropped_below: AtomicI64::new(state.compacted_end().get()), ..Self::default() };
-        marks.publish(state);
-        marks
+        state.commit_cleaning();
+        let offsets = Self { dropped_below: AtomicI64::new(state.compacted_end().get()), ..Self::default() };
+        offsets.publish(state);
+        offsets
     }
 
     /// Updates the reported offset from the locked state.
@@ -116,9 +116,9 @@ impl CleaningMarks {
 
     /// Takes the floor and the target as they are, and only raises `dropped_below`. Returns whether anything changed.
     pub(crate) fn set(&self, cleaning: Cleaning) -> bool {
-        let known = self.get();
-        let dropped_below = known.dropped_below.max(cleaning.dropped_below).max(cleaning.floor);
-        if known == (Cleaning { dropped_below, ..cleaning }) {
+        let current = self.get();
+        let dropped_below = current.dropped_below.max(cleaning.dropped_below).max(cleaning.floor);
+        if current == (Cleaning { dropped_below, ..cleaning }) {
             return false;
         }
         // Before the floor: a reader that misses a tombstone must find the bound raised.

@@ -3,7 +3,7 @@
 use super::{LogState, epochs::EpochCache};
 use crate::{
     LogOptions,
-    decode::{Cursor, DecodeError, count_of},
+    decode::{Cursor, DecodeError, encode_count},
     segment::{Segment, hole::Hole},
 };
 use cairn_base::ids::Offset;
@@ -45,7 +45,7 @@ impl LogState {
             out.extend_from_slice(&self.compacted_to.get().to_le_bytes());
         }
         if !segments.is_empty() {
-            out.extend_from_slice(&count_of(segments.len()));
+            out.extend_from_slice(&encode_count(segments.len()));
             for segment in &segments {
                 segment.encode(&mut out);
             }
@@ -54,7 +54,7 @@ impl LogState {
             self.epochs.encode(&mut out);
         }
         if !self.holes.is_empty() {
-            out.extend_from_slice(&count_of(self.holes.len()));
+            out.extend_from_slice(&encode_count(self.holes.len()));
             for hole in &self.holes {
                 for offset in [hole.from, hole.to, hole.segment] {
                     out.extend_from_slice(&offset.get().to_le_bytes());
@@ -112,16 +112,16 @@ impl LogState {
                 state.holes.push(Hole { from, to, segment, position: bytes.u64()? });
             }
         }
-        let mut over_snapshot = Vec::new();
+        let mut producer_delta = Vec::new();
         if flags & HAS_SNAPSHOT != 0 {
             state.snapshot_base = Some(Offset(bytes.i64()?));
-            over_snapshot = bytes.rest().to_vec();
+            producer_delta = bytes.rest().to_vec();
         } else if flags & HAS_PRODUCERS != 0 {
             state.producers.decode_onto(&mut bytes)?;
             bytes.finish()?;
         } else {
             bytes.finish()?;
         }
-        Ok((state, over_snapshot))
+        Ok((state, producer_delta))
     }
 }

@@ -1,7 +1,7 @@
 //! The leader epoch cache (KIP-101): the start offset of each leader epoch, which determines where a follower
 //! truncates. Epochs and start offsets strictly increase (I17).
 
-use crate::decode::{Cursor, DecodeError, count_of};
+use crate::decode::{Cursor, DecodeError, encode_count};
 use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_record::BatchHeader;
 
@@ -40,9 +40,9 @@ impl EpochCache {
     pub(crate) fn refine(&mut self, found: EpochStart) {
         self.entries.retain(|entry| entry.epoch != found.epoch || entry.start < found.start);
         let at = self.entries.partition_point(|entry| entry.epoch < found.epoch);
-        let (before, behind) = self.entries.split_at(at);
+        let (before, after) = self.entries.split_at(at);
         let fits = before.last().is_none_or(|before| before.start < found.start)
-            && behind.first().is_none_or(|behind| behind.epoch > found.epoch && behind.start > found.start);
+            && after.first().is_none_or(|after| after.epoch > found.epoch && after.start > found.start);
         if fits {
             self.entries.insert(at, found);
         }
@@ -73,8 +73,8 @@ impl EpochCache {
 
     /// Returns the epoch of the record at `offset`, or `None` below the first entry.
     pub(crate) fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
-        let behind = self.entries.partition_point(|entry| entry.start <= offset);
-        behind.checked_sub(1).and_then(|index| self.entries.get(index)).map(|entry| entry.epoch)
+        let next_index = self.entries.partition_point(|entry| entry.start <= offset);
+        next_index.checked_sub(1).and_then(|index| self.entries.get(index)).map(|entry| entry.epoch)
     }
 
     /// Returns the epoch that this batch must have. Uses its last offset, which is in the log even if its first ones
@@ -99,8 +99,8 @@ impl EpochCache {
     /// Removes the epochs that end at or before `start`, the new log start. The epoch that spans `start` now begins
     /// there.
     pub(crate) fn truncate_from_start(&mut self, start: Offset) {
-        let behind = self.entries.partition_point(|entry| entry.start <= start);
-        let Some(kept) = behind.checked_sub(1) else { return };
+        let next_index = self.entries.partition_point(|entry| entry.start <= start);
+        let Some(kept) = next_index.checked_sub(1) else { return };
         self.entries.drain(..kept);
         if let Some(first) = self.entries.first_mut() {
             first.start = start;
@@ -119,7 +119,7 @@ impl EpochCache {
 
     /// Appends the encoded cache: a count, then each entry's epoch (i32) and start (i64). Adds no checksum.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&count_of(self.entries.len()));
+        out.extend_from_slice(&encode_count(self.entries.len()));
         for entry in &self.entries {
             out.extend_from_slice(&entry.epoch.get().to_le_bytes());
             out.extend_from_slice(&entry.start.get().to_le_bytes());

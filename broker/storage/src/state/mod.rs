@@ -11,7 +11,7 @@ pub(crate) mod retention;
 use crate::{
     DamagedRange, LogOptions,
     journal::frame::FrameBody,
-    segment::{Segment, hole::Hole, layout::SegmentId, tail::Demand},
+    segment::{Segment, hole::Hole, layout::SegmentId, tail::LogActivity},
 };
 use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_record::BatchHeader;
@@ -35,7 +35,7 @@ pub(crate) struct LogState {
     pub(crate) round_to: Offset,
     pub(crate) cleaning: CleaningState,
     /// The highest version that this process has assigned to a new file of this log.
-    pub(crate) version_given: u32,
+    pub(crate) last_version: u32,
     /// The next append begins a new segment, whatever the size of the active one.
     pub(crate) roll_due: bool,
     /// Files of replaced segments. The latest checkpoint may still list them; the next one will not.
@@ -61,14 +61,14 @@ pub(crate) struct LogState {
     /// checkpoint that covers the corruption stores this flag.
     pub(crate) suspect: bool,
     /// Whether the log is marked as changed for the next checkpoint.
-    pub(crate) touched: bool,
+    pub(crate) dirty: bool,
     /// Whether the log is queued for write-back in the next maintenance round.
     pub(crate) write_back_due: bool,
-    pub(crate) demand: Demand,
-    /// Counts files created in or removed from the log's directory. `names_synced` is the count that a directory sync
+    pub(crate) activity: LogActivity,
+    /// Counts files created in or removed from the log's directory. `dir_changes_synced` is the count that a directory sync
     /// has covered.
-    pub(crate) names_changed: u32,
-    pub(crate) names_synced: u32,
+    pub(crate) dir_changes: u32,
+    pub(crate) dir_changes_synced: u32,
     /// Whether the log has a directory. Valid once recovery has compared the directory with the logs.
     pub(crate) has_directory: bool,
     pub(crate) damaged: Vec<DamagedRange>,
@@ -92,7 +92,7 @@ impl LogState {
             compacted_to: start,
             round_to: start,
             cleaning: CleaningState::default(),
-            version_given: 0,
+            last_version: 0,
             roll_due: false,
             replaced: Vec::new(),
             epochs: EpochCache::default(),
@@ -105,11 +105,11 @@ impl LogState {
             truncating: None,
             reused_by: None,
             suspect: false,
-            touched: false,
+            dirty: false,
             write_back_due: false,
-            demand: Demand::default(),
-            names_changed: 0,
-            names_synced: 0,
+            activity: LogActivity::default(),
+            dir_changes: 0,
+            dir_changes_synced: 0,
             has_directory: false,
             damaged: Vec::new(),
             holes: Vec::new(),
@@ -133,17 +133,17 @@ impl LogState {
         self.segments.get_mut(index)
     }
 
-    /// Returns a unique id for a file that will replace segment `of`. No other file has had it or will get it.
-    pub(crate) fn new_version(&mut self, of: SegmentId) -> SegmentId {
-        self.version_given = self.version_given.max(of.version).saturating_add(1);
-        SegmentId { version: self.version_given, ..of }
+    /// Returns a unique id for a file that will replace segment `original`. No other file has had it or will get it.
+    pub(crate) fn new_version(&mut self, original: SegmentId) -> SegmentId {
+        self.last_version = self.last_version.max(original.version).saturating_add(1);
+        SegmentId { version: self.last_version, ..original }
     }
 
     /// Returns whether batches after this frame may be written to previously used positions. Call before applying the
     /// frame.
-    pub(crate) fn may_reuse_places_behind(&self, body: &FrameBody) -> bool {
+    pub(crate) fn may_reuse_positions_after(&self, body: &FrameBody) -> bool {
         match body {
-            FrameBody::Truncate { .. } | FrameBody::BeginAnew { .. } => true,
+            FrameBody::Truncate { .. } | FrameBody::Reset { .. } => true,
             // The log becomes empty. The next batch may begin below the start, and so reuse a segment's file name.
             FrameBody::LogStart { start, .. } => *start >= self.end,
             _ => false,
@@ -157,30 +157,30 @@ impl LogState {
 
     /// Takes a producer snapshot at a segment roll, for the next checkpoint to write. The earlier segments may be
     /// deleted, and with them the batches that the state derives from.
-    pub(crate) fn note_producers(&mut self) {
+    pub(crate) fn snapshot_producers(&mut self) {
         if self.producers.is_empty() {
             return;
         }
-        self.owe_snapshots([(self.end, self.producers.encode_snapshot(self.end))]);
+        self.queue_snapshots([(self.end, self.producers.encode_snapshot(self.end))]);
     }
 
     /// Queues these snapshots for the next checkpoint.
-    pub(crate) fn owe_snapshots(&mut self, snapshots: impl IntoIterator<Item = (Offset, Vec<u8>)>) {
+    pub(crate) fn queue_snapshots(&mut self, snapshots: impl IntoIterator<Item = (Offset, Vec<u8>)>) {
         self.snapshots_due.extend(snapshots);
         self.snapshots_due.sort_by_key(|(at, _)| *at);
         self.snapshots_due.dedup_by_key(|(at, _)| *at);
         // The log is never truncated below its high watermark.
-        let behind = self.snapshots_due.partition_point(|(at, _)| *at <= self.high_watermark);
-        self.snapshots_due.drain(..behind.saturating_sub(1));
+        let committed_count = self.snapshots_due.partition_point(|(at, _)| *at <= self.high_watermark);
+        self.snapshots_due.drain(..committed_count.saturating_sub(1));
     }
 
     /// Records a batch written at the end of the active segment. Updates the index, producers, epochs and log end.
-    pub(crate) fn note_batch(&mut self, header: &BatchHeader, total_bytes: usize, now_ms: i64) {
+    pub(crate) fn record_batch(&mut self, header: &BatchHeader, total_bytes: usize, now_ms: i64) {
         let (base, end) = (Offset(header.base_offset), Offset(header.next_offset()));
         let Some(segment) = self.segments.last_mut() else {
             panic!("a batch was written to a log without a segment");
         };
-        segment.note(header, total_bytes as u64, now_ms);
+        segment.record_batch(header, total_bytes as u64, now_ms);
         let epoch = LeaderEpoch(header.leader_epoch);
         if self.epochs.latest().is_some_and(|latest| latest.epoch > epoch) {
             // The latest epoch never got a record, because this broker became a follower first. Replay reaches this
@@ -196,7 +196,7 @@ impl LogState {
 
     /// Returns whether a batch from the leader can be appended next. If an empty log starts in the middle of a batch,
     /// its first batch contains the start offset.
-    pub(crate) fn takes(&self, header: &BatchHeader) -> bool {
+    pub(crate) fn can_append(&self, header: &BatchHeader) -> bool {
         let is_first = self.segments.is_empty() && self.start == self.end;
         header.base_offset >= self.end.get() || (is_first && header.next_offset() > self.end.get())
     }
@@ -204,7 +204,7 @@ impl LogState {
     /// Advances the log start. Removes and returns the segments below it.
     pub(crate) fn raise_start(&mut self, start: Offset) -> Vec<Segment> {
         if start > self.end {
-            self.forget();
+            self.clear_history();
         }
         self.start = self.start.max(start);
         self.end = self.end.max(self.start);
@@ -212,13 +212,13 @@ impl LogState {
         self.epochs.truncate_from_start(self.start);
         self.damaged.retain(|range| range.to > start);
         self.holes.retain(|hole| hole.to > start);
-        let gone = self.segments.partition_point(|segment| segment.end <= self.start);
-        self.segments.drain(..gone).collect()
+        let removed = self.segments.partition_point(|segment| segment.end <= self.start);
+        self.segments.drain(..removed).collect()
     }
 
     /// Discards epochs and producer state, which describe records that the log never had in full, or a discarded
     /// history.
-    fn forget(&mut self) {
+    fn clear_history(&mut self) {
         self.epochs = EpochCache::default();
         (self.epoch_frame_due, self.producers) = (false, Producers::default());
         self.snapshot_base = None;
@@ -227,11 +227,11 @@ impl LogState {
 
     /// Resets the log to `start`, at or after its end, with the leader's producer state. Removes and returns the
     /// segments.
-    pub(crate) fn begin_anew(&mut self, start: Offset, producers: Producers) -> Vec<Segment> {
-        self.forget();
-        let gone = self.raise_start(start);
+    pub(crate) fn reset(&mut self, start: Offset, producers: Producers) -> Vec<Segment> {
+        self.clear_history();
+        let removed = self.raise_start(start);
         self.producers = producers;
-        gone
+        removed
     }
 
     /// Lowers the log end to a batch's base offset. The last retained segment ends at byte `position`. Removes and
@@ -240,7 +240,7 @@ impl LogState {
     pub(crate) fn lower_end(&mut self, end: Offset, position: u64) -> Vec<Segment> {
         let is_kept = |segment: &Segment| segment.end <= end || (segment.base < end && position > 0);
         let kept = self.segments.partition_point(is_kept);
-        let gone = self.segments.split_off(kept);
+        let removed = self.segments.split_off(kept);
         if let Some(last) = self.segments.last_mut().filter(|last| last.end > end) {
             last.end = end;
             last.bytes = position;
@@ -259,12 +259,12 @@ impl LogState {
         self.damaged.retain(|range| range.from < end && range.to > start);
         self.holes.iter_mut().for_each(|hole| hole.to = hole.to.min(end));
         self.holes.retain(|hole| hole.from < end && hole.to > start);
-        gone
+        removed
     }
 
     /// Records a corrupt range and returns whether it is new. Ignores a range below the log start, which no reader can
     /// request.
-    pub(crate) fn note_damage(&mut self, range: DamagedRange) -> bool {
+    pub(crate) fn record_damage(&mut self, range: DamagedRange) -> bool {
         if range.to <= self.start {
             return false;
         }

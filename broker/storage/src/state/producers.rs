@@ -19,7 +19,7 @@ const ANY_ID: i64 = i64::MAX;
 
 /// The result of checking a batch's sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum SequenceCheck {
     /// The batch is new.
     Append,
     /// The batch is already in the log. Respond with the original result (I25).
@@ -59,7 +59,7 @@ struct Producer {
 
 impl Producer {
     /// Returns the producer's state as of log end offset `end`, or `None` if none of that state is cached any more.
-    fn known_at(&self, end: Offset) -> Option<Self> {
+    fn as_of(&self, end: Offset) -> Option<Self> {
         if self.end_offset <= end {
             return Some(self.clone());
         }
@@ -73,7 +73,7 @@ impl Producer {
 
 /// A producer's state as reported to operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ProducerFacts {
+pub struct ProducerInfo {
     /// The producer id.
     pub producer_id: i64,
     /// The producer's current epoch.
@@ -105,13 +105,13 @@ impl Producers {
     ///
     /// # Errors
     /// `ProducerFenced` or `OutOfOrderSequence`: the batch must not be appended.
-    pub(crate) fn check(&self, header: &BatchHeader, resumes: bool) -> Result<Verdict, AppendError> {
+    pub(crate) fn check(&self, header: &BatchHeader, resumes: bool) -> Result<SequenceCheck, AppendError> {
         if header.producer_id < 0 {
-            return Ok(Verdict::Append);
+            return Ok(SequenceCheck::Append);
         }
         let Some(producer) = self.by_id.get(&header.producer_id) else {
             let accepted = header.is_control() || resumes;
-            return if accepted { Ok(Verdict::Append) } else { in_sequence(header, 0, false) };
+            return if accepted { Ok(SequenceCheck::Append) } else { check_sequence(header, 0, false) };
         };
         if header.producer_epoch < producer.epoch {
             return Err(AppendError::ProducerFenced {
@@ -121,19 +121,19 @@ impl Producers {
             });
         }
         if header.is_control() {
-            return Ok(Verdict::Append);
+            return Ok(SequenceCheck::Append);
         }
         if header.producer_epoch > producer.epoch {
-            return in_sequence(header, 0, true);
+            return check_sequence(header, 0, true);
         }
-        if let Some(same) = producer.batches.iter().find(|batch| {
+        if let Some(cached) = producer.batches.iter().find(|batch| {
             batch.base_sequence == header.base_sequence && batch.last_sequence == header.last_sequence()
         }) {
-            let CachedBatch { base_offset, end_offset, append_time_ms, .. } = *same;
-            return Ok(Verdict::Duplicate { base_offset, end_offset, append_time_ms });
+            let CachedBatch { base_offset, end_offset, append_time_ms, .. } = *cached;
+            return Ok(SequenceCheck::Duplicate { base_offset, end_offset, append_time_ms });
         }
         let expected = producer.batches.back().map_or(0, |newest| sequence_after(newest.last_sequence));
-        in_sequence(header, expected, true)
+        check_sequence(header, expected, true)
     }
 
     /// Records a batch of the log, stamped with its offset. Batches must be passed in log order. A batch that was
@@ -186,8 +186,8 @@ impl Producers {
 
     /// Returns the state as of log end offset `end`, as far as it is still cached, for the `producers_max` most recent
     /// producers.
-    pub(crate) fn known_at(&self, end: Offset, producers_max: usize) -> Self {
-        let known = self.by_id.iter().filter_map(|(id, producer)| Some((*id, producer.known_at(end)?)));
+    pub(crate) fn as_of(&self, end: Offset, producers_max: usize) -> Self {
+        let known = self.by_id.iter().filter_map(|(id, producer)| Some((*id, producer.as_of(end)?)));
         let mut newest: Vec<(i64, Producer)> = known.collect();
         let forgotten_max = if newest.len() > producers_max { Some(ANY_ID) } else { self.forgotten_max };
         newest.sort_by_key(|(_, producer)| std::cmp::Reverse(producer.end_offset));
@@ -195,14 +195,14 @@ impl Producers {
         Self { by_id: newest.into_iter().collect(), forgotten_max }
     }
 
-    /// [`Producers::known_at`] for a replica that will never see the batches before `end`. A producer that wrote there, but
+    /// [`Producers::as_of`] for a replica that will never see the batches before `end`. A producer that wrote there, but
     /// whose five cached batches are all later, counts as forgotten.
     pub(crate) fn for_replica_starting_at(&self, end: Offset, producers_max: usize) -> Self {
-        let mut known = self.known_at(end, producers_max);
+        let mut known = self.as_of(end, producers_max);
         let has_history =
             |producer: &Producer| producer.batches.front().is_some_and(|first| first.base_sequence != 0);
         let left_out =
-            self.by_id.iter().rev().find(|(id, producer)| !known.know(**id) && has_history(producer));
+            self.by_id.iter().rev().find(|(id, producer)| !known.contains(**id) && has_history(producer));
         known.forgotten_max = known.forgotten_max.max(left_out.map(|(id, _)| *id));
         known
     }
@@ -221,7 +221,7 @@ impl Producers {
 
     /// Merges in the producers for which `other`, another state of the same log, has newer or more batches. This state
     /// lacks them because those batches were deleted.
-    pub(crate) fn complete(&mut self, other: Self) {
+    pub(crate) fn merge(&mut self, other: Self) {
         let weight = |producer: &Producer| (producer.end_offset, producer.batches.len());
         for (id, producer) in other.by_id {
             if self.by_id.get(&id).is_none_or(|known| weight(known) < weight(&producer)) {
@@ -235,12 +235,12 @@ impl Producers {
     pub(crate) fn expire(&mut self, now_ms: i64, expiry_ms: i64) -> usize {
         let before = self.by_id.len();
         self.by_id.retain(|id, producer| {
-            let stays = producer.transaction_start.is_some()
+            let is_kept = producer.transaction_start.is_some()
                 || now_ms.saturating_sub(producer.recorded_ms) <= expiry_ms;
-            if !stays {
+            if !is_kept {
                 self.forgotten_max = self.forgotten_max.max(Some(*id));
             }
-            stays
+            is_kept
         });
         before - self.by_id.len()
     }
@@ -260,19 +260,19 @@ impl Producers {
     }
 
     /// Returns the known producers by ascending id.
-    pub(crate) fn facts(&self) -> Vec<ProducerFacts> {
-        let facts = |(producer_id, producer): (&i64, &Producer)| ProducerFacts {
+    pub(crate) fn describe(&self) -> Vec<ProducerInfo> {
+        let info = |(producer_id, producer): (&i64, &Producer)| ProducerInfo {
             producer_id: *producer_id,
             epoch: producer.epoch,
             last_sequence: producer.batches.back().map(|newest| newest.last_sequence),
             recorded_ms: producer.recorded_ms,
             transaction_start: producer.transaction_start,
         };
-        self.by_id.iter().map(facts).collect()
+        self.by_id.iter().map(info).collect()
     }
 
     /// Returns whether the log currently has state for this producer.
-    pub(crate) fn know(&self, producer_id: i64) -> bool {
+    pub(crate) fn contains(&self, producer_id: i64) -> bool {
         self.by_id.contains_key(&producer_id)
     }
 
@@ -298,9 +298,9 @@ fn sequence_after(sequence: i32) -> i32 {
     sequence.checked_add(1).unwrap_or(0)
 }
 
-fn in_sequence(header: &BatchHeader, expected: i32, is_known: bool) -> Result<Verdict, AppendError> {
+fn check_sequence(header: &BatchHeader, expected: i32, is_known: bool) -> Result<SequenceCheck, AppendError> {
     if header.base_sequence == expected {
-        return Ok(Verdict::Append);
+        return Ok(SequenceCheck::Append);
     }
     Err(AppendError::OutOfOrderSequence {
         producer_id: header.producer_id,

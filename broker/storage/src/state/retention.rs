@@ -7,7 +7,7 @@ use cairn_base::ids::Offset;
 
 /// The properties of a segment that retention uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SegmentFacts {
+pub(crate) struct SegmentInfo {
     /// The end of its records: the next segment's base.
     pub end: Offset,
     /// Bytes of its records.
@@ -18,7 +18,7 @@ pub(crate) struct SegmentFacts {
     pub last_append_ms: i64,
 }
 
-impl SegmentFacts {
+impl SegmentInfo {
     /// Returns the time of the newest record. The append time caps it, so that a future client timestamp cannot keep
     /// the segment indefinitely. A past timestamp is used as is, as the topic's owner expects for backfilled data.
     fn newest_ms(&self) -> i64 {
@@ -37,7 +37,7 @@ impl SegmentFacts {
 /// The active segment's age is based on its append time, so newly appended records are kept for a while whatever their
 /// timestamps.
 pub(crate) fn start_after_retention(
-    segments: &[SegmentFacts],
+    segments: &[SegmentInfo],
     options: &LogOptions,
     high_watermark: Offset,
     now_ms: Option<i64>,

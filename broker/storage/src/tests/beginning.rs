@@ -10,7 +10,7 @@ fn leader(path: &Path, producers: i64) -> (Offset, Bytes) {
         log.append(&idempotent(0, 10, Some((producer, 0, 0))), EPOCH).expect("appended");
     }
     log.advance_start(log.end(), DeletionCause::Retention).expect("advanced");
-    log.beginning()
+    log.start_snapshot()
 }
 
 #[test]
@@ -18,17 +18,17 @@ fn producer_state_of_an_empty_log_survives_every_checkpoint() {
     // A few producers are stored in the checkpoint, and many in a snapshot file.
     for producers in [1, 100] {
         let directory = tempfile::tempdir().expect("a directory");
-        let (start, known) = leader(&directory.path().join("leader"), producers);
+        let (start, snapshot) = leader(&directory.path().join("leader"), producers);
         let path = directory.path().join("follower");
         let (store, _) = open(&path);
         let log = store.create_log(LOG, Offset::ZERO, small_log()).expect("created");
-        log.begin_anew(start, DeletionCause::Retention, known).expect("begun");
+        log.reset(start, DeletionCause::Retention, snapshot).expect("begun");
         store.checkpoint().expect("a checkpoint");
         store.close().expect("closed");
         drop((log, store));
-        for life in 0..3 {
+        for restart in 0..3 {
             let (store, report) = open(&path);
-            assert_eq!(report.problems, Vec::<String>::new(), "restart {life}");
+            assert_eq!(report.problems, Vec::<String>::new(), "restart {restart}");
             let log = store.log(LOG).expect("there");
             assert_eq!((log.start(), log.end()), (start, start));
             assert_eq!(log.producers().len(), usize::try_from(producers).expect("small"));
@@ -36,8 +36,8 @@ fn producer_state_of_an_empty_log_survives_every_checkpoint() {
         }
         let (store, _) = open(&path);
         let log = store.log(LOG).expect("there");
-        let again = log.append(&idempotent(0, 10, Some((0, 0, 0))), EPOCH).expect("a duplicate");
-        assert!(again.duplicate);
+        let retry = log.append(&idempotent(0, 10, Some((0, 0, 0))), EPOCH).expect("a duplicate");
+        assert!(retry.duplicate);
         log.append(&batch(0, 10), EPOCH).expect("appended");
         store.close().expect("closed");
     }

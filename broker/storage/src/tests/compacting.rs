@@ -5,7 +5,7 @@ mod full_disk;
 mod lost_offsets;
 
 use super::*;
-use cairn_disk::testing::{AskingDisk, Step};
+use cairn_disk::testing::{DiskOp, HookedDisk};
 use std::{collections::BTreeMap, time::Duration};
 
 const KEYS: i64 = 5;
@@ -51,7 +51,7 @@ fn write(log: &Log, count: i64) {
 /// Commits everything durable, and runs all compaction that is due.
 fn compact(store: &Store, log: &Log) {
     store.sync().expect("synced");
-    log.note_high_watermark(log.durable());
+    log.record_high_watermark(log.durable());
     for _ in 0..50 {
         store.maintain();
     }
@@ -160,17 +160,17 @@ fn replica_of_a_compacted_log_has_the_same_epoch_boundaries() {
     }
     compact(&store, &log);
     compact(&store, &log);
-    let (copies, copy) = start(other.path());
+    let (replica_store, replica) = start(other.path());
     let mut bytes = read_bytes(&log);
     while let Some(batch) = Batch::split_first(&mut bytes).expect("whole batches") {
-        copy.append_as_follower(&batch).expect("appended");
+        replica.append_as_follower(&batch).expect("appended");
     }
     assert!(read_all(&log).len() < 60, "something of every epoch but the last is gone");
     for epoch in 0..EPOCH.get() + 5 {
         let epoch = LeaderEpoch(epoch);
-        assert_eq!(copy.end_offset_for(epoch), log.end_offset_for(epoch), "of {epoch:?}");
+        assert_eq!(replica.end_offset_for(epoch), log.end_offset_for(epoch), "of {epoch:?}");
     }
-    drop(copies);
+    drop(replica_store);
 }
 
 #[test]
@@ -219,7 +219,7 @@ fn small_key_map_needs_more_rounds_and_loses_nothing() {
         }
     }
     store.sync().expect("synced");
-    log.note_high_watermark(log.durable());
+    log.record_high_watermark(log.durable());
     for _ in 0..400 {
         store.maintain();
     }
@@ -305,7 +305,7 @@ fn round_stops_when_compaction_is_disabled() {
         log.append(&keyed(&format!("key {}", number % KEYS), Some(&value)), EPOCH).expect("appended");
     }
     store.sync().expect("synced");
-    log.note_high_watermark(log.durable());
+    log.record_high_watermark(log.durable());
     store.maintain();
     let begun = store.status().compaction;
     assert!(begun.bytes_read > 0 && begun.rounds == 0, "a round is under way: {begun:?}");
@@ -325,9 +325,9 @@ fn round_output_is_discarded_when_compaction_is_disabled() {
     let path = directory.path().join("data");
     let changed: Arc<Mutex<Option<Log>>> = Arc::default();
     let to_change = Arc::clone(&changed);
-    let disk = AskingDisk::shared(OsDisk::shared(), move |step, path| {
+    let disk = HookedDisk::shared(OsDisk::shared(), move |step, path| {
         // The file that is synced here is installed next.
-        let is_written = step == Step::Sync && path.to_string_lossy().ends_with(".1.log");
+        let is_written = step == DiskOp::Sync && path.to_string_lossy().ends_with(".1.log");
         let log = if is_written { to_change.lock().take() } else { None };
         if let Some(log) = log {
             log.set_options(LogOptions { compaction: None, ..compacted() });
@@ -392,7 +392,7 @@ fn repairing_a_compacted_segment_does_not_resurrect_a_deleted_record() {
     drop((log, store));
     let file = path.join("logs").join(LOG.to_string()).join(&names[at]);
     let mut bytes = std::fs::read(&file).expect("the segment");
-    let middle = place_of(&bytes, 32) + 61;
+    let middle = position_of(&bytes, 32) + 61;
     bytes[middle] ^= 1;
     std::fs::write(&file, &bytes).expect("damaged");
     let (store, log) = start(&path);
@@ -402,7 +402,7 @@ fn repairing_a_compacted_segment_does_not_resurrect_a_deleted_record() {
         log.read(Offset(31), log.end(), 1, Residency::MayBlock),
         Err(ReadError::Damaged { .. })
     ));
-    assert!(super::from_replica::heal_from(&log, &replica) > 0);
+    assert!(super::from_replica::repair_from(&log, &replica) > 0);
     let found = read_all(&log);
     assert!(found.contains_key(&32), "it was damaged and is healed");
     assert!(!found.contains_key(&31) || found.contains_key(&33), "a deleted record came back: {found:?}");
@@ -410,7 +410,7 @@ fn repairing_a_compacted_segment_does_not_resurrect_a_deleted_record() {
 }
 
 /// Returns the position in a segment of the batch that starts at this offset.
-fn place_of(segment: &[u8], offset: i64) -> usize {
+fn position_of(segment: &[u8], offset: i64) -> usize {
     let mut at = 0;
     while segment[at..at + 8] != offset.to_be_bytes() {
         let length = i32::from_be_bytes(segment[at + 8..at + 12].try_into().expect("four"));
@@ -434,8 +434,8 @@ fn producer_state_survives_compaction_and_truncation() {
     }
     log.truncate(committed).expect("truncated");
     for sequence in 95..100 {
-        let again = log.append(&idempotent(7, 100, Some((5, 0, sequence))), EPOCH).expect("answered");
-        assert!(again.duplicate && again.base_offset == Offset(i64::from(sequence)), "{again:?}");
+        let retry = log.append(&idempotent(7, 100, Some((5, 0, sequence))), EPOCH).expect("answered");
+        assert!(retry.duplicate && retry.base_offset == Offset(i64::from(sequence)), "{retry:?}");
     }
     let next = log.append(&idempotent(7, 100, Some((5, 0, 100))), EPOCH).expect("appended");
     assert_eq!((next.duplicate, next.base_offset), (false, Offset(100)));
@@ -466,18 +466,18 @@ fn timestamp_lookups_skip_empty_batches() {
 fn segment_that_ends_in_an_offset_gap_is_readable_and_compacted() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, log) = start(&directory.path().join("data"));
-    let place = |key: &str, base: i64| {
+    let append_at = |key: &str, base: i64| {
         let stamped = keyed(key, Some("value")).stamp(base, EPOCH.get(), None);
         let batch = Batch::parse(stamped.to_bytes()).expect("parses");
         log.append_as_follower(&batch).expect("appended");
     };
-    place("a", 0);
-    place("b", 1);
-    place("c", 8);
+    append_at("a", 0);
+    append_at("b", 1);
+    append_at("c", 8);
     log.truncate(Offset(5)).expect("truncated");
     log.set_options(LogOptions { segment_bytes: 1, ..compacted() });
-    place("a", 5);
-    place("d", 6);
+    append_at("a", 5);
+    append_at("d", 6);
     let run = log.read(Offset(3), log.end(), 1, Residency::MayBlock).expect("readable");
     assert_eq!((run.bytes.is_empty(), run.next_offset), (false, Offset(6)));
     compact(&store, &log);

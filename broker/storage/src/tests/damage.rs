@@ -49,8 +49,8 @@ fn any_flipped_segment_byte_is_detected_and_the_rest_is_served() {
     let path = directory.path().join("data");
     closed_store(&path);
     let file = segments(&path)[1].clone();
-    let whole = std::fs::read(&file).expect("read");
-    for position in (0..whole.len()).step_by(83) {
+    let intact = std::fs::read(&file).expect("read");
+    for position in (0..intact.len()).step_by(83) {
         flip(&file, position);
         let (store, _) = open(&path);
         let log = store.log(LOG).expect("there");
@@ -60,7 +60,7 @@ fn any_flipped_segment_byte_is_detected_and_the_rest_is_served() {
         let damaged = log.damaged_ranges();
         assert_eq!(damaged[0].file, file, "byte {position}");
         drop((log, store));
-        std::fs::write(&file, &whole).expect("written");
+        std::fs::write(&file, &intact).expect("written");
     }
 }
 
@@ -70,10 +70,10 @@ fn adjacent_corrupt_batches_affect_no_others() {
     let path = directory.path().join("data");
     closed_store(&path);
     let file = segments(&path)[1].clone();
-    let whole = std::fs::read(&file).expect("read");
+    let intact = std::fs::read(&file).expect("read");
     let (mut position, mut lost) = (0, Vec::new());
     for at in 0..5 {
-        let header = BatchHeader::parse(&whole[position..]).expect("a batch");
+        let header = BatchHeader::parse(&intact[position..]).expect("a batch");
         if at >= 2 {
             // Corrupt the records, so that the header still parses.
             flip(&file, position + HEADER_BYTES + 2);
@@ -115,7 +115,7 @@ fn appends_continue_after_a_lost_segment_or_directory() {
         } else {
             std::fs::remove_file(last).expect("removed");
         }
-        for life in 0..3 {
+        for restart in 0..3 {
             let (store, report) = open(&path);
             assert_eq!(
                 report.problems.len(),
@@ -124,8 +124,8 @@ fn appends_continue_after_a_lost_segment_or_directory() {
                 report.problems
             );
             let log = store.log(LOG).expect("there");
-            let end = 200 + life * 5;
-            assert_eq!(log.end(), Offset(end), "restart {life}");
+            let end = 200 + restart * 5;
+            assert_eq!(log.end(), Offset(end), "restart {restart}");
             fill(&log, 5);
             // The lost segment is the last one again.
             log.truncate(Offset(200)).expect("truncated");
@@ -134,7 +134,7 @@ fn appends_continue_after_a_lost_segment_or_directory() {
             let found = readable(&log);
             assert!(found.ends_with(&(200..end + 5).collect::<Vec<_>>()), "{found:?}");
             assert_eq!(found.len() < 100, everything, "{found:?}");
-            if life == 1 {
+            if restart == 1 {
                 store.close().expect("closed");
             }
         }
@@ -168,8 +168,8 @@ fn short_segment_is_corrupt_from_its_end_on() {
     let path = directory.path().join("data");
     closed_store(&path);
     let file = &segments(&path)[1];
-    let whole = std::fs::read(file).expect("read");
-    std::fs::write(file, &whole[..whole.len() / 2]).expect("written");
+    let intact = std::fs::read(file).expect("read");
+    std::fs::write(file, &intact[..intact.len() / 2]).expect("written");
     let (store, _) = open(&path);
     let log = store.log(LOG).expect("there");
     for offset in 0..200 {
@@ -229,9 +229,9 @@ fn corruption_below_the_log_start_loses_nothing() {
     store.close().expect("closed");
     drop((log, store));
     let file = segments(&path)[0].clone();
-    let whole = std::fs::read(&file).expect("read");
+    let intact = std::fs::read(&file).expect("read");
     let batch_bytes =
-        12 + usize::try_from(i32::from_be_bytes(whole[8..12].try_into().expect("four"))).expect("small");
+        12 + usize::try_from(i32::from_be_bytes(intact[8..12].try_into().expect("four"))).expect("small");
     for byte in 0..HEADER_BYTES + 10 {
         flip(&file, 9 * batch_bytes + byte);
         let (store, _) = open(&path);
@@ -240,7 +240,7 @@ fn corruption_below_the_log_start_loses_nothing() {
         let found = log.offset_for_timestamp(1_012, log.end()).expect("looked up").expect("found");
         assert_eq!(found.offset, Offset(12), "byte {byte}");
         drop((log, store));
-        std::fs::write(&file, &whole).expect("as it was");
+        std::fs::write(&file, &intact).expect("as it was");
     }
     for byte in [9, 24, 26, 70] {
         let copy = directory.path().join(format!("copy {byte}"));

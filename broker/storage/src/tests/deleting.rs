@@ -1,7 +1,7 @@
 //! Log starts, retention and deletion. Files are removed only once the cause is durable.
 
 use super::*;
-use crate::engine::clock_watch::tests::Hands;
+use crate::engine::clock_watch::tests::ManualClock;
 use std::time::Duration;
 
 fn files(path: &Path) -> usize {
@@ -86,21 +86,21 @@ fn records_written_under_a_slow_clock_do_not_expire_early() {
     const HOUR_MS: i64 = 3_600_000;
     let directory = tempfile::tempdir().expect("a directory");
     // The clock of a machine without a battery, before its time is set.
-    let hands = Arc::new(Hands(Mutex::new((1_000, Duration::ZERO))));
+    let clock = Arc::new(ManualClock(Mutex::new((1_000, Duration::ZERO))));
     let setup = StoreSetup {
         disk: OsDisk::shared(),
         path: directory.path().join("data"),
         options: small_options(),
-        clock: Arc::clone(&hands) as _,
+        clock: Arc::clone(&clock) as _,
         driver: CommitDriver::Stepped,
-        listener: Arc::new(Told::default()),
+        listener: Arc::new(DurableRecorder::default()),
     };
     let (store, _) = Store::open(setup).expect("the store opens");
     let options = LogOptions { retention_ms: Some(24 * HOUR_MS), ..small_log() };
     let log = store.create_log(LOG, Offset::ZERO, options).expect("created");
     fill(&log, 50);
     let retained = |wall_ms, monotonic| {
-        hands.advance(wall_ms, monotonic);
+        clock.advance(wall_ms, monotonic);
         log.apply_retention(log.end()).expect("applied")
     };
     assert_eq!(retained(480_000 * HOUR_MS, HOUR), None, "the clock has just jumped");
@@ -147,8 +147,8 @@ fn log_can_be_recreated_while_another_thread_removes_its_files() {
     store.sync().expect("synced");
     let engine = store.engine();
     // Simulate another thread in the middle of a removal.
-    let removing = engine.upkeep.removing.lock();
-    let taken = std::mem::take(&mut *engine.doomed.lock());
+    let removing = engine.maintenance.removing.lock();
+    let taken = std::mem::take(&mut *engine.pending_deletions.lock());
     let (done, is_done) = std::sync::mpsc::channel();
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -157,7 +157,7 @@ fn log_can_be_recreated_while_another_thread_removes_its_files() {
         });
         let early = is_done.recv_timeout(Duration::from_millis(500));
         assert!(early.is_err(), "it did not wait: {early:?}");
-        engine.doomed.lock().extend(taken);
+        engine.pending_deletions.lock().extend(taken);
         drop(removing);
         is_done.recv().expect("it goes on").expect("created");
     });

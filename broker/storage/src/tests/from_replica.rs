@@ -7,28 +7,28 @@ use super::{
 };
 
 /// Repairs a log from another replica, a few batches at a time. Returns the number of requests.
-pub(super) fn heal_from(log: &Log, replica: &Log) -> usize {
-    let mut asked = 0;
-    while let Some(mut healing) = log.heal().expect("begun") {
-        while let Some(Lacking { from, to }) = healing.lacks() {
+pub(super) fn repair_from(log: &Log, replica: &Log) -> usize {
+    let mut requests = 0;
+    while let Some(mut repair) = log.start_repair().expect("begun") {
+        while let Some(MissingRange { from, to }) = repair.next_missing() {
             let run = replica.read(from, to, 1_000, Residency::MayBlock).expect("a good copy");
-            healing.give(run.bytes, run.next_offset).expect("taken");
-            asked += 1;
+            repair.supply(run.bytes, run.next_offset).expect("taken");
+            requests += 1;
         }
-        healing.finish().expect("in place");
+        repair.finish().expect("in place");
     }
     assert_eq!((log.damaged_ranges(), log.first_damaged()), (Vec::new(), None));
-    asked
+    requests
 }
 
 /// A corrupt store and an intact replica of it.
-struct Copies {
+struct ReplicaPair {
     _directory: tempfile::TempDir,
     damaged: std::path::PathBuf,
     good: Store,
 }
 
-impl Copies {
+impl ReplicaPair {
     fn new() -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         let (damaged, good) = (directory.path().join("damaged"), directory.path().join("good"));
@@ -42,12 +42,12 @@ impl Copies {
     }
 
     /// Opens the corrupt store, reads all of it, repairs it, and reopens it twice.
-    fn heal(&self) {
+    fn repair_and_check(&self) {
         let (store, _) = open(&self.damaged);
         let log = store.log(LOG).expect("there");
         let first = (0..200).find(|offset| !readable(&log).contains(offset)).expect("damage");
         assert_eq!(log.first_damaged(), Some(Offset(first)));
-        assert!(heal_from(&log, &self.replica()) > 0);
+        assert!(repair_from(&log, &self.replica()) > 0);
         assert_eq!(check_all(&log), 200);
         fill(&log, 30);
         store.sync().expect("synced");
@@ -66,60 +66,60 @@ impl Copies {
 #[test]
 fn flipped_bytes_are_repaired() {
     for (segment, position) in [(0, 5), (1, 700), (1, 1), (3, 2_222)] {
-        let copies = Copies::new();
-        flip(&segments(&copies.damaged)[segment], position);
-        flip(&segments(&copies.damaged)[segment], position + 1_500);
-        copies.heal();
+        let pair = ReplicaPair::new();
+        flip(&segments(&pair.damaged)[segment], position);
+        flip(&segments(&pair.damaged)[segment], position + 1_500);
+        pair.repair_and_check();
     }
 }
 
 #[test]
 fn active_segment_is_repaired_and_appends_continue() {
-    let copies = Copies::new();
-    let last = segments(&copies.damaged).pop().expect("a segment");
+    let pair = ReplicaPair::new();
+    let last = segments(&pair.damaged).pop().expect("a segment");
     flip(&last, 70);
-    copies.heal();
+    pair.repair_and_check();
 }
 
 #[test]
 fn missing_and_short_segments_are_repaired() {
-    let copies = Copies::new();
-    let files = segments(&copies.damaged);
+    let pair = ReplicaPair::new();
+    let files = segments(&pair.damaged);
     std::fs::remove_file(&files[1]).expect("removed");
     let short = std::fs::read(&files[3]).expect("read");
     std::fs::write(&files[3], &short[..short.len() / 3]).expect("written");
-    copies.heal();
+    pair.repair_and_check();
 }
 
 #[test]
 fn lost_directory_is_repaired() {
-    let copies = Copies::new();
-    std::fs::remove_dir_all(copies.damaged.join("logs/7")).expect("removed");
-    copies.heal();
+    let pair = ReplicaPair::new();
+    std::fs::remove_dir_all(pair.damaged.join("logs/7")).expect("removed");
+    pair.repair_and_check();
 }
 
 #[test]
 fn range_that_is_readable_again_needs_no_replica() {
-    let copies = Copies::new();
-    let file = segments(&copies.damaged)[1].clone();
+    let pair = ReplicaPair::new();
+    let file = segments(&pair.damaged)[1].clone();
     flip(&file, 300);
-    let (store, _) = open(&copies.damaged);
+    let (store, _) = open(&pair.damaged);
     let log = store.log(LOG).expect("there");
     assert!(readable(&log).len() < 200);
     flip(&file, 300);
-    assert_eq!(heal_from(&log, &copies.replica()), 0);
+    assert_eq!(repair_from(&log, &pair.replica()), 0);
     assert_eq!(check_all(&log), 200);
 }
 
 #[test]
 fn repair_rejects_wrong_batches_and_accepts_the_missing_ones() {
-    let copies = Copies::new();
-    flip(&segments(&copies.damaged)[1], 700);
-    let (store, _) = open(&copies.damaged);
-    let (log, replica) = (store.log(LOG).expect("there"), copies.replica());
+    let pair = ReplicaPair::new();
+    flip(&segments(&pair.damaged)[1], 700);
+    let (store, _) = open(&pair.damaged);
+    let (log, replica) = (store.log(LOG).expect("there"), pair.replica());
     assert!(readable(&log).len() < 200);
-    let mut healing = log.heal().expect("begun").expect("damage");
-    let Lacking { from, to } = healing.lacks().expect("lacking");
+    let mut repair = log.start_repair().expect("begun").expect("damage");
+    let MissingRange { from, to } = repair.next_missing().expect("lacking");
     let read = |from: i64, to: i64| {
         let run = replica.read(Offset(from), Offset(to), 1 << 20, Residency::MayBlock).expect("read");
         (run.bytes, run.next_offset)
@@ -144,50 +144,50 @@ fn repair_rejects_wrong_batches_and_accepts_the_missing_ones() {
         ("no progress", Bytes::new(), from),
         ("beyond the end", right.0.clone(), Offset(to.get() + 1)),
     ];
-    for (what, bytes, to) in wrong {
-        let refused = healing.give(bytes, to);
-        assert!(matches!(refused, Err(HealError::Refused { .. })), "{what}: {refused:?}");
+    for (case, bytes, to) in wrong {
+        let result = repair.supply(bytes, to);
+        assert!(matches!(result, Err(RepairError::Rejected { .. })), "{case}: {result:?}");
     }
-    healing.give(right.0, right.1).expect("the right ones");
-    assert_eq!(healing.lacks(), None);
-    healing.finish().expect("in place");
+    repair.supply(right.0, right.1).expect("the right ones");
+    assert_eq!(repair.next_missing(), None);
+    repair.finish().expect("in place");
     assert_eq!(check_all(&log), 200);
 }
 
 #[test]
 fn truncation_during_a_repair_aborts_it_and_resurrects_nothing() {
-    let copies = Copies::new();
-    flip(&segments(&copies.damaged)[2], 700);
-    let (store, _) = open(&copies.damaged);
-    let (log, replica) = (store.log(LOG).expect("there"), copies.replica());
+    let pair = ReplicaPair::new();
+    flip(&segments(&pair.damaged)[2], 700);
+    let (store, _) = open(&pair.damaged);
+    let (log, replica) = (store.log(LOG).expect("there"), pair.replica());
     assert!(readable(&log).len() < 200);
-    let mut healing = log.heal().expect("begun").expect("damage");
-    let Lacking { from, to } = healing.lacks().expect("lacking");
+    let mut repair = log.start_repair().expect("begun").expect("damage");
+    let MissingRange { from, to } = repair.next_missing().expect("lacking");
     log.truncate(Offset(from.get() - 3)).expect("truncated");
     let run = replica.read(from, to, 1 << 20, Residency::MayBlock).expect("read");
-    healing.give(run.bytes, run.next_offset).expect("taken");
-    assert!(matches!(healing.finish(), Err(HealError::Overtaken)));
+    repair.supply(run.bytes, run.next_offset).expect("taken");
+    assert!(matches!(repair.finish(), Err(RepairError::Stale)));
     assert_eq!((log.end(), log.first_damaged()), (Offset(from.get() - 3), None));
     assert_eq!(check_all(&log), from.get() - 3);
 }
 
 #[test]
 fn deletion_during_a_repair_aborts_it_without_side_effects() {
-    let copies = Copies::new();
+    let pair = ReplicaPair::new();
     // Corrupt the first batch, so that the repair has not created a file yet.
-    flip(&segments(&copies.damaged)[1], 20);
-    let (store, _) = open(&copies.damaged);
-    let (log, replica) = (store.log(LOG).expect("there"), copies.replica());
+    flip(&segments(&pair.damaged)[1], 20);
+    let (store, _) = open(&pair.damaged);
+    let (log, replica) = (store.log(LOG).expect("there"), pair.replica());
     assert!(readable(&log).len() < 200);
-    let mut healing = log.heal().expect("begun").expect("damage");
-    let Lacking { from, to } = healing.lacks().expect("lacking");
+    let mut repair = log.start_repair().expect("begun").expect("damage");
+    let MissingRange { from, to } = repair.next_missing().expect("lacking");
     store.delete_log(LOG, DeletionCause::TopicDelete).expect("deleted");
     store.sync().expect("synced");
     store.maintain();
-    let is_there = || copies.damaged.join("logs/7").exists();
-    assert!(!is_there());
+    let exists = || pair.damaged.join("logs/7").exists();
+    assert!(!exists());
     let run = replica.read(from, to, 1 << 20, Residency::MayBlock).expect("read");
-    let given = healing.give(run.bytes, run.next_offset);
-    assert!(matches!(given, Err(HealError::Closed)), "{given:?}");
-    assert!(store.failure().is_none() && !is_there());
+    let result = repair.supply(run.bytes, run.next_offset);
+    assert!(matches!(result, Err(RepairError::Closed)), "{result:?}");
+    assert!(store.failure().is_none() && !exists());
 }

@@ -9,17 +9,17 @@ const PRODUCER: i64 = 77;
 
 /// Builds a killed store: three logs with frames that no checkpoint covers, rolled segments, an epoch change, a deleted
 /// log, a log start and an idempotent producer.
-fn killed(path: &Path) {
+fn build_killed_store(path: &Path) {
     let (store, _) = open(path);
     let log = store.create_log(LOG, Offset::ZERO, small_log()).expect("created");
     let other = store.create_log(OTHER, Offset::ZERO, small_log()).expect("created");
-    let gone = store.create_log(LogId(9), Offset::ZERO, small_log()).expect("created");
+    let deleted = store.create_log(LogId(9), Offset::ZERO, small_log()).expect("created");
     for round in 0..12 {
         fill(&log, 7);
         if round < 10 {
             fill(&other, 3);
         }
-        fill(&gone, 1);
+        fill(&deleted, 1);
         store.sync().expect("synced");
     }
     store.delete_log(LogId(9), DeletionCause::TopicDelete).expect("deleted");
@@ -50,10 +50,10 @@ fn frames(content: &[u8]) -> Vec<std::ops::Range<usize>> {
     while at + 64 <= content.len() {
         let length = u32::from_le_bytes(content[at + 4..at + 8].try_into().expect("four")) as usize;
         let stored = u32::from_le_bytes(content[at..at + 4].try_into().expect("four"));
-        let whole = (64..1 << 20).contains(&length) && at + length <= content.len();
+        let fits = (64..1 << 20).contains(&length) && at + length <= content.len();
         // An append's checksum covers it only up to the end of the batch header.
         let covered = if content.get(at + 9) == Some(&1) { length.min(141) } else { length };
-        if whole && crc32fast::hash(&content[at + 4..at + covered]) == stored {
+        if fits && crc32fast::hash(&content[at + 4..at + covered]) == stored {
             frames.push(at..at + length);
             let is_last = content[at + 10] & 2 != 0;
             at += length;
@@ -80,7 +80,7 @@ pub(super) fn copy(from: &Path, to: &Path) {
     }
 }
 
-fn is_whole(store: &Store) {
+fn assert_intact(store: &Store) {
     for (log, end, latest) in [(LOG, 85, 4), (OTHER, 34, 3), (LogId(10), 2, 3)] {
         let log = store.log(log).expect("there");
         assert_eq!((log.start(), log.end(), log.durable()), (Offset(0), Offset(end), Offset(end)));
@@ -94,21 +94,21 @@ fn is_whole(store: &Store) {
 fn flipped_bit_in_any_frame_is_recovered_from_the_segments() {
     let directory = tempfile::tempdir().expect("a directory");
     let good = directory.path().join("good");
-    killed(&good);
+    build_killed_store(&good);
     let content = std::fs::read(journal_file(&good)).expect("read");
     let frames = frames(&content);
     assert!(frames.len() > 140, "{} frames", frames.len());
     for (index, frame) in frames.iter().enumerate() {
         // Flip a bit in the header, the payload and the length, in rotation.
-        let place = [frame.start + 20, frame.end - 1, frame.start + 5][index % 3];
+        let position = [frame.start + 20, frame.end - 1, frame.start + 5][index % 3];
         let path = directory.path().join("damaged");
         copy(&good, &path);
         let mut damaged = content.clone();
-        damaged[place] ^= 0x08;
+        damaged[position] ^= 0x08;
         std::fs::write(journal_file(&path), damaged).expect("written");
         for start in 0..3 {
             let (store, report) = open(&path);
-            is_whole(&store);
+            assert_intact(&store);
             if start == 0 && index + 1 < frames.len() {
                 assert!(
                     report.problems.iter().any(|problem| problem.contains(".journal")),
@@ -118,9 +118,9 @@ fn flipped_bit_in_any_frame_is_recovered_from_the_segments() {
             }
             if start == 1 {
                 let other = store.log(OTHER).expect("there");
-                let again = other.append(&idempotent(33, 100, Some((PRODUCER, 0, 3))), EPOCH);
-                let again = again.expect("a duplicate");
-                assert!(again.duplicate && again.base_offset == Offset(33), "frame {index}: {again:?}");
+                let retry = other.append(&idempotent(33, 100, Some((PRODUCER, 0, 3))), EPOCH);
+                let retry = retry.expect("a duplicate");
+                assert!(retry.duplicate && retry.base_offset == Offset(33), "frame {index}: {retry:?}");
             }
         }
         std::fs::remove_dir_all(&path).expect("removed");
@@ -131,7 +131,7 @@ fn flipped_bit_in_any_frame_is_recovered_from_the_segments() {
 fn truncated_journal_file_is_recovered_from_the_segments() {
     let directory = tempfile::tempdir().expect("a directory");
     let good = directory.path().join("good");
-    killed(&good);
+    build_killed_store(&good);
     let content = std::fs::read(journal_file(&good)).expect("read");
     for frame in frames(&content).iter().step_by(20) {
         for length in [frame.start, frame.start + 100] {
@@ -139,11 +139,11 @@ fn truncated_journal_file_is_recovered_from_the_segments() {
             copy(&good, &path);
             std::fs::write(journal_file(&path), &content[..length]).expect("written");
             let (store, report) = open(&path);
-            is_whole(&store);
+            assert_intact(&store);
             let problems = report.problems;
             assert!(problems.iter().any(|problem| problem.contains("the file ends at")), "{problems:?}");
             drop(store);
-            is_whole(&open(&path).0);
+            assert_intact(&open(&path).0);
             std::fs::remove_dir_all(&path).expect("removed");
         }
     }
@@ -153,7 +153,7 @@ fn truncated_journal_file_is_recovered_from_the_segments() {
 fn several_corrupt_frames_are_recovered_and_appends_continue() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
-    killed(&path);
+    build_killed_store(&path);
     let file = journal_file(&path);
     let mut content = std::fs::read(&file).expect("read");
     let frames = frames(&content);
@@ -162,7 +162,7 @@ fn several_corrupt_frames_are_recovered_and_appends_continue() {
     }
     std::fs::write(&file, content).expect("written");
     let (store, report) = open(&path);
-    is_whole(&store);
+    assert_intact(&store);
     assert!(report.problems.iter().any(|problem| problem.contains("made good")), "{:?}", report.problems);
     let log = store.log(LOG).expect("there");
     log.append(&batch(85, 100), LeaderEpoch(5)).expect("appended");
@@ -175,8 +175,8 @@ fn several_corrupt_frames_are_recovered_and_appends_continue() {
 }
 
 /// Returns the offsets whose reads fail, and checks that all others are correct.
-fn withheld(log: &Log) -> Vec<i64> {
-    let mut withheld = Vec::new();
+fn unreadable(log: &Log) -> Vec<i64> {
+    let mut unreadable = Vec::new();
     for offset in 0..log.end().get() {
         match log.read(Offset(offset), log.end(), 1, Residency::MayBlock) {
             Ok(run) => {
@@ -185,26 +185,26 @@ fn withheld(log: &Log) -> Vec<i64> {
             }
             Err(ReadError::Damaged { from, to, .. }) => {
                 assert!(from.get() <= offset && offset < to.get(), "{from} {to} {offset}");
-                withheld.push(offset);
+                unreadable.push(offset);
             }
             Err(error) => panic!("offset {offset}: {error}"),
         }
     }
-    withheld
+    unreadable
 }
 
 #[test]
 fn offsets_in_neither_journal_nor_segment_fail_at_every_startup() {
     let directory = tempfile::tempdir().expect("a directory");
     let good = directory.path().join("good");
-    killed(&good);
+    build_killed_store(&good);
     let content = std::fs::read(journal_file(&good)).expect("read");
     let frames = frames(&content);
     let appends: Vec<_> = frames.iter().filter(|frame| content[frame.start + 9] == 1).collect();
     let source = directory.path().join("source");
     copy(&good, &source);
     let (replica, _) = open(&source);
-    let mut lost_at_all = 0;
+    let mut lost_total = 0;
     for frame in appends.iter().step_by(5) {
         let field = |at: usize| {
             i64::from_le_bytes(content[frame.start + at..frame.start + at + 8].try_into().expect("eight"))
@@ -230,34 +230,34 @@ fn offsets_in_neither_journal_nor_segment_fail_at_every_startup() {
         for start in 0..3 {
             if is_last && start > 0 {
                 let verified = verify(&*OsDisk::shared(), &path, &mut |_| {}).expect("verified");
-                assert!(verified.doubtful_stores.contains(&path), "start {start}: {verified:?}");
+                assert!(verified.suspect_stores.contains(&path), "start {start}: {verified:?}");
             }
             let (store, report) = open(&path);
             for id in [LOG, OTHER, LogId(10)] {
                 let log_read = store.log(id).expect("there");
                 let expected = if id == log && !is_last { vec![offset] } else { Vec::new() };
-                assert_eq!(withheld(&log_read), expected, "start {start}, offset {offset} of log {log}");
+                assert_eq!(unreadable(&log_read), expected, "start {start}, offset {offset} of log {log}");
             }
             if is_last {
                 // Nothing has cleared the suspicion since.
                 assert!(report.suspect_logs.contains(&log), "start {start}: {report:?}");
             }
             if start == 2 {
-                report.suspect_logs.iter().for_each(|log| store.trust(*log));
+                report.suspect_logs.iter().for_each(|log| store.clear_suspect(*log));
                 store.checkpoint().expect("a checkpoint");
             }
-            lost_at_all += usize::from(!is_last);
+            lost_total += usize::from(!is_last);
             if start == 2 && !is_last {
                 let log = store.log(log).expect("there");
-                from_replica::heal_from(&log, &replica.log(log.id()).expect("there"));
+                from_replica::repair_from(&log, &replica.log(log.id()).expect("there"));
             }
         }
         let (store, report) = open(&path);
         assert_eq!((report.problems, report.suspect_logs), (Vec::new(), Vec::new()));
         for id in [LOG, OTHER, LogId(10)] {
-            assert_eq!(withheld(&store.log(id).expect("there")), Vec::<i64>::new(), "log {id} is repaired");
+            assert_eq!(unreadable(&store.log(id).expect("there")), Vec::<i64>::new(), "log {id} is repaired");
         }
         std::fs::remove_dir_all(&path).expect("removed");
     }
-    assert!(lost_at_all > 30, "{lost_at_all}");
+    assert!(lost_total > 30, "{lost_total}");
 }

@@ -40,20 +40,20 @@ fn killed_store_recovers_everything_that_was_synced() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let mut ends = 0;
-    for life in 0..6 {
+    for restart in 0..6 {
         let (store, report) = open(&path);
-        assert!(report.problems.is_empty(), "restart {life}: {:?}", report.problems);
+        assert!(report.problems.is_empty(), "restart {restart}: {:?}", report.problems);
         let log = match store.log(LOG) {
             Some(log) => log,
             None => store.create_log(LOG, Offset::ZERO, small_log()).expect("created"),
         };
         log.set_options(small_log());
-        assert_eq!(log.end(), Offset(ends), "restart {life}");
+        assert_eq!(log.end(), Offset(ends), "restart {restart}");
         assert_eq!(log.durable(), log.end());
         assert_eq!(check_all(&log), ends);
         fill(&log, 37);
         store.sync().expect("synced");
-        if life % 2 == 1 {
+        if restart % 2 == 1 {
             store.checkpoint().expect("a checkpoint");
             fill(&log, 5);
             store.sync().expect("synced");
@@ -95,7 +95,7 @@ fn empty_segment_is_left_out_of_a_checkpoint() {
         assert_eq!(log.end(), Offset(100 * round));
         fill(&log, 100);
         log.advance_start(log.end(), DeletionCause::DeleteRecords).expect("deleted");
-        log.make_room(100).expect("room");
+        log.preallocate(100).expect("room");
         store.sync().expect("synced");
         store.checkpoint().expect("a checkpoint");
     }
@@ -108,7 +108,7 @@ fn closed_store_replays_nothing() {
     let (store, _) = open_with(&path, CommitDriver::Thread, small_options());
     let log = store.create_log(LOG, Offset::ZERO, small_log()).expect("created");
     fill(&log, 100);
-    log.note_high_watermark(Offset(90));
+    log.record_high_watermark(Offset(90));
     store.close().expect("closed");
     assert!(matches!(
         log.append(&batch(100, 10), EPOCH),
@@ -164,9 +164,9 @@ fn duplicates_are_detected_after_a_restart() {
     drop((log, store));
     let (store, _) = open(&path);
     let log = store.log(LOG).expect("there");
-    let again = log.append(&idempotent(6, 10, Some((5, 0, 6))), EPOCH).expect("a duplicate");
-    assert!(again.duplicate);
-    assert_eq!((again.base_offset, log.end()), (Offset(6), Offset(8)));
+    let retry = log.append(&idempotent(6, 10, Some((5, 0, 6))), EPOCH).expect("a duplicate");
+    assert!(retry.duplicate);
+    assert_eq!((retry.base_offset, log.end()), (Offset(6), Offset(8)));
     assert!(matches!(
         log.append(&idempotent(9, 10, Some((5, 0, 9))), EPOCH),
         Err(AppendError::OutOfOrderSequence { expected: 8, .. })
@@ -242,14 +242,14 @@ fn batch_too_large_for_the_journal_is_rejected_with_that_limit() {
     let (store, _) = open(directory.path());
     let options = LogOptions { batch_bytes_max: 64 << 20, ..LogOptions::default() };
     let log = store.create_log(LOG, Offset(0), options).expect("created");
-    let refused = log.append(&large(9 << 20), EPOCH).expect_err("larger than a journal file");
-    let AppendError::BeyondJournal { bytes_max, .. } = refused else { panic!("{refused}") };
-    assert!(refused.to_string().contains("journal-file-bytes-max"), "{refused}");
-    assert_eq!(store.beyond_journal(bytes_max), None);
-    assert_eq!(store.beyond_journal(bytes_max + 1), Some(bytes_max));
+    let error = log.append(&large(9 << 20), EPOCH).expect_err("larger than a journal file");
+    let AppendError::BeyondJournal { bytes_max, .. } = error else { panic!("{error}") };
+    assert!(error.to_string().contains("journal-file-bytes-max"), "{error}");
+    assert_eq!(store.exceeded_journal_limit(bytes_max), None);
+    assert_eq!(store.exceeded_journal_limit(bytes_max + 1), Some(bytes_max));
     log.append(&large(bytes_max - 100), EPOCH).expect("a batch within the reported limit");
-    let refused = log.append(&large(65 << 20), EPOCH).expect_err("larger than the log's limit");
-    assert!(refused.to_string().contains("max.message.bytes"), "{refused}");
+    let error = log.append(&large(65 << 20), EPOCH).expect_err("larger than the log's limit");
+    assert!(error.to_string().contains("max.message.bytes"), "{error}");
 }
 
 fn large(value_bytes: usize) -> Batch {

@@ -35,9 +35,9 @@ pub(crate) const EPOCH: LeaderEpoch = LeaderEpoch(3);
 
 /// Records the durable ends that the store reports.
 #[derive(Default)]
-pub(crate) struct Told(pub(crate) Mutex<Vec<(LogId, Offset)>>);
+pub(crate) struct DurableRecorder(pub(crate) Mutex<Vec<(LogId, Offset)>>);
 
-impl StoreListener for Told {
+impl StoreListener for DurableRecorder {
     fn durable_advanced(&self, advances: &[(LogId, Offset)]) {
         self.0.lock().extend_from_slice(advances);
     }
@@ -82,7 +82,7 @@ pub(crate) fn setup_on(disk: SharedDisk, path: &Path, options: StoreOptions) -> 
         options,
         clock: SystemClock::shared(),
         driver: CommitDriver::Stepped,
-        listener: Arc::new(Told::default()),
+        listener: Arc::new(DurableRecorder::default()),
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::engine::{Engine, LogCore};
-use cairn_disk::testing::{AskingDisk, Step};
+use cairn_disk::testing::{DiskOp, HookedDisk};
 use std::sync::{OnceLock, Weak};
 
 /// Records, for each removed log file, whether the log was locked. Also records, for each sync of the logs directory,
@@ -17,13 +17,13 @@ struct Removals {
 }
 
 impl Removals {
-    fn note(&self, step: Step, path: &Path) {
-        if step == Step::Remove
+    fn record(&self, step: DiskOp, path: &Path) {
+        if step == DiskOp::Remove
             && let Some(log) = self.log.get().filter(|_| path.parent().is_some_and(|log| log.ends_with("7")))
         {
             self.were_locked.lock().push(log.state.try_lock().is_none());
         }
-        if step == Step::SyncNames
+        if step == DiskOp::SyncDir
             && path.ends_with("logs")
             && let Some(engine) = self.engine.get().and_then(Weak::upgrade)
         {
@@ -32,11 +32,11 @@ impl Removals {
     }
 }
 
-fn watched(directory: &Path) -> (Store, Arc<Removals>) {
+fn observed_store(directory: &Path) -> (Store, Arc<Removals>) {
     let removals = Arc::new(Removals::default());
     let watching = Arc::clone(&removals);
-    let disk = AskingDisk::shared(OsDisk::shared(), move |step, path| {
-        watching.note(step, path);
+    let disk = HookedDisk::shared(OsDisk::shared(), move |step, path| {
+        watching.record(step, path);
         Ok(())
     });
     let setup = setup_on(disk, &directory.join("data"), small_options());
@@ -46,7 +46,7 @@ fn watched(directory: &Path) -> (Store, Arc<Removals>) {
 #[test]
 fn many_deleted_logs_share_one_sync_that_blocks_no_checkpoint() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (store, removals) = watched(directory.path());
+    let (store, removals) = observed_store(directory.path());
     let logs: Vec<LogId> = (1..=5).map(LogId).collect();
     for log in &logs {
         fill(&store.create_log(*log, Offset::ZERO, small_log()).expect("created"), 5);
@@ -66,7 +66,7 @@ fn many_deleted_logs_share_one_sync_that_blocks_no_checkpoint() {
 #[test]
 fn log_is_locked_while_its_files_are_removed() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (store, removals) = watched(directory.path());
+    let (store, removals) = observed_store(directory.path());
     let log = store.create_log(LOG, Offset::ZERO, small_log()).expect("created");
     fill(&log, 100);
     log.advance_start(Offset(90), DeletionCause::DeleteRecords).expect("advanced");

@@ -12,9 +12,9 @@ const RATE: u64 = 100_000;
 
 /// A clock that only the test advances.
 #[derive(Default)]
-struct ByHand(Mutex<Duration>);
+struct ManualClock(Mutex<Duration>);
 
-impl Clock for ByHand {
+impl Clock for ManualClock {
     fn wall_ms(&self) -> i64 {
         1_000_000 + i64::try_from(self.0.lock().as_millis()).expect("small")
     }
@@ -27,21 +27,21 @@ impl Clock for ByHand {
 }
 
 #[derive(Default)]
-struct ToldOfDamage(Mutex<Vec<(LogId, Offset)>>, Mutex<Vec<LogId>>);
+struct DamageRecorder(Mutex<Vec<(LogId, Offset)>>, Mutex<Vec<LogId>>);
 
-impl StoreListener for ToldOfDamage {
+impl StoreListener for DamageRecorder {
     fn durable_advanced(&self, _advances: &[(LogId, Offset)]) {}
     fn damage_found(&self, log: LogId, range: &DamagedRange) {
         self.0.lock().push((log, range.from));
     }
-    fn damage_gone(&self, log: LogId) {
+    fn damage_cleared(&self, log: LogId) {
         self.1.lock().push(log);
     }
     fn store_failed(&self, _failure: &StoreFailure) {}
 }
 
-fn scrubbing(path: &Path) -> (Store, Arc<ByHand>, Arc<ToldOfDamage>) {
-    let (clock, told) = (Arc::new(ByHand::default()), Arc::new(ToldOfDamage::default()));
+fn open_with_scrubber(path: &Path) -> (Store, Arc<ManualClock>, Arc<DamageRecorder>) {
+    let (clock, recorder) = (Arc::new(ManualClock::default()), Arc::new(DamageRecorder::default()));
     let scrub = ScrubOptions { bytes_per_second: RATE, interval: INTERVAL };
     let setup = StoreSetup {
         disk: OsDisk::shared(),
@@ -49,13 +49,13 @@ fn scrubbing(path: &Path) -> (Store, Arc<ByHand>, Arc<ToldOfDamage>) {
         options: StoreOptions { scrub, ..small_options() },
         clock: Arc::clone(&clock) as _,
         driver: CommitDriver::Stepped,
-        listener: Arc::clone(&told) as _,
+        listener: Arc::clone(&recorder) as _,
     };
-    (Store::open(setup).expect("opened").0, clock, told)
+    (Store::open(setup).expect("opened").0, clock, recorder)
 }
 
 /// Runs maintenance whenever it is due, until a scrub pass ends. Returns the elapsed time.
-fn pass(store: &Store, clock: &ByHand) -> Duration {
+fn run_pass(store: &Store, clock: &ManualClock) -> Duration {
     let (passes, begun) = (store.status().scrub.passes, clock.now());
     loop {
         let wait = store.maintain().expect("more to do");
@@ -75,39 +75,39 @@ fn corruption_in_unread_data_is_found_reported_and_remembered() {
     flip(&files[1], 900);
     std::fs::remove_file(&files[3]).expect("removed");
     flip(files.last().expect("the active one"), 100);
-    let (store, clock, told) = scrubbing(&path);
+    let (store, clock, recorder) = open_with_scrubber(&path);
     let log = store.log(LOG).expect("there");
-    pass(&store, &clock);
+    run_pass(&store, &clock);
     let damaged = log.damaged_ranges();
     assert_eq!(damaged.len(), 3, "{damaged:?}");
     assert_eq!(log.first_damaged(), Some(damaged[0].from));
     // Recovery has already found the missing file.
-    assert_eq!(*told.0.lock(), [(LOG, damaged[0].from), (LOG, damaged[2].from)]);
+    assert_eq!(*recorder.0.lock(), [(LOG, damaged[0].from), (LOG, damaged[2].from)]);
     assert_eq!(store.status().scrub.damage_found, 2);
-    pass(&store, &clock);
-    assert_eq!((told.0.lock().len(), log.damaged_ranges()), (2, damaged.clone()), "reported once");
+    run_pass(&store, &clock);
+    assert_eq!((recorder.0.lock().len(), log.damaged_ranges()), (2, damaged.clone()), "reported once");
     store.close().expect("closed");
     drop((log, store));
 
-    let (store, clock, told) = scrubbing(&path);
+    let (store, clock, recorder) = open_with_scrubber(&path);
     let log = store.log(LOG).expect("there");
     assert_eq!(log.first_damaged(), Some(damaged[0].from), "known without a scrub");
     // A range that is readable again is served again. The scrubber checks such ranges first.
     flip(&files[1], 900);
-    assert!(pass(&store, &clock) < Duration::from_secs(60));
+    assert!(run_pass(&store, &clock) < Duration::from_secs(60));
     assert_eq!(log.first_damaged(), Some(damaged[1].from));
-    assert_eq!(*told.1.lock(), [LOG], "the listener learns that corruption is gone");
+    assert_eq!(*recorder.1.lock(), [LOG], "the listener learns that corruption is gone");
     log.advance_start(damaged[1].to, DeletionCause::Retention).expect("deleted");
-    assert_eq!((log.first_damaged(), told.1.lock().len()), (Some(damaged[2].from), 2));
+    assert_eq!((log.first_damaged(), recorder.1.lock().len()), (Some(damaged[2].from), 2));
     log.truncate(damaged[2].from).expect("cut off");
-    assert_eq!((log.first_damaged(), told.1.lock().len()), (None, 3));
+    assert_eq!((log.first_damaged(), recorder.1.lock().len()), (None, 3));
 }
 
 #[test]
 fn scrubber_keeps_its_rate_and_pauses_after_a_pass() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
-    let (store, clock, _) = scrubbing(&path);
+    let (store, clock, _) = open_with_scrubber(&path);
     let log = store.create_log(LOG, Offset::ZERO, small_log()).expect("created");
     store.sync().expect("synced");
     // Preparing the journal's next files takes several rounds.
@@ -122,7 +122,7 @@ fn scrubber_keeps_its_rate_and_pauses_after_a_pass() {
     }
     assert_eq!(store.status().scrub, ScrubStatus::default(), "the scrubber does not run right after startup");
     clock.sleep(Duration::from_secs(600));
-    let took = pass(&store, &clock).as_secs();
+    let took = run_pass(&store, &clock).as_secs();
     let scrubbed = store.status().scrub;
     assert_eq!(scrubbed.bytes_read, store.status().log_bytes);
     assert!((50..=105).contains(&took), "{took} s for {} bytes", scrubbed.bytes_read);
@@ -133,7 +133,7 @@ fn scrubber_keeps_its_rate_and_pauses_after_a_pass() {
 #[test]
 fn pass_ends_despite_continuous_appends() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (store, clock, _) = scrubbing(&directory.path().join("data"));
+    let (store, clock, _) = open_with_scrubber(&directory.path().join("data"));
     let log = store.create_log(LOG, Offset::ZERO, LogOptions::default()).expect("created");
     for number in 0..300 {
         log.append(&batch(number, 10_000), EPOCH).expect("appended");
@@ -151,7 +151,7 @@ fn pass_ends_despite_continuous_appends() {
 #[test]
 fn pass_ends_although_segments_roll_faster_than_it_reads() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (store, clock, _) = scrubbing(&directory.path().join("data"));
+    let (store, clock, _) = open_with_scrubber(&directory.path().join("data"));
     let log = store.create_log(LOG, Offset::ZERO, small_log()).expect("created");
     let write = |count: u64| {
         for number in 0..count {
@@ -180,9 +180,9 @@ fn transient_corruption_is_served_again_within_minutes() {
     closed_store(&path);
     let file = segments(&path).pop().expect("the active one");
     flip(&file, 100);
-    let (store, clock, told) = scrubbing(&path);
+    let (store, clock, recorder) = open_with_scrubber(&path);
     let log = store.log(LOG).expect("there");
-    pass(&store, &clock);
+    run_pass(&store, &clock);
     assert!(log.first_damaged().is_some());
     flip(&file, 100);
     let (from, read_before) = (clock.now(), store.status().scrub.bytes_read);
@@ -194,7 +194,7 @@ fn transient_corruption_is_served_again_within_minutes() {
     }
     let read_bytes = store.status().scrub.bytes_read - read_before;
     assert!(read_bytes < 1_000, "{read_bytes} bytes were read for one batch");
-    assert_eq!((check_all(&log), told.1.lock().len()), (log.end().get(), 1));
+    assert_eq!((check_all(&log), recorder.1.lock().len()), (log.end().get(), 1));
 }
 
 #[test]
@@ -211,12 +211,12 @@ fn transient_corruption_is_served_again_while_its_segment_grows() {
     drop((log, store));
     let file = segments(&path)[0].clone();
     flip(&file, 100);
-    let (store, clock, _) = scrubbing(&path);
-    pass(&store, &clock);
+    let (store, clock, _) = open_with_scrubber(&path);
+    run_pass(&store, &clock);
     store.close().expect("closed");
     drop(store);
     flip(&file, 100);
-    let (store, clock, _) = scrubbing(&path);
+    let (store, clock, _) = open_with_scrubber(&path);
     let log = store.log(LOG).expect("there");
     assert_eq!(log.first_damaged(), Some(Offset(0)));
     while store.status().scrub.passes == 0 {

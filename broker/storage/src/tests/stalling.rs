@@ -1,7 +1,7 @@
 //! A stalled disk blocks the writer, but no caller that must not block.
 
 use super::*;
-use cairn_disk::testing::{Stall, Step};
+use cairn_disk::testing::{DiskOp, Stall};
 use std::thread;
 
 #[test]
@@ -13,22 +13,22 @@ fn append_blocked_on_disk_does_not_block_nonblocking_reads() {
     let log = store.create_log(LOG, Offset::ZERO, LogOptions::default()).expect("created");
     fill(&log, 3);
     // The second batch needs more space than the segment has.
-    for (step, value_bytes) in [(Step::Write, 100), (Step::Allocate, 100_000)] {
+    for (step, value_bytes) in [(DiskOp::Write, 100), (DiskOp::Allocate, 100_000)] {
         let (end, writes, appended) = (log.end(), log.clone(), batch(0, value_bytes));
         stall.begin(step, &path.join("logs"));
         let writer = thread::spawn(move || writes.append(&appended, EPOCH).expect("appended"));
-        stall.wait_until_met();
+        stall.wait_until_stalled();
         let read = log.read(Offset(0), end, 1 << 20, Residency::Required);
-        let is_held_up = log.is_held_up();
+        let is_blocked = log.is_blocked();
         assert!(stall.end(), "{step:?}: a reader waited for the disk");
         assert_eq!(writer.join().expect("it ends").base_offset, end);
-        if step == Step::Write {
+        if step == DiskOp::Write {
             assert_eq!(read.expect("it is in memory").next_offset, end);
         } else {
             assert!(matches!(read, Err(ReadError::WouldBlock)), "{read:?}");
         }
-        assert_eq!(is_held_up, step != Step::Write);
-        assert!(!log.is_held_up(), "the log is no longer blocked");
+        assert_eq!(is_blocked, step != DiskOp::Write);
+        assert!(!log.is_blocked(), "the log is no longer blocked");
     }
     let read = log.read(Offset(0), log.end(), 1 << 20, Residency::Required);
     assert_eq!(read.expect("it is in memory").next_offset, Offset(5));

@@ -3,7 +3,7 @@
 
 use super::{damage::segments, *};
 use cairn_disk::DiskError;
-use cairn_disk::testing::{AskingDisk, Stall, Step};
+use cairn_disk::testing::{DiskOp, HookedDisk, Stall};
 use std::{
     io::ErrorKind,
     sync::atomic::{AtomicBool, Ordering},
@@ -12,9 +12,9 @@ use std::{
 };
 
 /// Options with one write buffer, which every append uses.
-fn tails() -> TailOptions {
+fn buffer_options() -> WriteBufferOptions {
     let unread_for = Duration::ZERO;
-    TailOptions {
+    WriteBufferOptions {
         files_max: 1,
         buffer_bytes: 32 << 10,
         bytes_per_second_min: 0,
@@ -23,9 +23,9 @@ fn tails() -> TailOptions {
     }
 }
 
-fn begin(disk: SharedDisk, path: &Path, tail: TailOptions) -> (Store, Log) {
-    let (store, _) =
-        Store::open(setup_on(disk, path, StoreOptions { tail, ..small_options() })).expect("it opens");
+fn open_log(disk: SharedDisk, path: &Path, write_buffer: WriteBufferOptions) -> (Store, Log) {
+    let (store, _) = Store::open(setup_on(disk, path, StoreOptions { write_buffer, ..small_options() }))
+        .expect("it opens");
     let log = store.create_log(LOG, Offset::ZERO, LogOptions::default()).expect("created");
     (store, log)
 }
@@ -41,7 +41,7 @@ fn is_in_file(path: &Path, log: &Log) -> bool {
 fn tail_survives_a_kill_with_and_without_a_checkpoint() {
     for checkpoints in [false, true] {
         let directory = tempfile::tempdir().expect("a directory");
-        let (store, log) = begin(OsDisk::shared(), directory.path(), tails());
+        let (store, log) = open_log(OsDisk::shared(), directory.path(), buffer_options());
         for count in [500, 1, 30] {
             fill(&log, count);
             store.sync().expect("synced");
@@ -58,21 +58,24 @@ fn tail_survives_a_kill_with_and_without_a_checkpoint() {
 #[test]
 fn reader_waits_for_a_tail_once_and_then_reads_from_the_page_cache() {
     let directory = tempfile::tempdir().expect("a directory");
-    let tail = TailOptions { unread_for: Duration::from_secs(3600), ..tails() };
-    let (_store, log) = begin(OsDisk::shared(), directory.path(), tail);
-    let read_at_once = |offset| log.read(Offset(offset), log.end(), 1 << 20, Residency::Required);
+    let write_buffer = WriteBufferOptions { unread_for: Duration::from_secs(3600), ..buffer_options() };
+    let (_store, log) = open_log(OsDisk::shared(), directory.path(), write_buffer);
+    let read_resident = |offset| log.read(Offset(offset), log.end(), 1 << 20, Residency::Required);
     fill(&log, 300);
-    assert!(matches!(read_at_once(299), Err(ReadError::WouldBlock)));
+    assert!(matches!(read_resident(299), Err(ReadError::WouldBlock)));
     assert_eq!(check_all(&log), 300);
     fill(&log, 300);
-    assert_eq!(read_at_once(599).expect("in the cache").next_offset, Offset(600));
+    assert_eq!(read_resident(599).expect("in the cache").next_offset, Offset(600));
 }
 
 #[test]
 fn leader_has_no_tail_unless_configured() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (_store, log) =
-        begin(OsDisk::shared(), directory.path(), TailOptions { for_leaders: false, ..tails() });
+    let (_store, log) = open_log(
+        OsDisk::shared(),
+        directory.path(),
+        WriteBufferOptions { for_leaders: false, ..buffer_options() },
+    );
     fill(&log, 100);
     assert!(is_in_file(directory.path(), &log));
     let copy = Batch::parse(batch(100, 10_000).stamp(100, EPOCH.get(), None).to_bytes()).expect("a batch");
@@ -83,25 +86,25 @@ fn leader_has_no_tail_unless_configured() {
 #[test]
 fn idle_tail_releases_its_buffer_to_another_log() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (store, log) = begin(OsDisk::shared(), directory.path(), tails());
+    let (store, log) = open_log(OsDisk::shared(), directory.path(), buffer_options());
     let other = store.create_log(LogId(8), Offset::ZERO, LogOptions::default()).expect("created");
-    let other_has_tail = || {
+    let other_has_buffer = || {
         fill(&other, 50);
         other.read(Offset(other.end().get() - 1), other.end(), 1, Residency::Required).is_err()
     };
     fill(&log, 10);
-    assert!(!other_has_tail());
+    assert!(!other_has_buffer());
     while let Some(wait) = store.maintain().filter(|wait| *wait < Duration::from_secs(1)) {
         thread::sleep(wait);
     }
     assert!(is_in_file(directory.path(), &log));
-    assert!(other_has_tail());
+    assert!(other_has_buffer());
 }
 
 #[test]
 fn concurrent_reads_checkpoints_and_appends_share_a_tail() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (store, log) = begin(OsDisk::shared(), directory.path(), tails());
+    let (store, log) = open_log(OsDisk::shared(), directory.path(), buffer_options());
     thread::scope(|scope| {
         let appender = scope.spawn(|| (0..300).for_each(|round| fill(&log, round % 97)));
         let checkpoints = scope.spawn({
@@ -128,17 +131,17 @@ fn concurrent_reads_checkpoints_and_appends_share_a_tail() {
 fn failed_tail_write_fences_the_directory_and_stays_readable() {
     let directory = tempfile::tempdir().expect("a directory");
     let (is_full, stall) = (Arc::new(AtomicBool::new(false)), Arc::new(Stall::default()));
-    let refuses = Arc::clone(&is_full);
-    let disk = AskingDisk::shared(OsDisk::shared(), move |step, path| {
-        let fails = step == Step::Write && refuses.load(Ordering::SeqCst);
+    let disk_full = Arc::clone(&is_full);
+    let disk = HookedDisk::shared(OsDisk::shared(), move |step, path| {
+        let fails = step == DiskOp::Write && disk_full.load(Ordering::SeqCst);
         if fails { Err(DiskError::from_io("write", path, &ErrorKind::StorageFull.into())) } else { Ok(()) }
     });
-    let (store, log) = begin(stall.disk(disk), directory.path(), tails());
+    let (store, log) = open_log(stall.disk(disk), directory.path(), buffer_options());
     fill(&log, 300);
-    stall.begin(Step::Write, &directory.path().join("logs"));
+    stall.begin(DiskOp::Write, &directory.path().join("logs"));
     thread::scope(|scope| {
         scope.spawn(|| store.checkpoint().expect_err("a permanent failure, not a retriable rejection"));
-        stall.wait_until_met();
+        stall.wait_until_stalled();
         fill(&log, 50);
         store.sync().expect("synced");
         is_full.store(true, Ordering::SeqCst);
@@ -153,21 +156,21 @@ fn failed_tail_write_fences_the_directory_and_stays_readable() {
 #[test]
 fn segment_opened_by_a_reader_during_an_append_keeps_its_tail() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (store, log) = begin(OsDisk::shared(), directory.path(), tails());
+    let (store, log) = open_log(OsDisk::shared(), directory.path(), buffer_options());
     fill(&log, 10);
     store.checkpoint().expect("written");
     drop((log, store));
-    let overtaking = Arc::new(Mutex::new(None::<Log>));
-    let once = Arc::clone(&overtaking);
-    let disk = AskingDisk::shared(OsDisk::shared(), move |_, _| {
+    let concurrent_log = Arc::new(Mutex::new(None::<Log>));
+    let once = Arc::clone(&concurrent_log);
+    let disk = HookedDisk::shared(OsDisk::shared(), move |_, _| {
         let log = once.lock().take();
         log.inspect(|log| fill(log, 100));
         Ok(())
     });
-    let options = StoreOptions { tail: tails(), ..small_options() };
+    let options = StoreOptions { write_buffer: buffer_options(), ..small_options() };
     let (store, _) = Store::open(setup_on(disk, directory.path(), options)).expect("it opens");
     let log = store.log(LOG).expect("there");
-    *overtaking.lock() = Some(log.clone());
+    *concurrent_log.lock() = Some(log.clone());
     log.read(Offset::ZERO, log.end(), 1, Residency::MayBlock).expect("read");
     assert!(log.end() == Offset(110) && !is_in_file(directory.path(), &log));
     store.checkpoint().expect("written");

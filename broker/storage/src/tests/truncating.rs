@@ -28,7 +28,7 @@ fn truncated_log_accepts_appends_and_readers_keep_their_bytes() {
 #[test]
 fn records_kept_by_a_truncation_are_verified_on_read() {
     // Truncate in the middle of a segment, and at its end, which makes it the active segment again.
-    for is_whole in [false, true] {
+    for at_segment_end in [false, true] {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("data");
         let (store, _) = open(&path);
@@ -37,7 +37,7 @@ fn records_kept_by_a_truncation_are_verified_on_read() {
         let files = damage::segments(&path);
         let next = files[1].file_stem().and_then(|name| name.to_str()?.parse().ok()).expect("its base");
         damage::flip(&files[0], 3 * batch(3, 100).total_bytes() + HEADER_BYTES + 2);
-        let end: i64 = if is_whole { next } else { 10 };
+        let end: i64 = if at_segment_end { next } else { 10 };
         log.truncate(Offset(end)).expect("truncated");
         let found = damage::readable(&log);
         let lost: Vec<i64> = (0..end).filter(|offset| !found.contains(offset)).collect();
@@ -70,12 +70,12 @@ fn truncated_records_do_not_reappear_after_a_crash() {
         let log = store.log(LOG).expect("there");
         assert_eq!(log.end(), Offset(31));
         assert_eq!(check_all(&log), 31);
-        let again =
+        let retry =
             log.append(&idempotent(31, 100, Some((5, 0, 31))), EPOCH).expect("the next of its producer");
-        assert!(!again.duplicate);
-        assert_eq!(again.base_offset, Offset(31));
-        let again = log.append(&idempotent(30, 100, Some((5, 0, 30))), EPOCH).expect("a duplicate");
-        assert!(again.duplicate);
+        assert!(!retry.duplicate);
+        assert_eq!(retry.base_offset, Offset(31));
+        let retry = log.append(&idempotent(30, 100, Some((5, 0, 30))), EPOCH).expect("a duplicate");
+        assert!(retry.duplicate);
     }
 }
 
@@ -123,7 +123,7 @@ fn epochs_end_where_the_next_begins() {
 fn offsets_reused_after_a_truncation_are_not_marked_corrupt() {
     let mut state = state::LogState::new(Offset(0), small_log());
     let (file, detail) = (std::path::PathBuf::new(), String::new());
-    state.note_damage(DamagedRange { from: Offset(4), to: Offset(17), file, position: 0, detail });
+    state.record_damage(DamagedRange { from: Offset(4), to: Offset(17), file, position: 0, detail });
     state.lower_end(Offset(13), 0);
     assert!(state.damage_at(Offset(12)).is_some(), "the kept part is still corrupt");
     assert!(state.damage_at(Offset(13)).is_none(), "offset 13 will be reused");
@@ -151,12 +151,12 @@ fn log_truncated_to_its_start_keeps_its_producer_state() {
     log.truncate(Offset(6)).expect("truncated");
     assert_eq!((log.start(), log.end()), (Offset(6), Offset(6)));
     drop((log, store));
-    for life in 0..2 {
+    for restart in 0..2 {
         let (store, report) = open(&path);
         assert!(report.problems.is_empty(), "{:?}", report.problems);
         let log = store.log(LOG).expect("there");
-        assert!(send(&log, 5).duplicate, "restart {life}");
-        assert_eq!(send(&log, 6).duplicate, life > 0);
+        assert!(send(&log, 5).duplicate, "restart {restart}");
+        assert_eq!(send(&log, 6).duplicate, restart > 0);
         store.sync().expect("synced");
         assert_eq!(check_all(&log), 7);
     }
@@ -164,7 +164,7 @@ fn log_truncated_to_its_start_keeps_its_producer_state() {
 
 /// Truncates a log at 75 that knows a producer from before its log start, and checks that recovery knows the producer
 /// too.
-fn knows_a_producer_from_before_the_start(others: i64, sent_behind_the_cut: i32) {
+fn check_early_producer_survives(others: i64, truncated_batches: i32) {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("data");
     let (store, _) = open(&path);
@@ -181,7 +181,7 @@ fn knows_a_producer_from_before_the_start(others: i64, sent_behind_the_cut: i32)
     fill(&log, 85 - log.end().get());
     log.advance_start(Offset(40), DeletionCause::Retention).expect("advanced");
     store.checkpoint().expect("a checkpoint");
-    for sequence in 0..sent_behind_the_cut {
+    for sequence in 0..truncated_batches {
         send(&log, 5, 5 + sequence);
     }
     log.truncate(Offset(75)).expect("truncated");
@@ -189,14 +189,14 @@ fn knows_a_producer_from_before_the_start(others: i64, sent_behind_the_cut: i32)
     drop((log, store));
     let (store, report) = open(&path);
     assert_eq!(report.problems, Vec::<String>::new());
-    let again = send(&store.log(LOG).expect("there"), 5, 4);
-    assert!(again.duplicate && again.base_offset == Offset(4), "{again:?}");
+    let retry = send(&store.log(LOG).expect("there"), 5, 4);
+    assert!(retry.duplicate && retry.base_offset == Offset(4), "{retry:?}");
 }
 
 #[test]
 fn recovery_after_a_truncation_keeps_producers_whose_batches_are_deleted() {
     // The truncated batches supersede all that the checkpoint knows of the producer.
-    knows_a_producer_from_before_the_start(0, 6);
+    check_early_producer_survives(0, 6);
     // The checkpoint builds on a snapshot that the truncation removed.
-    knows_a_producer_from_before_the_start(80, 0);
+    check_early_producer_survives(80, 0);
 }

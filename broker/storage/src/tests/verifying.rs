@@ -64,9 +64,9 @@ fn every_flipped_byte_in_logs_and_checkpoint_is_found_and_located() {
         all.iter().filter(|path| path.extension().is_some_and(|e| e == "producers")).max().cloned();
     assert!(last_snapshot.is_some(), "a snapshot is among them");
     for file in all {
-        let whole = std::fs::read(&file).expect("read");
-        for position in (0..whole.len()).step_by(499).chain([whole.len() - 1]) {
-            let mut flipped = whole.clone();
+        let intact = std::fs::read(&file).expect("read");
+        for position in (0..intact.len()).step_by(499).chain([intact.len() - 1]) {
+            let mut flipped = intact.clone();
             flipped[position] ^= 4;
             std::fs::write(&file, &flipped).expect("written");
             let report = verified(root.path());
@@ -77,7 +77,7 @@ fn every_flipped_byte_in_logs_and_checkpoint_is_found_and_located() {
                 report.damage
             );
         }
-        std::fs::write(&file, &whole).expect("written");
+        std::fs::write(&file, &intact).expect("written");
     }
 }
 
@@ -145,17 +145,17 @@ fn directory_without_a_checkpoint_verifies() {
 fn verify_reports_which_corruption_prevents_startup() {
     let root = tempfile::tempdir().expect("a directory");
     data_directory(root.path());
-    for (file, refuses_start) in
+    for (file, prevents_startup) in
         [("clean-shutdown", false), ("data/logs/7/00000000000000000000.log", false), ("cairn.meta", true)]
     {
         let file = root.path().join(file);
-        let whole = std::fs::read(&file).expect("read");
-        let mut flipped = whole.clone();
+        let intact = std::fs::read(&file).expect("read");
+        let mut flipped = intact.clone();
         flipped[20] ^= 1;
         std::fs::write(&file, &flipped).expect("written");
         let report = verified(root.path());
-        assert_eq!((report.damage.len(), report.refuses_start), (1, refuses_start), "{}", file.display());
-        std::fs::write(&file, &whole).expect("written");
+        assert_eq!((report.damage.len(), report.refuses_start), (1, prevents_startup), "{}", file.display());
+        std::fs::write(&file, &intact).expect("written");
     }
     let checkpoint = root.path().join("data/checkpoint");
     std::fs::write(&checkpoint, [0; 64]).expect("written");

@@ -34,7 +34,7 @@ impl InPlaceBatch {
         self.header.next_offset() > start.get() && self.header.base_offset < end.get()
     }
 
-    fn is_good_in(&self, file: &dyn DiskFile) -> Result<bool, DiskError> {
+    fn is_intact_in(&self, file: &dyn DiskFile) -> Result<bool, DiskError> {
         let mut bytes = vec![0; self.header.total_bytes()];
         let read = file.read_at(self.position, &mut bytes)?;
         bytes.truncate(read);
@@ -51,16 +51,16 @@ pub(super) fn verify<'a>(
 ) -> Result<(), OpenError> {
     let mut last: Option<Arc<dyn DiskFile>> = None;
     for batch in batches {
-        let name = LogFile::Segment(SegmentId::appended(batch.segment_base)).name();
+        let name = LogFile::Segment(SegmentId::original(batch.segment_base)).name();
         let path = log_directory(store, batch.log).join(name);
         let open = || verification.disk.open(&path, OpenMode::Read, Caching::Buffered);
         let file = match last.take().filter(|file| file.path() == path).map_or_else(open, Ok) {
             Err(error) if error.kind == DiskErrorKind::NotFound => None,
             other => Some(other?),
         };
-        let is_good = file.as_ref().map_or(Ok(false), |file| batch.is_good_in(&**file))?;
+        let is_intact = file.as_ref().map_or(Ok(false), |file| batch.is_intact_in(&**file))?;
         last = file;
-        if is_good {
+        if is_intact {
             verification.report.batches += 1;
         } else {
             let (from, to) = (Offset(batch.header.base_offset), Offset(batch.header.next_offset()));

@@ -33,7 +33,7 @@ impl Store {
         let scan = Scan::read_with(disk, &path.join(JOURNAL_DIRECTORY), checkpoint.covers, OpenMode::Read)?;
         scan.replay(&mut |sequence, frame| {
             if covered.get(&frame.log).is_none_or(|covered| sequence >= *covered) {
-                match after(logs.get(&frame.log), &frame.body) {
+                match apply_frame(logs.get(&frame.log), &frame.body) {
                     Some(offsets) => logs.insert(frame.log, offsets),
                     None => logs.remove(&frame.log),
                 };
@@ -45,9 +45,9 @@ impl Store {
 }
 
 /// The offsets of a log after one frame. `None` stands for a log that does not exist.
-fn after(offsets: Option<&Range<Offset>>, frame: &FrameBody) -> Option<Range<Offset>> {
+fn apply_frame(offsets: Option<&Range<Offset>>, frame: &FrameBody) -> Option<Range<Offset>> {
     match frame {
-        FrameBody::Create { start } | FrameBody::BeginAnew { start, .. } => Some(*start..*start),
+        FrameBody::Create { start } | FrameBody::Reset { start, .. } => Some(*start..*start),
         FrameBody::Delete { .. } => None,
         FrameBody::Append { batch, .. } => Some(offsets?.start..Offset(batch.header().next_offset())),
         FrameBody::InPlace { header, .. } => Some(offsets?.start..Offset(header.next_offset())),

@@ -5,8 +5,8 @@ use crate::{
     OpenError, VerifyDamage,
     segment::{
         Segment,
-        resync::readable_behind,
-        scan::{Paging, Stretch, Walk, WalkError},
+        resync::find_next_readable,
+        scan::{ByteRange, Paging, Walk, WalkError},
     },
     state::epochs::EpochCache,
 };
@@ -16,7 +16,7 @@ use cairn_record::{BatchHeader, HEADER_BYTES};
 use std::path::Path;
 
 /// Bytes read at a time after the end.
-const PIECE_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 /// Bytes between two reports of progress.
 const PROGRESS_BYTES: u64 = 8 << 20;
 
@@ -26,7 +26,7 @@ pub(super) struct SegmentCheck<'a> {
     pub(super) segment: &'a Segment,
     pub(super) epochs: &'a EpochCache,
     /// The offset to which the journal truncates the log.
-    pub(super) cut: Offset,
+    pub(super) truncated_to: Offset,
     /// Whether the journal holds batches that are stored after the end, or will be after replay.
     pub(super) may_have_more: bool,
 }
@@ -37,7 +37,7 @@ impl SegmentCheck<'_> {
         let file = match verification.disk.open(self.path, OpenMode::Read, Caching::Buffered) {
             Ok(file) => file,
             Err(error) if error.kind == DiskErrorKind::NotFound => {
-                self.damaged(
+                self.report_damage(
                     verification,
                     (0, self.segment.base, self.segment.end),
                     "the segment is missing",
@@ -46,14 +46,14 @@ impl SegmentCheck<'_> {
             }
             Err(error) => return Err(error.into()),
         };
-        self.batches(verification, &*file)?;
-        if self.cut >= self.segment.end && !self.may_have_more {
-            self.zeros(verification, &*file)?;
+        self.verify_batches(verification, &*file)?;
+        if self.truncated_to >= self.segment.end && !self.may_have_more {
+            self.verify_zeros(verification, &*file)?;
         }
         Ok(())
     }
 
-    fn damaged(
+    fn report_damage(
         &self,
         verification: &mut Verification<'_>,
         (position, from, to): (u64, Offset, Offset),
@@ -67,8 +67,8 @@ impl SegmentCheck<'_> {
         });
     }
 
-    fn stretch(&self, position: u64, offset: Offset) -> Stretch {
-        Stretch {
+    fn byte_range(&self, position: u64, offset: Offset) -> ByteRange {
+        ByteRange {
             position,
             offset,
             limit: self.segment.bytes,
@@ -79,21 +79,25 @@ impl SegmentCheck<'_> {
         }
     }
 
-    fn batches(&self, verification: &mut Verification<'_>, file: &dyn DiskFile) -> Result<(), OpenError> {
-        let mut walk = Walk::new(file, self.stretch(0, self.segment.base));
+    fn verify_batches(
+        &self,
+        verification: &mut Verification<'_>,
+        file: &dyn DiskFile,
+    ) -> Result<(), OpenError> {
+        let mut walk = Walk::new(file, self.byte_range(0, self.segment.base));
         let mut reported = 0;
-        while walk.offset < self.cut {
+        while walk.offset < self.truncated_to {
             match self.next(&mut walk) {
                 Ok(true) => verification.report.batches += 1,
                 Ok(false) => break,
                 Err(WalkError::Disk(error)) => return Err(error.into()),
                 Err(WalkError::WouldBlock) => break,
                 Err(WalkError::Bad(bad)) => {
-                    let whole = self.stretch(0, self.segment.base);
-                    let indexed = |position| self.segment.index.first_behind(position);
-                    let (offset, position) = readable_behind(file, whole, &bad, indexed);
-                    self.damaged(verification, (bad.position, bad.offset, offset), &bad.detail);
-                    walk = Walk::new(file, self.stretch(position, offset));
+                    let full_range = self.byte_range(0, self.segment.base);
+                    let indexed = |position| self.segment.index.first_after(position);
+                    let (offset, position) = find_next_readable(file, full_range, &bad, indexed);
+                    self.report_damage(verification, (bad.position, bad.offset, offset), &bad.detail);
+                    walk = Walk::new(file, self.byte_range(position, offset));
                 }
             }
             if walk.position - reported >= PROGRESS_BYTES {
@@ -108,7 +112,7 @@ impl SegmentCheck<'_> {
     fn next(&self, walk: &mut Walk<'_>) -> Result<bool, WalkError> {
         let Some(header) = walk.peek()? else { return Ok(false) };
         walk.batch(&header, self.epochs.epoch_of(&header))?;
-        walk.pass(&header);
+        walk.advance(&header);
         Ok(true)
     }
 
@@ -124,17 +128,22 @@ impl SegmentCheck<'_> {
 
     /// Verifies that only zeros follow the end. Data left by a crash is not corruption: it stays, across any number of
     /// restarts, until the next append truncates it.
-    fn zeros(&self, verification: &mut Verification<'_>, file: &dyn DiskFile) -> Result<(), OpenError> {
+    fn verify_zeros(
+        &self,
+        verification: &mut Verification<'_>,
+        file: &dyn DiskFile,
+    ) -> Result<(), OpenError> {
         let (mut position, length) = (self.segment.bytes, file.len()?);
-        let mut piece = vec![0; PIECE_BYTES];
+        let mut chunk = vec![0; CHUNK_BYTES];
         while position < length {
-            let read = file.read_at(position, &mut piece)?;
-            let bytes = piece.get(..read).unwrap_or_default();
+            let read = file.read_at(position, &mut chunk)?;
+            let bytes = chunk.get(..read).unwrap_or_default();
             if let Some(at) = bytes.iter().position(|byte| *byte != 0) {
                 let at = position + at as u64;
                 let detail = "a byte after the end of the log is not zero";
-                let is_left = !verification.clean || self.segment.cut_due || self.has_lost_append(file)?;
-                if is_left {
+                let is_leftover =
+                    !verification.clean || self.segment.trim_due || self.has_lost_append(file)?;
+                if is_leftover {
                     verification.note(format!(
                         "{} at byte {at}: {detail}; the next append truncates it",
                         self.path.display()

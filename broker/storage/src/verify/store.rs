@@ -9,13 +9,13 @@ use crate::{
     LogOptions, OpenError, StoreOptions, VerifyDamage,
     journal::{Scan, check, frame::FrameBody},
     segment::{
-        hole::DETAIL,
+        hole::HOLE_DETAIL,
         index::Index,
         layout::{JOURNAL_DIRECTORY, LOGS_DIRECTORY, LogFile, SegmentId, log_directory, log_of_directory},
     },
     state::{
         LogState,
-        checkpoint::{CHECKPOINT_FILE, Checkpoint, Found},
+        checkpoint::{CHECKPOINT_FILE, Checkpoint, LoadedCheckpoint},
         producers::Producers,
     },
 };
@@ -31,7 +31,7 @@ const SMALL_FILE_BYTES_MAX: usize = 1 << 30;
 
 /// The changes that the journal's tail makes to a log, as far as they affect the checkpointed bytes.
 #[derive(Clone, Copy)]
-struct Tail {
+struct JournalChanges {
     /// The lowest offset to which the log is truncated.
     end: Offset,
     start: Offset,
@@ -40,7 +40,7 @@ struct Tail {
     deleted: bool,
 }
 
-impl Default for Tail {
+impl Default for JournalChanges {
     fn default() -> Self {
         let end = Offset(i64::MAX);
         Self { end, start: Offset::ZERO, appended: false, created: false, deleted: false }
@@ -60,20 +60,20 @@ pub(super) fn verify(verification: &mut Verification<'_>, store: &Path) -> Resul
         Err(error) => return Err(error),
     };
     let present = found.is_some();
-    let Found { checkpoint, damaged_copy } =
-        found.unwrap_or(Found { checkpoint: Checkpoint::default(), damaged_copy: None });
+    let LoadedCheckpoint { checkpoint, damaged_copy } =
+        found.unwrap_or(LoadedCheckpoint { checkpoint: Checkpoint::default(), damaged_copy: None });
     if let Some((position, detail)) = damaged_copy {
         verification.damage(&file, position, format!("one of two copies: {detail}"));
     }
     if present {
         verification.report.files += 1;
     }
-    let (tails, in_place) = verify_journal(verification, store, checkpoint.covers)?;
+    let (changes_by_log, in_place) = verify_journal(verification, store, checkpoint.covers)?;
     // Batches that a checkpoint entry already includes are verified with their segments.
     let mut covered: BTreeMap<LogId, u64> = BTreeMap::new();
     for (log, entry) in &checkpoint.logs {
-        let tail = tails.get(log).copied().unwrap_or_default();
-        if tail.deleted || checkpoint.deleted.contains_key(log) {
+        let changes = changes_by_log.get(log).copied().unwrap_or_default();
+        if changes.deleted || checkpoint.deleted.contains_key(log) {
             continue;
         }
         verification.report.logs += 1;
@@ -82,34 +82,34 @@ pub(super) fn verify(verification: &mut Verification<'_>, store: &Path) -> Resul
             Ok((state, _)) => {
                 covered.insert(*log, state.covers);
                 if state.suspect {
-                    let doubt =
+                    let message =
                         format!("log {log} may lack records that were synced: its journal was damaged");
-                    verification.damage(&file, 0, doubt);
-                    verification.report.doubtful_stores.insert(store.to_path_buf());
+                    verification.damage(&file, 0, message);
+                    verification.report.suspect_stores.insert(store.to_path_buf());
                 }
-                verify_log(verification, store, *log, (state, tail))?;
+                verify_log(verification, store, *log, (state, changes))?;
             }
             Err(error) => verification.damage(&file, 0, format!("the entry of log {log}: {error}")),
         }
     }
-    let is_there = |batch: &&InPlaceBatch| {
-        let tail = tails.get(&batch.log).filter(|tail| !tail.deleted);
+    let is_retained = |batch: &&InPlaceBatch| {
+        let changes = changes_by_log.get(&batch.log).filter(|changes| !changes.deleted);
         covered.get(&batch.log).is_none_or(|covered| batch.sequence >= *covered)
-            && tail.is_some_and(|tail| batch.is_within(tail.start, tail.end))
+            && changes.is_some_and(|changes| batch.is_within(changes.start, changes.end))
     };
-    in_place::verify(verification, store, in_place.iter().filter(is_there))?;
-    verification.report.logs += tails
+    in_place::verify(verification, store, in_place.iter().filter(is_retained))?;
+    verification.report.logs += changes_by_log
         .iter()
-        .filter(|(log, tail)| tail.created && !tail.deleted && !checkpoint.logs.contains_key(log))
+        .filter(|(log, changes)| changes.created && !changes.deleted && !checkpoint.logs.contains_key(log))
         .count() as u64;
-    note_unknown(verification, store, &checkpoint, &tails)
+    report_unknown(verification, store, &checkpoint, &changes_by_log)
 }
 
 fn verify_journal(
     verification: &mut Verification<'_>,
     store: &Path,
     covers: u64,
-) -> Result<(BTreeMap<LogId, Tail>, Vec<InPlaceBatch>), OpenError> {
+) -> Result<(BTreeMap<LogId, JournalChanges>, Vec<InPlaceBatch>), OpenError> {
     let directory = store.join(JOURNAL_DIRECTORY);
     let checked = check(verification.disk, &directory, covers)?;
     verification.report.journal_frames += checked.frames;
@@ -122,28 +122,28 @@ fn verify_journal(
             .note(format!("the journal ends in a torn write, which the next startup discards: {torn}"));
     }
     verification.read_bytes(&directory, checked.bytes_read);
-    let (mut tails, mut in_place) = (BTreeMap::<LogId, Tail>::new(), Vec::new());
+    let (mut changes_by_log, mut in_place) = (BTreeMap::<LogId, JournalChanges>::new(), Vec::new());
     let scan = match Scan::read_with(verification.disk, &directory, covers, cairn_disk::OpenMode::Read) {
-        Err(OpenError::Damaged { .. }) => return Ok((tails, in_place)),
+        Err(OpenError::Damaged { .. }) => return Ok((changes_by_log, in_place)),
         other => other?,
     };
     let replayed = scan.replay(&mut |sequence, frame| {
         in_place.extend(InPlaceBatch::of(frame.log, sequence, &frame.body));
-        let tail = tails.entry(frame.log).or_default();
+        let changes = changes_by_log.entry(frame.log).or_default();
         match frame.body {
-            FrameBody::Append { .. } | FrameBody::InPlace { .. } => tail.appended = true,
-            FrameBody::Truncate { end, .. } => tail.end = tail.end.min(end),
-            FrameBody::LogStart { start, .. } | FrameBody::BeginAnew { start, .. } => {
-                tail.start = tail.start.max(start);
+            FrameBody::Append { .. } | FrameBody::InPlace { .. } => changes.appended = true,
+            FrameBody::Truncate { end, .. } => changes.end = changes.end.min(end),
+            FrameBody::LogStart { start, .. } | FrameBody::Reset { start, .. } => {
+                changes.start = changes.start.max(start);
             }
-            FrameBody::Create { .. } => tail.created = true,
-            FrameBody::Delete { .. } => tail.deleted = true,
+            FrameBody::Create { .. } => changes.created = true,
+            FrameBody::Delete { .. } => changes.deleted = true,
             FrameBody::Epoch { .. } | FrameBody::Synced => {}
         }
         Ok(())
     });
     match replayed {
-        Ok(()) | Err(OpenError::Damaged { .. }) => Ok((tails, in_place)),
+        Ok(()) | Err(OpenError::Damaged { .. }) => Ok((changes_by_log, in_place)),
         Err(error) => Err(error),
     }
 }
@@ -152,32 +152,37 @@ fn verify_log(
     verification: &mut Verification<'_>,
     store: &Path,
     log: LogId,
-    (mut state, tail): (LogState, Tail),
+    (mut state, changes): (LogState, JournalChanges),
 ) -> Result<(), OpenError> {
-    state.raise_start(tail.start);
+    state.raise_start(changes.start);
     let active = state.segments.last().map(|segment| segment.base);
     let directory = log_directory(store, log);
     for hole in &state.holes {
         verification.report.damage.push(VerifyDamage {
-            file: directory.join(LogFile::Segment(SegmentId::appended(hole.segment)).name()),
+            file: directory.join(LogFile::Segment(SegmentId::original(hole.segment)).name()),
             position: hole.position,
             offsets: Some((hole.from, hole.to)),
-            detail: DETAIL.to_string(),
+            detail: HOLE_DETAIL.to_string(),
         });
     }
     for segment in &state.segments {
-        if segment.base >= tail.end {
+        if segment.base >= changes.end {
             break;
         }
         let path = directory.join(segment.name().name());
-        let may_have_more = Some(segment.base) == active && tail.appended;
-        let check =
-            SegmentCheck { path: &path, segment, epochs: &state.epochs, cut: tail.end, may_have_more };
+        let may_have_more = Some(segment.base) == active && changes.appended;
+        let check = SegmentCheck {
+            path: &path,
+            segment,
+            epochs: &state.epochs,
+            truncated_to: changes.end,
+            may_have_more,
+        };
         check.run(verification)?;
-        if segment.index_on_disk > 0 && segment.end <= tail.end {
-            verify_small(verification, &directory.join(segment.index_name().name()), |sealed| {
+        if segment.index_on_disk > 0 && segment.end <= changes.end {
+            verify_small_file(verification, &directory.join(segment.index_name().name()), |content| {
                 let interval = StoreOptions::default().index_interval_bytes;
-                Index::decode_file(sealed, segment.base, interval)
+                Index::decode_file(content, segment.base, interval)
                     .map(|_| ())
                     .map_err(|error| (error.at, error.to_string()))
             })?;
@@ -189,9 +194,9 @@ fn verify_log(
     for entry in verification.disk.read_dir(&directory)? {
         let path = directory.join(&entry.name);
         match LogFile::parse(&entry.name) {
-            Some(LogFile::Producers(end)) if end <= state.end.min(tail.end) => {
-                verify_small(verification, &path, |sealed| {
-                    Producers::decode_snapshot(sealed, end)
+            Some(LogFile::Producers(end)) if end <= state.end.min(changes.end) => {
+                verify_small_file(verification, &path, |content| {
+                    Producers::decode_snapshot(content, end)
                         .map(|_| ())
                         .map_err(|error| (error.at, error.to_string()))
                 })?
@@ -203,19 +208,19 @@ fn verify_log(
     Ok(())
 }
 
-fn verify_small(
+fn verify_small_file(
     verification: &mut Verification<'_>,
     path: &Path,
     decode: impl Fn(&[u8]) -> Result<(), (usize, String)>,
 ) -> Result<(), OpenError> {
     verification.report.files += 1;
     match read_file(verification.disk, path, SMALL_FILE_BYTES_MAX) {
-        Ok(sealed) => {
-            if let Err((position, detail)) = decode(&sealed) {
+        Ok(content) => {
+            if let Err((position, detail)) = decode(&content) {
                 let detail = format!("{detail} (it can be rebuilt from the batches)");
                 verification.damage(path, position as u64, detail);
             }
-            verification.read_bytes(path, sealed.len() as u64);
+            verification.read_bytes(path, content.len() as u64);
         }
         Err(error) if matches!(error.kind, DiskErrorKind::NotFound | DiskErrorKind::Failed) => {
             verification.damage(path, 0, error.to_string());
@@ -226,14 +231,19 @@ fn verify_small(
 }
 
 /// Reports directories that neither the checkpoint nor the journal lists.
-fn note_unknown(
+fn report_unknown(
     verification: &mut Verification<'_>,
     store: &Path,
     checkpoint: &Checkpoint,
-    tails: &BTreeMap<LogId, Tail>,
+    changes_by_log: &BTreeMap<LogId, JournalChanges>,
 ) -> Result<(), OpenError> {
-    let known: BTreeSet<LogId> =
-        checkpoint.logs.keys().chain(checkpoint.deleted.keys()).chain(tails.keys()).copied().collect();
+    let known: BTreeSet<LogId> = checkpoint
+        .logs
+        .keys()
+        .chain(checkpoint.deleted.keys())
+        .chain(changes_by_log.keys())
+        .copied()
+        .collect();
     let directory = store.join(LOGS_DIRECTORY);
     for entry in verification.disk.read_dir(&directory)? {
         if log_of_directory(&entry.name).is_none_or(|log| !known.contains(&log)) {

@@ -39,20 +39,20 @@ pub(super) async fn run(args: &ConsumeBenchArgs, session: &Session) -> Result<Re
     let (mut clients, mut consumers) = (Vec::new(), Vec::new());
     for index in 0..connections {
         let client = if index == 0 { session.client.clone() } else { session.another_client().await? };
-        let own = (index..partitions).step_by(usize::try_from(connections).unwrap_or(usize::MAX));
-        consumers.push(client.consumer().assign(topic, own).from(StartAt::Beginning).build().await?);
+        let assigned = (index..partitions).step_by(usize::try_from(connections).unwrap_or(usize::MAX));
+        consumers.push(client.consumer().assign(topic, assigned).from(StartAt::Beginning).build().await?);
         // Dropping a client would close its connection.
         clients.push(client);
     }
     require_records(topic, records, &consumers)?;
     let progress = Arc::new(Progress::records(records));
-    let wanted = Arc::new(Wanted { records, read: AtomicU64::new(0) });
+    let target = Arc::new(Target { records, read: AtomicU64::new(0) });
     let stopwatch = Stopwatch::start();
     let mut tasks = JoinSet::new();
     for consumer in consumers {
-        tasks.spawn(read_all(consumer, Arc::clone(&wanted), Arc::clone(&progress), stopwatch));
+        tasks.spawn(read_all(consumer, Arc::clone(&target), Arc::clone(&progress), stopwatch));
     }
-    let mut total = Counted::new();
+    let mut total = ReadStats::new();
     while let Some(joined) = tasks.join_next().await {
         total.add(&joined.map_err(|error| Failure::failed(error.to_string()))??);
     }
@@ -60,13 +60,13 @@ pub(super) async fn run(args: &ConsumeBenchArgs, session: &Session) -> Result<Re
 }
 
 /// Fails if the topic has too few records, because the benchmark would otherwise wait for more.
-fn require_records(topic: &str, wanted: u64, consumers: &[Consumer]) -> Result<(), Failure> {
+fn require_records(topic: &str, target: u64, consumers: &[Consumer]) -> Result<(), Failure> {
     let available: i64 = consumers.iter().flat_map(unread).map(|(_, first, end)| end - first).sum();
-    let missing = wanted.saturating_sub(available.unsigned_abs());
+    let missing = target.saturating_sub(available.unsigned_abs());
     if missing == 0 {
         return Ok(());
     }
-    Err(Failure::failed(format!("'{topic}' has {available} records, fewer than the {wanted} requested"))
+    Err(Failure::failed(format!("'{topic}' has {available} records, fewer than the {target} requested"))
         .advise(format!("add more with: cairn bench produce {topic} --records {missing}"))
         .detail("available", available))
 }
@@ -81,24 +81,24 @@ fn unread(consumer: &Consumer) -> Vec<(u32, i64, i64)> {
 }
 
 /// The target record count and the progress of all connections.
-struct Wanted {
+struct Target {
     records: u64,
     read: AtomicU64,
 }
 
 /// What one connection read.
-struct Counted {
+struct ReadStats {
     records: u64,
     bytes: u64,
     latencies: Latencies,
 }
 
-impl Counted {
+impl ReadStats {
     fn new() -> Self {
         Self { records: 0, bytes: 0, latencies: Latencies::new() }
     }
 
-    fn add(&mut self, other: &Counted) {
+    fn add(&mut self, other: &ReadStats) {
         self.records += other.records;
         self.bytes += other.bytes;
         self.latencies.add(&other.latencies);
@@ -118,23 +118,23 @@ impl Counted {
 
 async fn read_all(
     mut consumer: Consumer,
-    wanted: Arc<Wanted>,
+    target: Arc<Target>,
     progress: Arc<Progress>,
     stopwatch: Stopwatch,
-) -> Result<Counted, Failure> {
-    let mut counted = Counted::new();
+) -> Result<ReadStats, Failure> {
+    let mut stats = ReadStats::new();
     let mut ends: BTreeMap<u32, i64> = unread(&consumer)
         .into_iter()
         .filter(|(_, first, end)| first < end)
         .map(|(p, _, end)| (p, end))
         .collect();
-    while !ends.is_empty() && wanted.read.load(Ordering::Relaxed) < wanted.records {
-        let asked = stopwatch.elapsed();
+    while !ends.is_empty() && target.read.load(Ordering::Relaxed) < target.records {
+        let started = stopwatch.elapsed();
         let run = consumer.next_batch().await.ok_or(ConsumeError::Closed)??;
-        counted.latencies.record(stopwatch.elapsed().saturating_sub(asked));
+        stats.latencies.record(stopwatch.elapsed().saturating_sub(started));
         let (partition, next_offset) = (run.partition_number(), run.next_offset());
-        let count = counted.count(run)?;
-        wanted.read.fetch_add(count, Ordering::Relaxed);
+        let count = stats.count(run)?;
+        target.read.fetch_add(count, Ordering::Relaxed);
         progress.advance(count);
         if ends.get(&partition).is_some_and(|end| next_offset >= *end) {
             ends.remove(&partition);
@@ -142,5 +142,5 @@ async fn read_all(
         // Yield so that back-to-back runs do not starve the Ctrl-C handler and the connection's tasks.
         tokio::task::yield_now().await;
     }
-    Ok(counted)
+    Ok(stats)
 }

@@ -25,9 +25,9 @@ use std::{sync::Arc, time::Duration};
 /// The size of the stamp at the start of each value.
 const STAMP_BYTES: usize = 16;
 /// The number of records between checks for acknowledgements.
-const SETTLE_EVERY: u64 = 64;
+const RECORDS_PER_ACK_CHECK: u64 = 64;
 /// How long an acknowledged record may take to arrive before it counts as missing.
-const ARRIVAL_WAIT: Duration = Duration::from_secs(30);
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Arguments of `bench end-to-end`.
 #[derive(Debug, Args)]
@@ -97,30 +97,30 @@ struct Sender {
 impl Sender {
     async fn send_all(mut self, stopwatch: Stopwatch) -> Result<(), Failure> {
         let mut first_error: Option<ProduceError> = None;
-        let mut settled = |(), outcome: Result<Delivered, ProduceError>| {
+        let mut on_done = |(), outcome: Result<Delivered, ProduceError>| {
             if let Err(error) = outcome {
                 first_error.get_or_insert(error);
             }
         };
         let mut in_flight: InFlight<(), Delivery> = InFlight::new();
-        let ticker = Ticker::start_if(self.schedule.is_paced());
+        let ticker = Ticker::start_if(self.schedule.is_rate_limited());
         for record in 0..self.records {
             let due = self.schedule.due(record);
             if let (Some(due), Some(ticker)) = (due, &ticker) {
-                in_flight.meanwhile(ticker.wait_until(stopwatch, due), &mut settled).await;
+                in_flight.drive(ticker.wait_until(stopwatch, due), &mut on_done).await;
             }
             let since = due.unwrap_or_else(|| stopwatch.elapsed());
             let value = stamped(self.run_number, since, &self.payloads.next_value());
             let send = self.producer.send(Record::to(Arc::clone(&self.topic)).value(value));
-            let delivery = in_flight.meanwhile(send, &mut settled).await?;
+            let delivery = in_flight.drive(send, &mut on_done).await?;
             in_flight.push((), delivery);
-            if (record + 1).is_multiple_of(SETTLE_EVERY) {
-                in_flight.settle_ready(&mut settled).await;
+            if (record + 1).is_multiple_of(RECORDS_PER_ACK_CHECK) {
+                in_flight.complete_ready(&mut on_done).await;
                 tokio::task::yield_now().await;
             }
         }
-        in_flight.meanwhile(self.producer.flush(), &mut settled).await;
-        in_flight.settle_down_to(0, &mut settled).await;
+        in_flight.drive(self.producer.flush(), &mut on_done).await;
+        in_flight.complete_down_to(0, &mut on_done).await;
         first_error.map_or(Ok(()), |error| Err(error.into()))
     }
 }
@@ -134,7 +134,7 @@ struct Arrivals {
 }
 
 impl Arrivals {
-    /// Waits for all records to arrive, at most `ARRIVAL_WAIT` after the last acknowledgement.
+    /// Waits for all records to arrive, at most `ARRIVAL_TIMEOUT` after the last acknowledgement.
     async fn await_all(
         &mut self,
         stopwatch: Stopwatch,
@@ -142,7 +142,7 @@ impl Arrivals {
     ) -> Result<(), Failure> {
         let overdue = async {
             let _ = all_sent.await;
-            tokio::time::sleep(ARRIVAL_WAIT).await;
+            tokio::time::sleep(ARRIVAL_TIMEOUT).await;
         };
         tokio::pin!(overdue);
         let progress = Progress::records(self.records);
@@ -174,7 +174,7 @@ impl Arrivals {
             "all {} records were acknowledged, but {} did not arrive within {} s",
             self.records,
             self.records - self.arrived,
-            ARRIVAL_WAIT.as_secs()
+            ARRIVAL_TIMEOUT.as_secs()
         );
         Failure::failed(message).detail("arrived", self.arrived)
     }

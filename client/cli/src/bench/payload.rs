@@ -25,8 +25,8 @@ impl Payloads {
     }
 
     /// Returns a generator over the same pool that starts at another position.
-    pub(super) fn starting_at(&self, place: usize) -> Self {
-        Self { next: place.wrapping_mul(POOL_BYTES / 7) % POOL_BYTES, ..self.clone() }
+    pub(super) fn starting_at(&self, index: usize) -> Self {
+        Self { next: index.wrapping_mul(POOL_BYTES / 7) % POOL_BYTES, ..self.clone() }
     }
 
     /// The next value.

@@ -20,7 +20,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::task::JoinSet;
 
 /// The number of records between checks for acknowledgements.
-const SETTLE_EVERY: u64 = 64;
+const RECORDS_PER_ACK_CHECK: u64 = 64;
 /// In runs with fewer records than this, every record is timed.
 const TIMED_ALL_BELOW: u64 = 100_000;
 /// In larger runs without a rate, one record in this many is timed, because reading the clock for each would skew the
@@ -75,9 +75,9 @@ pub(super) async fn run(args: &ProduceBenchArgs, session: &Session) -> Result<Re
     while let Some(joined) = tasks.join_next().await {
         outcomes.add(joined.map_err(|error| Failure::failed(error.to_string()))?);
     }
-    let took = stopwatch.elapsed();
+    let elapsed = stopwatch.elapsed();
     outcomes.check(records)?;
-    Ok(Report::new(records, records.saturating_mul(args.record_size.into()), took, &outcomes.latencies))
+    Ok(Report::new(records, records.saturating_mul(args.record_size.into()), elapsed, &outcomes.latencies))
 }
 
 /// The number of records that connection `index` sends.
@@ -89,17 +89,17 @@ fn share(records: u64, index: u64, connections: u64) -> u64 {
 #[derive(Debug)]
 pub(super) struct Outcomes {
     acknowledged: u64,
-    refused: u64,
+    failed: u64,
     first_error: Option<ProduceError>,
     latencies: Latencies,
 }
 
 impl Outcomes {
     pub(super) fn new() -> Self {
-        Self { acknowledged: 0, refused: 0, first_error: None, latencies: Latencies::new() }
+        Self { acknowledged: 0, failed: 0, first_error: None, latencies: Latencies::new() }
     }
 
-    fn settle(
+    fn record(
         &mut self,
         since: Option<Duration>,
         outcome: Result<Delivered, ProduceError>,
@@ -112,18 +112,18 @@ impl Outcomes {
                     self.latencies.record(stopwatch.elapsed().saturating_sub(since));
                 }
             }
-            Err(error) => self.refuse(error),
+            Err(error) => self.record_failure(error),
         }
     }
 
-    fn refuse(&mut self, error: ProduceError) {
-        self.refused += 1;
+    fn record_failure(&mut self, error: ProduceError) {
+        self.failed += 1;
         self.first_error.get_or_insert(error);
     }
 
     fn add(&mut self, other: Outcomes) {
         self.acknowledged += other.acknowledged;
-        self.refused += other.refused;
+        self.failed += other.failed;
         self.latencies.add(&other.latencies);
         self.first_error = self.first_error.take().or(other.first_error);
     }
@@ -137,7 +137,7 @@ impl Outcomes {
                 self.acknowledged, failure.message
             );
             let failure = Failure { message, ..failure };
-            return Err(failure.detail("acknowledged", self.acknowledged).detail("refused", self.refused));
+            return Err(failure.detail("acknowledged", self.acknowledged).detail("refused", self.failed));
         }
         assert_eq!(self.acknowledged, records, "every record has one outcome");
         Ok(())
@@ -159,36 +159,36 @@ impl Sender {
     async fn send_all(mut self, stopwatch: Stopwatch) -> Outcomes {
         let mut outcomes = Outcomes::new();
         let mut in_flight: InFlight<Option<Duration>, Delivery> = InFlight::new();
-        let ticker = Ticker::start_if(self.schedule.is_paced());
+        let ticker = Ticker::start_if(self.schedule.is_rate_limited());
         for record in 0..self.records {
-            let mut settled = |since, outcome| outcomes.settle(since, outcome, stopwatch);
+            let mut on_done = |since, outcome| outcomes.record(since, outcome, stopwatch);
             let due = self.schedule.due(record);
             if let (Some(due), Some(ticker)) = (due, &ticker) {
-                in_flight.meanwhile(ticker.wait_until(stopwatch, due), &mut settled).await;
+                in_flight.drive(ticker.wait_until(stopwatch, due), &mut on_done).await;
             }
             let is_timed = record.is_multiple_of(self.timed_one_in);
             let since = is_timed.then(|| due.unwrap_or_else(|| stopwatch.elapsed()));
             let value = Record::to(Arc::clone(&self.topic)).value(self.payloads.next_value());
-            match in_flight.meanwhile(self.producer.send(value), &mut settled).await {
+            match in_flight.drive(self.producer.send(value), &mut on_done).await {
                 Ok(delivery) => in_flight.push(since, delivery),
                 Err(error) => {
-                    outcomes.refuse(error);
+                    outcomes.record_failure(error);
                     break;
                 }
             }
-            if (record + 1).is_multiple_of(SETTLE_EVERY) {
-                in_flight.settle_ready(&mut settled).await;
-                self.progress.advance(SETTLE_EVERY);
-                if outcomes.refused > 0 {
+            if (record + 1).is_multiple_of(RECORDS_PER_ACK_CHECK) {
+                in_flight.complete_ready(&mut on_done).await;
+                self.progress.advance(RECORDS_PER_ACK_CHECK);
+                if outcomes.failed > 0 {
                     break;
                 }
                 // Yield, because the connection's tasks may be waiting for this thread.
                 tokio::task::yield_now().await;
             }
         }
-        let mut settled = |since, outcome| outcomes.settle(since, outcome, stopwatch);
-        in_flight.meanwhile(self.producer.flush(), &mut settled).await;
-        in_flight.settle_down_to(0, &mut settled).await;
+        let mut on_done = |since, outcome| outcomes.record(since, outcome, stopwatch);
+        in_flight.drive(self.producer.flush(), &mut on_done).await;
+        in_flight.complete_down_to(0, &mut on_done).await;
         outcomes
     }
 }
@@ -211,9 +211,9 @@ mod tests {
         let stopwatch = Stopwatch::start();
         let delivered = Delivered { topic: "t".into(), partition: 0, offset: 0, timestamp_ms: 0 };
         let mut outcomes = Outcomes::new();
-        outcomes.settle(Some(Duration::ZERO), Ok(delivered), stopwatch);
+        outcomes.record(Some(Duration::ZERO), Ok(delivered), stopwatch);
         assert!(outcomes.check(1).is_ok());
-        outcomes.settle(None, Err(ProduceError::Closed), stopwatch);
+        outcomes.record(None, Err(ProduceError::Closed), stopwatch);
         let failure = outcomes.check(2).unwrap_err();
         assert!(
             failure.message.starts_with("1 of 2 records were acknowledged; first error: "),

@@ -60,8 +60,8 @@ pub(crate) struct Report {
 impl Report {
     /// `bytes` is the total size of the record values.
     #[expect(clippy::cast_precision_loss, reason = "rates are approximate; 53 bits are enough")]
-    pub(super) fn new(records: u64, bytes: u64, took: Duration, latencies: &Latencies) -> Self {
-        let seconds = took.as_secs_f64().max(1e-9);
+    pub(super) fn new(records: u64, bytes: u64, elapsed: Duration, latencies: &Latencies) -> Self {
+        let seconds = elapsed.as_secs_f64().max(1e-9);
         Self {
             records,
             bytes,

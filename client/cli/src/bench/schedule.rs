@@ -27,7 +27,7 @@ impl Schedule {
     }
 
     /// Whether there is a rate.
-    pub(super) fn is_paced(&self) -> bool {
+    pub(super) fn is_rate_limited(&self) -> bool {
         self.interval.is_some()
     }
 
@@ -58,9 +58,9 @@ impl Ticker {
         Self(notify)
     }
 
-    /// Starts a ticker only if `wanted` is true.
-    pub(super) fn start_if(wanted: bool) -> Option<Self> {
-        wanted.then(Self::start)
+    /// Starts a ticker only if `enabled` is true.
+    pub(super) fn start_if(enabled: bool) -> Option<Self> {
+        enabled.then(Self::start)
     }
 
     /// Resolves when the stopwatch reaches `due`.

@@ -4,7 +4,7 @@
 use crate::{
     exit::Exit,
     failure::Failure,
-    moving::{refusal, until_answered},
+    moving::{rejection_failure, with_retries},
     progress::Progress,
     session::Session,
     table,
@@ -15,7 +15,7 @@ use serde_json::json;
 use std::time::Duration;
 
 /// How often the command polls the drain's progress.
-const LOOK_EVERY: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Arguments of `cluster drain`.
 #[derive(Debug, Args)]
@@ -36,8 +36,8 @@ pub(super) async fn run(args: &DrainArgs, session: &Session) -> Result<(), Failu
     let broker = args.number;
     require_known(broker, session).await?;
     // Not retried: without a quorum, a single attempt already takes a long time to fail.
-    let mut now = session.client.admin().drain_broker(broker, !args.cancel).await?;
-    let first = now.held;
+    let mut progress = session.client.admin().drain_broker(broker, !args.cancel).await?;
+    let first = progress.held;
     if args.cancel {
         let value = json!({ "broker": broker, "state": "in use", "partitions": first });
         return session
@@ -45,16 +45,16 @@ pub(super) async fn run(args: &DrainArgs, session: &Session) -> Result<(), Failu
             .print(&value, || format!("cancelled the drain: broker {broker} keeps {}\n", partitions(first)));
     }
     let bar = Progress::partitions(first);
-    while now.held > 0 && !args.no_wait {
-        if let Some(failure) = standstill(&now) {
+    while progress.held > 0 && !args.no_wait {
+        if let Some(failure) = stall_failure(&progress) {
             return Err(failure);
         }
-        tokio::time::sleep(LOOK_EVERY).await;
-        now = until_answered(session, async |admin| admin.drain_broker(broker, true).await).await?;
-        bar.set(first.saturating_sub(now.held), first);
+        tokio::time::sleep(POLL_INTERVAL).await;
+        progress = with_retries(session, async |admin| admin.drain_broker(broker, true).await).await?;
+        bar.set(first.saturating_sub(progress.held), first);
     }
     drop(bar);
-    let left = now.held;
+    let left = progress.held;
     let state = if left == 0 { "drained" } else { "draining" };
     session.output.print(&json!({ "broker": broker, "state": state, "partitions": left }), || match left {
         0 => format!(
@@ -68,13 +68,14 @@ pub(super) async fn run(args: &DrainArgs, session: &Session) -> Result<(), Failu
 }
 
 /// Returns a failure if all partitions that remain on the broker are stuck.
-fn standstill(now: &DrainProgress) -> Option<Failure> {
-    if now.held == 0 || now.held > now.stuck {
+fn stall_failure(progress: &DrainProgress) -> Option<Failure> {
+    if progress.held == 0 || progress.held > progress.stuck {
         return None;
     }
-    let failure = refusal(&now.refused).unwrap_or_else(|| Failure::failed("some partitions cannot be moved"));
-    let advice = format!("{} cannot be moved at present", partitions(now.held));
-    Some(failure.advise(advice).detail("partitions", now.held))
+    let failure = rejection_failure(&progress.refused)
+        .unwrap_or_else(|| Failure::failed("some partitions cannot be moved"));
+    let advice = format!("{} cannot be moved at present", partitions(progress.held));
+    Some(failure.advise(advice).detail("partitions", progress.held))
 }
 
 /// Fails unless the cluster has a broker with this ID.
@@ -98,12 +99,13 @@ mod tests {
 
     #[test]
     fn drain_fails_when_only_stuck_partitions_remain() {
-        let refused = Some(AdminError::Unreachable("no leader".into()));
-        let one = PartitionOutcome { topic: "t".into(), partition: 0, brokers: vec![], refused };
-        let now = |held, stuck| DrainProgress { held, stuck, refused: vec![one.clone(); 100] };
-        assert!(standstill(&DrainProgress::default()).is_none(), "the drain is complete");
-        assert!(standstill(&now(151, 150)).is_none(), "one partition can still move");
-        let failure = standstill(&now(150, 150)).unwrap();
+        let rejected = Some(AdminError::Unreachable("no leader".into()));
+        let outcome =
+            PartitionOutcome { topic: "t".into(), partition: 0, brokers: vec![], refused: rejected };
+        let progress = |held, stuck| DrainProgress { held, stuck, refused: vec![outcome.clone(); 100] };
+        assert!(stall_failure(&DrainProgress::default()).is_none(), "the drain is complete");
+        assert!(stall_failure(&progress(151, 150)).is_none(), "one partition can still move");
+        let failure = stall_failure(&progress(150, 150)).unwrap();
         assert!(failure.text().contains("\n  150 partitions cannot be moved"), "{}", failure.text());
         assert_eq!(failure.details["partitions"], 150);
     }

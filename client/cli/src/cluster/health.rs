@@ -8,7 +8,7 @@ use crate::{
     output::Output,
     progress::Progress,
     session,
-    span::Span,
+    span::DurationArg,
     stopwatch::Stopwatch,
     table::{self, printable},
 };
@@ -26,7 +26,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct HealthArgs {
     /// Keep checking for this long (90s, 5m, 2h) until the cluster is healthy, also while no broker can be reached
     #[arg(long, value_name = "DURATION")]
-    wait: Option<Span>,
+    wait: Option<DurationArg>,
 }
 
 /// One reason why the cluster is not healthy.
@@ -80,7 +80,7 @@ async fn check(global: &GlobalArgs) -> Result<ClusterStatus, Failure> {
     })
 }
 
-fn report(status: &ClusterStatus, wait: Option<Span>, output: Output) -> Result<(), Failure> {
+fn report(status: &ClusterStatus, wait: Option<DurationArg>, output: Output) -> Result<(), Failure> {
     let problems = problems(status);
     output.print(&report_json(status, &problems), || report_text(status, &problems))?;
     if problems.is_empty() {

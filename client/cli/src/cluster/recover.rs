@@ -90,14 +90,14 @@ fn outcome_name(outcome: &PartitionOutcome) -> &'static str {
 }
 
 fn plan_json(plan: &RecoveryPlan, applied: bool) -> Value {
-    let partitions = plan.partitions.iter().map(|one| {
+    let partitions = plan.partitions.iter().map(|entry| {
         json!({
-            "topic": one.topic,
-            "partition": one.partition,
-            "outcome": outcome_name(&one.outcome),
-            "log_start_offset": one.offsets.as_ref().map(|offsets| offsets.start),
-            "log_end_offset": one.offsets.as_ref().map(|offsets| offsets.end),
-            "waits_for": if let PartitionOutcome::Waits(brokers) = &one.outcome { ids(brokers) } else { Vec::new() },
+            "topic": entry.topic,
+            "partition": entry.partition,
+            "outcome": outcome_name(&entry.outcome),
+            "log_start_offset": entry.offsets.as_ref().map(|offsets| offsets.start),
+            "log_end_offset": entry.offsets.as_ref().map(|offsets| offsets.end),
+            "waits_for": if let PartitionOutcome::Waits(brokers) = &entry.outcome { ids(brokers) } else { Vec::new() },
         })
     });
     json!({
@@ -139,11 +139,13 @@ fn plan_text(plan: &RecoveryPlan, applied: bool) -> String {
         ("OUTCOME", Align::Left),
         ("CONSEQUENCE", Align::Left),
     ]);
-    for one in &plan.partitions {
-        let offsets =
-            one.offsets.as_ref().map_or("-".into(), |offsets| format!("{}..{}", offsets.start, offsets.end));
-        let outcome = outcome_name(&one.outcome).into();
-        table.row([one.topic.clone(), one.partition.to_string(), offsets, outcome, consequence(one)]);
+    for entry in &plan.partitions {
+        let offsets = entry
+            .offsets
+            .as_ref()
+            .map_or("-".into(), |offsets| format!("{}..{}", offsets.start, offsets.end));
+        let outcome = outcome_name(&entry.outcome).into();
+        table.row([entry.topic.clone(), entry.partition.to_string(), offsets, outcome, consequence(entry)]);
     }
     text.push_str(&table.render());
     // Writing into a String cannot fail.

@@ -27,14 +27,14 @@ use tokio::{
     signal::unix::{SignalKind, signal},
 };
 
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-const READY_WITHIN: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The restart delay. It gives a user who kills a broker time to watch the failover.
-const START_AGAIN_AFTER: Duration = Duration::from_secs(3);
-/// A broker that exits within this time of starting, `SHORT_LIVES_MAX` times in a row, is not restarted again.
-const SHORT_LIFE: Duration = Duration::from_secs(5);
-const SHORT_LIVES_MAX: u32 = 3;
+const RESTART_DELAY: Duration = Duration::from_secs(3);
+/// A broker that exits within this time of starting, `EARLY_EXITS_MAX` times in a row, is not restarted again.
+const CRASH_LOOP_UPTIME: Duration = Duration::from_secs(5);
+const EARLY_EXITS_MAX: u32 = 3;
 
 /// Arguments of `cluster up`.
 #[derive(Debug, Args)]
@@ -53,11 +53,11 @@ pub(crate) struct UpArgs {
 
 /// Starts the brokers, prints their addresses, and supervises them until a stop signal arrives.
 pub(crate) async fn run(args: &UpArgs, output: Output) -> Result<(), Failure> {
-    let mut stop = Stop::listen()?;
+    let mut stop = StopSignals::listen()?;
     let program = Program::find()?;
     // A reused data directory stores its brokers' addresses, so the ports must not change.
-    let may_move = args.base_port.is_none() && args.data_dir.is_none();
-    let ports = Ports::free(args.base_port, args.brokers, may_move)?;
+    let may_shift = args.base_port.is_none() && args.data_dir.is_none();
+    let ports = Ports::find_free(args.base_port, args.brokers, may_shift)?;
     let data = DataDirectory::at(args.data_dir.as_deref())?;
     let mut brokers = Vec::new();
     for number in 1..=args.brokers {
@@ -67,9 +67,9 @@ pub(crate) async fn run(args: &UpArgs, output: Output) -> Result<(), Failure> {
         outcome = supervise(&mut brokers, &ports, &data, output) => outcome,
         () = stop.next() => Ok(()),
     };
-    brokers.iter_mut().for_each(Broker::ask_to_stop);
+    brokers.iter_mut().for_each(Broker::request_stop);
     tokio::select! {
-        () = ended(&mut brokers) => {}
+        () = wait_for_exit(&mut brokers) => {}
         () = stop.next() => {}
     }
     for broker in &mut brokers {
@@ -78,16 +78,16 @@ pub(crate) async fn run(args: &UpArgs, output: Output) -> Result<(), Failure> {
     outcome
 }
 
-async fn ended(brokers: &mut [Broker]) {
+async fn wait_for_exit(brokers: &mut [Broker]) {
     for broker in brokers {
-        broker.stopped().await;
+        broker.wait_for_exit().await;
     }
 }
 
 /// The stop signals: SIGINT (Ctrl-C), SIGTERM and SIGHUP.
-struct Stop([tokio::signal::unix::Signal; 3]);
+struct StopSignals([tokio::signal::unix::Signal; 3]);
 
-impl Stop {
+impl StopSignals {
     fn listen() -> Result<Self, Failure> {
         let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
         let [interrupt, terminate, hangup] = kinds.map(signal);
@@ -113,21 +113,21 @@ async fn supervise(
     data: &DataDirectory,
     output: Output,
 ) -> Result<(), Failure> {
-    ready(brokers, ports).await?;
+    wait_until_ready(brokers, ports).await?;
     let addresses: Vec<_> = brokers.iter().map(Broker::json).collect();
-    let told = json!({ "brokers": addresses, "data_dir": data.path().display().to_string() });
-    output.print(&told, || greeting(brokers, ports, data))?;
+    let summary = json!({ "brokers": addresses, "data_dir": data.path().display().to_string() });
+    output.print(&summary, || ready_text(brokers, ports, data))?;
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         for broker in brokers.iter_mut() {
-            let Some(end) = broker.look()? else { continue };
-            if broker.short_lives >= SHORT_LIVES_MAX {
-                return Err(Failure::failed(format!("broker {} repeatedly {end}", broker.number))
-                    .advise(broker.last_words()));
+            let Some(exit) = broker.poll_exit()? else { continue };
+            if broker.early_exits >= EARLY_EXITS_MAX {
+                return Err(Failure::failed(format!("broker {} repeatedly {exit}", broker.number))
+                    .advise(broker.log_tail()));
             }
             if !output.is_json() {
-                let seconds = START_AGAIN_AFTER.as_secs();
-                let text = format!("broker {} {end}; restarting it in {seconds} s\n", broker.number);
+                let seconds = RESTART_DELAY.as_secs();
+                let text = format!("broker {} {exit}; restarting it in {seconds} s\n", broker.number);
                 print_bytes(text.as_bytes())?;
             }
         }
@@ -136,15 +136,15 @@ async fn supervise(
 
 /// Waits until every broker has joined the cluster and passes `/readyz`, so that any one of them can be killed. At the
 /// timeout it still succeeds if all brokers serve clients and some are only catching up.
-async fn ready(brokers: &mut [Broker], ports: &Ports) -> Result<(), Failure> {
+async fn wait_until_ready(brokers: &mut [Broker], ports: &Ports) -> Result<(), Failure> {
     let clock = Stopwatch::start();
     let addresses: Vec<String> = brokers.iter().map(|broker| ports.grpc(broker.number)).collect();
     let (mut client, mut all_serve) = (None, false);
-    while clock.elapsed() < READY_WITHIN {
+    while clock.elapsed() < READY_TIMEOUT {
         for broker in brokers.iter_mut() {
-            if let Some(end) = broker.look()? {
-                let failure = Failure::failed(format!("broker {} {end} before it was ready", broker.number));
-                return Err(failure.advise(broker.last_words()));
+            if let Some(exit) = broker.poll_exit()? {
+                let failure = Failure::failed(format!("broker {} {exit} before it was ready", broker.number));
+                return Err(failure.advise(broker.log_tail()));
             }
         }
         if client.is_none() {
@@ -159,13 +159,13 @@ async fn ready(brokers: &mut [Broker], ports: &Ports) -> Result<(), Failure> {
                 return Ok(());
             }
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     if all_serve {
         return Ok(());
     }
-    let words: String = brokers.iter().map(Broker::last_words).collect();
-    Err(Failure::failed(format!("the cluster is not ready after {} s", READY_WITHIN.as_secs())).advise(words))
+    let logs: String = brokers.iter().map(Broker::log_tail).collect();
+    Err(Failure::failed(format!("the cluster is not ready after {} s", READY_TIMEOUT.as_secs())).advise(logs))
 }
 
 async fn all_pass_readyz(brokers: &[Broker], ports: &Ports) -> bool {
@@ -184,7 +184,7 @@ async fn all_pass_readyz(brokers: &[Broker], ports: &Ports) -> bool {
     true
 }
 
-fn greeting(brokers: &[Broker], ports: &Ports, data: &DataDirectory) -> String {
+fn ready_text(brokers: &[Broker], ports: &Ports, data: &DataDirectory) -> String {
     let count = table::counted(brokers.len() as u64, "broker");
     let mut text = format!("a cluster of {count} is ready\n");
     for Broker { number, .. } in brokers {

@@ -10,10 +10,10 @@ pub(super) async fn change(broker: u32, add: bool, session: &Session) -> Result<
     let quorum = if add { admin.add_voter(broker).await? } else { admin.remove_voter(broker).await? };
     // The change has succeeded. If the status request fails, the output only omits which voters are down.
     let status = admin.cluster_status().await;
-    let fenced = status.map_or_else(|_unanswered| Vec::new(), |status| fenced(&status.brokers));
+    let fenced = status.map_or_else(|_error| Vec::new(), |status| fenced(&status.brokers));
     session.output.print(&json(&quorum), || {
-        let what = if add { "is now a voter" } else { "is no longer a voter" };
-        format!("broker {broker} {what}\n{}", text(&quorum, &fenced))
+        let result = if add { "is now a voter" } else { "is no longer a voter" };
+        format!("broker {broker} {result}\n{}", text(&quorum, &fenced))
     })
 }
 
@@ -40,14 +40,14 @@ pub(super) fn text(quorum: &QuorumDescription, fenced: &[u32]) -> String {
         Some(leader) => format!("leader is broker {leader} in term {}", quorum.term),
         None => "no leader".to_owned(),
     };
-    let away = match (spare, missing.is_empty()) {
+    let tolerance = match (spare, missing.is_empty()) {
         (0, true) => "tolerates no failure".to_owned(),
         (1, true) => "tolerates 1 failure".to_owned(),
         (count, true) => format!("tolerates {count} failures"),
         (0, false) => format!("down: {}; tolerates no more failures", list(&missing)),
         (count, false) => format!("down: {}; tolerates {count} more", list(&missing)),
     };
-    format!("quorum: voters {} ({away}), {leader}\n", list(&voters))
+    format!("quorum: voters {} ({tolerance}), {leader}\n", list(&voters))
 }
 
 #[cfg(test)]
@@ -58,21 +58,21 @@ mod tests {
     #[test]
     fn text_shows_how_many_failures_the_quorum_tolerates() {
         let voter = |broker_id| Voter { broker_id, internal_address: "a:1".into() };
-        let of = |voters: &[u32]| QuorumDescription {
+        let quorum_of = |voters: &[u32]| QuorumDescription {
             leader: Some(2),
             term: 7,
             voters: voters.iter().copied().map(voter).collect(),
             ..QuorumDescription::default()
         };
         assert_eq!(
-            text(&of(&[1, 2, 3]), &[4]),
+            text(&quorum_of(&[1, 2, 3]), &[4]),
             "quorum: voters 1,2,3 (tolerates 1 failure), leader is broker 2 in term 7\n"
         );
-        assert!(text(&of(&[2]), &[]).contains("tolerates no failure"));
-        let one_less = text(&of(&[1, 2, 3]), &[3]);
+        assert!(text(&quorum_of(&[2]), &[]).contains("tolerates no failure"));
+        let one_less = text(&quorum_of(&[1, 2, 3]), &[3]);
         assert!(one_less.contains("(down: 3; tolerates no more failures)"), "{one_less}");
-        let one_less = text(&of(&[1, 2, 3, 4, 5]), &[3]);
+        let one_less = text(&quorum_of(&[1, 2, 3, 4, 5]), &[3]);
         assert!(one_less.contains("(down: 3; tolerates 1 more)"), "{one_less}");
-        assert_eq!(json(&of(&[2]))["voters"][0]["broker_id"], 2);
+        assert_eq!(json(&quorum_of(&[2]))["voters"][0]["broker_id"], 2);
     }
 }

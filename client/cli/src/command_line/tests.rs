@@ -108,9 +108,9 @@ fn brokers_may_be_repeated_or_separated_by_commas() {
 
 #[test]
 fn json_output_flag_is_detected_in_an_invalid_command_line() {
-    let asks = |line: &str| asks_for_json(line.split_whitespace().map(str::to_owned));
-    assert!(asks("topic creat --output json"));
-    assert!(asks("topic creat --output=json"));
-    assert!(!asks("topic creat --output table json"));
-    assert!(!asks("produce t -- --output json"));
+    let is_json = |line: &str| requests_json(line.split_whitespace().map(str::to_owned));
+    assert!(is_json("topic creat --output json"));
+    assert!(is_json("topic creat --output=json"));
+    assert!(!is_json("topic creat --output table json"));
+    assert!(!is_json("produce t -- --output json"));
 }

@@ -1,13 +1,13 @@
 //! `cairn consume --group`: prints the records of the partitions assigned to this group member. Offsets are committed
 //! only after their records are flushed, so no record is lost. After a crash, the last records may be printed twice.
 
-use super::{BUFFER_BYTES, ConsumeArgs, ready_now, render::Renderer, write_out};
+use super::{BUFFER_BYTES, ConsumeArgs, flush, ready_now, render::Renderer};
 use crate::{closed_pipe, failure::Failure, session::Session, start::Start, stopwatch::Stopwatch};
 use cairn_client::{ConsumeError, ConsumedRecord, GroupConsumer, GroupError, GroupEvent, OffsetReset};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// How often flushed records are committed while records keep arriving.
-const COMMIT_EVERY: Duration = Duration::from_secs(1);
+const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Prints records until a stop condition is met, then leaves the group.
 pub(super) async fn run(args: &ConsumeArgs, group: &str, session: &Session) -> Result<(), Failure> {
@@ -36,16 +36,16 @@ pub(super) async fn run(args: &ConsumeArgs, group: &str, session: &Session) -> R
     let printed = tokio::select! {
         printed = printer.print() => printed,
         () = session.interrupt.pressed() => Err(Failure::interrupted()),
-        () = closed_pipe::reader_is_gone() => {
+        () = closed_pipe::stdout_closed() => {
             has_reader = false;
             Err(closed_pipe::failure())
         }
     };
     if !has_reader {
-        printer.forget();
+        printer.discard();
     }
     // Flush the records that arrived before a failure, and commit them if the flush succeeds.
-    let written = printer.write_out();
+    let written = printer.flush();
     let committed = printer.commit().await;
     let closed = printer.consumer.close().await.map_err(Failure::from);
     written.and(printed).and(committed).and(closed)
@@ -64,16 +64,16 @@ struct Printer {
 
 impl Printer {
     /// Flushes the buffer. If that fails, discards the uncommitted offsets.
-    fn write_out(&mut self) -> Result<(), Failure> {
-        let written = write_out(&mut self.buffer);
+    fn flush(&mut self) -> Result<(), Failure> {
+        let written = flush(&mut self.buffer);
         if written.is_err() {
-            self.forget();
+            self.discard();
         }
         written
     }
 
     /// Discards the buffer and the uncommitted offsets, so that the group reads those records again.
-    fn forget(&mut self) {
+    fn discard(&mut self) {
         self.buffer.clear();
         self.printed.clear();
     }
@@ -83,7 +83,7 @@ impl Printer {
             let event = match ready_now(self.consumer.next_event()).await {
                 Some(event) => event,
                 None => {
-                    self.write_out()?;
+                    self.flush()?;
                     match self.next_or_commit().await? {
                         Some(event) => event,
                         None => continue,
@@ -91,9 +91,9 @@ impl Printer {
                 }
             };
             match event.ok_or(ConsumeError::Closed)?? {
-                GroupEvent::Record(record) => self.take(&record)?,
+                GroupEvent::Record(record) => self.print_record(&record)?,
                 GroupEvent::Revoked(_) => {
-                    self.write_out()?;
+                    self.flush()?;
                     self.commit().await?;
                 }
                 GroupEvent::Lost(partitions) => {
@@ -104,8 +104,8 @@ impl Printer {
                 GroupEvent::Assigned(_) => {}
             }
             if self.buffer.len() >= BUFFER_BYTES {
-                self.write_out()?;
-                if self.since_commit.elapsed() >= COMMIT_EVERY {
+                self.flush()?;
+                if self.since_commit.elapsed() >= COMMIT_INTERVAL {
                     self.commit().await?;
                 }
                 // Yield so that Ctrl-C is handled even if records are always ready.
@@ -120,14 +120,14 @@ impl Printer {
         if self.printed.is_empty() {
             return Ok(Some(self.consumer.next_event().await));
         }
-        let wait = COMMIT_EVERY.saturating_sub(self.since_commit.elapsed());
+        let wait = COMMIT_INTERVAL.saturating_sub(self.since_commit.elapsed());
         match tokio::time::timeout(wait, self.consumer.next_event()).await {
             Ok(event) => Ok(Some(event)),
             Err(_elapsed) => self.commit().await.map(|()| None),
         }
     }
 
-    fn take(&mut self, record: &ConsumedRecord) -> Result<(), Failure> {
+    fn print_record(&mut self, record: &ConsumedRecord) -> Result<(), Failure> {
         self.renderer.render(record, &mut self.buffer)?;
         self.printed.insert((Arc::clone(&record.topic), record.partition), record.offset.saturating_add(1));
         if let Some(left) = &mut self.left {

@@ -2,7 +2,7 @@
 
 use crate::{
     failure::Failure,
-    format::{Shown, Template},
+    format::{RecordFields, Template},
     output::Output,
 };
 use base64::{display::Base64Display, engine::general_purpose::STANDARD};
@@ -33,7 +33,7 @@ impl Renderer {
         match self {
             Self::Template(template) => {
                 let headers = record.headers.iter().map(|header| (header.key, header.value));
-                let shown = Shown {
+                let fields = RecordFields {
                     topic: &record.topic,
                     partition: record.partition,
                     offset: record.offset,
@@ -42,7 +42,7 @@ impl Renderer {
                     value: record.value.as_deref(),
                     headers,
                 };
-                template.render(&shown, into);
+                template.render(&fields, into);
                 Ok(())
             }
             Self::Json => {

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 /// Tracks what is left to print.
 #[derive(Debug)]
-pub(super) struct Until {
+pub(super) struct ReadLimit {
     /// The number of records left to print; `None` means no limit.
     records_left: Option<u64>,
     /// The exclusive end offsets of unfinished partitions; `None` means follow indefinitely.
     ends: Option<BTreeMap<u32, i64>>,
 }
 
-impl Until {
+impl ReadLimit {
     /// Stops after `count` records, if given.
     pub(super) fn records(count: Option<u64>) -> Self {
         Self { records_left: count, ends: None }
@@ -62,32 +62,32 @@ mod tests {
 
     #[test]
     fn stops_after_the_record_count() {
-        let mut until = Until::records(Some(2));
-        assert!(!until.is_done());
-        assert!(until.take_record() && until.take_record());
-        assert!(until.is_done());
-        assert!(!until.take_record());
-        assert!(Until::records(Some(0)).is_done());
+        let mut limit = ReadLimit::records(Some(2));
+        assert!(!limit.is_done());
+        assert!(limit.take_record() && limit.take_record());
+        assert!(limit.is_done());
+        assert!(!limit.take_record());
+        assert!(ReadLimit::records(Some(0)).is_done());
     }
 
     #[test]
     fn all_partitions_must_reach_their_ends() {
-        let mut until = Until::records(None).ends(3, [10, 0].into_iter());
-        assert_eq!((until.end_of(3), until.end_of(4)), (10, 0));
-        until.reached(4, 0);
-        assert!(!until.is_done());
-        until.reached(3, 9);
-        assert!(!until.is_done());
-        until.reached(3, 12);
-        assert!(until.is_done());
-        assert_eq!(until.end_of(3), 0, "a finished partition prints no more");
+        let mut limit = ReadLimit::records(None).ends(3, [10, 0].into_iter());
+        assert_eq!((limit.end_of(3), limit.end_of(4)), (10, 0));
+        limit.reached(4, 0);
+        assert!(!limit.is_done());
+        limit.reached(3, 9);
+        assert!(!limit.is_done());
+        limit.reached(3, 12);
+        assert!(limit.is_done());
+        assert_eq!(limit.end_of(3), 0, "a finished partition prints no more");
     }
 
     #[test]
     fn never_stops_without_limits() {
-        let mut until = Until::records(None);
-        until.reached(0, i64::MAX);
-        assert!(until.take_record() && !until.is_done());
-        assert_eq!(until.end_of(0), i64::MAX);
+        let mut limit = ReadLimit::records(None);
+        limit.reached(0, i64::MAX);
+        assert!(limit.take_record() && !limit.is_done());
+        assert_eq!(limit.end_of(0), i64::MAX);
     }
 }

@@ -18,7 +18,7 @@ pub(super) async fn run(name: &str, session: &Session) -> Result<(), Failure> {
 }
 
 /// The member that the partition is assigned to.
-fn reader<'a>(group: &'a GroupDescription, lag: &GroupLag) -> Option<&'a GroupMember> {
+fn owner<'a>(group: &'a GroupDescription, lag: &GroupLag) -> Option<&'a GroupMember> {
     let has = |member: &&GroupMember| {
         member.partitions.iter().any(|(topic, partition)| *topic == lag.topic && *partition == lag.partition)
     };
@@ -89,36 +89,36 @@ fn partitions(group: &GroupDescription, lags: &[GroupLag]) -> String {
             lag.committed.map_or_else(none, |offset| offset.to_string()),
             end(lag).map_or_else(none, |offset| offset.to_string()),
             lag.records.map_or_else(none, |records| records.to_string()),
-            lag.behind.map_or_else(none, behind),
-            reader(group, lag).map_or_else(none, |member| member.member_id.clone()),
+            lag.behind.map_or_else(none, time_lag_text),
+            owner(group, lag).map_or_else(none, |member| member.member_id.clone()),
         ]);
     }
-    format!("{}\n{}\n{}", table.render(), in_all(lags), cuts(lags))
+    format!("{}\n{}\n{}", table.render(), lag_summary(lags), truncations(lags))
 }
 
 /// Summarizes the lag of all partitions in one line. Partitions whose end is unknown never count as caught up.
-fn in_all(lags: &[GroupLag]) -> String {
+fn lag_summary(lags: &[GroupLag]) -> String {
     let records: u64 = lags.iter().filter_map(|lag| lag.records).sum();
     let longest = lags.iter().filter_map(|lag| lag.behind).max().unwrap_or_default();
     let uncommitted = uncommitted(lags);
-    let silent = lags.iter().filter(|lag| end(lag).is_none()).count();
-    let mut said = Vec::new();
-    if silent == 0 || lags.iter().any(|lag| lag.records.is_some()) {
-        said.push(match (records, uncommitted) {
+    let leaderless = lags.iter().filter(|lag| end(lag).is_none()).count();
+    let mut parts = Vec::new();
+    if leaderless == 0 || lags.iter().any(|lag| lag.records.is_some()) {
+        parts.push(match (records, uncommitted) {
             (0, 0) => "caught up".to_owned(),
             (0, _) => "caught up in partitions with a committed offset".to_owned(),
-            _ => format!("{} behind, at most {}", table::counted(records, "record"), behind(longest)),
+            _ => format!("{} behind, at most {}", table::counted(records, "record"), time_lag_text(longest)),
         });
     }
     if uncommitted > 0 {
         let records = table::counted(uncommitted, "record");
-        said.push(format!("{records} in partitions without a committed offset"));
+        parts.push(format!("{records} in partitions without a committed offset"));
     }
-    if silent > 0 {
-        let partitions = table::counted(u64::try_from(silent).unwrap_or(u64::MAX), "partition");
-        said.push(format!("lag unknown for {partitions} without a reachable leader"));
+    if leaderless > 0 {
+        let partitions = table::counted(u64::try_from(leaderless).unwrap_or(u64::MAX), "partition");
+        parts.push(format!("lag unknown for {partitions} without a reachable leader"));
     }
-    said.join("; ")
+    parts.join("; ")
 }
 
 /// The partition's end offset, if its leader responded.
@@ -127,8 +127,8 @@ fn end(lag: &GroupLag) -> Option<i64> {
 }
 
 /// Prints a line for each partition whose log was truncated below the group's committed offset.
-fn cuts(lags: &[GroupLag]) -> String {
-    let cuts = lags.iter().filter_map(|lag| Some((lag, lag.cut_at?, lag.committed?)));
+fn truncations(lags: &[GroupLag]) -> String {
+    let truncations = lags.iter().filter_map(|lag| Some((lag, lag.cut_at?, lag.committed?)));
     let line = |(lag, cut_at, committed): (&GroupLag, i64, i64)| {
         format!(
             "{}/{} lost records from offset {cut_at}, below the committed offset {committed}: the group resumes at {cut_at}\n",
@@ -136,7 +136,7 @@ fn cuts(lags: &[GroupLag]) -> String {
             lag.partition
         )
     };
-    cuts.map(line).collect()
+    truncations.map(line).collect()
 }
 
 /// Counts the records in partitions without a committed offset. The consumers' reset policy decides whether the group
@@ -146,7 +146,7 @@ fn uncommitted(lags: &[GroupLag]) -> u64 {
     unread.map(|lag| lag.end.saturating_sub(lag.start).max(0).unsigned_abs()).sum()
 }
 
-fn behind(time: Duration) -> String {
+fn time_lag_text(time: Duration) -> String {
     table::duration(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
 }
 
@@ -166,10 +166,10 @@ fn json(group: &GroupDescription, lags: &[GroupLag]) -> Value {
             "partitions": topics,
         })
     });
-    let notes: BTreeMap<(&str, u32), &cairn_client::GroupOffset> =
-        group.offsets.iter().map(|one| ((one.topic.as_str(), one.partition), one)).collect();
+    let offsets: BTreeMap<(&str, u32), &cairn_client::GroupOffset> =
+        group.offsets.iter().map(|entry| ((entry.topic.as_str(), entry.partition), entry)).collect();
     let partitions = lags.iter().map(|lag| {
-        let committed = notes.get(&(lag.topic.as_str(), lag.partition));
+        let committed = offsets.get(&(lag.topic.as_str(), lag.partition));
         json!({
             "topic": lag.topic,
             "partition": lag.partition,
@@ -179,9 +179,9 @@ fn json(group: &GroupDescription, lags: &[GroupLag]) -> Value {
             "end": end(lag),
             "lag_records": lag.records,
             "lag_ms": lag.behind.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
-            "committed_at": committed.map(|one| one.committed_ms),
-            "metadata": committed.map(|one| one.metadata.as_str()),
-            "member_id": reader(group, lag).map(|member| member.member_id.as_str()),
+            "committed_at": committed.map(|entry| entry.committed_ms),
+            "metadata": committed.map(|entry| entry.metadata.as_str()),
+            "member_id": owner(group, lag).map(|member| member.member_id.as_str()),
         })
     });
     if let Some(object) = value.as_object_mut() {
@@ -258,27 +258,27 @@ mod tests {
         let mut lags = lags();
         lags[0].cut_at = Some(4);
         let text = text(&group(), &lags);
-        let told =
+        let expected =
             "orders/0 lost records from offset 4, below the committed offset 7: the group resumes at 4\n";
-        assert!(text.ends_with(told), "{text}");
+        assert!(text.ends_with(expected), "{text}");
     }
 
     #[test]
     fn unknown_lag_is_not_reported_as_caught_up() {
         let mut lags = lags();
-        let silent = GroupLag { start: -1, end: -1, records: None, behind: None, ..lags[0].clone() };
+        let leaderless = GroupLag { start: -1, end: -1, records: None, behind: None, ..lags[0].clone() };
         lags[0] = GroupLag { records: Some(0), behind: None, end: 7, ..lags[0].clone() };
-        lags[1] = silent;
+        lags[1] = leaderless;
         let text = text(&group(), &lags);
-        let told = "\ncaught up; lag unknown for 1 partition without a reachable leader\n";
-        assert!(text.ends_with(told), "{text}");
+        let expected = "\ncaught up; lag unknown for 1 partition without a reachable leader\n";
+        assert!(text.ends_with(expected), "{text}");
         assert_eq!(json(&group(), &lags)["partitions"][1]["end"], Value::Null);
         lags[0] = lags[1].clone();
-        assert_eq!(in_all(&lags), "lag unknown for 2 partitions without a reachable leader");
+        assert_eq!(lag_summary(&lags), "lag unknown for 2 partitions without a reachable leader");
         // A group without committed offsets in the other partitions has not caught up either.
         lags[0] = GroupLag { committed: None, start: 0, end: 4, ..lags[0].clone() };
-        let told = "4 records in partitions without a committed offset; lag unknown for 1 partition";
-        assert!(in_all(&lags).starts_with(told), "{}", in_all(&lags));
+        let expected = "4 records in partitions without a committed offset; lag unknown for 1 partition";
+        assert!(lag_summary(&lags).starts_with(expected), "{}", lag_summary(&lags));
     }
 
     #[test]

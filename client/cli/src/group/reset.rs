@@ -88,7 +88,7 @@ impl FromStr for Target {
 
 /// The old and new committed offset of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Move {
+struct OffsetChange {
     partition: u32,
     from: Option<i64>,
     to: i64,
@@ -102,26 +102,26 @@ pub(super) async fn run(args: &ResetArgs, session: &Session) -> Result<(), Failu
         None => (0..topic.summary.partitions).collect(),
     };
     let committed = committed(args, session).await?;
-    let moves = moves(args, session, &partitions, &committed).await?;
+    let changes = changes(args, session, &partitions, &committed).await?;
     if !args.dry_run {
-        let offsets = moves.iter().map(|one| (args.topic.clone(), one.partition, one.to));
+        let offsets = changes.iter().map(|entry| (args.topic.clone(), entry.partition, entry.to));
         admin.set_group_offsets(&args.name, offsets).await?;
     }
     if session.output.is_json() {
-        for one in &moves {
+        for entry in &changes {
             let value = json!({
                 "group": args.name,
                 "topic": args.topic,
-                "partition": one.partition,
-                "from": one.from,
-                "to": one.to,
+                "partition": entry.partition,
+                "from": entry.from,
+                "to": entry.to,
                 "dry_run": args.dry_run,
             });
             session.output.print(&value, String::new)?;
         }
         return Ok(());
     }
-    session.output.print(&(), || text(args, &moves))
+    session.output.print(&(), || text(args, &changes))
 }
 
 /// Returns the group's committed offsets by partition, or none if the group does not exist yet. Fails if the group has
@@ -135,27 +135,27 @@ async fn committed(args: &ResetArgs, session: &Session) -> Result<BTreeMap<u32, 
     if group.summary.members > 0 {
         return Err(GroupError::NotEmpty { group: args.name.clone() }.into());
     }
-    let ours = group.offsets.into_iter().filter(|one| one.topic == args.topic);
-    Ok(ours.map(|one| (one.partition, one.offset)).collect())
+    let offsets = group.offsets.into_iter().filter(|entry| entry.topic == args.topic);
+    Ok(offsets.map(|entry| (entry.partition, entry.offset)).collect())
 }
 
-async fn moves(
+async fn changes(
     args: &ResetArgs,
     session: &Session,
     partitions: &[u32],
     committed: &BTreeMap<u32, i64>,
-) -> Result<Vec<Move>, Failure> {
-    let ask = async |at| {
-        let answers = session.client.admin().list_offsets(&args.topic, partitions, at).await?;
-        Ok::<Vec<Option<i64>>, Failure>(answers.into_iter().map(|answer| answer.offset).collect())
+) -> Result<Vec<OffsetChange>, Failure> {
+    let lookup = async |at| {
+        let results = session.client.admin().list_offsets(&args.topic, partitions, at).await?;
+        Ok::<Vec<Option<i64>>, Failure>(results.into_iter().map(|result| result.offset).collect())
     };
-    let (starts, ends) = (ask(OffsetAt::Earliest).await?, ask(OffsetAt::Latest).await?);
+    let (starts, ends) = (lookup(OffsetAt::Earliest).await?, lookup(OffsetAt::Latest).await?);
     let found = match args.to {
-        Target::Time(timestamp_ms) => ask(OffsetAt::Timestamp(timestamp_ms)).await?,
-        Target::Ago(before_ms) => ask(OffsetAt::Timestamp(now_ms().saturating_sub(before_ms))).await?,
+        Target::Time(timestamp_ms) => lookup(OffsetAt::Timestamp(timestamp_ms)).await?,
+        Target::Ago(before_ms) => lookup(OffsetAt::Timestamp(now_ms().saturating_sub(before_ms))).await?,
         _ => vec![None; partitions.len()],
     };
-    let mut moves = Vec::with_capacity(partitions.len());
+    let mut changes = Vec::with_capacity(partitions.len());
     for (((partition, start), end), found) in partitions.iter().zip(starts).zip(ends).zip(found) {
         let (start, end) = (start.unwrap_or(0), end.unwrap_or(0));
         let from = committed.get(partition).copied();
@@ -164,15 +164,15 @@ async fn moves(
             (Target::End, _) => end,
             (Target::Offset(offset), _) => offset,
             (Target::Shift(count), Some(from)) => from.saturating_add(count),
-            (Target::Shift(_), None) => return Err(nothing_committed(args, *partition)),
+            (Target::Shift(_), None) => return Err(no_committed_offset(args, *partition)),
             (Target::Time(_) | Target::Ago(_), _) => found.unwrap_or(end),
         };
-        moves.push(Move { partition: *partition, from, to: to.clamp(start, end.max(start)) });
+        changes.push(OffsetChange { partition: *partition, from, to: to.clamp(start, end.max(start)) });
     }
-    Ok(moves)
+    Ok(changes)
 }
 
-fn nothing_committed(args: &ResetArgs, partition: u32) -> Failure {
+fn no_committed_offset(args: &ResetArgs, partition: u32) -> Failure {
     let message = format!(
         "group '{}' has no committed offset for partition {partition} of '{}'",
         args.name, args.topic
@@ -188,11 +188,11 @@ fn now_ms() -> i64 {
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
-fn text(args: &ResetArgs, moves: &[Move]) -> String {
+fn text(args: &ResetArgs, changes: &[OffsetChange]) -> String {
     let mut table = Table::new(&[("PARTITION", Align::Right), ("FROM", Align::Right), ("TO", Align::Right)]);
-    for one in moves {
-        let from = one.from.map_or_else(|| "-".to_owned(), |offset| offset.to_string());
-        table.row([one.partition.to_string(), from, one.to.to_string()]);
+    for entry in changes {
+        let from = entry.from.map_or_else(|| "-".to_owned(), |offset| offset.to_string());
+        table.row([entry.partition.to_string(), from, entry.to.to_string()]);
     }
     let done = if args.dry_run { "would resume" } else { "will resume" };
     format!("group '{}' {done} in topic '{}' at:\n{}", args.name, args.topic, table.render())

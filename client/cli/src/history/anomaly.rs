@@ -4,7 +4,7 @@ use super::RecordId;
 use std::fmt;
 
 /// A position in a topic: partition and offset.
-pub type Place = (u32, i64);
+pub type Position = (u32, i64);
 
 /// A violation of Cairn's guarantees.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,31 +14,31 @@ pub type Place = (u32, i64);
 )]
 pub enum Anomaly {
     /// A record was acknowledged, but a consumer passed its offset without receiving it.
-    LostWrite { id: RecordId, acknowledged: Place },
+    LostWrite { id: RecordId, acknowledged: Position },
     /// A record was acknowledged, but no consumer reached its offset.
-    Unseen { id: RecordId, acknowledged: Place },
+    Unseen { id: RecordId, acknowledged: Position },
     /// One record is stored at two positions.
-    Duplicate { id: RecordId, first: Place, second: Place },
+    Duplicate { id: RecordId, first: Position, second: Position },
     /// Two different records were read from or acknowledged at the same position. `None` is an unrecognized record.
-    InconsistentOffset { place: Place, ids: [Option<RecordId>; 2] },
+    InconsistentOffset { position: Position, ids: [Option<RecordId>; 2] },
     /// A record is in the log although the producer reported that it was definitely not written.
-    AbortedRead { id: RecordId, place: Place },
+    AbortedRead { id: RecordId, position: Position },
     /// A consumer received a record at or above the high watermark that came with it.
-    PrecommittedRead { consumer: u32, place: Place, end: i64 },
+    PrecommittedRead { consumer: u32, position: Position, end: i64 },
     /// A consumer skipped offsets that hold records. The group's members count as one consumer.
-    PollSkip { consumer: u32, after: Place, next: Place },
+    PollSkip { consumer: u32, after: Position, next: Position },
     /// A consumer received an offset at or below the previous one.
-    NonMonotonicPoll { consumer: u32, after: Place, next: Place },
+    NonMonotonicPoll { consumer: u32, after: Position, next: Position },
     /// A producer's records are stored in a partition in a different order than they were sent.
-    NonMonotonicSend { earlier: (RecordId, Place), later: (RecordId, Place) },
+    NonMonotonicSend { earlier: (RecordId, Position), later: (RecordId, Position) },
     /// A consumer received a record that was never sent, or whose bytes differ from those sent.
-    Phantom { place: Place, id: Option<RecordId> },
+    Phantom { position: Position, id: Option<RecordId> },
     /// A record is not in the requested partition, or not in the same partition as the other records with its key.
-    Misrouted { id: RecordId, place: Place, wanted: u32 },
+    Misrouted { id: RecordId, position: Position, expected: u32 },
     /// A broker reported a lower high watermark than the same client had already seen.
-    EndRegress { partition: u32, known: i64, told: i64 },
+    EndRegress { partition: u32, known: i64, actual: i64 },
     /// A group resumed below its committed offset.
-    CommitRegress { partition: u32, known: i64, told: i64 },
+    CommitRegress { partition: u32, known: i64, actual: i64 },
 }
 
 impl Anomaly {
@@ -64,7 +64,7 @@ impl Anomaly {
 }
 
 /// `partition/offset`.
-struct At(Place);
+struct At(Position);
 
 impl fmt::Display for At {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -72,7 +72,7 @@ impl fmt::Display for At {
     }
 }
 
-fn named(id: Option<RecordId>) -> String {
+fn describe(id: Option<RecordId>) -> String {
     id.map_or_else(|| "an unrecognized record".into(), |id| id.to_string())
 }
 
@@ -92,14 +92,14 @@ impl fmt::Display for Anomaly {
             Self::Duplicate { id, first, second } => {
                 write!(f, "{id} is at {} and at {}", At(*first), At(*second))
             }
-            Self::InconsistentOffset { place, ids: [one, other] } => {
-                write!(f, "{} holds {}, and also {}", At(*place), named(*one), named(*other))
+            Self::InconsistentOffset { position, ids: [first, other] } => {
+                write!(f, "{} holds {}, and also {}", At(*position), describe(*first), describe(*other))
             }
-            Self::AbortedRead { id, place } => {
-                write!(f, "{id} was reported as not written, but is at {}", At(*place))
+            Self::AbortedRead { id, position } => {
+                write!(f, "{id} was reported as not written, but is at {}", At(*position))
             }
-            Self::PrecommittedRead { consumer, place, end } => {
-                write!(f, "consumer {consumer} received {} while the high watermark was {end}", At(*place))
+            Self::PrecommittedRead { consumer, position, end } => {
+                write!(f, "consumer {consumer} received {} while the high watermark was {end}", At(*position))
             }
             Self::PollSkip { consumer, after, next } => {
                 write!(f, "consumer {consumer} went from {} to {} and skipped records", At(*after), At(*next))
@@ -115,19 +115,19 @@ impl fmt::Display for Anomaly {
                     earlier.0, earlier.1, later.0, later.1
                 )
             }
-            Self::Phantom { place, id } => {
-                write!(f, "{} holds {}, which was never sent with these bytes", At(*place), named(*id))
+            Self::Phantom { position, id } => {
+                write!(f, "{} holds {}, which was never sent with these bytes", At(*position), describe(*id))
             }
-            Self::Misrouted { id, place, wanted } => {
-                write!(f, "{id} is at {} but belongs in partition {wanted}", At(*place))
+            Self::Misrouted { id, position, expected } => {
+                write!(f, "{id} is at {} but belongs in partition {expected}", At(*position))
             }
-            Self::EndRegress { partition, known, told } => {
-                write!(f, "the high watermark of partition {partition} went back from {known} to {told}")
+            Self::EndRegress { partition, known, actual } => {
+                write!(f, "the high watermark of partition {partition} went back from {known} to {actual}")
             }
-            Self::CommitRegress { partition, known, told } => {
+            Self::CommitRegress { partition, known, actual } => {
                 write!(
                     f,
-                    "the group committed offset {known} of partition {partition}, but resumed at {told}"
+                    "the group committed offset {known} of partition {partition}, but resumed at {actual}"
                 )
             }
         }

@@ -7,7 +7,7 @@
 mod contents;
 mod reads;
 
-use super::{Anomaly, Answer, History, Outcome, Place, RecordId, Send};
+use super::{Anomaly, History, ObservedOffset, Outcome, Position, RecordId, Send};
 use std::collections::HashMap;
 
 /// Returns each anomaly in the history once. An empty result means that the history is valid.
@@ -16,56 +16,57 @@ use std::collections::HashMap;
 /// If two sends have the same ID, which means that the history was recorded incorrectly.
 #[must_use]
 pub fn check(history: &History) -> Vec<Anomaly> {
-    let known = Known::of(history);
-    let mut anomalies = contents::lost_and_unseen(history, &known);
-    anomalies.extend(contents::inconsistent_offsets(&known));
-    anomalies.extend(contents::duplicates(&known));
-    anomalies.extend(contents::nonmonotonic_sends(&known));
-    anomalies.extend(contents::misrouted(&known));
-    anomalies.extend(contents::not_sent_like_this(history, &known));
+    let indexed = HistoryIndex::new(history);
+    let mut anomalies = contents::lost_and_unseen(history, &indexed);
+    anomalies.extend(contents::inconsistent_offsets(&indexed));
+    anomalies.extend(contents::duplicates(&indexed));
+    anomalies.extend(contents::nonmonotonic_sends(&indexed));
+    anomalies.extend(contents::misrouted(&indexed));
+    anomalies.extend(contents::phantom_and_aborted_reads(history, &indexed));
     for reading in &history.readings {
-        anomalies.extend(reads::in_disorder(reading, &known));
-        anomalies.extend(reads::beyond_the_end(reading));
+        anomalies.extend(reads::poll_order(reading, &indexed));
+        anomalies.extend(reads::high_watermark_violations(reading));
     }
-    anomalies.extend(reads::skipped_by_the_group(history, &known));
-    let fell = |answer: &&Answer| answer.told < answer.known;
-    anomalies.extend(history.ends.iter().filter(fell).map(|answer| {
-        let Answer { partition, known, told } = *answer;
-        Anomaly::EndRegress { partition, known, told }
+    anomalies.extend(reads::group_skips(history, &indexed));
+    let regressed = |observed: &&ObservedOffset| observed.actual < observed.known;
+    anomalies.extend(history.ends.iter().filter(regressed).map(|observed| {
+        let ObservedOffset { partition, known, actual } = *observed;
+        Anomaly::EndRegress { partition, known, actual }
     }));
-    anomalies.extend(history.resumed.iter().filter(fell).map(|answer| {
-        let Answer { partition, known, told } = *answer;
-        Anomaly::CommitRegress { partition, known, told }
+    anomalies.extend(history.resumed.iter().filter(regressed).map(|observed| {
+        let ObservedOffset { partition, known, actual } = *observed;
+        Anomaly::CommitRegress { partition, known, actual }
     }));
     anomalies
 }
 
 /// Evidence that a record is at a position: an acknowledgement, a read, or both.
 #[derive(Clone, Copy, Debug)]
-struct Fact {
-    place: Place,
+struct Observation {
+    position: Position,
     id: Option<RecordId>,
     is_acknowledged: bool,
     is_seen: bool,
 }
 
 /// The history, indexed by record and by position.
-struct Known {
+struct HistoryIndex {
     /// Sorted by ID.
     sends: Vec<Send>,
     /// Sorted by position, then ID, without duplicates.
-    facts: Vec<Fact>,
+    observations: Vec<Observation>,
 }
 
-impl Known {
-    fn of(history: &History) -> Self {
+impl HistoryIndex {
+    fn new(history: &History) -> Self {
         let mut sends = history.sends.clone();
         sends.sort_by_key(|send| send.id);
-        let twice = sends.windows(2).find(|pair| matches!(pair, [one, other] if one.id == other.id));
-        assert!(twice.is_none(), "invalid history: two sends have the same ID: {twice:?}");
+        let duplicate =
+            sends.windows(2).find(|pair| matches!(pair, [first, second] if first.id == second.id));
+        assert!(duplicate.is_none(), "invalid history: two sends have the same ID: {duplicate:?}");
         let acknowledged = history.sends.iter().filter_map(|send| match send.outcome {
-            Outcome::Acknowledged { partition, offset } => Some(Fact {
-                place: (partition, offset),
+            Outcome::Acknowledged { partition, offset } => Some(Observation {
+                position: (partition, offset),
                 id: Some(send.id),
                 is_acknowledged: true,
                 is_seen: false,
@@ -73,25 +74,25 @@ impl Known {
             _ => None,
         });
         let seen = history.readings.iter().flat_map(|reading| {
-            reading.seen.iter().map(|seen| Fact {
-                place: (reading.partition, seen.offset),
+            reading.seen.iter().map(|seen| Observation {
+                position: (reading.partition, seen.offset),
                 id: seen.id,
                 is_acknowledged: false,
                 is_seen: true,
             })
         });
-        let mut facts: Vec<Fact> = acknowledged.chain(seen).collect();
+        let mut observations: Vec<Observation> = acknowledged.chain(seen).collect();
         // The stable sort takes advantage of each consumer's records already being in order.
-        facts.sort_by_key(|fact| (fact.place, fact.id));
-        facts.dedup_by(|next, kept| {
-            let same = (next.place, next.id) == (kept.place, kept.id);
+        observations.sort_by_key(|observation| (observation.position, observation.id));
+        observations.dedup_by(|next, kept| {
+            let same = (next.position, next.id) == (kept.position, kept.id);
             if same {
                 kept.is_acknowledged |= next.is_acknowledged;
                 kept.is_seen |= next.is_seen;
             }
             same
         });
-        Self { sends, facts }
+        Self { sends, observations }
     }
 
     fn send(&self, id: RecordId) -> Option<&Send> {
@@ -101,8 +102,8 @@ impl Known {
 
     /// Returns whether the partition has a known record in `from..to`.
     fn any_between(&self, partition: u32, from: i64, to: i64) -> bool {
-        let first = self.facts.partition_point(|fact| fact.place < (partition, from));
-        self.facts.get(first).is_some_and(|fact| fact.place < (partition, to))
+        let first = self.observations.partition_point(|observation| observation.position < (partition, from));
+        self.observations.get(first).is_some_and(|observation| observation.position < (partition, to))
     }
 
     /// The highest position that any consumer reached in each partition.

@@ -22,13 +22,13 @@ impl std::fmt::Display for RecordId {
 #[must_use]
 pub fn value_of(id: RecordId, bytes: usize) -> Vec<u8> {
     let mut value = format!("{}/{}/", id.producer, id.number).into_bytes();
-    let mut filling = u64::from(id.producer) << 40 ^ u64::from(id.number) ^ 0x9e37_79b9_7f4a_7c15;
+    let mut padding = u64::from(id.producer) << 40 ^ u64::from(id.number) ^ 0x9e37_79b9_7f4a_7c15;
     while value.len() < bytes {
         // xorshift64: cheap, and incompressible enough to be like real payload.
-        filling ^= filling << 13;
-        filling ^= filling >> 7;
-        filling ^= filling << 17;
-        value.extend_from_slice(&filling.to_le_bytes());
+        padding ^= padding << 13;
+        padding ^= padding >> 7;
+        padding ^= padding << 17;
+        value.extend_from_slice(&padding.to_le_bytes());
     }
     value
 }

@@ -1,7 +1,7 @@
 //! Records a history from concurrent tasks. It tracks the highest offsets that each client has seen, because later
 //! responses to the same client must not be lower.
 
-use super::{Answer, History, Outcome, Reading, RecordId, Route, Send};
+use super::{History, ObservedOffset, Outcome, Reading, RecordId, Route, Send};
 use parking_lot::Mutex;
 use std::{
     collections::HashMap,
@@ -44,15 +44,15 @@ impl Recorder {
         Self { ends: Arc::default(), ..self.clone() }
     }
 
-    /// Records a send just before it happens. Its outcome is unknown until [`Self::resolved`] is called.
-    pub fn sending(&self, id: RecordId, route: Route, digest: u64) -> SendHandle {
+    /// Records a send just before it happens. Its outcome is unknown until [`Self::record_outcome`] is called.
+    pub fn record_send(&self, id: RecordId, route: Route, digest: u64) -> SendHandle {
         let mut history = self.history.lock();
         history.sends.push(Send { id, route, digest, outcome: Outcome::Unknown });
         SendHandle(history.sends.len() - 1)
     }
 
     /// Records the outcome of a send.
-    pub fn resolved(&self, send: SendHandle, outcome: Outcome) {
+    pub fn record_outcome(&self, send: SendHandle, outcome: Outcome) {
         if let Outcome::Acknowledged { partition, offset } = outcome {
             self.acknowledged.fetch_add(1, Ordering::Relaxed);
             raise(&self.ends, partition, offset.saturating_add(1));
@@ -69,7 +69,7 @@ impl Recorder {
     }
 
     /// Adds what one consumer saw.
-    pub fn read(&self, reading: Reading) {
+    pub fn add_reading(&self, reading: Reading) {
         self.history.lock().readings.push(reading);
     }
 
@@ -81,13 +81,13 @@ impl Recorder {
     }
 
     /// Records the end offset that a broker reported, together with the one known before the request.
-    pub fn end_told(&self, partition: u32, known: i64, told: i64) {
-        raise(&self.ends, partition, told);
-        self.history.lock().ends.push(Answer { partition, known, told });
+    pub fn record_end(&self, partition: u32, known: i64, actual: i64) {
+        raise(&self.ends, partition, actual);
+        self.history.lock().ends.push(ObservedOffset { partition, known, actual });
     }
 
     /// Records that the group committed this offset.
-    pub fn committed(&self, partition: u32, offset: i64) {
+    pub fn record_commit(&self, partition: u32, offset: i64) {
         raise(&self.committed, partition, offset);
     }
 
@@ -98,9 +98,9 @@ impl Recorder {
     }
 
     /// Records that a group member resumed from this committed offset.
-    pub fn resumed(&self, partition: u32, told: i64) {
+    pub fn record_resume(&self, partition: u32, actual: i64) {
         let known = self.known_commit(partition);
-        self.history.lock().resumed.push(Answer { partition, known, told });
+        self.history.lock().resumed.push(ObservedOffset { partition, known, actual });
     }
 
     /// Returns a copy of the history.

@@ -15,10 +15,11 @@ fn value(id: RecordId) -> Vec<u8> {
 
 /// A valid history. Two producers alternate and each sends `count` acknowledged records across the partitions. A
 /// standalone consumer reads everything, and so do two group members, one after the other.
-fn good(count: u32) -> History {
+fn valid_history(count: u32) -> History {
     let recorder = Recorder::default();
-    let mut whole: Vec<_> = (0..PARTITIONS).map(|p| Reading::begin(Reader::Alone(0), p, 0)).collect();
-    let mut grouped = whole.clone();
+    let mut standalone: Vec<_> =
+        (0..PARTITIONS).map(|p| Reading::begin(Reader::Standalone(0), p, 0)).collect();
+    let mut grouped = standalone.clone();
     grouped.iter_mut().for_each(|reading| reading.reader = Reader::Member(0));
     for number in 0..count {
         let partition = number % PARTITIONS;
@@ -26,31 +27,32 @@ fn good(count: u32) -> History {
             let id = id(producer, number);
             let offset = i64::from(number / PARTITIONS * 2 + producer);
             let value = value(id);
-            let send = recorder.sending(id, Route::Partition(partition), digest(Some(b"key"), Some(&value)));
-            recorder.resolved(send, Outcome::Acknowledged { partition, offset });
+            let send =
+                recorder.record_send(id, Route::Partition(partition), digest(Some(b"key"), Some(&value)));
+            recorder.record_outcome(send, Outcome::Acknowledged { partition, offset });
             let index = usize::try_from(partition).unwrap();
-            whole[index].see(offset, Some(b"key"), Some(&value));
-            whole[index].hear_end(offset + 1);
+            standalone[index].record_read(offset, Some(b"key"), Some(&value));
+            standalone[index].record_high_watermark(offset + 1);
             if number == count / 4 * 2 && producer == 1 && partition == 0 {
                 let next = Reading::begin(Reader::Member(1), 0, offset);
-                recorder.committed(0, offset);
-                recorder.read(std::mem::replace(&mut grouped[index], next));
-                recorder.resumed(0, offset);
+                recorder.record_commit(0, offset);
+                recorder.add_reading(std::mem::replace(&mut grouped[index], next));
+                recorder.record_resume(0, offset);
             }
-            grouped[index].see(offset, Some(b"key"), Some(&value));
+            grouped[index].record_read(offset, Some(b"key"), Some(&value));
         }
     }
     for partition in 0..PARTITIONS {
         let known = recorder.known_end(partition);
-        recorder.end_told(partition, known, known);
+        recorder.record_end(partition, known, known);
     }
-    whole.into_iter().chain(grouped).for_each(|reading| recorder.read(reading));
+    standalone.into_iter().chain(grouped).for_each(|reading| recorder.add_reading(reading));
     recorder.take()
 }
 
 /// The standalone consumer's reading of partition 0.
-fn alone(history: &mut History) -> &mut Reading {
-    history.readings.iter_mut().find(|reading| reading.reader == Reader::Alone(0)).unwrap()
+fn standalone_reading(history: &mut History) -> &mut Reading {
+    history.readings.iter_mut().find(|reading| reading.reader == Reader::Standalone(0)).unwrap()
 }
 
 fn send_of(history: &mut History, id: RecordId) -> &mut Send {
@@ -58,7 +60,7 @@ fn send_of(history: &mut History, id: RecordId) -> &mut Send {
 }
 
 /// Changes what every reader saw at (0, offset).
-fn everywhere(history: &mut History, offset: i64, change: impl Fn(&mut Reading, usize)) {
+fn change_all_reads(history: &mut History, offset: i64, change: impl Fn(&mut Reading, usize)) {
     for reading in history.readings.iter_mut().filter(|reading| reading.partition == 0) {
         if let Some(index) = reading.seen.iter().position(|seen| seen.offset == offset) {
             change(reading, index);
@@ -68,14 +70,14 @@ fn everywhere(history: &mut History, offset: i64, change: impl Fn(&mut Reading, 
 
 #[test]
 fn a_good_history_has_no_anomaly() {
-    assert_eq!(check(&good(6)), []);
+    assert_eq!(check(&valid_history(6)), []);
     assert_eq!(check(&History::default()), []);
 }
 
 #[test]
 fn a_lost_write_is_found() {
-    let mut history = good(6);
-    everywhere(&mut history, 5, |reading, index| {
+    let mut history = valid_history(6);
+    change_all_reads(&mut history, 5, |reading, index| {
         reading.seen.remove(index);
     });
     assert_eq!(check(&history), [Anomaly::LostWrite { id: id(1, 4), acknowledged: (0, 5) }]);
@@ -83,8 +85,8 @@ fn a_lost_write_is_found() {
 
 #[test]
 fn acknowledged_record_that_no_consumer_reached_is_found() {
-    let mut history = good(6);
-    everywhere(&mut history, 5, |reading, index| {
+    let mut history = valid_history(6);
+    change_all_reads(&mut history, 5, |reading, index| {
         reading.seen.remove(index);
         reading.read_to = 5;
         reading.ends.clear();
@@ -97,10 +99,10 @@ fn acknowledged_record_that_no_consumer_reached_is_found() {
 
 #[test]
 fn duplicate_is_found_even_with_an_unknown_outcome() {
-    let mut history = good(6);
+    let mut history = valid_history(6);
     // A retry that was appended again, at the end.
-    let again = Seen { offset: 6, ..alone(&mut history).seen[5] };
-    alone(&mut history).seen.push(again);
+    let again = ReadRecord { offset: 6, ..standalone_reading(&mut history).seen[5] };
+    standalone_reading(&mut history).seen.push(again);
     let duplicate = Anomaly::Duplicate { id: id(1, 4), first: (0, 5), second: (0, 6) };
     assert_eq!(check(&history), std::slice::from_ref(&duplicate));
     send_of(&mut history, id(1, 4)).outcome = Outcome::Unknown;
@@ -109,57 +111,57 @@ fn duplicate_is_found_even_with_an_unknown_outcome() {
 
 #[test]
 fn a_phantom_is_found() {
-    let mut history = good(6);
-    everywhere(&mut history, 2, |reading, index| reading.seen[index].digest ^= 1);
-    assert_eq!(check(&history), [Anomaly::Phantom { place: (0, 2), id: Some(id(0, 2)) }]);
-    let mut history = good(6);
-    alone(&mut history).see(6, None, Some(&value(id(7, 7))));
-    assert_eq!(check(&history), [Anomaly::Phantom { place: (0, 6), id: Some(id(7, 7)) }]);
-    let mut history = good(6);
-    alone(&mut history).see(6, None, Some(b"zeros"));
-    assert_eq!(check(&history), [Anomaly::Phantom { place: (0, 6), id: None }]);
+    let mut history = valid_history(6);
+    change_all_reads(&mut history, 2, |reading, index| reading.seen[index].digest ^= 1);
+    assert_eq!(check(&history), [Anomaly::Phantom { position: (0, 2), id: Some(id(0, 2)) }]);
+    let mut history = valid_history(6);
+    standalone_reading(&mut history).record_read(6, None, Some(&value(id(7, 7))));
+    assert_eq!(check(&history), [Anomaly::Phantom { position: (0, 6), id: Some(id(7, 7)) }]);
+    let mut history = valid_history(6);
+    standalone_reading(&mut history).record_read(6, None, Some(b"zeros"));
+    assert_eq!(check(&history), [Anomaly::Phantom { position: (0, 6), id: None }]);
 }
 
 #[test]
 fn a_misrouted_record_is_found() {
-    let mut history = good(6);
+    let mut history = valid_history(6);
     send_of(&mut history, id(1, 4)).route = Route::Partition(1);
-    assert_eq!(check(&history), [Anomaly::Misrouted { id: id(1, 4), place: (0, 5), wanted: 1 }]);
-    let mut history = good(6);
+    assert_eq!(check(&history), [Anomaly::Misrouted { id: id(1, 4), position: (0, 5), expected: 1 }]);
+    let mut history = valid_history(6);
     for number in [2, 3, 4] {
         send_of(&mut history, id(1, number)).route = Route::Key(9);
     }
-    assert_eq!(check(&history), [Anomaly::Misrouted { id: id(1, 3), place: (1, 3), wanted: 0 }]);
+    assert_eq!(check(&history), [Anomaly::Misrouted { id: id(1, 3), position: (1, 3), expected: 0 }]);
 }
 
 #[test]
 fn an_offset_that_holds_two_records_is_found() {
-    let mut history = good(6);
+    let mut history = valid_history(6);
     send_of(&mut history, id(1, 4)).outcome = Outcome::Unknown;
     // One consumer received a different record at this offset than the others.
     let other = value(id(0, 4));
-    let seen = &mut alone(&mut history).seen[5];
+    let seen = &mut standalone_reading(&mut history).seen[5];
     (seen.id, seen.digest) = (identify(&other), digest(Some(b"key"), Some(&other)));
     let found = check(&history);
-    let expected = Anomaly::InconsistentOffset { place: (0, 5), ids: [Some(id(0, 4)), Some(id(1, 4))] };
+    let expected = Anomaly::InconsistentOffset { position: (0, 5), ids: [Some(id(0, 4)), Some(id(1, 4))] };
     assert!(found.contains(&expected), "{found:?}");
 }
 
 #[test]
 fn two_acknowledgements_of_one_offset_are_found() {
-    let mut history = good(6);
+    let mut history = valid_history(6);
     send_of(&mut history, id(0, 2)).outcome = Outcome::Acknowledged { partition: 0, offset: 3 };
-    let expected = Anomaly::InconsistentOffset { place: (0, 3), ids: [Some(id(0, 2)), Some(id(1, 2))] };
+    let expected = Anomaly::InconsistentOffset { position: (0, 3), ids: [Some(id(0, 2)), Some(id(1, 2))] };
     assert!(check(&history).contains(&expected), "{:?}", check(&history));
 }
 
 #[test]
 fn a_producers_records_out_of_order_are_found() {
-    let mut history = good(6);
+    let mut history = valid_history(6);
     for (number, offset) in [(2, 4), (4, 2)] {
         send_of(&mut history, id(0, number)).outcome = Outcome::Acknowledged { partition: 0, offset };
         let value = value(id(0, number));
-        everywhere(&mut history, offset, |reading, index| {
+        change_all_reads(&mut history, offset, |reading, index| {
             reading.seen[index].id = identify(&value);
             reading.seen[index].digest = digest(Some(b"key"), Some(&value));
         });
@@ -170,28 +172,28 @@ fn a_producers_records_out_of_order_are_found() {
 
 #[test]
 fn a_poll_that_skips_is_found() {
-    let mut history = good(6);
-    alone(&mut history).seen.remove(2);
-    alone(&mut history).ends.clear();
+    let mut history = valid_history(6);
+    standalone_reading(&mut history).seen.remove(2);
+    standalone_reading(&mut history).ends.clear();
     assert_eq!(check(&history), [Anomaly::PollSkip { consumer: 0, after: (0, 1), next: (0, 3) }]);
-    let mut history = good(6);
-    alone(&mut history).seen.remove(0);
-    alone(&mut history).ends.clear();
+    let mut history = valid_history(6);
+    standalone_reading(&mut history).seen.remove(0);
+    standalone_reading(&mut history).ends.clear();
     assert_eq!(check(&history), [Anomaly::PollSkip { consumer: 0, after: (0, -1), next: (0, 1) }]);
 }
 
 #[test]
 fn a_poll_that_goes_back_is_found() {
-    let mut history = good(6);
-    alone(&mut history).seen.swap(2, 3);
-    alone(&mut history).ends.clear();
+    let mut history = valid_history(6);
+    standalone_reading(&mut history).seen.swap(2, 3);
+    standalone_reading(&mut history).ends.clear();
     let back = Anomaly::NonMonotonicPoll { consumer: 0, after: (0, 3), next: (0, 2) };
     assert!(check(&history).contains(&back), "{:?}", check(&history));
 }
 
 #[test]
 fn a_gap_between_two_members_of_the_group_is_found() {
-    let mut history = good(6);
+    let mut history = valid_history(6);
     let second = history.readings.iter_mut().find(|reading| reading.reader == Reader::Member(1)).unwrap();
     let began = second.from;
     second.from += 1;
@@ -202,42 +204,42 @@ fn a_gap_between_two_members_of_the_group_is_found() {
 
 #[test]
 fn a_definite_failure_that_is_present_is_found() {
-    let mut history = good(6);
+    let mut history = valid_history(6);
     send_of(&mut history, id(0, 0)).outcome = Outcome::Failed;
-    assert_eq!(check(&history), [Anomaly::AbortedRead { id: id(0, 0), place: (0, 0) }]);
+    assert_eq!(check(&history), [Anomaly::AbortedRead { id: id(0, 0), position: (0, 0) }]);
 }
 
 #[test]
 fn read_above_the_high_watermark_is_found() {
-    let mut history = good(6);
-    alone(&mut history).ends[5].1 = 5;
-    assert_eq!(check(&history), [Anomaly::PrecommittedRead { consumer: 0, place: (0, 5), end: 5 }]);
+    let mut history = valid_history(6);
+    standalone_reading(&mut history).ends[5].1 = 5;
+    assert_eq!(check(&history), [Anomaly::PrecommittedRead { consumer: 0, position: (0, 5), end: 5 }]);
 }
 
 #[test]
 fn high_watermark_regression_is_found() {
-    let mut history = good(6);
-    history.ends[0].told -= 1;
-    assert_eq!(check(&history), [Anomaly::EndRegress { partition: 0, known: 6, told: 5 }]);
-    let mut history = good(6);
-    alone(&mut history).ends.push((6, 3));
-    assert_eq!(check(&history), [Anomaly::EndRegress { partition: 0, known: 6, told: 3 }]);
+    let mut history = valid_history(6);
+    history.ends[0].actual -= 1;
+    assert_eq!(check(&history), [Anomaly::EndRegress { partition: 0, known: 6, actual: 5 }]);
+    let mut history = valid_history(6);
+    standalone_reading(&mut history).ends.push((6, 3));
+    assert_eq!(check(&history), [Anomaly::EndRegress { partition: 0, known: 6, actual: 3 }]);
 }
 
 #[test]
 fn commit_regression_is_found() {
-    let mut history = good(6);
+    let mut history = valid_history(6);
     history.resumed[0].known += 1;
-    let Answer { partition, known, told } = history.resumed[0];
-    assert_eq!(check(&history), [Anomaly::CommitRegress { partition, known, told }]);
+    let ObservedOffset { partition, known, actual } = history.resumed[0];
+    assert_eq!(check(&history), [Anomaly::CommitRegress { partition, known, actual }]);
 }
 
 #[test]
 fn record_with_unknown_outcome_may_be_present_or_absent() {
-    let mut history = good(6);
+    let mut history = valid_history(6);
     send_of(&mut history, id(1, 4)).outcome = Outcome::Unknown;
     assert_eq!(check(&history), []);
-    everywhere(&mut history, 5, |reading, index| {
+    change_all_reads(&mut history, 5, |reading, index| {
         reading.seen.remove(index);
     });
     assert_eq!(check(&history), []);
@@ -252,9 +254,9 @@ fn anomaly_has_a_name_and_a_message() {
 
 #[test]
 fn large_history_is_checked() {
-    let mut history = good(100_000);
-    alone(&mut history).seen.remove(70_000);
-    alone(&mut history).ends.clear();
+    let mut history = valid_history(100_000);
+    standalone_reading(&mut history).seen.remove(70_000);
+    standalone_reading(&mut history).ends.clear();
     assert_eq!(check(&history).len(), 1);
 }
 

@@ -4,13 +4,13 @@ use super::*;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
 /// A reader that returns at most `step` bytes per read and fails every other read with `Interrupted`.
-struct Dribble<'a> {
+struct ChunkedReader<'a> {
     rest: &'a [u8],
     step: usize,
     interrupt: bool,
 }
 
-impl Read for Dribble<'_> {
+impl Read for ChunkedReader<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         self.interrupt = !self.interrupt;
         if self.interrupt {
@@ -79,8 +79,8 @@ fn lines_do_not_depend_on_read_boundaries() {
             .map(|_| if random.random_ratio(1, density) { b'\n' } else { random.random() })
             .collect();
         let (step, read_bytes) = (random.random_range(1..200), random.random_range(1..500));
-        let dribble = Dribble { rest: &input, step, interrupt: false };
-        let (lines, error) = lines_of(dribble, read_bytes, 4000);
+        let reader = ChunkedReader { rest: &input, step, interrupt: false };
+        let (lines, error) = lines_of(reader, read_bytes, 4000);
         assert!(error.is_none(), "seed {seed}, round {round}");
         assert_eq!(lines, expected(&input), "seed {seed}, round {round}");
     }

@@ -7,7 +7,7 @@ use cairn_client::{Delivered, ProduceError};
 
 /// Why sending stopped.
 #[derive(Debug)]
-pub(super) enum Stop {
+pub(super) enum StopReason {
     /// The input ended.
     End,
     /// The user pressed Ctrl-C.
@@ -39,7 +39,7 @@ pub(super) struct Tally {
 
 impl Tally {
     /// Records the outcome of one line.
-    pub(super) fn settle(&mut self, line: u64, outcome: Result<Delivered, ProduceError>) {
+    pub(super) fn record(&mut self, line: u64, outcome: Result<Delivered, ProduceError>) {
         let (count, first, error) = match outcome {
             Ok(_) => {
                 self.acknowledged += 1;
@@ -55,18 +55,18 @@ impl Tally {
     }
 
     /// Returns whether every outcome so far is an acknowledgement.
-    pub(super) fn is_all_well(&self) -> bool {
+    pub(super) fn is_all_acked(&self) -> bool {
         self.failed == 0 && self.unknown == 0
     }
 
     /// Returns a failure unless every input line was acknowledged.
-    pub(super) fn failure(&self, topic: &str, stop: &Stop) -> Option<Failure> {
-        if matches!(stop, Stop::End) && self.is_all_well() {
+    pub(super) fn failure(&self, topic: &str, stop: &StopReason) -> Option<Failure> {
+        if matches!(stop, StopReason::End) && self.is_all_acked() {
             return None;
         }
         let (cause, advice) = self.cause(topic, stop);
         let exit = match stop {
-            Stop::Interrupted => Exit::Interrupted,
+            StopReason::Interrupted => Exit::Interrupted,
             _ if self.unknown > 0 => Exit::OutcomeUnknown,
             _ => cause.exit,
         };
@@ -87,12 +87,12 @@ impl Tally {
     }
 
     /// The number of the first unsent line, unless the input ended.
-    fn first_unsent(&self, stop: &Stop) -> Option<u64> {
-        (!matches!(stop, Stop::End)).then_some(self.lines_sent + 1)
+    fn first_unsent(&self, stop: &StopReason) -> Option<u64> {
+        (!matches!(stop, StopReason::End)).then_some(self.lines_sent + 1)
     }
 
     /// Returns the earliest error and the advice for it.
-    fn cause(&self, topic: &str, stop: &Stop) -> (Failure, String) {
+    fn cause(&self, topic: &str, stop: &StopReason) -> (Failure, String) {
         let at_line = |line: u64, failure: Failure| {
             let message = format!("line {line}: {}", failure.message);
             Failure { message, ..failure }
@@ -105,19 +105,19 @@ impl Tally {
             }
             (Some(_), Some((line, error))) => at_line(*line, error.clone().into()),
             (None, None) => match stop {
-                Stop::Input { number, error } => at_line(*number, Failure::failed(error.to_string())),
-                Stop::BadLine { number, error } => at_line(*number, Failure::failed(error.to_string())),
-                Stop::NotSent { number, error } => at_line(*number, error.clone().into()),
-                Stop::Interrupted | Stop::End | Stop::Undelivered => Failure::interrupted(),
+                StopReason::Input { number, error } => at_line(*number, Failure::failed(error.to_string())),
+                StopReason::BadLine { number, error } => at_line(*number, Failure::failed(error.to_string())),
+                StopReason::NotSent { number, error } => at_line(*number, error.clone().into()),
+                StopReason::Interrupted | StopReason::End | StopReason::Undelivered => Failure::interrupted(),
             },
         };
         let advice = self.advice(topic, stop, failure.advice.as_deref());
         (failure, advice)
     }
 
-    fn advice(&self, topic: &str, stop: &Stop, first: Option<&str>) -> String {
+    fn advice(&self, topic: &str, stop: &StopReason, first: Option<&str>) -> String {
         let mut advice: Vec<String> = first.map(|text| text.replace("TOPIC", topic)).into_iter().collect();
-        if let Stop::Input { error: InputError::LineTooLong { .. }, .. } = stop {
+        if let StopReason::Input { error: InputError::LineTooLong { .. }, .. } = stop {
             advice.push(format!(
                 "the limit is max.message.bytes; raise it with: cairn topic alter {topic} --config max.message.bytes=BYTES"
             ));

@@ -139,14 +139,14 @@ fn partitions_text(partitions: &[PartitionDescription]) -> String {
         let health = if partition.problems.is_empty() { "ok" } else { "see below" };
         table.row([
             partition.partition.to_string(),
-            known(partition.leader),
+            or_dash(partition.leader),
             partition.leader_epoch.to_string(),
             ids(&partition.replicas),
             ids(&partition.isr),
             if partition.elr.is_empty() { "-".into() } else { ids(&partition.elr) },
-            known(partition.log_start_offset),
-            known(partition.high_watermark),
-            known(partition.log_end_offset),
+            or_dash(partition.log_start_offset),
+            or_dash(partition.high_watermark),
+            or_dash(partition.log_end_offset),
             table::bytes(partition.size_bytes),
             health.into(),
         ]);
@@ -154,7 +154,7 @@ fn partitions_text(partitions: &[PartitionDescription]) -> String {
     table.render()
 }
 
-fn known(value: Option<impl ToString>) -> String {
+fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".into(), |value| value.to_string())
 }
 
@@ -198,14 +198,14 @@ mod tests {
             loss_events: vec![],
             problems: vec![],
         };
-        let mut headless = healthy.clone();
-        headless.partition = 1;
-        headless.leader = None;
-        headless.high_watermark = None;
-        headless.problems = vec!["no leader: start broker 2".into()];
-        headless.loss_events =
+        let mut leaderless = healthy.clone();
+        leaderless.partition = 1;
+        leaderless.leader = None;
+        leaderless.high_watermark = None;
+        leaderless.problems = vec!["no leader: start broker 2".into()];
+        leaderless.loss_events =
             vec![LossEvent { leader_epoch: 2, replica: 1, cause: "the loss was accepted".into() }];
-        TopicDescription { summary, configs: vec![config], partitions: vec![healthy, headless] }
+        TopicDescription { summary, configs: vec![config], partitions: vec![healthy, leaderless] }
     }
 
     #[test]

@@ -43,9 +43,9 @@ pub(super) async fn run(args: &ElectArgs, session: &Session) -> Result<(), Failu
         }
         (None, _) => admin.elect_preferred_leaders(&[]).await?,
     };
-    let refused = moving::refusal(&outcomes);
+    let rejection = moving::rejection_failure(&outcomes);
     print(session, &outcomes)?;
-    refused.map_or(Ok(()), Err)
+    rejection.map_or(Ok(()), Err)
 }
 
 fn chosen(description: &TopicDescription, partitions: &[u32]) -> Vec<u32> {
@@ -82,13 +82,15 @@ async fn unclean(
 
 fn print(session: &Session, outcomes: &[PartitionOutcome]) -> Result<(), Failure> {
     let elected: Vec<&PartitionOutcome> =
-        outcomes.iter().filter(|one| one.refused.is_none() && !one.brokers.is_empty()).collect();
-    let one = |one: &&PartitionOutcome| json!({ "topic": one.topic, "partition": one.partition, "leader": one.brokers.first() });
-    let value = json!({ "elected": elected.iter().map(one).collect::<Vec<_>>() });
+        outcomes.iter().filter(|outcome| outcome.refused.is_none() && !outcome.brokers.is_empty()).collect();
+    let outcome = |outcome: &&PartitionOutcome| json!({ "topic": outcome.topic, "partition": outcome.partition, "leader": outcome.brokers.first() });
+    let value = json!({ "elected": elected.iter().map(outcome).collect::<Vec<_>>() });
     session.output.print(&value, || {
         let mut text: String = elected
             .iter()
-            .map(|one| format!("{}/{}: led by broker {}\n", one.topic, one.partition, list(&one.brokers)))
+            .map(|outcome| {
+                format!("{}/{}: led by broker {}\n", outcome.topic, outcome.partition, list(&outcome.brokers))
+            })
             .collect();
         let count = u64::try_from(elected.len()).unwrap_or(u64::MAX);
         text.push_str(&match count {

@@ -3,7 +3,7 @@
 
 use crate::{
     failure::Failure,
-    moving::{self, wait_until_moved},
+    moving::{self, wait_until_reassigned},
     session::Session,
     table,
 };
@@ -40,51 +40,58 @@ pub(crate) struct ReassignArgs {
 pub(super) async fn run(args: &ReassignArgs, session: &Session) -> Result<(), Failure> {
     let admin = session.client.admin();
     let description = session.describe(&args.name, args.partition.iter().copied().max()).await?;
-    let moving: Vec<u32> = match (args.partition.is_empty(), args.cancel) {
+    let selected: Vec<u32> = match (args.partition.is_empty(), args.cancel) {
         (false, _) => args.partition.clone(),
         (true, false) => (0..description.summary.partitions).collect(),
         // Only partitions that are being reassigned have anything to cancel.
-        (true, true) => {
-            admin.reassignments(Some(&args.name)).await?.into_iter().map(|one| one.partition).collect()
-        }
+        (true, true) => admin
+            .reassignments(Some(&args.name))
+            .await?
+            .into_iter()
+            .map(|outcome| outcome.partition)
+            .collect(),
     };
     let to = match (args.cancel, args.replicas.is_empty()) {
         (true, _) => Placement::AsBefore,
         (false, true) => Placement::Automatic,
         (false, false) => Placement::On(args.replicas.clone()),
     };
-    let one = |partition| Reassignment { topic: args.name.clone(), partition, to: to.clone() };
-    let wanted: Vec<Reassignment> = moving.into_iter().map(one).collect();
+    let outcome = |partition| Reassignment { topic: args.name.clone(), partition, to: to.clone() };
+    let requests: Vec<Reassignment> = selected.into_iter().map(outcome).collect();
     let limits = PlacementLimits { brokers: args.among.clone(), replication_factor: args.replication_factor };
-    let mut outcomes = if wanted.is_empty() { Vec::new() } else { admin.reassign(&wanted, &limits).await? };
-    let refused = moving::refusal(&outcomes);
+    let mut outcomes =
+        if requests.is_empty() { Vec::new() } else { admin.reassign(&requests, &limits).await? };
+    let rejection = moving::rejection_failure(&outcomes);
     let is_done = args.no_wait || args.cancel;
     let mut not_moved = None;
     if !is_done {
-        let elsewhere = wait_until_moved(session, &args.name, &outcomes).await?;
-        outcomes.retain(|one| !elsewhere.iter().any(|(partition, _)| *partition == one.partition));
-        not_moved = moving::not_moved(&args.name, &elsewhere);
+        let misplaced = wait_until_reassigned(session, &args.name, &outcomes).await?;
+        outcomes.retain(|outcome| !misplaced.iter().any(|(partition, _)| *partition == outcome.partition));
+        not_moved = moving::misplaced_failure(&args.name, &misplaced);
     }
     print(args, session, &outcomes)?;
-    refused.or(not_moved).map_or(Ok(()), Err)
+    rejection.or(not_moved).map_or(Ok(()), Err)
 }
 
 fn print(args: &ReassignArgs, session: &Session, outcomes: &[PartitionOutcome]) -> Result<(), Failure> {
-    let accepted: Vec<&PartitionOutcome> = outcomes.iter().filter(|one| one.refused.is_none()).collect();
+    let accepted: Vec<&PartitionOutcome> =
+        outcomes.iter().filter(|outcome| outcome.refused.is_none()).collect();
     let state = match (args.cancel, args.no_wait) {
         (true, _) => "cancelled",
         (false, true) => "moving",
         (false, false) => "moved",
     };
-    let partitions: Vec<_> =
-        accepted.iter().map(|one| json!({ "partition": one.partition, "replicas": one.brokers })).collect();
+    let partitions: Vec<_> = accepted
+        .iter()
+        .map(|outcome| json!({ "partition": outcome.partition, "replicas": outcome.brokers }))
+        .collect();
     session.output.print(&json!({ "topic": args.name, "state": state, "partitions": partitions }), || {
         let mut text = String::new();
-        for one in &accepted {
+        for outcome in &accepted {
             text.push_str(&format!(
                 "partition {}: {state}, on brokers {}\n",
-                one.partition,
-                moving::list(&one.brokers)
+                outcome.partition,
+                moving::list(&outcome.brokers)
             ));
         }
         if accepted.is_empty() && outcomes.is_empty() && args.cancel {

@@ -8,25 +8,25 @@ use crate::{
     history::{Recorder, check},
     progress::Progress,
     session::Session,
-    span::Span,
+    span::DurationArg,
     stopwatch::Stopwatch,
     table,
     workload::{self, Workload, WorkloadError, WorkloadOptions},
 };
 use clap::{Args, value_parser};
 use std::time::Duration;
-use verdict::Verdict;
+use verdict::RunOutcome;
 
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The timeout for deleting the test group, and again for deleting the test topic.
-const CLEANS_WITHIN: Duration = Duration::from_secs(10);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Arguments of `verify cluster`.
 #[derive(Debug, Args)]
 pub(crate) struct VerifyClusterArgs {
     /// How long to produce records
     #[arg(long, value_name = "90s|5m|2h", default_value = "60s")]
-    duration: Span,
+    duration: DurationArg,
     /// Name prefix of the test topic and group; a random suffix is added, and both are deleted afterwards
     #[arg(long, value_name = "TEXT", default_value = "cairn-verify")]
     topic_prefix: String,
@@ -77,18 +77,18 @@ pub(crate) async fn run(args: &VerifyClusterArgs, session: &Session) -> Result<(
     session.client.admin().create_topic(topic).await?;
     let found = session.unless_interrupted(verify(args, options, session)).await;
     if !args.keep {
-        clean(&name, args.members > 0, session).await;
+        clean_up(&name, args.members > 0, session).await;
     }
-    let verdict = found?;
-    session.output.print(&verdict.json(), || verdict.text())?;
-    verdict.failure().map_or(Ok(()), Err)
+    let outcome = found?;
+    session.output.print(&outcome.json(), || outcome.text())?;
+    outcome.failure().map_or(Ok(()), Err)
 }
 
 async fn verify(
     args: &VerifyClusterArgs,
     options: WorkloadOptions,
     session: &Session,
-) -> Result<Verdict, Failure> {
+) -> Result<RunOutcome, Failure> {
     let replicas = session.describe(&options.topic, None).await?.summary.replication_factor;
     let recorder = Recorder::default();
     let (clock, duration) = (Stopwatch::start(), args.duration.0);
@@ -96,16 +96,16 @@ async fn verify(
     {
         let progress = Progress::duration(duration);
         while clock.elapsed() < duration {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let report = workload.report();
-            let trouble = report.failed + report.unknown;
+            let errors = report.failed + report.unknown;
             let silence = report.silence.as_secs();
             let waits =
                 if silence > 0 { format!(", no acknowledgement for {silence} s") } else { String::new() };
             progress.elapsed(
                 clock.elapsed(),
                 format!(
-                    "{} acknowledged, {trouble} failed or unknown{waits}",
+                    "{} acknowledged, {errors} failed or unknown{waits}",
                     table::counted(report.acknowledged, "record")
                 ),
             );
@@ -119,23 +119,23 @@ async fn verify(
         (check(&history), read)
     });
     let (anomalies, read) = checked.await.map_err(|error| Failure::failed(error.to_string()))?;
-    Ok(Verdict { options, replicas, duration, report, read, anomalies })
+    Ok(RunOutcome { options, replicas, duration, report, read, anomalies })
 }
 
 /// Deletes the test group and topic. Gives up after a timeout if the cluster is unavailable.
-async fn clean(name: &str, has_group: bool, session: &Session) {
+async fn clean_up(name: &str, has_group: bool, session: &Session) {
     let admin = session.client.admin();
-    let _ = tokio::time::timeout(CLEANS_WITHIN, async {
+    let _ = tokio::time::timeout(CLEANUP_TIMEOUT, async {
         if has_group {
             // The coordinator may list the group's members for a moment longer.
             while let Err(error) = admin.delete_group(name).await {
                 if matches!(error, cairn_client::GroupError::Unknown { .. }) {
                     break;
                 }
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
     })
     .await;
-    let _ = tokio::time::timeout(CLEANS_WITHIN, admin.delete_topic(name)).await;
+    let _ = tokio::time::timeout(CLEANUP_TIMEOUT, admin.delete_topic(name)).await;
 }

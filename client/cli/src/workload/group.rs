@@ -7,11 +7,11 @@ use cairn_client::{ConsumeError, ConsumedRecord, GroupConsumer, GroupEvent, Grou
 use std::{collections::BTreeMap, time::Duration};
 
 /// How often an idle member checks whether it is done.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-const COMMIT_EVERY: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const COMMIT_INTERVAL: Duration = Duration::from_millis(300);
 const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
 /// The delay between attempts to join.
-const JOIN_AGAIN_AFTER: Duration = Duration::from_millis(300);
+const REJOIN_DELAY: Duration = Duration::from_millis(300);
 
 /// Joins, reads and leaves repeatedly until the group has read everything.
 pub(super) async fn member(shared: Shared, number: u32) {
@@ -25,7 +25,7 @@ pub(super) async fn member(shared: Shared, number: u32) {
             }
             Err(error) => {
                 shared.tally.member_failed(error.to_string());
-                tokio::time::sleep(JOIN_AGAIN_AFTER).await;
+                tokio::time::sleep(REJOIN_DELAY).await;
             }
         }
     }
@@ -33,8 +33,8 @@ pub(super) async fn member(shared: Shared, number: u32) {
 
 /// Returns whether the group has committed everything, or has stalled for too long after sending stopped.
 fn is_done(shared: &Shared) -> bool {
-    let Some(ends) = shared.target() else { return false };
-    unread(shared, &ends).is_none() || shared.tally.group_stands_still() > shared.options.patience
+    let Some(ends) = shared.final_offsets() else { return false };
+    unread(shared, &ends).is_none() || shared.tally.group_stalled_for() > shared.options.stall_timeout
 }
 
 /// Returns the first partition that the group has not committed to its end.
@@ -53,21 +53,21 @@ impl Member<'_> {
     /// Reads until it is time to leave, or until the membership has ended.
     async fn read(&mut self) {
         let (joined_at, mut committed_at) = (self.shared.tally.now(), self.shared.tally.now());
-        let comes_and_goes = self.number > 0;
+        let rejoins = self.number > 0;
         while !is_done(self.shared) {
             let now = self.shared.tally.now();
-            if comes_and_goes
-                && self.shared.target().is_none()
-                && now.saturating_sub(joined_at) > self.shared.options.member_stays
+            if rejoins
+                && self.shared.final_offsets().is_none()
+                && now.saturating_sub(joined_at) > self.shared.options.rejoin_interval
             {
                 return;
             }
-            if now.saturating_sub(committed_at) > COMMIT_EVERY {
+            if now.saturating_sub(committed_at) > COMMIT_INTERVAL {
                 committed_at = now;
                 self.commit().await;
             }
-            match tokio::time::timeout(LOOK_EVERY, self.consumer.next_event()).await {
-                Ok(Some(Ok(event))) => self.take(event).await,
+            match tokio::time::timeout(POLL_INTERVAL, self.consumer.next_event()).await {
+                Ok(Some(Ok(event))) => self.handle_event(event).await,
                 Ok(Some(Err(ConsumeError::Group(error)))) => {
                     return self.shared.tally.member_failed(error.to_string());
                 }
@@ -78,9 +78,9 @@ impl Member<'_> {
         }
     }
 
-    async fn take(&mut self, event: GroupEvent) {
+    async fn handle_event(&mut self, event: GroupEvent) {
         match event {
-            GroupEvent::Record(record) => self.see(&record),
+            GroupEvent::Record(record) => self.record_read(&record),
             GroupEvent::Assigned(partitions) => partitions.iter().for_each(|partition| self.begin(partition)),
             GroupEvent::Revoked(partitions) => {
                 self.commit().await;
@@ -92,20 +92,20 @@ impl Member<'_> {
 
     fn begin(&mut self, GroupPartition { topic, partition }: &GroupPartition) {
         let Some(from) = self.consumer.position(topic, *partition) else { return };
-        self.shared.recorder.resumed(*partition, from);
+        self.shared.recorder.record_resume(*partition, from);
         self.readings.insert(*partition, Reading::begin(Reader::Member(self.number), *partition, from));
     }
 
-    fn see(&mut self, record: &ConsumedRecord) {
+    fn record_read(&mut self, record: &ConsumedRecord) {
         if let Some(reading) = self.readings.get_mut(&record.partition) {
-            reading.see(record.offset, record.key.as_deref(), record.value.as_deref());
+            reading.record_read(record.offset, record.key.as_deref(), record.value.as_deref());
         }
     }
 
     fn end(&mut self, partitions: &[GroupPartition]) {
         for partition in partitions {
             let ended = self.readings.remove(&partition.partition);
-            ended.into_iter().for_each(|reading| self.shared.recorder.read(reading));
+            ended.into_iter().for_each(|reading| self.shared.recorder.add_reading(reading));
         }
     }
 
@@ -120,9 +120,9 @@ impl Member<'_> {
             Ok(()) => {
                 let recorder = &self.shared.recorder;
                 if offsets.iter().any(|(partition, offset)| *offset > recorder.known_commit(*partition)) {
-                    self.shared.tally.group_moved();
+                    self.shared.tally.group_advanced();
                 }
-                offsets.iter().for_each(|(partition, offset)| recorder.committed(*partition, *offset));
+                offsets.iter().for_each(|(partition, offset)| recorder.record_commit(*partition, *offset));
             }
             Err(error) => self.shared.tally.member_failed(error.to_string()),
         }
@@ -131,7 +131,7 @@ impl Member<'_> {
     async fn leave(mut self) {
         self.commit().await;
         for reading in std::mem::take(&mut self.readings).into_values() {
-            self.shared.recorder.read(reading);
+            self.shared.recorder.add_reading(reading);
         }
         if let Err(error) = self.consumer.close().await {
             self.shared.tally.member_failed(error.to_string());

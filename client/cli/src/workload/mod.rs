@@ -14,7 +14,7 @@ mod produce;
 mod report;
 mod unread;
 
-pub use report::{Refusals, Report};
+pub use report::{ErrorCounts, Report};
 
 use crate::history::Recorder;
 use cairn_client::{Client, ConsumeError, NewTopic, ProduceError};
@@ -40,7 +40,7 @@ pub struct WorkloadOptions {
     /// rejoin.
     pub members: u32,
     /// How long a member stays before it leaves and rejoins.
-    pub member_stays: Duration,
+    pub rejoin_interval: Duration,
     /// The send rate of each producer.
     pub records_per_second: u32,
     /// The minimum value size in bytes. The size varies with the sequence number, up to twice this.
@@ -48,7 +48,7 @@ pub struct WorkloadOptions {
     /// The time limit from a send to its outcome.
     pub delivery_timeout: Duration,
     /// How long a consumer may stall after sending has stopped before it counts as failed.
-    pub patience: Duration,
+    pub stall_timeout: Duration,
 }
 
 impl WorkloadOptions {
@@ -60,11 +60,11 @@ impl WorkloadOptions {
             producers: 2,
             first_producer: 0,
             members: 2,
-            member_stays: Duration::from_secs(5),
+            rejoin_interval: Duration::from_secs(5),
             records_per_second: 1000,
             value_bytes: 100,
             delivery_timeout: Duration::from_secs(120),
-            patience: Duration::from_secs(60),
+            stall_timeout: Duration::from_secs(60),
         }
     }
 }
@@ -104,7 +104,7 @@ enum Phase {
 
 impl Shared {
     /// The final offsets to read to; `None` while the producers are sending.
-    fn target(&self) -> Option<Arc<[i64]>> {
+    fn final_offsets(&self) -> Option<Arc<[i64]>> {
         match &*self.phase.borrow() {
             Phase::Sending => None,
             Phase::Reading(ends) => Some(Arc::clone(ends)),
@@ -148,12 +148,12 @@ impl Workload {
             phase: phases,
         };
         let mut readers = JoinSet::new();
-        let follower = consume::follow(&shared, 0).await?;
-        readers.spawn(follower);
+        let consumer = consume::start(&shared, 0).await?;
+        readers.spawn(consumer);
         for number in 0..shared.options.members {
             readers.spawn(group::member(shared.clone(), number));
         }
-        readers.spawn(ends::ask(shared.clone()));
+        readers.spawn(ends::poll(shared.clone()));
         let mut producers = JoinSet::new();
         let first = shared.options.first_producer;
         for number in first..first.saturating_add(shared.options.producers) {
@@ -177,12 +177,12 @@ impl Workload {
         while let Some(ended) = self.producers.join_next().await {
             ended?;
         }
-        self.shared.tally.end_of_sends();
-        let ends = ends::last(&self.shared).await;
+        self.shared.tally.stop_sending();
+        let ends = ends::final_offsets(&self.shared).await;
         // Restart the group's stall timer, so that it has time to catch up.
-        self.shared.tally.group_moved();
+        self.shared.tally.group_advanced();
         self.phase.send_replace(Phase::Reading(Arc::clone(&ends)));
-        let last = consume::follow(&self.shared, 1).await?;
+        let last = consume::start(&self.shared, 1).await?;
         self.readers.spawn(last);
         while let Some(ended) = self.readers.join_next().await {
             ended?;

@@ -34,9 +34,9 @@ pub(super) async fn start(
     let builder = shared.client.producer().batch_bytes(BATCH_BYTES).compression(codec);
     let builder = builder.linger(Duration::from_millis(2)).delivery_timeout(shared.options.delivery_timeout);
     let producer = builder.build().await?;
-    let (to_answers, answers) = mpsc::unbounded_channel();
-    tasks.spawn(collect(shared.clone(), answers));
-    tasks.spawn(Sender { shared: shared.clone(), number, producer, to_answers }.run(stopped));
+    let (to_collector, pending) = mpsc::unbounded_channel();
+    tasks.spawn(collect(shared.clone(), pending));
+    tasks.spawn(Sender { shared: shared.clone(), number, producer, to_collector }.run(stopped));
     Ok(())
 }
 
@@ -44,7 +44,7 @@ struct Sender {
     shared: Shared,
     number: u32,
     producer: Producer,
-    to_answers: mpsc::UnboundedSender<Pending>,
+    to_collector: mpsc::UnboundedSender<Pending>,
 }
 
 impl Sender {
@@ -81,31 +81,31 @@ impl Sender {
             (Route::Key(number), record.key(key.clone()), Some(key))
         };
         let digest = digest(key.as_ref().map(String::as_bytes), Some(&value));
-        let (send, sent_at) = (self.shared.recorder.sending(id, route, digest), self.shared.tally.now());
+        let (send, sent_at) = (self.shared.recorder.record_send(id, route, digest), self.shared.tally.now());
         self.shared.tally.sent();
         match self.producer.send(record.value(value)).await {
             // If the collector has exited, the outcome stays unknown.
-            Ok(delivery) => drop(self.to_answers.send(Pending { sent_at, send, delivery })),
-            Err(error) => refused(&self.shared, send, &error),
+            Ok(delivery) => drop(self.to_collector.send(Pending { sent_at, send, delivery })),
+            Err(error) => record_failure(&self.shared, send, &error),
         }
     }
 }
 
-fn refused(shared: &Shared, send: SendHandle, error: &ProduceError) {
+fn record_failure(shared: &Shared, send: SendHandle, error: &ProduceError) {
     let absent = error.nothing_appended();
-    shared.recorder.resolved(send, if absent { Outcome::Failed } else { Outcome::Unknown });
-    shared.tally.refused(absent, error.to_string());
+    shared.recorder.record_outcome(send, if absent { Outcome::Failed } else { Outcome::Unknown });
+    shared.tally.send_failed(absent, error.to_string());
 }
 
-async fn collect(shared: Shared, mut answers: mpsc::UnboundedReceiver<Pending>) {
-    while let Some(Pending { sent_at, send, delivery }) = answers.recv().await {
+async fn collect(shared: Shared, mut pending: mpsc::UnboundedReceiver<Pending>) {
+    while let Some(Pending { sent_at, send, delivery }) = pending.recv().await {
         match delivery.await {
             Ok(delivered) => {
                 let (partition, offset) = (delivered.partition, delivered.offset);
-                shared.recorder.resolved(send, Outcome::Acknowledged { partition, offset });
+                shared.recorder.record_outcome(send, Outcome::Acknowledged { partition, offset });
                 shared.tally.acknowledged(sent_at);
             }
-            Err(error) => refused(&shared, send, &error),
+            Err(error) => record_failure(&shared, send, &error),
         }
     }
 }

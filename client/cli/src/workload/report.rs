@@ -5,10 +5,10 @@ use parking_lot::Mutex;
 use std::{collections::BTreeMap, time::Duration};
 
 /// The number of occurrences of each error message.
-pub type Refusals = BTreeMap<String, u64>;
+pub type ErrorCounts = BTreeMap<String, u64>;
 
 /// The number of distinct messages that are kept. Further messages are counted under `others`.
-const TEXTS_MAX: usize = 20;
+const MESSAGES_MAX: usize = 20;
 
 /// The results of a workload so far.
 #[derive(Clone, Debug, Default)]
@@ -22,14 +22,14 @@ pub struct Report {
     /// Records that may or may not have been written.
     pub unknown: u64,
     /// Errors that producers returned instead of an acknowledgement.
-    pub produce_errors: Refusals,
+    pub produce_errors: ErrorCounts,
     /// Errors that consumers returned, and stalls before the end. Each one is a failure, because consumers retry
     /// retryable errors internally.
-    pub consume_errors: Refusals,
+    pub consume_errors: ErrorCounts,
     /// Errors after which a member rejoined the group or retried a commit.
-    pub group_errors: Refusals,
+    pub group_errors: ErrorCounts,
     /// The longest time from a send to its acknowledgement.
-    pub slowest_answer: Duration,
+    pub max_ack_latency: Duration,
     /// The longest time without any acknowledgement, from the first one to the last.
     pub longest_silence: Duration,
     /// The time since the last acknowledgement; zero once sending has stopped.
@@ -47,8 +47,8 @@ pub(super) struct Tally {
 struct State {
     report: Report,
     last_acknowledged: Option<Duration>,
-    group_moved: Duration,
-    is_over: bool,
+    group_advanced_at: Duration,
+    has_stopped: bool,
 }
 
 impl Default for Tally {
@@ -57,12 +57,12 @@ impl Default for Tally {
     }
 }
 
-fn note(refusals: &mut Refusals, text: String) {
-    let text = match refusals.contains_key(&text) || refusals.len() < TEXTS_MAX {
+fn count_error(errors: &mut ErrorCounts, text: String) {
+    let text = match errors.contains_key(&text) || errors.len() < MESSAGES_MAX {
         true => text,
         false => "others".into(),
     };
-    *refusals.entry(text).or_default() += 1;
+    *errors.entry(text).or_default() += 1;
 }
 
 impl Tally {
@@ -79,46 +79,46 @@ impl Tally {
         let now = self.now();
         let mut state = self.state.lock();
         state.report.acknowledged += 1;
-        state.report.slowest_answer = state.report.slowest_answer.max(now.saturating_sub(sent_at));
+        state.report.max_ack_latency = state.report.max_ack_latency.max(now.saturating_sub(sent_at));
         let silence = now.saturating_sub(state.last_acknowledged.unwrap_or(now));
         state.report.longest_silence = state.report.longest_silence.max(silence);
         state.last_acknowledged = Some(now);
     }
 
     /// Counts a send that was not acknowledged. `absent` means that the record was definitely not written.
-    pub(super) fn refused(&self, absent: bool, text: String) {
+    pub(super) fn send_failed(&self, absent: bool, text: String) {
         let report = &mut self.state.lock().report;
         *(if absent { &mut report.failed } else { &mut report.unknown }) += 1;
-        note(&mut report.produce_errors, text);
+        count_error(&mut report.produce_errors, text);
     }
 
     pub(super) fn consumer_failed(&self, text: String) {
-        note(&mut self.state.lock().report.consume_errors, text);
+        count_error(&mut self.state.lock().report.consume_errors, text);
     }
 
     pub(super) fn member_failed(&self, text: String) {
-        note(&mut self.state.lock().report.group_errors, text);
+        count_error(&mut self.state.lock().report.group_errors, text);
     }
 
     /// Records that the group's committed offsets advanced.
-    pub(super) fn group_moved(&self) {
-        self.state.lock().group_moved = self.now();
+    pub(super) fn group_advanced(&self) {
+        self.state.lock().group_advanced_at = self.now();
     }
 
     /// The time since the group's committed offsets last advanced.
-    pub(super) fn group_stands_still(&self) -> Duration {
-        self.now().saturating_sub(self.state.lock().group_moved)
+    pub(super) fn group_stalled_for(&self) -> Duration {
+        self.now().saturating_sub(self.state.lock().group_advanced_at)
     }
 
     /// Stops measuring the time without an acknowledgement.
-    pub(super) fn end_of_sends(&self) {
-        self.state.lock().is_over = true;
+    pub(super) fn stop_sending(&self) {
+        self.state.lock().has_stopped = true;
     }
 
     pub(super) fn report(&self) -> Report {
         let state = self.state.lock();
         let mut report = state.report.clone();
-        if let Some(last) = state.last_acknowledged.filter(|_| !state.is_over) {
+        if let Some(last) = state.last_acknowledged.filter(|_| !state.has_stopped) {
             report.silence = self.now().saturating_sub(last);
             report.longest_silence = report.longest_silence.max(report.silence);
         }

@@ -15,7 +15,7 @@ impl Unread {
     pub(super) fn first(read_to: impl IntoIterator<Item = i64>, ends: &[i64]) -> Option<Self> {
         let partitions = (0..).zip(read_to).zip(ends);
         let mut unread = partitions.map(|((partition, read_to), end)| Self { partition, read_to, end: *end });
-        unread.find(|one| one.read_to < one.end)
+        unread.find(|entry| entry.read_to < entry.end)
     }
 }
 

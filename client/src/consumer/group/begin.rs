@@ -2,42 +2,42 @@
 //! Retries until the position is known or the partition is revoked.
 
 use super::{
-    Inbound, Ready, Shared,
-    membership::{Place, Stay},
+    Inbound, ResolvedPartition, Shared,
+    membership::{AssignmentId, PartitionKey},
 };
 use crate::{
     ConsumeError, OffsetAt, OffsetReset,
-    admin::offsets_now,
+    admin::query_offsets,
     clock,
-    consumer::{builder::no_route, position::Position, state::Assigned},
-    hedge::all,
+    consumer::{builder::route_error, position::Position, state::AssignedPartition},
+    hedge::join_all,
     retry::Backoff,
 };
 use cairn_proto::v1::{FetchOffsetsRequest, FetchOffsetsResponse, FetchedOffset, TopicPartitions};
 use std::{collections::BTreeMap, sync::Arc};
 
-type Added = Vec<(Place, Stay)>;
+type Added = Vec<(PartitionKey, AssignmentId)>;
 
 pub(super) async fn run(shared: Arc<Shared>, added: Added) {
     let mut by_topic: BTreeMap<Arc<str>, Added> = BTreeMap::new();
-    for (place, stay) in added {
-        by_topic.entry(Arc::clone(&place.partition.topic)).or_default().push((place, stay));
+    for (key, assignment) in added {
+        by_topic.entry(Arc::clone(&key.partition.topic)).or_default().push((key, assignment));
     }
-    let topics = by_topic.into_iter().map(|(topic, added)| until_known(&shared, topic, added));
+    let topics = by_topic.into_iter().map(|(topic, added)| resolve_topic(&shared, topic, added));
     tokio::select! {
         () = shared.stop.cancelled() => {}
-        _ = all(topics) => {}
+        _ = join_all(topics) => {}
     }
 }
 
-async fn until_known(shared: &Shared, topic: Arc<str>, mut added: Added) {
+async fn resolve_topic(shared: &Shared, topic: Arc<str>, mut added: Added) {
     let mut backoff = Backoff::retrying();
     loop {
-        added.retain(|(place, stay)| shared.state.lock().membership.holds(place, *stay));
+        added.retain(|(key, assignment)| shared.state.lock().membership.holds(key, *assignment));
         if added.is_empty() {
             return;
         }
-        match attempt(shared, &topic, &mut added).await {
+        match try_resolve(shared, &topic, &mut added).await {
             Ok(ready) if ready.is_empty() => {}
             Ok(ready) => shared.push(Inbound::Assigned(ready)),
             Err(error) => tracing::debug!(%topic, "cannot determine the start offset yet: {error}"),
@@ -52,41 +52,45 @@ async fn until_known(shared: &Shared, topic: Arc<str>, mut added: Added) {
 
 /// Removes and returns the partitions in `added` whose start position is known. They do not wait for the others, which
 /// may be leaderless for a long time.
-async fn attempt(shared: &Shared, topic: &Arc<str>, added: &mut Added) -> Result<Vec<Ready>, ConsumeError> {
+async fn try_resolve(
+    shared: &Shared,
+    topic: &Arc<str>,
+    added: &mut Added,
+) -> Result<Vec<ResolvedPartition>, ConsumeError> {
     let core = shared.core();
-    let committed = committed(shared, topic, added).await?;
-    let route = core.route(topic).await.map_err(|error| no_route(topic, error))?;
-    if added.iter().any(|(place, _)| place.topic_id != route.topic_id) {
+    let committed = fetch_committed(shared, topic, added).await?;
+    let route = core.route(topic).await.map_err(|error| route_error(topic, error))?;
+    if added.iter().any(|(key, _)| key.topic_id != route.topic_id) {
         return Err(ConsumeError::Unreachable("the topic was deleted and recreated".to_owned()));
     }
-    let bounds = |(place, _): &(Place, Stay)| {
-        [OffsetAt::Earliest, OffsetAt::Latest].map(|at| (place.partition.partition, at))
+    let bounds = |(key, _): &(PartitionKey, AssignmentId)| {
+        [OffsetAt::Earliest, OffsetAt::Latest].map(|at| (key.partition.partition, at))
     };
     let queries: Vec<(u32, OffsetAt)> = added.iter().flat_map(bounds).collect();
-    let mut answers = offsets_now(core, &route, &queries).await.into_iter();
+    let mut results = query_offsets(core, &route, &queries).await.into_iter();
     let mut ready = Vec::with_capacity(added.len());
-    added.retain(|(place, stay)| {
-        let (start, end) = match (answers.next(), answers.next()) {
+    added.retain(|(key, assignment)| {
+        let (start, end) = match (results.next(), results.next()) {
             (Some(Ok(start)), Some(Ok(end))) => (start.offset.unwrap_or(0), end.offset.unwrap_or(0)),
-            unanswered => {
-                tracing::debug!(partition = %place.partition, ?unanswered, "cannot determine the start offset yet");
+            failure => {
+                tracing::debug!(partition = %key.partition, ?failure, "cannot determine the start offset yet");
                 return true;
             }
         };
-        let number = place.partition.partition;
+        let number = key.partition.partition;
         let known = committed.get(&number).copied();
         let position = known.unwrap_or(match shared.options.reset {
             OffsetReset::Earliest => Position { offset: start, last_epoch: -1 },
             OffsetReset::Latest => Position { offset: end, last_epoch: -1 },
             // The application must seek.
-            OffsetReset::None => Position::NOWHERE,
+            OffsetReset::None => Position::UNSET,
         });
-        ready.push(Ready {
-            place: place.clone(),
-            stay: *stay,
-            assigned: Assigned::new(&route, number, position.offset, end).behind(position.last_epoch),
+        ready.push(ResolvedPartition {
+            key: key.clone(),
+            assignment: *assignment,
+            assigned: AssignedPartition::new(&route, number, position.offset, end).with_last_epoch(position.last_epoch),
             is_committed: known.is_some(),
-            is_refused: position == Position::NOWHERE,
+            needs_seek: position == Position::UNSET,
         });
         false
     });
@@ -94,26 +98,26 @@ async fn attempt(shared: &Shared, topic: &Arc<str>, added: &mut Added) -> Result
 }
 
 /// Fetches the group's committed positions, by partition.
-async fn committed(
+async fn fetch_committed(
     shared: &Shared,
     topic: &Arc<str>,
     added: &Added,
 ) -> Result<BTreeMap<u32, Position>, ConsumeError> {
-    let partitions = added.iter().map(|(place, _)| place.partition.partition).collect();
+    let partitions = added.iter().map(|(key, _)| key.partition.partition).collect();
     let request = FetchOffsetsRequest {
         group: shared.coordinator.group.clone(),
         topics: vec![TopicPartitions { topic: topic.to_string(), partitions }],
     };
-    let give_up = clock::after(shared.core().options.request_timeout);
-    let answer: FetchOffsetsResponse = shared
+    let deadline = clock::after(shared.core().options.request_timeout);
+    let response: FetchOffsetsResponse = shared
         .coordinator
-        .ask(give_up, |mut client| {
+        .request(deadline, |mut client| {
             let request = request.clone();
             async move { client.fetch_offsets(request).await }
         })
         .await?;
-    let is_ours = |topic_id: &bytes::Bytes| added.iter().any(|(place, _)| place.topic_id == *topic_id);
-    let offsets = answer.offsets.into_iter().filter(|one| is_ours(&one.topic_id));
-    let position = |one: &FetchedOffset| Position { offset: one.offset, last_epoch: one.leader_epoch };
-    Ok(offsets.map(|one| (one.partition, position(&one))).collect())
+    let is_added = |topic_id: &bytes::Bytes| added.iter().any(|(key, _)| key.topic_id == *topic_id);
+    let offsets = response.offsets.into_iter().filter(|entry| is_added(&entry.topic_id));
+    let position = |entry: &FetchedOffset| Position { offset: entry.offset, last_epoch: entry.leader_epoch };
+    Ok(offsets.map(|entry| (entry.partition, position(&entry))).collect())
 }

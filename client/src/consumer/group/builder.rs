@@ -14,12 +14,12 @@ const AUTO_COMMIT_INTERVAL_DEFAULT: Duration = Duration::from_secs(5);
 pub struct GroupConsumerBuilder {
     client: Arc<Handle>,
     group: String,
-    reading: ReadOptions,
+    read_options: ReadOptions,
     options: Options,
 }
 
 impl GroupConsumerBuilder {
-    pub(crate) fn new(client: Arc<Handle>, group: String, reading: ReadOptions) -> Self {
+    pub(crate) fn new(client: Arc<Handle>, group: String, read_options: ReadOptions) -> Self {
         let options = Options {
             topics: BTreeSet::new(),
             instance_id: None,
@@ -28,7 +28,7 @@ impl GroupConsumerBuilder {
             auto_commit: Some(AUTO_COMMIT_INTERVAL_DEFAULT),
             reset: OffsetReset::default(),
         };
-        Self { client, group, reading, options }
+        Self { client, group, read_options, options }
     }
 
     /// Subscribes to these topics. A topic that does not exist yet is consumed once it is created.
@@ -84,14 +84,14 @@ impl GroupConsumerBuilder {
 
     /// Sets how many bytes brokers may push ahead of the application. Default 16 MiB.
     pub fn buffer_bytes(mut self, buffer_bytes: usize) -> Self {
-        self.reading.buffer_bytes = buffer_bytes;
+        self.read_options.buffer_bytes = buffer_bytes;
         self
     }
 
     /// Sets the consumer's rack, matching the brokers' `rack` setting. The consumer reads from in-sync replicas in that
     /// rack if there are any. By default it reads from the leaders.
     pub fn rack(mut self, rack: impl Into<String>) -> Self {
-        self.reading.rack = rack.into();
+        self.read_options.rack = rack.into();
         self
     }
 
@@ -105,7 +105,7 @@ impl GroupConsumerBuilder {
         if self.options.topics.is_empty() {
             return invalid("no topic is subscribed: call `topics`");
         }
-        if self.reading.buffer_bytes == 0 {
+        if self.read_options.buffer_bytes == 0 {
             return invalid("buffer_bytes must be at least 1");
         }
         if self.options.auto_commit.is_some_and(|interval| interval.is_zero()) {
@@ -113,6 +113,6 @@ impl GroupConsumerBuilder {
                 "the auto_commit interval must be greater than 0; call `manual_commit` to disable it",
             );
         }
-        session::join(self.client, self.group, self.reading, self.options).await
+        session::join(self.client, self.group, self.read_options, self.options).await
     }
 }

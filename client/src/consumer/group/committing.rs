@@ -3,7 +3,7 @@
 use super::{
     GroupConsumer,
     commits::{Commit, Offsets},
-    membership::{Place, Stay},
+    membership::{AssignmentId, PartitionKey},
 };
 use crate::{GroupError, consumer::position::Position};
 use std::sync::atomic::Ordering;
@@ -19,20 +19,20 @@ impl GroupConsumer {
         self.shared.commit_is_due.store(false, Ordering::Relaxed);
         let offsets = self.uncommitted();
         if !offsets.is_empty() {
-            let commit = Commit::new(&self.wanted, offsets.clone());
+            let commit = Commit::new(&self.commit_queue, offsets.clone());
             self.committing = Some((offsets, commit));
         }
     }
 
     /// Collects the result of the last automatic commit. Offsets that are not known to be committed are committed
     /// again.
-    pub(super) fn note_committed(&mut self) {
+    pub(super) fn collect_commit_result(&mut self) {
         let Some((_, commit)) = &mut self.committing else { return };
         let Some(outcome) = commit.outcome() else { return };
         let offsets = self.committing.take().map(|(offsets, _)| offsets).unwrap_or_default();
         match outcome {
             Ok(()) => {
-                let installed = offsets.into_iter().filter(|(place, _)| self.installed.contains_key(place));
+                let installed = offsets.into_iter().filter(|(key, _)| self.installed.contains_key(key));
                 self.committed.extend(installed);
             }
             Err(error) => {
@@ -44,14 +44,14 @@ impl GroupConsumer {
 
     pub(super) fn uncommitted(&self) -> Offsets {
         let mut offsets = self.positions();
-        offsets.retain(|place, offset| self.committed.get(place) != Some(offset));
+        offsets.retain(|key, offset| self.committed.get(key) != Some(offset));
         offsets
     }
 
     fn positions(&self) -> Offsets {
-        let position = |(place, stay): (&Place, &Stay)| {
-            let progress = self.consumer.progress(&place.partition.topic, place.partition.partition)?;
-            Some((place.clone(), (*stay, progress.position()?)))
+        let position = |(key, assignment): (&PartitionKey, &AssignmentId)| {
+            let progress = self.consumer.progress(&key.partition.topic, key.partition.partition)?;
+            Some((key.clone(), (*assignment, progress.position()?)))
         };
         self.installed.iter().filter_map(position).collect()
     }
@@ -65,7 +65,7 @@ impl GroupConsumer {
     /// This applies even if it has regained its partitions, because other members may have read further. The next event
     /// reports the loss. After any other error, some offsets may have been committed, and the commit can be retried.
     pub fn commit(&self) -> Commit {
-        Commit::new(&self.wanted, self.positions())
+        Commit::new(&self.commit_queue, self.positions())
     }
 
     /// Commits the given offsets. Each entry is a topic, an assigned partition and the next offset to read.
@@ -78,17 +78,17 @@ impl GroupConsumer {
     ) -> Result<Commit, GroupError> {
         let mut given = Offsets::new();
         for (topic, partition, offset) in offsets {
-            let is_meant = |(place, _): &(&Place, &Stay)| {
-                *place.partition.topic == *topic && place.partition.partition == partition
+            let is_match = |(key, _): &(&PartitionKey, &AssignmentId)| {
+                *key.partition.topic == *topic && key.partition.partition == partition
             };
-            let Some((place, stay)) = self.installed.iter().find(is_meant) else {
+            let Some((key, assignment)) = self.installed.iter().find(is_match) else {
                 return Err(GroupError::NotAssigned { partitions: vec![format!("{topic}/{partition}")] });
             };
             let progress = self.consumer.progress(topic, partition);
             let unknown = Position { offset, last_epoch: -1 };
             let position = progress.map_or(unknown, |progress| progress.at(offset));
-            given.insert(place.clone(), (*stay, position));
+            given.insert(key.clone(), (*assignment, position));
         }
-        Ok(Commit::new(&self.wanted, given))
+        Ok(Commit::new(&self.commit_queue, given))
     }
 }

@@ -14,7 +14,7 @@ use std::{
 
 /// A partition with its topic id, which distinguishes it from a recreated topic of the same name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) struct PartitionKey {
     pub(super) partition: GroupPartition,
     pub(super) topic_id: Bytes,
 }
@@ -22,18 +22,18 @@ pub(super) struct Place {
 /// Identifies one continuous assignment of a partition to this member, so that results from an earlier one can be
 /// ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Stay {
-    life: u64,
+pub(super) struct AssignmentId {
+    incarnation: u64,
     epoch: i32,
 }
 
 /// The assignment change that a heartbeat response causes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Change {
-    pub(super) added: Vec<(Place, Stay)>,
-    pub(super) revoked: Vec<Place>,
+    pub(super) added: Vec<(PartitionKey, AssignmentId)>,
+    pub(super) revoked: Vec<PartitionKey>,
     /// The epoch to confirm once the revoked partitions are released.
-    pub(super) epoch: Option<Stay>,
+    pub(super) epoch: Option<AssignmentId>,
 }
 
 /// The member's id, epochs, assignment and session.
@@ -41,18 +41,26 @@ pub(super) struct Change {
 pub(super) struct Membership {
     member_id: String,
     /// The incarnation, which increases with each new member id.
-    life: u64,
-    confirmed: i32,
-    known: i32,
-    held: BTreeMap<Place, Stay>,
+    incarnation: u64,
+    confirmed_epoch: i32,
+    known_epoch: i32,
+    held: BTreeMap<PartitionKey, AssignmentId>,
     session: Duration,
     /// When the last acknowledged heartbeat was sent.
-    heard: Option<Instant>,
+    last_heartbeat: Option<Instant>,
 }
 
 impl Membership {
     pub(super) fn new(member_id: String, session: Duration) -> Self {
-        Self { member_id, life: 1, confirmed: 0, known: 0, held: BTreeMap::new(), session, heard: None }
+        Self {
+            member_id,
+            incarnation: 1,
+            confirmed_epoch: 0,
+            known_epoch: 0,
+            held: BTreeMap::new(),
+            session,
+            last_heartbeat: None,
+        }
     }
 
     pub(super) fn member_id(&self) -> &str {
@@ -61,71 +69,73 @@ impl Membership {
 
     /// Returns the confirmed epoch and the latest known epoch.
     pub(super) fn epochs(&self) -> (i32, i32) {
-        (self.confirmed, self.known)
+        (self.confirmed_epoch, self.known_epoch)
     }
 
     /// Whether the session is still valid, so that the coordinator cannot have reassigned this member's partitions.
     pub(super) fn is_alive(&self, now: Instant) -> bool {
-        self.heard.is_some_and(|heard| now.saturating_duration_since(heard) < self.session)
+        self.last_heartbeat
+            .is_some_and(|last_heartbeat| now.saturating_duration_since(last_heartbeat) < self.session)
     }
 
     /// Whether the member still holds the partition under the same assignment.
-    pub(super) fn holds(&self, place: &Place, stay: Stay) -> bool {
-        self.held.get(place) == Some(&stay)
+    pub(super) fn holds(&self, key: &PartitionKey, assignment: AssignmentId) -> bool {
+        self.held.get(key) == Some(&assignment)
     }
 
     /// Whether positions from this assignment are safe to commit: no other member can have read further and committed.
     /// This includes a revoked partition until it is released. After that, the coordinator rejects the commit.
-    pub(super) fn may_commit(&self, place: &Place, stay: Stay) -> bool {
-        self.goes_on(stay) && self.held.get(place).is_none_or(|held| *held == stay)
+    pub(super) fn may_commit(&self, key: &PartitionKey, assignment: AssignmentId) -> bool {
+        self.is_current(assignment) && self.held.get(key).is_none_or(|held| *held == assignment)
     }
 
     /// Whether this assignment belongs to the current incarnation of the member.
-    pub(super) fn goes_on(&self, stay: Stay) -> bool {
-        stay.life == self.life
+    pub(super) fn is_current(&self, assignment: AssignmentId) -> bool {
+        assignment.incarnation == self.incarnation
     }
 
-    /// Handles the response to a heartbeat sent at `sent`. `news` holds the new epoch and its full assignment, if any.
-    pub(super) fn answered(&mut self, sent: Instant, news: Option<(i32, Vec<Place>)>) -> Change {
-        self.heard = Some(self.heard.map_or(sent, |heard| heard.max(sent)));
-        let Some((epoch, share)) = news.filter(|(epoch, _)| *epoch > self.known) else {
+    /// Handles the response to a heartbeat sent at `sent`. `update` holds the new epoch and its full assignment, if any.
+    pub(super) fn on_heartbeat(&mut self, sent: Instant, update: Option<(i32, Vec<PartitionKey>)>) -> Change {
+        self.last_heartbeat =
+            Some(self.last_heartbeat.map_or(sent, |last_heartbeat| last_heartbeat.max(sent)));
+        let Some((epoch, assigned)) = update.filter(|(epoch, _)| *epoch > self.known_epoch) else {
             return Change::default();
         };
-        self.known = epoch;
-        let stay = Stay { life: self.life, epoch };
+        self.known_epoch = epoch;
+        let assignment = AssignmentId { incarnation: self.incarnation, epoch };
         let mut change = Change::default();
-        let mut earlier = std::mem::take(&mut self.held);
-        for place in share {
-            match earlier.remove(&place) {
-                Some(stay) => {
-                    self.held.insert(place, stay);
+        let mut previous = std::mem::take(&mut self.held);
+        for key in assigned {
+            match previous.remove(&key) {
+                Some(assignment) => {
+                    self.held.insert(key, assignment);
                 }
                 None => {
-                    self.held.insert(place.clone(), stay);
-                    change.added.push((place, stay));
+                    self.held.insert(key.clone(), assignment);
+                    change.added.push((key, assignment));
                 }
             }
         }
-        change.revoked = earlier.into_keys().collect();
+        change.revoked = previous.into_keys().collect();
         if change.revoked.is_empty() {
-            self.confirmed = epoch;
+            self.confirmed_epoch = epoch;
         }
-        change.epoch = Some(stay);
+        change.epoch = Some(assignment);
         change
     }
 
     /// Confirms an epoch after its revoked partitions were released. Ignores an outdated epoch or incarnation.
-    pub(super) fn released(&mut self, stay: Stay) {
-        if stay == (Stay { life: self.life, epoch: self.known }) {
-            self.confirmed = self.known;
+    pub(super) fn confirm_release(&mut self, assignment: AssignmentId) {
+        if assignment == (AssignmentId { incarnation: self.incarnation, epoch: self.known_epoch }) {
+            self.confirmed_epoch = self.known_epoch;
         }
     }
 
     /// Starts a new incarnation after the group has removed this member. Returns all partitions that it held.
-    pub(super) fn lost(&mut self, member_id: String) -> Vec<Place> {
-        (self.member_id, self.heard) = (member_id, None);
-        self.life += 1;
-        (self.confirmed, self.known) = (0, 0);
+    pub(super) fn reset(&mut self, member_id: String) -> Vec<PartitionKey> {
+        (self.member_id, self.last_heartbeat) = (member_id, None);
+        self.incarnation += 1;
+        (self.confirmed_epoch, self.known_epoch) = (0, 0);
         std::mem::take(&mut self.held).into_keys().collect()
     }
 }
@@ -134,13 +144,13 @@ impl Membership {
 mod tests {
     use super::*;
 
-    fn place(partition: u32) -> Place {
+    fn key(partition: u32) -> PartitionKey {
         let topic = "t".into();
-        Place { partition: GroupPartition { topic, partition }, topic_id: Bytes::from_static(b"id") }
+        PartitionKey { partition: GroupPartition { topic, partition }, topic_id: Bytes::from_static(b"id") }
     }
 
-    fn places(partitions: &[u32]) -> Vec<Place> {
-        partitions.iter().copied().map(place).collect()
+    fn keys(partitions: &[u32]) -> Vec<PartitionKey> {
+        partitions.iter().copied().map(key).collect()
     }
 
     #[test]
@@ -148,42 +158,42 @@ mod tests {
         let (start, second) = (crate::clock::now(), Duration::from_secs(1));
         let mut membership = Membership::new("m".into(), 10 * second);
         assert!(!membership.is_alive(start), "it has not joined");
-        let change = membership.answered(start, Some((2, places(&[0, 1]))));
+        let change = membership.on_heartbeat(start, Some((2, keys(&[0, 1]))));
         assert_eq!((change.added.len(), change.revoked), (2, vec![]));
         assert_eq!(membership.epochs(), (2, 2), "nothing was revoked");
-        let stay = change.added[0].1;
-        let change = membership.answered(start + second, Some((3, places(&[0, 2]))));
-        assert_eq!(change.revoked, places(&[1]));
+        let assignment = change.added[0].1;
+        let change = membership.on_heartbeat(start + second, Some((3, keys(&[0, 2]))));
+        assert_eq!(change.revoked, keys(&[1]));
         assert_eq!(change.added.len(), 1);
-        assert!(membership.holds(&place(0), stay), "a retained partition keeps its assignment");
+        assert!(membership.holds(&key(0), assignment), "a retained partition keeps its assignment");
         assert_eq!(membership.epochs(), (2, 3));
         assert!(
-            membership.may_commit(&place(1), stay),
+            membership.may_commit(&key(1), assignment),
             "a revoked partition can be committed until it is released"
         );
         // A duplicate response changes nothing.
-        assert_eq!(membership.answered(start + second, Some((3, places(&[0, 2])))), Change::default());
-        membership.released(stay);
+        assert_eq!(membership.on_heartbeat(start + second, Some((3, keys(&[0, 2])))), Change::default());
+        membership.confirm_release(assignment);
         assert_eq!(membership.epochs(), (2, 3), "that was an earlier epoch");
-        membership.released(change.epoch.unwrap());
+        membership.confirm_release(change.epoch.unwrap());
         assert_eq!(membership.epochs(), (3, 3));
-        let again = membership.answered(start + second, Some((4, places(&[0, 1, 2]))));
-        assert!(!membership.holds(&place(1), stay) && again.added.len() == 1, "a new assignment");
-        assert!(!membership.may_commit(&place(1), stay) && membership.may_commit(&place(0), stay));
+        let again = membership.on_heartbeat(start + second, Some((4, keys(&[0, 1, 2]))));
+        assert!(!membership.holds(&key(1), assignment) && again.added.len() == 1, "a new assignment");
+        assert!(!membership.may_commit(&key(1), assignment) && membership.may_commit(&key(0), assignment));
     }
 
     #[test]
     fn session_timeout_runs_from_heartbeat_send_time() {
         let (start, second) = (crate::clock::now(), Duration::from_secs(1));
         let mut membership = Membership::new("m".into(), 10 * second);
-        let stay = membership.answered(start, Some((2, places(&[0])))).added[0].1;
+        let assignment = membership.on_heartbeat(start, Some((2, keys(&[0])))).added[0].1;
         assert!(membership.is_alive(start + 9 * second) && !membership.is_alive(start + 10 * second));
-        membership.answered(start + 8 * second, None);
+        membership.on_heartbeat(start + 8 * second, None);
         assert!(membership.is_alive(start + 17 * second));
-        let lost = membership.lost("n".into());
-        assert_eq!((lost, membership.epochs()), (places(&[0]), (0, 0)));
+        let lost = membership.reset("n".into());
+        assert_eq!((lost, membership.epochs()), (keys(&[0]), (0, 0)));
         assert!(!membership.is_alive(start + 8 * second));
-        membership.answered(start + 9 * second, Some((2, places(&[0]))));
-        assert!(!membership.may_commit(&place(0), stay), "other members held it in between");
+        membership.on_heartbeat(start + 9 * second, Some((2, keys(&[0]))));
+        assert!(!membership.may_commit(&key(0), assignment), "other members held it in between");
     }
 }

@@ -25,12 +25,12 @@ mod shared;
 pub use builder::GroupConsumerBuilder;
 pub use commits::Commit;
 
-use super::{ConsumedRecord, Consumer, builder::resolve, pauses::Pauses, position::Position};
+use super::{ConsumedRecord, Consumer, builder::resolve_start, pauses::YieldTimer, position::Position};
 use crate::{ConsumeError, GroupError, StartAt, clock};
-use commits::{Offsets, Wanted};
+use commits::{CommitRequest, Offsets};
 use futures_core::Stream;
-use membership::{Place, Stay};
-use shared::{Inbound, Options, Ready, Shared};
+use membership::{AssignmentId, PartitionKey};
+use shared::{Inbound, Options, ResolvedPartition, Shared};
 use std::{
     collections::BTreeMap,
     fmt,
@@ -43,7 +43,7 @@ use std::{
 use tokio::sync::mpsc;
 
 /// How long `close` waits for the coordinator to acknowledge that the member left.
-const LEAVE_WITHIN: Duration = Duration::from_secs(5);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A partition that the group has assigned to this consumer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -110,15 +110,15 @@ pub enum GroupEvent {
 pub struct GroupConsumer {
     consumer: Consumer,
     shared: Arc<Shared>,
-    wanted: mpsc::UnboundedSender<Wanted>,
-    installed: BTreeMap<Place, Stay>,
+    commit_queue: mpsc::UnboundedSender<CommitRequest>,
+    installed: BTreeMap<PartitionKey, AssignmentId>,
     /// Partitions reported as revoked, to be released at the application's next poll.
-    revoking: Option<(Vec<Place>, Stay)>,
+    revoking: Option<(Vec<PartitionKey>, AssignmentId)>,
     /// Offsets known to be committed, either automatically or before the partition was assigned to this member.
     committed: Offsets,
     /// The automatic commit in flight.
     committing: Option<(Offsets, Commit)>,
-    pauses: Pauses,
+    yield_timer: YieldTimer,
     failed: bool,
 }
 
@@ -130,16 +130,20 @@ impl Drop for GroupConsumer {
 }
 
 impl GroupConsumer {
-    fn new(consumer: Consumer, shared: Arc<Shared>, wanted: mpsc::UnboundedSender<Wanted>) -> Self {
+    fn new(
+        consumer: Consumer,
+        shared: Arc<Shared>,
+        commit_queue: mpsc::UnboundedSender<CommitRequest>,
+    ) -> Self {
         Self {
             consumer,
             shared,
-            wanted,
+            commit_queue,
             installed: BTreeMap::new(),
             revoking: None,
             committed: Offsets::new(),
             committing: None,
-            pauses: Pauses::default(),
+            yield_timer: YieldTimer::default(),
             failed: false,
         }
     }
@@ -173,14 +177,14 @@ impl GroupConsumer {
 
     /// Polls for the next event. Calling this marks all previously returned records as processed.
     fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<GroupEvent, ConsumeError>>> {
-        self.note_committed();
-        self.give_up_revoked();
+        self.collect_commit_result();
+        self.release_revoked();
         self.commit_if_due();
         let now = clock::now();
-        ready!(self.pauses.poll(now, context));
+        ready!(self.yield_timer.poll(now, context));
         let next = self.take_event(now, context);
         if next.is_pending() {
-            self.pauses.pause();
+            self.yield_timer.reset();
         }
         next
     }
@@ -199,8 +203,8 @@ impl GroupConsumer {
                 match state.inbox.pop_front() {
                     Some(inbound) => {
                         drop(state);
-                        if let Some(told) = self.take(inbound) {
-                            return Poll::Ready(Some(told));
+                        if let Some(event) = self.apply_inbound(inbound) {
+                            return Poll::Ready(Some(event));
                         }
                         continue;
                     }
@@ -227,44 +231,46 @@ impl GroupConsumer {
         }
     }
 
-    fn take(&mut self, inbound: Inbound) -> Option<Result<GroupEvent, ConsumeError>> {
+    fn apply_inbound(&mut self, inbound: Inbound) -> Option<Result<GroupEvent, ConsumeError>> {
         match inbound {
-            Inbound::Assigned(ready) => self.assigned(ready),
+            Inbound::Assigned(ready) => self.install_assigned(ready),
             // The group has already removed this member, so it is too late to commit.
-            Inbound::Revoked(places, epoch) if !self.shared.state.lock().membership.goes_on(epoch) => {
-                self.take(Inbound::Lost(places))
+            Inbound::Revoked(keys, epoch) if !self.shared.state.lock().membership.is_current(epoch) => {
+                self.apply_inbound(Inbound::Lost(keys))
             }
-            Inbound::Revoked(places, epoch) => {
-                let ours: Vec<Place> =
-                    places.into_iter().filter(|place| self.installed.contains_key(place)).collect();
-                for place in &ours {
+            Inbound::Revoked(keys, epoch) => {
+                let owned: Vec<PartitionKey> =
+                    keys.into_iter().filter(|key| self.installed.contains_key(key)).collect();
+                for key in &owned {
                     // Stop returning its records, but keep its position for the commit.
-                    let _ = self.consumer.pause(&place.partition.topic, place.partition.partition);
+                    let _ = self.consumer.pause(&key.partition.topic, key.partition.partition);
                 }
-                let told = named(&ours);
-                if told.is_empty() {
+                let partitions = group_partitions(&owned);
+                if partitions.is_empty() {
                     // The application never saw these partitions, so there is nothing to wait for.
                     self.confirm(Offsets::new(), epoch);
                     return None;
                 }
-                self.revoking = Some((ours, epoch));
-                Some(Ok(GroupEvent::Revoked(told)))
+                self.revoking = Some((owned, epoch));
+                Some(Ok(GroupEvent::Revoked(partitions)))
             }
-            Inbound::Lost(places) => {
-                let ours: Vec<Place> =
-                    places.into_iter().filter(|place| self.installed.contains_key(place)).collect();
-                for place in &ours {
-                    self.uninstall(place);
+            Inbound::Lost(keys) => {
+                let owned: Vec<PartitionKey> =
+                    keys.into_iter().filter(|key| self.installed.contains_key(key)).collect();
+                for key in &owned {
+                    self.uninstall(key);
                 }
                 self.revoking = None;
-                self.shared.state.lock().is_left_behind = false;
+                self.shared.state.lock().is_evicted = false;
                 self.shared.changed.notify_one();
-                Some(named(&ours)).filter(|told| !told.is_empty()).map(|told| Ok(GroupEvent::Lost(told)))
+                Some(group_partitions(&owned))
+                    .filter(|partitions| !partitions.is_empty())
+                    .map(|partitions| Ok(GroupEvent::Lost(partitions)))
             }
             Inbound::Failed(error) => {
-                let all: Vec<Place> = self.installed.keys().cloned().collect();
-                for place in &all {
-                    self.uninstall(place);
+                let all: Vec<PartitionKey> = self.installed.keys().cloned().collect();
+                for key in &all {
+                    self.uninstall(key);
                 }
                 self.failed = true;
                 Some(Err(error.into()))
@@ -272,43 +278,48 @@ impl GroupConsumer {
         }
     }
 
-    fn assigned(&mut self, ready: Vec<Ready>) -> Option<Result<GroupEvent, ConsumeError>> {
-        let mut told = Vec::new();
-        for Ready { place, stay, assigned, is_committed, is_refused } in ready {
-            if !self.shared.state.lock().membership.holds(&place, stay) {
+    fn install_assigned(
+        &mut self,
+        ready: Vec<ResolvedPartition>,
+    ) -> Option<Result<GroupEvent, ConsumeError>> {
+        let mut partitions = Vec::new();
+        for ResolvedPartition { key, assignment, assigned, is_committed, needs_seek } in ready {
+            if !self.shared.state.lock().membership.holds(&key, assignment) {
                 continue;
             }
-            let GroupPartition { topic, partition } = place.partition.clone();
+            let GroupPartition { topic, partition } = key.partition.clone();
             let position = assigned.position();
             self.consumer.install(assigned);
-            if is_refused {
+            if needs_seek {
                 let error = ConsumeError::NoCommittedOffset { topic: topic.to_string(), partition };
-                self.consumer.refuse(&topic, partition, error);
+                self.consumer.fail(&topic, partition, error);
             } else if is_committed {
                 // Skip commits until the position moves. A partition without a committed offset does get its start
                 // position committed, so that the next owner starts there too.
-                self.committed.insert(place.clone(), (stay, position));
+                self.committed.insert(key.clone(), (assignment, position));
             }
-            told.push(place.partition.clone());
-            self.installed.insert(place, stay);
+            partitions.push(key.partition.clone());
+            self.installed.insert(key, assignment);
         }
-        Some(told).filter(|told| !told.is_empty()).map(|told| Ok(GroupEvent::Assigned(told)))
+        Some(partitions)
+            .filter(|partitions| !partitions.is_empty())
+            .map(|partitions| Ok(GroupEvent::Assigned(partitions)))
     }
 
-    fn uninstall(&mut self, place: &Place) -> Option<(Stay, Position)> {
-        self.committed.remove(place);
-        let position = self.consumer.uninstall(&place.partition.topic, place.partition.partition);
-        self.installed.remove(place).zip(position)
+    fn uninstall(&mut self, key: &PartitionKey) -> Option<(AssignmentId, Position)> {
+        self.committed.remove(key);
+        let position = self.consumer.uninstall(&key.partition.topic, key.partition.partition);
+        self.installed.remove(key).zip(position)
     }
 
     /// Releases the revoked partitions, now that the application has polled again.
-    fn give_up_revoked(&mut self) {
-        let Some((places, epoch)) = self.revoking.take() else { return };
+    fn release_revoked(&mut self) {
+        let Some((keys, epoch)) = self.revoking.take() else { return };
         let mut offsets = Offsets::new();
-        for place in places {
-            let earlier = self.committed.get(&place).copied();
-            let position = self.uninstall(&place).filter(|position| Some(*position) != earlier);
-            offsets.extend(position.map(|position| (place, position)));
+        for key in keys {
+            let previous = self.committed.get(&key).copied();
+            let position = self.uninstall(&key).filter(|position| Some(*position) != previous);
+            offsets.extend(position.map(|position| (key, position)));
         }
         if self.shared.options.auto_commit.is_none() {
             offsets.clear();
@@ -316,8 +327,8 @@ impl GroupConsumer {
         self.confirm(offsets, epoch);
     }
 
-    fn confirm(&self, offsets: Offsets, epoch: Stay) {
-        self.shared.state.lock().given_up = Some((offsets, epoch));
+    fn confirm(&self, offsets: Offsets, epoch: AssignmentId) {
+        self.shared.state.lock().released = Some((offsets, epoch));
         self.shared.changed.notify_one();
     }
 
@@ -329,15 +340,15 @@ impl GroupConsumer {
     /// # Errors
     /// Fails if the commit fails. The membership ends regardless.
     pub async fn close(mut self) -> Result<(), GroupError> {
-        self.note_committed();
+        self.collect_commit_result();
         let offsets = match self.shared.options.auto_commit {
             Some(_) if !self.failed => self.uncommitted(),
             _ => Offsets::new(),
         };
-        let has_some = !offsets.is_empty();
+        let has_offsets = !offsets.is_empty();
         // Queue the commit even if it is empty: commits complete in order, so this waits for the application's own.
-        let outcome = Commit::new(&self.wanted, offsets).await;
-        let committed = if has_some { outcome } else { Ok(()) };
+        let outcome = Commit::new(&self.commit_queue, offsets).await;
+        let committed = if has_offsets { outcome } else { Ok(()) };
         let shared = Arc::clone(&self.shared);
         // Keep the connections open until the coordinator has received the leave request.
         let _client = Arc::clone(&self.consumer._client);
@@ -345,7 +356,7 @@ impl GroupConsumer {
         drop(self);
         if leaves {
             // If the coordinator is unreachable or too slow, the session expires instead.
-            let _ = tokio::time::timeout(LEAVE_WITHIN, shared.left.notified()).await;
+            let _ = tokio::time::timeout(LEAVE_TIMEOUT, shared.left.notified()).await;
         }
         committed
     }
@@ -355,10 +366,10 @@ impl GroupConsumer {
     /// # Errors
     /// Fails if the partition is not assigned or the offset lookup fails.
     pub async fn seek(&mut self, topic: &str, partition: u32, at: StartAt) -> Result<(), ConsumeError> {
-        let index = self.consumer.assigned(topic, partition)?;
-        let places = resolve(&self.consumer.shared.core, topic, &[partition], at).await?;
+        let index = self.consumer.assigned_index(topic, partition)?;
+        let starts = resolve_start(&self.consumer.shared.core, topic, &[partition], at).await?;
         // Unlike `Consumer::seek`, do not switch to a recreated topic: the group assigns its partitions separately.
-        places.first().into_iter().for_each(|place| self.consumer.go_on(index, *place));
+        starts.first().into_iter().for_each(|start| self.consumer.seek_to(index, *start));
         Ok(())
     }
 
@@ -377,8 +388,8 @@ impl GroupConsumer {
     /// Fails if the partition is not assigned.
     pub fn resume(&mut self, topic: &str, partition: u32) -> Result<(), ConsumeError> {
         let is_revoked =
-            |place: &Place| *place.partition.topic == *topic && place.partition.partition == partition;
-        if self.revoking.iter().flat_map(|(places, _)| places).any(is_revoked) {
+            |key: &PartitionKey| *key.partition.topic == *topic && key.partition.partition == partition;
+        if self.revoking.iter().flat_map(|(keys, _)| keys).any(is_revoked) {
             let text = format!("{topic}/{partition} is no longer assigned to this consumer");
             return Err(ConsumeError::InvalidOptions(text));
         }
@@ -403,12 +414,12 @@ impl GroupConsumer {
     /// Returns the currently assigned partitions.
     #[must_use]
     pub fn assignment(&self) -> Vec<GroupPartition> {
-        named(self.installed.keys())
+        group_partitions(self.installed.keys())
     }
 }
 
-fn named<'a>(places: impl IntoIterator<Item = &'a Place>) -> Vec<GroupPartition> {
-    places.into_iter().map(|place| place.partition.clone()).collect()
+fn group_partitions<'a>(keys: impl IntoIterator<Item = &'a PartitionKey>) -> Vec<GroupPartition> {
+    keys.into_iter().map(|key| key.partition.clone()).collect()
 }
 
 impl Stream for GroupConsumer {

@@ -3,14 +3,14 @@
 
 use super::{
     GroupConsumer, Inbound, Options, Shared, begin, commits,
-    membership::{Place, Stay},
+    membership::{AssignmentId, PartitionKey},
 };
 use crate::{
     ConsumeError, GroupError,
     client::Handle,
     clock,
     consumer::{Consumer, ReadOptions},
-    coordinator::{Attempt, Coordinator},
+    coordinator::{AttemptError, Coordinator},
     retry::Backoff,
 };
 use cairn_proto::v1::{
@@ -25,50 +25,50 @@ use std::{
 use tokio::{sync::mpsc, task::JoinHandle};
 
 /// A heartbeat waits at the coordinator for the session timeout divided by this number.
-const WAITS_OF_A_SESSION: u32 = 3;
+const HEARTBEATS_PER_SESSION: u32 = 3;
 /// How long a stopping member tries to leave the group. It keeps the client alive for that time.
-const LEAVE_WITHIN: Duration = Duration::from_secs(2);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The final commit before revoked partitions are released.
-type Finishing = Pin<Box<dyn Future<Output = ()> + Send>>;
+type FinalCommit = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Joins a group and starts the member's tasks.
 pub(super) async fn join(
     client: Arc<Handle>,
     group: String,
-    reading: ReadOptions,
+    read_options: ReadOptions,
     options: Options,
 ) -> Result<GroupConsumer, ConsumeError> {
     let core = &client.core;
-    let reading = ReadOptions { policy: options.reset.when_out_of_range(), ..reading };
-    let consumer = Consumer::start(Arc::clone(&client), Vec::new(), reading);
-    let (wanted, requests) = mpsc::unbounded_channel();
+    let read_options = ReadOptions { policy: options.reset.out_of_range_policy(), ..read_options };
+    let consumer = Consumer::start(Arc::clone(&client), Vec::new(), read_options);
+    let (commit_queue, requests) = mpsc::unbounded_channel();
     let coordinator = Coordinator::new(Arc::clone(core), group);
     let shared = Arc::new(Shared::new(coordinator, options, &consumer));
     let sent = clock::now();
-    let give_up = clock::after(core.options.request_timeout);
+    let deadline = clock::after(core.options.request_timeout);
     // Do not long-poll: if no partition is free, that would only delay the first response.
     let request = GroupHeartbeatRequest { wait_ms: 0, ..shared.heartbeat() };
-    let answer = shared.coordinator.ask(give_up, |mut client| {
+    let response = shared.coordinator.request(deadline, |mut client| {
         let request = request.clone();
         async move { client.heartbeat(request).await }
     });
-    let answer: GroupHeartbeatResponse = answer.await?;
-    take(&shared, sent, answer);
+    let response: GroupHeartbeatResponse = response.await?;
+    apply_heartbeat(&shared, sent, response);
     let committer = core.spawn(commits::run(Arc::clone(&shared), requests));
-    core.spawn(run(Arc::clone(&shared), wanted.downgrade(), committer));
-    Ok(GroupConsumer::new(consumer, shared, wanted))
+    core.spawn(run(Arc::clone(&shared), commit_queue.downgrade(), committer));
+    Ok(GroupConsumer::new(consumer, shared, commit_queue))
 }
 
 /// Sends heartbeats until the consumer stops, then leaves the group.
 async fn run(
     shared: Arc<Shared>,
-    wanted: mpsc::WeakUnboundedSender<commits::Wanted>,
+    commit_queue: mpsc::WeakUnboundedSender<commits::CommitRequest>,
     committer: JoinHandle<()>,
 ) {
     let failed = tokio::select! {
         () = shared.stop.cancelled() => None,
-        error = follow(&shared, &wanted) => Some(error),
+        error = heartbeat_loop(&shared, &commit_queue) => Some(error),
     };
     if let Some(error) = failed {
         shared.push(Inbound::Failed(error));
@@ -83,15 +83,15 @@ async fn run(
         }
     };
     let client = shared.client.lock().take();
-    let no_longer = async move {
-        tokio::time::sleep(LEAVE_WITHIN).await;
+    let release_client = async move {
+        tokio::time::sleep(LEAVE_TIMEOUT).await;
         drop(client);
         pending().await
     };
     tokio::select! {
         () = shared.core().stop.cancelled() => {}
         () = leave => {}
-        () = no_longer => {}
+        () = release_client => {}
     }
 }
 
@@ -101,92 +101,101 @@ async fn leave(shared: &Shared) {
         member_id: shared.state.lock().membership.member_id().to_owned(),
     };
     let left =
-        shared.coordinator.attempt(LEAVE_WITHIN, |mut client| async move { client.leave(request).await });
-    if let Ok(Err(error)) = tokio::time::timeout(LEAVE_WITHIN, left).await {
+        shared.coordinator.attempt(LEAVE_TIMEOUT, |mut client| async move { client.leave(request).await });
+    if let Ok(Err(error)) = tokio::time::timeout(LEAVE_TIMEOUT, left).await {
         tracing::debug!(?error, "failed to leave the group");
     }
     shared.left.notify_one();
 }
 
 /// Runs the heartbeat loop. Returns only on a fatal error.
-async fn follow(shared: &Arc<Shared>, wanted: &mpsc::WeakUnboundedSender<commits::Wanted>) -> GroupError {
+async fn heartbeat_loop(
+    shared: &Arc<Shared>,
+    commit_queue: &mpsc::WeakUnboundedSender<commits::CommitRequest>,
+) -> GroupError {
     let mut backoff = Backoff::retrying();
-    let mut finishing: Option<(Finishing, Stay)> = None;
+    let mut final_commit: Option<(FinalCommit, AssignmentId)> = None;
     loop {
         // Do not rejoin until the application polls: a stalled application would get partitions and not read them.
-        while shared.state.lock().is_left_behind {
+        while shared.state.lock().is_evicted {
             shared.changed.notified().await;
         }
-        if let Some((offsets, epoch)) = shared.state.lock().given_up.take() {
-            finishing = Some((finish(wanted, offsets), epoch));
+        if let Some((offsets, epoch)) = shared.state.lock().released.take() {
+            final_commit = Some((commit_revoked(commit_queue, offsets), epoch));
         }
         let sent = clock::now();
         let request = shared.heartbeat();
-        let timeout = shared.options.session_timeout * 2 / WAITS_OF_A_SESSION;
+        let timeout = shared.options.session_timeout * 2 / HEARTBEATS_PER_SESSION;
         let call =
             shared.coordinator.attempt(timeout, |mut client| async move { client.heartbeat(request).await });
         let finished = async {
-            match &mut finishing {
-                Some((finishing, epoch)) => {
-                    finishing.await;
+            match &mut final_commit {
+                Some((final_commit, epoch)) => {
+                    final_commit.await;
                     *epoch
                 }
                 None => pending().await,
             }
         };
-        let answer = tokio::select! {
-            answer = call => answer,
+        let response = tokio::select! {
+            response = call => response,
             // The heartbeat in flight is outdated. Cancel it, because its response must not be applied.
             () = shared.changed.notified() => continue,
             epoch = finished => {
-                finishing = None;
-                shared.state.lock().membership.released(epoch);
+                final_commit = None;
+                shared.state.lock().membership.confirm_release(epoch);
                 continue;
             }
         };
-        match heard(shared, sent, answer) {
-            Heard::Answered => backoff.reset(),
-            Heard::Nothing => tokio::time::sleep(backoff.wait(rand::random())).await,
-            Heard::Lost => finishing = None,
-            Heard::Refused(error) => return error,
+        match handle_heartbeat(shared, sent, response) {
+            HeartbeatResult::Accepted => backoff.reset(),
+            HeartbeatResult::Retry => tokio::time::sleep(backoff.wait(rand::random())).await,
+            HeartbeatResult::Lost => final_commit = None,
+            HeartbeatResult::Rejected(error) => return error,
         }
     }
 }
 
-enum Heard {
-    Answered,
-    Nothing,
+enum HeartbeatResult {
+    Accepted,
+    Retry,
     Lost,
-    Refused(GroupError),
+    Rejected(GroupError),
 }
 
-fn heard(shared: &Arc<Shared>, sent: Instant, answer: Result<GroupHeartbeatResponse, Attempt>) -> Heard {
-    match answer {
-        Ok(answer) => {
-            take(shared, sent, answer);
-            Heard::Answered
+fn handle_heartbeat(
+    shared: &Arc<Shared>,
+    sent: Instant,
+    response: Result<GroupHeartbeatResponse, AttemptError>,
+) -> HeartbeatResult {
+    match response {
+        Ok(response) => {
+            apply_heartbeat(shared, sent, response);
+            HeartbeatResult::Accepted
         }
-        Err(Attempt::Again(reason)) => {
+        Err(AttemptError::Retry(reason)) => {
             tracing::debug!(group = shared.coordinator.group, %reason, "heartbeat failed");
-            Heard::Nothing
+            HeartbeatResult::Retry
         }
-        Err(Attempt::Refused(ErrorCode::UnknownMember, _)) => {
+        Err(AttemptError::Rejected(ErrorCode::UnknownMember, _)) => {
             let lost = {
                 let mut state = shared.state.lock();
-                (state.given_up, state.is_left_behind) = (None, true);
-                state.membership.lost(super::shared::new_member_id())
+                (state.released, state.is_evicted) = (None, true);
+                state.membership.reset(super::shared::new_member_id())
             };
             shared.push(Inbound::Lost(lost));
-            Heard::Lost
+            HeartbeatResult::Lost
         }
-        Err(Attempt::Refused(code, reason)) => Heard::Refused(shared.coordinator.refusal(code, reason)),
+        Err(AttemptError::Rejected(code, reason)) => {
+            HeartbeatResult::Rejected(shared.coordinator.rejection(code, reason))
+        }
     }
 }
 
 /// Applies a heartbeat response.
-fn take(shared: &Arc<Shared>, sent: Instant, answer: GroupHeartbeatResponse) {
-    let news = answer.changed.then(|| (answer.member_epoch, places(answer.assigned)));
-    let change = shared.state.lock().membership.answered(sent, news);
+fn apply_heartbeat(shared: &Arc<Shared>, sent: Instant, response: GroupHeartbeatResponse) {
+    let update = response.changed.then(|| (response.member_epoch, partition_keys(response.assigned)));
+    let change = shared.state.lock().membership.on_heartbeat(sent, update);
     if let Some(epoch) = change.epoch.filter(|_| !change.revoked.is_empty()) {
         shared.push(Inbound::Revoked(change.revoked, epoch));
     }
@@ -197,10 +206,10 @@ fn take(shared: &Arc<Shared>, sent: Instant, answer: GroupHeartbeatResponse) {
     shared.wake();
 }
 
-fn places(assigned: Vec<AssignedTopic>) -> Vec<Place> {
+fn partition_keys(assigned: Vec<AssignedTopic>) -> Vec<PartitionKey> {
     let of_topic = |topic: AssignedTopic| {
         let name: Arc<str> = topic.name.into();
-        topic.partitions.into_iter().map(move |partition| Place {
+        topic.partitions.into_iter().map(move |partition| PartitionKey {
             partition: super::GroupPartition { topic: Arc::clone(&name), partition },
             topic_id: topic.topic_id.clone(),
         })
@@ -209,14 +218,17 @@ fn places(assigned: Vec<AssignedTopic>) -> Vec<Place> {
 }
 
 /// Commits the positions of revoked partitions. If that fails, the next owner receives the records again.
-fn finish(wanted: &mpsc::WeakUnboundedSender<commits::Wanted>, offsets: commits::Offsets) -> Finishing {
-    let has_some = !offsets.is_empty();
+fn commit_revoked(
+    commit_queue: &mpsc::WeakUnboundedSender<commits::CommitRequest>,
+    offsets: commits::Offsets,
+) -> FinalCommit {
+    let has_offsets = !offsets.is_empty();
     // Queue the commit even if it is empty: commits complete in order, so this waits for the application's own.
-    let commit = wanted.upgrade().map(|wanted| commits::Commit::new(&wanted, offsets));
+    let commit = commit_queue.upgrade().map(|commit_queue| commits::Commit::new(&commit_queue, offsets));
     Box::pin(async move {
         if let Some(commit) = commit
             && let Err(error) = commit.await
-            && has_some
+            && has_offsets
         {
             tracing::warn!(
                 "failed to commit revoked partitions, so their next owner will read records again: {error}"

@@ -3,12 +3,12 @@
 
 use super::{
     commits::Offsets,
-    membership::{Membership, Place, Stay},
+    membership::{AssignmentId, Membership, PartitionKey},
 };
 use crate::{
     GroupError, OffsetReset, OutOfRange,
     client::{Core, Handle},
-    consumer::{Consumer, state::Assigned},
+    consumer::{Consumer, state::AssignedPartition},
     coordinator::Coordinator,
 };
 use cairn_proto::v1::GroupHeartbeatRequest;
@@ -34,7 +34,7 @@ pub(super) struct Options {
 }
 
 impl OffsetReset {
-    pub(super) fn when_out_of_range(self) -> OutOfRange {
+    pub(super) fn out_of_range_policy(self) -> OutOfRange {
         match self {
             Self::Earliest => OutOfRange::Earliest,
             Self::Latest => OutOfRange::Latest,
@@ -45,22 +45,22 @@ impl OffsetReset {
 
 /// A newly assigned partition whose start position is resolved.
 #[derive(Debug)]
-pub(super) struct Ready {
-    pub(super) place: Place,
-    pub(super) stay: Stay,
-    pub(super) assigned: Assigned,
+pub(super) struct ResolvedPartition {
+    pub(super) key: PartitionKey,
+    pub(super) assignment: AssignmentId,
+    pub(super) assigned: AssignedPartition,
     /// The start position is the group's committed offset.
     pub(super) is_committed: bool,
     /// There is no committed offset, and the reset policy is to fail.
-    pub(super) is_refused: bool,
+    pub(super) needs_seek: bool,
 }
 
 /// An event from the member's tasks, applied at the application's next poll.
 #[derive(Debug)]
 pub(super) enum Inbound {
-    Assigned(Vec<Ready>),
-    Revoked(Vec<Place>, Stay),
-    Lost(Vec<Place>),
+    Assigned(Vec<ResolvedPartition>),
+    Revoked(Vec<PartitionKey>, AssignmentId),
+    Lost(Vec<PartitionKey>),
     Failed(GroupError),
 }
 
@@ -69,9 +69,9 @@ pub(super) struct GroupState {
     pub(super) membership: Membership,
     pub(super) inbox: VecDeque<Inbound>,
     /// The final offsets of released partitions, and the epoch to confirm after committing them.
-    pub(super) given_up: Option<(Offsets, Stay)>,
+    pub(super) released: Option<(Offsets, AssignmentId)>,
     /// The group removed this member, and the application has not polled since.
-    pub(super) is_left_behind: bool,
+    pub(super) is_evicted: bool,
     pub(super) waker: Option<Waker>,
 }
 
@@ -101,8 +101,8 @@ impl Shared {
         let state = GroupState {
             membership: Membership::new(new_member_id(), options.session_timeout),
             inbox: VecDeque::new(),
-            given_up: None,
-            is_left_behind: false,
+            released: None,
+            is_evicted: false,
             waker: None,
         };
         Self {

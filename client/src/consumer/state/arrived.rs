@@ -4,8 +4,8 @@ use super::{Event, State, signed};
 use crate::{
     ConsumeError, OutOfRange,
     consumer::{
-        cut::Cut,
-        position::Epochs,
+        cut::Truncation,
+        position::EpochHistory,
         received::{Received, check_run},
     },
     retry::code_of,
@@ -19,76 +19,80 @@ use std::{sync::Arc, time::Instant};
 
 /// The action that the fetch task must take after a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::consumer) enum Then {
-    GoOn,
+pub(in crate::consumer) enum FetchAction {
+    Continue,
     /// The leader may have changed, and the response did not name the new one.
-    AskWhoLeads,
+    RefreshRouting,
     /// A follower stopped serving the partition, so the consumer falls back to the leader.
     ReadFromLeader,
     /// The log was truncated, so the consumer asks the leader for the divergence point.
-    AskWhereItParts(Cut),
+    FindDivergence(Truncation),
 }
 
 impl State {
     /// Returns the topic id and partition of an active subscription. Returns `None` for one that has ended, because
     /// another partition may have reused its index.
-    pub(in crate::consumer) fn place(&self, broker: u32, subscription: u32) -> Option<(Bytes, u32)> {
-        let index = self.lanes.get(&broker)?.subscriptions.get(&subscription)?;
-        let one = self.partitions.get(*index).filter(|one| one.subscription == subscription)?;
-        Some((one.topic_id.clone(), one.partition))
+    pub(in crate::consumer) fn subscribed_partition(
+        &self,
+        broker: u32,
+        subscription: u32,
+    ) -> Option<(Bytes, u32)> {
+        let index = self.streams.get(&broker)?.subscriptions.get(&subscription)?;
+        let entry = self.partitions.get(*index).filter(|entry| entry.subscription == subscription)?;
+        Some((entry.topic_id.clone(), entry.partition))
     }
 
     /// Handles a response whose batches have already been parsed and checksummed.
-    pub(in crate::consumer) fn received(
+    pub(in crate::consumer) fn on_response(
         &mut self,
         broker: u32,
         response: &FetchResponse,
         received: Received,
         now: Instant,
-    ) -> Then {
-        let lane = self.lanes.entry(broker).or_default();
-        lane.credit_bytes -= signed(response.batches.len());
-        let Some(index) = lane.subscriptions.get(&response.subscription_id).copied() else {
-            return Then::GoOn;
+    ) -> FetchAction {
+        let stream = self.streams.entry(broker).or_default();
+        stream.credit_bytes -= signed(response.batches.len());
+        let Some(index) = stream.subscriptions.get(&response.subscription_id).copied() else {
+            return FetchAction::Continue;
         };
-        let Some(one) = self.partitions.get_mut(index) else { return Then::GoOn };
-        if one.subscription != response.subscription_id {
-            return Then::GoOn;
+        let Some(entry) = self.partitions.get_mut(index) else { return FetchAction::Continue };
+        if entry.subscription != response.subscription_id {
+            return FetchAction::Continue;
         }
         if response.high_watermark >= 0 {
-            one.high_watermark = response.high_watermark;
+            entry.high_watermark = response.high_watermark;
         }
         match code_of(response.error) {
             ErrorCode::None => {
                 self.take_batches(index, broker, received);
-                Then::GoOn
+                FetchAction::Continue
             }
-            _ => self.refused(index, broker, response, now),
+            _ => self.on_rejection(index, broker, response, now),
         }
     }
 
     fn take_batches(&mut self, index: usize, broker: u32, received: Received) {
-        let Some(one) = self.partitions.get_mut(index) else { return };
+        let Some(entry) = self.partitions.get_mut(index) else { return };
         let checked =
-            received.and_then(|batches| check_run(&batches, one.fetch_offset).map(|end| (batches, end)));
+            received.and_then(|batches| check_run(&batches, entry.fetch_offset).map(|end| (batches, end)));
         match checked {
-            Ok((batches, _)) if batches.is_empty() => one.backoff.reset(),
+            Ok((batches, _)) if batches.is_empty() => entry.backoff.reset(),
             Ok((batches, next_offset)) => {
-                let offsets = (one.fetch_offset, next_offset);
-                one.fetch_offset = next_offset;
+                let offsets = (entry.fetch_offset, next_offset);
+                entry.fetch_offset = next_offset;
                 for header in batches.iter().map(Batch::header) {
-                    one.epochs.reads(header.base_offset, header.leader_epoch);
+                    entry.epochs.record_batch(header.base_offset, header.leader_epoch);
                 }
-                one.backoff.reset();
+                entry.backoff.reset();
                 let bytes: usize = batches.iter().map(Batch::total_bytes).sum();
-                self.lanes.entry(broker).or_default().buffered_bytes += bytes;
+                self.streams.entry(broker).or_default().buffered_bytes += bytes;
                 self.push(Event::Records { index, batches, offsets, broker });
             }
             Err(reason) => {
                 let error = ConsumeError::Corrupt {
-                    topic: one.topic.to_string(),
-                    partition: one.partition,
-                    offset: one.fetch_offset,
+                    topic: entry.topic.to_string(),
+                    partition: entry.partition,
+                    offset: entry.fetch_offset,
                     reason,
                 };
                 self.fail(index, error);
@@ -96,20 +100,26 @@ impl State {
         }
     }
 
-    fn refused(&mut self, index: usize, broker: u32, response: &FetchResponse, now: Instant) -> Then {
+    fn on_rejection(
+        &mut self,
+        index: usize,
+        broker: u32,
+        response: &FetchResponse,
+        now: Instant,
+    ) -> FetchAction {
         let code = code_of(response.error);
-        let lane = self.lanes.entry(broker).or_default();
-        lane.subscriptions.remove(&response.subscription_id);
-        lane.stale = true;
-        let Some(one) = self.partitions.get_mut(index) else { return Then::GoOn };
-        one.subscription = 0;
+        let stream = self.streams.entry(broker).or_default();
+        stream.subscriptions.remove(&response.subscription_id);
+        stream.stale = true;
+        let Some(entry) = self.partitions.get_mut(index) else { return FetchAction::Continue };
+        entry.subscription = 0;
         // After any error from a follower, retry at the leader, whose response is authoritative.
-        if one.leave_follower() {
-            self.touch(index);
-            return Then::ReadFromLeader;
+        if entry.fall_back_to_leader() {
+            self.mark_stale(index);
+            return FetchAction::ReadFromLeader;
         }
         // If the route changed since the subscription, retry at the new leader immediately.
-        let has_moved = one.subscribed_at != one.route;
+        let is_rerouted = entry.subscribed_route != entry.route;
         match code {
             ErrorCode::OffsetOutOfRange => {
                 let target = match self.policy {
@@ -118,25 +128,25 @@ impl State {
                     OutOfRange::Latest => response.high_watermark,
                 };
                 if target < 0 {
-                    let error = one.error(code, response);
+                    let error = entry.error(code, response);
                     self.fail(index, error);
                 } else {
-                    one.fetch_offset = target;
-                    one.epochs = Epochs::default();
+                    entry.fetch_offset = target;
+                    entry.epochs = EpochHistory::default();
                     self.retrying = true;
-                    one.retry_at = Some(now + one.backoff.wait(rand::random()));
-                    self.push(Event::Moved { index, offset: target });
+                    entry.retry_at = Some(now + entry.backoff.wait(rand::random()));
+                    self.push(Event::Reset { index, offset: target });
                 }
-                Then::GoOn
+                FetchAction::Continue
             }
-            ErrorCode::LogTruncated if self.policy != OutOfRange::Error && one.epochs.last() >= 0 => {
-                one.parting = true;
-                Then::AskWhereItParts(Cut {
+            ErrorCode::LogTruncated if self.policy != OutOfRange::Error && entry.epochs.last() >= 0 => {
+                entry.diverged = true;
+                FetchAction::FindDivergence(Truncation {
                     index,
-                    topic: Arc::clone(&one.topic),
-                    partition: one.partition,
-                    offset: one.fetch_offset,
-                    epochs: one.epochs.clone(),
+                    topic: Arc::clone(&entry.topic),
+                    partition: entry.partition,
+                    offset: entry.fetch_offset,
+                    epochs: entry.epochs.clone(),
                 })
             }
             ErrorCode::NotLeader
@@ -150,26 +160,26 @@ impl State {
             | ErrorCode::TimedOut
             | ErrorCode::Unknown => {
                 self.retrying = true;
-                one.retry_at = (!has_moved).then(|| now + one.backoff.wait(rand::random()));
-                match has_moved || response.current_leader.is_some() {
-                    true => Then::GoOn,
-                    false => Then::AskWhoLeads,
+                entry.retry_at = (!is_rerouted).then(|| now + entry.backoff.wait(rand::random()));
+                match is_rerouted || response.current_leader.is_some() {
+                    true => FetchAction::Continue,
+                    false => FetchAction::RefreshRouting,
                 }
             }
             code => {
-                let error = one.error(code, response);
+                let error = entry.error(code, response);
                 self.fail(index, error);
-                Then::GoOn
+                FetchAction::Continue
             }
         }
     }
 
     pub(in crate::consumer) fn fail(&mut self, index: usize, error: ConsumeError) {
-        if let Some(one) = self.partitions.get_mut(index) {
-            (one.stopped, one.parting) = (true, false);
-            one.subscription = 0;
-            one.retry_at = None;
-            self.touch(index);
+        if let Some(entry) = self.partitions.get_mut(index) {
+            (entry.stopped, entry.diverged) = (true, false);
+            entry.subscription = 0;
+            entry.retry_at = None;
+            self.mark_stale(index);
         }
         self.push(Event::Failed { index, error });
     }
@@ -187,7 +197,7 @@ mod tests {
     use super::*;
     use crate::{
         clock,
-        consumer::{ReadOptions, state::Assigned},
+        consumer::{ReadOptions, state::AssignedPartition},
         routing::RoutingTable,
     };
     use cairn_proto::v1::{PartitionRouting, TopicRouting, WatchResponse};
@@ -203,14 +213,14 @@ mod tests {
         let mut table = RoutingTable::default();
         let topics = vec![topic("a"), topic("b")];
         table.apply(WatchResponse { topics, ..WatchResponse::default() }, Some(1));
-        let assigned = |name: &str| Assigned::new(table.topic(name).unwrap(), 0, 0, 0);
+        let assigned = |name: &str| AssignedPartition::new(table.topic(name).unwrap(), 0, 0, 0);
         let options = ReadOptions { buffer_bytes: 1, policy: OutOfRange::Error, rack: String::new() };
         let mut state = State::new(vec![assigned("a")], options);
         state.begin_session(1);
-        let subscription = state.plan(1, clock::now()).unwrap().subscribe[0].subscription_id;
-        assert_eq!(state.place(1, subscription), Some(("a".into(), 0)));
+        let subscription = state.next_request(1, clock::now()).unwrap().subscribe[0].subscription_id;
+        assert_eq!(state.subscribed_partition(1, subscription), Some(("a".into(), 0)));
         state.remove(0);
         assert_eq!(state.install(assigned("b")), 0, "the index is reused");
-        assert_eq!(state.place(1, subscription), None);
+        assert_eq!(state.subscribed_partition(1, subscription), None);
     }
 }

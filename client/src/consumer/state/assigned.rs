@@ -2,7 +2,7 @@
 
 use crate::{
     ConsumeError,
-    consumer::position::{Epochs, Position},
+    consumer::position::{EpochHistory, Position},
     retry::{Backoff, code_name},
     routing::{PartitionRoute, TopicRoute},
 };
@@ -12,21 +12,21 @@ use std::{sync::Arc, time::Instant};
 
 /// One assigned partition.
 #[derive(Debug)]
-pub(in crate::consumer) struct Assigned {
+pub(in crate::consumer) struct AssignedPartition {
     pub(in crate::consumer) topic: Arc<str>,
     pub(super) topic_id: Bytes,
     pub(in crate::consumer) partition: u32,
     pub(super) route: PartitionRoute,
     /// The broker to read from: the leader, or an in-sync follower in the consumer's rack.
-    pub(super) reader: Option<u32>,
+    pub(super) source: Option<u32>,
     /// The route under which a follower rejected the fetch. Only the leader is used until the route changes.
     leader_only: Option<PartitionRoute>,
     /// The route at the time of the subscription.
-    pub(super) subscribed_at: PartitionRoute,
+    pub(super) subscribed_route: PartitionRoute,
     /// The offset after the last received record.
     pub(super) fetch_offset: i64,
     /// The leader epochs of the records received before `fetch_offset`.
-    pub(super) epochs: Epochs,
+    pub(super) epochs: EpochHistory,
     pub(in crate::consumer) high_watermark: i64,
     /// The current subscription id, or 0 for none.
     pub(super) subscription: u32,
@@ -34,14 +34,14 @@ pub(in crate::consumer) struct Assigned {
     /// An error was returned or is queued. The application must seek to continue.
     pub(super) stopped: bool,
     /// The log was truncated below the position, and the lookup of the divergence point is in progress.
-    pub(super) parting: bool,
+    pub(super) diverged: bool,
     /// The partition is no longer assigned, and its index can be reused.
     pub(in crate::consumer) removed: bool,
     pub(super) retry_at: Option<Instant>,
     pub(super) backoff: Backoff,
 }
 
-impl Assigned {
+impl AssignedPartition {
     pub(in crate::consumer) fn new(
         route: &TopicRoute,
         partition: u32,
@@ -54,16 +54,16 @@ impl Assigned {
             topic_id: route.topic_id.clone(),
             partition,
             route: known,
-            reader: known.leader,
+            source: known.leader,
             leader_only: None,
-            subscribed_at: PartitionRoute::UNKNOWN,
+            subscribed_route: PartitionRoute::UNKNOWN,
             fetch_offset: offset,
-            epochs: Epochs::default(),
+            epochs: EpochHistory::default(),
             high_watermark,
             subscription: 0,
             paused: false,
-            stopped: offset == Position::NOWHERE.offset,
-            parting: false,
+            stopped: offset == Position::UNSET.offset,
+            diverged: false,
             removed: false,
             retry_at: None,
             backoff: Backoff::retrying(),
@@ -71,8 +71,8 @@ impl Assigned {
     }
 
     /// Sets the leader epoch of the record before the start offset (-1 if unknown).
-    pub(in crate::consumer) fn behind(mut self, last_epoch: i32) -> Self {
-        self.epochs = Epochs::behind(Position { offset: self.fetch_offset, last_epoch });
+    pub(in crate::consumer) fn with_last_epoch(mut self, last_epoch: i32) -> Self {
+        self.epochs = EpochHistory::from_position(Position { offset: self.fetch_offset, last_epoch });
         self
     }
 
@@ -80,35 +80,35 @@ impl Assigned {
         Position { offset: self.fetch_offset, last_epoch: self.epochs.last() }
     }
 
-    pub(super) fn wants(&self, broker: u32, now: Instant) -> bool {
+    pub(super) fn needs_subscription(&self, broker: u32, now: Instant) -> bool {
         !self.paused
             && !self.stopped
-            && !self.parting
-            && self.reader == Some(broker)
+            && !self.diverged
+            && self.source == Some(broker)
             && self.subscription == 0
             && self.retry_at.is_none_or(|at| at <= now)
     }
 
     /// Switches from a follower to the leader. Returns whether a follower was serving the partition.
-    pub(super) fn leave_follower(&mut self) -> bool {
-        let followed = self.reader != self.route.leader;
-        if followed {
+    pub(super) fn fall_back_to_leader(&mut self) -> bool {
+        let was_follower = self.source != self.route.leader;
+        if was_follower {
             self.leader_only = Some(self.route);
-            self.reader = self.route.leader;
+            self.source = self.route.leader;
         }
-        followed
+        was_follower
     }
 
     /// Updates the leader and the broker to read from. Returns whether either changed.
-    pub(super) fn moved(&mut self, route: PartitionRoute, reader: Option<u32>) -> bool {
-        let reader = if self.leader_only == Some(route) { route.leader } else { reader };
-        if (route, reader) == (self.route, self.reader) {
+    pub(super) fn update_route(&mut self, route: PartitionRoute, source: Option<u32>) -> bool {
+        let source = if self.leader_only == Some(route) { route.leader } else { source };
+        if (route, source) == (self.route, self.source) {
             return false;
         }
-        if reader != self.reader {
+        if source != self.source {
             self.subscription = 0;
         }
-        (self.route, self.reader) = (route, reader);
+        (self.route, self.source) = (route, source);
         self.retry_at = None;
         self.backoff.reset();
         true

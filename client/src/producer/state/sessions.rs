@@ -5,7 +5,7 @@ use super::{Effects, State};
 use crate::{
     Acks, clock,
     producer::{
-        encode::{Stamp, Work},
+        encode::{EncodeJob, Stamp},
         slot::Step,
     },
 };
@@ -27,13 +27,13 @@ const REQUEST_BITS: u32 = 40;
 #[derive(Debug)]
 pub(crate) enum Job {
     Send(ProduceRequest),
-    /// Encoding work, with the slot index and batch number. The result goes to [`State::worked`].
-    Work(usize, u64, Work),
+    /// Encoding work, with the slot index and batch number. The result goes to [`State::on_encoded`].
+    Work(usize, u64, EncodeJob),
 }
 
 /// The send queue of one broker.
 #[derive(Debug, Default)]
-pub(super) struct Lane {
+pub(super) struct SendQueue {
     ready: VecDeque<usize>,
     pub(super) waker: Option<Waker>,
     /// The connection that may take from the queue, or 0 for none.
@@ -41,7 +41,7 @@ pub(super) struct Lane {
     /// Whether the broker's task has been started.
     running: bool,
     /// The number of requests in flight.
-    unanswered: usize,
+    in_flight: usize,
     /// Since when requests have been in flight without any response.
     silent_since: Option<Instant>,
 }
@@ -49,14 +49,14 @@ pub(super) struct Lane {
 /// If a broker does not respond for this long, it may be down, and the producer refreshes its routing.
 pub(super) const SILENCE_MAX: Duration = Duration::from_millis(500);
 
-impl Lane {
-    fn answered(&mut self, now: Instant) {
-        self.unanswered = self.unanswered.saturating_sub(1);
-        self.silent_since = (self.unanswered > 0).then_some(now);
+impl SendQueue {
+    fn on_response(&mut self, now: Instant) {
+        self.in_flight = self.in_flight.saturating_sub(1);
+        self.silent_since = (self.in_flight > 0).then_some(now);
     }
 
     fn reset(&mut self) {
-        (self.unanswered, self.silent_since) = (0, None);
+        (self.in_flight, self.silent_since) = (0, None);
     }
 }
 
@@ -69,12 +69,12 @@ impl State {
         }
         let Some(leader) = slot.route.leader else { return };
         slot.queued = true;
-        let lane = self.lanes.entry(leader).or_default();
-        lane.ready.push_back(index);
-        effects.wake.extend(lane.waker.take());
-        if !lane.running {
-            lane.running = true;
-            self.lanes_to_start.push(leader);
+        let queue = self.queues.entry(leader).or_default();
+        queue.ready.push_back(index);
+        effects.wake.extend(queue.waker.take());
+        if !queue.running {
+            queue.running = true;
+            self.brokers_to_start.push(leader);
             effects.driver = true;
         }
     }
@@ -84,41 +84,41 @@ impl State {
         if self.closed {
             return true;
         }
-        let lane = self.lanes.entry(broker).or_default();
+        let queue = self.queues.entry(broker).or_default();
         // Drop partitions whose leader changed. They are also in the new leader's queue.
-        while let Some(index) = lane.ready.front()
+        while let Some(index) = queue.ready.front()
             && self.slots.get(*index).is_none_or(|slot| slot.route.leader != Some(broker))
         {
-            lane.ready.pop_front();
+            queue.ready.pop_front();
         }
-        if lane.ready.is_empty() {
-            lane.waker = Some(waker.clone());
+        if queue.ready.is_empty() {
+            queue.waker = Some(waker.clone());
         }
-        !lane.ready.is_empty()
+        !queue.ready.is_empty()
     }
 
     /// Starts a new connection to this broker and returns its session id.
     pub(crate) fn begin_session(&mut self, broker: u32) -> u64 {
         let session = self.next_session;
         self.next_session += 1;
-        let lane = self.lanes.entry(broker).or_default();
-        lane.session = session;
-        lane.reset();
+        let queue = self.queues.entry(broker).or_default();
+        queue.session = session;
+        queue.reset();
         session
     }
 
     /// Handles the loss of a connection and of its in-flight batches.
     pub(crate) fn end_session(&mut self, broker: u32, session: u64, reason: &str, effects: &mut Effects) {
-        if let Some(lane) = self.lanes.get_mut(&broker) {
-            lane.session = 0;
-            lane.reset();
-            effects.wake.extend(lane.waker.take());
+        if let Some(queue) = self.queues.get_mut(&broker) {
+            queue.session = 0;
+            queue.reset();
+            effects.wake.extend(queue.waker.take());
         }
         for index in 0..self.slots.len() {
             let Some(slot) = self.slots.get_mut(index) else { continue };
             if slot.session == session && slot.window.is_sending() {
                 slot.disconnected(reason);
-                self.after(index, effects);
+                self.advance(index, effects);
             }
         }
     }
@@ -133,12 +133,12 @@ impl State {
         effects: &mut Effects,
     ) -> Result<Option<Job>, ()> {
         loop {
-            let lane = self.lanes.get_mut(&broker).ok_or(())?;
-            if self.closed || lane.session != session {
+            let queue = self.queues.get_mut(&broker).ok_or(())?;
+            if self.closed || queue.session != session {
                 return Err(());
             }
-            let Some(index) = lane.ready.pop_front() else {
-                lane.waker = Some(waker.clone());
+            let Some(index) = queue.ready.pop_front() else {
+                queue.waker = Some(waker.clone());
                 return Ok(None);
             };
             let Some(slot) = self.slots.get_mut(index) else { continue };
@@ -148,7 +148,7 @@ impl State {
             }
             slot.queued = false;
             match slot.step(session) {
-                Step::Nothing => {}
+                Step::Idle => {}
                 Step::Work(number, work) => return Ok(Some(Job::Work(index, number, work))),
                 Step::Send(bytes) => return Ok(Some(Job::Send(self.send(index, session, bytes, effects)))),
             }
@@ -173,31 +173,31 @@ impl State {
             let done = (self.options.acks == Acks::None).then(|| slot.assume_appended(request_id)).flatten();
             self.finish(done, effects);
         }
-        self.expect_answer(session, effects);
-        self.after(index, effects);
+        self.expect_response(session, effects);
+        self.advance(index, effects);
         request
     }
 
     /// Records that one more response is expected on this connection.
-    fn expect_answer(&mut self, session: u64, effects: &mut Effects) {
+    fn expect_response(&mut self, session: u64, effects: &mut Effects) {
         if self.options.acks == Acks::None {
             return;
         }
-        let Some(lane) = self.lanes.values_mut().find(|lane| lane.session == session) else { return };
-        lane.unanswered += 1;
-        if lane.silent_since.is_none() {
+        let Some(queue) = self.queues.values_mut().find(|queue| queue.session == session) else { return };
+        queue.in_flight += 1;
+        if queue.silent_since.is_none() {
             let now = clock::now();
-            lane.silent_since = Some(now);
+            queue.silent_since = Some(now);
             self.arm(now + SILENCE_MAX, effects);
         }
     }
 
     /// Whether a broker with requests in flight has been silent for `SILENCE_MAX`. Reports each broker once per period.
-    pub(super) fn notices_silence(&mut self, now: Instant) -> bool {
+    pub(super) fn check_silence(&mut self, now: Instant) -> bool {
         let mut is_silent = false;
-        for lane in self.lanes.values_mut() {
-            if lane.silent_since.is_some_and(|since| since + SILENCE_MAX <= now) {
-                lane.silent_since = Some(now);
+        for queue in self.queues.values_mut() {
+            if queue.silent_since.is_some_and(|since| since + SILENCE_MAX <= now) {
+                queue.silent_since = Some(now);
                 is_silent = true;
             }
         }
@@ -205,12 +205,12 @@ impl State {
     }
 
     /// Returns the time of the next silence check.
-    pub(super) fn next_silence(&self) -> Option<Instant> {
-        self.lanes.values().filter_map(|lane| lane.silent_since).min().map(|since| since + SILENCE_MAX)
+    pub(super) fn next_silence_check(&self) -> Option<Instant> {
+        self.queues.values().filter_map(|queue| queue.silent_since).min().map(|since| since + SILENCE_MAX)
     }
 
     /// Stores the result of a [`Job::Work`].
-    pub(crate) fn worked(
+    pub(crate) fn on_encoded(
         &mut self,
         index: usize,
         number: u64,
@@ -218,43 +218,43 @@ impl State {
         effects: &mut Effects,
     ) {
         let Some(slot) = self.slots.get_mut(index) else { return };
-        let failed = slot.worked(number, result);
+        let failed = slot.on_encoded(number, result);
         self.finish(failed, effects);
-        self.after(index, effects);
+        self.advance(index, effects);
     }
 
     /// Handles a produce response.
-    pub(crate) fn answered(
+    pub(crate) fn on_response(
         &mut self,
         broker: u32,
         mut response: ProduceResponse,
         now: Instant,
         effects: &mut Effects,
     ) {
-        if let Some(lane) = self.lanes.get_mut(&broker) {
-            lane.answered(now);
+        if let Some(queue) = self.queues.get_mut(&broker) {
+            queue.on_response(now);
         }
         let Ok(index) = usize::try_from(response.request_id >> REQUEST_BITS) else { return };
         let Some(slot) = self.slots.get_mut(index) else { return };
-        if let Some(waiting) = slot.refused_in_part(&response) {
-            effects.wake.extend(waiting);
-            return self.after(index, effects);
+        if let Some(wakers) = slot.on_partial_rejection(&response) {
+            effects.wake.extend(wakers);
+            return self.advance(index, effects);
         }
         let appended = response.error == 0;
-        let told = response.current_leader.take();
-        let is_elsewhere = told.is_some();
+        let hint = response.current_leader.take();
+        let has_hint = hint.is_some();
         // Another partition may have reused the slot of a stale request, so ignore its leader hint and refresh instead.
-        let leader = told.filter(|_| slot.window.awaits(response.request_id));
-        let (finished, reroute) = slot.answered(response);
-        effects.reroute |= leader.is_none() && (reroute || (is_elsewhere && !slot.has_moved()));
+        let leader = hint.filter(|_| slot.window.is_in_flight(response.request_id));
+        let (finished, reroute) = slot.on_response(response);
+        effects.reroute |= leader.is_none() && (reroute || (has_hint && !slot.is_rerouted()));
         effects.leaders.extend(leader.map(|leader| (slot.topic_id.clone(), slot.partition, leader)));
-        if !appended && finished.is_none() && !slot.waiting && !slot.has_moved() {
-            slot.waiting = true;
-            let again = now + slot.backoff.wait(rand::random());
-            self.retries.insert((again, index));
-            self.arm(again, effects);
+        if !appended && finished.is_none() && !slot.backing_off && !slot.is_rerouted() {
+            slot.backing_off = true;
+            let retry_at = now + slot.backoff.wait(rand::random());
+            self.retries.insert((retry_at, index));
+            self.arm(retry_at, effects);
         }
         self.finish(finished, effects);
-        self.after(index, effects);
+        self.advance(index, effects);
     }
 }

@@ -21,13 +21,13 @@ fn table(topic: &str, missing: &str) -> RoutingTable {
 }
 
 /// Delivers a `NotLeader` response with a leader hint from broker 1. Returns the number of hints recorded.
-fn leaders_told(state: &mut State, request_id: u64) -> usize {
+fn count_leader_hints(state: &mut State, request_id: u64) -> usize {
     let leader = CurrentLeader { leader: 2, leader_epoch: 9, grpc_address: "b:1".to_owned() };
-    let mut refusal =
+    let mut rejection =
         ProduceResponse { request_id, current_leader: Some(leader), ..ProduceResponse::default() };
-    refusal.set_error(ErrorCode::NotLeader);
+    rejection.set_error(ErrorCode::NotLeader);
     let mut effects = Effects::default();
-    state.answered(1, refusal, clock::now(), &mut effects);
+    state.on_response(1, rejection, clock::now(), &mut effects);
     effects.leaders.len()
 }
 
@@ -46,25 +46,25 @@ fn stale_leader_hint_is_ignored_after_slot_reuse() {
         None,
     );
     let mut effects = Effects::default();
-    assert!(state.learn("a", &table("a", "b"), &mut effects));
+    assert!(state.load_route("a", &table("a", "b"), &mut effects));
     let delivery = state.append(&Record::to("a").value("v"), 0, 1, &mut effects).unwrap();
     assert!(delivery.is_some());
     let session = state.begin_session(1);
     let request = loop {
         match state.next_job(1, session, Waker::noop(), &mut effects) {
             Ok(Some(Job::Work(index, number, work))) => {
-                state.worked(index, number, work.run(), &mut effects);
+                state.on_encoded(index, number, work.run(), &mut effects);
             }
             Ok(Some(Job::Send(request))) => break request.request_id,
             other => panic!("{other:?}"),
         }
     };
-    assert_eq!(leaders_told(&mut state, request), 1, "the request is in flight");
+    assert_eq!(count_leader_hints(&mut state, request), 1, "the request is in flight");
     let now = table("b", "a");
     state.reroute(&now, &mut effects);
-    assert!(state.learn("b", &now, &mut effects));
+    assert!(state.load_route("b", &now, &mut effects));
     assert_eq!(state.slots.len(), 1, "the slot is reused");
-    assert_eq!(leaders_told(&mut state, request), 0);
+    assert_eq!(count_leader_hints(&mut state, request), 0);
 }
 
 /// A broker that has expired a producer would accept its second batch after rejecting the first.
@@ -74,28 +74,28 @@ fn first_batch_after_long_idle_is_sent_alone() {
     let table = table("a", "b");
     let identity = Identity { producer_id: 1, epoch: 0, generation: 0 };
     let mut slot = Slot::new(table.topic("a").expect("known"), 0, limits, Some(identity));
-    let (begun, mut batches, mut requests) = (clock::now(), 0, 0);
-    for (seconds, on_their_way) in [(0, [1, 2]), (20, [3, 0]), (40, [3, 0]), (100, [1, 2])] {
+    let (started, mut batches, mut requests) = (clock::now(), 0, 0);
+    for (seconds, in_flight) in [(0, [1, 2]), (20, [3, 0]), (40, [3, 0]), (100, [1, 2])] {
         for _ in 0..3 {
             batches += 1;
-            let opened = || (batches, begun + Duration::from_secs(seconds));
+            let opened = || (batches, started + Duration::from_secs(seconds));
             slot.batcher.append(&Record::to("a").value("v"), (0, 1), &slot.limits, opened).expect("it fits");
         }
-        for expected in on_their_way {
+        for expected in in_flight {
             let first = requests;
             loop {
                 match slot.step(1) {
-                    Step::Work(number, work) => assert!(slot.worked(number, work.run()).is_none()),
+                    Step::Work(number, work) => assert!(slot.on_encoded(number, work.run()).is_none()),
                     Step::Send(_) => {
                         slot.sent(1, requests);
                         requests += 1;
                     }
-                    Step::Nothing => break,
+                    Step::Idle => break,
                 }
             }
             assert_eq!(requests - first, expected, "at {seconds} s");
             for request_id in first..requests {
-                assert!(slot.answered(ProduceResponse { request_id, ..Default::default() }).0.is_some());
+                assert!(slot.on_response(ProduceResponse { request_id, ..Default::default() }).0.is_some());
             }
         }
     }

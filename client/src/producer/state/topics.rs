@@ -4,7 +4,7 @@ use super::{Effects, State};
 use crate::{
     ProduceError, Record,
     batcher::BatchLimits,
-    partitioner::{Sticky, partition_for_key},
+    partitioner::{StickyPartitioner, partition_for_key},
     producer::slot::Slot,
     routing::{RoutingTable, TopicRoute},
 };
@@ -14,11 +14,16 @@ use std::sync::Arc;
 pub(super) struct Topic {
     pub(super) route: Arc<TopicRoute>,
     pub(super) slots: Vec<usize>,
-    pub(super) sticky: Sticky,
+    pub(super) sticky: StickyPartitioner,
 }
 
 /// Chooses the partition for a record.
-pub(super) fn choose(topic: &mut Topic, record: &Record, record_bytes: usize, stay_bytes: usize) -> u32 {
+pub(super) fn choose_partition(
+    topic: &mut Topic,
+    record: &Record,
+    record_bytes: usize,
+    switch_bytes: usize,
+) -> u32 {
     let partitions = topic.route.partition_count();
     match (record.partition, &record.key) {
         (Some(partition), _) => partition,
@@ -27,14 +32,14 @@ pub(super) fn choose(topic: &mut Topic, record: &Record, record_bytes: usize, st
             let route = &topic.route;
             let available =
                 |partition| route.partition(partition).is_some_and(|known| known.leader.is_some());
-            topic.sticky.next((record_bytes, stay_bytes), partitions, available, rand::random)
+            topic.sticky.next((record_bytes, switch_bytes), partitions, available, rand::random)
         }
     }
 }
 
 impl State {
     /// Applies one topic's route from the table. Returns false if the table has none.
-    pub(crate) fn learn(&mut self, name: &str, table: &RoutingTable, effects: &mut Effects) -> bool {
+    pub(crate) fn load_route(&mut self, name: &str, table: &RoutingTable, effects: &mut Effects) -> bool {
         self.reroute_topic(name, table, effects);
         table.topic(name).map(|route| self.add_topic(route, effects)).is_some()
     }
@@ -43,9 +48,10 @@ impl State {
         if self.closed || self.topics.contains_key(&route.name) {
             return;
         }
-        let mut topic = Topic { route: Arc::clone(route), slots: Vec::new(), sticky: Sticky::default() };
+        let mut topic =
+            Topic { route: Arc::clone(route), slots: Vec::new(), sticky: StickyPartitioner::default() };
         self.add_slots(&mut topic);
-        topic.slots.iter().for_each(|index| self.after(*index, effects));
+        topic.slots.iter().for_each(|index| self.advance(*index, effects));
         self.topics.insert(Arc::clone(&route.name), topic);
     }
 
@@ -65,7 +71,7 @@ impl State {
                 None => self.slots.len(),
             };
             match self.slots.get_mut(index) {
-                Some(place) => *place = slot,
+                Some(vacant) => *vacant = slot,
                 None => self.slots.push(slot),
             }
             topic.slots.push(index);
@@ -86,19 +92,19 @@ impl State {
             Some(route) if !Arc::ptr_eq(route, &topic.route) => {
                 topic.route = Arc::clone(route);
                 self.add_slots(&mut topic);
-                self.move_slots(&topic, effects);
+                self.reroute_slots(&topic, effects);
                 self.topics.insert(name, topic);
             }
             _ => drop(self.topics.insert(name, topic)),
         }
     }
 
-    fn move_slots(&mut self, topic: &Topic, effects: &mut Effects) {
+    fn reroute_slots(&mut self, topic: &Topic, effects: &mut Effects) {
         for (index, route) in topic.slots.iter().zip(&topic.route.partitions) {
             let Some(slot) = self.slots.get_mut(*index) else { continue };
             slot.limits.message_bytes_max = topic.route.message_bytes_max;
-            slot.moved(*route);
-            self.after(*index, effects);
+            slot.update_route(*route);
+            self.advance(*index, effects);
         }
     }
 
@@ -108,9 +114,9 @@ impl State {
         self.retired_generation = self.identity.map_or(0, |identity| identity.generation);
         for index in &topic.slots {
             let Some(slot) = self.slots.get_mut(*index) else { continue };
-            let given_up = slot.abandon(&error);
+            let abandoned = slot.abandon(&error);
             slot.route.leader = None;
-            self.finish(given_up, effects);
+            self.finish(abandoned, effects);
             self.vacant.push(*index);
         }
     }

@@ -17,7 +17,7 @@ fn first_batch_is_sent_alone_until_appended() {
     window.admit(0, 1);
     window.sent(0);
     assert!(!window.has_room());
-    assert!(window.refused(0).is_some());
+    assert!(window.on_rejection(0).is_some());
     assert!(window.renew(Identity { generation: 2, epoch: 1, ..FIRST }).is_some());
     window.admit(1, 1);
     window.sent(1);
@@ -58,7 +58,7 @@ fn acknowledged_successors_of_oldest_batch_count_toward_limit() {
         window.admit(batch, 1);
         window.sent(u64::from(batch));
     }
-    window.repeat(0, true);
+    window.mark_for_retry(0, true);
     assert!(window.acknowledged(1).is_some() && window.acknowledged(2).is_some());
     window.sent(10);
     for batch in 3..5 {
@@ -77,10 +77,10 @@ fn retry_waits_for_responses_to_later_batches() {
         window.admit(batch, 1);
         window.sent(u64::from(batch));
     }
-    assert!(window.repeat(0, false));
+    assert!(window.mark_for_retry(0, false));
     assert!(window.next_to_send().is_none(), "1 and 2 are in flight");
-    assert_eq!(window.out_of_order(1), OutOfOrder::Repeat);
-    assert_eq!(window.out_of_order(2), OutOfOrder::Repeat);
+    assert_eq!(window.out_of_order(1), OutOfOrder::Retry);
+    assert_eq!(window.out_of_order(2), OutOfOrder::Retry);
     for (expected, request) in [(0, 10), (1, 11), (2, 12)] {
         assert_eq!(window.next_to_send().map(|entry| entry.batch), Some(expected));
         window.sent(request);
@@ -95,12 +95,12 @@ fn sequence_gap_renews_identity_and_fails_only_ambiguous_batches() {
         window.admit(batch, 1);
         window.sent(u64::from(batch));
     }
-    assert_eq!(window.refused(0).map(|entry| entry.batch), Some(0));
+    assert_eq!(window.on_rejection(0).map(|entry| entry.batch), Some(0));
     assert!(window.needs_renewal() && !window.has_room() && window.next_to_send().is_none());
     let second = Identity { generation: 2, epoch: 1, ..FIRST };
     assert!(window.renew(second).is_none(), "three are in flight");
-    assert_eq!(window.out_of_order(1), OutOfOrder::Repeat, "this window caused the gap");
-    window.repeat(2, true);
+    assert_eq!(window.out_of_order(1), OutOfOrder::Retry, "this window caused the gap");
+    window.mark_for_retry(2, true);
     window.out_of_order(3);
     assert!(window.renew(FIRST).is_none(), "that identity is used up");
     let failed = window.renew(second);
@@ -117,13 +117,13 @@ fn partially_rejected_batch_keeps_its_order_after_renewal() {
         window.admit(batch, 4);
         window.sent(u64::from(batch));
     }
-    for nonsense in [&[][..], &[0, 1, 2, 3], &[2, 1], &[1, 1], &[4], &[-1]] {
-        assert_eq!(window.refused_in_part(1, nonsense), None, "{nonsense:?}");
+    for invalid in [&[][..], &[0, 1, 2, 3], &[2, 1], &[1, 1], &[4], &[-1]] {
+        assert_eq!(window.on_partial_rejection(1, invalid), None, "{invalid:?}");
     }
-    assert_eq!(window.refused_in_part(1, &[0, 3]), Some(&mut 1));
-    assert_eq!(window.refused_in_part(1, &[0]), None, "that response was already handled");
+    assert_eq!(window.on_partial_rejection(1, &[0, 3]), Some(&mut 1));
+    assert_eq!(window.on_partial_rejection(1, &[0]), None, "that response was already handled");
     assert!(window.acknowledged(0).is_some());
-    assert_eq!(window.out_of_order(2), OutOfOrder::Repeat);
+    assert_eq!(window.out_of_order(2), OutOfOrder::Retry);
     let second = Identity { generation: 2, epoch: 1, ..FIRST };
     assert!(window.renew(second).is_some_and(|ambiguous| ambiguous.is_empty()));
     let renumbered: Vec<_> = window.entries().map(|entry| (entry.batch, entry.sequence)).collect();
@@ -135,7 +135,7 @@ fn sequence_gap_needs_no_renewal_without_idempotence() {
     let mut window: Window<u32> = Window::new(5, None);
     assert_eq!(window.admit(0, 1), -1);
     window.sent(0);
-    assert!(window.refused(0).is_some());
+    assert!(window.on_rejection(0).is_some());
     assert!(!window.needs_renewal() && window.has_room());
 }
 
@@ -202,17 +202,17 @@ enum Event {
     /// The broker processes the next request and responds.
     Serve,
     /// The broker rejects the next request with a retryable error and appends nothing.
-    RefuseForNow,
+    RejectRetryable,
     /// The broker appends the batch or not, and reports an unknown outcome.
-    Unclear(bool),
+    OutcomeUnknown(bool),
     /// The broker rejects the next request permanently.
-    RefuseForGood,
+    RejectPermanently,
     /// The client reads the next response.
-    Answer,
+    Receive,
     /// The broker processes up to this many more requests, but the responses are lost.
     Disconnect(usize),
     /// The producer abandons the oldest batch.
-    GiveUp,
+    Abandon,
     Renew,
 }
 
@@ -221,25 +221,25 @@ fn events(with_gaps: bool) -> impl Strategy<Value = Vec<Event>> {
         6 => Just(Event::Admit),
         8 => Just(Event::Send),
         8 => Just(Event::Serve),
-        2 => Just(Event::RefuseForNow),
-        2 => any::<bool>().prop_map(Event::Unclear),
-        1 => Just(if with_gaps { Event::RefuseForGood } else { Event::Serve }),
-        10 => Just(Event::Answer),
+        2 => Just(Event::RejectRetryable),
+        2 => any::<bool>().prop_map(Event::OutcomeUnknown),
+        1 => Just(if with_gaps { Event::RejectPermanently } else { Event::Serve }),
+        10 => Just(Event::Receive),
         1 => (0_usize..6).prop_map(Event::Disconnect),
-        1 => Just(if with_gaps { Event::GiveUp } else { Event::Answer }),
+        1 => Just(if with_gaps { Event::Abandon } else { Event::Receive }),
         2 => Just(Event::Renew),
     ];
     proptest::collection::vec(event, 0..200)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Answer {
+enum Response {
     Appended,
-    NotNow,
-    Unclear,
+    Retryable,
+    OutcomeUnknown,
     OutOfOrder,
     Fenced,
-    Never,
+    Rejected,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -250,37 +250,37 @@ struct Request {
     batch: u32,
 }
 
-struct World {
+struct Model {
     window: Window<u32>,
     log: Log,
     requests: VecDeque<Request>,
-    answers: VecDeque<(u64, Answer)>,
+    responses: VecDeque<(u64, Response)>,
     next_batch: u32,
     next_request: u64,
     generation: u64,
     acknowledged: Vec<u32>,
-    certainly_not: Vec<u32>,
+    not_appended: Vec<u32>,
     unknown: Vec<u32>,
 }
 
-impl World {
+impl Model {
     fn new() -> Self {
         Self {
             window: Window::new(5, Some(FIRST)),
             log: Log::default(),
             requests: VecDeque::new(),
-            answers: VecDeque::new(),
+            responses: VecDeque::new(),
             next_batch: 0,
             next_request: 0,
             generation: 1,
             acknowledged: Vec::new(),
-            certainly_not: Vec::new(),
+            not_appended: Vec::new(),
             unknown: Vec::new(),
         }
     }
 
-    fn leave(&mut self, entry: &Entry<u32>) {
-        let list = if entry.may_be_appended() { &mut self.unknown } else { &mut self.certainly_not };
+    fn record_abandoned(&mut self, entry: &Entry<u32>) {
+        let list = if entry.may_be_appended() { &mut self.unknown } else { &mut self.not_appended };
         list.push(entry.batch);
     }
 
@@ -296,31 +296,31 @@ impl World {
 
     fn serve(&mut self) {
         let Some(request) = self.requests.pop_front() else { return };
-        let answer = match self.log.produce(request.generation, request.sequence, request.batch) {
-            Reply::Appended => Answer::Appended,
-            Reply::OutOfOrder => Answer::OutOfOrder,
-            Reply::Fenced => Answer::Fenced,
+        let response = match self.log.produce(request.generation, request.sequence, request.batch) {
+            Reply::Appended => Response::Appended,
+            Reply::OutOfOrder => Response::OutOfOrder,
+            Reply::Fenced => Response::Fenced,
         };
-        self.answers.push_back((request.id, answer));
+        self.responses.push_back((request.id, response));
     }
 
-    fn answer(&mut self) {
-        let Some((id, answer)) = self.answers.pop_front() else { return };
-        match answer {
-            Answer::Appended => {
+    fn receive(&mut self) {
+        let Some((id, response)) = self.responses.pop_front() else { return };
+        match response {
+            Response::Appended => {
                 if let Some(entry) = self.window.appended(id) {
                     self.acknowledged.push(entry.batch);
                 }
             }
-            Answer::NotNow => drop(self.window.repeat(id, false)),
-            Answer::Unclear => drop(self.window.repeat(id, true)),
-            Answer::OutOfOrder => drop(self.window.out_of_order(id)),
-            Answer::Fenced => drop(self.window.fenced(id)),
-            Answer::Never => {
-                if let Some(mut entry) = self.window.refused(id) {
+            Response::Retryable => drop(self.window.mark_for_retry(id, false)),
+            Response::OutcomeUnknown => drop(self.window.mark_for_retry(id, true)),
+            Response::OutOfOrder => drop(self.window.out_of_order(id)),
+            Response::Fenced => drop(self.window.fenced(id)),
+            Response::Rejected => {
+                if let Some(mut entry) = self.window.on_rejection(id) {
                     // This attempt appended nothing; an earlier one may have.
                     entry.sent = None;
-                    self.leave(&entry);
+                    self.record_abandoned(&entry);
                 }
             }
         }
@@ -331,7 +331,7 @@ impl World {
             self.generation += 1;
             let identity = Identity { generation: self.generation, ..FIRST };
             for entry in self.window.renew(identity).unwrap_or_default() {
-                self.leave(&entry);
+                self.record_abandoned(&entry);
             }
         }
     }
@@ -345,35 +345,35 @@ impl World {
             Event::Admit => {}
             Event::Send => self.send(),
             Event::Serve => self.serve(),
-            Event::RefuseForNow => {
+            Event::RejectRetryable => {
                 if let Some(request) = self.requests.pop_front() {
-                    self.answers.push_back((request.id, Answer::NotNow));
+                    self.responses.push_back((request.id, Response::Retryable));
                 }
             }
-            Event::Unclear(append) => {
+            Event::OutcomeUnknown(append) => {
                 if let Some(request) = self.requests.pop_front() {
                     if append {
                         self.log.produce(request.generation, request.sequence, request.batch);
                     }
-                    self.answers.push_back((request.id, Answer::Unclear));
+                    self.responses.push_back((request.id, Response::OutcomeUnknown));
                 }
             }
-            Event::RefuseForGood => {
+            Event::RejectPermanently => {
                 if let Some(request) = self.requests.pop_front() {
-                    self.answers.push_back((request.id, Answer::Never));
+                    self.responses.push_back((request.id, Response::Rejected));
                 }
             }
-            Event::Answer => self.answer(),
+            Event::Receive => self.receive(),
             Event::Disconnect(served) => {
                 (0..served).for_each(|_| self.serve());
                 self.requests.clear();
-                self.answers.clear();
+                self.responses.clear();
                 self.window.disconnected();
             }
-            Event::GiveUp => {
+            Event::Abandon => {
                 let mut first = true;
-                for entry in self.window.give_up(|_| std::mem::take(&mut first)) {
-                    self.leave(&entry);
+                for entry in self.window.abandon(|_| std::mem::take(&mut first)) {
+                    self.record_abandoned(&entry);
                 }
             }
             Event::Renew => self.renew(),
@@ -381,11 +381,11 @@ impl World {
     }
 
     /// Runs without faults until every batch has completed.
-    fn settle(&mut self) {
+    fn drain(&mut self) {
         for _ in 0..100 {
             self.send();
             self.serve();
-            self.answer();
+            self.receive();
             self.renew();
         }
         assert!(self.window.is_empty(), "nothing is stuck: {:?}", self.window);
@@ -397,35 +397,35 @@ proptest! {
 
     #[test]
     fn order_is_kept_without_gaps_or_duplicates(events in events(false)) {
-        let mut world = World::new();
-        events.into_iter().for_each(|event| world.step(event));
-        world.settle();
-        let all: Vec<u32> = (0..world.next_batch).collect();
-        prop_assert_eq!(&world.log.batches, &all, "each batch once, in order, none missing");
-        let mut acknowledged = world.acknowledged.clone();
+        let mut model = Model::new();
+        events.into_iter().for_each(|event| model.step(event));
+        model.drain();
+        let all: Vec<u32> = (0..model.next_batch).collect();
+        prop_assert_eq!(&model.log.batches, &all, "each batch once, in order, none missing");
+        let mut acknowledged = model.acknowledged.clone();
         acknowledged.sort_unstable();
         prop_assert_eq!(&acknowledged, &all);
-        prop_assert!(world.unknown.is_empty() && world.certainly_not.is_empty());
+        prop_assert!(model.unknown.is_empty() && model.not_appended.is_empty());
     }
 
     #[test]
     fn reported_results_agree_with_the_log(events in events(true)) {
-        let mut world = World::new();
-        events.into_iter().for_each(|event| world.step(event));
-        world.settle();
-        let mut in_order = world.log.batches.clone();
+        let mut model = Model::new();
+        events.into_iter().for_each(|event| model.step(event));
+        model.drain();
+        let mut in_order = model.log.batches.clone();
         in_order.sort_unstable();
         in_order.dedup();
-        prop_assert_eq!(&world.log.batches, &in_order, "in order, without duplicates");
-        for batch in &world.acknowledged {
-            prop_assert!(world.log.batches.contains(batch), "{} was acknowledged", batch);
+        prop_assert_eq!(&model.log.batches, &in_order, "in order, without duplicates");
+        for batch in &model.acknowledged {
+            prop_assert!(model.log.batches.contains(batch), "{} was acknowledged", batch);
         }
-        for batch in &world.certainly_not {
-            prop_assert!(!world.log.batches.contains(batch), "{} was reported as not appended", batch);
+        for batch in &model.not_appended {
+            prop_assert!(!model.log.batches.contains(batch), "{} was reported as not appended", batch);
         }
-        for batch in 0..world.next_batch {
-            let told = [&world.acknowledged, &world.certainly_not, &world.unknown];
-            prop_assert_eq!(told.iter().map(|list| list.iter().filter(|told| **told == batch).count()).sum::<usize>(), 1);
+        for batch in 0..model.next_batch {
+            let reported = [&model.acknowledged, &model.not_appended, &model.unknown];
+            prop_assert_eq!(reported.iter().map(|list| list.iter().filter(|reported| **reported == batch).count()).sum::<usize>(), 1);
         }
     }
 }

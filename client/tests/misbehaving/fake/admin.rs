@@ -11,56 +11,56 @@ impl v1::admin_server::Admin for Services {
         &self,
         request: Request<v1::CreateTopicRequest>,
     ) -> Result<Response<v1::CreateTopicResponse>, Status> {
-        let asked = request.into_inner();
-        let mut answer = v1::CreateTopicResponse::default();
-        let mut memory = self.memory.lock();
-        answer.topic_id = topic_id(&asked.name);
-        match memory.topics.entry(asked.name) {
-            Entry::Occupied(_) => answer.set_error(ErrorCode::TopicExists),
-            Entry::Vacant(place) => {
-                let partitions = usize::try_from(asked.partitions.max(1)).unwrap();
-                answer.partitions = u32::try_from(partitions).unwrap();
-                place.insert(vec![super::PartitionLog::default(); partitions]);
+        let request = request.into_inner();
+        let mut response = v1::CreateTopicResponse::default();
+        let mut state = self.state.lock();
+        response.topic_id = topic_id(&request.name);
+        match state.topics.entry(request.name) {
+            Entry::Occupied(_) => response.set_error(ErrorCode::TopicExists),
+            Entry::Vacant(entry) => {
+                let partitions = usize::try_from(request.partitions.max(1)).unwrap();
+                response.partitions = u32::try_from(partitions).unwrap();
+                entry.insert(vec![super::PartitionLog::default(); partitions]);
             }
         }
-        drop(memory);
+        drop(state);
         self.changes.send_modify(|version| *version += 1);
-        Ok(Response::new(answer))
+        Ok(Response::new(response))
     }
 
     async fn delete_topic(
         &self,
         request: Request<v1::DeleteTopicRequest>,
     ) -> Result<Response<v1::DeleteTopicResponse>, Status> {
-        let mut answer = v1::DeleteTopicResponse::default();
-        if self.memory.lock().topics.remove(&request.into_inner().name).is_none() {
-            answer.set_error(ErrorCode::UnknownTopicOrPartition);
+        let mut response = v1::DeleteTopicResponse::default();
+        if self.state.lock().topics.remove(&request.into_inner().name).is_none() {
+            response.set_error(ErrorCode::UnknownTopicOrPartition);
         }
         self.changes.send_modify(|version| *version += 1);
-        Ok(Response::new(answer))
+        Ok(Response::new(response))
     }
 
     async fn alter_topic(
         &self,
         request: Request<v1::AlterTopicRequest>,
     ) -> Result<Response<v1::AlterTopicResponse>, Status> {
-        let asked = request.into_inner();
-        if asked.partitions > 0 {
-            let mut memory = self.memory.lock();
-            let partitions = usize::try_from(asked.partitions).unwrap();
-            let logs = memory.topics.get_mut(&asked.name).unwrap();
+        let request = request.into_inner();
+        if request.partitions > 0 {
+            let mut state = self.state.lock();
+            let partitions = usize::try_from(request.partitions).unwrap();
+            let logs = state.topics.get_mut(&request.name).unwrap();
             logs.resize(partitions, super::PartitionLog::default());
-            let tells = !memory.tells_no_news;
-            drop(memory);
-            if tells {
+            let notifies = !state.mute_watches;
+            drop(state);
+            if notifies {
                 self.changes.send_modify(|version| *version += 1);
             }
             return Ok(Response::new(v1::AlterTopicResponse::default()));
         }
         let message = "retention.ms: allowed is -1 or more".to_owned();
-        let mut answer = v1::AlterTopicResponse { message, ..v1::AlterTopicResponse::default() };
-        answer.set_error(ErrorCode::InvalidConfig);
-        Ok(Response::new(answer))
+        let mut response = v1::AlterTopicResponse { message, ..v1::AlterTopicResponse::default() };
+        response.set_error(ErrorCode::InvalidConfig);
+        Ok(Response::new(response))
     }
 
     async fn list_topics(
@@ -69,8 +69,8 @@ impl v1::admin_server::Admin for Services {
     ) -> Result<Response<v1::ListTopicsResponse>, Status> {
         // Pages of two, so that paging is used.
         let after = request.into_inner().after;
-        let memory = self.memory.lock();
-        let mut names = memory.topics.keys().filter(|name| **name > after);
+        let state = self.state.lock();
+        let mut names = state.topics.keys().filter(|name| **name > after);
         let topics: Vec<_> = names
             .by_ref()
             .take(2)
@@ -84,10 +84,10 @@ impl v1::admin_server::Admin for Services {
         request: Request<v1::DescribeTopicRequest>,
     ) -> Result<Response<v1::DescribeTopicResponse>, Status> {
         let name = request.into_inner().name;
-        let memory = self.memory.lock();
-        let replicas: Vec<u32> = memory.brokers.keys().copied().collect();
-        let partitions = (0..).zip(&memory.topics[&name]).map(|(partition, _)| {
-            let (leader, leader_epoch) = memory.leader(&name, partition);
+        let state = self.state.lock();
+        let replicas: Vec<u32> = state.brokers.keys().copied().collect();
+        let partitions = (0..).zip(&state.topics[&name]).map(|(partition, _)| {
+            let (leader, leader_epoch) = state.leader(&name, partition);
             let (leader, replicas) = (i32::try_from(leader).unwrap(), replicas.clone());
             v1::PartitionDescription { partition, leader, leader_epoch, replicas, ..Default::default() }
         });

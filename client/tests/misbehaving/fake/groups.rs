@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status};
 
 /// An action of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Deed {
+pub(crate) enum MemberAction {
     /// The member confirmed this epoch: it reads only the partitions that the epoch assigned.
     Confirmed(i32),
     /// The member committed these offsets, by topic and partition.
@@ -24,9 +24,9 @@ pub(crate) enum Deed {
 pub(crate) struct Groups {
     /// Increases with every assignment change.
     pub(crate) epoch: i32,
-    pub(crate) share: BTreeMap<String, Vec<u32>>,
+    pub(crate) assignment: BTreeMap<String, Vec<u32>>,
     pub(crate) committed: BTreeMap<(String, u32), i64>,
-    pub(crate) deeds: Vec<Deed>,
+    pub(crate) actions: Vec<MemberAction>,
     /// The names of the groups that can be deleted.
     pub(crate) names: BTreeSet<String>,
     /// Coordinator addresses to return before the real one.
@@ -34,7 +34,7 @@ pub(crate) struct Groups {
     /// The number of deletions to execute without responding.
     pub(crate) lost_deletions: usize,
     /// The number of deletions to execute and then report as `OutcomeUnknown`.
-    pub(crate) unclear_deletions: usize,
+    pub(crate) ambiguous_deletions: usize,
     /// Commits wait until this is true.
     pub(crate) commits_open: Option<watch::Receiver<bool>>,
     /// The number of commits received.
@@ -45,20 +45,20 @@ pub(crate) struct Groups {
 
 impl super::FakeBroker {
     /// Replaces the assignment of all members.
-    pub(crate) fn share(&self, share: &[(&str, &[u32])]) {
-        let mut memory = self.memory.lock();
-        memory.groups.epoch += 1;
-        let share = share.iter().map(|(topic, partitions)| ((*topic).to_owned(), partitions.to_vec()));
-        memory.groups.share = share.collect();
-        drop(memory);
+    pub(crate) fn assign(&self, assign: &[(&str, &[u32])]) {
+        let mut state = self.state.lock();
+        state.groups.epoch += 1;
+        let assignment = assign.iter().map(|(topic, partitions)| ((*topic).to_owned(), partitions.to_vec()));
+        state.groups.assignment = assignment.collect();
+        drop(state);
         self.changes.send_modify(|version| *version += 1);
     }
 }
 
 impl Services {
-    fn news(&self, known_epoch: i32) -> v1::GroupHeartbeatResponse {
-        let groups = &self.memory.lock().groups;
-        let assigned = groups.share.iter().map(|(name, partitions)| v1::AssignedTopic {
+    fn heartbeat_response(&self, known_epoch: i32) -> v1::GroupHeartbeatResponse {
+        let groups = &self.state.lock().groups;
+        let assigned = groups.assignment.iter().map(|(name, partitions)| v1::AssignedTopic {
             name: name.clone(),
             topic_id: topic_id(name),
             partitions: partitions.clone(),
@@ -78,9 +78,9 @@ impl v1::groups_server::Groups for Services {
         &self,
         _: Request<v1::FindCoordinatorRequest>,
     ) -> Result<Response<v1::FindCoordinatorResponse>, Status> {
-        let mut memory = self.memory.lock();
-        let told = memory.groups.addresses.pop_front();
-        let grpc_address = told.unwrap_or_else(|| memory.brokers[&self.id].clone());
+        let mut state = self.state.lock();
+        let injected = state.groups.addresses.pop_front();
+        let grpc_address = injected.unwrap_or_else(|| state.brokers[&self.id].clone());
         Ok(Response::new(v1::FindCoordinatorResponse {
             grpc_address,
             ..v1::FindCoordinatorResponse::default()
@@ -91,30 +91,30 @@ impl v1::groups_server::Groups for Services {
         &self,
         request: Request<v1::GroupHeartbeatRequest>,
     ) -> Result<Response<v1::GroupHeartbeatResponse>, Status> {
-        let asked = request.into_inner();
+        let request = request.into_inner();
         {
-            let deeds = &mut self.memory.lock().groups.deeds;
-            let deed = Deed::Confirmed(asked.member_epoch);
-            if !deeds.contains(&deed) {
-                deeds.push(deed);
+            let actions = &mut self.state.lock().groups.actions;
+            let action = MemberAction::Confirmed(request.member_epoch);
+            if !actions.contains(&action) {
+                actions.push(action);
             }
         }
         let mut changes = self.changes.subscribe();
-        let wait = Duration::from_millis(asked.wait_ms.into());
-        let news = async {
-            while self.memory.lock().groups.epoch == asked.known_epoch {
+        let wait = Duration::from_millis(request.wait_ms.into());
+        let changed = async {
+            while self.state.lock().groups.epoch == request.known_epoch {
                 changes.changed().await.unwrap();
             }
         };
-        let _ = tokio::time::timeout(wait, news).await;
-        Ok(Response::new(self.news(asked.known_epoch)))
+        let _ = tokio::time::timeout(wait, changed).await;
+        Ok(Response::new(self.heartbeat_response(request.known_epoch)))
     }
 
     async fn leave(
         &self,
         _: Request<v1::LeaveGroupRequest>,
     ) -> Result<Response<v1::LeaveGroupResponse>, Status> {
-        self.memory.lock().groups.deeds.push(Deed::Left);
+        self.state.lock().groups.actions.push(MemberAction::Left);
         Ok(Response::new(v1::LeaveGroupResponse::default()))
     }
 
@@ -123,7 +123,7 @@ impl v1::groups_server::Groups for Services {
         request: Request<v1::CommitOffsetsRequest>,
     ) -> Result<Response<v1::CommitOffsetsResponse>, Status> {
         let open = {
-            let groups = &mut self.memory.lock().groups;
+            let groups = &mut self.state.lock().groups;
             groups.commits += 1;
             groups.commits_open.clone()
         };
@@ -131,29 +131,32 @@ impl v1::groups_server::Groups for Services {
             open.wait_for(|is_open| *is_open).await.ok();
         }
         let v1::CommitOffsetsRequest { member_id, commit_number, offsets, .. } = request.into_inner();
-        let groups = &mut self.memory.lock().groups;
+        let groups = &mut self.state.lock().groups;
         let latest = groups.commit_numbers.entry(member_id).or_default();
-        let mut answer = v1::CommitOffsetsResponse::default();
+        let mut response = v1::CommitOffsetsResponse::default();
         if offsets.len() > super::OFFSETS_PER_REQUEST_MAX {
-            answer.set_error(ErrorCode::InvalidRequest);
-            return Ok(Response::new(answer));
+            response.set_error(ErrorCode::InvalidRequest);
+            return Ok(Response::new(response));
         }
         if commit_number <= *latest {
-            answer.set_error(ErrorCode::StaleMemberEpoch);
-            return Ok(Response::new(answer));
+            response.set_error(ErrorCode::StaleMemberEpoch);
+            return Ok(Response::new(response));
         }
         *latest = commit_number;
-        let offsets: Vec<_> = offsets.into_iter().map(|one| (one.topic, one.partition, one.offset)).collect();
-        groups.committed.extend(offsets.iter().map(|(topic, place, at)| ((topic.clone(), *place), *at)));
-        groups.deeds.push(Deed::Committed(offsets));
-        Ok(Response::new(answer))
+        let offsets: Vec<_> =
+            offsets.into_iter().map(|entry| (entry.topic, entry.partition, entry.offset)).collect();
+        groups
+            .committed
+            .extend(offsets.iter().map(|(topic, partition, at)| ((topic.clone(), *partition), *at)));
+        groups.actions.push(MemberAction::Committed(offsets));
+        Ok(Response::new(response))
     }
 
     async fn fetch_offsets(
         &self,
         _: Request<v1::FetchOffsetsRequest>,
     ) -> Result<Response<v1::FetchOffsetsResponse>, Status> {
-        let groups = &self.memory.lock().groups;
+        let groups = &self.state.lock().groups;
         let offsets = groups.committed.iter().map(|((topic, partition), offset)| v1::FetchedOffset {
             topic: topic.clone(),
             topic_id: topic_id(topic),
@@ -193,17 +196,17 @@ impl v1::groups_server::Groups for Services {
         &self,
         request: Request<v1::DeleteGroupRequest>,
     ) -> Result<Response<v1::DeleteGroupResponse>, Status> {
-        let groups = &mut self.memory.lock().groups;
-        let mut answer = v1::DeleteGroupResponse::default();
+        let groups = &mut self.state.lock().groups;
+        let mut response = v1::DeleteGroupResponse::default();
         if !groups.names.remove(&request.get_ref().group) {
-            answer.set_error(ErrorCode::UnknownGroup);
+            response.set_error(ErrorCode::UnknownGroup);
         } else if groups.lost_deletions > 0 {
             groups.lost_deletions -= 1;
             return Err(Status::unavailable("cut"));
-        } else if groups.unclear_deletions > 0 {
-            groups.unclear_deletions -= 1;
-            answer.set_error(ErrorCode::OutcomeUnknown);
+        } else if groups.ambiguous_deletions > 0 {
+            groups.ambiguous_deletions -= 1;
+            response.set_error(ErrorCode::OutcomeUnknown);
         }
-        Ok(Response::new(answer))
+        Ok(Response::new(response))
     }
 }

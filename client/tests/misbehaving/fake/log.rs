@@ -27,7 +27,7 @@ struct Producer {
 }
 
 /// Returns the indexes of the records that have no key.
-pub(super) fn without_a_key(batch: &Bytes) -> Vec<i32> {
+pub(super) fn keyless_indexes(batch: &Bytes) -> Vec<i32> {
     let rules = RecordRules { keys_required: true, ..RecordRules::default() };
     match Batch::parse(batch.clone()).unwrap().validate_produced_under(LIMIT, rules) {
         Err(BatchError::Keyless { indexes }) => indexes,

@@ -23,7 +23,7 @@ use std::{
 use tokio::{net::TcpListener, runtime::Runtime, sync::watch};
 use tonic::transport::Server;
 
-pub(crate) use groups::Deed;
+pub(crate) use groups::MemberAction;
 pub(crate) use log::PartitionLog;
 
 /// The minimum that HTTP/2 recommends.
@@ -36,26 +36,26 @@ const OFFSETS_PER_REQUEST_MAX: usize = 1000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     /// Reject with this code without appending.
-    Refuse(ErrorCode),
+    Reject(ErrorCode),
     /// Append, then respond with this code.
-    AppendAndSay(ErrorCode),
+    AppendAndFail(ErrorCode),
     /// Append, then drop the connection without responding.
-    AppendAndCut,
+    AppendAndDisconnect,
     /// Drop the connection without appending.
-    Cut,
+    Disconnect,
     /// Neither append nor respond.
-    Swallow,
+    Ignore,
     /// Serve the request normally.
     None,
 }
 
 /// The state that survives a crash.
 #[derive(Debug, Default)]
-pub(crate) struct Memory {
+pub(crate) struct BrokerState {
     pub(crate) topics: BTreeMap<String, Vec<PartitionLog>>,
     pub(crate) faults: VecDeque<Fault>,
     /// While set, this fault applies to every request.
-    pub(crate) standing_fault: Option<Fault>,
+    pub(crate) persistent_fault: Option<Fault>,
     pub(crate) fetch_fault: Option<v1::FetchResponse>,
     pub(crate) producer_ids: i64,
     /// The errors to return for the next `InitProducerId` requests.
@@ -78,26 +78,26 @@ pub(crate) struct Memory {
     /// How often each broker has polled a subscription.
     pub(crate) served: BTreeMap<u32, u64>,
     /// If set, watches are not notified of new leaders and partitions.
-    pub(crate) tells_no_news: bool,
+    pub(crate) mute_watches: bool,
     /// Maximum topics per watch, if limited.
     pub(crate) watch_topics_max: Option<usize>,
     /// The status response, except for the cluster id.
     pub(crate) status: v1::StatusResponse,
-    pub(crate) late: Option<Late>,
+    pub(crate) watch_delay: Option<WatchDelay>,
     /// The number of watches that have been delayed.
-    pub(crate) late_watches: usize,
+    pub(crate) delayed_watches: usize,
     pub(crate) groups: groups::Groups,
 }
 
 /// Delays new watches until `opens` is true, then sends them the stale image from when the delay began.
 #[derive(Clone, Debug)]
-pub(crate) struct Late {
+pub(crate) struct WatchDelay {
     metadata_index: u64,
     topics: BTreeSet<String>,
     opens: watch::Receiver<bool>,
 }
 
-impl Memory {
+impl BrokerState {
     /// Returns a partition's leader and leader epoch.
     pub(crate) fn leader(&self, topic: &str, partition: u32) -> (u32, i32) {
         self.leaders.get(&(topic.to_owned(), partition)).copied().unwrap_or((0, 1))
@@ -107,7 +107,7 @@ impl Memory {
 /// One broker. It runs in its own runtime, so that it can be killed abruptly.
 pub(crate) struct FakeBroker {
     runtime: Option<Runtime>,
-    pub(crate) memory: Arc<Mutex<Memory>>,
+    pub(crate) state: Arc<Mutex<BrokerState>>,
     changes: watch::Sender<u64>,
     address: SocketAddr,
     id: u32,
@@ -115,13 +115,13 @@ pub(crate) struct FakeBroker {
 
 impl FakeBroker {
     pub(crate) fn start(topics: &[(&str, usize)]) -> Self {
-        let mut memory = Memory { max_message_bytes: 1 << 20, ..Memory::default() };
+        let mut state = BrokerState { max_message_bytes: 1 << 20, ..BrokerState::default() };
         for (name, partitions) in topics {
-            memory.topics.insert((*name).to_owned(), vec![PartitionLog::default(); *partitions]);
+            state.topics.insert((*name).to_owned(), vec![PartitionLog::default(); *partitions]);
         }
         let mut broker = Self {
             runtime: None,
-            memory: Arc::new(Mutex::new(memory)),
+            state: Arc::new(Mutex::new(state)),
             changes: watch::Sender::new(0),
             address: SocketAddr::from(([127, 0, 0, 1], 0)),
             id: 0,
@@ -133,11 +133,11 @@ impl FakeBroker {
     /// Starts several brokers that share their logs, as if each held a replica of every partition.
     pub(crate) fn cluster(brokers: u32, topics: &[(&str, usize)]) -> Vec<Self> {
         let first = Self::start(topics);
-        let (memory, changes) = (Arc::clone(&first.memory), first.changes.clone());
+        let (state, changes) = (Arc::clone(&first.state), first.changes.clone());
         let others = (1..brokers).map(|id| {
-            let (memory, changes) = (Arc::clone(&memory), changes.clone());
+            let (state, changes) = (Arc::clone(&state), changes.clone());
             let address = SocketAddr::from(([127, 0, 0, 1], 0));
-            let mut broker = Self { runtime: None, memory, changes, address, id };
+            let mut broker = Self { runtime: None, state, changes, address, id };
             broker.restart();
             broker
         });
@@ -147,33 +147,33 @@ impl FakeBroker {
 
     /// Makes another broker the leader, in the next epoch.
     pub(crate) fn move_leader(&self, topic: &str, partition: u32, to: u32) {
-        let mut memory = self.memory.lock();
-        let (_, epoch) = memory.leader(topic, partition);
-        memory.leaders.insert((topic.to_owned(), partition), (to, epoch + 1));
-        let tells = !memory.tells_no_news;
-        drop(memory);
-        if tells {
+        let mut state = self.state.lock();
+        let (_, epoch) = state.leader(topic, partition);
+        state.leaders.insert((topic.to_owned(), partition), (to, epoch + 1));
+        let notifies = !state.mute_watches;
+        drop(state);
+        if notifies {
             self.changes.send_modify(|version| *version += 1);
         }
     }
 
     /// Sets whether a partition has no leader.
     pub(crate) fn set_leaderless(&self, topic: &str, partition: u32, is_leaderless: bool) {
-        let place = (topic.to_owned(), partition);
-        let leaderless = &mut self.memory.lock().leaderless;
-        let _ = if is_leaderless { leaderless.insert(place) } else { leaderless.remove(&place) };
+        let key = (topic.to_owned(), partition);
+        let leaderless = &mut self.state.lock().leaderless;
+        let _ = if is_leaderless { leaderless.insert(key) } else { leaderless.remove(&key) };
         self.changes.send_modify(|version| *version += 1);
     }
 
     /// Delays new watches. The returned closure releases them.
     pub(crate) fn hold_watches(&self) -> impl FnOnce() {
         let (open, opens) = watch::channel(false);
-        let mut memory = self.memory.lock();
-        let topics = memory.topics.keys().cloned().collect();
-        memory.late = Some(Late { metadata_index: *self.changes.borrow(), topics, opens });
-        let memory = Arc::clone(&self.memory);
+        let mut state = self.state.lock();
+        let topics = state.topics.keys().cloned().collect();
+        state.watch_delay = Some(WatchDelay { metadata_index: *self.changes.borrow(), topics, opens });
+        let state = Arc::clone(&self.state);
         move || {
-            memory.lock().late = None;
+            state.lock().watch_delay = None;
             open.send_replace(true);
         }
     }
@@ -194,7 +194,7 @@ impl FakeBroker {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let address = self.address;
-        let listener = runtime.block_on_elsewhere(async move {
+        let listener = runtime.block_on_nested(async move {
             loop {
                 match TcpListener::bind(address).await {
                     Ok(listener) => return listener,
@@ -204,12 +204,9 @@ impl FakeBroker {
             }
         });
         self.address = listener.local_addr().unwrap();
-        let services = services::Services {
-            memory: Arc::clone(&self.memory),
-            changes: self.changes.clone(),
-            id: self.id,
-        };
-        self.memory.lock().brokers.insert(self.id, self.address.to_string());
+        let services =
+            services::Services { state: Arc::clone(&self.state), changes: self.changes.clone(), id: self.id };
+        self.state.lock().brokers.insert(self.id, self.address.to_string());
         runtime.spawn(async move {
             let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener);
             let log = v1::log_server::LogServer::new(services.clone()).max_decoding_message_size(64 << 20);
@@ -226,21 +223,21 @@ impl FakeBroker {
         self.runtime = Some(runtime);
     }
 
-    pub(crate) fn next_faults(&self, faults: &[Fault]) {
-        self.memory.lock().faults.extend(faults);
+    pub(crate) fn queue_faults(&self, faults: &[Fault]) {
+        self.state.lock().faults.extend(faults);
     }
 
-    pub(crate) fn standing_fault(&self, fault: Option<Fault>) {
-        self.memory.lock().standing_fault = fault;
+    pub(crate) fn set_persistent_fault(&self, fault: Option<Fault>) {
+        self.state.lock().persistent_fault = fault;
     }
 
     /// The values of all records of a partition, in order.
     pub(crate) fn values(&self, topic: &str, partition: usize) -> Vec<String> {
-        self.memory.lock().topics[topic][partition].values()
+        self.state.lock().topics[topic][partition].values()
     }
 
     pub(crate) fn requests(&self) -> usize {
-        self.memory.lock().requests
+        self.state.lock().requests
     }
 }
 
@@ -251,12 +248,12 @@ impl Drop for FakeBroker {
 }
 
 /// Blocks on a future of this runtime from inside another runtime.
-trait BlockOnElsewhere {
-    fn block_on_elsewhere<T: Send + 'static>(&self, future: impl Future<Output = T> + Send + 'static) -> T;
+trait BlockOnNested {
+    fn block_on_nested<T: Send + 'static>(&self, future: impl Future<Output = T> + Send + 'static) -> T;
 }
 
-impl BlockOnElsewhere for Runtime {
-    fn block_on_elsewhere<T: Send + 'static>(&self, future: impl Future<Output = T> + Send + 'static) -> T {
+impl BlockOnNested for Runtime {
+    fn block_on_nested<T: Send + 'static>(&self, future: impl Future<Output = T> + Send + 'static) -> T {
         let (sender, receiver) = std::sync::mpsc::channel();
         self.spawn(async move { sender.send(future.await).ok() });
         receiver.recv().unwrap()

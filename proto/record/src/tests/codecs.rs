@@ -107,7 +107,7 @@ fn decompression_bombs_stop_at_the_limit() {
 #[test]
 fn false_declared_sizes_are_rejected_as_malformed() {
     let cap = 1 << 20;
-    let lies: [(Compression, &[u8]); 5] = [
+    let false_sizes: [(Compression, &[u8]); 5] = [
         (Compression::Snappy, &[0xff, 0xff, 0xff, 0xff, 0x0f, 0, b'x']),
         (Compression::Snappy, b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01\xff\xff\xff\xff\x01\0x"),
         (Compression::Lz4, b"\x04\x22\x4d\x18\x48\x70\xff\xff\xff\xff\xff\xff\xff\x00\x00\0\0\0\0"),
@@ -115,8 +115,8 @@ fn false_declared_sizes_are_rejected_as_malformed() {
         // One raw block of one byte in a frame that declares 2^62 bytes.
         (Compression::Zstd, b"\x28\xb5\x2f\xfd\xe0\0\0\0\0\0\0\0\x40\x09\0\0x"),
     ];
-    for (codec, lie) in lies {
-        let outcome = unpack(codec, lie.to_vec(), cap);
+    for (codec, input) in false_sizes {
+        let outcome = unpack(codec, input.to_vec(), cap);
         assert!(matches!(outcome, Err(BatchError::Decompress { .. })), "{codec}: {outcome:?}");
     }
 }
@@ -209,9 +209,9 @@ fn empty_batch_has_no_records_in_any_codec() {
 
 /// Generates a mix of compressible and incompressible runs.
 fn content() -> impl Strategy<Value = Vec<u8>> {
-    let stretch =
+    let run =
         prop_oneof![vec(any::<u8>(), 0..600), (any::<u8>(), 0..90_000_usize).prop_map(|(b, n)| vec![b; n])];
-    vec(stretch, 0..6).prop_map(|stretches| stretches.concat())
+    vec(run, 0..6).prop_map(|runs| runs.concat())
 }
 
 proptest! {

@@ -8,17 +8,17 @@ use bytes::Bytes;
 #[test]
 fn every_truncation_is_rejected() {
     for codec in Compression::ALL {
-        let whole = small(codec);
-        for length in 0..whole.total_bytes() {
-            let cut = whole.bytes().slice(..length);
-            let refused = Batch::parse(cut.clone());
+        let intact = small(codec);
+        for length in 0..intact.total_bytes() {
+            let truncated = intact.bytes().slice(..length);
+            let result = Batch::parse(truncated.clone());
             assert!(
-                matches!(refused, Err(BatchError::Truncated { .. })),
-                "{codec}, {length} bytes: {refused:?}"
+                matches!(result, Err(BatchError::Truncated { .. })),
+                "{codec}, {length} bytes: {result:?}"
             );
-            fuzz::batch(&cut);
+            fuzz::batch(&truncated);
         }
-        let longer = [whole.bytes().as_ref(), &[0]].concat();
+        let longer = [intact.bytes().as_ref(), &[0]].concat();
         assert!(matches!(Batch::parse(Bytes::from(longer)), Err(BatchError::TrailingBytes { .. })));
     }
 }
@@ -26,10 +26,10 @@ fn every_truncation_is_rejected() {
 #[test]
 fn every_flipped_bit_is_detected() {
     for codec in Compression::ALL {
-        let whole = small(codec);
-        whole.validate_produced(LIMIT).unwrap();
-        for bit in 0..whole.total_bytes() * 8 {
-            let mut bytes = whole.bytes().to_vec();
+        let intact = small(codec);
+        intact.validate_produced(LIMIT).unwrap();
+        for bit in 0..intact.total_bytes() * 8 {
+            let mut bytes = intact.bytes().to_vec();
             bytes[bit / 8] ^= 1 << (bit % 8);
             fuzz::batch(&bytes);
             let outcome = Batch::parse(Bytes::from(bytes)).and_then(|batch| batch.validate_produced(LIMIT));

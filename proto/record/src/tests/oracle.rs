@@ -54,10 +54,10 @@ fn unpack(packed: &mut Bytes, codec: oracle::Compression) -> Result<Bytes, anyho
         }
         oracle::Compression::Snappy => {
             let mut rest = packed.strip_prefix(b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01").unwrap();
-            while let Some((length, behind)) = rest.split_first_chunk::<4>() {
-                let (block, behind) = behind.split_at(u32::from_be_bytes(*length) as usize);
+            while let Some((length, after)) = rest.split_first_chunk::<4>() {
+                let (block, after) = after.split_at(u32::from_be_bytes(*length) as usize);
                 plain.extend(snap::raw::Decoder::new().decompress_vec(block)?);
-                rest = behind;
+                rest = after;
             }
         }
         oracle::Compression::Lz4 => {

@@ -85,24 +85,24 @@ fn wrong_max_timestamp_is_detected_and_correctable() {
 #[test]
 fn invalid_produced_batches_are_rejected() {
     let batch = small(Compression::None);
-    let refused = |change: fn(&mut BatchHeader)| match validate(with_header(&batch, change)) {
+    let rejected = |change: fn(&mut BatchHeader)| match validate(with_header(&batch, change)) {
         Err(BatchError::Produced(problem)) => problem,
         other => panic!("expected a batch-level rejection: {other:?}"),
     };
-    assert_eq!(refused(|header| header.base_offset = 5), ProducedProblem::BaseOffset { base_offset: 5 });
-    assert_eq!(refused(|header| header.record_count = 0), ProducedProblem::Empty);
-    assert!(matches!(refused(|header| header.record_count = 2), ProducedProblem::LastOffsetDelta { .. }));
+    assert_eq!(rejected(|header| header.base_offset = 5), ProducedProblem::BaseOffset { base_offset: 5 });
+    assert_eq!(rejected(|header| header.record_count = 0), ProducedProblem::Empty);
+    assert!(matches!(rejected(|header| header.record_count = 2), ProducedProblem::LastOffsetDelta { .. }));
     assert!(matches!(
-        refused(|header| header.last_offset_delta = 3),
+        rejected(|header| header.last_offset_delta = 3),
         ProducedProblem::LastOffsetDelta { .. }
     ));
-    assert_eq!(refused(|header| header.attributes |= 1 << 5), ProducedProblem::Control);
-    assert_eq!(refused(|header| header.attributes |= 1 << 3), ProducedProblem::AppendTime);
-    assert!(matches!(refused(|header| header.attributes |= 1 << 6), ProducedProblem::Attributes { .. }));
-    assert!(matches!(refused(|header| header.attributes |= i16::MIN), ProducedProblem::Attributes { .. }));
-    assert!(matches!(refused(|header| header.max_timestamp_ms += 1), ProducedProblem::MaxTimestamp { .. }));
+    assert_eq!(rejected(|header| header.attributes |= 1 << 5), ProducedProblem::Control);
+    assert_eq!(rejected(|header| header.attributes |= 1 << 3), ProducedProblem::AppendTime);
+    assert!(matches!(rejected(|header| header.attributes |= 1 << 6), ProducedProblem::Attributes { .. }));
+    assert!(matches!(rejected(|header| header.attributes |= i16::MIN), ProducedProblem::Attributes { .. }));
+    assert!(matches!(rejected(|header| header.max_timestamp_ms += 1), ProducedProblem::MaxTimestamp { .. }));
     assert!(matches!(
-        refused(|header| header.base_timestamp_ms = -9),
+        rejected(|header| header.base_timestamp_ms = -9),
         ProducedProblem::Timestamp { index: 0, .. }
     ));
     let unknown = validate(with_header(&batch, |header| header.attributes |= 7));
@@ -131,11 +131,11 @@ fn producer_fields_must_be_consistent() {
     for accepted in [(9, 0, 0), (0, 0, 0), (9, 5, i32::MAX), (-1, -1, -1), (-1, -1, 0), (-1, 0, 0)] {
         assert_eq!(outcome(accepted.0, accepted.1, accepted.2, false), Ok(()), "{accepted:?}");
     }
-    for refused in [(-1, -1, 5), (-1, 3, -1), (9, -1, 0), (9, 0, -1), (-2, 0, 0), (9, 0, -2)] {
-        let outcome = outcome(refused.0, refused.1, refused.2, false);
+    for rejected in [(-1, -1, 5), (-1, 3, -1), (9, -1, 0), (9, 0, -1), (-2, 0, 0), (9, 0, -2)] {
+        let outcome = outcome(rejected.0, rejected.1, rejected.2, false);
         assert!(
             matches!(outcome, Err(BatchError::Produced(ProducedProblem::Producer { .. }))),
-            "{refused:?}"
+            "{rejected:?}"
         );
     }
     assert_eq!(outcome(9, 0, 0, true), Ok(()));
@@ -233,9 +233,9 @@ fn rejected_record_leaves_builder_unchanged() {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(i64::MAX, None, None, &[]).unwrap();
     let before = builder.estimated_bytes();
-    let refused = builder.append(-2, None, None, &[]);
+    let rejected = builder.append(-2, None, None, &[]);
     let span = BatchError::TimestampSpan { timestamp_ms: -2, base_timestamp_ms: i64::MAX };
-    assert_eq!((refused, builder.estimated_bytes(), builder.record_count()), (Err(span), before, 1));
+    assert_eq!((rejected, builder.estimated_bytes(), builder.record_count()), (Err(span), before, 1));
 }
 
 #[test]

@@ -36,8 +36,8 @@ fn truncated_or_extended_message_is_rejected() {
     every_frame(&mut Random::new(), |_, api, version, request, frame| {
         assert!(decodes(api, version, request, frame.clone()));
         for length in 0..frame.len() {
-            let cut = frame.slice(..length);
-            assert!(!decodes(api, version, request, cut), "{api} {version}: {length} of {frame:?}");
+            let truncated = frame.slice(..length);
+            assert!(!decodes(api, version, request, truncated), "{api} {version}: {length} of {frame:?}");
         }
         let longer = [&frame[..], &[0]].concat();
         assert!(
@@ -60,9 +60,9 @@ fn flipped_bits_do_not_panic() {
                 let at = random.below(bytes.len());
                 bytes[at] ^= 1 << random.below(8);
             }
-            let whole =
+            let is_decoded =
                 if request { fuzz::request(&bytes) } else { fuzz::response(&[&choice[..], &bytes].concat()) };
-            decoded += u32::from(whole);
+            decoded += u32::from(is_decoded);
         }
     });
     assert!(decoded > 10_000, "only {decoded} corrupted messages were decoded");
@@ -99,9 +99,9 @@ fn frame_can_be_written_in_pieces_of_any_size() {
     let mut random = Random::new();
     for (api, version) in every_version() {
         let body = ResponseBody::sample(api, version, &random.entropy()).unwrap();
-        let whole = body.frame(1, version).unwrap();
-        let expected = whole.chunks().flat_map(|chunk| chunk.to_vec()).collect::<Vec<_>>();
-        let mut rest: Frame = whole;
+        let frame = body.frame(1, version).unwrap();
+        let expected = frame.chunks().flat_map(|chunk| chunk.to_vec()).collect::<Vec<_>>();
+        let mut rest: Frame = frame;
         let mut written = Vec::new();
         while rest.has_remaining() {
             let mut slices = [std::io::IoSlice::new(&[]); 3];

@@ -27,9 +27,9 @@ fn large_fetched_records_get_their_own_chunks() {
     let body = fetched(&[large[0].clone(), small, large[1].clone()]);
     for version in [4, 12, 16] {
         let frame = response_frame(1, version, &body).unwrap();
-        let handed_on =
+        let shared =
             frame.chunks().filter(|chunk| large.iter().any(|bytes| bytes.as_ptr() == chunk.as_ptr()));
-        assert_eq!(handed_on.map(Bytes::len).collect::<Vec<_>>(), [OWN_CHUNK_BYTES_MIN, 100_000]);
+        assert_eq!(shared.map(Bytes::len).collect::<Vec<_>>(), [OWN_CHUNK_BYTES_MIN, 100_000]);
         // The other chunks: one before, one between that includes the small records, and trailing tagged fields.
         assert_eq!(frame.chunks().count(), if version < 12 { 4 } else { 5 });
         let declared = usize::try_from(frame.clone().get_i32()).unwrap();

@@ -55,8 +55,8 @@ fn api_versions() {
     let mut body = ApiVersionsResponse { api_keys: vec![row], ..ApiVersionsResponse::default() };
     body.throttle_time_ms = 5;
     response(3, 7, "00000007 0000 02 0012 0000 0004 00 00000005 00", &body);
-    let refusal = ApiVersionsResponse::unsupported_version();
-    response(0, 7, "00000007 0023 00000001 0012 0000 0004", &refusal);
+    let rejection = ApiVersionsResponse::unsupported_version();
+    response(0, 7, "00000007 0023 00000001 0012 0000 0004", &rejection);
 }
 
 #[test]

@@ -99,11 +99,12 @@ fn every_request_in_every_version() {
             let body = RequestBody::sample(api, version, &random.entropy()).unwrap();
             let client_id = [None, Some(""), Some("kliënt")][random.below(3)];
             let ours = content(body.frame(77, client_id, version).unwrap());
-            let theirs = through_oracle(Direction::Request, api, version, &ours);
-            let theirs = theirs.unwrap_or_else(|error| panic!("{api} {version}: {error:#}\n{body:#?}"));
-            assert_eq!(theirs, ours, "{api} {version}: {body:#?}");
+            let from_oracle = through_oracle(Direction::Request, api, version, &ours);
+            let from_oracle =
+                from_oracle.unwrap_or_else(|error| panic!("{api} {version}: {error:#}\n{body:#?}"));
+            assert_eq!(from_oracle, ours, "{api} {version}: {body:#?}");
 
-            let mut reader = Reader::new(theirs, usize::MAX);
+            let mut reader = Reader::new(from_oracle, usize::MAX);
             let header = RequestHeader::decode(&mut reader).unwrap();
             assert_eq!((header.api(), header.api_version, header.correlation_id), (Some(api), version, 77));
             assert_eq!(header.client_id.as_deref(), client_id);
@@ -119,11 +120,12 @@ fn every_response_in_every_version() {
         for _ in 0..SAMPLES_PER_VERSION {
             let body = ResponseBody::sample(api, version, &random.entropy()).unwrap();
             let ours = content(body.frame(-5, version).unwrap());
-            let theirs = through_oracle(Direction::Response, api, version, &ours);
-            let theirs = theirs.unwrap_or_else(|error| panic!("{api} {version}: {error:#}\n{body:#?}"));
-            assert_eq!(theirs, ours, "{api} {version}: {body:#?}");
+            let from_oracle = through_oracle(Direction::Response, api, version, &ours);
+            let from_oracle =
+                from_oracle.unwrap_or_else(|error| panic!("{api} {version}: {error:#}\n{body:#?}"));
+            assert_eq!(from_oracle, ours, "{api} {version}: {body:#?}");
 
-            let mut reader = Reader::new(theirs, usize::MAX);
+            let mut reader = Reader::new(from_oracle, usize::MAX);
             let header = ResponseHeader::decode(&mut reader, api, version).unwrap();
             assert_eq!(header.correlation_id, -5);
             assert_eq!(ResponseBody::decode(api, version, &mut reader), Ok(body), "{api} {version}");
@@ -165,7 +167,7 @@ mod planted {
 }
 
 /// Whether a table matches the oracle's HeartbeatRequest, for many samples in every version.
-fn taken_for_heartbeat<T: crate::kafka::primitives::Wire>(random: &mut Random) -> bool {
+fn decodes_as_heartbeat<T: crate::kafka::primitives::Wire>(random: &mut Random) -> bool {
     ApiKey::Heartbeat.served().all(|version| {
         (0..SAMPLES_PER_VERSION).all(|_| {
             let form = Form { version, flexible: version >= 4, nullable: false };
@@ -175,9 +177,11 @@ fn taken_for_heartbeat<T: crate::kafka::primitives::Wire>(random: &mut Random) -
             body.encode(&mut sink, form).unwrap();
             let ours = content(sink.into_frame().unwrap());
             let mut rest = ours.clone();
-            let Ok(theirs) = messages::HeartbeatRequest::decode(&mut rest, version) else { return false };
+            let Ok(from_oracle) = messages::HeartbeatRequest::decode(&mut rest, version) else {
+                return false;
+            };
             let mut again = BytesMut::new();
-            theirs.encode(&mut again, version).unwrap();
+            from_oracle.encode(&mut again, version).unwrap();
             !rest.has_remaining() && again == ours
         })
     })
@@ -186,9 +190,9 @@ fn taken_for_heartbeat<T: crate::kafka::primitives::Wire>(random: &mut Random) -
 #[test]
 fn oracle_detects_a_field_that_is_off_by_one_version() {
     let mut random = Random::new();
-    assert!(taken_for_heartbeat::<planted::Right>(&mut random));
-    assert!(!taken_for_heartbeat::<planted::Late>(&mut random));
-    assert!(!taken_for_heartbeat::<planted::Early>(&mut random));
+    assert!(decodes_as_heartbeat::<planted::Right>(&mut random));
+    assert!(!decodes_as_heartbeat::<planted::Late>(&mut random));
+    assert!(!decodes_as_heartbeat::<planted::Early>(&mut random));
 }
 
 #[test]
@@ -205,7 +209,7 @@ fn every_error_code() {
         assert_eq!(code.retriable(), retriable, "{code}");
     }
     assert!(
-        ErrorCode::ALL.is_sorted_by(|one, next| one.number() + 1 == next.number()),
+        ErrorCode::ALL.is_sorted_by(|previous, next| previous.number() + 1 == next.number()),
         "the codes are consecutive"
     );
     assert_eq!(ErrorCode::from_number(3).to_string(), "UNKNOWN_TOPIC_OR_PARTITION (3)");

@@ -1,6 +1,6 @@
 //! What tools and web interfaces ask for: more partitions, deleted records, directories, producers.
 
-use super::batches::{batch, numbered};
+use super::batches::{batch, idempotent};
 use crate::kafka_oracle::side::Side;
 use anyhow::Result;
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use cairn_proto::kafka::{
     produce::{PartitionProduceData, ProduceRequest, TopicProduceData},
 };
 
-async fn put(side: &mut Side, topic: &str, records: Bytes) -> Result<()> {
+async fn produce(side: &mut Side, topic: &str, records: Bytes) -> Result<()> {
     let partition_data = vec![PartitionProduceData { index: 0, records: Some(records) }];
     let topic_data = vec![TopicProduceData { name: topic.into(), partition_data }];
     let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() };
@@ -23,39 +23,39 @@ async fn put(side: &mut Side, topic: &str, records: Bytes) -> Result<()> {
 pub(crate) async fn more_partitions(side: &mut Side) -> Result<()> {
     for version in ApiKey::CreatePartitions.served() {
         let name = format!("grown-in-{version}");
-        side.topic(&name, 2, &[]).await?;
-        let on = |brokers: &[i32]| CreatePartitionsAssignment { broker_ids: brokers.to_vec() };
+        side.create_topic(&name, 2, &[]).await?;
+        let assignment = |brokers: &[i32]| CreatePartitionsAssignment { broker_ids: brokers.to_vec() };
         for (case, topic, count, assignments) in [
             ("one less", name.as_str(), 1, None),
             ("as many", &name, 2, None),
             ("none", &name, 0, None),
             ("fewer than none", &name, -1, None),
             ("of an unknown topic", "absent", 3, None),
-            ("on an unknown broker", &name, 3, Some(vec![on(&[99])])),
-            ("on nobody", &name, 3, Some(vec![on(&[])])),
-            ("on too few", &name, 4, Some(vec![on(&[1])])),
-            ("one more", &name, 3, Some(vec![on(&[1])])),
+            ("on an unknown broker", &name, 3, Some(vec![assignment(&[99])])),
+            ("on nobody", &name, 3, Some(vec![assignment(&[])])),
+            ("on too few", &name, 4, Some(vec![assignment(&[1])])),
+            ("one more", &name, 3, Some(vec![assignment(&[1])])),
             ("two more", &name, 5, None),
         ] {
-            for (validate_only, how) in [(true, ", only to check"), (false, "")] {
+            for (validate_only, suffix) in [(true, ", only to check"), (false, "")] {
                 let topics = vec![CreatePartitionsTopic {
                     name: topic.into(),
                     count,
                     assignments: assignments.clone(),
                 }];
                 let request = CreatePartitionsRequest { topics, timeout_ms: 30_000, validate_only };
-                side.ask(&format!("{case}{how}"), version, &request).await?;
+                side.call(&format!("{case}{suffix}"), version, &request).await?;
             }
         }
-        side.settled(&name, 5).await?;
-        let more = |name: &str| CreatePartitionsTopic { name: name.into(), count: 6, assignments: None };
+        side.wait_until_ready(&name, 5).await?;
+        let grow = |name: &str| CreatePartitionsTopic { name: name.into(), count: 6, assignments: None };
         for (case, topics) in [
-            ("a topic twice", vec![more(&name), more(&name)]),
-            ("good and bad together", vec![more(&name), more("absent"), more("a/b")]),
+            ("a topic twice", vec![grow(&name), grow(&name)]),
+            ("good and bad together", vec![grow(&name), grow("absent"), grow("a/b")]),
             ("of nothing", vec![]),
         ] {
             let request = CreatePartitionsRequest { topics, timeout_ms: 30_000, validate_only: false };
-            side.ask(case, version, &request).await?;
+            side.call(case, version, &request).await?;
         }
     }
     Ok(())
@@ -64,8 +64,8 @@ pub(crate) async fn more_partitions(side: &mut Side) -> Result<()> {
 pub(crate) async fn deleting_records(side: &mut Side) -> Result<()> {
     for version in ApiKey::DeleteRecords.served() {
         let name = format!("emptied-in-{version}");
-        side.topic(&name, 1, &[]).await?;
-        put(side, &name, batch(&[b"one", b"two", b"three", b"four"])?).await?;
+        side.create_topic(&name, 1, &[]).await?;
+        produce(side, &name, batch(&[b"one", b"two", b"three", b"four"])?).await?;
         for (case, topic, partition_index, offset) in [
             ("nothing", name.as_str(), 0, 0),
             ("before the second", &name, 0, 1),
@@ -81,15 +81,15 @@ pub(crate) async fn deleting_records(side: &mut Side) -> Result<()> {
         ] {
             let partitions = vec![DeleteRecordsPartition { partition_index, offset }];
             let topics = vec![DeleteRecordsTopic { name: topic.into(), partitions }];
-            side.ask(case, version, &DeleteRecordsRequest { topics, timeout_ms: 30_000 }).await?;
+            side.call(case, version, &DeleteRecordsRequest { topics, timeout_ms: 30_000 }).await?;
         }
     }
     Ok(())
 }
 
 pub(crate) async fn directories_and_producers(side: &mut Side) -> Result<()> {
-    side.topic("measured", 2, &[]).await?;
-    put(side, "measured", numbered((4_000, 3), 0, &[b"one", b"two"])?).await?;
+    side.create_topic("measured", 2, &[]).await?;
+    produce(side, "measured", idempotent((4_000, 3), 0, &[b"one", b"two"])?).await?;
     let topic = |name: &str, partitions: &[i32]| DescribableLogDirTopic {
         topic: name.into(),
         partitions: partitions.to_vec(),
@@ -104,13 +104,13 @@ pub(crate) async fn directories_and_producers(side: &mut Side) -> Result<()> {
             ("of no partition", vec![topic("measured", &[])]),
             ("of nothing", vec![]),
         ] {
-            side.ask(case, version, &DescribeLogDirsRequest { topics: Some(topics) }).await?;
+            side.call(case, version, &DescribeLogDirsRequest { topics: Some(topics) }).await?;
         }
-        let of_this_scene = |answer: &mut DescribeLogDirsResponse| {
-            let topics = answer.results.iter_mut().map(|directory| &mut directory.topics);
+        let keep_own_topic = |response: &mut DescribeLogDirsResponse| {
+            let topics = response.results.iter_mut().map(|directory| &mut directory.topics);
             topics.for_each(|topics| topics.retain(|topic| topic.name == "measured"));
         };
-        side.ask_with("of all", version, &DescribeLogDirsRequest { topics: None }, of_this_scene).await?;
+        side.call_with("of all", version, &DescribeLogDirsRequest { topics: None }, keep_own_topic).await?;
     }
     for (case, name, partitions) in [
         ("of a partition", "measured", &[0][..]),
@@ -124,7 +124,7 @@ pub(crate) async fn directories_and_producers(side: &mut Side) -> Result<()> {
         ("of a bad name", "a/b", &[0]),
     ] {
         let topics = vec![TopicRequest { name: name.into(), partition_indexes: partitions.to_vec() }];
-        side.ask(case, 0, &DescribeProducersRequest { topics }).await?;
+        side.call(case, 0, &DescribeProducersRequest { topics }).await?;
     }
     Ok(())
 }

@@ -7,14 +7,14 @@ use cairn_tests::wire::repair_checksum;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// A record: time in ms, key, value.
-pub(super) type Made<'a> = (i64, Option<&'a [u8]>, Option<&'a [u8]>);
+pub(super) type RecordSpec<'a> = (i64, Option<&'a [u8]>, Option<&'a [u8]>);
 
 pub(super) fn now_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
-pub(super) fn batch_of(options: BatchOptions, records: &[Made<'_>]) -> Result<Bytes> {
+pub(super) fn batch_of(options: BatchOptions, records: &[RecordSpec<'_>]) -> Result<Bytes> {
     let mut builder = BatchBuilder::new(options);
     for (timestamp_ms, key, value) in records {
         builder.append(*timestamp_ms, *key, *value, &[])?;
@@ -25,22 +25,22 @@ pub(super) fn batch_of(options: BatchOptions, records: &[Made<'_>]) -> Result<By
 /// Values without keys, of now.
 pub(super) fn batch(values: &[&[u8]]) -> Result<Bytes> {
     let now = now_ms();
-    let records: Vec<Made<'_>> = values.iter().map(|value| (now, None, Some(*value))).collect();
+    let records: Vec<RecordSpec<'_>> = values.iter().map(|value| (now, None, Some(*value))).collect();
     batch_of(BatchOptions::default(), &records)
 }
 
 pub(super) fn compressed(compression: Compression, values: &[&[u8]]) -> Result<Bytes> {
     let now = now_ms();
-    let records: Vec<Made<'_>> = values.iter().map(|value| (now, None, Some(*value))).collect();
+    let records: Vec<RecordSpec<'_>> = values.iter().map(|value| (now, None, Some(*value))).collect();
     batch_of(BatchOptions { compression, ..BatchOptions::default() }, &records)
 }
 
 /// One record of an idempotent producer.
-pub(super) fn numbered(producer: (i64, i16), base_sequence: i32, values: &[&[u8]]) -> Result<Bytes> {
+pub(super) fn idempotent(producer: (i64, i16), base_sequence: i32, values: &[&[u8]]) -> Result<Bytes> {
     let (producer_id, producer_epoch) = producer;
     let options = BatchOptions { producer_id, producer_epoch, base_sequence, ..BatchOptions::default() };
     let now = now_ms();
-    let records: Vec<Made<'_>> = values.iter().map(|value| (now, None, Some(*value))).collect();
+    let records: Vec<RecordSpec<'_>> = values.iter().map(|value| (now, None, Some(*value))).collect();
     batch_of(options, &records)
 }
 
@@ -59,21 +59,21 @@ pub(super) mod at {
 }
 
 /// Other bytes at a place, with a checksum that fits.
-pub(super) fn changed(batch: &Bytes, place: usize, bytes: &[u8]) -> Bytes {
-    let mut changed = spoiled(batch, place, bytes).to_vec();
-    repair_checksum(&mut changed);
-    changed.into()
+pub(super) fn patch(batch: &Bytes, position: usize, bytes: &[u8]) -> Bytes {
+    let mut patched = corrupt(batch, position, bytes).to_vec();
+    repair_checksum(&mut patched);
+    patched.into()
 }
 
 /// Other bytes at a place, and nothing else.
-pub(super) fn spoiled(batch: &Bytes, place: usize, bytes: &[u8]) -> Bytes {
-    let mut spoiled = batch.to_vec();
-    spoiled[place..place + bytes.len()].copy_from_slice(bytes);
-    spoiled.into()
+pub(super) fn corrupt(batch: &Bytes, position: usize, bytes: &[u8]) -> Bytes {
+    let mut corrupted = batch.to_vec();
+    corrupted[position..position + bytes.len()].copy_from_slice(bytes);
+    corrupted.into()
 }
 
 /// One message of the formats before record batches.
-pub(super) fn old_message(magic: u8, value: &[u8]) -> Bytes {
+pub(super) fn legacy_message(magic: u8, value: &[u8]) -> Bytes {
     let mut body = vec![magic, 0];
     if magic == 1 {
         body.extend(now_ms().to_be_bytes());

@@ -10,7 +10,7 @@ use cairn_proto::kafka::{
 };
 use std::time::{Duration, Instant};
 
-const READY_WITHIN: Duration = Duration::from_secs(30);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// More than the internal topic has partitions, so that most of them coordinate one of these.
 const GROUPS: usize = 40;
 
@@ -30,25 +30,25 @@ fn request(version: i16, key_type: i8, keys: &[&str]) -> FindCoordinatorRequest 
 }
 
 pub(crate) async fn finding_coordinators(side: &mut Side) -> Result<()> {
-    ready(side).await?;
+    wait_until_ready(side).await?;
     for version in ApiKey::FindCoordinator.served() {
-        side.ask("of a group", version, &request(version, 0, &["readers"])).await?;
-        side.ask("of a group without a name", version, &request(version, 0, &[""])).await?;
-        side.ask("of a group with a long name", version, &request(version, 0, &[&"g".repeat(300)])).await?;
+        side.call("of a group", version, &request(version, 0, &["readers"])).await?;
+        side.call("of a group without a name", version, &request(version, 0, &[""])).await?;
+        side.call("of a group with a long name", version, &request(version, 0, &[&"g".repeat(300)])).await?;
         if version >= 1 {
-            side.ask("of a transactional id", version, &request(version, 1, &["writer"])).await?;
-            side.ask("of an empty transactional id", version, &request(version, 1, &[""])).await?;
+            side.call("of a transactional id", version, &request(version, 1, &["writer"])).await?;
+            side.call("of an empty transactional id", version, &request(version, 1, &[""])).await?;
             for key_type in [2, 3, 9, -1] {
-                side.ask(&format!("of type {key_type}"), version, &request(version, key_type, &["x"]))
+                side.call(&format!("of type {key_type}"), version, &request(version, key_type, &["x"]))
                     .await?;
             }
         }
         if version >= 4 {
-            side.ask("of many groups", version, &request(version, 0, &["a", "b", "c"])).await?;
-            side.ask("of good and bad names", version, &request(version, 0, &["a", ""])).await?;
-            side.ask("of a group twice", version, &request(version, 0, &["a", "a"])).await?;
-            side.ask("of none", version, &request(version, 0, &[])).await?;
-            side.ask("of none of type 9", version, &request(version, 9, &[])).await?;
+            side.call("of many groups", version, &request(version, 0, &["a", "b", "c"])).await?;
+            side.call("of good and bad names", version, &request(version, 0, &["a", ""])).await?;
+            side.call("of a group twice", version, &request(version, 0, &["a", "a"])).await?;
+            side.call("of none", version, &request(version, 0, &[])).await?;
+            side.call("of none of type 9", version, &request(version, 9, &[])).await?;
         }
     }
     Ok(())
@@ -56,8 +56,8 @@ pub(crate) async fn finding_coordinators(side: &mut Side) -> Result<()> {
 
 /// Both make their internal topics on first need, and read them before they answer: that takes its time, and is not what
 /// is compared.
-async fn ready(side: &mut Side) -> Result<()> {
-    let deadline = Instant::now() + READY_WITHIN;
+async fn wait_until_ready(side: &mut Side) -> Result<()> {
+    let deadline = Instant::now() + READY_TIMEOUT;
     loop {
         let groups = (0..GROUPS)
             .map(|number| OffsetFetchRequestGroup { group_id: format!("group-{number}"), topics: None });
@@ -67,8 +67,8 @@ async fn ready(side: &mut Side) -> Result<()> {
         let fetch = OffsetFetchRequest { groups: groups.collect(), ..Default::default() };
         let fetched = side.kafka.call(8, &fetch).await?;
         let mut codes: Vec<ErrorCode> = fetched.groups.iter().map(|group| group.error_code).collect();
-        codes.extend(found.coordinators.iter().map(|one| one.error_code));
-        codes.extend(found_writer.coordinators.iter().map(|one| one.error_code));
+        codes.extend(found.coordinators.iter().map(|entry| entry.error_code));
+        codes.extend(found_writer.coordinators.iter().map(|entry| entry.error_code));
         for number in 0..GROUPS {
             let transactional_id = Some(format!("writer-{number}"));
             let transaction_timeout_ms = 60_000;

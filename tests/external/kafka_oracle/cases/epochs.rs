@@ -11,21 +11,22 @@ use cairn_proto::kafka::{
 const TOPIC: &str = "led";
 
 fn request(topic: &str, rows: &[(i32, i32, i32)]) -> OffsetForLeaderEpochRequest {
-    let one = |(partition, current_leader_epoch, leader_epoch): &(i32, i32, i32)| OffsetForLeaderPartition {
-        partition: *partition,
-        current_leader_epoch: *current_leader_epoch,
-        leader_epoch: *leader_epoch,
-    };
-    let partitions = rows.iter().map(one).collect();
+    let entry =
+        |(partition, current_leader_epoch, leader_epoch): &(i32, i32, i32)| OffsetForLeaderPartition {
+            partition: *partition,
+            current_leader_epoch: *current_leader_epoch,
+            leader_epoch: *leader_epoch,
+        };
+    let partitions = rows.iter().map(entry).collect();
     let topics = vec![OffsetForLeaderTopic { topic: topic.into(), partitions }];
     OffsetForLeaderEpochRequest { replica_id: -1, topics }
 }
 
 pub(crate) async fn leader_epochs(side: &mut Side) -> Result<()> {
-    side.topic(TOPIC, 2, &[]).await?;
+    side.create_topic(TOPIC, 2, &[]).await?;
     side.kafka.produce(11, TOPIC, batch(&[b"x", b"y", b"z"])?).await?;
-    let answer = side.kafka.call(12, &cairn_tests::kafka::metadata_request(TOPIC, false)).await?;
-    let known = answer.topics.first().and_then(|topic| topic.partitions.first()).context("a partition")?;
+    let metadata = side.kafka.call(12, &cairn_tests::kafka::metadata_request(TOPIC, false)).await?;
+    let known = metadata.topics.first().and_then(|topic| topic.partitions.first()).context("a partition")?;
     let epoch = known.leader_epoch;
     for version in ApiKey::OffsetForLeaderEpoch.served() {
         for (case, row) in [
@@ -42,14 +43,14 @@ pub(crate) async fn leader_epochs(side: &mut Side) -> Result<()> {
             ("of an unknown partition", (7, -1, epoch)),
             ("of a partition below 0", (-1, -1, epoch)),
         ] {
-            side.ask(case, version, &request(TOPIC, &[row])).await?;
+            side.call(case, version, &request(TOPIC, &[row])).await?;
         }
-        side.ask("of an unknown topic", version, &request("absent", &[(0, -1, epoch)])).await?;
-        side.ask("of a bad name", version, &request("a/b", &[(0, -1, epoch)])).await?;
-        side.ask("no partitions", version, &request(TOPIC, &[])).await?;
-        side.ask("good and bad together", version, &request(TOPIC, &[(0, -1, epoch), (9, -1, epoch)]))
+        side.call("of an unknown topic", version, &request("absent", &[(0, -1, epoch)])).await?;
+        side.call("of a bad name", version, &request("a/b", &[(0, -1, epoch)])).await?;
+        side.call("no partitions", version, &request(TOPIC, &[])).await?;
+        side.call("good and bad together", version, &request(TOPIC, &[(0, -1, epoch), (9, -1, epoch)]))
             .await?;
-        side.ask("a partition twice", version, &request(TOPIC, &[(0, -1, epoch), (0, -1, epoch + 1)]))
+        side.call("a partition twice", version, &request(TOPIC, &[(0, -1, epoch), (0, -1, epoch + 1)]))
             .await?;
     }
     Ok(())

@@ -1,6 +1,6 @@
 //! Groups as administrators see them.
 
-use super::member::{commit, enter, lead, leave, offset_fetch};
+use super::member::{commit, join_as_leader, join_without_sync, leave, offset_fetch};
 use crate::kafka_oracle::side::Side;
 use anyhow::Result;
 use cairn_proto::kafka::{
@@ -11,31 +11,31 @@ use cairn_proto::kafka::{
     offset_delete::{OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic},
 };
 
-const NOBODY: (&str, i32) = ("", -1);
+const NO_MEMBER: (&str, i32) = ("", -1);
 
-fn described(groups: &[&str], include_authorized_operations: bool) -> DescribeGroupsRequest {
+fn describe(groups: &[&str], include_authorized_operations: bool) -> DescribeGroupsRequest {
     let groups = groups.iter().map(|group| (*group).into()).collect();
     DescribeGroupsRequest { groups, include_authorized_operations }
 }
 
 /// Groups in each state that lasts; the ids of the members do not matter.
 pub(crate) async fn describing_and_listing(side: &mut Side) -> Result<()> {
-    side.topic("described", 1, &[]).await?;
-    lead(side, "shown-stable").await?;
-    enter(side, "shown-completing").await?;
-    let (id, _) = lead(side, "shown-left").await?;
+    side.create_topic("described", 1, &[]).await?;
+    join_as_leader(side, "shown-stable").await?;
+    join_without_sync(side, "shown-completing").await?;
+    let (id, _) = join_as_leader(side, "shown-left").await?;
     side.kafka.call(5, &leave(5, "shown-left", &[(&id, None)])).await?;
-    side.kafka.call(8, &commit("shown-commits", NOBODY, ("described", 0), (1, None))).await?;
+    side.kafka.call(8, &commit("shown-commits", NO_MEMBER, ("described", 0), (1, None))).await?;
     for version in ApiKey::DescribeGroups.served() {
         for group in ["shown-stable", "shown-completing", "shown-left", "shown-commits", "unheard-of", ""] {
-            side.ask(&format!("group '{group}'"), version, &described(&[group], false)).await?;
+            side.call(&format!("group '{group}'"), version, &describe(&[group], false)).await?;
         }
-        side.ask("many", version, &described(&["shown-stable", "unheard-of", "shown-left"], false)).await?;
-        side.ask("a group twice", version, &described(&["shown-left", "shown-left"], false)).await?;
-        side.ask("none", version, &described(&[], false)).await?;
+        side.call("many", version, &describe(&["shown-stable", "unheard-of", "shown-left"], false)).await?;
+        side.call("a group twice", version, &describe(&["shown-left", "shown-left"], false)).await?;
+        side.call("none", version, &describe(&[], false)).await?;
         if version >= 3 {
             let groups = ["shown-stable", "unheard-of"];
-            side.ask("with operations", version, &described(&groups, true)).await?;
+            side.call("with operations", version, &describe(&groups, true)).await?;
         }
     }
     for version in ApiKey::ListGroups.served() {
@@ -70,22 +70,22 @@ pub(crate) async fn describing_and_listing(side: &mut Side) -> Result<()> {
 async fn list(side: &mut Side, case: &str, version: i16, states: &[&str], types: &[&str]) -> Result<()> {
     let texts = |texts: &[&str]| texts.iter().map(|text| (*text).into()).collect();
     let request = ListGroupsRequest { states_filter: texts(states), types_filter: texts(types) };
-    let of_this_scene = |response: &mut ListGroupsResponse| {
+    let keep_own_groups = |response: &mut ListGroupsResponse| {
         response.groups.retain(|group| group.group_id.starts_with("shown-"));
     };
-    side.ask_with(&format!("listed, {case}"), version, &request, of_this_scene).await?;
+    side.call_with(&format!("listed, {case}"), version, &request, keep_own_groups).await?;
     Ok(())
 }
 
 pub(crate) async fn deleting_groups(side: &mut Side) -> Result<()> {
-    side.topic("forgotten", 1, &[]).await?;
-    lead(side, "lively").await?;
+    side.create_topic("forgotten", 1, &[]).await?;
+    join_as_leader(side, "lively").await?;
     for version in ApiKey::DeleteGroups.served() {
         let delete = |groups: &[&str]| DeleteGroupsRequest {
             groups_names: groups.iter().map(|group| (*group).into()).collect(),
         };
         let name = format!("deleted-{version}");
-        side.kafka.call(8, &commit(&name, NOBODY, ("forgotten", 0), (1, None))).await?;
+        side.kafka.call(8, &commit(&name, NO_MEMBER, ("forgotten", 0), (1, None))).await?;
         for (case, groups) in [
             ("an unknown group", &["unheard-of"][..]),
             ("an empty name", &[""]),
@@ -96,12 +96,12 @@ pub(crate) async fn deleting_groups(side: &mut Side) -> Result<()> {
             ("a group twice", &["unheard-of", "unheard-of"]),
             ("none", &[]),
         ] {
-            side.ask(case, version, &delete(groups)).await?;
+            side.call(case, version, &delete(groups)).await?;
         }
         let case = format!("offsets after deletion in version {version}");
-        side.ask(&case, 8, &offset_fetch(8, &[&name], None)).await?;
+        side.call(&case, 8, &offset_fetch(8, &[&name], None)).await?;
         let case = format!("the group after deletion in version {version}");
-        side.ask(&case, 5, &described(&[&name], false)).await?;
+        side.call(&case, 5, &describe(&[&name], false)).await?;
     }
     Ok(())
 }
@@ -118,12 +118,12 @@ fn delete_offsets(group: &str, rows: &[(&str, &[i32])]) -> OffsetDeleteRequest {
 }
 
 pub(crate) async fn deleting_offsets(side: &mut Side) -> Result<()> {
-    side.topic("subscribed", 2, &[]).await?;
-    side.topic("unsubscribed", 2, &[]).await?;
-    let (id, generation) = lead(side, "reading").await?;
+    side.create_topic("subscribed", 2, &[]).await?;
+    side.create_topic("unsubscribed", 2, &[]).await?;
+    let (id, generation) = join_as_leader(side, "reading").await?;
     for topic in ["subscribed", "unsubscribed"] {
         side.kafka.call(8, &commit("reading", (&id, generation), (topic, 0), (1, None))).await?;
-        side.kafka.call(8, &commit("idle", NOBODY, (topic, 0), (1, None))).await?;
+        side.kafka.call(8, &commit("idle", NO_MEMBER, (topic, 0), (1, None))).await?;
     }
     let nothing: &[(&str, &[i32])] = &[];
     for (case, group, rows) in [
@@ -139,12 +139,12 @@ pub(crate) async fn deleting_offsets(side: &mut Side) -> Result<()> {
         ("of no topic", "idle", nothing),
         ("of no topic of an unknown group", "unheard-of", nothing),
     ] {
-        side.ask(case, 0, &delete_offsets(group, rows)).await?;
+        side.call(case, 0, &delete_offsets(group, rows)).await?;
     }
-    side.ask("what is left", 8, &offset_fetch(8, &["reading", "idle"], None)).await?;
-    side.ask("the last of a group", 0, &delete_offsets("idle", &[("unsubscribed", &[0])])).await?;
-    side.ask("the group after its last", 5, &described(&["idle"], false)).await?;
-    let (other, _) = lead(side, "silent").await?;
-    side.ask("it leaves", 5, &leave(5, "silent", &[(&other, None)])).await?;
+    side.call("what is left", 8, &offset_fetch(8, &["reading", "idle"], None)).await?;
+    side.call("the last of a group", 0, &delete_offsets("idle", &[("unsubscribed", &[0])])).await?;
+    side.call("the group after its last", 5, &describe(&["idle"], false)).await?;
+    let (other, _) = join_as_leader(side, "silent").await?;
+    side.call("it leaves", 5, &leave(5, "silent", &[(&other, None)])).await?;
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! The requests of a group's member, in any version.
 
-use super::nearest;
+use super::clamp_version;
 use crate::kafka_oracle::side::Side;
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
@@ -39,9 +39,9 @@ pub(super) fn join(version: i16, group: &str, member_id: &str) -> JoinGroupReque
 }
 
 pub(super) fn protocols(names: &[&str]) -> Vec<JoinGroupRequestProtocol> {
-    let one =
+    let entry =
         |name: &&str| JoinGroupRequestProtocol { name: (*name).into(), metadata: subscription("subscribed") };
-    names.iter().map(one).collect()
+    names.iter().map(entry).collect()
 }
 
 pub(super) fn sync(version: i16, group: &str, (member_id, generation_id): (&str, i32)) -> SyncGroupRequest {
@@ -56,12 +56,12 @@ pub(super) fn sync(version: i16, group: &str, (member_id, generation_id): (&str,
     }
 }
 
-pub(super) fn shares(member_ids: &[&str]) -> Vec<SyncGroupRequestAssignment> {
-    let one = |member_id: &&str| SyncGroupRequestAssignment {
+pub(super) fn assignments(member_ids: &[&str]) -> Vec<SyncGroupRequestAssignment> {
+    let entry = |member_id: &&str| SyncGroupRequestAssignment {
         member_id: (*member_id).into(),
         assignment: Bytes::from_static(b"share"),
     };
-    member_ids.iter().map(one).collect()
+    member_ids.iter().map(entry).collect()
 }
 
 pub(super) fn heartbeat(group: &str, (member_id, generation_id): (&str, i32)) -> HeartbeatRequest {
@@ -128,11 +128,11 @@ pub(super) fn offset_fetch(
                 name: (*name).into(),
                 partition_indexes: indexes.to_vec(),
             };
-            let one = |group: &&str| OffsetFetchRequestGroup {
+            let entry = |group: &&str| OffsetFetchRequestGroup {
                 group_id: (*group).into(),
                 topics: topics.map(|topics| topics.iter().map(topic).collect()),
             };
-            OffsetFetchRequest { groups: groups.iter().map(one).collect(), ..Default::default() }
+            OffsetFetchRequest { groups: groups.iter().map(entry).collect(), ..Default::default() }
         }
         _ => {
             let topic = |(name, indexes): &(&str, &[i32])| OffsetFetchRequestTopic {
@@ -149,22 +149,22 @@ pub(super) fn offset_fetch(
 }
 
 /// A client without a group joins one that is empty, and leads it; not recorded. Its id and generation.
-pub(super) async fn lead(side: &mut Side, group: &str) -> Result<(String, i32)> {
-    let joined = enter(side, group).await?;
-    let who = (joined.member_id, joined.generation_id);
-    let mut request = sync(5, group, (&who.0, who.1));
-    request.assignments = shares(&[&who.0]);
+pub(super) async fn join_as_leader(side: &mut Side, group: &str) -> Result<(String, i32)> {
+    let joined = join_without_sync(side, group).await?;
+    let member = (joined.member_id, joined.generation_id);
+    let mut request = sync(5, group, (&member.0, member.1));
+    request.assignments = assignments(&[&member.0]);
     let synced = side.kafka.call(5, &request).await?;
     anyhow::ensure!(synced.error_code.is_none(), "{synced:?}");
-    Ok(who)
+    Ok(member)
 }
 
 /// The same without the leader's assignment.
-pub(super) async fn enter(side: &mut Side, group: &str) -> Result<JoinGroupResponse> {
+pub(super) async fn join_without_sync(side: &mut Side, group: &str) -> Result<JoinGroupResponse> {
     let version = *ApiKey::JoinGroup.served().end();
-    let asked = side.kafka.call(version, &join(version, group, "")).await?;
-    anyhow::ensure!(asked.error_code == ErrorCode::MEMBER_ID_REQUIRED, "{asked:?}");
-    let joined = side.kafka.call(version, &join(version, group, &asked.member_id)).await?;
+    let first = side.kafka.call(version, &join(version, group, "")).await?;
+    anyhow::ensure!(first.error_code == ErrorCode::MEMBER_ID_REQUIRED, "{first:?}");
+    let joined = side.kafka.call(version, &join(version, group, &first.member_id)).await?;
     anyhow::ensure!(joined.error_code.is_none(), "{joined:?}");
     Ok(joined)
 }
@@ -176,11 +176,11 @@ pub(super) async fn join_twice(
     version: i16,
     group: &str,
 ) -> Result<JoinGroupResponse> {
-    let version = nearest(ApiKey::JoinGroup, version);
-    let first = side.ask(case, version, &join(version, group, "")).await?.context("an answer")?;
+    let version = clamp_version(ApiKey::JoinGroup, version);
+    let first = side.call(case, version, &join(version, group, "")).await?.context("an answer")?;
     if first.error_code != ErrorCode::MEMBER_ID_REQUIRED {
         return Ok(first);
     }
     let again = join(version, group, &first.member_id);
-    side.ask(&format!("{case}, with its id"), version, &again).await?.context("an answer")
+    side.call(&format!("{case}, with its id"), version, &again).await?.context("an answer")
 }

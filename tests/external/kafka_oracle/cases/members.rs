@@ -1,8 +1,11 @@
 //! Members join, share, and leave.
 
 use super::{
-    member::{commit, enter, heartbeat, join, join_twice, lead, leave, protocols, shares, sync},
-    nearest,
+    clamp_version,
+    member::{
+        assignments, commit, heartbeat, join, join_as_leader, join_twice, join_without_sync, leave,
+        protocols, sync,
+    },
 };
 use crate::kafka_oracle::side::Side;
 use anyhow::{Context as _, Result};
@@ -18,22 +21,22 @@ use cairn_proto::kafka::{
 use std::time::Duration;
 
 /// Until a request that waits has surely arrived.
-const ARRIVED: Duration = Duration::from_millis(150);
+const ARRIVAL_DELAY: Duration = Duration::from_millis(150);
 
 pub(crate) async fn joining(side: &mut Side) -> Result<()> {
     for version in 0..=9 {
-        side.begin(&format!("joining as a client of version {version}"));
+        side.begin_scenario(&format!("joining as a client of version {version}"));
         let group = format!("joined-{version}");
-        refused_joins(side, version, &group).await?;
+        rejected_joins(side, version, &group).await?;
         let joined = join_twice(side, "the first member", version, &group).await?;
-        let who = (joined.member_id.as_str(), joined.generation_id);
-        alone(side, version, &group, who).await?;
+        let member = (joined.member_id.as_str(), joined.generation_id);
+        single_member(side, version, &group, member).await?;
     }
     Ok(())
 }
 
 /// Nobody of these becomes a member.
-async fn refused_joins(side: &mut Side, version: i16, group: &str) -> Result<()> {
+async fn rejected_joins(side: &mut Side, version: i16, group: &str) -> Result<()> {
     let good = join(version, group, "");
     let rows: Vec<(&str, JoinGroupRequest)> = vec![
         ("an empty group", JoinGroupRequest { group_id: String::new(), ..good.clone() }),
@@ -48,27 +51,33 @@ async fn refused_joins(side: &mut Side, version: i16, group: &str) -> Result<()>
             JoinGroupRequest { protocols: Vec::new(), ..join(version, group, "x") },
         ),
     ];
-    let version = nearest(ApiKey::JoinGroup, version);
+    let version = clamp_version(ApiKey::JoinGroup, version);
     for (case, request) in rows {
-        side.ask(case, version, &request).await?;
+        side.call(case, version, &request).await?;
     }
     Ok(())
 }
 
 /// What the only member of a group may do, from its first generation to its end.
-async fn alone(side: &mut Side, version: i16, group: &str, (id, generation): (&str, i32)) -> Result<()> {
-    let at = |api| nearest(api, version);
-    let (to_sync, to_beat, to_leave) = (at(ApiKey::SyncGroup), at(ApiKey::Heartbeat), at(ApiKey::LeaveGroup));
+async fn single_member(
+    side: &mut Side,
+    version: i16,
+    group: &str,
+    (id, generation): (&str, i32),
+) -> Result<()> {
+    let at = |api| clamp_version(api, version);
+    let (sync_v, heartbeat_v, leave_v) =
+        (at(ApiKey::SyncGroup), at(ApiKey::Heartbeat), at(ApiKey::LeaveGroup));
     for (state, synced) in [("before its sync", false), ("with its share", true)] {
         if synced {
             let request = SyncGroupRequest {
-                assignments: shares(&[id, "nobody"]),
-                ..sync(to_sync, group, (id, generation))
+                assignments: assignments(&[id, "nobody"]),
+                ..sync(sync_v, group, (id, generation))
             };
-            side.ask("the leader's sync", to_sync, &request).await?;
-            side.ask("its sync again", to_sync, &sync(to_sync, group, (id, generation))).await?;
+            side.call("the leader's sync", sync_v, &request).await?;
+            side.call("its sync again", sync_v, &sync(sync_v, group, (id, generation))).await?;
         }
-        for (case, who, of) in [
+        for (case, member, group_id) in [
             ("it", (id, generation), group),
             ("an older generation", (id, generation - 1), group),
             ("a later generation", (id, generation + 1), group),
@@ -80,13 +89,13 @@ async fn alone(side: &mut Side, version: i16, group: &str, (id, generation): (&s
         ] {
             // Which member syncs at all is asked above.
             if case != "it" {
-                side.ask(&format!("{case} {state}"), to_sync, &sync(to_sync, of, who)).await?;
+                side.call(&format!("{case} {state}"), sync_v, &sync(sync_v, group_id, member)).await?;
             }
-            side.ask(&format!("{case} {state}"), to_beat, &heartbeat(of, who)).await?;
+            side.call(&format!("{case} {state}"), heartbeat_v, &heartbeat(group_id, member)).await?;
         }
-        if to_sync >= 5 {
+        if sync_v >= 5 {
             let other = Some("other".to_owned());
-            let good = sync(to_sync, group, (id, generation));
+            let good = sync(sync_v, group, (id, generation));
             let rows = [
                 ("another protocol", SyncGroupRequest { protocol_name: other.clone(), ..good.clone() }),
                 ("another protocol type", SyncGroupRequest { protocol_type: other, ..good.clone() }),
@@ -94,12 +103,12 @@ async fn alone(side: &mut Side, version: i16, group: &str, (id, generation): (&s
                 ("no protocol type", SyncGroupRequest { protocol_type: None, ..good }),
             ];
             for (case, request) in rows {
-                side.ask(&format!("{case} {state}"), to_sync, &request).await?;
+                side.call(&format!("{case} {state}"), sync_v, &request).await?;
             }
         }
     }
-    second_thoughts(side, version, group, (id, generation)).await?;
-    for (case, of, members) in [
+    further_joins(side, version, group, (id, generation)).await?;
+    for (case, group_id, members) in [
         ("an unknown member leaves", group, ("nobody", None)),
         ("nobody leaves", group, ("", None)),
         ("it leaves an unknown group", "absent", (id, None)),
@@ -107,101 +116,105 @@ async fn alone(side: &mut Side, version: i16, group: &str, (id, generation): (&s
         ("it leaves", group, (id, None)),
         ("it leaves again", group, (id, None)),
     ] {
-        side.ask(case, to_leave, &leave(to_leave, of, &[members])).await?;
+        side.call(case, leave_v, &leave(leave_v, group_id, &[members])).await?;
     }
-    if to_leave >= 3 {
-        side.ask("none of many leaves", to_leave, &leave(to_leave, group, &[])).await?;
-        side.ask("two of nobody leave", to_leave, &leave(to_leave, group, &[("a", None), ("b", None)]))
+    if leave_v >= 3 {
+        side.call("none of many leaves", leave_v, &leave(leave_v, group, &[])).await?;
+        side.call("two of nobody leave", leave_v, &leave(leave_v, group, &[("a", None), ("b", None)]))
             .await?;
     }
-    side.ask("it, gone", to_beat, &heartbeat(group, (id, generation))).await?;
-    side.ask("it, gone", to_sync, &sync(to_sync, group, (id, generation))).await?;
+    side.call("it, gone", heartbeat_v, &heartbeat(group, (id, generation))).await?;
+    side.call("it, gone", sync_v, &sync(sync_v, group, (id, generation))).await?;
     Ok(())
 }
 
 /// Others that may not join, and the member joining again.
-async fn second_thoughts(
+async fn further_joins(
     side: &mut Side,
     version: i16,
     group: &str,
     (id, generation): (&str, i32),
 ) -> Result<()> {
-    let version = nearest(ApiKey::JoinGroup, version);
+    let version = clamp_version(ApiKey::JoinGroup, version);
     let other = join(version, group, "");
     let rows = [
         ("another protocol type", JoinGroupRequest { protocol_type: "connect".into(), ..other.clone() }),
         ("other protocols", JoinGroupRequest { protocols: protocols(&["sticky"]), ..other }),
     ];
     for (case, request) in rows {
-        side.ask(&format!("{case} joins"), version, &request).await?;
+        side.call(&format!("{case} joins"), version, &request).await?;
     }
-    let again = side.ask("it joins again", version, &join(version, group, id)).await?.context("an answer")?;
+    let again =
+        side.call("it joins again", version, &join(version, group, id)).await?.context("an answer")?;
     let later = (again.generation_id - generation).to_string();
-    side.note("generations later", [("generations".to_owned(), later)]);
+    side.record("generations later", [("generations".to_owned(), later)]);
     Ok(())
 }
 
-fn described(group: &str) -> DescribeGroupsRequest {
+fn describe(group: &str) -> DescribeGroupsRequest {
     DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() }
 }
 
 /// Two members: what each hears while the other joins.
 pub(crate) async fn rebalancing(side: &mut Side) -> Result<()> {
     let group = "rebalanced";
-    let (first, generation) = lead(side, group).await?;
-    let who = (first.as_str(), generation);
-    side.ask("one member", 5, &described(group)).await?;
+    let (first, generation) = join_as_leader(side, group).await?;
+    let member = (first.as_str(), generation);
+    side.call("one member", 5, &describe(group)).await?;
 
-    let mut other = side.another().await?;
-    let asked = other.call(9, &join(9, group, "")).await?;
-    side.ask("a member that was given an id", 5, &described(group)).await?;
-    other.send(9, &join(9, group, &asked.member_id)).await?;
-    tokio::time::sleep(ARRIVED).await;
-    side.ask("preparing", 5, &described(group)).await?;
-    side.ask("preparing", 4, &heartbeat(group, who)).await?;
-    side.ask("preparing", 5, &sync(5, group, who)).await?;
-    side.ask("preparing", 8, &commit(group, who, ("subscribed", 0), (1, None))).await?;
-    side.ask("preparing, an older generation", 4, &heartbeat(group, (first.as_str(), generation - 1)))
+    let mut other = side.connect().await?;
+    let initial = other.call(9, &join(9, group, "")).await?;
+    side.call("a member that was given an id", 5, &describe(group)).await?;
+    other.send(9, &join(9, group, &initial.member_id)).await?;
+    tokio::time::sleep(ARRIVAL_DELAY).await;
+    side.call("preparing", 5, &describe(group)).await?;
+    side.call("preparing", 4, &heartbeat(group, member)).await?;
+    side.call("preparing", 5, &sync(5, group, member)).await?;
+    side.call("preparing", 8, &commit(group, member, ("subscribed", 0), (1, None))).await?;
+    side.call("preparing, an older generation", 4, &heartbeat(group, (first.as_str(), generation - 1)))
         .await?;
     let again = JoinGroupRequest { protocols: protocols(&["roundrobin", "range"]), ..join(9, group, &first) };
-    let joined = side.ask("the leader joins again", 9, &again).await?.context("an answer")?;
+    let joined = side.call("the leader joins again", 9, &again).await?.context("an answer")?;
     let follower = side.receive::<JoinGroupRequest>("the follower joins", 9, &mut other).await?;
     let follower = follower.context("an answer")?;
-    let (who, second) = ((first.as_str(), joined.generation_id), follower.member_id.as_str());
+    let (member, second) = ((first.as_str(), joined.generation_id), follower.member_id.as_str());
 
-    side.ask("completing", 5, &described(group)).await?;
-    side.ask("completing", 4, &heartbeat(group, who)).await?;
-    side.ask("completing", 8, &commit(group, who, ("subscribed", 0), (1, None))).await?;
+    side.call("completing", 5, &describe(group)).await?;
+    side.call("completing", 4, &heartbeat(group, member)).await?;
+    side.call("completing", 8, &commit(group, member, ("subscribed", 0), (1, None))).await?;
     let name = joined.protocol_name.clone();
     let with = |request: SyncGroupRequest| SyncGroupRequest { protocol_name: name.clone(), ..request };
     other.send(5, &with(sync(5, group, (second, follower.generation_id)))).await?;
-    tokio::time::sleep(ARRIVED).await;
-    side.ask("completing, a follower waits", 5, &described(group)).await?;
-    let share =
+    tokio::time::sleep(ARRIVAL_DELAY).await;
+    side.call("completing, a follower waits", 5, &describe(group)).await?;
+    let assignment =
         SyncGroupRequestAssignment { member_id: first.clone(), assignment: Bytes::from_static(b"mine") };
-    let request = SyncGroupRequest { assignments: vec![share], ..with(sync(5, group, who)) };
-    side.ask("the leader shares with itself alone", 5, &request).await?;
+    let request = SyncGroupRequest { assignments: vec![assignment], ..with(sync(5, group, member)) };
+    side.call("the leader shares with itself alone", 5, &request).await?;
     side.receive::<SyncGroupRequest>("the follower got nothing", 5, &mut other).await?;
-    side.ask("stable", 5, &described(group)).await?;
+    side.call("stable", 5, &describe(group)).await?;
     let request = SyncGroupRequest {
-        assignments: shares(&[second]),
+        assignments: assignments(&[second]),
         ..with(sync(5, group, (second, follower.generation_id)))
     };
-    side.ask("the follower shares", 5, &request).await?;
+    side.call("the follower shares", 5, &request).await?;
 
-    side.ask("the follower leaves", 5, &leave(5, group, &[(second, None)])).await?;
-    side.ask("after the follower left", 4, &heartbeat(group, who)).await?;
-    side.ask("after the follower left", 5, &described(group)).await?;
-    side.ask("the leader leaves", 5, &leave(5, group, &[(first.as_str(), None)])).await?;
-    side.ask("empty", 5, &described(group)).await?;
-    side.ask("empty, a commit of nobody", 8, &commit(group, ("", -1), ("subscribed", 0), (1, None))).await?;
-    side.ask("empty, a commit of somebody", 8, &commit(group, who, ("subscribed", 0), (1, None))).await?;
-    let joined = enter(side, group).await?;
-    side.note("the generation after all left", [("generation".to_owned(), joined.generation_id.to_string())]);
+    side.call("the follower leaves", 5, &leave(5, group, &[(second, None)])).await?;
+    side.call("after the follower left", 4, &heartbeat(group, member)).await?;
+    side.call("after the follower left", 5, &describe(group)).await?;
+    side.call("the leader leaves", 5, &leave(5, group, &[(first.as_str(), None)])).await?;
+    side.call("empty", 5, &describe(group)).await?;
+    side.call("empty, a commit of nobody", 8, &commit(group, ("", -1), ("subscribed", 0), (1, None))).await?;
+    side.call("empty, a commit of somebody", 8, &commit(group, member, ("subscribed", 0), (1, None))).await?;
+    let joined = join_without_sync(side, group).await?;
+    side.record(
+        "the generation after all left",
+        [("generation".to_owned(), joined.generation_id.to_string())],
+    );
     Ok(())
 }
 
-fn named(group: &str, member_id: &str, instance_id: &str) -> JoinGroupRequest {
+fn static_join(group: &str, member_id: &str, instance_id: &str) -> JoinGroupRequest {
     JoinGroupRequest { group_instance_id: Some(instance_id.into()), ..join(9, group, member_id) }
 }
 
@@ -210,44 +223,50 @@ pub(crate) async fn static_members(side: &mut Side) -> Result<()> {
     for version in 5..=9 {
         let group = format!("static-{version}");
         let group = group.as_str();
-        let first = side.ask("one joins", version, &named(group, "", "one")).await?.context("an answer")?;
-        let who = (first.member_id.as_str(), first.generation_id);
+        let first =
+            side.call("one joins", version, &static_join(group, "", "one")).await?.context("an answer")?;
+        let member = (first.member_id.as_str(), first.generation_id);
         let instance = |name: &str| Some(name.to_owned());
         let request = SyncGroupRequest {
             group_instance_id: instance("one"),
-            assignments: shares(&[who.0]),
-            ..sync(5, group, who)
+            assignments: assignments(&[member.0]),
+            ..sync(5, group, member)
         };
-        side.ask(&format!("one syncs, joined in {version}"), 5, &request).await?;
-        side.ask(&format!("stable, joined in {version}"), 5, &described(group)).await?;
+        side.call(&format!("one syncs, joined in {version}"), 5, &request).await?;
+        side.call(&format!("stable, joined in {version}"), 5, &describe(group)).await?;
         for (case, member_id, name) in [
             ("another id of an instance", "somebody", "one"),
-            ("an unknown instance with a known id", who.0, "two"),
+            ("an unknown instance with a known id", member.0, "two"),
             ("an unknown instance with an unknown id", "somebody", "two"),
         ] {
-            side.ask(&format!("{case} joins"), version, &named(group, member_id, name)).await?;
+            side.call(&format!("{case} joins"), version, &static_join(group, member_id, name)).await?;
             let case = format!("{case}, joined in {version}");
-            let beat = HeartbeatRequest {
+            let heartbeat_req = HeartbeatRequest {
                 group_instance_id: instance(name),
-                ..heartbeat(group, (member_id, who.1))
+                ..heartbeat(group, (member_id, member.1))
             };
-            side.ask(&case, 4, &beat).await?;
-            let request =
-                SyncGroupRequest { group_instance_id: instance(name), ..sync(5, group, (member_id, who.1)) };
-            side.ask(&case, 5, &request).await?;
-            let mut request = commit(group, (member_id, who.1), ("subscribed", 0), (1, None));
+            side.call(&case, 4, &heartbeat_req).await?;
+            let request = SyncGroupRequest {
+                group_instance_id: instance(name),
+                ..sync(5, group, (member_id, member.1))
+            };
+            side.call(&case, 5, &request).await?;
+            let mut request = commit(group, (member_id, member.1), ("subscribed", 0), (1, None));
             request.group_instance_id = instance(name);
-            side.ask(&case, 8, &request).await?;
+            side.call(&case, 8, &request).await?;
         }
-        let again =
-            side.ask("it comes back", version, &named(group, "", "one")).await?.context("an answer")?;
-        let back = (again.member_id.as_str(), again.generation_id);
-        side.ask(&format!("it is back, joined in {version}"), 5, &described(group)).await?;
-        for (case, who) in [("its old id", who), ("its new id", back)] {
-            let beat = HeartbeatRequest { group_instance_id: instance("one"), ..heartbeat(group, who) };
-            side.ask(&format!("{case}, joined in {version}"), 4, &beat).await?;
-            let nameless = heartbeat(group, who);
-            side.ask(&format!("{case} without its name, joined in {version}"), 4, &nameless).await?;
+        let again = side
+            .call("it comes back", version, &static_join(group, "", "one"))
+            .await?
+            .context("an answer")?;
+        let rejoined = (again.member_id.as_str(), again.generation_id);
+        side.call(&format!("it is back, joined in {version}"), 5, &describe(group)).await?;
+        for (case, member) in [("its old id", member), ("its new id", rejoined)] {
+            let heartbeat_req =
+                HeartbeatRequest { group_instance_id: instance("one"), ..heartbeat(group, member) };
+            side.call(&format!("{case}, joined in {version}"), 4, &heartbeat_req).await?;
+            let nameless = heartbeat(group, member);
+            side.call(&format!("{case} without its name, joined in {version}"), 4, &nameless).await?;
         }
         let identity = |member_id: &str, name: &str| MemberIdentity {
             member_id: member_id.into(),
@@ -261,11 +280,11 @@ pub(crate) async fn static_members(side: &mut Side) -> Result<()> {
             ("it leaves again", vec![identity("", "one")]),
         ] {
             let request = LeaveGroupRequest { group_id: group.into(), members, ..Default::default() };
-            side.ask(&format!("{case}, joined in {version}"), 5, &request).await?;
+            side.call(&format!("{case}, joined in {version}"), 5, &request).await?;
         }
     }
     let nameless = JoinGroupRequest { group_instance_id: Some(String::new()), ..join(9, "static-empty", "") };
-    side.ask("an empty instance id", 9, &nameless).await?;
+    side.call("an empty instance id", 9, &nameless).await?;
     let protocol =
         |name: &str| JoinGroupRequestProtocol { name: name.into(), metadata: Bytes::from_static(b"raw") };
     let odd = JoinGroupRequest {
@@ -273,6 +292,6 @@ pub(crate) async fn static_members(side: &mut Side) -> Result<()> {
         protocols: vec![protocol("default"), protocol("default")],
         ..join(9, "protocol-twice", "")
     };
-    side.ask("a protocol twice", 9, &odd).await?;
+    side.call("a protocol twice", 9, &odd).await?;
     Ok(())
 }

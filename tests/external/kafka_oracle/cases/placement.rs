@@ -18,8 +18,8 @@ const UNCLEAN: i8 = 1;
 
 /// The leader is the preferred one, and complete: nothing is ever elected here.
 pub(crate) async fn electing_leaders(side: &mut Side) -> Result<()> {
-    side.topic("elected", 2, &[]).await?;
-    let of = |topic: &str, partitions: &[i32]| TopicPartitions {
+    side.create_topic("elected", 2, &[]).await?;
+    let select = |topic: &str, partitions: &[i32]| TopicPartitions {
         topic: topic.into(),
         partitions: partitions.to_vec(),
     };
@@ -27,19 +27,19 @@ pub(crate) async fn electing_leaders(side: &mut Side) -> Result<()> {
         let kinds = [(PREFERRED, "the preferred leader"), (UNCLEAN, "any leader"), (9, "an unknown kind")];
         for (election_type, kind) in kinds.into_iter().filter(|(number, _)| version >= 1 || *number == 0) {
             for (case, topic_partitions) in [
-                ("of partitions", Some(vec![of("elected", &[0, 1])])),
-                ("of an unknown partition", Some(vec![of("elected", &[9])])),
-                ("of a partition below 0", Some(vec![of("elected", &[-1])])),
-                ("of an unknown topic", Some(vec![of("absent", &[0])])),
-                ("of a bad name", Some(vec![of("a/b", &[0])])),
-                ("of good and bad ones", Some(vec![of("elected", &[0, 9]), of("absent", &[0])])),
-                ("of a partition twice", Some(vec![of("elected", &[0, 0])])),
-                ("of a topic's no partitions", Some(vec![of("elected", &[])])),
+                ("of partitions", Some(vec![select("elected", &[0, 1])])),
+                ("of an unknown partition", Some(vec![select("elected", &[9])])),
+                ("of a partition below 0", Some(vec![select("elected", &[-1])])),
+                ("of an unknown topic", Some(vec![select("absent", &[0])])),
+                ("of a bad name", Some(vec![select("a/b", &[0])])),
+                ("of good and bad ones", Some(vec![select("elected", &[0, 9]), select("absent", &[0])])),
+                ("of a partition twice", Some(vec![select("elected", &[0, 0])])),
+                ("of a topic's no partitions", Some(vec![select("elected", &[])])),
                 ("of no topics", Some(vec![])),
                 ("of all", None),
             ] {
                 let request = ElectLeadersRequest { election_type, topic_partitions, timeout_ms: 30_000 };
-                side.ask(&format!("{kind} {case}"), version, &request).await?;
+                side.call(&format!("{kind} {case}"), version, &request).await?;
             }
         }
     }
@@ -48,7 +48,7 @@ pub(crate) async fn electing_leaders(side: &mut Side) -> Result<()> {
 
 /// There is one broker, and everything stands on it.
 pub(crate) async fn moving_partitions(side: &mut Side) -> Result<()> {
-    side.topic("moved", 2, &[]).await?;
+    side.create_topic("moved", 2, &[]).await?;
     for (case, name, partition_index, replicas) in [
         ("to where it is", "moved", 0, Some(vec![1])),
         ("to an unknown broker", "moved", 0, Some(vec![99])),
@@ -64,31 +64,31 @@ pub(crate) async fn moving_partitions(side: &mut Side) -> Result<()> {
     ] {
         let partitions = vec![ReassignablePartition { partition_index, replicas }];
         let topics = vec![ReassignableTopic { name: name.into(), partitions }];
-        side.ask(case, 0, &AlterPartitionReassignmentsRequest { topics, timeout_ms: 30_000 }).await?;
+        side.call(case, 0, &AlterPartitionReassignmentsRequest { topics, timeout_ms: 30_000 }).await?;
     }
     let nothing = AlterPartitionReassignmentsRequest { topics: Vec::new(), timeout_ms: 30_000 };
-    side.ask("nothing", 0, &nothing).await?;
-    let of = |name: &str, indexes: &[i32]| {
+    side.call("nothing", 0, &nothing).await?;
+    let select = |name: &str, indexes: &[i32]| {
         let partition_indexes = indexes.to_vec();
         Some(vec![ListPartitionReassignmentsTopics { name: name.into(), partition_indexes }])
     };
     for (case, topics) in [
         ("all", None),
         ("none", Some(vec![])),
-        ("of a topic", of("moved", &[0, 1])),
-        ("of an unknown partition", of("moved", &[9])),
-        ("of an unknown topic", of("absent", &[0])),
-        ("of a bad name", of("a/b", &[0])),
+        ("of a topic", select("moved", &[0, 1])),
+        ("of an unknown partition", select("moved", &[9])),
+        ("of an unknown topic", select("absent", &[0])),
+        ("of a bad name", select("a/b", &[0])),
     ] {
-        side.ask(case, 0, &ListPartitionReassignmentsRequest { topics, timeout_ms: 30_000 }).await?;
+        side.call(case, 0, &ListPartitionReassignmentsRequest { topics, timeout_ms: 30_000 }).await?;
     }
     Ok(())
 }
 
 /// Their names come behind those of all other scenes, so that a page of all topics can begin with them.
 pub(crate) async fn pages_of_partitions(side: &mut Side) -> Result<()> {
-    side.topic("zz-one", 3, &[]).await?;
-    side.topic("zz-two", 2, &[]).await?;
+    side.create_topic("zz-one", 3, &[]).await?;
+    side.create_topic("zz-two", 2, &[]).await?;
     let both = &["zz-two", "zz-one"][..];
     for (case, names, limit, cursor) in [
         ("two topics", both, 2000, None),
@@ -115,14 +115,14 @@ pub(crate) async fn pages_of_partitions(side: &mut Side) -> Result<()> {
             cursor.map(|(topic, partition_index)| Cursor { topic_name: topic.into(), partition_index });
         let topics = names.iter().map(|name| TopicRequest { name: (*name).into() }).collect();
         let request = DescribeTopicPartitionsRequest { topics, response_partition_limit: limit, cursor };
-        side.ask(case, 0, &request).await?;
+        side.call(case, 0, &request).await?;
     }
     Ok(())
 }
 
 /// How far somebody is differs from moment to moment: only whether it is known is compared.
-fn without_progress(answer: &mut DescribeQuorumResponse) {
-    for quorum in answer.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+fn mask_progress(response: &mut DescribeQuorumResponse) {
+    for quorum in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
         quorum.leader_epoch = quorum.leader_epoch.min(1);
         quorum.high_watermark = quorum.high_watermark.min(1);
         for replica in quorum.current_voters.iter_mut().chain(&mut quorum.observers) {
@@ -139,12 +139,12 @@ pub(crate) async fn the_quorum(side: &mut Side) -> Result<()> {
             ("of another topic", "absent", &[0]),
             ("of no partition", "__cluster_metadata", &[]),
         ] {
-            let one = |index: &i32| PartitionData { partition_index: *index };
-            let partitions = partitions.iter().map(one).collect();
+            let entry = |index: &i32| PartitionData { partition_index: *index };
+            let partitions = partitions.iter().map(entry).collect();
             let topics = vec![TopicData { topic_name: topic.into(), partitions }];
-            side.ask_with(case, version, &DescribeQuorumRequest { topics }, without_progress).await?;
+            side.call_with(case, version, &DescribeQuorumRequest { topics }, mask_progress).await?;
         }
-        side.ask("of nothing", version, &DescribeQuorumRequest { topics: Vec::new() }).await?;
+        side.call("of nothing", version, &DescribeQuorumRequest { topics: Vec::new() }).await?;
     }
     Ok(())
 }

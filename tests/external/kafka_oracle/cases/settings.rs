@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 /// Its settings tell how far a broker knows what was changed.
 const MARKER: &str = "marker";
-const KNOWN_WITHIN: Duration = Duration::from_secs(20);
+const VISIBLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What has settings, by the protocol's number.
 const TOPIC: i8 = 2;
@@ -34,14 +34,14 @@ fn resource(resource_type: i8, name: &str, keys: Option<&[&str]>) -> DescribeCon
     }
 }
 
-fn settings_of(resource_type: i8, name: &str, keys: Option<&[&str]>) -> DescribeConfigsRequest {
+fn describe(resource_type: i8, name: &str, keys: Option<&[&str]>) -> DescribeConfigsRequest {
     DescribeConfigsRequest { resources: vec![resource(resource_type, name, keys)], ..Default::default() }
 }
 
 pub(crate) async fn describing_settings(side: &mut Side) -> Result<()> {
-    side.topic("set", 1, &[("retention.ms", "86400000"), ("cleanup.policy", "compact")]).await?;
+    side.create_topic("set", 1, &[("retention.ms", "86400000"), ("cleanup.policy", "compact")]).await?;
     let some = ["retention.ms", "cleanup.policy", "message.timestamp.type", "compression.type"];
-    let of_a_broker = ["num.partitions", "log.retention.ms", "auto.create.topics.enable"];
+    let broker_keys = ["num.partitions", "log.retention.ms", "auto.create.topics.enable"];
     for version in ApiKey::DescribeConfigs.served() {
         for (case, resource_type, name, keys) in [
             ("some of a topic", TOPIC, "set", Some(&some[..])),
@@ -51,7 +51,7 @@ pub(crate) async fn describing_settings(side: &mut Side) -> Result<()> {
             ("of an unknown topic", TOPIC, "absent", None),
             ("of a bad name", TOPIC, "a/b", None),
             ("of an empty name", TOPIC, "", None),
-            ("some of a broker", BROKER, "1", Some(&of_a_broker)),
+            ("some of a broker", BROKER, "1", Some(&broker_keys)),
             ("of all brokers", BROKER, "", None),
             ("of an unknown broker", BROKER, "77", None),
             ("of a broker without a number", BROKER, "one", None),
@@ -60,21 +60,21 @@ pub(crate) async fn describing_settings(side: &mut Side) -> Result<()> {
             ("of a group", GROUP, "absent", None),
             ("of what has none", 99, "set", None),
         ] {
-            side.ask(case, version, &settings_of(resource_type, name, keys)).await?;
+            side.call(case, version, &describe(resource_type, name, keys)).await?;
         }
         let synonyms = DescribeConfigsRequest {
             include_synonyms: true,
             include_documentation: version >= 3,
-            ..settings_of(TOPIC, "set", Some(&some[..2]))
+            ..describe(TOPIC, "set", Some(&some[..2]))
         };
-        side.ask("with synonyms", version, &synonyms).await?;
-        let of = |name| resource(TOPIC, name, Some(&some[..1]));
+        side.call("with synonyms", version, &synonyms).await?;
+        let topic = |name| resource(TOPIC, name, Some(&some[..1]));
         for (case, resources) in [
-            ("good and bad together", vec![of("set"), of("absent")]),
-            ("a topic twice", vec![of("set"), of("set")]),
+            ("good and bad together", vec![topic("set"), topic("absent")]),
+            ("a topic twice", vec![topic("set"), topic("set")]),
             ("of nothing", vec![]),
         ] {
-            side.ask(case, version, &DescribeConfigsRequest { resources, ..Default::default() }).await?;
+            side.call(case, version, &DescribeConfigsRequest { resources, ..Default::default() }).await?;
         }
     }
     Ok(())
@@ -82,17 +82,17 @@ pub(crate) async fn describing_settings(side: &mut Side) -> Result<()> {
 
 type Change<'a> = (&'a str, i8, Option<&'a str>);
 
-fn changed(
+fn alter(
     resource_type: i8,
     name: &str,
     rows: &[Change<'_>],
 ) -> incremental_alter_configs::AlterConfigsResource {
-    let one = |(name, config_operation, value): &Change<'_>| AlterableConfig {
+    let entry = |(name, config_operation, value): &Change<'_>| AlterableConfig {
         name: (*name).into(),
         config_operation: *config_operation,
         value: value.map(Into::into),
     };
-    let configs = rows.iter().map(one).collect();
+    let configs = rows.iter().map(entry).collect();
     incremental_alter_configs::AlterConfigsResource { resource_type, resource_name: name.into(), configs }
 }
 
@@ -125,18 +125,18 @@ fn changes() -> Vec<(&'static str, Vec<Change<'static>>)> {
 
 /// Waits until a change made now is known, and with it all that were made before: Apache Kafka answers a change before its
 /// broker knows it.
-async fn all_known(side: &mut Side) -> Result<()> {
-    let asked = settings_of(TOPIC, MARKER, Some(&["retention.ms"]));
-    let value = |answer: &DescribeConfigsResponse| {
-        let config = answer.results.first().and_then(|result| result.configs.first());
+async fn wait_until_applied(side: &mut Side) -> Result<()> {
+    let query = describe(TOPIC, MARKER, Some(&["retention.ms"]));
+    let value = |response: &DescribeConfigsResponse| {
+        let config = response.results.first().and_then(|result| result.configs.first());
         config.and_then(|config| config.value.as_ref()?.parse::<i64>().ok()).context("a number")
     };
-    let next = value(&side.kafka.call(4, &asked).await?)? + 1;
+    let next = value(&side.kafka.call(4, &query).await?)? + 1;
     let (next_text, name) = (next.to_string(), "retention.ms");
-    let resources = vec![changed(TOPIC, MARKER, &[(name, SET, Some(&next_text))])];
+    let resources = vec![alter(TOPIC, MARKER, &[(name, SET, Some(&next_text))])];
     side.kafka.call(1, &IncrementalAlterConfigsRequest { resources, validate_only: false }).await?;
-    let deadline = Instant::now() + KNOWN_WITHIN;
-    while value(&side.kafka.call(4, &asked).await?)? != next {
+    let deadline = Instant::now() + VISIBLE_TIMEOUT;
+    while value(&side.kafka.call(4, &query).await?)? != next {
         ensure!(Instant::now() < deadline, "the last change is not known");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -144,24 +144,24 @@ async fn all_known(side: &mut Side) -> Result<()> {
 }
 
 /// What a topic's settings are now: those that the scenes change.
-async fn now(side: &mut Side, case: &str, topic: &str) -> Result<()> {
-    all_known(side).await?;
+async fn record_configs(side: &mut Side, case: &str, topic: &str) -> Result<()> {
+    wait_until_applied(side).await?;
     let keys = ["retention.ms", "cleanup.policy", "segment.ms"];
-    side.ask(&format!("after {case}"), 4, &settings_of(TOPIC, topic, Some(&keys))).await?;
+    side.call(&format!("after {case}"), 4, &describe(TOPIC, topic, Some(&keys))).await?;
     Ok(())
 }
 
 pub(crate) async fn changing_settings(side: &mut Side) -> Result<()> {
-    side.topic(MARKER, 1, &[]).await?;
-    side.topic("changed", 1, &[]).await?;
+    side.create_topic(MARKER, 1, &[]).await?;
+    side.create_topic("changed", 1, &[]).await?;
     for version in ApiKey::IncrementalAlterConfigs.served() {
         let request = |resources| IncrementalAlterConfigsRequest { resources, validate_only: false };
         for (case, rows) in changes() {
-            let asked = request(vec![changed(TOPIC, "changed", &rows)]);
-            let checked = IncrementalAlterConfigsRequest { validate_only: true, ..asked.clone() };
-            side.ask(&format!("{case}, only to check"), version, &checked).await?;
-            side.ask(case, version, &asked).await?;
-            now(side, &format!("{case} in version {version}"), "changed").await?;
+            let query = request(vec![alter(TOPIC, "changed", &rows)]);
+            let checked = IncrementalAlterConfigsRequest { validate_only: true, ..query.clone() };
+            side.call(&format!("{case}, only to check"), version, &checked).await?;
+            side.call(case, version, &query).await?;
+            record_configs(side, &format!("{case} in version {version}"), "changed").await?;
         }
         for (case, name, row) in [
             ("of a running broker", "1", ("log.retention.ms", SET, Some("80000000"))),
@@ -170,25 +170,22 @@ pub(crate) async fn changing_settings(side: &mut Side) -> Result<()> {
             ("an unknown one of a broker", "1", ("no.such", SET, Some("1"))),
             ("a broker's number", "1", ("broker.id", SET, Some("7"))),
         ] {
-            let resources = vec![changed(BROKER, name, &[row])];
+            let resources = vec![alter(BROKER, name, &[row])];
             let request = IncrementalAlterConfigsRequest { resources, validate_only: true };
-            side.ask(&format!("{case}, only to check"), version, &request).await?;
+            side.call(&format!("{case}, only to check"), version, &request).await?;
         }
         let good = [("retention.ms", SET, Some("80000000"))];
         for (case, resources) in [
-            ("of an unknown topic", vec![changed(TOPIC, "absent", &good)]),
-            ("of a bad name", vec![changed(TOPIC, "a/b", &good)]),
-            ("of an unknown broker", vec![changed(BROKER, "77", &[("num.partitions", SET, Some("2"))])]),
-            ("of what only a start takes", vec![changed(BROKER, "1", &[("num.partitions", SET, Some("2"))])]),
-            ("of what has none", vec![changed(99, "changed", &good)]),
-            (
-                "good and bad together",
-                vec![changed(TOPIC, "changed", &good), changed(TOPIC, "absent", &good)],
-            ),
-            ("a topic twice", vec![changed(TOPIC, "changed", &good), changed(TOPIC, "changed", &good)]),
+            ("of an unknown topic", vec![alter(TOPIC, "absent", &good)]),
+            ("of a bad name", vec![alter(TOPIC, "a/b", &good)]),
+            ("of an unknown broker", vec![alter(BROKER, "77", &[("num.partitions", SET, Some("2"))])]),
+            ("of what only a start takes", vec![alter(BROKER, "1", &[("num.partitions", SET, Some("2"))])]),
+            ("of what has none", vec![alter(99, "changed", &good)]),
+            ("good and bad together", vec![alter(TOPIC, "changed", &good), alter(TOPIC, "absent", &good)]),
+            ("a topic twice", vec![alter(TOPIC, "changed", &good), alter(TOPIC, "changed", &good)]),
             ("no resources", vec![]),
         ] {
-            side.ask(case, version, &request(resources)).await?;
+            side.call(case, version, &request(resources)).await?;
         }
     }
     Ok(())
@@ -196,7 +193,7 @@ pub(crate) async fn changing_settings(side: &mut Side) -> Result<()> {
 
 /// All at once: what is not named goes back to its default.
 pub(crate) async fn replacing_settings(side: &mut Side) -> Result<()> {
-    side.topic("replaced", 1, &[("segment.ms", "70000")]).await?;
+    side.create_topic("replaced", 1, &[("segment.ms", "70000")]).await?;
     for version in ApiKey::AlterConfigs.served() {
         for (case, resource_type, name, rows) in [
             ("all of a topic", TOPIC, "replaced", &[("retention.ms", Some("95000000"))][..]),
@@ -217,11 +214,11 @@ pub(crate) async fn replacing_settings(side: &mut Side) -> Result<()> {
             };
             let configs = rows.iter().map(config).collect();
             let resource = AlterConfigsResource { resource_type, resource_name: name.into(), configs };
-            for (validate_only, how) in [(true, ", only to check"), (false, "")] {
+            for (validate_only, suffix) in [(true, ", only to check"), (false, "")] {
                 let request = AlterConfigsRequest { resources: vec![resource.clone()], validate_only };
-                side.ask(&format!("{case}{how}"), version, &request).await?;
+                side.call(&format!("{case}{suffix}"), version, &request).await?;
             }
-            now(side, &format!("{case} in version {version}"), "replaced").await?;
+            record_configs(side, &format!("{case} in version {version}"), "replaced").await?;
         }
     }
     Ok(())

@@ -33,7 +33,7 @@ fn assigned(name: &str, counts: (i32, i16), assignments: &[(i32, &[i32])]) -> Cr
 }
 
 /// Single topics: refused, or made only in version `made` so that later ones find it there.
-fn wrong_topics() -> Vec<(&'static str, CreatableTopic)> {
+fn invalid_topics() -> Vec<(&'static str, CreatableTopic)> {
     vec![
         ("an empty name", topic("", 1, 1)),
         ("a name with a slash", topic("a/b", 1, 1)),
@@ -67,39 +67,40 @@ fn wrong_topics() -> Vec<(&'static str, CreatableTopic)> {
 }
 
 pub(crate) async fn creating_topics(side: &mut Side) -> Result<()> {
-    side.topic("stands.here", 1, &[]).await?;
+    side.create_topic("stands.here", 1, &[]).await?;
     for version in ApiKey::CreateTopics.served() {
         side.forget_ids();
-        for (case, topic) in wrong_topics() {
-            for (validate_only, how) in [(false, ""), (true, ", only to check")] {
+        for (case, topic) in invalid_topics() {
+            for (validate_only, suffix) in [(false, ""), (true, ", only to check")] {
                 let topics = vec![topic.clone()];
                 let request = CreateTopicsRequest { topics, validate_only, ..Default::default() };
-                side.ask(&format!("{case}{how}"), version, &request).await?;
+                side.call(&format!("{case}{suffix}"), version, &request).await?;
             }
         }
-        let make = |topics| CreateTopicsRequest { topics, ..Default::default() };
-        let named = |what: &str| format!("{what}-{version}");
-        let right = [
+        let create = |topics| CreateTopicsRequest { topics, ..Default::default() };
+        let named = |prefix: &str| format!("{prefix}-{version}");
+        let valid = [
             ("the defaults", topic(&named("defaults"), -1, -1)),
             ("three partitions", topic(&named("three"), 3, 1)),
             ("an assignment", assigned(&named("assigned"), (-1, -1), &[(0, &[1]), (1, &[1])])),
             ("a config", configured(&named("configured"), &[("retention.ms", Some("86400000"))])),
             ("the longest name", topic(&format!("long-{version}-{}", "x".repeat(242)), 1, 1)),
         ];
-        for (case, topic) in right {
-            let only_checked = CreateTopicsRequest { validate_only: true, ..make(vec![topic.clone()]) };
-            side.ask(&format!("{case}, only to check"), version, &only_checked).await?;
+        for (case, topic) in valid {
+            let only_checked = CreateTopicsRequest { validate_only: true, ..create(vec![topic.clone()]) };
+            side.call(&format!("{case}, only to check"), version, &only_checked).await?;
             side.forget_ids();
-            side.ask(case, version, &make(vec![topic.clone()])).await?;
-            side.ask(&format!("{case} again"), version, &make(vec![topic])).await?;
+            side.call(case, version, &create(vec![topic.clone()])).await?;
+            side.call(&format!("{case} again"), version, &create(vec![topic])).await?;
         }
-        side.ask("no topics", version, &make(Vec::new())).await?;
-        side.ask("a topic twice", version, &make(vec![topic("twice", 1, 1), topic("twice", 1, 1)])).await?;
+        side.call("no topics", version, &create(Vec::new())).await?;
+        side.call("a topic twice", version, &create(vec![topic("twice", 1, 1), topic("twice", 1, 1)]))
+            .await?;
         side.forget_ids();
         let mixed = vec![topic(&named("good"), 1, 1), topic("bad/name", 1, 1), topic("stands.here", 1, 1)];
-        side.ask("good and bad together", version, &make(mixed)).await?;
-        let no_time = CreateTopicsRequest { timeout_ms: 0, ..make(vec![topic("a/b", 1, 1)]) };
-        side.ask("a bad name and no time", version, &no_time).await?;
+        side.call("good and bad together", version, &create(mixed)).await?;
+        let no_time = CreateTopicsRequest { timeout_ms: 0, ..create(vec![topic("a/b", 1, 1)]) };
+        side.call("a bad name and no time", version, &no_time).await?;
     }
     Ok(())
 }
@@ -121,34 +122,34 @@ fn delete_named(version: i16, names: &[&str]) -> DeleteTopicsRequest {
 }
 
 pub(crate) async fn deleting_topics(side: &mut Side) -> Result<()> {
-    side.topic("stays", 1, &[]).await?;
+    side.create_topic("stays", 1, &[]).await?;
     for version in ApiKey::DeleteTopics.served() {
         let name = format!("deleted-in-{version}");
-        side.topic(&name, 2, &[]).await?;
-        side.ask("a topic", version, &delete_named(version, &[&name])).await?;
-        side.gone(&name).await?;
-        side.ask("a topic again", version, &delete_named(version, &[&name])).await?;
-        side.ask("an unknown topic", version, &delete_named(version, &["absent"])).await?;
-        side.ask("a bad name", version, &delete_named(version, &["a/b"])).await?;
-        side.ask("an empty name", version, &delete_named(version, &[""])).await?;
-        side.ask("no topics", version, &delete_named(version, &[])).await?;
-        side.ask("a topic twice", version, &delete_named(version, &["stays", "stays"])).await?;
+        side.create_topic(&name, 2, &[]).await?;
+        side.call("a topic", version, &delete_named(version, &[&name])).await?;
+        side.wait_until_deleted(&name).await?;
+        side.call("a topic again", version, &delete_named(version, &[&name])).await?;
+        side.call("an unknown topic", version, &delete_named(version, &["absent"])).await?;
+        side.call("a bad name", version, &delete_named(version, &["a/b"])).await?;
+        side.call("an empty name", version, &delete_named(version, &[""])).await?;
+        side.call("no topics", version, &delete_named(version, &[])).await?;
+        side.call("a topic twice", version, &delete_named(version, &["stays", "stays"])).await?;
     }
-    let id = side.topic("deleted-by-id", 1, &[]).await?;
+    let id = side.create_topic("deleted-by-id", 1, &[]).await?;
     let unknown = Uuid::from_u128(7);
-    let by = |name: Option<&str>, topic_id| DeleteTopicState { name: name.map(Into::into), topic_id };
+    let topic_ref = |name: Option<&str>, topic_id| DeleteTopicState { name: name.map(Into::into), topic_id };
     for (case, topics) in [
-        ("an unknown id", vec![by(None, unknown)]),
-        ("neither id nor name", vec![by(None, Uuid::nil())]),
-        ("id and name", vec![by(Some("deleted-by-id"), id)]),
-        ("an unknown id and a name", vec![by(Some("deleted-by-id"), unknown)]),
-        ("an id twice", vec![by(None, id), by(None, id)]),
-        ("an id and its name", vec![by(None, id), by(Some("deleted-by-id"), Uuid::nil())]),
+        ("an unknown id", vec![topic_ref(None, unknown)]),
+        ("neither id nor name", vec![topic_ref(None, Uuid::nil())]),
+        ("id and name", vec![topic_ref(Some("deleted-by-id"), id)]),
+        ("an unknown id and a name", vec![topic_ref(Some("deleted-by-id"), unknown)]),
+        ("an id twice", vec![topic_ref(None, id), topic_ref(None, id)]),
+        ("an id and its name", vec![topic_ref(None, id), topic_ref(Some("deleted-by-id"), Uuid::nil())]),
     ] {
-        side.ask(case, 6, &DeleteTopicsRequest { topics, timeout_ms: 30_000, ..Default::default() }).await?;
-        side.settled("deleted-by-id", 1).await.context(case)?;
+        side.call(case, 6, &DeleteTopicsRequest { topics, timeout_ms: 30_000, ..Default::default() }).await?;
+        side.wait_until_ready("deleted-by-id", 1).await.context(case)?;
     }
-    let topics = vec![by(None, id)];
-    side.ask("by id", 6, &DeleteTopicsRequest { topics, timeout_ms: 30_000, ..Default::default() }).await?;
+    let topics = vec![topic_ref(None, id)];
+    side.call("by id", 6, &DeleteTopicsRequest { topics, timeout_ms: 30_000, ..Default::default() }).await?;
     Ok(())
 }

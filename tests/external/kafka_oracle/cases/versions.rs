@@ -1,6 +1,6 @@
 //! Which APIs there are, and what happens to a client that asks for others, or says nothing that can be understood.
 
-use crate::kafka_oracle::{reply::Names, side::Side};
+use crate::kafka_oracle::{reply::Placeholders, side::Side};
 use anyhow::Result;
 use cairn_proto::kafka::{
     ApiKey, Message as _, Reader, ResponseHeader,
@@ -19,18 +19,18 @@ pub(crate) async fn advertised_versions(side: &mut Side) -> Result<()> {
                 client_software_name: name.into(),
                 client_software_version: software_version.into(),
             };
-            side.ask(case, version, &request).await?;
+            side.call(case, version, &request).await?;
         }
     }
     side.send_body("an unknown version with anything behind its header", 18, 99, b"\xff\xfe\xfd").await?;
-    let answer = side.send_body("an unknown version", 18, 99, b"\0\x04raw\x041.0\0").await?;
-    if let Some(answer) = answer {
-        let mut reader = Reader::new(answer, 1 << 20);
+    let frame = side.send_body("an unknown version", 18, 99, b"\0\x04raw\x041.0\0").await?;
+    if let Some(frame) = frame {
+        let mut reader = Reader::new(frame, 1 << 20);
         ResponseHeader::decode(&mut reader, ApiKey::ApiVersions, 0)?;
         let response = ApiVersionsResponse::decode_body(&mut reader, 0)?;
-        side.note(
+        side.record(
             "the answer to an unknown version",
-            crate::kafka_oracle::reply::fields(&response, &mut Names::default()),
+            crate::kafka_oracle::reply::fields(&response, &mut Placeholders::default()),
         );
     }
     Ok(())

@@ -16,25 +16,25 @@ pub struct CrashPolicy {
     /// Probability that a page or a file length survives in one of its unsynced versions.
     pub data_kept: f64,
     /// Probability that a change to a directory entry survives.
-    pub names_kept: f64,
+    pub entries_kept: f64,
 }
 
 impl CrashPolicy {
     /// Only synced state survives.
-    pub const NOTHING: Self = Self { data_kept: 0.0, names_kept: 0.0 };
+    pub const NOTHING: Self = Self { data_kept: 0.0, entries_kept: 0.0 };
     /// Everything survives, as if only the process had exited.
-    pub const EVERYTHING: Self = Self { data_kept: 1.0, names_kept: 1.0 };
+    pub const EVERYTHING: Self = Self { data_kept: 1.0, entries_kept: 1.0 };
 
     /// Samples a policy: either extreme, or any probability in between.
     pub fn sample(random: &mut ChaCha8Rng) -> Self {
-        let mut odds = || match random.random_range(0..6_u8) {
+        let mut probability = || match random.random_range(0..6_u8) {
             0 => 0.0,
             1 => 1.0,
             2 => 0.1,
             3 => 0.9,
             _ => random.random_range(0.0..1.0),
         };
-        Self { data_kept: odds(), names_kept: odds() }
+        Self { data_kept: probability(), entries_kept: probability() }
     }
 }
 
@@ -47,11 +47,11 @@ impl FaultyDisk {
             inodes: state.inodes.iter().map(|(id, inode)| (*id, inode.without_readers())).collect(),
             directories: state.directories.clone(),
             next_inode: state.next_inode,
-            next_name_change: state.next_name_change,
+            next_entry_change: state.next_entry_change,
             calls: 0,
-            changes: 0,
+            mutations: 0,
             fault: None,
-            untouched: false,
+            passthrough: false,
             capacity_bytes: state.capacity_bytes,
             locked: BTreeSet::new(),
             random: ChaCha8Rng::seed_from_u64(random.random()),
@@ -62,28 +62,28 @@ impl FaultyDisk {
     /// change `self`.
     pub fn crash(&self, policy: CrashPolicy, random: &mut ChaCha8Rng) -> Self {
         let state = self.0.state.lock();
-        let mut cut = Cut { policy, random, kept_changes: BTreeMap::new() };
+        let mut sampler = CrashSampler { policy, random, kept_changes: BTreeMap::new() };
         let mut directories = Vec::new();
         for directory in &state.directories {
-            directories.push(Directory::of(directory.after_crash(|number| cut.keeps_change(number))));
+            directories.push(Directory::of(directory.after_crash(|number| sampler.keeps_change(number))));
         }
         let reachable = reachable_files(&directories);
         let inodes = state
             .inodes
             .iter()
             .filter(|(id, _)| reachable.contains(id))
-            .map(|(id, inode)| (*id, Inode::of(inode.after_crash(|states| cut.choose(states)))))
+            .map(|(id, inode)| (*id, Inode::of(inode.after_crash(|states| sampler.choose(states)))))
             .collect();
-        let seed = cut.random.random();
+        let seed = sampler.random.random();
         Self::of(State {
             inodes,
             directories,
             next_inode: state.next_inode,
-            next_name_change: state.next_name_change,
+            next_entry_change: state.next_entry_change,
             calls: 0,
-            changes: 0,
+            mutations: 0,
             fault: None,
-            untouched: false,
+            passthrough: false,
             capacity_bytes: state.capacity_bytes,
             locked: BTreeSet::new(),
             random: ChaCha8Rng::seed_from_u64(seed),
@@ -91,16 +91,16 @@ impl FaultyDisk {
     }
 }
 
-struct Cut<'a> {
+struct CrashSampler<'a> {
     policy: CrashPolicy,
     random: &'a mut ChaCha8Rng,
     kept_changes: BTreeMap<u64, bool>,
 }
 
-impl Cut<'_> {
+impl CrashSampler<'_> {
     fn keeps_change(&mut self, number: u64) -> bool {
         let (policy, random) = (self.policy, &mut *self.random);
-        *self.kept_changes.entry(number).or_insert_with(|| random.random_bool(policy.names_kept))
+        *self.kept_changes.entry(number).or_insert_with(|| random.random_bool(policy.entries_kept))
     }
 
     /// Prefers the newest unsynced version. All versions are legal, but older ones are rarer on a real disk.

@@ -11,7 +11,7 @@ use std::{path::Path, sync::Arc};
 
 impl FaultyDisk {
     /// Runs one directory operation: counts it, injects a fault if one is due, and notifies the observer.
-    fn on_names<T>(
+    fn directory_call<T>(
         &self,
         operation: Operation,
         path: &Path,
@@ -27,7 +27,7 @@ impl FaultyDisk {
         }
         let result = effect(&mut state);
         drop(state);
-        if operation.changes() {
+        if operation.is_mutating() {
             self.observe(&call);
         }
         result
@@ -37,12 +37,12 @@ impl FaultyDisk {
 impl Disk for FaultyDisk {
     fn create_dir(&self, path: &Path) -> DiskResult<()> {
         let operation = Operation::CreateDir;
-        self.on_names(operation, path, |state| match state.node(path) {
+        self.directory_call(operation, path, |state| match state.node(path) {
             Some(Node::Directory(_)) => Ok(()),
             Some(Node::File(_)) => {
                 Err(error(DiskErrorKind::AlreadyExists, operation.verb(), path, "a file has that name"))
             }
-            None if !state.has_room(PAGE_BYTES as u64) => {
+            None if !state.has_space(PAGE_BYTES as u64) => {
                 Err(error(DiskErrorKind::NoSpace, operation.verb(), path, "the disk is full"))
             }
             None => state.add_directory(path, operation.verb()),
@@ -50,24 +50,24 @@ impl Disk for FaultyDisk {
     }
 
     fn read_dir(&self, path: &Path) -> DiskResult<Vec<DirectoryEntry>> {
-        self.on_names(Operation::Look, path, |state| {
+        self.directory_call(Operation::Stat, path, |state| {
             let directory = state.directory_id(path, "list")?;
             let entry = |(name, node): (&String, &Node)| DirectoryEntry {
                 name: name.clone(),
                 is_directory: matches!(node, Node::Directory(_)),
             };
-            Ok(state.names(directory).map(entry).collect())
+            Ok(state.entries(directory).map(entry).collect())
         })
     }
 
     fn exists(&self, path: &Path) -> DiskResult<bool> {
-        self.on_names(Operation::Look, path, |state| Ok(state.node(path).is_some()))
+        self.directory_call(Operation::Stat, path, |state| Ok(state.node(path).is_some()))
     }
 
     fn open(&self, path: &Path, mode: OpenMode, caching: Caching) -> DiskResult<Arc<dyn DiskFile>> {
         let creates = matches!(mode, OpenMode::CreateNew | OpenMode::CreateOrTruncate);
         let operation = if creates { Operation::Create } else { Operation::Open };
-        let id = self.on_names(operation, path, |state| {
+        let id = self.directory_call(operation, path, |state| {
             let verb = operation.verb();
             let id = match (state.node(path), mode) {
                 (Some(Node::File(_)), OpenMode::CreateNew) => {
@@ -78,13 +78,13 @@ impl Disk for FaultyDisk {
                 (None, _) if !creates => {
                     return Err(error(DiskErrorKind::NotFound, verb, path, "there is no such file"));
                 }
-                (None, _) if !state.has_room(PAGE_BYTES as u64) => {
+                (None, _) if !state.has_space(PAGE_BYTES as u64) => {
                     return Err(error(DiskErrorKind::NoSpace, verb, path, "the disk is full"));
                 }
                 (None, _) => {
                     state.next_inode += 1;
                     let id = state.next_inode;
-                    state.add_name(path, Node::File(id), verb)?;
+                    state.add_entry(path, Node::File(id), verb)?;
                     state.inodes.insert(id, Inode::created());
                     id
                 }
@@ -101,7 +101,7 @@ impl Disk for FaultyDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> DiskResult<()> {
         let operation = Operation::Rename;
-        self.on_names(operation, from, |state| {
+        self.directory_call(operation, from, |state| {
             if let Some(Node::Directory(_)) = state.node(to) {
                 return Err(failed(operation.verb(), to, "a directory has that name"));
             }
@@ -111,52 +111,52 @@ impl Disk for FaultyDisk {
 
     fn remove_file(&self, path: &Path) -> DiskResult<()> {
         let operation = Operation::RemoveFile;
-        self.on_names(operation, path, |state| {
+        self.directory_call(operation, path, |state| {
             let id = state.file_id(path, operation.verb())?;
-            state.remove_name(path, Node::File(id), operation.verb())
+            state.remove_entry(path, Node::File(id), operation.verb())
         })
     }
 
     fn remove_dir(&self, path: &Path) -> DiskResult<()> {
         let operation = Operation::RemoveDir;
-        self.on_names(operation, path, |state| {
+        self.directory_call(operation, path, |state| {
             let id = state.directory_id(path, operation.verb())?;
-            if state.names(id).next().is_some() {
+            if state.entries(id).next().is_some() {
                 return Err(failed(operation.verb(), path, "the directory is not empty"));
             }
-            state.remove_name(path, Node::Directory(id), operation.verb())
+            state.remove_entry(path, Node::Directory(id), operation.verb())
         })
     }
 
     fn sync_dir(&self, path: &Path) -> DiskResult<()> {
-        self.on_names(Operation::SyncDir, path, |state| {
+        self.directory_call(Operation::SyncDir, path, |state| {
             let directory = state.directory_id(path, Operation::SyncDir.verb())?;
-            state.sync_names(directory);
-            state.collect_all();
+            state.sync_entries(directory);
+            state.free_unused_inodes();
             Ok(())
         })
     }
 
     fn free_bytes(&self, path: &Path) -> DiskResult<u64> {
-        self.on_names(Operation::Look, path, |state| {
+        self.directory_call(Operation::Stat, path, |state| {
             let used = state.used_bytes();
             Ok(state.capacity_bytes.map_or(1 << 50, |capacity| capacity.saturating_sub(used)))
         })
     }
 
     fn total_bytes(&self, path: &Path) -> DiskResult<u64> {
-        self.on_names(Operation::Look, path, |state| Ok(state.capacity_bytes.unwrap_or(1 << 50)))
+        self.directory_call(Operation::Stat, path, |state| Ok(state.capacity_bytes.unwrap_or(1 << 50)))
     }
 
     fn lock_dir(&self, path: &Path) -> DiskResult<DirectoryLock> {
-        self.on_names(Operation::Look, path, |state| {
+        self.directory_call(Operation::Stat, path, |state| {
             state.directory_id(path, "lock")?;
             if !state.locked.insert(path.to_path_buf()) {
                 return Err(error(DiskErrorKind::Locked, "lock", path, "it is in use"));
             }
             Ok(())
         })?;
-        Ok(DirectoryLock(Box::new(Held { disk: self.clone(), path: path.to_path_buf() })))
+        Ok(DirectoryLock(Box::new(LockGuard { disk: self.clone(), path: path.to_path_buf() })))
     }
 
     fn boot_id(&self) -> Option<String> {
@@ -165,12 +165,12 @@ impl Disk for FaultyDisk {
 }
 
 /// A directory lock, released on drop.
-struct Held {
+struct LockGuard {
     disk: FaultyDisk,
     path: std::path::PathBuf,
 }
 
-impl Drop for Held {
+impl Drop for LockGuard {
     fn drop(&mut self) {
         self.disk.0.state.lock().locked.remove(&self.path);
     }

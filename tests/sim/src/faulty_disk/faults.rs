@@ -32,13 +32,13 @@ pub enum Operation {
     /// Bytes are read or mapped as a slice.
     Read,
     /// Directory entries, lengths or free space are queried.
-    Look,
+    Stat,
 }
 
 impl Operation {
     /// Whether the operation changes what can survive power loss.
-    pub fn changes(self) -> bool {
-        !matches!(self, Self::Open | Self::Read | Self::Look)
+    pub fn is_mutating(self) -> bool {
+        !matches!(self, Self::Open | Self::Read | Self::Stat)
     }
 
     /// Whether it makes something durable.
@@ -47,7 +47,7 @@ impl Operation {
     }
 
     /// Whether it may need space.
-    pub fn takes_space(self) -> bool {
+    pub fn needs_space(self) -> bool {
         matches!(
             self,
             Self::CreateDir | Self::Create | Self::Rename | Self::Write | Self::Allocate | Self::SyncData
@@ -68,7 +68,7 @@ impl Operation {
             Self::SetLen => "resize",
             Self::SyncData => "sync",
             Self::Read => "read",
-            Self::Look => "look at",
+            Self::Stat => "look at",
         }
     }
 }
@@ -88,7 +88,7 @@ pub struct Call<'a> {
 /// power loss may preserve any part of the call.
 pub trait Observer: Send + Sync {
     /// Runs during the call, with no disk lock held.
-    fn called(&self, disk: &FaultyDisk, call: &Call<'_>);
+    fn on_call(&self, disk: &FaultyDisk, call: &Call<'_>);
 }
 
 /// How a call fails.
@@ -110,30 +110,30 @@ pub struct Fault {
     /// The error to inject.
     pub kind: FaultKind,
     /// Whether all later calls fail too.
-    pub from_then_on: bool,
+    pub persistent: bool,
 }
 
 impl Shared {
     /// Numbers a call, and fails it if a fault is due.
     pub(super) fn begin(state: &mut State, operation: Operation, path: &Path) -> Result<u64, DiskError> {
-        if state.untouched {
+        if state.passthrough {
             return Ok(state.calls);
         }
         state.calls += 1;
-        if operation.changes() {
-            state.changes += 1;
+        if operation.is_mutating() {
+            state.mutations += 1;
         }
         let number = state.calls;
         let Some(fault) = state.fault.filter(|fault| number >= fault.call) else { return Ok(number) };
         let hit = match fault.kind {
-            FaultKind::Eio => fault.from_then_on || number == fault.call,
+            FaultKind::Eio => fault.persistent || number == fault.call,
             FaultKind::FailedSync => operation == Operation::SyncData,
-            FaultKind::Enospc => operation.takes_space(),
+            FaultKind::Enospc => operation.needs_space(),
         };
         if !hit {
             return Ok(number);
         }
-        if !fault.from_then_on {
+        if !fault.persistent {
             state.fault = None;
         }
         Err(match fault.kind {

@@ -24,13 +24,13 @@ impl FaultyFile {
     }
 
     /// Runs one call on the file. `on_fault` applies the partial effect of a failed call.
-    fn on_file<T>(
+    fn file_call<T>(
         &self,
         operation: Operation,
         on_fault: impl FnOnce(&mut State),
         effect: impl FnOnce(&mut State) -> DiskResult<T>,
     ) -> DiskResult<T> {
-        if operation.changes() && !self.writable && operation != Operation::SyncData {
+        if operation.is_mutating() && !self.writable && operation != Operation::SyncData {
             return Err(failed(operation.verb(), &self.path, "it is open for reading only"));
         }
         let mut state = self.disk.0.state.lock();
@@ -49,28 +49,28 @@ impl FaultyFile {
         }
         let result = effect(&mut state);
         drop(state);
-        if operation.changes() {
+        if operation.is_mutating() {
             self.disk.observe(&call);
         }
         result
     }
 
-    fn look<T>(
+    fn atomic_call<T>(
         &self,
         operation: Operation,
-        answer: impl FnOnce(&mut State) -> DiskResult<T>,
+        effect: impl FnOnce(&mut State) -> DiskResult<T>,
     ) -> DiskResult<T> {
-        self.on_file(operation, |_| {}, answer)
+        self.file_call(operation, |_| {}, effect)
     }
 
-    fn refuse_direct(&self) -> DiskResult<()> {
+    fn ensure_buffered(&self) -> DiskResult<()> {
         match self.caching {
             Caching::Buffered => Ok(()),
             Caching::Direct => Err(failed("map", &self.path, "it is open for direct access")),
         }
     }
 
-    fn within(&self, state: &mut State, position: u64, length: usize) -> DiskResult<()> {
+    fn ensure_in_bounds(&self, state: &mut State, position: u64, length: usize) -> DiskResult<()> {
         let end = position.saturating_add(length as u64);
         if end <= state.inode(self.inode).length() {
             return Ok(());
@@ -78,8 +78,8 @@ impl FaultyFile {
         Err(failed("read", &self.path, "the range lies beyond the file's end"))
     }
 
-    fn refuse_full(&self, state: &State, operation: Operation, more_bytes: u64) -> DiskResult<()> {
-        if more_bytes == 0 || state.has_room(more_bytes) {
+    fn ensure_space(&self, state: &State, operation: Operation, more_bytes: u64) -> DiskResult<()> {
+        if more_bytes == 0 || state.has_space(more_bytes) {
             return Ok(());
         }
         Err(error(DiskErrorKind::NoSpace, operation.verb(), &self.path, "the disk is full"))
@@ -92,14 +92,14 @@ impl DiskFile for FaultyFile {
     }
 
     fn len(&self) -> DiskResult<u64> {
-        self.look(Operation::Look, |state| Ok(state.inode(self.inode).length()))
+        self.atomic_call(Operation::Stat, |state| Ok(state.inode(self.inode).length()))
     }
 
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> DiskResult<usize> {
         if self.caching == Caching::Direct {
             check_alignment("read", &self.path, PAGE_BYTES, position, buffer)?;
         }
-        self.look(Operation::Read, |state| Ok(state.inode(self.inode).read(position, buffer)))
+        self.atomic_call(Operation::Read, |state| Ok(state.inode(self.inode).read(position, buffer)))
     }
 
     fn write_at(&self, position: u64, parts: &[&[u8]]) -> DiskResult<()> {
@@ -110,20 +110,20 @@ impl DiskFile for FaultyFile {
         }
         let joined;
         let bytes: &[u8] = match parts {
-            [one] => one,
+            [single] => single,
             _ => {
                 joined = parts.concat();
                 &joined
             }
         };
-        let partly = |state: &mut State| {
+        let partial_write = |state: &mut State| {
             let mut random = state.random.clone();
             state.inode(self.inode).write(position, bytes, || random.random_bool(0.5));
             state.random = random;
         };
-        self.on_file(Operation::Write, partly, |state| {
+        self.file_call(Operation::Write, partial_write, |state| {
             let missing = state.inode(self.inode).missing_bytes(position, bytes.len() as u64);
-            self.refuse_full(state, Operation::Write, missing)?;
+            self.ensure_space(state, Operation::Write, missing)?;
             state.inode(self.inode).write(position, bytes, || true);
             Ok(())
         })
@@ -133,28 +133,28 @@ impl DiskFile for FaultyFile {
         if length == 0 {
             return Ok(());
         }
-        self.look(Operation::Allocate, |state| {
+        self.atomic_call(Operation::Allocate, |state| {
             let missing = state.inode(self.inode).missing_bytes(position, length);
-            self.refuse_full(state, Operation::Allocate, missing)?;
+            self.ensure_space(state, Operation::Allocate, missing)?;
             state.inode(self.inode).allocate(position, length);
             Ok(())
         })
     }
 
     fn set_len(&self, length: u64) -> DiskResult<()> {
-        self.look(Operation::SetLen, |state| {
+        self.atomic_call(Operation::SetLen, |state| {
             state.inode(self.inode).set_length(length);
             Ok(())
         })
     }
 
     fn sync_data(&self) -> DiskResult<()> {
-        let lose = |state: &mut State| {
+        let partial_sync = |state: &mut State| {
             let mut random = state.random.clone();
             state.inode(self.inode).lose_unsynced(|| random.random_bool(0.5));
             state.random = random;
         };
-        self.on_file(Operation::SyncData, lose, |state| {
+        self.file_call(Operation::SyncData, partial_sync, |state| {
             state.inode(self.inode).sync();
             Ok(())
         })
@@ -172,29 +172,29 @@ impl DiskFile for FaultyFile {
         if length == 0 {
             return Ok(Bytes::new());
         }
-        self.refuse_direct()?;
-        self.look(Operation::Read, |state| {
-            self.within(state, position, length)?;
+        self.ensure_buffered()?;
+        self.atomic_call(Operation::Read, |state| {
+            self.ensure_in_bounds(state, position, length)?;
             let inode = state.inode(self.inode);
             let mut bytes = vec![0; length];
             inode.read(position, &mut bytes);
-            let alive = inode.publish(position, length);
-            Ok(Bytes::from_owner(Published { bytes, _alive: alive }))
+            let alive = inode.register_slice(position, length);
+            Ok(Bytes::from_owner(LiveSlice { bytes, _alive: alive }))
         })
     }
 
     fn is_resident(&self, position: u64, length: usize) -> DiskResult<bool> {
-        self.refuse_direct()?;
-        self.look(Operation::Look, |state| {
-            self.within(state, position, length)?;
+        self.ensure_buffered()?;
+        self.atomic_call(Operation::Stat, |state| {
+            self.ensure_in_bounds(state, position, length)?;
             Ok(state.inode(self.inode).resident)
         })
     }
 
     fn prefault(&self, position: u64, length: usize) -> DiskResult<()> {
-        self.refuse_direct()?;
-        self.look(Operation::Read, |state| {
-            self.within(state, position, length)?;
+        self.ensure_buffered()?;
+        self.atomic_call(Operation::Read, |state| {
+            self.ensure_in_bounds(state, position, length)?;
             state.inode(self.inode).resident = true;
             Ok(())
         })
@@ -205,17 +205,17 @@ impl Drop for FaultyFile {
     fn drop(&mut self) {
         let mut state = self.disk.0.state.lock();
         state.inode(self.inode).closed(self.caching);
-        state.collect(self.inode);
+        state.free_if_unused(self.inode);
     }
 }
 
 /// A slice that a reader holds. That range of the file must not change until the slice is dropped.
-struct Published {
+struct LiveSlice {
     bytes: Vec<u8>,
     _alive: Arc<()>,
 }
 
-impl AsRef<[u8]> for Published {
+impl AsRef<[u8]> for LiveSlice {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }

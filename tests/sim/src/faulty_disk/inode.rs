@@ -34,7 +34,7 @@ pub(super) struct Inode {
     dirty: BTreeMap<usize, Vec<Page>>,
     /// The lengths since the last sync, oldest first.
     lengths: Vec<u64>,
-    published: Vec<(Range<u64>, Weak<()>)>,
+    live_slices: Vec<(Range<u64>, Weak<()>)>,
     direct_handles: usize,
     buffered_handles: usize,
     /// Whether reads need not touch the disk.
@@ -57,18 +57,18 @@ impl Content {
 
     /// Zeroes the bytes past `length`. Returns the indexes of the changed pages.
     fn clear_tail(&mut self) -> Vec<usize> {
-        let (whole, rest) = (page_of(self.length), in_page(self.length));
+        let (full_pages, rest) = (page_of(self.length), offset_in_page(self.length));
         let mut changed = Vec::new();
         if rest > 0
-            && let Some(page) = self.page(whole)
+            && let Some(page) = self.page(full_pages)
             && page.iter().skip(rest).any(|byte| *byte != 0)
         {
             let mut kept = *page;
             kept.iter_mut().skip(rest).for_each(|byte| *byte = 0);
-            self.set_page(whole, Some(Arc::new(kept)));
-            changed.push(whole);
+            self.set_page(full_pages, Some(Arc::new(kept)));
+            changed.push(full_pages);
         }
-        for index in whole + usize::from(rest > 0)..self.pages.len() {
+        for index in full_pages + usize::from(rest > 0)..self.pages.len() {
             if self.page(index).is_some() {
                 self.set_page(index, None);
                 changed.push(index);
@@ -144,42 +144,42 @@ impl Inode {
         let mut done = 0;
         while done < count {
             let at = position + done as u64;
-            let (index, offset) = (page_of(at), in_page(at));
-            let some = (count - done).min(PAGE_BYTES - offset);
-            let Some(target) = buffer.get_mut(done..done + some) else { break };
+            let (index, offset) = (page_of(at), offset_in_page(at));
+            let chunk_len = (count - done).min(PAGE_BYTES - offset);
+            let Some(target) = buffer.get_mut(done..done + chunk_len) else { break };
             match self.visible.pages.get(index) {
                 Some(Some(page)) => {
-                    target.copy_from_slice(page.get(offset..offset + some).unwrap_or_default())
+                    target.copy_from_slice(page.get(offset..offset + chunk_len).unwrap_or_default())
                 }
                 _ => target.fill(0),
             }
-            done += some;
+            done += chunk_len;
         }
         count
     }
 
     /// Writes the affected pages for which `keeps` returns true. A failed write may apply any subset of its pages.
     pub(super) fn write(&mut self, position: u64, bytes: &[u8], mut keeps: impl FnMut() -> bool) {
-        self.assert_unpublished(position, bytes.len() as u64, "written");
+        self.assert_no_live_slice(position, bytes.len() as u64, "written");
         let mut done = 0;
         while done < bytes.len() {
             let at = position + done as u64;
-            let (index, offset) = (page_of(at), in_page(at));
-            let some = (bytes.len() - done).min(PAGE_BYTES - offset);
+            let (index, offset) = (page_of(at), offset_in_page(at));
+            let chunk_len = (bytes.len() - done).min(PAGE_BYTES - offset);
             if keeps() {
                 let mut page = self.visible.page(index).map_or([0; PAGE_BYTES], |page| *page);
                 if let (Some(target), Some(source)) =
-                    (page.get_mut(offset..offset + some), bytes.get(done..done + some))
+                    (page.get_mut(offset..offset + chunk_len), bytes.get(done..done + chunk_len))
                 {
                     target.copy_from_slice(source);
                 }
                 self.put(index, Some(Arc::new(page)));
-                if at + some as u64 > self.visible.length {
-                    self.visible.length = at + some as u64;
+                if at + chunk_len as u64 > self.visible.length {
+                    self.visible.length = at + chunk_len as u64;
                     self.lengths.push(self.visible.length);
                 }
             }
-            done += some;
+            done += chunk_len;
         }
     }
 
@@ -197,21 +197,21 @@ impl Inode {
     }
 
     pub(super) fn set_length(&mut self, length: u64) {
-        let cut = self.visible.length.saturating_sub(length);
-        self.assert_unpublished(length, cut, "cut off");
+        let truncated_bytes = self.visible.length.saturating_sub(length);
+        self.assert_no_live_slice(length, truncated_bytes, "cut off");
         self.visible.length = length;
         self.lengths.push(length);
         for index in self.visible.clear_tail() {
-            self.note(index);
+            self.mark_dirty(index);
         }
     }
 
     fn put(&mut self, index: usize, page: Page) {
         self.visible.set_page(index, page);
-        self.note(index);
+        self.mark_dirty(index);
     }
 
-    fn note(&mut self, index: usize) {
+    fn mark_dirty(&mut self, index: usize) {
         let versions = self.dirty.entry(index).or_default();
         if versions.len() == VERSIONS_MAX {
             versions.remove(VERSIONS_MAX / 2);
@@ -220,20 +220,20 @@ impl Inode {
     }
 
     pub(super) fn sync(&mut self) {
-        self.settle(|_| true);
+        self.flush_dirty(|_| true);
     }
 
     /// Applies a failed sync: any subset of the dirty pages becomes durable, all are marked clean, and readers see no
     /// difference.
     pub(super) fn lose_unsynced(&mut self, mut keeps: impl FnMut() -> bool) {
         let length = self.durable.length;
-        self.settle(|_| keeps());
+        self.flush_dirty(|_| keeps());
         if !keeps() {
             self.durable.length = length;
         }
     }
 
-    fn settle(&mut self, mut keeps: impl FnMut(usize) -> bool) {
+    fn flush_dirty(&mut self, mut keeps: impl FnMut(usize) -> bool) {
         for index in std::mem::take(&mut self.dirty).into_keys() {
             if keeps(index) {
                 let page = self.visible.page(index);
@@ -262,22 +262,22 @@ impl Inode {
         content
     }
 
-    pub(super) fn publish(&mut self, position: u64, length: usize) -> Arc<()> {
-        self.published.retain(|(_, alive)| alive.strong_count() > 0);
+    pub(super) fn register_slice(&mut self, position: u64, length: usize) -> Arc<()> {
+        self.live_slices.retain(|(_, alive)| alive.strong_count() > 0);
         let alive = Arc::new(());
-        self.published.push((position..position + length as u64, Arc::downgrade(&alive)));
+        self.live_slices.push((position..position + length as u64, Arc::downgrade(&alive)));
         alive
     }
 
-    fn assert_unpublished(&self, position: u64, length: u64, what: &str) {
+    fn assert_no_live_slice(&self, position: u64, length: u64, action: &str) {
         let end = position.saturating_add(length);
         let hit = self
-            .published
+            .live_slices
             .iter()
             .find(|(range, alive)| range.start < end && position < range.end && alive.strong_count() > 0);
         if let Some((range, _)) = hit {
             panic!(
-                "bytes {range:?} were handed out to a reader, and {position}..{end} of the same file is {what}"
+                "bytes {range:?} were handed out to a reader, and {position}..{end} of the same file is {action}"
             );
         }
     }
@@ -285,7 +285,7 @@ impl Inode {
     pub(super) fn flip_bit(&mut self, position: u64, bit: u8) {
         let flip = |page: &mut Page| {
             let mut bytes = page.as_ref().map_or([0; PAGE_BYTES], |page| **page);
-            if let Some(byte) = bytes.get_mut(in_page(position)) {
+            if let Some(byte) = bytes.get_mut(offset_in_page(position)) {
                 *byte ^= 1 << (bit % 8);
             }
             *page = Some(Arc::new(bytes));
@@ -302,7 +302,7 @@ fn page_of(position: u64) -> usize {
     usize::try_from(position).unwrap_or(usize::MAX) / PAGE_BYTES
 }
 
-fn in_page(position: u64) -> usize {
+fn offset_in_page(position: u64) -> usize {
     usize::try_from(position).unwrap_or(usize::MAX) % PAGE_BYTES
 }
 

@@ -46,12 +46,12 @@ struct State {
     /// The root is number 0.
     directories: Vec<Directory>,
     next_inode: u64,
-    next_name_change: u64,
+    next_entry_change: u64,
     calls: u64,
     /// Number of mutating calls, including syncs.
-    changes: u64,
+    mutations: u64,
     fault: Option<Fault>,
-    untouched: bool,
+    passthrough: bool,
     capacity_bytes: Option<u64>,
     locked: BTreeSet<PathBuf>,
     random: ChaCha8Rng,
@@ -64,11 +64,11 @@ impl FaultyDisk {
             inodes: BTreeMap::new(),
             directories: vec![Directory::default()],
             next_inode: 0,
-            next_name_change: 0,
+            next_entry_change: 0,
             calls: 0,
-            changes: 0,
+            mutations: 0,
             fault: None,
-            untouched: false,
+            passthrough: false,
             capacity_bytes: None,
             locked: BTreeSet::new(),
             random: ChaCha8Rng::seed_from_u64(seed),
@@ -90,8 +90,8 @@ impl FaultyDisk {
     }
 
     /// Number of mutating calls so far: writes, syncs, and changes to directory entries and lengths.
-    pub fn changes(&self) -> u64 {
-        self.0.state.lock().changes
+    pub fn mutations(&self) -> u64 {
+        self.0.state.lock().mutations
     }
 
     /// Sets or clears the fault to inject.
@@ -100,12 +100,12 @@ impl FaultyDisk {
     }
 
     /// While set, calls are neither counted nor failed, so that a checker can inspect the disk.
-    pub fn set_untouched(&self, untouched: bool) {
-        self.0.state.lock().untouched = untouched;
+    pub fn set_passthrough(&self, passthrough: bool) {
+        self.0.state.lock().passthrough = passthrough;
     }
 
     /// Whether no fault is pending, which means that a one-time fault has fired.
-    pub fn fault_is_over(&self) -> bool {
+    pub fn fault_has_fired(&self) -> bool {
         self.0.state.lock().fault.is_none()
     }
 
@@ -145,7 +145,7 @@ impl FaultyDisk {
         let mut found = Vec::new();
         let mut todo = vec![(PathBuf::from("/"), 0)];
         while let Some((path, directory)) = todo.pop() {
-            for (name, node) in state.names(directory) {
+            for (name, node) in state.entries(directory) {
                 match node {
                     names::Node::Directory(inner) => todo.push((path.join(name), *inner)),
                     names::Node::File(id) => {
@@ -177,9 +177,9 @@ impl FaultyDisk {
     /// # Errors
     /// A path component is a file.
     pub fn make_durable_dir(&self, path: &Path) -> DiskResult<()> {
-        let mut above: Vec<&Path> = path.ancestors().collect();
-        above.reverse();
-        for directory in above.into_iter().skip(1) {
+        let mut ancestors: Vec<&Path> = path.ancestors().collect();
+        ancestors.reverse();
+        for directory in ancestors.into_iter().skip(1) {
             self.create_dir(directory)?;
             self.sync_dir(directory.parent().unwrap_or(Path::new("/")))?;
         }
@@ -189,7 +189,7 @@ impl FaultyDisk {
     fn observe(&self, call: &Call<'_>) {
         let observer = self.0.observer.lock().clone();
         if let Some(observer) = observer {
-            observer.called(self, call);
+            observer.on_call(self, call);
         }
     }
 }
@@ -200,7 +200,7 @@ impl State {
     }
 
     /// Whether `more_bytes` fit within the capacity.
-    fn has_room(&self, more_bytes: u64) -> bool {
+    fn has_space(&self, more_bytes: u64) -> bool {
         self.capacity_bytes.is_none_or(|capacity| self.used_bytes().saturating_add(more_bytes) <= capacity)
     }
 
@@ -209,14 +209,14 @@ impl State {
         self.inodes.entry(id).or_default()
     }
 
-    fn collect_all(&mut self) {
+    fn free_unused_inodes(&mut self) {
         let ids: Vec<u64> = self.inodes.keys().copied().collect();
-        ids.into_iter().for_each(|id| self.collect(id));
+        ids.into_iter().for_each(|id| self.free_if_unused(id));
     }
 
     /// Frees the inode unless a directory entry, a possible crash image or a handle refers to it.
-    fn collect(&mut self, id: u64) {
-        let named = self.directories.iter().any(|directory| directory.mentions(names::Node::File(id)));
+    fn free_if_unused(&mut self, id: u64) {
+        let named = self.directories.iter().any(|directory| directory.references(names::Node::File(id)));
         if !named && self.inodes.get(&id).is_some_and(|inode| inode.handles() == 0) {
             self.inodes.remove(&id);
         }

@@ -19,7 +19,7 @@ pub(super) enum Node {
 
 /// One step of a change. A rename has two steps with the same number.
 #[derive(Clone, Debug)]
-struct NameChange {
+struct EntryChange {
     number: u64,
     name: String,
     effect: Effect,
@@ -37,13 +37,13 @@ enum Effect {
 pub(super) struct Directory {
     visible: BTreeMap<String, Node>,
     durable: BTreeMap<String, Node>,
-    pending: Vec<NameChange>,
+    pending: Vec<EntryChange>,
 }
 
 impl Directory {
     /// Creates a directory from the entries that survived power loss.
-    pub(super) fn of(names: BTreeMap<String, Node>) -> Self {
-        Self { visible: names.clone(), durable: names, pending: Vec::new() }
+    pub(super) fn of(entries: BTreeMap<String, Node>) -> Self {
+        Self { visible: entries.clone(), durable: entries, pending: Vec::new() }
     }
 
     /// Returns the targets of the visible entries.
@@ -53,15 +53,15 @@ impl Directory {
 
     /// Returns the entries after power loss. `keeps` selects the surviving changes by number.
     pub(super) fn after_crash(&self, mut keeps: impl FnMut(u64) -> bool) -> BTreeMap<String, Node> {
-        let mut names = self.durable.clone();
+        let mut entries = self.durable.clone();
         for change in self.pending.iter().filter(|change| keeps(change.number)) {
-            change.apply(&mut names);
+            change.apply(&mut entries);
         }
-        names
+        entries
     }
 
     /// Whether any visible, durable or pending entry refers to `node`.
-    pub(super) fn mentions(&self, node: Node) -> bool {
+    pub(super) fn references(&self, node: Node) -> bool {
         let pending = self
             .pending
             .iter()
@@ -70,7 +70,7 @@ impl Directory {
     }
 
     fn change(&mut self, number: u64, name: &str, effect: Effect) {
-        let change = NameChange { number, name: name.to_string(), effect };
+        let change = EntryChange { number, name: name.to_string(), effect };
         change.apply(&mut self.visible);
         self.pending.push(change);
     }
@@ -83,14 +83,14 @@ impl Directory {
     }
 }
 
-impl NameChange {
-    fn apply(&self, names: &mut BTreeMap<String, Node>) {
+impl EntryChange {
+    fn apply(&self, entries: &mut BTreeMap<String, Node>) {
         match self.effect {
             Effect::Set(node) => {
-                names.insert(self.name.clone(), node);
+                entries.insert(self.name.clone(), node);
             }
-            Effect::Remove(node) if names.get(&self.name) == Some(&node) => {
-                names.remove(&self.name);
+            Effect::Remove(node) if entries.get(&self.name) == Some(&node) => {
+                entries.remove(&self.name);
             }
             Effect::Remove(_) => {}
         }
@@ -98,7 +98,7 @@ impl NameChange {
 }
 
 impl State {
-    pub(super) fn names(&self, directory: usize) -> impl Iterator<Item = (&String, &Node)> {
+    pub(super) fn entries(&self, directory: usize) -> impl Iterator<Item = (&String, &Node)> {
         self.directories.get(directory).into_iter().flat_map(|directory| &directory.visible)
     }
 
@@ -136,7 +136,7 @@ impl State {
     }
 
     /// Returns the parent directory and the file name of `path`.
-    fn place<'a>(&self, path: &'a Path, verb: &'static str) -> DiskResult<(usize, &'a str)> {
+    fn parent_and_name<'a>(&self, path: &'a Path, verb: &'static str) -> DiskResult<(usize, &'a str)> {
         let parent = path.parent().unwrap_or(Path::new("/"));
         let name = path.file_name().and_then(|name| name.to_str());
         let name = name.ok_or_else(|| failed(verb, path, "it has no name"))?;
@@ -144,12 +144,12 @@ impl State {
     }
 
     fn next_change(&mut self) -> u64 {
-        self.next_name_change += 1;
-        self.next_name_change
+        self.next_entry_change += 1;
+        self.next_entry_change
     }
 
-    pub(super) fn add_name(&mut self, path: &Path, node: Node, verb: &'static str) -> DiskResult<()> {
-        let (directory, name) = self.place(path, verb)?;
+    pub(super) fn add_entry(&mut self, path: &Path, node: Node, verb: &'static str) -> DiskResult<()> {
+        let (directory, name) = self.parent_and_name(path, verb)?;
         let number = self.next_change();
         if let Some(directory) = self.directory_mut(directory) {
             directory.change(number, name, Effect::Set(node));
@@ -159,13 +159,13 @@ impl State {
 
     pub(super) fn add_directory(&mut self, path: &Path, verb: &'static str) -> DiskResult<()> {
         let id = self.directories.len();
-        self.add_name(path, Node::Directory(id), verb)?;
+        self.add_entry(path, Node::Directory(id), verb)?;
         self.directories.push(Directory::default());
         Ok(())
     }
 
-    pub(super) fn remove_name(&mut self, path: &Path, node: Node, verb: &'static str) -> DiskResult<()> {
-        let (directory, name) = self.place(path, verb)?;
+    pub(super) fn remove_entry(&mut self, path: &Path, node: Node, verb: &'static str) -> DiskResult<()> {
+        let (directory, name) = self.parent_and_name(path, verb)?;
         let number = self.next_change();
         if let Some(directory) = self.directory_mut(directory) {
             directory.change(number, name, Effect::Remove(node));
@@ -176,8 +176,8 @@ impl State {
     pub(super) fn rename(&mut self, from: &Path, to: &Path, verb: &'static str) -> DiskResult<()> {
         let not_found = || error(DiskErrorKind::NotFound, verb, from, "there is no such name");
         let node = self.node(from).ok_or_else(not_found)?;
-        let (source, old_name) = self.place(from, verb)?;
-        let (target, new_name) = self.place(to, verb)?;
+        let (source, old_name) = self.parent_and_name(from, verb)?;
+        let (target, new_name) = self.parent_and_name(to, verb)?;
         if self.child(target, new_name) == Some(node) {
             return Ok(());
         }
@@ -192,7 +192,7 @@ impl State {
     }
 
     /// Makes all entries of a directory durable, along with the other half of each rename.
-    pub(super) fn sync_names(&mut self, directory: usize) {
+    pub(super) fn sync_entries(&mut self, directory: usize) {
         let Some(synced) = self.directories.get_mut(directory) else { return };
         let numbers: Vec<u64> = synced.pending.drain(..).map(|change| change.number).collect();
         synced.durable = synced.visible.clone();

@@ -19,41 +19,41 @@ use std::{collections::BTreeMap, time::Duration};
 use uuid::Uuid;
 
 /// How long the operator waits after all faults are repaired before accepting data loss.
-const PATIENCE: Duration = Duration::from_secs(10);
+const UNCLEAN_ELECTION_DELAY: Duration = Duration::from_secs(10);
 
 impl World {
     /// Performs one administrative action through any running broker.
-    pub(super) fn administrate(&mut self) -> Result<()> {
-        self.stage.between(200, 800, Event::Administration);
+    pub(super) fn run_admin_action(&mut self) -> Result<()> {
+        self.env.schedule_between(200, 800, Event::Administration);
         self.delete_first_topic()?;
         self.add_clients();
-        let latest = self.stage.quorum.latest();
-        let wants_topic = latest.topics.len() < usize::try_from(self.stage.settings.topics)?;
+        let latest = self.env.quorum.latest();
+        let wants_topic = latest.topics.len() < usize::try_from(self.env.settings.topics)?;
         let command = if wants_topic {
             self.new_topic(&latest)
-        } else if !self.nemesis.is_over() && self.lossy() == 0 && self.stage.random.random_bool(0.1) {
-            self.change(&latest)
+        } else if !self.nemesis.is_over() && self.lossy_count() == 0 && self.env.random.random_bool(0.1) {
+            self.random_change(&latest)
         } else {
-            self.accept_loss(&latest)
+            self.unclean_election(&latest)
         };
         let Some(command) = command else { return Ok(()) };
         let mut running: Vec<_> =
             self.machines.values_mut().filter_map(|machine| machine.process.as_mut()).collect();
-        let any = self.stage.random.random_range(0..running.len().max(1));
-        if let Some(process) = running.get_mut(any) {
-            process.propose(command, Purpose::Tell, &mut self.stage);
+        let index = self.env.random.random_range(0..running.len().max(1));
+        if let Some(process) = running.get_mut(index) {
+            process.propose(command, Purpose::Notify, &mut self.env);
         }
         Ok(())
     }
 
     /// In some worlds, gives out all producer ids, then creates a topic and deletes it before clients see it.
     fn delete_first_topic(&mut self) -> Result<()> {
-        let latest = self.stage.quorum.latest();
+        let latest = self.env.quorum.latest();
         let can_place = latest.brokers.values().any(|record| record.is_live());
-        if !self.stage.deletes_a_topic || latest.next_producer.get() > 0 || !can_place {
+        if !self.env.deletes_a_topic || latest.next_producer.get() > 0 || !can_place {
             return Ok(());
         }
-        let topic = TopicId(Uuid::from_u128(self.stage.random.random()));
+        let topic = TopicId(Uuid::from_u128(self.env.random.random()));
         let create = Command::CreateTopic {
             topic,
             name: "topic-0".into(),
@@ -63,11 +63,11 @@ impl World {
             configs: BTreeMap::new(),
             internal: false,
         };
-        if self.stage.quorum.foresee(&create).is_ok() {
+        if self.env.quorum.preview(&create).is_ok() {
             for command in
                 [Command::AllocateProducerIds { count: u32::MAX }, create, Command::DeleteTopic { topic }]
             {
-                self.stage.quorum.commit(&command)?;
+                self.env.quorum.commit(&command)?;
             }
         }
         Ok(())
@@ -75,39 +75,41 @@ impl World {
 
     /// Adds clients for each partition as soon as it appears.
     fn add_clients(&mut self) {
-        let latest = self.stage.quorum.latest();
-        let wanted = self.stage.settings.producers + self.stage.settings.consumers;
+        let latest = self.env.quorum.latest();
+        let wanted = self.env.settings.producers + self.env.settings.consumers;
         for partition in partitions_of(&latest) {
             if !self.served.insert(partition) {
                 continue;
             }
             let topic = latest.topics.get(&partition.topic);
             let is_compacted = topic.is_some_and(|topic| topic.configs.contains_key("cleanup.policy"));
-            self.stage.truth.partition(partition).is_compacted = is_compacted;
+            self.env.oracle.partition(partition).is_compacted = is_compacted;
             for number in 0..wanted {
                 let client = self.clients.len();
                 self.clients.push(if number == 0 {
-                    Client::Pipelined(PipelinedProducer::new(client, partition, &self.stage))
-                } else if number < self.stage.settings.producers {
-                    Client::Producer(Producer::new(client, partition, &mut self.stage))
+                    Client::Pipelined(PipelinedProducer::new(client, partition, &self.env))
+                } else if number < self.env.settings.producers {
+                    Client::Producer(Producer::new(client, partition, &mut self.env))
                 } else {
                     Client::Consumer(Consumer::new(client, partition))
                 });
-                self.stage.between(0, 100, Event::Client(client));
+                self.env.schedule_between(0, 100, Event::Client(client));
             }
         }
     }
 
     fn new_topic(&mut self, latest: &ClusterState) -> Option<Command> {
         let live = latest.brokers.values().filter(|record| record.is_live()).count();
-        let most = u32::try_from(live).ok().filter(|live| *live > 0)?.min(self.stage.settings.replicas_max);
-        let lossy = self.lossy();
-        let random = &mut self.stage.random;
+        let factor_max =
+            u32::try_from(live).ok().filter(|live| *live > 0)?.min(self.env.settings.replicas_max);
+        let lossy = self.lossy_count();
+        let random = &mut self.env.random;
         // The operator usually waits until all brokers are up.
         if live < self.machines.len() && latest.topics.is_empty() && random.random_bool(0.9) {
             return None;
         }
-        let replication_factor = if random.random_bool(0.8) { most } else { random.random_range(1..=most) };
+        let replication_factor =
+            if random.random_bool(0.8) { factor_max } else { random.random_range(1..=factor_max) };
         let min_isr = if random.random_bool(0.8) { 2 } else { random.random_range(1..=3) };
         // Until the quorum learns of the losses, the ISR may contain every broker that lost data. It may also shrink to
         // its minimum.
@@ -121,7 +123,7 @@ impl World {
             ("retention.ms".to_string(), "-1".to_string()),
             ("segment.ms".to_string(), "3000".to_string()),
         ]);
-        if random.random_bool(self.stage.settings.compacted) {
+        if random.random_bool(self.env.settings.compacted_fraction) {
             configs.insert("cleanup.policy".to_string(), "compact".to_string());
             let ratio = if random.random_bool(0.7) { "0" } else { "0.5" };
             configs.insert("min.cleanable.dirty.ratio".to_string(), ratio.to_string());
@@ -142,9 +144,9 @@ impl World {
 
     /// With `durability=async`, no leader is elected automatically after all complete replicas shut down uncleanly. The
     /// operator decides: it waits until all brokers are back and picks the best log.
-    fn accept_loss(&self, latest: &ClusterState) -> Option<Command> {
-        let healed_at = self.nemesis.healed_at?;
-        if self.stage.now().saturating_sub(healed_at) < PATIENCE {
+    fn unclean_election(&self, latest: &ClusterState) -> Option<Command> {
+        let cleared_at = self.nemesis.faults_cleared_at?;
+        if self.env.now().saturating_sub(cleared_at) < UNCLEAN_ELECTION_DELAY {
             return None;
         }
         partitions_of(latest).into_iter().find_map(|partition| {
@@ -154,23 +156,23 @@ impl World {
                 return None;
             }
             let best = leaderless.log_ends.iter().max_by_key(|end| {
-                let is_whole = !end.suspect && !record.suspects.contains(end.broker);
-                (is_whole, end.last_epoch, end.end)
+                let is_intact = !end.suspect && !record.suspects.contains(end.broker);
+                (is_intact, end.last_epoch, end.end)
             })?;
             let (replica, partition_epoch) = (best.broker, record.partition_epoch);
             Some(Command::ElectUnclean { partition, partition_epoch, replica, accept_data_loss: true })
         })
     }
 
-    fn change(&mut self, latest: &ClusterState) -> Option<Command> {
-        let random = &mut self.stage.random;
+    fn random_change(&mut self, latest: &ClusterState) -> Option<Command> {
+        let random = &mut self.env.random;
         let id = *partitions_of(latest).choose(random)?;
         let record = latest.partition(id)?;
         let partition_epoch = record.partition_epoch;
         let mut brokers: Vec<BrokerId> = latest.brokers.keys().copied().collect();
         brokers.shuffle(random);
         // A replica with undetected corruption could be among the few that remain.
-        let may_shrink = self.nemesis.rot.is_none();
+        let may_shrink = self.nemesis.bit_rot.is_none();
         brokers.truncate(if may_shrink { random.random_range(2..=4) } else { record.replicas.len() });
         Some(match random.random_range(0..5_u8) {
             0 => Command::ReassignPartition {
@@ -180,10 +182,10 @@ impl World {
             },
             1 => Command::CancelReassignment { partition: id, partition_epoch },
             2 => Command::MoveLeader { partition: id, partition_epoch, to: brokers.first().copied() },
-            which => {
+            choice => {
                 let min_isr = random.random_range(1..=3_u8).to_string();
                 let durability = if record.durability == Durability::Async { "fsync" } else { "async" };
-                let set = BTreeMap::from([match which {
+                let set = BTreeMap::from([match choice {
                     3 => ("min.insync.replicas".to_string(), min_isr),
                     _ => ("durability".to_string(), durability.to_string()),
                 }]);

@@ -12,9 +12,9 @@ use std::{
 
 /// The simulation's time, which every clock reads. It starts at one second, so that no timestamp precedes zero.
 #[derive(Clone, Debug)]
-pub(super) struct WorldTime(Arc<AtomicU64>);
+pub(super) struct VirtualTime(Arc<AtomicU64>);
 
-impl WorldTime {
+impl VirtualTime {
     /// Returns the current virtual time.
     pub(super) fn now(&self) -> Duration {
         Duration::from_nanos(self.0.load(Ordering::Relaxed))
@@ -22,21 +22,21 @@ impl WorldTime {
 }
 
 /// Events by time.
-pub(super) struct Agenda<E> {
-    time: WorldTime,
+pub(super) struct EventQueue<E> {
+    time: VirtualTime,
     next_number: u64,
     events: BTreeMap<(Duration, u64), E>,
 }
 
-impl<E> Agenda<E> {
+impl<E> EventQueue<E> {
     /// Creates an empty queue.
     pub(super) fn new() -> Self {
-        let time = WorldTime(Arc::new(AtomicU64::new(1_000_000_000)));
+        let time = VirtualTime(Arc::new(AtomicU64::new(1_000_000_000)));
         Self { time, next_number: 0, events: BTreeMap::new() }
     }
 
     /// Returns the time source for clocks.
-    pub(super) fn time(&self) -> &WorldTime {
+    pub(super) fn time(&self) -> &VirtualTime {
         &self.time
     }
 
@@ -45,21 +45,21 @@ impl<E> Agenda<E> {
         self.time.now()
     }
 
-    /// Schedules an event at `moment`, or now if that is in the past.
-    pub(super) fn at(&mut self, moment: Duration, event: E) {
+    /// Schedules an event at `due`, or now if that is in the past.
+    pub(super) fn schedule_at(&mut self, due: Duration, event: E) {
         self.next_number += 1;
-        self.events.insert((moment.max(self.now()), self.next_number), event);
+        self.events.insert((due.max(self.now()), self.next_number), event);
     }
 
     /// Returns all scheduled events in order.
-    pub(super) fn planned(&self) -> impl Iterator<Item = &E> {
+    pub(super) fn scheduled(&self) -> impl Iterator<Item = &E> {
         self.events.values()
     }
 
     /// Removes the next event and advances the time to it.
     pub(super) fn next(&mut self) -> Option<E> {
-        let ((moment, _), event) = self.events.pop_first()?;
-        let nanos = u64::try_from(moment.as_nanos()).unwrap_or(u64::MAX);
+        let ((due, _), event) = self.events.pop_first()?;
+        let nanos = u64::try_from(due.as_nanos()).unwrap_or(u64::MAX);
         self.time.0.store(nanos, Ordering::Relaxed);
         Some(event)
     }

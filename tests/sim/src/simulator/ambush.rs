@@ -2,9 +2,9 @@
 //! Random faults produce this combination too rarely.
 
 use super::{
-    Storm,
-    event::{Event, Letter, Place},
-    machine::End,
+    FaultProfile,
+    event::{Datagram, Endpoint, Event},
+    machine::Crash,
     world::World,
 };
 use crate::faulty_disk::CrashPolicy;
@@ -14,40 +14,40 @@ use rand::Rng;
 use std::time::Duration;
 
 /// Probability that an ISR proposal is targeted.
-const ODDS: f64 = 0.2;
+const PROBABILITY: f64 = 0.2;
 
 impl World {
     /// Returns how long to delay a letter, if at all. Crashes a broker that the letter names in the meantime.
-    pub(super) fn ambush(&mut self, letter: &Letter) -> Option<Duration> {
-        let Letter::Propose { command, .. } = letter else { return None };
+    pub(super) fn delay_isr_proposal(&mut self, datagram: &Datagram) -> Option<Duration> {
+        let Datagram::Propose { command, .. } = datagram else { return None };
         let Command::ChangePartition { broker: leader, isr, .. } = &**command else { return None };
-        if self.nemesis.is_over() || !self.stage.random.random_bool(ODDS) {
+        if self.nemesis.is_over() || !self.env.random.random_bool(PROBABILITY) {
             return None;
         }
         // A joining member is listed after the existing ones.
         let victim = isr.last().map(|(member, _)| *member).filter(|member| member != leader)?;
-        self.stage.note(format_args!("ambush: b{victim} crashes while an ISR proposal is in flight"));
-        let end = self.any_end(victim);
-        self.end(victim, end);
-        self.stage.between(20, 200, Event::Start(victim));
-        if self.stage.random.random_bool(0.7) {
+        self.env.log(format_args!("ambush: b{victim} crashes while an ISR proposal is in flight"));
+        let crash = self.sample_crash(victim);
+        self.crash(victim, crash);
+        self.env.schedule_between(20, 200, Event::Start(victim));
+        if self.env.random.random_bool(0.7) {
             // The broker restarts, and the others see it before its leader does.
-            let (one, other) = (Place::Broker(victim), Place::Broker(*leader));
-            self.stage.network.block(one, other);
-            self.stage.network.block(other, one);
+            let (crashed, proposer) = (Endpoint::Broker(victim), Endpoint::Broker(*leader));
+            self.env.network.block(crashed, proposer);
+            self.env.network.block(proposer, crashed);
         }
-        Some(Duration::from_millis(self.stage.random.random_range(300..1_200)))
+        Some(Duration::from_millis(self.env.random.random_range(300..1_200)))
     }
 
     /// Picks a kind of crash that the cluster guarantees to survive in its current state.
-    pub(super) fn any_end(&mut self, victim: BrokerId) -> End {
-        let policy = CrashPolicy::sample(&mut self.stage.random);
-        match self.stage.random.random_range(0..4_u8) {
-            0 | 1 if self.stage.settings.storm == Storm::Everything && self.may_lose(victim, true) => {
-                End::DiskLost
+    pub(super) fn sample_crash(&mut self, victim: BrokerId) -> Crash {
+        let policy = CrashPolicy::sample(&mut self.env.random);
+        match self.env.random.random_range(0..4_u8) {
+            0 | 1 if self.env.settings.faults == FaultProfile::Everything && self.may_lose(victim, true) => {
+                Crash::DiskLost
             }
-            0..=2 if self.may_lose(victim, false) => End::PowerCut(policy),
-            _ => End::Kill,
+            0..=2 if self.may_lose(victim, false) => Crash::PowerLoss(policy),
+            _ => Crash::Kill,
         }
     }
 }

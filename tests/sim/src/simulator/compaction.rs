@@ -1,13 +1,13 @@
 //! Checks the result of compaction. Batches may be missing or emptied, but never replaced or moved. The last committed
 //! batch of each key keeps a record, unless it is a tombstone. In a topic without compaction, all batches remain.
 
-use super::truth::{BatchId, PartitionTruth};
+use super::truth::{BatchId, PartitionOracle};
 use anyhow::{Result, ensure};
 use cairn_base::ids::Offset;
 use cairn_record::BatchHeader;
 use std::collections::BTreeSet;
 
-impl PartitionTruth {
+impl PartitionOracle {
     fn id_at(&self, base: i64) -> Option<BatchId> {
         self.committed
             .get(&base)
@@ -32,35 +32,35 @@ impl PartitionTruth {
         let mut newest = self.newest.values().filter(|base| (from.get()..to.get()).contains(*base));
         let has_newest = newest.all(|base| with_records.contains(base) || self.is_tombstone(*base));
         ensure!(
-            has_newest && self.may_be_left(found, &committed),
+            has_newest && self.may_be_compacted_from(found, &committed),
             "found {found:?}, committed {committed:?}, last batch of each key {:?}",
             self.newest
         );
         Ok(())
     }
 
-    /// Whether compaction may reduce `whole` to `left`.
-    pub(super) fn may_be_left(&self, left: &[BatchHeader], whole: &[BatchHeader]) -> bool {
+    /// Whether compaction may reduce `originals` to `remaining`.
+    pub(super) fn may_be_compacted_from(&self, remaining: &[BatchHeader], originals: &[BatchHeader]) -> bool {
         if !self.is_compacted {
-            return left == whole;
+            return remaining == originals;
         }
-        let mut left = left.iter().peekable();
-        let is_whole_known = whole.iter().all(|original| {
-            let same = left.next_if(|header| header.base_offset == original.base_offset);
-            same.is_none_or(|header| header == original || is_less(header, original))
+        let mut remaining = remaining.iter().peekable();
+        let all_match = originals.iter().all(|original| {
+            let same = remaining.next_if(|header| header.base_offset == original.base_offset);
+            same.is_none_or(|header| header == original || is_reduced(header, original))
         });
-        is_whole_known && left.peek().is_none()
+        all_match && remaining.peek().is_none()
     }
 }
 
 /// Whether `header` is `original` with fewer records or with a delete horizon. An emptied batch may also have lost its
 /// producer.
-fn is_less(header: &BatchHeader, original: &BatchHeader) -> bool {
-    let place = |one: &BatchHeader| (one.base_offset, one.last_offset_delta, one.leader_epoch);
-    let producer = |one: &BatchHeader| (one.producer_id, one.producer_epoch, one.base_sequence);
+fn is_reduced(header: &BatchHeader, original: &BatchHeader) -> bool {
+    let position = |batch: &BatchHeader| (batch.base_offset, batch.last_offset_delta, batch.leader_epoch);
+    let producer = |batch: &BatchHeader| (batch.producer_id, batch.producer_epoch, batch.base_sequence);
     let is_emptied = header.record_count == 0;
     let is_stamped = header.has_delete_horizon() && header.record_count == original.record_count;
     (is_emptied || is_stamped || header.record_count < original.record_count)
-        && place(header) == place(original)
+        && position(header) == position(original)
         && (producer(header) == producer(original) || (is_emptied && producer(header) == (-1, -1, -1)))
 }

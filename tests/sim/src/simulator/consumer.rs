@@ -2,9 +2,9 @@
 //! log.
 
 use super::{
-    event::{Reply, Request},
+    event::{Request, Response},
     session::Session,
-    stage::Stage,
+    stage::Env,
 };
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
@@ -24,20 +24,26 @@ pub(super) struct Consumer {
     /// The leader epoch of the record before `position`.
     last_epoch: Option<LeaderEpoch>,
     /// The highest high watermark received.
-    told: Offset,
-    asked: Option<(u64, Duration)>,
+    high_watermark_seen: Offset,
+    in_flight: Option<(u64, Duration)>,
 }
 
 impl Consumer {
     pub(super) fn new(client: usize, partition: TopicPartition) -> Self {
-        let (position, told) = (Offset::ZERO, Offset::ZERO);
-        Self { session: Session::new(client, partition), position, last_epoch: None, told, asked: None }
+        let (position, high_watermark_seen) = (Offset::ZERO, Offset::ZERO);
+        Self {
+            session: Session::new(client, partition),
+            position,
+            last_epoch: None,
+            high_watermark_seen,
+            in_flight: None,
+        }
     }
 
     /// Whether the consumer has read all committed records.
-    pub(super) fn is_done(&self, stage: &Stage) -> bool {
-        let truth = stage.truth.partitions.get(&self.session.partition);
-        truth.is_none_or(|truth| self.position >= truth.high_watermark)
+    pub(super) fn is_done(&self, env: &Env) -> bool {
+        let oracle = env.oracle.partitions.get(&self.session.partition);
+        oracle.is_none_or(|oracle| self.position >= oracle.high_watermark)
     }
 
     /// Returns the position, for failure messages.
@@ -46,20 +52,20 @@ impl Consumer {
     }
 
     /// Sends the next request, if none is in flight.
-    pub(super) fn work(&mut self, image: Option<&Arc<ClusterState>>, stage: &mut Stage) {
-        let now = stage.now();
-        if self.asked.is_some_and(|(_, at)| now.saturating_sub(at) > TIMEOUT) {
-            self.broken(stage);
+    pub(super) fn step(&mut self, image: Option<&Arc<ClusterState>>, env: &mut Env) {
+        let now = env.now();
+        if self.in_flight.is_some_and(|(_, at)| now.saturating_sub(at) > TIMEOUT) {
+            self.reconnect(env);
         }
-        if self.asked.is_some() || !self.session.connect(image, stage) {
+        if self.in_flight.is_some() || !self.session.connect(image, env) {
             return;
         }
         let partition = self.session.partition;
-        let deletes = stage.random.random_bool(stage.settings.deletes);
-        let request = match stage.random.random_range(0..40_u8) {
+        let deletes = env.random.random_bool(env.settings.delete_probability);
+        let request = match env.random.random_range(0..40_u8) {
             _ if deletes => {
-                let truth = stage.truth.partition(partition);
-                truth.deleted_below = truth.deleted_below.max(self.position);
+                let oracle = env.oracle.partition(partition);
+                oracle.delete_requested_to = oracle.delete_requested_to.max(self.position);
                 Request::DeleteRecords(partition, Some(self.position))
             }
             1..=4 => Request::Latest(partition),
@@ -68,98 +74,100 @@ impl Consumer {
                 offset: self.position,
                 leader_epoch: Some(self.session.epoch),
                 last_epoch: self.last_epoch,
-                bytes_max: stage.random.random_range(1..4_000),
+                bytes_max: env.random.random_range(1..4_000),
                 from_follower: false,
             }),
         };
-        self.asked = self.session.ask(request, stage).map(|number| (number, now));
+        self.in_flight = self.session.send(request, env).map(|number| (number, now));
     }
 
     /// Handles a lost connection.
-    pub(super) fn broken(&mut self, stage: &mut Stage) {
-        self.asked = None;
-        let pause = Duration::from_millis(stage.random.random_range(20..200));
-        self.session.leave(pause, stage);
+    pub(super) fn reconnect(&mut self, env: &mut Env) {
+        self.in_flight = None;
+        let pause = Duration::from_millis(env.random.random_range(20..200));
+        self.session.disconnect(pause, env);
     }
 
     /// Handles a response.
-    pub(super) fn receive(&mut self, number: u64, reply: Reply, stage: &mut Stage) -> Result<()> {
-        if self.asked.take_if(|(asked, _)| *asked == number).is_none() {
+    pub(super) fn receive(&mut self, number: u64, reply: Response, env: &mut Env) -> Result<()> {
+        if self.in_flight.take_if(|(expected, _)| *expected == number).is_none() {
             return Ok(());
         }
         match reply {
-            Reply::Fetched(Ok(read)) => self.read(&read, stage),
-            Reply::Latest(Ok(answer)) => self.hear(answer.offset.unwrap_or_default(), stage),
-            Reply::Fetched(Err(error)) => self.refused(&error, stage),
-            Reply::Latest(Err(_)) => {
-                self.broken(stage);
+            Response::Fetched(Ok(read)) => self.read(&read, env),
+            Response::Latest(Ok(response)) => {
+                self.check_high_watermark(response.offset.unwrap_or_default(), env)
+            }
+            Response::Fetched(Err(error)) => self.on_fetch_error(&error, env),
+            Response::Latest(Err(_)) => {
+                self.reconnect(env);
                 Ok(())
             }
-            Reply::Deleted(Ok(start)) => {
-                let truth = stage.truth.partition(self.session.partition);
-                let allowed = truth.deleted_below;
+            Response::Deleted(Ok(start)) => {
+                let oracle = env.oracle.partition(self.session.partition);
+                let allowed = oracle.delete_requested_to;
                 ensure!(start <= allowed, "I38: deleted up to {start}, but the request was for {allowed}");
-                truth.deleted_to = truth.deleted_to.max(start);
+                oracle.delete_acked_to = oracle.delete_acked_to.max(start);
                 Ok(())
             }
-            Reply::Deleted(Err(_)) | Reply::Produced(_) => Ok(()),
+            Response::Deleted(Err(_)) | Response::Produced(_) => Ok(()),
         }
     }
 
     /// Checks a received high watermark. It must never decrease, whichever broker reports it (I12, I20).
-    fn hear(&mut self, high_watermark: Offset, stage: &mut Stage) -> Result<()> {
-        let truth = stage.truth.partition(self.session.partition);
-        let is_known = high_watermark <= truth.high_watermark;
+    fn check_high_watermark(&mut self, high_watermark: Offset, env: &mut Env) -> Result<()> {
+        let oracle = env.oracle.partition(self.session.partition);
+        let is_known = high_watermark <= oracle.high_watermark;
         ensure!(
             is_known,
             "I28: high watermark {high_watermark} was reported, but only {} is committed",
-            truth.high_watermark
+            oracle.high_watermark
         );
         ensure!(
-            high_watermark >= self.told || truth.losses > 0,
+            high_watermark >= self.high_watermark_seen || oracle.losses > 0,
             "I20: the latest offset was {} and is now {high_watermark}",
-            self.told
+            self.high_watermark_seen
         );
-        self.told = high_watermark;
+        self.high_watermark_seen = high_watermark;
         Ok(())
     }
 
-    fn read(&mut self, read: &Read, stage: &mut Stage) -> Result<()> {
-        self.hear(read.high_watermark, stage)?;
+    fn read(&mut self, read: &Read, env: &mut Env) -> Result<()> {
+        self.check_high_watermark(read.high_watermark, env)?;
         self.session.epoch = self.session.epoch.max(read.leader_epoch);
         let seen = headers(read.batches.clone())?;
-        let truth = stage.truth.partition(self.session.partition);
+        let oracle = env.oracle.partition(self.session.partition);
         let first = seen.first().map_or(self.position, |first| Offset(first.base_offset));
         ensure!(
-            first <= self.position || truth.is_compacted,
+            first <= self.position || oracle.is_compacted,
             "I27: the read starts at {first}, but the request was for {}",
             self.position
         );
-        let checked = truth.check(&seen, first.min(self.position), read.next_offset);
+        let checked = oracle.check(&seen, first.min(self.position), read.next_offset);
         checked.with_context(|| format!("I7, I27: read at {}", self.position))?;
         self.last_epoch = seen.last().map(|last| LeaderEpoch(last.leader_epoch)).or(self.last_epoch);
         self.position = read.next_offset;
-        stage.truth.reads += seen.len() as u64;
+        env.oracle.reads += seen.len() as u64;
         Ok(())
     }
 
-    fn refused(&mut self, error: &FetchError, stage: &mut Stage) -> Result<()> {
-        let truth = stage.truth.partition(self.session.partition);
+    fn on_fetch_error(&mut self, error: &FetchError, env: &mut Env) -> Result<()> {
+        let oracle = env.oracle.partition(self.session.partition);
         match error {
             FetchError::OutOfRange { start, .. }
-                if *start > self.position && *start <= truth.deleted_below =>
+                if *start > self.position && *start <= oracle.delete_requested_to =>
             {
                 self.position = *start;
                 self.last_epoch = None;
             }
-            FetchError::OutOfRange { .. } | FetchError::Truncated { .. } if truth.losses > 0 => {
-                self.position = self.position.min(truth.high_watermark);
+            FetchError::OutOfRange { .. } | FetchError::Truncated { .. } if oracle.losses > 0 => {
+                self.position = self.position.min(oracle.high_watermark);
                 self.last_epoch = None;
             }
             FetchError::OutOfRange { .. } | FetchError::Truncated { .. } => {
                 bail!("I31: a consumer at {} (epoch {:?}) received: {error}", self.position, self.last_epoch)
             }
-            _ => self.broken(stage),
+            _ => self.reconnect(env),
         }
         Ok(())
     }

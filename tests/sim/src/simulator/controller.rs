@@ -9,7 +9,7 @@ use cairn_metadata::{
 use std::time::Duration;
 
 /// Interval between reviews of partitions. Brokers are reviewed on every tick.
-const REVIEW_EVERY: Duration = Duration::from_secs(1);
+const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The controller's state for one term.
 pub(super) struct Controller {
@@ -29,32 +29,32 @@ impl Controller {
     }
 
     /// Handles a heartbeat.
-    pub(super) fn heard(&mut self, link: u64, heartbeat: Heartbeat, now: Monotonic) {
-        self.liveness.heard(link, heartbeat, now);
+    pub(super) fn on_heartbeat(&mut self, connection: u64, heartbeat: Heartbeat, now: Monotonic) {
+        self.liveness.record_heartbeat(connection, heartbeat, now);
     }
 
     /// Handles the loss of a broker's connection.
-    pub(super) fn dropped(&mut self, link: u64, broker: BrokerId, now: Monotonic) {
-        self.liveness.dropped(link, broker, now);
+    pub(super) fn on_disconnect(&mut self, connection: u64, broker: BrokerId, now: Monotonic) {
+        self.liveness.record_disconnect(connection, broker, now);
     }
 
     /// Returns the commands to propose now. Probes suspect brokers with `is_closed`, which returns whether a broker's
     /// port refuses connections.
-    pub(super) fn decide(
+    pub(super) fn plan(
         &mut self,
         image: &ClusterState,
         voters: &[BrokerId],
         now: Monotonic,
         is_closed: impl Fn(BrokerId) -> bool,
     ) -> Vec<Command> {
-        self.liveness.look(image, now);
-        for (broker, epoch) in self.liveness.doubtful(image, now) {
+        self.liveness.poll(image, now);
+        for (broker, epoch) in self.liveness.suspects(image, now) {
             if is_closed(broker) {
-                self.liveness.closed(broker, epoch);
+                self.liveness.record_port_closed(broker, epoch);
             }
         }
         let mut commands = plan_brokers(image, &self.liveness, now);
-        if commands.is_empty() && now.since(self.reviewed) >= REVIEW_EVERY {
+        if commands.is_empty() && now.since(self.reviewed) >= REVIEW_INTERVAL {
             self.reviewed = now;
             commands = plan_partitions(image, &self.liveness, now);
         }

@@ -2,11 +2,11 @@
 //! does not is replaced by one that does. A command may commit even though its response is lost.
 
 use super::{
-    event::{Event, Letter, Life, Place},
+    event::{Datagram, Endpoint, Event, Incarnation},
     machine::Machine,
-    proposals::Answer,
-    stage::Stage,
-    trace::brief,
+    proposals::ProposalResult,
+    stage::Env,
+    trace::summarize,
 };
 use cairn_base::ids::BrokerId;
 use cairn_metadata::Command;
@@ -16,74 +16,78 @@ use std::{collections::BTreeMap, time::Duration};
 
 /// Silence after which another leader is elected.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(1_000);
-const LOOK_MS: u64 = 200;
+const CHECK_INTERVAL_MS: u64 = 200;
 
 /// Returns the voters that are running and not paused.
-fn awake(machines: &BTreeMap<BrokerId, Machine>, now: Duration) -> Vec<BrokerId> {
-    let is_awake = |machine: &&Machine| machine.process.is_some() && machine.paused_until <= now;
-    machines.values().filter(is_awake).map(|machine| machine.id).collect()
+fn running_voters(machines: &BTreeMap<BrokerId, Machine>, now: Duration) -> Vec<BrokerId> {
+    let is_running = |machine: &&Machine| machine.process.is_some() && machine.paused_until <= now;
+    machines.values().filter(is_running).map(|machine| machine.id).collect()
 }
 
 /// Whether `broker` reaches a majority of the voters, including itself.
-fn has_majority(broker: BrokerId, awake: &[BrokerId], voters: usize, stage: &Stage) -> bool {
-    let hears = |other: &&BrokerId| {
-        **other == broker || stage.network.connects(Place::Broker(broker), Place::Broker(**other))
+fn has_majority(broker: BrokerId, running: &[BrokerId], voters: usize, env: &Env) -> bool {
+    let is_reachable = |other: &&BrokerId| {
+        **other == broker || env.network.is_connected(Endpoint::Broker(broker), Endpoint::Broker(**other))
     };
-    awake.contains(&broker) && awake.iter().filter(hears).count() * 2 > voters
+    running.contains(&broker) && running.iter().filter(is_reachable).count() * 2 > voters
 }
 
 /// Elects a new leader if the current one has had no majority for the election timeout.
-pub(super) fn hold_election(machines: &BTreeMap<BrokerId, Machine>, stage: &mut Stage) {
-    stage.between(LOOK_MS / 2, LOOK_MS, Event::Election);
-    let (now, voters) = (stage.now(), machines.len());
-    let awake = awake(machines, now);
-    if stage.quorum.leader.is_some_and(|leader| has_majority(leader, &awake, voters, stage)) {
-        stage.quorum.silent_since = None;
+pub(super) fn hold_election(machines: &BTreeMap<BrokerId, Machine>, env: &mut Env) {
+    env.schedule_between(CHECK_INTERVAL_MS / 2, CHECK_INTERVAL_MS, Event::Election);
+    let (now, voters) = (env.now(), machines.len());
+    let running = running_voters(machines, now);
+    if env.quorum.leader.is_some_and(|leader| has_majority(leader, &running, voters, env)) {
+        env.quorum.majority_lost_at = None;
         return;
     }
-    let since = *stage.quorum.silent_since.get_or_insert(now);
+    let since = *env.quorum.majority_lost_at.get_or_insert(now);
     if now.saturating_sub(since) < ELECTION_TIMEOUT {
         return;
     }
-    let able: Vec<BrokerId> =
-        awake.iter().copied().filter(|one| has_majority(*one, &awake, voters, stage)).collect();
-    let elected = able.choose(&mut stage.random).copied();
+    let candidates: Vec<BrokerId> =
+        running.iter().copied().filter(|candidate| has_majority(*candidate, &running, voters, env)).collect();
+    let elected = candidates.choose(&mut env.random).copied();
     if let Some(leader) = elected {
-        stage.quorum.term += 1;
-        stage.quorum.silent_since = None;
-        let term = stage.quorum.term;
-        stage.note(format_args!("the quorum elects b{leader} in term {term}"));
+        env.quorum.term += 1;
+        env.quorum.majority_lost_at = None;
+        let term = env.quorum.term;
+        env.log(format_args!("the quorum elects b{leader} in term {term}"));
     }
-    stage.quorum.leader = elected;
+    env.quorum.leader = elected;
 }
 
-/// Handles a command that arrives at broker `at`. It commits if that broker is the leader and still reaches a majority.
-pub(super) fn decide(
+/// Handles a command that arrives at broker `receiver`. It commits if that broker is the leader and still reaches a majority.
+pub(super) fn handle_proposal(
     machines: &BTreeMap<BrokerId, Machine>,
-    at: BrokerId,
-    (from, life, number): (Place, Life, u64),
+    receiver: BrokerId,
+    (from, incarnation, number): (Endpoint, Incarnation, u64),
     command: &Command,
-    stage: &mut Stage,
+    env: &mut Env,
 ) {
-    let Place::Broker(asker) = from else { return };
-    let awake = awake(machines, stage.now());
-    let answer = if stage.quorum.leader != Some(at) {
+    let Endpoint::Broker(proposer) = from else { return };
+    let running = running_voters(machines, env.now());
+    let response = if env.quorum.leader != Some(receiver) {
         Err(ProposeError::NoLeader)
-    } else if !has_majority(at, &awake, machines.len(), stage) {
+    } else if !has_majority(receiver, &running, machines.len(), env) {
         // The leader waits for a majority, so the proposer gets no response.
         return;
     } else {
-        commit(command, asker, stage)
+        commit(command, proposer, env)
     };
-    stage.post(Place::Broker(at), asker, &Letter::Proposed { life, number, answer });
+    env.send_datagram(
+        Endpoint::Broker(receiver),
+        proposer,
+        &Datagram::Proposed { incarnation, number, response },
+    );
 }
 
-fn commit(command: &Command, asker: BrokerId, stage: &mut Stage) -> Answer {
-    match stage.quorum.commit(command) {
+fn commit(command: &Command, proposer: BrokerId, env: &mut Env) -> ProposalResult {
+    match env.quorum.commit(command) {
         Ok(committed) => {
             let index = committed.index;
-            stage.note(format_args!("{index} of b{asker}: {}", brief(command)));
-            publish(stage);
+            env.log(format_args!("{index} of b{proposer}: {}", summarize(command)));
+            publish(env);
             Ok(committed)
         }
         Err(rejection) => Err(rejection.into()),
@@ -91,10 +95,10 @@ fn commit(command: &Command, asker: BrokerId, stage: &mut Stage) -> Answer {
 }
 
 /// Sends the commit index to all brokers. Also runs periodically, in case a message was lost.
-pub(super) fn publish(stage: &mut Stage) {
-    let Some(leader) = stage.quorum.leader else { return };
-    let (index, brokers) = (stage.quorum.latest().index, stage.settings.brokers);
+pub(super) fn publish(env: &mut Env) {
+    let Some(leader) = env.quorum.leader else { return };
+    let (index, brokers) = (env.quorum.latest().index, env.settings.brokers);
     for broker in (1..=brokers).map(BrokerId) {
-        stage.post(Place::Broker(leader), broker, &Letter::Committed(index));
+        env.send_datagram(Endpoint::Broker(leader), broker, &Datagram::Committed(index));
     }
 }

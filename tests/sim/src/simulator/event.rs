@@ -5,7 +5,7 @@ use bytes::Bytes;
 use cairn_base::ids::{BrokerEpoch, BrokerId, LeaderEpoch, MetadataIndex, Offset, TopicPartition};
 use cairn_metadata::{Command, Heartbeat};
 use cairn_replication::{
-    Acks, DeleteRecordsError, FetchError, OffsetAnswer, ProduceError, ProduceRequest, Produced, Read,
+    Acks, DeleteRecordsError, FetchError, OffsetLookup, ProduceError, ProduceRequest, Produced, Read,
     ReadRequest,
     stream::{Push, Report},
 };
@@ -13,12 +13,12 @@ use std::fmt;
 
 /// A network endpoint.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Place {
+pub(super) enum Endpoint {
     Broker(BrokerId),
     Client(usize),
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Broker(broker) => write!(f, "b{broker}"),
@@ -27,14 +27,14 @@ impl fmt::Display for Place {
     }
 }
 
-impl fmt::Debug for Place {
+impl fmt::Debug for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
 }
 
 /// A broker's incarnation number, counted from 1 on each machine.
-pub(super) type Life = u32;
+pub(super) type Incarnation = u32;
 
 /// A batch for a partition.
 #[derive(Clone, Debug)]
@@ -62,10 +62,10 @@ pub(super) enum Request {
 
 /// A broker's response.
 #[derive(Clone, Debug)]
-pub(super) enum Reply {
+pub(super) enum Response {
     Produced(Result<Produced, ProduceError>),
     Fetched(Result<Read, FetchError>),
-    Latest(Result<OffsetAnswer, FetchError>),
+    Latest(Result<OffsetLookup, FetchError>),
     Deleted(Result<Offset, DeleteRecordsError>),
 }
 
@@ -75,7 +75,7 @@ pub(super) enum Message {
     /// A request, with the number that the client gave it.
     Request(u64, Request),
     /// The response to the request with this number.
-    Reply(u64, Reply),
+    Response(u64, Response),
     /// The first message on a replication stream. It identifies the follower and its broker epoch.
     Hello { follower: BrokerId, epoch: BrokerEpoch },
     /// To the controller.
@@ -88,12 +88,12 @@ pub(super) enum Message {
 
 /// A message that is sent without a connection.
 #[derive(Clone, Debug)]
-pub(super) enum Letter {
-    /// A command for the quorum. `life` identifies the process that awaits the response. A controller's command is
+pub(super) enum Datagram {
+    /// A command for the quorum. `incarnation` identifies the process that awaits the response. A controller's command is
     /// valid only in its own term.
-    Propose { life: Life, number: u64, term: Option<u64>, command: Box<Command> },
+    Propose { incarnation: Incarnation, number: u64, term: Option<u64>, command: Box<Command> },
     /// The response, which is ignored if the proposing process has exited.
-    Proposed { life: Life, number: u64, answer: super::proposals::Answer },
+    Proposed { incarnation: Incarnation, number: u64, response: super::proposals::ProposalResult },
     /// The quorum's commit index.
     Committed(MetadataIndex),
 }
@@ -113,19 +113,19 @@ pub(super) enum Work {
 #[derive(Debug)]
 pub(super) enum Event {
     /// A message arrives.
-    Message { connection: ConnectionId, to: Place, message: Message },
+    Message { connection: ConnectionId, to: Endpoint, message: Message },
     /// An endpoint detects that its connection is lost.
-    Broken { connection: ConnectionId, at: Place },
+    Disconnected { connection: ConnectionId, at: Endpoint },
     /// A letter arrives.
-    Letter { from: Place, to: BrokerId, letter: Letter },
+    Datagram { from: Endpoint, to: BrokerId, datagram: Datagram },
     /// A broker runs background work, if this incarnation is still running.
-    Work { broker: BrokerId, life: Life, work: Work },
+    Work { broker: BrokerId, incarnation: Incarnation, work: Work },
     /// A broker repairs its corrupt replicas, if this incarnation is still running.
-    Heal { broker: BrokerId, life: Life },
+    Repair { broker: BrokerId, incarnation: Incarnation },
     /// A machine that is down starts its broker.
     Start(BrokerId),
     /// A broker finishes its controlled shutdown, if this incarnation is still running.
-    Stop { broker: BrokerId, life: Life },
+    Stop { broker: BrokerId, incarnation: Incarnation },
     /// A client takes its next step.
     Client(usize),
     /// The voters check whether they have a leader.

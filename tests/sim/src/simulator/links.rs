@@ -2,15 +2,15 @@
 //! The follower reopens a broken stream.
 
 use super::{
-    event::{Message, Place},
+    event::{Endpoint, Message},
     network::ConnectionId,
-    stage::Stage,
+    stage::Env,
 };
 use cairn_base::ids::{BrokerEpoch, BrokerId, Offset, TopicPartition};
 use cairn_metadata::ClusterState;
 use cairn_replication::{
     Replicas,
-    stream::{Feed, Following, LinkWaker, Push, Report},
+    stream::{Push, ReplicaReceiver, ReplicaSender, Report, StreamWaker},
 };
 use rand::Rng;
 use std::{
@@ -23,12 +23,12 @@ use std::{
 
 /// Records that one end of a stream has data to send.
 #[derive(Default)]
-struct Flags {
+struct WakeFlags {
     warm: AtomicBool,
     cold: AtomicBool,
 }
 
-impl LinkWaker for Flags {
+impl StreamWaker for WakeFlags {
     fn wake(&self) {
         self.warm.store(true, Ordering::Relaxed);
     }
@@ -41,121 +41,127 @@ impl LinkWaker for Flags {
 type Peer = (BrokerId, BrokerEpoch);
 
 /// One end of a link.
-enum End {
-    Feed(Feed),
-    Following(Peer, Following),
+enum Side {
+    Sender(ReplicaSender),
+    Receiver(Peer, ReplicaReceiver),
 }
 
-struct Link {
-    end: End,
-    flags: Arc<Flags>,
+struct Stream {
+    side: Side,
+    flags: Arc<WakeFlags>,
 }
 
 /// All links of a broker, by their connections.
 #[derive(Default)]
-pub(super) struct Links {
-    links: BTreeMap<ConnectionId, Link>,
+pub(super) struct Streams {
+    streams: BTreeMap<ConnectionId, Stream>,
     /// The highest log start of each partition reported to a leader, which treats it as durable.
-    told_starts: BTreeMap<TopicPartition, Offset>,
+    reported_starts: BTreeMap<TopicPartition, Offset>,
 }
 
-impl Links {
+impl Streams {
     /// Maintains one stream to each other unfenced broker at its current epoch, and closes outdated streams.
-    pub(super) fn keep(
+    pub(super) fn reconcile(
         &mut self,
-        (own, epoch): (BrokerId, BrokerEpoch),
+        (local, epoch): (BrokerId, BrokerEpoch),
         image: &ClusterState,
         replicas: &Replicas,
-        stage: &mut Stage,
+        env: &mut Env,
     ) {
-        let others = image.brokers.iter().filter(|(id, record)| **id != own && !record.fenced);
+        let others = image.brokers.iter().filter(|(id, record)| **id != local && !record.fenced);
         let wanted: BTreeSet<Peer> = others.map(|(id, record)| (*id, record.epoch)).collect();
         let is_unwanted =
-            |link: &Link| matches!(&link.end, End::Following(peer, _) if !wanted.contains(peer));
-        for (connection, _) in self.links.extract_if(.., |_, link| is_unwanted(link)) {
-            stage.close(connection, Place::Broker(own));
+            |stream: &Stream| matches!(&stream.side, Side::Receiver(peer, _) if !wanted.contains(peer));
+        for (connection, _) in self.streams.extract_if(.., |_, stream| is_unwanted(stream)) {
+            env.close(connection, Endpoint::Broker(local));
         }
         let is_known = |leader: Peer| {
-            self.links.values().any(|link| matches!(&link.end, End::Following(peer, _) if *peer == leader))
+            self.streams
+                .values()
+                .any(|stream| matches!(&stream.side, Side::Receiver(peer, _) if *peer == leader))
         };
         let missing: Vec<Peer> = wanted.into_iter().filter(|leader| !is_known(*leader)).collect();
         for leader in missing {
-            let Some(connection) = stage.network.connect(Place::Broker(own), Place::Broker(leader.0)) else {
+            let Some(connection) = env.network.connect(Endpoint::Broker(local), Endpoint::Broker(leader.0))
+            else {
                 continue;
             };
-            let flags = Arc::new(Flags::default());
+            let flags = Arc::new(WakeFlags::default());
             flags.wake();
-            let following = replicas.follow(leader.0, Arc::clone(&flags) as Arc<dyn LinkWaker>);
-            self.links.insert(connection, Link { end: End::Following(leader, following), flags });
-            stage.send(connection, Place::Broker(own), Message::Hello { follower: own, epoch });
+            let receiver = replicas.open_receiver(leader.0, Arc::clone(&flags) as Arc<dyn StreamWaker>);
+            self.streams.insert(connection, Stream { side: Side::Receiver(leader, receiver), flags });
+            env.send(connection, Endpoint::Broker(local), Message::Hello { follower: local, epoch });
         }
     }
 
     /// A follower has connected.
-    pub(super) fn feed(
+    pub(super) fn accept_follower(
         &mut self,
         connection: ConnectionId,
         (follower, epoch): (BrokerId, BrokerEpoch),
         replicas: &Replicas,
     ) {
-        let flags = Arc::new(Flags::default());
+        let flags = Arc::new(WakeFlags::default());
         // Wake the sender once: the in-memory path starts by polling, whereas the disk path starts by waiting.
         flags.wake();
         // Ignore a follower process that has exited; it sends nothing more on this connection.
-        if let Some(feed) = replicas.feed(follower, epoch, Arc::clone(&flags) as Arc<dyn LinkWaker>) {
-            self.links.insert(connection, Link { end: End::Feed(feed), flags });
+        if let Some(sender) =
+            replicas.open_sender(follower, epoch, Arc::clone(&flags) as Arc<dyn StreamWaker>)
+        {
+            self.streams.insert(connection, Stream { side: Side::Sender(sender), flags });
         }
     }
 
     /// Passes a follower's progress report to the leader's end.
     pub(super) fn report(&self, connection: ConnectionId, report: Report) {
-        if let Some(Link { end: End::Feed(feed), .. }) = self.links.get(&connection) {
-            feed.receive(report);
+        if let Some(Stream { side: Side::Sender(sender), .. }) = self.streams.get(&connection) {
+            sender.receive(report);
         }
     }
 
     /// Passes records to the follower's end.
-    pub(super) fn pushed(&self, connection: ConnectionId, pushes: Vec<Push>) {
-        if let Some(Link { end: End::Following(_, following), .. }) = self.links.get(&connection) {
-            following.receive(pushes);
+    pub(super) fn on_pushes(&self, connection: ConnectionId, pushes: Vec<Push>) {
+        if let Some(Stream { side: Side::Receiver(_, receiver), .. }) = self.streams.get(&connection) {
+            receiver.receive(pushes);
         }
     }
 
     /// Removes the stream of a lost connection.
-    pub(super) fn broken(&mut self, connection: ConnectionId) {
-        self.links.remove(&connection);
+    pub(super) fn on_disconnect(&mut self, connection: ConnectionId) {
+        self.streams.remove(&connection);
     }
 
     /// Returns the highest log start reported to a leader.
-    pub(super) fn told_start(&self, partition: TopicPartition) -> Offset {
-        self.told_starts.get(&partition).copied().unwrap_or_default()
+    pub(super) fn reported_start(&self, partition: TopicPartition) -> Offset {
+        self.reported_starts.get(&partition).copied().unwrap_or_default()
     }
 
     /// Sends the pending messages of all streams.
-    pub(super) fn speak(&mut self, own: BrokerId, stage: &mut Stage) {
-        for (connection, Link { end, flags }) in &self.links {
+    pub(super) fn flush(&mut self, local: BrokerId, env: &mut Env) {
+        for (connection, Stream { side, flags }) in &self.streams {
             let is_warm = flags.warm.swap(false, Ordering::Relaxed);
             let is_cold = flags.cold.swap(false, Ordering::Relaxed);
-            match end {
-                End::Following(_, following) => {
+            match side {
+                Side::Receiver(_, receiver) => {
                     // Drain all reports, because the waker fires again only after that.
-                    while is_warm && let Some(report) = following.report() {
+                    while is_warm && let Some(report) = receiver.report() {
                         for position in &report.positions {
-                            let told = self.told_starts.entry(position.stretch.partition).or_default();
-                            *told = (*told).max(position.log_start);
+                            let reported =
+                                self.reported_starts.entry(position.stream_id.partition).or_default();
+                            *reported = (*reported).max(position.log_start);
                         }
-                        stage.send(*connection, Place::Broker(own), Message::Report(report));
+                        env.send(*connection, Endpoint::Broker(local), Message::Report(report));
                     }
                 }
-                End::Feed(feed) => {
-                    let bytes_max = stage.random.random_range(500..6_000);
+                Side::Sender(sender) => {
+                    let bytes_max = env.random.random_range(500..6_000);
                     let mut next = |cold: bool| {
-                        let pushes = if cold { feed.next_cold(bytes_max) } else { feed.next(bytes_max) };
-                        let some = !pushes.is_empty();
-                        if some {
-                            stage.send(*connection, Place::Broker(own), Message::Pushes(pushes));
+                        let pushes = if cold { sender.next_cold(bytes_max) } else { sender.next(bytes_max) };
+                        let has_pushes = !pushes.is_empty();
+                        if has_pushes {
+                            env.send(*connection, Endpoint::Broker(local), Message::Pushes(pushes));
                         }
-                        some
+                        has_pushes
                     };
                     while is_cold && next(true) {}
                     while (is_warm || is_cold) && next(false) {}

@@ -3,10 +3,10 @@
 
 use super::{
     clock::MachineClock,
-    event::{Event, Life, Place, Work},
+    event::{Endpoint, Event, Incarnation, Work},
     process::Process,
-    stage::Stage,
-    truth::Remembered,
+    stage::Env,
+    truth::LogSnapshot,
     view::headers_of,
 };
 use crate::faulty_disk::{Call, CrashPolicy, Fault, FaultKind, FaultyDisk, Observer};
@@ -19,11 +19,11 @@ use std::{path::Path, sync::Arc, time::Duration};
 
 /// How a broker crashes.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum End {
+pub(super) enum Crash {
     /// The process is killed; the kernel keeps what was written.
     Kill,
     /// The power fails; unsynced data may be lost.
-    PowerCut(CrashPolicy),
+    PowerLoss(CrashPolicy),
     /// The disk is gone, and replaced by an empty one.
     DiskLost,
 }
@@ -34,104 +34,114 @@ pub(super) struct Machine {
     pub(super) disk: FaultyDisk,
     pub(super) clock: MachineClock,
     pub(super) process: Option<Box<Process>>,
-    pub(super) life: Life,
+    pub(super) incarnation: Incarnation,
     /// The kernel's boot count, incremented on each power loss.
     pub(super) boot: u32,
     /// The machine is paused until this time.
     pub(super) paused_until: Duration,
     /// A pending crash in the middle of an event, with its disk image once it has fired.
-    sudden: Option<Arc<SuddenEnd>>,
+    pending_crash: Option<Arc<PendingCrash>>,
     /// Whether a disk error or a full disk was ever injected.
     is_disk_faulty: bool,
 }
 
 impl Machine {
-    pub(super) fn new(id: BrokerId, stage: &mut Stage) -> Self {
-        let disk = empty_disk(stage.random.random());
-        let clock = MachineClock::new(stage.agenda.time());
+    pub(super) fn new(id: BrokerId, env: &mut Env) -> Self {
+        let disk = empty_disk(env.random.random());
+        let clock = MachineClock::new(env.queue.time());
         let paused_until = Duration::ZERO;
-        let (process, sudden, is_disk_faulty) = (None, None, false);
-        Self { id, disk, clock, process, life: 0, boot: 1, paused_until, sudden, is_disk_faulty }
+        let (process, pending_crash, is_disk_faulty) = (None, None, false);
+        Self {
+            id,
+            disk,
+            clock,
+            process,
+            incarnation: 0,
+            boot: 1,
+            paused_until,
+            pending_crash,
+            is_disk_faulty,
+        }
     }
 
     /// Starts a broker if none is running. Retries after a delay if startup fails.
-    pub(super) fn start(&mut self, stage: &mut Stage) {
+    pub(super) fn start(&mut self, env: &mut Env) {
         if self.process.is_some() {
             return;
         }
-        self.life += 1;
-        stage.truth.forget_comparisons(self.id);
-        self.clock.watch(&self.disk);
-        match Process::start(self, stage) {
+        self.incarnation += 1;
+        env.oracle.forget_comparisons(self.id);
+        self.clock.set_disk(&self.disk);
+        match Process::start(self, env) {
             Ok(process) => {
                 self.process = Some(Box::new(process));
-                stage.network.set_closed(Place::Broker(self.id), false);
-                let (broker, life) = (self.id, self.life);
-                stage.after(Duration::ZERO, Event::Work { broker, life, work: Work::Tick });
-                stage.after(Duration::ZERO, Event::Work { broker, life, work: Work::Maintain });
+                env.network.set_closed(Endpoint::Broker(self.id), false);
+                let (broker, incarnation) = (self.id, self.incarnation);
+                env.schedule_after(Duration::ZERO, Event::Work { broker, incarnation, work: Work::Tick });
+                env.schedule_after(Duration::ZERO, Event::Work { broker, incarnation, work: Work::Maintain });
                 // The broker may already know of corruption.
-                stage.after(Duration::from_secs(1), Event::Heal { broker, life });
+                env.schedule_after(Duration::from_secs(1), Event::Repair { broker, incarnation });
             }
             Err(error) => {
-                stage.note(format_args!("b{} does not start: {error:#}", self.id));
-                stage.between(100, 500, Event::Start(self.id));
+                env.log(format_args!("b{} does not start: {error:#}", self.id));
+                env.schedule_between(100, 500, Event::Start(self.id));
             }
         }
     }
 
     /// Fails one upcoming disk call. A failed write or sync also fails the data directory.
-    pub(super) fn fail_disk(&mut self, stage: &mut Stage) {
-        let call = self.disk.calls() + stage.random.random_range(1..60);
-        let kind = if stage.random.random_bool(0.5) { FaultKind::FailedSync } else { FaultKind::Eio };
-        self.disk.set_fault(Some(Fault { call, kind, from_then_on: false }));
+    pub(super) fn fail_disk(&mut self, env: &mut Env) {
+        let call = self.disk.calls() + env.random.random_range(1..60);
+        let kind = if env.random.random_bool(0.5) { FaultKind::FailedSync } else { FaultKind::Eio };
+        self.disk.set_fault(Some(Fault { call, kind, persistent: false }));
         self.is_disk_faulty = true;
     }
 
-    /// Limits the disk to `room_bytes` of free space.
-    pub(super) fn fill_disk(&mut self, room_bytes: u64) {
-        self.disk.set_capacity(Some(self.disk.used_bytes() + room_bytes));
+    /// Limits the disk to `free_bytes` of free space.
+    pub(super) fn fill_disk(&mut self, free_bytes: u64) {
+        self.disk.set_capacity(Some(self.disk.used_bytes() + free_bytes));
         self.is_disk_faulty = true;
     }
 
     /// Clears all faults of this machine.
-    pub(super) fn heal(&mut self) {
+    pub(super) fn clear_faults(&mut self) {
         self.paused_until = Duration::ZERO;
-        self.clock.heal();
-        self.sudden = None;
+        self.clock.clear_faults();
+        self.pending_crash = None;
         self.disk.set_observer(None);
         self.disk.set_fault(None);
         self.disk.set_capacity(None);
     }
 
     /// Crashes the broker now.
-    pub(super) fn end(&mut self, end: End, stage: &mut Stage) {
-        let disk = leave(&self.disk, end, &mut stage.random);
+    pub(super) fn crash(&mut self, crash: Crash, env: &mut Env) {
+        let disk = crash_image(&self.disk, crash, &mut env.random);
         self.disk.set_observer(None);
         self.disk.set_fault(None);
-        if end == End::DiskLost {
-            stage.truth.remembered.retain(|(broker, _), _| *broker != self.id);
+        if crash == Crash::DiskLost {
+            env.oracle.snapshots.retain(|(broker, _), _| *broker != self.id);
         } else {
-            self.remember(stage);
+            self.snapshot_logs(env);
         }
-        self.replace(disk, end, stage);
+        self.replace(disk, crash, env);
     }
 
     /// Crashes the broker in the middle of an operation, after `calls` more mutating disk calls.
-    pub(super) fn end_within(&mut self, calls: u64, end: End, stage: &mut Stage) {
-        let seed = stage.random.random();
-        let state = Mutex::new(Countdown { calls, left: None });
-        let sudden = Arc::new(SuddenEnd { end, seed, state });
-        self.disk.set_observer(Some(Arc::clone(&sudden) as Arc<dyn Observer>));
-        self.sudden = Some(sudden);
+    pub(super) fn crash_after_calls(&mut self, calls: u64, crash: Crash, env: &mut Env) {
+        let seed = env.random.random();
+        let state = Mutex::new(Countdown { calls, image: None });
+        let pending_crash = Arc::new(PendingCrash { crash, seed, state });
+        self.disk.set_observer(Some(Arc::clone(&pending_crash) as Arc<dyn Observer>));
+        self.pending_crash = Some(pending_crash);
     }
 
     /// Returns whether the pending crash fired during the last event. If so, discards everything that the broker did
     /// after it.
-    pub(super) fn take_sudden_end(&mut self, stage: &mut Stage) -> bool {
-        let Some(sudden) = &self.sudden else { return false };
-        let Some(disk) = sudden.state.lock().left.take() else { return false };
-        let end = sudden.end;
-        self.replace(disk, end, stage);
+    pub(super) fn take_pending_crash(&mut self, env: &mut Env) -> bool {
+        let Some(pending_crash) = &self.pending_crash else { return false };
+        let Some(disk) = pending_crash.state.lock().image.take() else { return false };
+        let crash = pending_crash.crash;
+        self.replace(disk, crash, env);
         true
     }
 
@@ -139,46 +149,46 @@ impl Machine {
     ///
     /// # Errors
     /// The shutdown fails although no disk fault was ever injected.
-    pub(super) fn stop(&mut self, stage: &mut Stage) -> Result<()> {
-        self.remember(stage);
+    pub(super) fn stop(&mut self, env: &mut Env) -> Result<()> {
+        self.snapshot_logs(env);
         let Some(process) = &self.process else { return Ok(()) };
         match process.close() {
-            Ok(()) => stage.note(format_args!("b{} stops cleanly", self.id)),
+            Ok(()) => env.log(format_args!("b{} stops cleanly", self.id)),
             Err(error) if !self.is_disk_faulty => {
                 return Err(error.context(format!("b{} cannot stop cleanly on a sound disk", self.id)));
             }
-            Err(error) => stage.note(format_args!("b{} cannot stop cleanly: {error:#}", self.id)),
+            Err(error) => env.log(format_args!("b{} cannot stop cleanly: {error:#}", self.id)),
         }
-        if !self.take_sudden_end(stage) {
-            let disk = self.disk.kill(&mut stage.random);
-            self.replace(disk, End::Kill, stage);
+        if !self.take_pending_crash(env) {
+            let disk = self.disk.kill(&mut env.random);
+            self.replace(disk, Crash::Kill, env);
         }
-        stage.between(50, 1_000, Event::Start(self.id));
+        env.schedule_between(50, 1_000, Event::Start(self.id));
         Ok(())
     }
 
     /// Records the state of the broker's logs, to check the next recovery against it.
-    fn remember(&self, stage: &mut Stage) {
+    fn snapshot_logs(&self, env: &mut Env) {
         let Some(process) = &self.process else { return };
-        let ids: Vec<_> = stage.truth.partitions.keys().copied().collect();
+        let ids: Vec<_> = env.oracle.partitions.keys().copied().collect();
         for id in ids {
             let Some(log) = process.replicas.log(id) else { continue };
-            let (durable, told_start) = (log.durable(), process.told_start(id));
+            let (durable, reported_start) = (log.durable(), process.reported_start(id));
             if let Ok(Some(headers)) = headers_of(&log, log.start(), log.end()) {
-                stage.truth.remembered.insert((self.id, id), Remembered { durable, told_start, headers });
+                env.oracle.snapshots.insert((self.id, id), LogSnapshot { durable, reported_start, headers });
             }
         }
     }
 
-    fn replace(&mut self, disk: FaultyDisk, end: End, stage: &mut Stage) {
-        self.sudden = None;
+    fn replace(&mut self, disk: FaultyDisk, crash: Crash, env: &mut Env) {
+        self.pending_crash = None;
         self.disk.set_observer(None);
         self.disk.set_fault(None);
-        stage.note(format_args!("b{} ends: {end:?}", self.id));
+        env.log(format_args!("b{} ends: {crash:?}", self.id));
         self.process = None;
         self.disk = disk;
-        self.boot += u32::from(matches!(end, End::PowerCut(_)));
-        stage.hang_up(Place::Broker(self.id), matches!(end, End::PowerCut(_)));
+        self.boot += u32::from(matches!(crash, Crash::PowerLoss(_)));
+        env.close_all(Endpoint::Broker(self.id), matches!(crash, Crash::PowerLoss(_)));
     }
 }
 
@@ -191,33 +201,33 @@ fn empty_disk(seed: u64) -> FaultyDisk {
 }
 
 /// Returns the state of the disk after a crash.
-fn leave(disk: &FaultyDisk, end: End, random: &mut ChaCha8Rng) -> FaultyDisk {
-    match end {
-        End::Kill => disk.kill(random),
-        End::PowerCut(policy) => disk.crash(policy, random),
-        End::DiskLost => empty_disk(random.random()),
+fn crash_image(disk: &FaultyDisk, crash: Crash, random: &mut ChaCha8Rng) -> FaultyDisk {
+    match crash {
+        Crash::Kill => disk.kill(random),
+        Crash::PowerLoss(policy) => disk.crash(policy, random),
+        Crash::DiskLost => empty_disk(random.random()),
     }
 }
 
 struct Countdown {
     calls: u64,
-    left: Option<FaultyDisk>,
+    image: Option<FaultyDisk>,
 }
 
 /// Counts disk calls and captures the crash image at the chosen one.
-struct SuddenEnd {
-    end: End,
+struct PendingCrash {
+    crash: Crash,
     seed: u64,
     state: Mutex<Countdown>,
 }
 
-impl Observer for SuddenEnd {
-    fn called(&self, disk: &FaultyDisk, _call: &Call<'_>) {
+impl Observer for PendingCrash {
+    fn on_call(&self, disk: &FaultyDisk, _call: &Call<'_>) {
         let mut state = self.state.lock();
         if state.calls > 0 {
             state.calls -= 1;
-        } else if state.left.is_none() {
-            state.left = Some(leave(disk, self.end, &mut ChaCha8Rng::seed_from_u64(self.seed)));
+        } else if state.image.is_none() {
+            state.image = Some(crash_image(disk, self.crash, &mut ChaCha8Rng::seed_from_u64(self.seed)));
         }
     }
 }

@@ -45,4 +45,4 @@ mod view;
 mod world;
 
 pub use run::{Failure, Report, simulate, simulate_all};
-pub use scenario::{Plants, Scenario, Storm};
+pub use scenario::{FaultProfile, Plants, Scenario};

@@ -2,7 +2,7 @@
 //! and each end detects a break independently. Letters are connectionless requests that may be delayed, lost,
 //! duplicated or reordered.
 
-use super::event::Place;
+use super::event::Endpoint;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use std::{
@@ -23,7 +23,7 @@ impl ConnectionId {
 
 /// Network conditions. They return to normal when the faults are cleared.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Weather {
+pub(super) struct Conditions {
     /// Minimum one-way delay.
     pub(super) delay_min: Duration,
     /// Maximum one-way delay.
@@ -31,21 +31,21 @@ pub(super) struct Weather {
     /// Probability that a letter is lost.
     pub(super) loss: f64,
     /// Probability that a letter is duplicated.
-    pub(super) doubling: f64,
+    pub(super) duplication: f64,
     /// Probability that a letter is delayed by seconds.
-    pub(super) straggling: f64,
+    pub(super) long_delay: f64,
     /// Probability that a message breaks its connection.
     pub(super) breaks: f64,
 }
 
-impl Weather {
+impl Conditions {
     /// A healthy local network.
-    pub(super) const FAIR: Self = Self {
+    pub(super) const HEALTHY: Self = Self {
         delay_min: Duration::from_micros(100),
         delay_max: Duration::from_micros(900),
         loss: 0.0,
-        doubling: 0.0,
-        straggling: 0.0,
+        duplication: 0.0,
+        long_delay: 0.0,
         breaks: 0.0,
     };
 
@@ -57,9 +57,10 @@ impl Weather {
             2 => 40_000,
             _ => 250_000,
         });
-        let mut odds = |most: f64| if random.random_bool(0.5) { 0.0 } else { random.random_range(0.0..most) };
-        let (loss, doubling, straggling) = (odds(0.3), odds(0.2), odds(0.2));
-        Self { delay_max, loss, doubling, straggling, breaks: odds(0.01), ..Self::FAIR }
+        let mut probability =
+            |max: f64| if random.random_bool(0.5) { 0.0 } else { random.random_range(0.0..max) };
+        let (loss, duplication, long_delay) = (probability(0.3), probability(0.2), probability(0.2));
+        Self { delay_max, loss, duplication, long_delay, breaks: probability(0.01), ..Self::HEALTHY }
     }
 }
 
@@ -67,11 +68,11 @@ impl Weather {
 const KEEPALIVE: Duration = Duration::from_millis(1_500);
 
 /// Maximum delay of a letter.
-const STRAGGLES_MAX: Duration = Duration::from_secs(4);
+const LONG_DELAY_MAX: Duration = Duration::from_secs(4);
 
 struct Connection {
     /// The connecting and the accepting endpoint.
-    ends: (Place, Place),
+    ends: (Endpoint, Endpoint),
     /// Arrival time of the last message in each direction. Later messages cannot arrive earlier.
     arrivals: (Duration, Duration),
     /// Whether further messages are dropped.
@@ -79,21 +80,21 @@ struct Connection {
 }
 
 /// The outcome of sending a message.
-pub(super) enum Fate {
+pub(super) enum SendOutcome {
     /// The message arrives at this time.
     Arrives(Duration),
     /// The connection breaks, and its two ends detect that at these times.
     Breaks(Duration, Duration),
     /// The message is dropped because the connection was already broken.
-    Vanishes,
+    Dropped,
 }
 
 /// All links.
 pub(super) struct Network {
-    pub(super) weather: Weather,
-    blocked: BTreeSet<(Place, Place)>,
+    pub(super) conditions: Conditions,
+    blocked: BTreeSet<(Endpoint, Endpoint)>,
     /// Endpoints whose kernel refuses connections.
-    closed: BTreeSet<Place>,
+    closed: BTreeSet<Endpoint>,
     connections: BTreeMap<ConnectionId, Connection>,
     next: u64,
 }
@@ -101,7 +102,7 @@ pub(super) struct Network {
 impl Network {
     pub(super) fn new() -> Self {
         Self {
-            weather: Weather::FAIR,
+            conditions: Conditions::HEALTHY,
             blocked: BTreeSet::new(),
             closed: BTreeSet::new(),
             connections: BTreeMap::new(),
@@ -110,47 +111,47 @@ impl Network {
     }
 
     /// Drops traffic in one direction until the network is healed.
-    pub(super) fn block(&mut self, from: Place, to: Place) {
+    pub(super) fn block(&mut self, from: Endpoint, to: Endpoint) {
         self.blocked.insert((from, to));
     }
 
     /// Removes all blocks and restores normal conditions.
-    pub(super) fn heal(&mut self) {
+    pub(super) fn restore(&mut self) {
         self.blocked.clear();
-        self.weather = Weather::FAIR;
+        self.conditions = Conditions::HEALTHY;
     }
 
     /// Whether something sent now would arrive.
-    pub(super) fn carries(&self, from: Place, to: Place) -> bool {
+    pub(super) fn can_send(&self, from: Endpoint, to: Endpoint) -> bool {
         !self.blocked.contains(&(from, to))
     }
 
     /// Whether traffic passes in both directions.
-    pub(super) fn connects(&self, one: Place, other: Place) -> bool {
-        self.carries(one, other) && self.carries(other, one)
+    pub(super) fn is_connected(&self, first: Endpoint, second: Endpoint) -> bool {
+        self.can_send(first, second) && self.can_send(second, first)
     }
 
     /// Sets whether an endpoint's kernel refuses connections.
-    pub(super) fn set_closed(&mut self, place: Place, is_closed: bool) {
+    pub(super) fn set_closed(&mut self, endpoint: Endpoint, is_closed: bool) {
         if is_closed {
-            self.closed.insert(place);
+            self.closed.insert(endpoint);
         } else {
-            self.closed.remove(&place);
+            self.closed.remove(&endpoint);
         }
     }
 
     /// Whether a connection attempt from `from` to `to` is refused.
-    pub(super) fn refuses(&self, from: Place, to: Place) -> bool {
-        self.connects(from, to) && self.closed.contains(&to)
+    pub(super) fn refuses(&self, from: Endpoint, to: Endpoint) -> bool {
+        self.is_connected(from, to) && self.closed.contains(&to)
     }
 
     fn delay(&self, random: &mut ChaCha8Rng) -> Duration {
-        random.random_range(self.weather.delay_min..=self.weather.delay_max)
+        random.random_range(self.conditions.delay_min..=self.conditions.delay_max)
     }
 
     /// Opens a connection; `None` if the two do not reach each other.
-    pub(super) fn connect(&mut self, from: Place, to: Place) -> Option<ConnectionId> {
-        if !self.connects(from, to) {
+    pub(super) fn connect(&mut self, from: Endpoint, to: Endpoint) -> Option<ConnectionId> {
+        if !self.is_connected(from, to) {
             return None;
         }
         self.next += 1;
@@ -161,52 +162,52 @@ impl Network {
     }
 
     /// The other end.
-    pub(super) fn peer(&self, id: ConnectionId, of: Place) -> Option<Place> {
+    pub(super) fn peer(&self, id: ConnectionId, local: Endpoint) -> Option<Endpoint> {
         let (from, to) = self.connections.get(&id)?.ends;
-        Some(if of == from { to } else { from })
+        Some(if local == from { to } else { from })
     }
 
     /// Sends on a connection.
     pub(super) fn send(
         &mut self,
         id: ConnectionId,
-        from: Place,
+        from: Endpoint,
         now: Duration,
         random: &mut ChaCha8Rng,
-    ) -> Fate {
-        let Some(peer) = self.peer(id, from) else { return Fate::Vanishes };
-        let (carries, delay) = (self.carries(from, peer), self.delay(random));
-        let breaks = random.random_bool(self.weather.breaks);
-        let Some(connection) = self.connections.get_mut(&id) else { return Fate::Vanishes };
+    ) -> SendOutcome {
+        let Some(peer) = self.peer(id, from) else { return SendOutcome::Dropped };
+        let (can_send, delay) = (self.can_send(from, peer), self.delay(random));
+        let breaks = random.random_bool(self.conditions.breaks);
+        let Some(connection) = self.connections.get_mut(&id) else { return SendOutcome::Dropped };
         if connection.is_broken {
-            return Fate::Vanishes;
+            return SendOutcome::Dropped;
         }
-        if !carries || breaks {
+        if !can_send || breaks {
             connection.is_broken = true;
-            let mut notices = || now + random.random_range(Duration::from_millis(1)..KEEPALIVE);
-            return Fate::Breaks(notices(), notices());
+            let mut detected_at = || now + random.random_range(Duration::from_millis(1)..KEEPALIVE);
+            return SendOutcome::Breaks(detected_at(), detected_at());
         }
         let is_first = connection.ends.0 == from;
         let last = if is_first { &mut connection.arrivals.0 } else { &mut connection.arrivals.1 };
         *last = (now + delay).max(*last + Duration::from_nanos(1));
-        Fate::Arrives(*last)
+        SendOutcome::Arrives(*last)
     }
 
     /// Closes all connections of an endpoint. Returns each with its other end.
-    pub(super) fn close_all(&mut self, place: Place) -> Vec<(ConnectionId, Place)> {
+    pub(super) fn close_all(&mut self, endpoint: Endpoint) -> Vec<(ConnectionId, Endpoint)> {
         let mut closed = Vec::new();
         for (id, connection) in &mut self.connections {
             let (from, to) = connection.ends;
-            if from == place || to == place {
-                closed.push((*id, if from == place { to } else { from }));
+            if from == endpoint || to == endpoint {
+                closed.push((*id, if from == endpoint { to } else { from }));
             }
         }
-        self.connections.retain(|id, _| closed.iter().all(|(gone, _)| gone != id));
+        self.connections.retain(|id, _| closed.iter().all(|(closed_id, _)| closed_id != id));
         closed
     }
 
     /// Closes a connection and returns its ends.
-    pub(super) fn close(&mut self, id: ConnectionId) -> Option<(Place, Place)> {
+    pub(super) fn close(&mut self, id: ConnectionId) -> Option<(Endpoint, Endpoint)> {
         Some(self.connections.remove(&id)?.ends)
     }
 
@@ -216,19 +217,19 @@ impl Network {
     }
 
     /// Returns the arrival times of a letter: none if it is lost, two if it is duplicated.
-    pub(super) fn post(
+    pub(super) fn send_datagram(
         &self,
-        from: Place,
-        to: Place,
+        from: Endpoint,
+        to: Endpoint,
         now: Duration,
         random: &mut ChaCha8Rng,
     ) -> Vec<Duration> {
-        if !self.carries(from, to) || random.random_bool(self.weather.loss) {
+        if !self.can_send(from, to) || random.random_bool(self.conditions.loss) {
             return Vec::new();
         }
-        let copies = if random.random_bool(self.weather.doubling) { 2 } else { 1 };
-        let arrival = |_| match random.random_bool(self.weather.straggling) {
-            true => now + random.random_range(Duration::from_millis(100)..STRAGGLES_MAX),
+        let copies = if random.random_bool(self.conditions.duplication) { 2 } else { 1 };
+        let arrival = |_| match random.random_bool(self.conditions.long_delay) {
+            true => now + random.random_range(Duration::from_millis(100)..LONG_DELAY_MAX),
             false => now + self.delay(random),
         };
         (0..copies).map(arrival).collect()

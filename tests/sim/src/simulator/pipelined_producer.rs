@@ -3,10 +3,10 @@
 //! id, so that logs keep meeting producers that they do not know.
 
 use super::{
-    event::{Produce, Reply, Request},
+    event::{Produce, Request, Response},
     producer::{IN_FLIGHT_MAX, TIMEOUT, make_batch},
     session::Session,
-    stage::Stage,
+    stage::Env,
     truth::batch_id,
 };
 use anyhow::{Context as _, Result, ensure};
@@ -44,59 +44,59 @@ pub(super) struct PipelinedProducer {
     producer_id: i64,
     next_sequence: i32,
     /// Batches still to make, in all and under the present producer id.
-    left: u32,
-    left_in_run: u32,
+    remaining: u32,
+    remaining_in_run: u32,
     /// Batches not yet reported as delivered, oldest first.
     pending: VecDeque<Pending>,
 }
 
 impl PipelinedProducer {
-    pub(super) fn new(client: usize, partition: TopicPartition, stage: &Stage) -> Self {
+    pub(super) fn new(client: usize, partition: TopicPartition, env: &Env) -> Self {
         Self {
             session: Session::new(client, partition),
             producer_id: IDS_PER_CLIENT * (1 + i64::try_from(client).unwrap_or(0)),
             next_sequence: 0,
-            left: stage.settings.batches,
-            left_in_run: 0,
+            remaining: env.settings.batches,
+            remaining_in_run: 0,
             pending: VecDeque::new(),
         }
     }
 
     /// Whether every batch was made and delivered.
     pub(super) fn is_done(&self) -> bool {
-        self.left == 0 && self.pending.is_empty()
+        self.remaining == 0 && self.pending.is_empty()
     }
 
     /// Makes batches, and sends those that are due.
-    pub(super) fn work(&mut self, image: Option<&Arc<ClusterState>>, stage: &mut Stage) -> Result<()> {
-        let now = stage.now();
-        let is_late = |pending: &Pending| matches!(pending.progress, Progress::InFlight { since, .. } if now.saturating_sub(since) > TIMEOUT);
+    pub(super) fn step(&mut self, image: Option<&Arc<ClusterState>>, env: &mut Env) -> Result<()> {
+        let now = env.now();
+        let is_timed_out = |pending: &Pending| matches!(pending.progress, Progress::InFlight { since, .. } if now.saturating_sub(since) > TIMEOUT);
         let has_failed = |pending: &Pending| pending.progress == Progress::Failed;
-        if self.pending.iter().any(is_late)
+        if self.pending.iter().any(is_timed_out)
             || (!self.pending.is_empty() && self.pending.iter().all(has_failed))
         {
-            self.reconnect(stage);
+            self.reconnect(env);
         }
-        if self.pending.is_empty() && self.left_in_run == 0 && stage.random.random_bool(0.04) {
-            self.restart(stage);
+        if self.pending.is_empty() && self.remaining_in_run == 0 && env.random.random_bool(0.04) {
+            self.restart(env);
         }
-        while self.left_in_run > 0 && self.pending.len() < usize::try_from(IN_FLIGHT_MAX)? {
-            (self.left, self.left_in_run) = (self.left - 1, self.left_in_run - 1);
+        while self.remaining_in_run > 0 && self.pending.len() < usize::try_from(IN_FLIGHT_MAX)? {
+            (self.remaining, self.remaining_in_run) = (self.remaining - 1, self.remaining_in_run - 1);
             let producer = (self.producer_id, 0, &mut self.next_sequence);
-            let batch = make_batch(self.session.partition, producer, stage)?;
+            let batch = make_batch(self.session.partition, producer, env)?;
             self.pending.push_back(Pending { batch, progress: Progress::Queued });
         }
-        if self.pending.is_empty() || !self.session.connect(image, stage) {
+        if self.pending.is_empty() || !self.session.connect(image, env) {
             return Ok(());
         }
         // A slow link spreads the batches in time, so that a fault can end between two of them.
-        let count = if stage.random.random_bool(0.2) { usize::MAX } else { 1 };
+        let count = if env.random.random_bool(0.2) { usize::MAX } else { 1 };
         for pending in
             self.pending.iter_mut().filter(|pending| pending.progress == Progress::Queued).take(count)
         {
             let (partition, batch) = (self.session.partition, pending.batch.clone());
             let produce = Produce { partition, leader_epoch: None, acks: Acks::All, batch };
-            if let Some(request) = self.session.ask(Request::Produce(produce), stage) {
+            if let Some(request) = self.session.send(Request::Produce(produce), env) {
                 pending.progress = Progress::InFlight { request, since: now };
             }
         }
@@ -104,34 +104,34 @@ impl PipelinedProducer {
     }
 
     /// Starts a run under a new producer id. Where a topic was deleted, it may be a producer that wrote to that topic.
-    fn restart(&mut self, stage: &mut Stage) {
-        let outlived_topic = stage.deletes_a_topic && stage.random.random_bool(0.5);
+    fn restart(&mut self, env: &mut Env) {
+        let outlived_topic = env.deletes_a_topic && env.random.random_bool(0.5);
         self.producer_id += 1;
-        self.next_sequence = if outlived_topic { stage.random.random_range(1..1_000) } else { 0 };
-        self.left_in_run = stage.random.random_range(IN_FLIGHT_MAX..=8).min(self.left);
+        self.next_sequence = if outlived_topic { env.random.random_range(1..1_000) } else { 0 };
+        self.remaining_in_run = env.random.random_range(IN_FLIGHT_MAX..=8).min(self.remaining);
     }
 
     /// Looks for the leader again, and then sends everything from the oldest pending batch on.
-    pub(super) fn reconnect(&mut self, stage: &mut Stage) {
-        self.session.leave(Duration::from_millis(stage.random.random_range(0..100)), stage);
+    pub(super) fn reconnect(&mut self, env: &mut Env) {
+        self.session.disconnect(Duration::from_millis(env.random.random_range(0..100)), env);
         self.pending.iter_mut().for_each(|pending| pending.progress = Progress::Queued);
     }
 
     /// Handles a response.
-    pub(super) fn receive(&mut self, number: u64, reply: Reply, stage: &mut Stage) -> Result<()> {
-        let Reply::Produced(result) = reply else { return Ok(()) };
-        let is_answered = |pending: &Pending| matches!(pending.progress, Progress::InFlight { request, .. } if request == number);
-        let Some(index) = self.pending.iter().position(is_answered) else { return Ok(()) };
+    pub(super) fn receive(&mut self, number: u64, response: Response, env: &mut Env) -> Result<()> {
+        let Response::Produced(result) = response else { return Ok(()) };
+        let is_match = |pending: &Pending| matches!(pending.progress, Progress::InFlight { request, .. } if request == number);
+        let Some(index) = self.pending.iter().position(is_match) else { return Ok(()) };
         match result {
-            Ok(produced) => self.report_delivered(index, produced.base_offset, stage)?,
+            Ok(produced) => self.report_delivered(index, produced.base_offset, env)?,
             Err(error @ ProduceError::OutOfOrderSequence { .. }) if index == 0 => {
-                let losses = stage.truth.partition(self.session.partition).losses;
+                let losses = env.oracle.partition(self.session.partition).losses;
                 ensure!(losses > 0, "I21: librdkafka would fail fatally at its oldest batch: {error}");
                 self.pending.clear();
-                self.left_in_run = 0;
+                self.remaining_in_run = 0;
             }
             Err(error) => {
-                stage.note(format_args!("c{} receives: {error}", self.session.client));
+                env.log(format_args!("c{} receives: {error}", self.session.client));
                 self.pending.range_mut(index..=index).for_each(|pending| pending.progress = Progress::Failed);
             }
         }
@@ -139,13 +139,13 @@ impl PipelinedProducer {
     }
 
     /// Reports the batch at `index` and all earlier ones as delivered. Each must be in the log, in order.
-    fn report_delivered(&mut self, index: usize, base_offset: Offset, stage: &mut Stage) -> Result<()> {
-        let truth = stage.truth.partition(self.session.partition);
+    fn report_delivered(&mut self, index: usize, base_offset: Offset, env: &mut Env) -> Result<()> {
+        let oracle = env.oracle.partition(self.session.partition);
         for pending in self.pending.drain(..=index) {
             let id = batch_id(&pending.batch).context("a batch without a header")?;
-            let offset = truth.places.get(&id);
+            let offset = oracle.offsets.get(&id);
             ensure!(
-                truth.losses > 0 || offset.is_some_and(|offset| *offset <= base_offset.get()),
+                oracle.losses > 0 || offset.is_some_and(|offset| *offset <= base_offset.get()),
                 "I21: {id:?} is reported as delivered with the batch at {base_offset}, but its offset is {offset:?}"
             );
         }

@@ -6,13 +6,13 @@ mod membership;
 use super::{
     clock::MachineClock,
     controller::Controller,
-    event::{Event, Letter, Life, Message, Place, Reply, Request, Work},
-    links::Links,
+    event::{Datagram, Endpoint, Event, Incarnation, Message, Request, Response, Work},
+    links::Streams,
     machine::Machine,
     network::ConnectionId,
     proposals::{Proposals, Purpose},
-    stage::Stage,
-    trace::brief,
+    stage::Env,
+    trace::summarize,
     truth::{BatchId, batch_id},
 };
 use anyhow::{Context, Result};
@@ -24,7 +24,7 @@ use cairn_disk::{DataDirectory, LastShutdown, SharedDisk};
 use cairn_metadata::{ClusterState, Command, Endpoints, Registration};
 use cairn_replication::record_level;
 use cairn_replication::{
-    Acks, CommitDriver, Lanes, Produced, RecoveryReport, Replicas, ReplicasSetup, Residency,
+    Acks, AppendWorkers, CommitDriver, Produced, RecoveryReport, Replicas, ReplicasSetup, Residency,
 };
 use parking_lot::Mutex;
 use rand::{Rng, seq::IndexedRandom};
@@ -41,20 +41,20 @@ use uuid::Uuid;
 const TICK_MS: u64 = 60;
 
 /// A response that is waiting to be sent.
-struct Posted {
+struct PendingResponse {
     connection: ConnectionId,
     number: u64,
-    reply: Reply,
+    response: Response,
     /// For acks=all, the acknowledged batch, which must never be lost.
-    promise: Option<(TopicPartition, BatchId, Produced)>,
+    ack: Option<(TopicPartition, BatchId, Produced)>,
 }
 
-type Mailbox = Arc<Mutex<Vec<Posted>>>;
+type Outbox = Arc<Mutex<Vec<PendingResponse>>>;
 
 /// A running broker.
 pub(super) struct Process {
     pub(super) id: BrokerId,
-    pub(super) life: Life,
+    pub(super) incarnation: Incarnation,
     pub(super) replicas: Replicas,
     directory: DataDirectory,
     registration: Registration,
@@ -62,37 +62,37 @@ pub(super) struct Process {
     pub(super) epoch: Option<BrokerEpoch>,
     pub(super) image: Arc<ClusterState>,
     /// Whether applying the last image produced commands that may need a retry.
-    tells: bool,
-    mailbox: Mailbox,
+    needs_reapply: bool,
+    outbox: Outbox,
     proposals: Proposals,
     /// Outgoing letters.
-    letters: Vec<(BrokerId, Letter)>,
-    links: Links,
-    isr_news: watch::Receiver<u64>,
+    datagrams: Vec<(BrokerId, Datagram)>,
+    streams: Streams,
+    isr_updates: watch::Receiver<u64>,
     /// Signals that applying the image again would produce commands.
-    image_news: watch::Receiver<u64>,
+    image_updates: watch::Receiver<u64>,
     /// Damage was found.
-    damage_news: watch::Receiver<u64>,
+    damage_updates: watch::Receiver<u64>,
     /// The connection that carries this broker's heartbeats to the controller.
     heartbeats: Option<(BrokerId, ConnectionId)>,
     /// The broker that sends heartbeats on each incoming connection.
-    heard: BTreeMap<ConnectionId, BrokerId>,
+    heartbeat_senders: BTreeMap<ConnectionId, BrokerId>,
     /// Set while this broker leads the quorum.
     controller: Option<Controller>,
     clock: MachineClock,
-    commit_planned: bool,
+    commit_scheduled: bool,
     /// Maximum sync latency of this broker's disk.
     sync_ms_max: u64,
 }
 
 impl Process {
     /// Runs the startup steps that precede any network traffic.
-    pub(super) fn start(machine: &Machine, stage: &mut Stage) -> Result<Self> {
+    pub(super) fn start(machine: &Machine, env: &mut Env) -> Result<Self> {
         let (id, disk) = (machine.id, machine.disk.shared());
-        let disk = stage.settings.disk_plant.map_or(disk.clone(), |plant| plant.over(disk));
-        let (directory, last) = open_directory(disk.clone(), id, &mut stage.random)?;
+        let disk = env.settings.disk_plant.map_or(disk.clone(), |plant| plant.wrap(disk));
+        let (directory, last) = open_directory(disk.clone(), id, &mut env.random)?;
         let disk_epoch = directory.broker_epoch()?;
-        let mut options = stage.settings.replicas.clone();
+        let mut options = env.settings.replicas.clone();
         options.store.feature_level = directory.meta().level;
         let (replicas, report) = Replicas::open(ReplicasSetup {
             disk,
@@ -101,12 +101,12 @@ impl Process {
             options,
             clock: Arc::new(machine.clock.clone()),
             driver: CommitDriver::Stepped,
-            lanes: Lanes::Inline,
+            workers: AppendWorkers::Inline,
         })?;
         let registration = Registration {
             broker: id,
             follows: None,
-            incarnation: IncarnationId(Uuid::from_u128(stage.random.random())),
+            incarnation: IncarnationId(Uuid::from_u128(env.random.random())),
             endpoints: Endpoints::default(),
             rack: None,
             directories: vec![directory.meta().directory],
@@ -119,32 +119,34 @@ impl Process {
             suspect_logs: suspect_logs(&replicas, &report),
             level_max: None,
         };
-        stage
-            .note(format_args!("b{id} starts: life {}, disk epoch {disk_epoch:?}, {report:?}", machine.life));
-        let known = stage.quorum.latest().index.get();
-        let image = stage.quorum.image(MetadataIndex(stage.random.random_range(0..=known)));
+        env.log(format_args!(
+            "b{id} starts: life {}, disk epoch {disk_epoch:?}, {report:?}",
+            machine.incarnation
+        ));
+        let known = env.quorum.latest().index.get();
+        let image = env.quorum.image(MetadataIndex(env.random.random_range(0..=known)));
         Ok(Self {
             id,
-            life: machine.life,
-            isr_news: replicas.isr_news(),
-            image_news: replicas.news(),
-            damage_news: replicas.damage_news(),
+            incarnation: machine.incarnation,
+            isr_updates: replicas.isr_events(),
+            image_updates: replicas.report_events(),
+            damage_updates: replicas.damage_events(),
             replicas,
             directory,
             registration,
             epoch: None,
             image,
-            tells: false,
-            mailbox: Mailbox::default(),
+            needs_reapply: false,
+            outbox: Outbox::default(),
             proposals: Proposals::default(),
-            letters: Vec::new(),
-            links: Links::default(),
+            datagrams: Vec::new(),
+            streams: Streams::default(),
             heartbeats: None,
-            heard: BTreeMap::new(),
+            heartbeat_senders: BTreeMap::new(),
             controller: None,
             clock: machine.clock.clone(),
-            commit_planned: false,
-            sync_ms_max: [1, 3, 3, 40, 250].choose(&mut stage.random).copied().unwrap_or(3),
+            commit_scheduled: false,
+            sync_ms_max: [1, 3, 3, 40, 250].choose(&mut env.random).copied().unwrap_or(3),
         })
     }
 
@@ -159,7 +161,7 @@ impl Process {
     }
 
     /// Returns the number of completed scrubber passes.
-    pub(super) fn passes(&self) -> u64 {
+    pub(super) fn scrub_passes(&self) -> u64 {
         self.replicas.status().store.scrub.passes
     }
 
@@ -169,217 +171,224 @@ impl Process {
     }
 
     /// Returns the log start that the broker has reported to a leader as durable.
-    pub(super) fn told_start(&self, partition: TopicPartition) -> Offset {
-        self.links.told_start(partition)
+    pub(super) fn reported_start(&self, partition: TopicPartition) -> Offset {
+        self.streams.reported_start(partition)
     }
 
-    fn place(&self) -> Place {
-        Place::Broker(self.id)
+    fn endpoint(&self) -> Endpoint {
+        Endpoint::Broker(self.id)
     }
 
     /// Sends a command to the quorum leader, if there is one.
-    pub(super) fn propose(&mut self, command: Command, purpose: Purpose, stage: &mut Stage) {
+    pub(super) fn propose(&mut self, command: Command, purpose: Purpose, env: &mut Env) {
         let term = if let Purpose::Control(term) = purpose { Some(term) } else { None };
-        let number = self.proposals.ask(command.clone(), purpose, stage.now());
-        if let Some(leader) = stage.quorum.leader {
-            let letter = Letter::Propose { life: self.life, number, term, command: Box::new(command) };
-            self.letters.push((leader, letter));
+        let number = self.proposals.insert(command.clone(), purpose, env.now());
+        if let Some(leader) = env.quorum.leader {
+            let datagram =
+                Datagram::Propose { incarnation: self.incarnation, number, term, command: Box::new(command) };
+            self.datagrams.push((leader, datagram));
         }
     }
 
     /// Runs background work that is due.
-    pub(super) fn work(&mut self, work: Work, stage: &mut Stage) {
+    pub(super) fn work(&mut self, work: Work, env: &mut Env) {
         match work {
             Work::Commit => {
-                self.commit_planned = false;
+                self.commit_scheduled = false;
                 if self.replicas.step() {
-                    self.plan_commit(6, stage);
+                    self.schedule_commit(6, env);
                 }
             }
             Work::Maintain => {
                 let next = self.replicas.maintain().unwrap_or(Duration::from_millis(500));
                 let delay = next.clamp(Duration::from_millis(100), Duration::from_millis(500));
-                let (broker, life) = (self.id, self.life);
-                stage.after(delay, Event::Work { broker, life, work });
+                let (broker, incarnation) = (self.id, self.incarnation);
+                env.schedule_after(delay, Event::Work { broker, incarnation, work });
             }
             Work::Tick => {
-                self.tick(stage);
-                let (broker, life) = (self.id, self.life);
-                stage.between(TICK_MS * 8 / 10, TICK_MS, Event::Work { broker, life, work });
+                self.tick(env);
+                let (broker, incarnation) = (self.id, self.incarnation);
+                env.schedule_between(TICK_MS * 8 / 10, TICK_MS, Event::Work { broker, incarnation, work });
             }
         }
     }
 
     /// Schedules a journal commit for the queued writes.
-    fn plan_commit(&mut self, least_ms: u64, stage: &mut Stage) {
-        if !std::mem::replace(&mut self.commit_planned, true) {
-            let most_ms = least_ms + self.sync_ms_max.min(stage.settings.sync_ms_max);
-            let (broker, life) = (self.id, self.life);
-            stage.between(least_ms, most_ms, Event::Work { broker, life, work: Work::Commit });
+    fn schedule_commit(&mut self, min_ms: u64, env: &mut Env) {
+        if !std::mem::replace(&mut self.commit_scheduled, true) {
+            let max_ms = min_ms + self.sync_ms_max.min(env.settings.sync_ms_max);
+            let (broker, incarnation) = (self.id, self.incarnation);
+            env.schedule_between(min_ms, max_ms, Event::Work { broker, incarnation, work: Work::Commit });
         }
     }
 
-    fn tick(&mut self, stage: &mut Stage) {
-        self.settle_proposals(stage);
-        if self.damage_news.has_changed().unwrap_or(false) {
-            self.damage_news.mark_unchanged();
-            stage.between(0, TICK_MS, Event::Heal { broker: self.id, life: self.life });
+    fn tick(&mut self, env: &mut Env) {
+        self.complete_proposals(env);
+        if self.damage_updates.has_changed().unwrap_or(false) {
+            self.damage_updates.mark_unchanged();
+            env.schedule_between(
+                0,
+                TICK_MS,
+                Event::Repair { broker: self.id, incarnation: self.incarnation },
+            );
         }
         // The controller runs before registration too. Otherwise no broker could be admitted after all have crashed.
-        self.control(stage);
+        self.run_controller(env);
         match self.epoch {
-            None if !self.proposals.is_open(&Purpose::Register) => {
+            None if !self.proposals.is_pending(&Purpose::Register) => {
                 let known = self.image.broker(self.id).map_or(BrokerEpoch(0), |record| record.epoch);
                 self.registration.follows.get_or_insert(known);
                 self.registration.level_max =
-                    self.image.level_to_register(stage.settings.level_limit(stage.now()));
+                    self.image.level_to_register(env.settings.level_limit(env.now()));
                 let command = Command::RegisterBroker(self.registration.clone());
-                self.propose(command, Purpose::Register, stage);
+                self.propose(command, Purpose::Register, env);
             }
             None => {}
             Some(epoch) => {
-                if self.tells || self.image_news.has_changed().unwrap_or(false) {
-                    self.follow_image(stage);
+                if self.needs_reapply || self.image_updates.has_changed().unwrap_or(false) {
+                    self.apply_image(env);
                 }
-                self.enter(epoch, stage);
+                self.request_unfence(epoch, env);
                 self.replicas.tick();
-                self.propose_isr_changes(stage);
-                self.links.keep((self.id, epoch), &self.image, &self.replicas, stage);
-                self.beat(epoch, stage);
+                self.propose_isr_changes(env);
+                self.streams.reconcile((self.id, epoch), &self.image, &self.replicas, env);
+                self.send_heartbeat(epoch, env);
             }
         }
     }
 
-    fn settle_proposals(&mut self, stage: &mut Stage) {
-        let settled = self.proposals.take_settled(self.image.index, stage.now());
-        for (command, purpose, answer) in settled {
+    fn complete_proposals(&mut self, env: &mut Env) {
+        let completed = self.proposals.take_completed(self.image.index, env.now());
+        for (command, purpose, response) in completed {
             // Registration is retried constantly, so its errors are not traced.
-            if let Err(error) = &answer
+            if let Err(error) = &response
                 && purpose != Purpose::Register
             {
-                stage.note(format_args!("b{} asked for {}: {error}", self.id, brief(&command)));
+                env.log(format_args!("b{} asked for {}: {error}", self.id, summarize(&command)));
             }
             match purpose {
-                Purpose::Register => self.registered(&answer, stage),
-                Purpose::Isr(change) => self.replicas.isr_answered(&change, answer),
-                Purpose::Tell | Purpose::Enter | Purpose::Control(_) => {}
+                Purpose::Register => self.on_registered(&response, env),
+                Purpose::Isr(change) => self.replicas.on_isr_response(&change, response),
+                Purpose::Notify | Purpose::Unfence | Purpose::Control(_) => {}
             }
         }
     }
 
     /// Handles a letter from the quorum.
-    pub(super) fn receive(&mut self, letter: Letter, stage: &mut Stage) {
-        match letter {
-            Letter::Proposed { life, number, answer } if life == self.life => {
-                self.proposals.answered(number, answer);
-                self.settle_proposals(stage);
+    pub(super) fn receive(&mut self, datagram: Datagram, env: &mut Env) {
+        match datagram {
+            Datagram::Proposed { incarnation, number, response } if incarnation == self.incarnation => {
+                self.proposals.on_response(number, response);
+                self.complete_proposals(env);
             }
-            Letter::Committed(index) if index > self.image.index => {
-                self.image = stage.quorum.image(index);
+            Datagram::Committed(index) if index > self.image.index => {
+                self.image = env.quorum.image(index);
                 if self.epoch.is_some() {
-                    self.follow_image(stage);
+                    self.apply_image(env);
                 }
-                self.settle_proposals(stage);
+                self.complete_proposals(env);
             }
             _ => {}
         }
     }
 
-    fn follow_image(&mut self, stage: &mut Stage) {
-        self.image_news.mark_unchanged();
+    fn apply_image(&mut self, env: &mut Env) {
+        self.image_updates.mark_unchanged();
         let recorded = record_level(&self.directory.level_file(), &self.replicas, &self.image);
         let commands = self.replicas.apply_image(&self.image);
-        self.tells = !commands.is_empty() || recorded.is_err();
+        self.needs_reapply = !commands.is_empty() || recorded.is_err();
         for command in commands {
-            self.propose(command, Purpose::Tell, stage);
+            self.propose(command, Purpose::Notify, env);
         }
-        self.plan_commit(0, stage);
+        self.schedule_commit(0, env);
     }
 
     /// Handles a message on a connection.
-    pub(super) fn message(&mut self, connection: ConnectionId, message: Message, stage: &mut Stage) {
+    pub(super) fn message(&mut self, connection: ConnectionId, message: Message, env: &mut Env) {
         match message {
-            Message::Request(number, request) => self.answer(connection, number, request, stage),
+            Message::Request(number, request) => self.handle_request(connection, number, request, env),
             Message::Hello { follower, epoch } => {
-                self.links.feed(connection, (follower, epoch), &self.replicas);
+                self.streams.accept_follower(connection, (follower, epoch), &self.replicas);
             }
             Message::Heartbeat(heartbeat) => {
-                self.heard.insert(connection, heartbeat.broker);
+                self.heartbeat_senders.insert(connection, heartbeat.broker);
                 if let Some(controller) = &mut self.controller {
-                    controller.heard(connection.get(), heartbeat, self.clock.now());
+                    controller.on_heartbeat(connection.get(), heartbeat, self.clock.now());
                 }
             }
-            Message::Report(report) => self.links.report(connection, report),
+            Message::Report(report) => self.streams.report(connection, report),
             Message::Pushes(pushes) => {
-                self.links.pushed(connection, pushes);
-                self.plan_commit(0, stage);
+                self.streams.on_pushes(connection, pushes);
+                self.schedule_commit(0, env);
             }
-            Message::Reply(..) => {}
+            Message::Response(..) => {}
         }
     }
 
     /// Handles a lost connection.
-    pub(super) fn broken(&mut self, connection: ConnectionId) {
-        self.links.broken(connection);
+    pub(super) fn on_disconnect(&mut self, connection: ConnectionId) {
+        self.streams.on_disconnect(connection);
         self.heartbeats.take_if(|(_, known)| *known == connection);
-        if let (Some(broker), Some(controller)) = (self.heard.remove(&connection), &mut self.controller) {
-            controller.dropped(connection.get(), broker, self.clock.now());
+        if let (Some(broker), Some(controller)) =
+            (self.heartbeat_senders.remove(&connection), &mut self.controller)
+        {
+            controller.on_disconnect(connection.get(), broker, self.clock.now());
         }
     }
 
-    fn answer(&mut self, connection: ConnectionId, number: u64, request: Request, stage: &mut Stage) {
-        let post = {
-            let mailbox = Arc::clone(&self.mailbox);
-            move |reply, promise| mailbox.lock().push(Posted { connection, number, reply, promise })
+    fn handle_request(&mut self, connection: ConnectionId, number: u64, request: Request, env: &mut Env) {
+        let respond = {
+            let outbox = Arc::clone(&self.outbox);
+            move |response, ack| outbox.lock().push(PendingResponse { connection, number, response, ack })
         };
         match request {
             Request::Produce(request) => {
                 let (partition, acks) = (request.partition, request.acks);
                 let batch = batch_id(&request.batch);
                 let done = move |result: Result<Produced, _>| {
-                    let promised = result.as_ref().ok().filter(|_| acks == Acks::All);
-                    let promise = promised.zip(batch).map(|(produced, batch)| (partition, batch, *produced));
-                    post(Reply::Produced(result), promise);
+                    let acknowledged = result.as_ref().ok().filter(|_| acks == Acks::All);
+                    let ack = acknowledged.zip(batch).map(|(produced, batch)| (partition, batch, *produced));
+                    respond(Response::Produced(result), ack);
                 };
                 self.replicas.produce(request.into(), Box::new(done));
-                self.plan_commit(0, stage);
+                self.schedule_commit(0, env);
             }
             Request::Fetch(request) => {
-                post(Reply::Fetched(self.replicas.read(&request, Residency::MayBlock)), None);
+                respond(Response::Fetched(self.replicas.read(&request, Residency::MayBlock)), None);
             }
             Request::Latest(partition) => {
                 let query = cairn_replication::OffsetQuery::Latest;
-                post(Reply::Latest(self.replicas.list_offset(partition, query, None)), None);
+                respond(Response::Latest(self.replicas.list_offset(partition, query, None)), None);
             }
             Request::DeleteRecords(partition, before) => {
-                let done = move |result| post(Reply::Deleted(result), None);
+                let done = move |result| respond(Response::Deleted(result), None);
                 self.replicas.delete_records(partition, before, Box::new(done));
             }
         }
     }
 
-    fn propose_isr_changes(&mut self, stage: &mut Stage) {
+    fn propose_isr_changes(&mut self, env: &mut Env) {
         for change in self.replicas.isr_changes() {
-            self.propose(change.command(), Purpose::Isr(change), stage);
+            self.propose(change.command(), Purpose::Isr(change), env);
         }
     }
 
     /// Sends all pending messages, which makes the broker's actions externally visible.
-    pub(super) fn speak(&mut self, stage: &mut Stage) {
-        if self.isr_news.has_changed().unwrap_or(false) {
-            self.isr_news.mark_unchanged();
-            self.propose_isr_changes(stage);
+    pub(super) fn flush(&mut self, env: &mut Env) {
+        if self.isr_updates.has_changed().unwrap_or(false) {
+            self.isr_updates.mark_unchanged();
+            self.propose_isr_changes(env);
         }
-        self.links.speak(self.id, stage);
-        for (to, letter) in std::mem::take(&mut self.letters) {
-            stage.post(self.place(), to, &letter);
+        self.streams.flush(self.id, env);
+        for (to, datagram) in std::mem::take(&mut self.datagrams) {
+            env.send_datagram(self.endpoint(), to, &datagram);
         }
-        let posted = std::mem::take(&mut *self.mailbox.lock());
-        for Posted { connection, number, reply, promise } in posted {
-            if let Some((partition, batch, produced)) = promise {
-                stage.truth.acknowledge(partition, batch, produced);
+        let responses = std::mem::take(&mut *self.outbox.lock());
+        for PendingResponse { connection, number, response, ack } in responses {
+            if let Some((partition, batch, produced)) = ack {
+                env.oracle.acknowledge(partition, batch, produced);
             }
-            stage.send(connection, self.place(), Message::Reply(number, reply));
+            env.send(connection, self.endpoint(), Message::Response(number, response));
         }
     }
 }

@@ -2,9 +2,9 @@
 //! until it gets a response. The checkers require the cluster to honour every acknowledgement.
 
 use super::{
-    event::{Produce, Reply, Request},
+    event::{Produce, Request, Response},
     session::Session,
-    stage::Stage,
+    stage::Env,
     truth::batch_id,
 };
 use anyhow::{Result, bail, ensure};
@@ -25,7 +25,7 @@ const KEYS: u8 = 8;
 struct Pending {
     batch: Bytes,
     /// The number of batches left to make when this one was made, including this one.
-    left: u32,
+    remaining: u32,
     /// Number of the request on the present connection, and when it was sent.
     request: Option<(u64, Duration)>,
 }
@@ -38,78 +38,78 @@ pub(super) struct Producer {
     producer_epoch: i16,
     next_sequence: i32,
     /// Number of batches left to make.
-    left: u32,
+    remaining: u32,
     pending: VecDeque<Pending>,
 }
 
 impl Producer {
-    pub(super) fn new(client: usize, partition: TopicPartition, stage: &mut Stage) -> Self {
+    pub(super) fn new(client: usize, partition: TopicPartition, env: &mut Env) -> Self {
         let kinds = [Acks::All, Acks::All, Acks::All, Acks::Leader, Acks::None];
         Self {
             session: Session::new(client, partition),
-            acks: kinds.choose(&mut stage.random).copied().unwrap_or(Acks::All),
+            acks: kinds.choose(&mut env.random).copied().unwrap_or(Acks::All),
             producer_id: 1_000 + i64::try_from(client).unwrap_or(0),
             producer_epoch: 0,
             next_sequence: 0,
-            left: stage.settings.batches,
+            remaining: env.settings.batches,
             pending: VecDeque::new(),
         }
     }
 
     /// Whether all batches were sent and acknowledged.
     pub(super) fn is_done(&self) -> bool {
-        self.left == 0 && self.pending.is_empty()
+        self.remaining == 0 && self.pending.is_empty()
     }
 
     /// Makes batches, and sends those that are due.
-    pub(super) fn work(&mut self, image: Option<&Arc<ClusterState>>, stage: &mut Stage) -> Result<()> {
-        let now = stage.now();
-        let is_late =
+    pub(super) fn step(&mut self, image: Option<&Arc<ClusterState>>, env: &mut Env) -> Result<()> {
+        let now = env.now();
+        let is_timed_out =
             |pending: &Pending| pending.request.is_some_and(|(_, at)| now.saturating_sub(at) > TIMEOUT);
-        if self.pending.iter().any(is_late) {
-            self.start_over(stage);
+        if self.pending.iter().any(is_timed_out) {
+            self.reconnect(env);
         }
         // Produce slowly, so that records are in flight throughout the fault phase.
-        while self.left > 0 && self.has_room() && stage.random.random_bool(0.15) {
-            let left = self.left;
-            self.left -= 1;
+        while self.remaining > 0 && self.has_room() && env.random.random_bool(0.15) {
+            let remaining = self.remaining;
+            self.remaining -= 1;
             let producer = (self.producer_id, self.producer_epoch, &mut self.next_sequence);
-            let batch = make_batch(self.session.partition, producer, stage)?;
-            self.pending.push_back(Pending { batch, left, request: None });
+            let batch = make_batch(self.session.partition, producer, env)?;
+            self.pending.push_back(Pending { batch, remaining, request: None });
         }
-        if self.pending.is_empty() || !self.session.connect(image, stage) {
+        if self.pending.is_empty() || !self.session.connect(image, env) {
             return Ok(());
         }
         for pending in self.pending.iter_mut().filter(|pending| pending.request.is_none()) {
-            let leader_epoch = stage.random.random_bool(0.5).then_some(self.session.epoch);
+            let leader_epoch = env.random.random_bool(0.5).then_some(self.session.epoch);
             let (partition, acks) = (self.session.partition, self.acks);
             let produce = Produce { partition, leader_epoch, acks, batch: pending.batch.clone() };
-            pending.request = self.session.ask(Request::Produce(produce), stage).map(|number| (number, now));
+            pending.request = self.session.send(Request::Produce(produce), env).map(|number| (number, now));
         }
         Ok(())
     }
 
     fn has_room(&self) -> bool {
-        self.pending.front().is_none_or(|oldest| oldest.left - self.left < IN_FLIGHT_MAX)
+        self.pending.front().is_none_or(|oldest| oldest.remaining - self.remaining < IN_FLIGHT_MAX)
     }
 
     /// Reconnects and resends all unacknowledged batches in order.
-    fn start_over(&mut self, stage: &mut Stage) {
-        let pause = Duration::from_millis(stage.random.random_range(20..300));
-        self.session.leave(pause, stage);
+    fn reconnect(&mut self, env: &mut Env) {
+        let pause = Duration::from_millis(env.random.random_range(20..300));
+        self.session.disconnect(pause, env);
         self.pending.iter_mut().for_each(|pending| pending.request = None);
     }
 
     /// Handles a lost connection.
-    pub(super) fn broken(&mut self, stage: &mut Stage) {
-        self.start_over(stage);
+    pub(super) fn on_disconnect(&mut self, env: &mut Env) {
+        self.reconnect(env);
     }
 
     /// Handles a response.
-    pub(super) fn receive(&mut self, number: u64, reply: Reply, stage: &mut Stage) -> Result<()> {
-        let Reply::Produced(result) = reply else { return Ok(()) };
-        let asked = |pending: &Pending| pending.request.is_some_and(|(request, _)| request == number);
-        let Some(index) = self.pending.iter().position(asked) else { return Ok(()) };
+    pub(super) fn receive(&mut self, number: u64, response: Response, env: &mut Env) -> Result<()> {
+        let Response::Produced(result) = response else { return Ok(()) };
+        let is_match = |pending: &Pending| pending.request.is_some_and(|(request, _)| request == number);
+        let Some(index) = self.pending.iter().position(is_match) else { return Ok(()) };
         match result {
             Ok(produced) => {
                 self.session.epoch = self.session.epoch.max(produced.leader_epoch);
@@ -118,24 +118,24 @@ impl Producer {
             Err(ProduceError::OutOfOrderSequence { sequence, expected, .. }) if index == 0 => {
                 // Everything before it was acknowledged, so it must be in the log.
                 ensure!(
-                    self.acks != Acks::All || stage.truth.partition(self.session.partition).losses > 0,
+                    self.acks != Acks::All || env.oracle.partition(self.session.partition).losses > 0,
                     "I21: a producer with acks=all sent {sequence}, and the leader expects {expected}"
                 );
-                self.begin_anew();
+                self.bump_epoch();
             }
             Err(ProduceError::ProducerFenced { .. }) => {
                 bail!("a producer was fenced although no other producer has its id")
             }
             Err(error) => {
-                stage.note(format_args!("c{} receives: {error}", self.session.client));
-                self.start_over(stage);
+                env.log(format_args!("c{} receives: {error}", self.session.client));
+                self.reconnect(env);
             }
         }
         Ok(())
     }
 
     /// Bumps the producer epoch and abandons the batches in flight, whose outcome is unknown.
-    fn begin_anew(&mut self) {
+    fn bump_epoch(&mut self) {
         self.producer_epoch += 1;
         self.next_sequence = 0;
         self.pending.clear();
@@ -146,7 +146,7 @@ impl Producer {
 pub(super) fn make_batch(
     partition: TopicPartition,
     (producer_id, producer_epoch, next_sequence): (i64, i16, &mut i32),
-    stage: &mut Stage,
+    env: &mut Env,
 ) -> Result<Bytes> {
     let options = BatchOptions {
         producer_id,
@@ -155,15 +155,15 @@ pub(super) fn make_batch(
         ..BatchOptions::default()
     };
     let mut builder = BatchBuilder::new(options);
-    let timestamp_ms = 1_700_000_000_000 + i64::try_from(stage.now().as_millis())?;
-    let is_compacted = stage.truth.partition(partition).is_compacted;
+    let timestamp_ms = 1_700_000_000_000 + i64::try_from(env.now().as_millis())?;
+    let is_compacted = env.oracle.partition(partition).is_compacted;
     // The keys in use move on every second, so that some tombstones stay the last record of their key.
-    let first_key = u8::try_from(stage.now().as_secs() % 200)?;
-    let key = is_compacted.then(|| first_key + stage.random.random_range(0..KEYS));
-    let is_tombstone = is_compacted && stage.random.random_bool(0.3);
-    for _ in 0..stage.random.random_range(1..=3_u8) {
-        let mut value = vec![0; stage.random.random_range(8..400)];
-        stage.random.fill_bytes(&mut value);
+    let first_key = u8::try_from(env.now().as_secs() % 200)?;
+    let key = is_compacted.then(|| first_key + env.random.random_range(0..KEYS));
+    let is_tombstone = is_compacted && env.random.random_bool(0.3);
+    for _ in 0..env.random.random_range(1..=3_u8) {
+        let mut value = vec![0; env.random.random_range(8..400)];
+        env.random.fill_bytes(&mut value);
         let value = (!is_tombstone).then_some(value.as_slice());
         builder.append(timestamp_ms, key.as_ref().map(std::slice::from_ref), value, &[])?;
         *next_sequence += 1;
@@ -171,10 +171,10 @@ pub(super) fn make_batch(
     let batch = builder.finish()?;
     let header = BatchHeader::parse(&batch)?;
     if let Some(id) = batch_id(&batch) {
-        let truth = stage.truth.partition(partition);
-        truth.sent.insert(id, header.crc);
-        truth.keys.extend(key.map(|key| (id, key)));
-        truth.tombstones.extend(is_tombstone.then_some(id));
+        let oracle = env.oracle.partition(partition);
+        oracle.sent.insert(id, header.crc);
+        oracle.keys.extend(key.map(|key| (id, key)));
+        oracle.tombstones.extend(is_tombstone.then_some(id));
     }
     Ok(batch)
 }

@@ -7,7 +7,7 @@ use cairn_replication::stream::IsrChange;
 use std::{collections::BTreeMap, time::Duration};
 
 /// The quorum leader's response, or a timeout.
-pub(super) type Answer = Result<Committed, ProposeError>;
+pub(super) type ProposalResult = Result<Committed, ProposeError>;
 
 /// The reason for a proposal.
 #[derive(Clone, Debug, PartialEq)]
@@ -15,71 +15,76 @@ pub(super) enum Purpose {
     /// A new incarnation registers.
     Register,
     /// Applying an image produced the command. The next image produces it again if needed.
-    Tell,
+    Notify,
     /// The broker requests unfencing.
-    Enter,
+    Unfence,
     /// The controller of that term decided it.
     Control(u64),
     /// A leader requests an ISR change.
     Isr(IsrChange),
 }
 
-struct Open {
+struct Pending {
     command: Command,
     purpose: Purpose,
-    until: Duration,
-    answer: Option<Answer>,
+    deadline: Duration,
+    response: Option<ProposalResult>,
 }
 
 /// Response timeout.
-const PATIENCE: Duration = Duration::from_millis(1_000);
+const TIMEOUT: Duration = Duration::from_millis(1_000);
 
 /// The pending proposals of one process.
 #[derive(Default)]
 pub(super) struct Proposals {
     next: u64,
-    open: BTreeMap<u64, Open>,
+    pending: BTreeMap<u64, Pending>,
 }
 
 impl Proposals {
     /// Records a proposal and returns the number that its response will carry.
-    pub(super) fn ask(&mut self, command: Command, purpose: Purpose, now: Duration) -> u64 {
+    pub(super) fn insert(&mut self, command: Command, purpose: Purpose, now: Duration) -> u64 {
         self.next += 1;
-        let open = Open { command, purpose, until: now + PATIENCE, answer: None };
-        self.open.insert(self.next, open);
+        let pending = Pending { command, purpose, deadline: now + TIMEOUT, response: None };
+        self.pending.insert(self.next, pending);
         self.next
     }
 
     /// Whether a proposal with this purpose is pending.
-    pub(super) fn is_open(&self, purpose: &Purpose) -> bool {
-        self.open.values().any(|open| open.purpose == *purpose)
+    pub(super) fn is_pending(&self, purpose: &Purpose) -> bool {
+        self.pending.values().any(|pending| pending.purpose == *purpose)
     }
 
     /// Records a response. Ignores duplicates.
-    pub(super) fn answered(&mut self, number: u64, answer: Answer) {
-        if let Some(open) = self.open.get_mut(&number).filter(|open| open.answer.is_none()) {
-            open.answer = Some(answer);
+    pub(super) fn on_response(&mut self, number: u64, response: ProposalResult) {
+        if let Some(pending) = self.pending.get_mut(&number).filter(|pending| pending.response.is_none()) {
+            pending.response = Some(response);
         }
     }
 
     /// Removes and returns the completed proposals in proposal order. An accepted proposal completes once the image at
     /// index `image` includes it.
-    pub(super) fn take_settled(
+    pub(super) fn take_completed(
         &mut self,
         image: cairn_base::ids::MetadataIndex,
         now: Duration,
-    ) -> Vec<(Command, Purpose, Answer)> {
-        let is_seen = |answer: &Answer| match answer {
+    ) -> Vec<(Command, Purpose, ProposalResult)> {
+        let is_applied = |response: &ProposalResult| match response {
             Ok(committed) => committed.index <= image,
             Err(_) => true,
         };
-        let settled = |open: &Open| open.answer.as_ref().map_or(open.until <= now, is_seen);
-        let ready: Vec<u64> =
-            self.open.iter().filter(|(_, open)| settled(open)).map(|(number, _)| *number).collect();
-        let taken = ready.into_iter().filter_map(|number| self.open.remove(&number));
+        let is_complete =
+            |pending: &Pending| pending.response.as_ref().map_or(pending.deadline <= now, is_applied);
+        let ready: Vec<u64> = self
+            .pending
+            .iter()
+            .filter(|(_, pending)| is_complete(pending))
+            .map(|(number, _)| *number)
+            .collect();
+        let taken = ready.into_iter().filter_map(|number| self.pending.remove(&number));
         taken
-            .map(|Open { command, purpose, answer, .. }| {
-                (command, purpose, answer.unwrap_or(Err(ProposeError::Unanswered)))
+            .map(|Pending { command, purpose, response, .. }| {
+                (command, purpose, response.unwrap_or(Err(ProposeError::Unanswered)))
             })
             .collect()
     }

@@ -14,7 +14,7 @@ pub(super) struct Quorum {
     /// Incremented with every election.
     pub(super) term: u64,
     /// When the leader lost its majority.
-    pub(super) silent_since: Option<Duration>,
+    pub(super) majority_lost_at: Option<Duration>,
 }
 
 impl Quorum {
@@ -24,7 +24,7 @@ impl Quorum {
         if let Some(plant) = plant {
             plant(&mut first);
         }
-        Self { images: vec![Arc::new(first)], leader: None, term: 0, silent_since: None }
+        Self { images: vec![Arc::new(first)], leader: None, term: 0, majority_lost_at: None }
     }
 
     /// Returns the image after all committed commands.
@@ -34,12 +34,12 @@ impl Quorum {
 
     /// The newest image that is not beyond `index`.
     pub(super) fn image(&self, index: MetadataIndex) -> Arc<ClusterState> {
-        let behind = self.images.partition_point(|image| image.index <= index);
-        self.images.get(behind.saturating_sub(1)).cloned().unwrap_or_default()
+        let after = self.images.partition_point(|image| image.index <= index);
+        self.images.get(after.saturating_sub(1)).cloned().unwrap_or_default()
     }
 
     /// Returns the result of applying a command now, without committing it.
-    pub(super) fn foresee(&self, command: &Command) -> Result<(Arc<ClusterState>, Outcome), Rejection> {
+    pub(super) fn preview(&self, command: &Command) -> Result<(Arc<ClusterState>, Outcome), Rejection> {
         let mut next = ClusterState::clone(&self.latest());
         let outcome = next.apply(next.index.next(), command)?;
         Ok((Arc::new(next), outcome))
@@ -47,7 +47,7 @@ impl Quorum {
 
     /// Commits a command.
     pub(super) fn commit(&mut self, command: &Command) -> Result<Committed, Rejection> {
-        let (next, outcome) = self.foresee(command)?;
+        let (next, outcome) = self.preview(command)?;
         let index = next.index;
         self.images.push(next);
         Ok(Committed { index, outcome })

@@ -3,10 +3,10 @@
 //! them (I37).
 
 use super::{
-    event::{Event, Life, Place},
+    event::{Endpoint, Event, Incarnation},
     machine::Machine,
     process::Process,
-    stage::Stage,
+    stage::Env,
     view::View,
     world::World,
 };
@@ -23,36 +23,36 @@ use std::{
 /// Retry interval for a repair that no replica could serve.
 const RETRY_MS: u64 = 1_000;
 /// Scrubber passes needed to cover all data. The first pass may have started before the last bit flipped.
-const PASSES: u64 = 2;
+const SCRUB_PASSES: u64 = 2;
 
 /// The machine that suffers bit rot.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Rot {
+pub(super) struct BitRot {
     pub(super) broker: BrokerId,
     /// The incarnation in which the last bit flipped, and its number of scrubber passes at that time.
-    since: (Life, u64),
+    since: (Incarnation, u64),
 }
 
 /// The other replicas, as one broker reaches them now.
-struct Others<'a> {
+struct PeerReplicas<'a> {
     from: BrokerId,
     machines: &'a BTreeMap<BrokerId, Machine>,
-    stage: &'a Stage,
+    env: &'a Env,
     /// The failed range requests and their errors.
-    refusals: Mutex<Vec<String>>,
+    rejections: Mutex<Vec<String>>,
 }
 
-impl RangeSource for Others<'_> {
+impl RangeSource for PeerReplicas<'_> {
     fn range(&self, broker: BrokerId, request: RangeRequest) -> Result<Range, String> {
-        let machine = self.machines.get(&broker).filter(|machine| machine.paused_until <= self.stage.now());
-        let is_reached = self.stage.network.connects(Place::Broker(self.from), Place::Broker(broker));
+        let machine = self.machines.get(&broker).filter(|machine| machine.paused_until <= self.env.now());
+        let is_reached = self.env.network.is_connected(Endpoint::Broker(self.from), Endpoint::Broker(broker));
         let process = machine.and_then(|machine| machine.process.as_ref()).filter(|_| is_reached);
-        let answer = process.ok_or_else(|| "no answer".to_string());
-        let answer =
-            answer.and_then(|process| process.replicas.range(&request).map_err(|error| error.to_string()));
-        answer.inspect_err(|refusal| {
+        let response = process.ok_or_else(|| "no answer".to_string());
+        let response =
+            response.and_then(|process| process.replicas.range(&request).map_err(|error| error.to_string()));
+        response.inspect_err(|rejection| {
             let RangeRequest { partition, from, to, .. } = request;
-            self.refusals.lock().push(format!("{partition} {from} to {to} of b{broker}: {refusal}"));
+            self.rejections.lock().push(format!("{partition} {from} to {to} of b{broker}: {rejection}"));
         })
     }
 }
@@ -60,18 +60,18 @@ impl RangeSource for Others<'_> {
 impl World {
     /// Flips bits in committed records on the machine with bit rot, or on `broker` if there is none yet.
     pub(super) fn flip_bits(&mut self, broker: BrokerId) {
-        let broker = self.nemesis.rot.map_or(broker, |rot| rot.broker);
+        let broker = self.nemesis.bit_rot.map_or(broker, |bit_rot| bit_rot.broker);
         let files = self.committed_segments(broker);
         let Some(machine) = self.machines.get(&broker).filter(|_| !files.is_empty()) else { return };
-        let random = &mut self.stage.random;
+        let random = &mut self.env.random;
         for _ in 0..random.random_range(1..=3_u8) {
             let Some((path, length)) = files.choose(random) else { return };
             let (position, bit) = (random.random_range(0..*length), random.random_range(0..8));
             let flipped = machine.disk.flip_bit(path, position, bit);
             assert!(flipped.is_ok(), "{flipped:?}");
         }
-        let passes = machine.process.as_ref().map_or(0, |process| process.passes());
-        self.nemesis.rot = Some(Rot { broker, since: (machine.life, passes) });
+        let passes = machine.process.as_ref().map_or(0, |process| process.scrub_passes());
+        self.nemesis.bit_rot = Some(BitRot { broker, since: (machine.incarnation, passes) });
     }
 
     /// Returns the segment files that are entirely below the high watermark and also exist on another complete replica.
@@ -79,74 +79,76 @@ impl World {
         let Some(machine) = self.machines.get(&broker) else { return Vec::new() };
         let mut segments: BTreeMap<LogId, BTreeMap<i64, (PathBuf, u64)>> = BTreeMap::new();
         for (path, length) in machine.disk.files().into_iter().filter(|(_, length)| *length > 0) {
-            if let Some((log, base)) = segment(&path) {
+            if let Some((log, base)) = parse_segment_path(&path) {
                 segments.entry(log).or_default().insert(base, (path, length));
             }
         }
-        let (latest, states) = (self.stage.quorum.latest(), self.states_ahead());
+        let (latest, states) = (self.env.quorum.latest(), self.possible_states());
         let mut found = Vec::new();
         for id in self.partitions() {
             let mut records = states.iter().filter_map(|state| state.partition(id));
-            let is_spared = records.all(|record| self.is_spared(broker, record));
-            let Some(record) = latest.partition(id).filter(|_| is_spared) else { continue };
-            let committed = self.stage.truth.partition(id).high_watermark;
+            let survives_loss = records.all(|record| self.survives_loss(broker, record));
+            let Some(record) = latest.partition(id).filter(|_| survives_loss) else { continue };
+            let committed = self.env.oracle.partition(id).high_watermark;
             let Some(files) = segments.remove(&record.log) else { continue };
-            let behind: Vec<i64> = files.keys().copied().skip(1).collect();
-            let whole = files.into_values().zip(behind).filter(|(_, end)| Offset(*end) <= committed);
-            found.extend(whole.map(|(file, _)| file));
+            let next_bases: Vec<i64> = files.keys().copied().skip(1).collect();
+            let below_watermark =
+                files.into_values().zip(next_bases).filter(|(_, end)| Offset(*end) <= committed);
+            found.extend(below_watermark.map(|(file, _)| file));
         }
         found
     }
 
     /// Repairs a broker's corrupt replicas from other brokers.
-    pub(super) fn heal_copies(&mut self, broker: BrokerId, life: Life) -> Option<BrokerId> {
-        let again = Event::Heal { broker, life };
-        let machine = self.machines.get_mut(&broker).filter(|machine| machine.life == life)?;
-        if machine.paused_until > self.stage.now() {
-            self.stage.agenda.at(machine.paused_until, again);
+    pub(super) fn repair_replicas(&mut self, broker: BrokerId, incarnation: Incarnation) -> Option<BrokerId> {
+        let retry = Event::Repair { broker, incarnation };
+        let machine = self.machines.get_mut(&broker).filter(|machine| machine.incarnation == incarnation)?;
+        if machine.paused_until > self.env.now() {
+            self.env.queue.schedule_at(machine.paused_until, retry);
             return None;
         }
         let process = machine.process.take()?;
-        let refusals = Mutex::new(Vec::new());
-        let others = Others { from: broker, machines: &self.machines, stage: &self.stage, refusals };
+        let rejections = Mutex::new(Vec::new());
+        let peers = PeerReplicas { from: broker, machines: &self.machines, env: &self.env, rejections };
         // The broker cannot request ranges until it knows its partitions.
-        let is_left = process.replicas.heal(&process.image, &others) || process.is_damaged();
-        let refusals = others.refusals.into_inner();
-        if is_left || !refusals.is_empty() {
-            self.stage.note(format_args!("b{broker} is still corrupt: {refusals:?}"));
+        let needs_retry = process.replicas.repair(&process.image, &peers) || process.is_damaged();
+        let rejections = peers.rejections.into_inner();
+        if needs_retry || !rejections.is_empty() {
+            self.env.log(format_args!("b{broker} is still corrupt: {rejections:?}"));
         }
-        if is_left {
-            self.stage.between(RETRY_MS / 2, RETRY_MS, again);
+        if needs_retry {
+            self.env.schedule_between(RETRY_MS / 2, RETRY_MS, retry);
         }
         self.machines.get_mut(&broker)?.process = Some(process);
-        self.with_process(broker, Event::Heal { broker, life }, |_, _| {})
+        self.with_process(broker, Event::Repair { broker, incarnation }, |_, _| {})
     }
 
     /// Whether the machine with bit rot has scrubbed all data since and is intact. Another machine may then be chosen.
-    pub(super) fn is_rot_over(&mut self) -> bool {
-        let Some(rot) = self.nemesis.rot else { return true };
-        let Some(machine) = self.machines.get(&rot.broker) else { return true };
-        let (life, passes) = rot.since;
-        let before = if life == machine.life { passes } else { 0 };
-        let has_read = |process: &Process| process.passes() >= before + PASSES || process.is_empty();
+    pub(super) fn clear_finished_bit_rot(&mut self) -> bool {
+        let Some(bit_rot) = self.nemesis.bit_rot else { return true };
+        let Some(machine) = self.machines.get(&bit_rot.broker) else { return true };
+        let (incarnation, passes) = bit_rot.since;
+        let before = if incarnation == machine.incarnation { passes } else { 0 };
+        let has_scrubbed =
+            |process: &Process| process.scrub_passes() >= before + SCRUB_PASSES || process.is_empty();
         let is_over =
-            machine.process.as_ref().is_some_and(|process| has_read(process) && !process.is_damaged());
-        self.nemesis.rot.take_if(|_| is_over);
+            machine.process.as_ref().is_some_and(|process| has_scrubbed(process) && !process.is_damaged());
+        self.nemesis.bit_rot.take_if(|_| is_over);
         is_over
     }
 
     /// I37: at the end of a run, every replica is fully readable and has all committed records.
-    pub(super) fn check_copies(&mut self) -> Result<()> {
+    pub(super) fn check_replicas(&mut self) -> Result<()> {
         for id in self.partitions() {
-            let Some(mut view) = View::of(id, &self.machines, &mut self.stage) else { continue };
-            view.each(|view, replica| {
-                let (start, end) = (replica.status.log_start, view.truth.high_watermark);
+            let Some(mut view) = View::of(id, &self.machines, &mut self.env) else { continue };
+            view.for_each_replica(|view, replica| {
+                let (start, end) = (replica.status.log_start, view.oracle.high_watermark);
                 let found = replica.headers(start, end)?;
                 let found =
                     found.with_context(|| format!("I37: b{} has undetected corruption", replica.broker))?;
                 let found: Vec<_> =
                     found.into_iter().filter(|header| header.base_offset >= start.get()).collect();
-                view.truth.check(&found, start, end).with_context(|| format!("I37: b{}", replica.broker))
+                view.oracle.check(&found, start, end).with_context(|| format!("I37: b{}", replica.broker))
             })?;
             super::invariants::check_deleted_keys(&view)?;
         }
@@ -156,13 +158,13 @@ impl World {
 
 /// Parses the log id and base offset from a segment path. Repaired segments have a version in their name and are
 /// skipped.
-fn segment(path: &Path) -> Option<(LogId, i64)> {
+fn parse_segment_path(path: &Path) -> Option<(LogId, i64)> {
     let log = path.parent().filter(|log| log.parent().is_some_and(|logs| logs.ends_with("data/logs")))?;
     let base = path.file_name()?.to_str()?.strip_suffix(".log")?;
     Some((LogId(log.file_name()?.to_str()?.parse().ok()?), base.parse().ok()?))
 }
 
-impl Rot {
+impl BitRot {
     /// Whether `broker` is the machine with bit rot, whose replicas are unreliable.
     pub(super) fn is_at(self, broker: BrokerId) -> bool {
         self.broker == broker

@@ -76,14 +76,14 @@ pub fn simulate(seed: u64, scenario: &Scenario) -> Result<Report, Failure> {
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_string()));
         Err(anyhow!("panic: {}", text.unwrap_or_default()))
     });
-    let stage = &world.stage;
-    run.map_err(|error| failure(format!("{error:#}"), stage.trace.text()))?;
+    let env = &world.env;
+    run.map_err(|error| failure(format!("{error:#}"), env.trace.text()))?;
     Ok(Report {
-        trace_hash: stage.trace.hash(),
-        trace_lines: stage.trace.count(),
-        commands: stage.quorum.latest().index.get(),
-        acknowledged: stage.truth.acknowledgements,
-        read: stage.truth.reads,
+        trace_hash: env.trace.hash(),
+        trace_lines: env.trace.count(),
+        commands: env.quorum.latest().index.get(),
+        acknowledged: env.oracle.acknowledgements,
+        read: env.oracle.reads,
     })
 }
 

@@ -17,7 +17,7 @@ pub struct Plants {
 
 /// Which faults a simulation injects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Storm {
+pub enum FaultProfile {
     /// All kinds of faults.
     #[default]
     Everything,
@@ -29,9 +29,9 @@ pub enum Storm {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Scenario {
     /// A failure shows the whole trace, not only its last lines.
-    pub whole_trace: bool,
+    pub full_trace: bool,
     /// Which faults to inject.
-    pub storm: Storm,
+    pub faults: FaultProfile,
     /// Every topic is compacted, not one in five.
     pub only_compacted: bool,
     /// The planted bugs.

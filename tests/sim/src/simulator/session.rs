@@ -2,9 +2,9 @@
 //! numbers its requests. Responses on older connections are ignored.
 
 use super::{
-    event::{Message, Place, Request},
+    event::{Endpoint, Message, Request},
     network::ConnectionId,
-    stage::Stage,
+    stage::Env,
 };
 use cairn_base::ids::{BrokerId, LeaderEpoch, TopicPartition};
 use cairn_metadata::ClusterState;
@@ -27,45 +27,45 @@ impl Session {
         Self { client, partition, epoch, connection: None, next_request: 0, resume_at }
     }
 
-    fn place(&self) -> Place {
-        Place::Client(self.client)
+    fn endpoint(&self) -> Endpoint {
+        Endpoint::Client(self.client)
     }
 
     /// Connects to the leader that `image` names, unless already connected. Returns whether the session is connected.
-    pub(super) fn connect(&mut self, image: Option<&Arc<ClusterState>>, stage: &mut Stage) -> bool {
+    pub(super) fn connect(&mut self, image: Option<&Arc<ClusterState>>, env: &mut Env) -> bool {
         if self.connection.is_some() {
             return true;
         }
         let record = image.and_then(|image| image.partition(self.partition));
         let Some(record) = record.filter(|record| record.leader_epoch >= self.epoch) else { return false };
-        let Some(leader) = record.leader.filter(|_| stage.now() >= self.resume_at) else { return false };
+        let Some(leader) = record.leader.filter(|_| env.now() >= self.resume_at) else { return false };
         self.epoch = record.leader_epoch;
-        self.connection = self.connect_to(leader, stage);
+        self.connection = self.connect_to(leader, env);
         self.connection.is_some()
     }
 
-    fn connect_to(&self, leader: BrokerId, stage: &mut Stage) -> Option<ConnectionId> {
-        stage.network.connect(self.place(), Place::Broker(leader))
+    fn connect_to(&self, leader: BrokerId, env: &mut Env) -> Option<ConnectionId> {
+        env.network.connect(self.endpoint(), Endpoint::Broker(leader))
     }
 
     /// Sends a request and returns the number that its response will carry.
-    pub(super) fn ask(&mut self, request: Request, stage: &mut Stage) -> Option<u64> {
+    pub(super) fn send(&mut self, request: Request, env: &mut Env) -> Option<u64> {
         let connection = self.connection?;
         self.next_request += 1;
-        stage.send(connection, self.place(), Message::Request(self.next_request, request));
+        env.send(connection, self.endpoint(), Message::Request(self.next_request, request));
         Some(self.next_request)
     }
 
     /// Whether `connection` is the session's current connection.
-    pub(super) fn is_on(&self, connection: ConnectionId) -> bool {
+    pub(super) fn uses(&self, connection: ConnectionId) -> bool {
         self.connection == Some(connection)
     }
 
     /// Closes the connection and backs off, to allow time for a leader change.
-    pub(super) fn leave(&mut self, pause: Duration, stage: &mut Stage) {
+    pub(super) fn disconnect(&mut self, backoff: Duration, env: &mut Env) {
         if let Some(connection) = self.connection.take() {
-            stage.close(connection, self.place());
+            env.close(connection, self.endpoint());
         }
-        self.resume_at = stage.now() + pause;
+        self.resume_at = env.now() + backoff;
     }
 }

@@ -1,6 +1,6 @@
 //! The size of a simulation and the faults that it omits, all derived from the seed.
 
-use super::{Scenario, Storm};
+use super::{FaultProfile, Scenario};
 use crate::storage::{planted::DiskPlant, small_store_options};
 use cairn_base::levels::FeatureLevel;
 use cairn_replication::ReplicasOptions;
@@ -21,16 +21,16 @@ pub(super) struct Settings {
     /// Batches that each producer sends.
     pub(super) batches: u32,
     /// How often a consumer deletes what it has read, instead of reading on.
-    pub(super) deletes: f64,
+    pub(super) delete_probability: f64,
     /// The share of topics that are compacted.
-    pub(super) compacted: f64,
-    pub(super) storm: Storm,
+    pub(super) compacted_fraction: f64,
+    pub(super) faults: FaultProfile,
     /// The maximum duration of a sync. Syncs are faster once all faults are repaired.
     pub(super) sync_ms_max: u64,
     /// How long faults happen.
-    pub(super) stormy: Duration,
+    pub(super) fault_phase: Duration,
     /// How long the cluster may take to recover after the last fault.
-    pub(super) healing: Duration,
+    pub(super) recovery_timeout: Duration,
     /// Brokers hold feature level 1 until then, so that some worlds raise it in the middle of their faults.
     level_held_until: Duration,
     pub(super) replicas: ReplicasOptions,
@@ -44,7 +44,7 @@ impl Settings {
     }
 
     pub(super) fn sample(random: &mut ChaCha8Rng, scenario: &Scenario) -> Self {
-        let Scenario { plants, storm, .. } = scenario;
+        let Scenario { plants, faults, .. } = scenario;
         let mut replicas = ReplicasOptions {
             store: small_store_options(),
             retention_interval: Duration::from_secs(2),
@@ -61,16 +61,16 @@ impl Settings {
             producers: random.random_range(2..=4),
             consumers: random.random_range(1..=3),
             batches: random.random_range(30..=80),
-            deletes: match storm {
-                Storm::Everything if random.random_bool(0.7) => 0.0,
-                Storm::Everything => 0.025,
-                Storm::Disks => 0.2,
+            delete_probability: match faults {
+                FaultProfile::Everything if random.random_bool(0.7) => 0.0,
+                FaultProfile::Everything => 0.025,
+                FaultProfile::Disks => 0.2,
             },
-            compacted: if scenario.only_compacted { 1.0 } else { 0.2 },
-            storm: *storm,
+            compacted_fraction: if scenario.only_compacted { 1.0 } else { 0.2 },
+            faults: *faults,
             sync_ms_max: 250,
-            stormy: Duration::from_secs(random.random_range(10..=25)),
-            healing: Duration::from_secs(60),
+            fault_phase: Duration::from_secs(random.random_range(10..=25)),
+            recovery_timeout: Duration::from_secs(60),
             level_held_until: Duration::from_secs(if random.random_bool(0.3) {
                 random.random_range(1..=10)
             } else {

@@ -2,13 +2,13 @@
 //! that only checkers read.
 
 use super::{
-    agenda::Agenda,
-    event::{Event, Letter, Message, Place},
-    network::{ConnectionId, Fate, Network},
+    agenda::EventQueue,
+    event::{Datagram, Endpoint, Event, Message},
+    network::{ConnectionId, Network, SendOutcome},
     quorum::Quorum,
     settings::Settings,
     trace::Trace,
-    truth::Truth,
+    truth::Oracle,
 };
 use cairn_base::ids::BrokerId;
 use rand::Rng;
@@ -16,78 +16,80 @@ use rand_chacha::ChaCha8Rng;
 use std::{fmt, time::Duration};
 
 /// The shared simulation state.
-pub(super) struct Stage {
-    pub(super) agenda: Agenda<Event>,
+pub(super) struct Env {
+    pub(super) queue: EventQueue<Event>,
     pub(super) random: ChaCha8Rng,
     pub(super) network: Network,
     pub(super) quorum: Quorum,
     pub(super) trace: Trace,
-    pub(super) truth: Truth,
+    pub(super) oracle: Oracle,
     pub(super) settings: Settings,
     /// Whether a topic is deleted before the others are created, so that producers may have outlived it.
     pub(super) deletes_a_topic: bool,
 }
 
-impl Stage {
+impl Env {
     /// Returns the current virtual time.
     pub(super) fn now(&self) -> Duration {
-        self.agenda.now()
+        self.queue.now()
     }
 
     /// Adds a line to the trace.
-    pub(super) fn note(&mut self, text: fmt::Arguments<'_>) {
+    pub(super) fn log(&mut self, text: fmt::Arguments<'_>) {
         let now = self.now();
-        self.trace.note(now, text);
+        self.trace.log(now, text);
     }
 
     /// Schedules an event after `delay`.
-    pub(super) fn after(&mut self, delay: Duration, event: Event) {
-        let moment = self.now() + delay;
-        self.agenda.at(moment, event);
+    pub(super) fn schedule_after(&mut self, delay: Duration, event: Event) {
+        let due = self.now() + delay;
+        self.queue.schedule_at(due, event);
     }
 
     /// Schedules an event after a random delay within the given bounds.
-    pub(super) fn between(&mut self, least_ms: u64, most_ms: u64, event: Event) {
-        let micros = self.random.random_range(least_ms * 1_000..=most_ms * 1_000);
-        self.after(Duration::from_micros(micros), event);
+    pub(super) fn schedule_between(&mut self, min_ms: u64, max_ms: u64, event: Event) {
+        let micros = self.random.random_range(min_ms * 1_000..=max_ms * 1_000);
+        self.schedule_after(Duration::from_micros(micros), event);
     }
 
     /// Sends on a connection. If it breaks, both ends are notified.
-    pub(super) fn send(&mut self, connection: ConnectionId, from: Place, message: Message) {
+    pub(super) fn send(&mut self, connection: ConnectionId, from: Endpoint, message: Message) {
         let now = self.now();
         let Some(to) = self.network.peer(connection, from) else { return };
         match self.network.send(connection, from, now, &mut self.random) {
-            Fate::Arrives(moment) => self.agenda.at(moment, Event::Message { connection, to, message }),
-            Fate::Breaks(one, other) => {
-                self.agenda.at(one, Event::Broken { connection, at: from });
-                self.agenda.at(other, Event::Broken { connection, at: to });
+            SendOutcome::Arrives(due) => {
+                self.queue.schedule_at(due, Event::Message { connection, to, message })
             }
-            Fate::Vanishes => {}
+            SendOutcome::Breaks(sender_at, receiver_at) => {
+                self.queue.schedule_at(sender_at, Event::Disconnected { connection, at: from });
+                self.queue.schedule_at(receiver_at, Event::Disconnected { connection, at: to });
+            }
+            SendOutcome::Dropped => {}
         }
     }
 
     /// Sends a letter.
-    pub(super) fn post(&mut self, from: Place, to: BrokerId, letter: &Letter) {
+    pub(super) fn send_datagram(&mut self, from: Endpoint, to: BrokerId, datagram: &Datagram) {
         let now = self.now();
-        for moment in self.network.post(from, Place::Broker(to), now, &mut self.random) {
-            self.agenda.at(moment, Event::Letter { from, to, letter: letter.clone() });
+        for due in self.network.send_datagram(from, Endpoint::Broker(to), now, &mut self.random) {
+            self.queue.schedule_at(due, Event::Datagram { from, to, datagram: datagram.clone() });
         }
     }
 
     /// Closes all connections of an endpoint. Peers notice sooner if its kernel is still running and reachable.
-    pub(super) fn hang_up(&mut self, place: Place, silently: bool) {
-        self.network.set_closed(place, !silently);
-        for (connection, peer) in self.network.close_all(place) {
-            let notice_ms = if silently || !self.network.carries(place, peer) { 1_500 } else { 2 };
-            self.between(0, notice_ms, Event::Broken { connection, at: peer });
+    pub(super) fn close_all(&mut self, endpoint: Endpoint, silently: bool) {
+        self.network.set_closed(endpoint, !silently);
+        for (connection, peer) in self.network.close_all(endpoint) {
+            let notice_ms = if silently || !self.network.can_send(endpoint, peer) { 1_500 } else { 2 };
+            self.schedule_between(0, notice_ms, Event::Disconnected { connection, at: peer });
         }
     }
 
     /// One end closes a connection; the other one notices.
-    pub(super) fn close(&mut self, connection: ConnectionId, at: Place) {
+    pub(super) fn close(&mut self, connection: ConnectionId, at: Endpoint) {
         let Some((from, to)) = self.network.close(connection) else { return };
         let peer = if from == at { to } else { from };
-        let notice_ms = if self.network.carries(at, peer) { 2 } else { 1_500 };
-        self.between(0, notice_ms, Event::Broken { connection, at: peer });
+        let notice_ms = if self.network.can_send(at, peer) { 2 } else { 1_500 };
+        self.schedule_between(0, notice_ms, Event::Disconnected { connection, at: peer });
     }
 }

@@ -18,19 +18,19 @@ pub(super) struct Trace {
     hash: u64,
     count: u64,
     lines: VecDeque<String>,
-    kept: usize,
+    lines_max: usize,
 }
 
 impl Trace {
-    /// Creates an empty trace. If `whole` is set, it keeps all lines.
-    pub(super) fn new(whole: bool) -> Self {
-        let kept = if whole { usize::MAX } else { LINES_SHOWN };
-        Self { hash: FNV_OFFSET, count: 0, lines: VecDeque::new(), kept }
+    /// Creates an empty trace. If `keep_all` is set, it keeps all lines.
+    pub(super) fn new(keep_all: bool) -> Self {
+        let lines_max = if keep_all { usize::MAX } else { LINES_SHOWN };
+        Self { hash: FNV_OFFSET, count: 0, lines: VecDeque::new(), lines_max }
     }
 
     /// Adds a line.
-    pub(super) fn note(&mut self, now: Duration, text: fmt::Arguments<'_>) {
-        let mut line = if self.lines.len() >= self.kept {
+    pub(super) fn log(&mut self, now: Duration, text: fmt::Arguments<'_>) {
+        let mut line = if self.lines.len() >= self.lines_max {
             self.lines.pop_front().unwrap_or_default()
         } else {
             String::new()
@@ -62,7 +62,7 @@ impl Trace {
 }
 
 /// Formats a command briefly for the trace.
-pub(super) fn brief(command: &Command) -> String {
+pub(super) fn summarize(command: &Command) -> String {
     if let Command::ChangePartition { partition, leader_epoch, partition_epoch, isr, .. } = command {
         let members: Vec<String> = isr.iter().map(|(broker, epoch)| format!("b{broker}@{epoch}")).collect();
         let topic = partition.topic.to_string();

@@ -18,11 +18,11 @@ pub(super) fn batch_id(batch: &[u8]) -> Option<BatchId> {
 
 /// What is known of one partition.
 #[derive(Default)]
-pub(super) struct PartitionTruth {
+pub(super) struct PartitionOracle {
     /// Every committed batch by its base offset, as it was first seen.
     pub(super) committed: BTreeMap<i64, BatchHeader>,
     /// The base offset of each committed batch, by batch id.
-    pub(super) places: BTreeMap<BatchId, i64>,
+    pub(super) offsets: BTreeMap<BatchId, i64>,
     /// The greatest high watermark that any leader ever had.
     pub(super) high_watermark: Offset,
     /// The checksum of each sent batch.
@@ -39,41 +39,41 @@ pub(super) struct PartitionTruth {
     /// be compacted away.
     pub(super) newest: BTreeMap<u8, i64>,
     /// Acknowledged with acks=all, and not yet compared with what is committed.
-    pub(super) fresh_acknowledgements: Vec<(BatchId, Produced)>,
+    pub(super) unchecked_acks: Vec<(BatchId, Produced)>,
     /// The leader of each epoch.
     pub(super) leaders: BTreeMap<LeaderEpoch, BrokerId>,
     /// The offset below which records may legitimately be deleted.
-    pub(super) deleted_below: Offset,
+    pub(super) delete_requested_to: Offset,
     /// The highest offset of an acknowledged, and therefore permanent, deletion.
-    pub(super) deleted_to: Offset,
+    pub(super) delete_acked_to: Offset,
     /// Number of recorded losses already applied to this state.
     pub(super) losses: usize,
 }
 
 /// The state of a log when its broker stopped.
-pub(super) struct Remembered {
+pub(super) struct LogSnapshot {
     /// The end offset that was reported durable.
     pub(super) durable: Offset,
     /// The log start that was reported to a leader as durable.
-    pub(super) told_start: Offset,
+    pub(super) reported_start: Offset,
     pub(super) headers: Vec<BatchHeader>,
 }
 
 /// The expected state of all partitions.
 #[derive(Default)]
-pub(super) struct Truth {
-    pub(super) partitions: BTreeMap<TopicPartition, PartitionTruth>,
+pub(super) struct Oracle {
+    pub(super) partitions: BTreeMap<TopicPartition, PartitionOracle>,
     /// The offset up to which each replica has been compared with the committed log.
     pub(super) compared: BTreeMap<(BrokerId, TopicPartition), Offset>,
     /// The logs of stopped brokers, kept until they are compared with the result of recovery.
-    pub(super) remembered: BTreeMap<(BrokerId, TopicPartition), Remembered>,
+    pub(super) snapshots: BTreeMap<(BrokerId, TopicPartition), LogSnapshot>,
     /// Batches acknowledged with acks=all.
     pub(super) acknowledgements: u64,
     /// Batches given to consumers.
     pub(super) reads: u64,
 }
 
-impl PartitionTruth {
+impl PartitionOracle {
     /// The batches that begin in this range.
     pub(super) fn batches(&self, from: Offset, to: Offset) -> impl Iterator<Item = &BatchHeader> {
         self.committed.range(from.get()..to.get().max(from.get())).map(|(_, header)| header)
@@ -85,9 +85,9 @@ impl PartitionTruth {
         let id = (header.producer_id, header.producer_epoch, header.base_sequence);
         let known = self.sent.get(&id);
         ensure!(known == Some(&header.crc), "I22: no producer sent {header:?}");
-        let place = *self.places.entry(id).or_insert(header.base_offset);
+        let first_offset = *self.offsets.entry(id).or_insert(header.base_offset);
         let base = header.base_offset;
-        ensure!(place == base, "I24: the batch {id:?} is committed at {place} and at {base}");
+        ensure!(first_offset == base, "I24: the batch {id:?} is committed at {first_offset} and at {base}");
         self.committed.insert(base, *header);
         if let Some(key) = self.keys.get(&id) {
             self.newest.insert(*key, base);
@@ -100,25 +100,25 @@ impl PartitionTruth {
         self.high_watermark = self.high_watermark.min(end);
         self.newest.retain(|_, base| *base < end.get());
         for header in self.committed.split_off(&end.get()).into_values() {
-            self.places.remove(&(header.producer_id, header.producer_epoch, header.base_sequence));
+            self.offsets.remove(&(header.producer_id, header.producer_epoch, header.base_sequence));
         }
     }
 }
 
-impl Truth {
+impl Oracle {
     /// Returns a partition's state, creating it if needed.
-    pub(super) fn partition(&mut self, id: TopicPartition) -> &mut PartitionTruth {
+    pub(super) fn partition(&mut self, id: TopicPartition) -> &mut PartitionOracle {
         self.partitions.entry(id).or_default()
     }
 
     /// Records that a broker acknowledged a batch as committed. The batch must never be lost (I21).
     pub(super) fn acknowledge(&mut self, id: TopicPartition, batch: BatchId, produced: Produced) {
         self.acknowledgements += 1;
-        self.partition(id).fresh_acknowledgements.push((batch, produced));
+        self.partition(id).unchecked_acks.push((batch, produced));
     }
 
     /// Resets the comparison offsets of a restarted broker, so that its logs are checked again.
     pub(super) fn forget_comparisons(&mut self, broker: BrokerId) {
-        self.compared.retain(|(one, _), _| *one != broker);
+        self.compared.retain(|(id, _), _| *id != broker);
     }
 }

@@ -2,8 +2,8 @@
 
 use super::{
     machine::Machine,
-    stage::Stage,
-    truth::{PartitionTruth, Remembered},
+    stage::Env,
+    truth::{LogSnapshot, PartitionOracle},
 };
 use anyhow::{Context, Result};
 use cairn_base::ids::{BrokerId, Offset, TopicPartition};
@@ -26,15 +26,15 @@ pub(super) struct Replica {
 pub(super) struct View<'a> {
     pub(super) id: TopicPartition,
     pub(super) record: PartitionRecord,
-    pub(super) truth: &'a mut PartitionTruth,
+    pub(super) oracle: &'a mut PartitionOracle,
     pub(super) compared: &'a mut BTreeMap<(BrokerId, TopicPartition), Offset>,
-    pub(super) remembered: &'a mut BTreeMap<(BrokerId, TopicPartition), Remembered>,
+    pub(super) snapshots: &'a mut BTreeMap<(BrokerId, TopicPartition), LogSnapshot>,
     pub(super) replicas: Vec<Replica>,
 }
 
 impl Replica {
     /// Returns the replicated offset: the synced end for `Fsync`, the written end for `Async`.
-    pub(super) fn counted(&self, durability: Durability) -> Offset {
+    pub(super) fn replicated_offset(&self, durability: Durability) -> Offset {
         match durability {
             Durability::Fsync => self.log.durable(),
             Durability::Async => self.log.written(),
@@ -70,9 +70,9 @@ impl<'a> View<'a> {
     pub(super) fn of(
         id: TopicPartition,
         machines: &BTreeMap<BrokerId, Machine>,
-        stage: &'a mut Stage,
+        env: &'a mut Env,
     ) -> Option<Self> {
-        let latest = stage.quorum.latest();
+        let latest = env.quorum.latest();
         let record = latest.partition(id)?.clone();
         let mut replicas = Vec::new();
         for process in machines.values().filter_map(|machine| machine.process.as_ref()) {
@@ -82,13 +82,13 @@ impl<'a> View<'a> {
             let is_registered = process.epoch.is_some() && process.epoch == registered;
             if is_registered && found.is_none() {
                 // The replica was reassigned in the meantime.
-                stage.truth.remembered.remove(&(broker, id));
+                env.oracle.snapshots.remove(&(broker, id));
             }
             replicas.extend(found.map(|(status, log)| Replica { broker, status, log, is_registered }));
         }
-        let truth = stage.truth.partitions.entry(id).or_default();
-        let (compared, remembered) = (&mut stage.truth.compared, &mut stage.truth.remembered);
-        Some(Self { id, record, truth, compared, remembered, replicas })
+        let oracle = env.oracle.partitions.entry(id).or_default();
+        let (compared, snapshots) = (&mut env.oracle.compared, &mut env.oracle.snapshots);
+        Some(Self { id, record, oracle, compared, snapshots, replicas })
     }
 }
 
@@ -104,13 +104,16 @@ impl View<'_> {
         let Some(found) = replica.headers(from, to)? else { return Ok(()) };
         // The first batch may start before `from`.
         let found: Vec<_> = found.into_iter().filter(|header| header.base_offset >= from.get()).collect();
-        self.truth.check(&found, from, to).with_context(|| format!("b{}", replica.broker))?;
+        self.oracle.check(&found, from, to).with_context(|| format!("b{}", replica.broker))?;
         *compared = to;
         Ok(())
     }
 
     /// Runs `check` on each replica.
-    pub(super) fn each(&mut self, mut check: impl FnMut(&mut Self, &Replica) -> Result<()>) -> Result<()> {
+    pub(super) fn for_each_replica(
+        &mut self,
+        mut check: impl FnMut(&mut Self, &Replica) -> Result<()>,
+    ) -> Result<()> {
         let replicas = std::mem::take(&mut self.replicas);
         let checked = replicas.iter().try_for_each(|replica| check(self, replica));
         self.replicas = replicas;

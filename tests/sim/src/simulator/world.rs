@@ -3,10 +3,10 @@
 
 use super::{
     Scenario,
-    agenda::Agenda,
+    agenda::EventQueue,
     consumer::Consumer,
     elections,
-    event::{Event, Letter, Message, Place},
+    event::{Datagram, Endpoint, Event, Message},
     invariants,
     machine::Machine,
     nemesis::Nemesis,
@@ -15,9 +15,9 @@ use super::{
     producer::Producer,
     quorum::Quorum,
     settings::Settings,
-    stage::Stage,
+    stage::Env,
     trace::Trace,
-    truth::Truth,
+    truth::Oracle,
     view::View,
 };
 use anyhow::{Result, bail};
@@ -42,7 +42,7 @@ pub(super) enum Client {
 
 /// The whole simulation.
 pub(super) struct World {
-    pub(super) stage: Stage,
+    pub(super) env: Env,
     pub(super) machines: BTreeMap<BrokerId, Machine>,
     pub(super) clients: Vec<Client>,
     /// Partitions that have clients.
@@ -61,28 +61,28 @@ impl World {
     pub(super) fn new(seed: u64, scenario: &Scenario) -> Result<Self> {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let settings = Settings::sample(&mut random, scenario);
-        let mut stage = Stage {
+        let mut env = Env {
             deletes_a_topic: random.random_bool(0.25),
-            agenda: Agenda::new(),
+            queue: EventQueue::new(),
             random,
             network: Network::new(),
             quorum: Quorum::new(scenario.plants.metadata),
-            trace: Trace::new(scenario.whole_trace),
-            truth: Truth::default(),
+            trace: Trace::new(scenario.full_trace),
+            oracle: Oracle::default(),
             settings,
         };
-        let cluster = ClusterId(Uuid::from_u128(stage.random.random()));
-        stage.quorum.commit(&Command::FormCluster { cluster })?;
+        let cluster = ClusterId(Uuid::from_u128(env.random.random()));
+        env.quorum.commit(&Command::FormCluster { cluster })?;
         let mut machines = BTreeMap::new();
-        for id in (1..=stage.settings.brokers).map(BrokerId) {
-            machines.insert(id, Machine::new(id, &mut stage));
-            stage.between(0, 300, Event::Start(id));
+        for id in (1..=env.settings.brokers).map(BrokerId) {
+            machines.insert(id, Machine::new(id, &mut env));
+            env.schedule_between(0, 300, Event::Start(id));
         }
-        stage.after(Duration::ZERO, Event::Election);
-        stage.after(Duration::ZERO, Event::Administration);
-        stage.between(2_500, 5_000, Event::Fault);
+        env.schedule_after(Duration::ZERO, Event::Election);
+        env.schedule_after(Duration::ZERO, Event::Administration);
+        env.schedule_between(2_500, 5_000, Event::Fault);
         Ok(Self {
-            stage,
+            env,
             machines,
             clients: Vec::new(),
             served: BTreeSet::new(),
@@ -96,13 +96,13 @@ impl World {
 
     /// Processes events until the cluster has recovered from the last fault.
     pub(super) fn run(&mut self) -> Result<()> {
-        while let Some(event) = self.stage.agenda.next() {
+        while let Some(event) = self.env.queue.next() {
             self.events += 1;
-            let touched = self.handle(event)?;
-            self.machines.values().for_each(|machine| machine.disk.set_untouched(true));
-            self.check(touched)?;
-            self.machines.values().for_each(|machine| machine.disk.set_untouched(false));
-            if self.is_over()? {
+            let affected = self.handle(event)?;
+            self.machines.values().for_each(|machine| machine.disk.set_passthrough(true));
+            self.check(affected)?;
+            self.machines.values().for_each(|machine| machine.disk.set_passthrough(false));
+            if self.has_recovered()? {
                 return Ok(());
             }
         }
@@ -117,70 +117,76 @@ impl World {
     /// Handles an event. Returns the broker that it affected.
     fn handle(&mut self, event: Event) -> Result<Option<BrokerId>> {
         match event {
-            Event::Message { connection, to: Place::Broker(broker), message } => {
+            Event::Message { connection, to: Endpoint::Broker(broker), message } => {
                 return Ok(self.message_to_broker(broker, connection, message));
             }
-            Event::Message { connection, to: Place::Client(client), message } => {
+            Event::Message { connection, to: Endpoint::Client(client), message } => {
                 self.message_to_client(client, connection, message)?;
             }
-            Event::Broken { connection, at: Place::Broker(broker) } => {
-                let again = Event::Broken { connection, at: Place::Broker(broker) };
-                return Ok(self.with_process(broker, again, |process, _| process.broken(connection)));
+            Event::Disconnected { connection, at: Endpoint::Broker(broker) } => {
+                let deferred = Event::Disconnected { connection, at: Endpoint::Broker(broker) };
+                return Ok(
+                    self.with_process(broker, deferred, |process, _| process.on_disconnect(connection))
+                );
             }
-            Event::Broken { connection, at: Place::Client(client) } => self.broken(connection, client),
-            Event::Letter { from, to, letter } => return Ok(self.letter(from, to, letter)),
-            Event::Work { broker, life, work } => {
-                let again = Event::Work { broker, life, work };
-                let touched = self.with_process(broker, again, |process, stage| {
-                    if process.life == life {
-                        process.work(work, stage);
+            Event::Disconnected { connection, at: Endpoint::Client(client) } => {
+                self.disconnect_client(connection, client)
+            }
+            Event::Datagram { from, to, datagram } => return Ok(self.deliver_datagram(from, to, datagram)),
+            Event::Work { broker, incarnation, work } => {
+                let deferred = Event::Work { broker, incarnation, work };
+                let affected = self.with_process(broker, deferred, |process, env| {
+                    if process.incarnation == incarnation {
+                        process.work(work, env);
                     }
                 });
-                return Ok(touched);
+                return Ok(affected);
             }
-            Event::Heal { broker, life } => return Ok(self.heal_copies(broker, life)),
-            Event::Stop { broker, life } => {
-                if let Some(machine) = self.machines.get_mut(&broker).filter(|machine| machine.life == life) {
-                    machine.stop(&mut self.stage)?;
+            Event::Repair { broker, incarnation } => return Ok(self.repair_replicas(broker, incarnation)),
+            Event::Stop { broker, incarnation } => {
+                if let Some(machine) =
+                    self.machines.get_mut(&broker).filter(|machine| machine.incarnation == incarnation)
+                {
+                    machine.stop(&mut self.env)?;
                 }
             }
             Event::Start(broker) => {
                 if let Some(machine) = self.machines.get_mut(&broker) {
-                    machine.start(&mut self.stage);
-                    if machine.take_sudden_end(&mut self.stage) {
-                        self.stage.between(100, 1_000, Event::Start(broker));
+                    machine.start(&mut self.env);
+                    if machine.take_pending_crash(&mut self.env) {
+                        self.env.schedule_between(100, 1_000, Event::Start(broker));
                     }
                 }
                 return Ok(Some(broker));
             }
-            Event::Client(client) => self.client_works(client)?,
+            Event::Client(client) => self.step_client(client)?,
             Event::Election => {
-                elections::hold_election(&self.machines, &mut self.stage);
-                elections::publish(&mut self.stage);
+                elections::hold_election(&self.machines, &mut self.env);
+                elections::publish(&mut self.env);
             }
-            Event::Administration => self.administrate()?,
-            Event::Fault => self.fault()?,
+            Event::Administration => self.run_admin_action()?,
+            Event::Fault => self.inject_fault()?,
         }
         Ok(None)
     }
 
-    /// Runs `does` on a running broker. If the broker is paused, reschedules `event` instead.
+    /// Runs `action` on a running broker. If the broker is paused, reschedules `event` instead.
     pub(super) fn with_process(
         &mut self,
         broker: BrokerId,
         event: Event,
-        does: impl FnOnce(&mut super::process::Process, &mut Stage),
+        action: impl FnOnce(&mut super::process::Process, &mut Env),
     ) -> Option<BrokerId> {
-        let (machine, stage) = (self.machines.get_mut(&broker)?, &mut self.stage);
-        if machine.paused_until > stage.now() {
-            stage.agenda.at(machine.paused_until, event);
+        let (machine, env) = (self.machines.get_mut(&broker)?, &mut self.env);
+        if machine.paused_until > env.now() {
+            env.queue.schedule_at(machine.paused_until, event);
             return None;
         }
-        does(machine.process.as_mut()?, stage);
-        if machine.take_sudden_end(stage) {
-            stage.between(100, 3_000, Event::Start(broker));
+        action(machine.process.as_mut()?, env);
+        if machine.take_pending_crash(env) {
+            env.schedule_between(100, 3_000, Event::Start(broker));
         } else if let Some(process) = &mut machine.process {
-            process.speak(stage);
+            process.flush(env);
         }
         Some(broker)
     }
@@ -191,73 +197,84 @@ impl World {
         connection: ConnectionId,
         message: Message,
     ) -> Option<BrokerId> {
-        if !self.stage.network.is_open(connection) {
+        if !self.env.network.is_open(connection) {
             return None;
         }
         if self.machines.get(&broker).is_none_or(|machine| machine.process.is_none()) {
-            self.stage.close(connection, Place::Broker(broker));
+            self.env.close(connection, Endpoint::Broker(broker));
             return None;
         }
-        let again = Event::Message { connection, to: Place::Broker(broker), message: message.clone() };
-        self.with_process(broker, again, |process, stage| process.message(connection, message, stage))
+        let deferred = Event::Message { connection, to: Endpoint::Broker(broker), message: message.clone() };
+        self.with_process(broker, deferred, |process, env| process.message(connection, message, env))
     }
 
-    fn letter(&mut self, from: Place, to: BrokerId, letter: Letter) -> Option<BrokerId> {
-        if let Some(delay) = self.ambush(&letter) {
-            self.stage.after(delay, Event::Letter { from, to, letter });
+    fn deliver_datagram(
+        &mut self,
+        from: Endpoint,
+        to: BrokerId,
+        deliver_datagram: Datagram,
+    ) -> Option<BrokerId> {
+        if let Some(delay) = self.delay_isr_proposal(&deliver_datagram) {
+            self.env.schedule_after(delay, Event::Datagram { from, to, datagram: deliver_datagram });
             return None;
         }
-        if let Letter::Propose { life, number, term, command } = &letter {
-            if term.is_none_or(|term| term == self.stage.quorum.term) {
-                elections::decide(&self.machines, to, (from, *life, *number), command, &mut self.stage);
+        if let Datagram::Propose { incarnation, number, term, command } = &deliver_datagram {
+            if term.is_none_or(|term| term == self.env.quorum.term) {
+                elections::handle_proposal(
+                    &self.machines,
+                    to,
+                    (from, *incarnation, *number),
+                    command,
+                    &mut self.env,
+                );
             }
             return None;
         }
-        let again = Event::Letter { from, to, letter: letter.clone() };
-        self.with_process(to, again, |process, stage| process.receive(letter, stage))
+        let deferred = Event::Datagram { from, to, datagram: deliver_datagram.clone() };
+        self.with_process(to, deferred, |process, env| process.receive(deliver_datagram, env))
     }
 
     fn message_to_client(&mut self, client: usize, connection: ConnectionId, message: Message) -> Result<()> {
-        let (Message::Reply(number, reply), stage) = (message, &mut self.stage) else { return Ok(()) };
+        let (Message::Response(number, response), env) = (message, &mut self.env) else { return Ok(()) };
         match self.clients.get_mut(client) {
-            Some(Client::Producer(producer)) if producer.session.is_on(connection) => {
-                producer.receive(number, reply, stage)
+            Some(Client::Producer(producer)) if producer.session.uses(connection) => {
+                producer.receive(number, response, env)
             }
-            Some(Client::Pipelined(producer)) if producer.session.is_on(connection) => {
-                producer.receive(number, reply, stage)
+            Some(Client::Pipelined(producer)) if producer.session.uses(connection) => {
+                producer.receive(number, response, env)
             }
-            Some(Client::Consumer(consumer)) if consumer.session.is_on(connection) => {
-                consumer.receive(number, reply, stage)
+            Some(Client::Consumer(consumer)) if consumer.session.uses(connection) => {
+                consumer.receive(number, response, env)
             }
             _ => Ok(()),
         }
     }
 
-    fn broken(&mut self, connection: ConnectionId, client: usize) {
+    fn disconnect_client(&mut self, connection: ConnectionId, client: usize) {
         match self.clients.get_mut(client) {
-            Some(Client::Producer(producer)) if producer.session.is_on(connection) => {
-                producer.broken(&mut self.stage);
+            Some(Client::Producer(producer)) if producer.session.uses(connection) => {
+                producer.on_disconnect(&mut self.env);
             }
-            Some(Client::Pipelined(producer)) if producer.session.is_on(connection) => {
-                producer.reconnect(&mut self.stage);
+            Some(Client::Pipelined(producer)) if producer.session.uses(connection) => {
+                producer.reconnect(&mut self.env);
             }
-            Some(Client::Consumer(consumer)) if consumer.session.is_on(connection) => {
-                consumer.broken(&mut self.stage);
+            Some(Client::Consumer(consumer)) if consumer.session.uses(connection) => {
+                consumer.reconnect(&mut self.env);
             }
             _ => {}
         }
     }
 
-    fn client_works(&mut self, client: usize) -> Result<()> {
-        self.stage.between(20, 80, Event::Client(client));
+    fn step_client(&mut self, client: usize) -> Result<()> {
+        self.env.schedule_between(20, 80, Event::Client(client));
         // Use a random broker's metadata, which may be stale.
         let running: Vec<_> = self.machines.values().filter_map(|machine| machine.process.as_ref()).collect();
-        let image = running.choose(&mut self.stage.random).map(|process| Arc::clone(&process.image));
+        let image = running.choose(&mut self.env.random).map(|process| Arc::clone(&process.image));
         match self.clients.get_mut(client) {
-            Some(Client::Producer(producer)) => producer.work(image.as_ref(), &mut self.stage),
-            Some(Client::Pipelined(producer)) => producer.work(image.as_ref(), &mut self.stage),
+            Some(Client::Producer(producer)) => producer.step(image.as_ref(), &mut self.env),
+            Some(Client::Pipelined(producer)) => producer.step(image.as_ref(), &mut self.env),
             Some(Client::Consumer(consumer)) => {
-                consumer.work(image.as_ref(), &mut self.stage);
+                consumer.step(image.as_ref(), &mut self.env);
                 Ok(())
             }
             None => Ok(()),
@@ -265,20 +282,20 @@ impl World {
     }
 
     /// Checks all partitions after a new command, and otherwise the changed partitions of the affected broker.
-    fn check(&mut self, touched: Option<BrokerId>) -> Result<()> {
-        let latest = self.stage.quorum.latest();
+    fn check(&mut self, affected: Option<BrokerId>) -> Result<()> {
+        let latest = self.env.quorum.latest();
         let mut changed = Vec::new();
         if latest.index > self.checked {
             self.checked = latest.index;
             self.partitions = partitions_of(&latest);
             changed.clone_from(&self.partitions);
-        } else if let Some(broker) = touched {
+        } else if let Some(broker) = affected {
             let process = self.machines.get(&broker).and_then(|machine| machine.process.as_ref());
             for id in &self.partitions {
                 let status = process.and_then(|process| process.replicas.describe(*id));
-                let has_news = !self.stage.truth.partition(*id).fresh_acknowledgements.is_empty();
+                let has_new_acks = !self.env.oracle.partition(*id).unchecked_acks.is_empty();
                 let known = self.seen.get(&(broker, *id));
-                if known == status.as_ref() && !has_news {
+                if known == status.as_ref() && !has_new_acks {
                     continue;
                 }
                 changed.push(*id);
@@ -289,7 +306,7 @@ impl World {
             }
         }
         for id in changed {
-            if let Some(mut view) = View::of(id, &self.machines, &mut self.stage) {
+            if let Some(mut view) = View::of(id, &self.machines, &mut self.env) {
                 invariants::check(&mut view)?;
             }
         }

@@ -4,7 +4,7 @@
 
 use super::{
     model::{LogModel, Model},
-    reduction::Shows,
+    reduction::Coverage,
 };
 use anyhow::{Context, Result, anyhow, ensure};
 use bytes::{Bytes, BytesMut};
@@ -14,44 +14,46 @@ use std::collections::BTreeMap;
 
 /// The observed state of a log.
 #[derive(Debug)]
-struct Shown {
+struct Observed {
     start: i64,
     end: i64,
     bytes: Bytes,
 }
 
 /// Returns the model state that each log matches. Fails if a log matches no allowed state.
-pub(super) fn states_of(store: &Store, model: &Model) -> Result<BTreeMap<u64, LogModel>> {
+pub(super) fn match_states(store: &Store, model: &Model) -> Result<BTreeMap<u64, LogModel>> {
     let known: BTreeMap<u64, _> = model.histories().collect();
     for id in store.log_ids() {
         ensure!(known.contains_key(&id.get()), "log {id} exists and was never created");
     }
     let mut states = BTreeMap::new();
     for (id, history) in known {
-        let shown = store.log(LogId(id)).map(|log| show(&log).map(|shown| (log, shown))).transpose();
-        let shown = shown.with_context(|| format!("log {id}"))?;
-        let Some((log, shown)) = shown else {
+        let observed =
+            store.log(LogId(id)).map(|log| observe(&log).map(|observed| (log, observed))).transpose();
+        let observed = observed.with_context(|| format!("log {id}"))?;
+        let Some((log, observed)) = observed else {
             let may_be_absent = history.allowed().any(|state| state.is_none());
             ensure!(may_be_absent, "log {id} is gone; allowed is {}", describe(history.allowed()));
             continue;
         };
-        let found = history.allowed().flatten().find(|state| matches(state, &log, &shown));
+        let found = history.allowed().flatten().find(|state| matches(state, &log, &observed));
         let mut state = found.cloned().ok_or_else(|| {
-            let (start, end, bytes) = (shown.start, shown.end, shown.bytes.len());
+            let (start, end, bytes) = (observed.start, observed.end, observed.bytes.len());
             let allowed = describe(history.allowed());
             let newest = history.allowed().flatten().next();
-            let why = newest.and_then(|state| state.allows(&shown.bytes, Shows::Everything).err());
-            let why = why.map(|why| format!("; of the newest: {why:#}")).unwrap_or_default();
+            let reason =
+                newest.and_then(|state| state.check_batches(&observed.bytes, Coverage::Everything).err());
+            let reason = reason.map(|reason| format!("; of the newest: {reason:#}")).unwrap_or_default();
             anyhow!(
-                "log {id} shows {start}..{end} ({bytes} bytes, {}), allowed is {allowed}{why}",
-                epochs_of(&log)
+                "log {id} shows {start}..{end} ({bytes} bytes, {}), allowed is {allowed}{reason}",
+                describe_epochs(&log)
             )
         })?;
         let written = state.written_epochs().to_vec();
         state.epochs = written;
-        state.advance_start(shown.start);
+        state.advance_start(observed.start);
         state.start_max = state.start;
-        ensure!(log.durable().get() == shown.end, "log {id}: what was recovered is not durable");
+        ensure!(log.durable().get() == observed.end, "log {id}: what was recovered is not durable");
         ensure!(log.stored_high_watermark() <= log.end(), "log {id}: a high watermark above the end");
         ensure!(log.damaged_ranges().is_empty(), "log {id}: damage {:?}", log.damaged_ranges());
         states.insert(id, state);
@@ -59,9 +61,9 @@ pub(super) fn states_of(store: &Store, model: &Model) -> Result<BTreeMap<u64, Lo
     Ok(states)
 }
 
-fn show(log: &Log) -> Result<Shown> {
+fn observe(log: &Log) -> Result<Observed> {
     let (start, end) = (log.start(), log.end());
-    Ok(Shown { start: start.get(), end: end.get(), bytes: read_all(log, start, end)? })
+    Ok(Observed { start: start.get(), end: end.get(), bytes: read_all(log, start, end)? })
 }
 
 /// Reads all batches, starting with the one that contains `start`.
@@ -77,13 +79,13 @@ pub(super) fn read_all(log: &Log, start: Offset, end: Offset) -> Result<Bytes> {
     Ok(bytes.freeze())
 }
 
-fn matches(state: &LogModel, log: &Log, shown: &Shown) -> bool {
-    if shown.end != state.end || !(state.start..=state.start_max).contains(&shown.start) {
+fn matches(state: &LogModel, log: &Log, observed: &Observed) -> bool {
+    if observed.end != state.end || !(state.start..=state.start_max).contains(&observed.start) {
         return false;
     }
     let mut state = state.clone();
-    state.advance_start(shown.start);
-    state.allows(&shown.bytes, Shows::Everything).is_ok() && epochs_match(&state, log)
+    state.advance_start(observed.start);
+    state.check_batches(&observed.bytes, Coverage::Everything).is_ok() && epochs_match(&state, log)
 }
 
 fn epochs_match(state: &LogModel, log: &Log) -> bool {
@@ -94,7 +96,7 @@ fn epochs_match(state: &LogModel, log: &Log) -> bool {
     })
 }
 
-fn epochs_of(log: &Log) -> String {
+fn describe_epochs(log: &Log) -> String {
     let ends: Vec<_> = (0..=log.latest_epoch().map_or(-1, LeaderEpoch::get))
         .filter_map(|epoch| log.end_offset_for(LeaderEpoch(epoch)))
         .map(|(epoch, end)| (epoch.get(), end.get()))
@@ -104,7 +106,7 @@ fn epochs_of(log: &Log) -> String {
 }
 
 fn describe<'a>(states: impl Iterator<Item = Option<&'a LogModel>>) -> String {
-    let one = |state: Option<&LogModel>| match state {
+    let describe_state = |state: Option<&LogModel>| match state {
         None => "absent".to_string(),
         Some(state) => {
             let bytes: usize = state.batches.iter().map(|batch| batch.bytes.len()).sum();
@@ -113,5 +115,5 @@ fn describe<'a>(states: impl Iterator<Item = Option<&'a LogModel>>) -> String {
             format!("{}{start_max}..{} ({bytes} bytes, epochs {:?})", state.start, state.end, state.epochs)
         }
     };
-    states.map(one).collect::<Vec<_>>().join(", or ")
+    states.map(describe_state).collect::<Vec<_>>().join(", or ")
 }

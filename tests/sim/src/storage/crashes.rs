@@ -61,15 +61,16 @@ pub(super) fn empty_disk(seed: u64) -> Result<FaultyDisk> {
 pub fn enumerate_crashes(test: &CrashTest) -> Result<CrashReport> {
     let disk = empty_disk(test.seed)?;
     let model = SharedModel::default();
-    let cutter = Arc::new(Cutter { test: test.clone(), model: model.clone(), found: Mutex::default() });
-    disk.set_observer(Some(Arc::clone(&cutter) as Arc<dyn Observer>));
+    let injector =
+        Arc::new(CrashInjector { test: test.clone(), model: model.clone(), findings: Mutex::default() });
+    disk.set_observer(Some(Arc::clone(&injector) as Arc<dyn Observer>));
     let mut trace = Vec::new();
-    let worked = caught(|| cutter.work(&disk, &model, &mut trace));
+    let outcome = catch_panic(|| injector.run_workload(&disk, &model, &mut trace));
     disk.set_observer(None);
-    let found = std::mem::take(&mut *cutter.found.lock());
-    let calls = disk.changes();
-    match found.violation.map_or(worked, Err) {
-        Ok(()) => Ok(CrashReport { calls, ..found.report }),
+    let findings = std::mem::take(&mut *injector.findings.lock());
+    let calls = disk.mutations();
+    match findings.violation.map_or(outcome, Err) {
+        Ok(()) => Ok(CrashReport { calls, ..findings.report }),
         Err(error) => {
             let last = trace.len().saturating_sub(30);
             let actions = trace.get(last..).unwrap_or_default().join(", ");
@@ -79,8 +80,8 @@ pub fn enumerate_crashes(test: &CrashTest) -> Result<CrashReport> {
 }
 
 /// Runs `work` and converts a panic into an error.
-pub(super) fn caught<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
-    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
+pub(super) fn catch_panic<T>(body: impl FnOnce() -> Result<T>) -> Result<T> {
+    catch_unwind(AssertUnwindSafe(body)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_string()));
         Err(anyhow!("panic: {}", text.unwrap_or_default()))
@@ -88,48 +89,49 @@ pub(super) fn caught<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
 }
 
 #[derive(Default)]
-struct Found {
+struct Findings {
     report: CrashReport,
     violation: Option<Error>,
 }
 
-struct Cutter {
+struct CrashInjector {
     test: CrashTest,
     model: SharedModel,
-    found: Mutex<Found>,
+    findings: Mutex<Findings>,
 }
 
-impl Observer for Cutter {
-    fn called(&self, disk: &FaultyDisk, call: &Call<'_>) {
+impl Observer for CrashInjector {
+    fn on_call(&self, disk: &FaultyDisk, call: &Call<'_>) {
         for sample in 0..self.test.samples {
-            if self.found.lock().violation.is_some() {
+            if self.findings.lock().violation.is_some() {
                 return;
             }
             let number = call.number.wrapping_mul(1_000).wrapping_add(u64::from(sample));
             let mut random = ChaCha8Rng::seed_from_u64(self.test.seed.rotate_left(32) ^ number);
-            let (image, how) = cut(disk, &mut random);
+            let (image, crash_kind) = crash_image(disk, &mut random);
             let model = self.model.0.lock().after_power_cut();
-            if let Err(error) = caught(|| self.recover(&image, model, &mut random, 0)) {
+            if let Err(error) = catch_panic(|| self.recover(&image, model, &mut random, 0)) {
                 let path = call.path.display();
                 let (number, operation) = (call.number, call.operation);
-                let place = format!("cut at call {number} ({operation:?} {path}), sample {sample}, {how}");
-                self.found.lock().violation = Some(error.context(place));
+                let location =
+                    format!("cut at call {number} ({operation:?} {path}), sample {sample}, {crash_kind}");
+                self.findings.lock().violation = Some(error.context(location));
             }
         }
     }
 }
 
-impl Cutter {
-    fn work(&self, disk: &FaultyDisk, model: &SharedModel, trace: &mut Vec<String>) -> Result<()> {
-        let (test, medium, disk) = (&self.test, disk.clone(), self.planted(disk));
+impl CrashInjector {
+    fn run_workload(&self, disk: &FaultyDisk, model: &SharedModel, trace: &mut Vec<String>) -> Result<()> {
+        let (test, faulty_disk, disk) = (&self.test, disk.clone(), self.planted(disk));
         let settings = test.settings.clone();
         let mut run = Run::open(disk, store_path(), settings, test.seed, model.clone(), Tolerance::Nothing)?;
-        run.medium = Some(medium);
+        run.faulty_disk = Some(faulty_disk);
         for _ in 0..test.settings.actions {
-            let acted = run.act();
+            let step = run.run_random_action();
             trace.clone_from(&run.trace);
-            acted?;
-            if self.found.lock().violation.is_some() {
+            step?;
+            if self.findings.lock().violation.is_some() {
                 return Ok(());
             }
         }
@@ -139,19 +141,19 @@ impl Cutter {
 
     fn planted(&self, disk: &FaultyDisk) -> SharedDisk {
         match self.test.plant {
-            Some(plant) => plant.over(disk.shared()),
+            Some(plant) => plant.wrap(disk.shared()),
             None => disk.shared(),
         }
     }
 
     fn recover(&self, image: &FaultyDisk, model: Model, random: &mut ChaCha8Rng, depth: u32) -> Result<()> {
         {
-            let report = &mut self.found.lock().report;
+            let report = &mut self.findings.lock().report;
             report.states += 1;
             report.within_recovery += u64::from(depth > 0);
         }
-        let again = (depth < DEPTH_MAX).then(|| Arc::new(Sampler::new(random.random())));
-        image.set_observer(again.clone().map(|sampler| sampler as Arc<dyn Observer>));
+        let nested = (depth < DEPTH_MAX).then(|| Arc::new(Sampler::new(random.random())));
+        image.set_observer(nested.clone().map(|sampler| sampler as Arc<dyn Observer>));
         let (path, settings) = (store_path(), self.test.settings.clone());
         let shared = SharedModel::default();
         *shared.0.lock() = model.clone();
@@ -164,37 +166,44 @@ impl Cutter {
             Tolerance::Nothing,
         );
         image.set_observer(None);
-        if let Some((second, cut)) = again.and_then(|sampler| sampler.sampled.lock().take()) {
+        if let Some((second, crash_point)) = nested.and_then(|sampler| sampler.sampled.lock().take()) {
             self.recover(&second, model, random, depth + 1)
-                .with_context(|| format!("recovery {depth} was cut at {cut}"))?;
+                .with_context(|| format!("recovery {depth} was cut at {crash_point}"))?;
         }
         let mut run = run.with_context(|| format!("recovery {depth}"))?;
-        run.medium = Some(image.clone());
+        run.faulty_disk = Some(image.clone());
         if depth < DEPTH_MAX && random.random_bool(0.3) {
-            self.go_on(&mut run, image, random, depth).with_context(|| format!("after recovery {depth}"))?;
+            self.continue_and_crash(&mut run, image, random, depth)
+                .with_context(|| format!("after recovery {depth}"))?;
         }
         run.finish()
     }
 
     /// Runs more actions on the recovered store, then crashes it again.
-    fn go_on(&self, run: &mut Run, image: &FaultyDisk, random: &mut ChaCha8Rng, depth: u32) -> Result<()> {
-        run.append_everywhere()?;
+    fn continue_and_crash(
+        &self,
+        run: &mut Run,
+        image: &FaultyDisk,
+        random: &mut ChaCha8Rng,
+        depth: u32,
+    ) -> Result<()> {
+        run.append_to_all_logs()?;
         for _ in 0..random.random_range(0..4_u8) {
-            run.act()?;
+            run.run_random_action()?;
         }
         if random.random_bool(0.7) {
             run.sync()?;
         }
-        let (cut, how) = cut(image, random);
+        let (crashed, crash_kind) = crash_image(image, random);
         let model = run.model.0.lock().after_power_cut();
         let actions = run.trace.join(", ");
-        self.recover(&cut, model, random, depth + 1)
-            .with_context(|| format!("cut again after {actions}, {how}"))
+        self.recover(&crashed, model, random, depth + 1)
+            .with_context(|| format!("cut again after {actions}, {crash_kind}"))
     }
 }
 
 /// Simulates power loss or a process kill. After a kill, unsynced data can still be lost later.
-fn cut(disk: &FaultyDisk, random: &mut ChaCha8Rng) -> (FaultyDisk, String) {
+fn crash_image(disk: &FaultyDisk, random: &mut ChaCha8Rng) -> (FaultyDisk, String) {
     if random.random_bool(0.2) {
         return (disk.kill(random), "kill".to_string());
     }
@@ -221,7 +230,7 @@ impl Sampler {
 }
 
 impl Observer for Sampler {
-    fn called(&self, disk: &FaultyDisk, call: &Call<'_>) {
+    fn on_call(&self, disk: &FaultyDisk, call: &Call<'_>) {
         let (random, seen) = &mut *self.random.lock();
         *seen += 1;
         let mut names = self.names.lock();
@@ -229,11 +238,11 @@ impl Observer for Sampler {
             names.push(format!("{:?} {}", call.operation, call.path.display()));
         }
         if random.random_ratio(1, *seen) {
-            let (image, how) = cut(disk, random);
+            let (image, crash_kind) = crash_image(disk, random);
             let (number, operation, path) = (call.number, call.operation, call.path.display());
             let done = names.join(", ");
-            let place = format!("call {number} ({operation:?} {path}), {how}, after {done}");
-            *self.sampled.lock() = Some((image, place));
+            let location = format!("call {number} ({operation:?} {path}), {crash_kind}, after {done}");
+            *self.sampled.lock() = Some((image, location));
         }
     }
 }

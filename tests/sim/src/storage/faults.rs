@@ -4,7 +4,7 @@
 
 use super::{
     Run, Settings, SharedModel, Tolerance,
-    crashes::{caught, empty_disk, store_path},
+    crashes::{catch_panic, empty_disk, store_path},
 };
 use crate::faulty_disk::{CrashPolicy, Fault, FaultKind, FaultyDisk};
 use anyhow::{Context, Result, ensure};
@@ -14,7 +14,7 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 /// Exceeds the number of files in the journal ring.
-const STARTS_IN_A_ROW: usize = 12;
+const RESTARTS: usize = 12;
 
 /// Counts of what the runs checked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,12 +37,12 @@ pub fn enumerate_faults(seed: u64, settings: &Settings, kind: FaultKind) -> Resu
     let disk = empty_disk(seed)?;
     let before = disk.calls();
     let mut run = open(&disk, settings, seed, SharedModel::default(), Tolerance::Nothing)?;
-    while run.trace.len() < settings.actions && run.act()? {}
+    while run.trace.len() < settings.actions && run.run_random_action()? {}
     drop(run);
     let calls = disk.calls();
     let mut report = FaultReport::default();
     for call in before + 1..=calls {
-        let outcome = caught(|| with_fault(seed, settings, Fault { call, kind, from_then_on: false }));
+        let outcome = catch_panic(|| with_fault(seed, settings, Fault { call, kind, persistent: false }));
         let outcome = outcome.with_context(|| format!("seed {seed}, {kind:?} at call {call}"))?;
         report.runs += 1;
         let (outcome, compactions) = outcome;
@@ -55,7 +55,7 @@ pub fn enumerate_faults(seed: u64, settings: &Settings, kind: FaultKind) -> Resu
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
-    WentOn,
+    Continued,
     Fenced,
     NotOpened,
 }
@@ -82,17 +82,17 @@ fn with_fault(seed: u64, settings: &Settings, fault: Fault) -> Result<(Outcome, 
         power_cut(&disk, settings, &model, &mut random)?;
         return Ok((Outcome::NotOpened, 0));
     };
-    let mut acted = Ok(true);
-    while run.trace.len() < settings.actions && matches!(acted, Ok(true)) {
-        acted = run.act();
+    let mut step = Ok(true);
+    while run.trace.len() < settings.actions && matches!(step, Ok(true)) {
+        step = run.run_random_action();
     }
     let last = run.trace.len().saturating_sub(20);
     let actions = run.trace.get(last..).unwrap_or_default().join(", ");
     // The fault may have hit while the store was reopening in the middle of the run.
     let reopening =
         run.trace.last().is_some_and(|action| action.starts_with("Restart") || action.starts_with("Close"));
-    let hit = disk.fault_is_over();
-    match acted {
+    let hit = disk.fault_has_fired();
+    match step {
         Err(error) if !(reopening && hit) => return Err(error.context(actions)),
         _ => {}
     }
@@ -104,24 +104,24 @@ fn with_fault(seed: u64, settings: &Settings, fault: Fault) -> Result<(Outcome, 
     disk.set_fault(None);
     let model = run.model.clone();
     power_cut(&disk, settings, &model, &mut random).context(actions)?;
-    Ok((if fenced { Outcome::Fenced } else { Outcome::WentOn }, compactions))
+    Ok((if fenced { Outcome::Fenced } else { Outcome::Continued }, compactions))
 }
 
 /// After a failure nothing is appended or reported durable, and what is durable can be read.
 fn check_fenced(run: &mut Run) -> Result<()> {
-    let live = run.model.0.lock().live();
+    let live = run.model.0.lock().live_logs();
     for id in live {
         let Some(log) = run.store()?.log(LogId(id)) else { continue };
         let (start, durable) = (log.start(), log.durable());
         ensure!(run.store()?.sync().is_err(), "a sync succeeded after a failure (I33)");
-        let answer = run.append_anything(&log)?;
-        ensure!(matches!(answer, Err(AppendError::Failed(_))), "log {id}: after a failure, {answer:?} (I33)");
+        let result = run.append_unchecked(&log)?;
+        ensure!(matches!(result, Err(AppendError::Failed(_))), "log {id}: after a failure, {result:?} (I33)");
         run.store()?.maintain();
         ensure!(log.durable() == durable, "log {id}: the durable end moved after a failure (I33)");
         if start < durable {
             let read = log.read(Offset(start.get()), durable, 1 << 20, Residency::MayBlock);
             if let Err(error) = read {
-                run.settle_read(&error).context("reading what is durable, after a failure")?;
+                run.check_read_error(&error).context("reading what is durable, after a failure")?;
             }
         }
     }
@@ -141,7 +141,7 @@ fn power_cut(
     *shared.0.lock() = model.0.lock().after_power_cut();
     let mut run = open(&image, settings, random.random(), shared, Tolerance::Nothing)
         .with_context(|| format!("recovery after the fault, {policy:?}"))?;
-    run.append_everywhere().context("after the recovery")?;
+    run.append_to_all_logs().context("after the recovery")?;
     run.sync()?;
     run.compare_all()?;
     run.finish()
@@ -152,14 +152,14 @@ fn power_cut(
 ///
 /// # Errors
 /// The store failed instead of rejecting a write, or did not resume.
-pub fn fill_up(seed: u64, settings: &Settings) -> Result<u64> {
+pub fn run_on_full_disk(seed: u64, settings: &Settings) -> Result<u64> {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let disk = empty_disk(seed)?;
-    let mut run = open(&disk, settings, seed, SharedModel::default(), Tolerance::Refusals)?;
+    let mut run = open(&disk, settings, seed, SharedModel::default(), Tolerance::Rejections)?;
     let (before, full) = (settings.actions / 2, settings.actions / 2);
-    act(&mut run, before).context("with space")?;
+    run_actions(&mut run, before).context("with space")?;
     disk.set_capacity(Some(disk.used_bytes() + random.random_range(0..20_000)));
-    act(&mut run, full).context("on a full disk")?;
+    run_actions(&mut run, full).context("on a full disk")?;
     let compacted = run.store()?.status().compaction.rounds;
     ensure!(
         run.store()?.failure().is_none(),
@@ -171,15 +171,15 @@ pub fn fill_up(seed: u64, settings: &Settings) -> Result<u64> {
     let shared = SharedModel::default();
     *shared.0.lock() = run.model.0.lock().after_power_cut();
     let mut recovered =
-        open(&image, settings, seed, shared, Tolerance::Refusals).context("starting on a full disk")?;
-    starts_in_a_row(&mut recovered)?;
-    act(&mut recovered, full / 2).context("on a full disk, after starts")?;
-    starts_in_a_row(&mut recovered)?;
+        open(&image, settings, seed, shared, Tolerance::Rejections).context("starting on a full disk")?;
+    restart_repeatedly(&mut recovered)?;
+    run_actions(&mut recovered, full / 2).context("on a full disk, after starts")?;
+    restart_repeatedly(&mut recovered)?;
     recovered.finish()?;
 
     disk.set_capacity(None);
     run.tolerance = Tolerance::Nothing;
-    run.append_everywhere().context("when space has returned")?;
+    run.append_to_all_logs().context("when space has returned")?;
     run.sync()?;
     run.compare_all()?;
     run.finish()?;
@@ -187,23 +187,23 @@ pub fn fill_up(seed: u64, settings: &Settings) -> Result<u64> {
 }
 
 /// Kills and restarts the store repeatedly. No recovery may depend on space that the previous one used up.
-fn starts_in_a_row(run: &mut Run) -> Result<()> {
-    for start in 0..STARTS_IN_A_ROW {
-        let started = run.append_everywhere().and_then(|()| run.restart());
-        started.with_context(|| format!("{}; start {start} in a row on a full disk", last_of(run)))?;
+fn restart_repeatedly(run: &mut Run) -> Result<()> {
+    for start in 0..RESTARTS {
+        let started = run.append_to_all_logs().and_then(|()| run.restart());
+        started.with_context(|| format!("{}; start {start} in a row on a full disk", recent_actions(run)))?;
     }
     Ok(())
 }
 
-fn act(run: &mut Run, actions: usize) -> Result<()> {
+fn run_actions(run: &mut Run, actions: usize) -> Result<()> {
     let end = run.trace.len() + actions;
     while run.trace.len() < end {
-        run.act().with_context(|| last_of(run))?;
+        run.run_random_action().with_context(|| recent_actions(run))?;
     }
     Ok(())
 }
 
-fn last_of(run: &Run) -> String {
+fn recent_actions(run: &Run) -> String {
     let last = run.trace.len().saturating_sub(20);
     run.trace.get(last..).unwrap_or_default().join(", ")
 }

@@ -8,7 +8,7 @@ use super::{
 use anyhow::{Result, bail, ensure};
 use cairn_base::ids::{LogId, Offset};
 use cairn_record::BatchHeader;
-use cairn_storage::{HealError, Lacking, Log, ReadError, Residency, Store};
+use cairn_storage::{Log, MissingRange, ReadError, RepairError, Residency, Store};
 use rand::{Rng, seq::IndexedRandom};
 use rand_chacha::ChaCha8Rng;
 use std::path::PathBuf;
@@ -18,14 +18,15 @@ const ATTEMPTS_MAX: usize = 50;
 
 impl Run {
     /// Flips bits in a sealed segment and repairs it.
-    pub(super) fn damage_and_heal(&mut self, id: u64) -> Result<()> {
-        let Some(medium) = self.medium.clone().filter(|_| self.tolerance != Tolerance::Refusals) else {
+    pub(super) fn corrupt_and_repair(&mut self, id: u64) -> Result<()> {
+        let Some(faulty_disk) = self.faulty_disk.clone().filter(|_| self.tolerance != Tolerance::Rejections)
+        else {
             return Ok(());
         };
         self.sync()?;
         self.checkpoint()?;
         let directory = self.path.join("logs").join(id.to_string());
-        let mut segments: Vec<(PathBuf, u64)> = medium.files();
+        let mut segments: Vec<(PathBuf, u64)> = faulty_disk.files();
         segments.retain(|(path, length)| {
             *length > 0 && path.starts_with(&directory) && path.extension().is_some_and(|kind| kind == "log")
         });
@@ -40,17 +41,17 @@ impl Run {
         self.model.0.lock().damaged = Some(id);
         for _ in 0..self.random.random_range(1..4_u8) {
             let (position, bit) = (self.random.random_range(0..length), self.random.random_range(0..8));
-            if !may_be_compacted || !is_base_offset(&medium.content(&path)?, position) {
-                medium.flip_bit(&path, position, bit)?;
+            if !may_be_compacted || !is_base_offset(&faulty_disk.content(&path)?, position) {
+                faulty_disk.flip_bit(&path, position, bit)?;
             }
         }
         // Release the model's lock before using the disk, because disk calls notify the model.
         let (store, model) = (self.store()?.clone(), self.model.0.lock().clone());
-        let healed = heal(&store, id, &model, &mut self.random);
-        match healed {
+        let repaired = repair(&store, id, &model, &mut self.random);
+        match repaired {
             Ok(()) => {}
             Err(error) => match error.downcast_ref() {
-                Some(HealError::Failed(failure)) => return self.settle_failure(&failure.clone()),
+                Some(RepairError::Failed(failure)) => return self.check_failure(&failure.clone()),
                 _ => return Err(error),
             },
         }
@@ -74,18 +75,18 @@ fn is_base_offset(segment: &[u8], position: u64) -> bool {
 }
 
 /// Reads a whole log and repairs any corruption.
-pub(super) fn heal(store: &Store, id: u64, model: &Model, random: &mut ChaCha8Rng) -> Result<()> {
+pub(super) fn repair(store: &Store, id: u64, model: &Model, random: &mut ChaCha8Rng) -> Result<()> {
     let Some(log) = store.log(LogId(id)) else { return Ok(()) };
     let states: Vec<LogModel> = model.allowed(id);
     find_damage(&log)?;
     for _ in 0..ATTEMPTS_MAX {
-        match heal_part(store, &log, &states, random) {
+        match repair_part(store, &log, &states, random) {
             Ok(true) => {}
             Ok(false) => {
                 ensure!(log.first_damaged().is_none(), "log {id} is still corrupt after repair");
                 return Ok(());
             }
-            Err(error) if matches!(error.downcast_ref(), Some(HealError::Overtaken)) => {}
+            Err(error) if matches!(error.downcast_ref(), Some(RepairError::Stale)) => {}
             Err(error) => return Err(error),
         }
     }
@@ -105,44 +106,44 @@ fn find_damage(log: &Log) -> Result<()> {
 }
 
 /// Repairs one corrupt part of the log. Returns `false` if there is none.
-fn heal_part(store: &Store, log: &Log, states: &[LogModel], random: &mut ChaCha8Rng) -> Result<bool> {
-    let Some(mut healing) = log.heal()? else { return Ok(false) };
-    while let Some(lacking) = healing.lacks() {
+fn repair_part(store: &Store, log: &Log, states: &[LogModel], random: &mut ChaCha8Rng) -> Result<bool> {
+    let Some(mut session) = log.start_repair()? else { return Ok(false) };
+    while let Some(gap) = session.next_missing() {
         if random.random_bool(0.2) {
             store.maintain();
         }
         if random.random_bool(0.3)
             && let Some(other) =
-                states.iter().flat_map(|state| &state.batches).find(|b| b.base >= lacking.to.get())
+                states.iter().flat_map(|state| &state.batches).find(|b| b.base >= gap.to.get())
         {
             // Simulate a replica that sends a batch outside the requested range.
-            match healing.give(other.bytes.clone(), lacking.to) {
-                Ok(()) | Err(HealError::Refused { .. }) => {}
+            match session.supply(other.bytes.clone(), gap.to) {
+                Ok(()) | Err(RepairError::Rejected { .. }) => {}
                 Err(error) => return Err(error.into()),
             }
-            if healing.lacks() != Some(lacking) {
+            if session.next_missing() != Some(gap) {
                 continue;
             }
         }
         // Another allowed state may have different batches at these offsets, from another epoch.
-        let mut refusals = Vec::new();
-        let given = states.iter().any(|state| {
-            let (bytes, to) = batches_of(state, lacking, random);
-            healing.give(bytes.into(), to).map_err(|error| refusals.push(error.to_string())).is_ok()
+        let mut rejections = Vec::new();
+        let accepted = states.iter().any(|state| {
+            let (bytes, to) = missing_batches(state, gap, random);
+            session.supply(bytes.into(), to).map_err(|error| rejections.push(error.to_string())).is_ok()
         });
-        ensure!(given, "{lacking:?} cannot be repaired: {refusals:?}");
+        ensure!(accepted, "{gap:?} cannot be repaired: {rejections:?}");
     }
-    healing.finish()?;
+    session.finish()?;
     Ok(true)
 }
 
 /// Returns some or all of the missing batches, and their end offset.
-fn batches_of(state: &LogModel, lacking: Lacking, random: &mut ChaCha8Rng) -> (Vec<u8>, Offset) {
-    let Lacking { from, to } = lacking;
+fn missing_batches(state: &LogModel, gap: MissingRange, random: &mut ChaCha8Rng) -> (Vec<u8>, Offset) {
+    let MissingRange { from, to } = gap;
     let missing = state.batches.iter().filter(|batch| batch.end > from.get() && batch.end <= to.get());
     let count = missing.clone().count();
-    let some = if random.random_bool(0.5) { count } else { random.random_range(0..=count).max(1) };
-    let bytes = missing.clone().take(some).flat_map(|batch| batch.bytes.iter().copied()).collect();
-    let end = missing.take(some).last().filter(|_| some < count).map_or(to, |last| Offset(last.end));
+    let taken = if random.random_bool(0.5) { count } else { random.random_range(0..=count).max(1) };
+    let bytes = missing.clone().take(taken).flat_map(|batch| batch.bytes.iter().copied()).collect();
+    let end = missing.take(taken).last().filter(|_| taken < count).map_or(to, |last| Offset(last.end));
     (bytes, end)
 }

@@ -15,7 +15,7 @@ mod settings;
 mod workload;
 
 pub use crashes::{CrashReport, CrashTest, enumerate_crashes};
-pub use faults::{FaultReport, enumerate_faults, fill_up};
+pub use faults::{FaultReport, enumerate_faults, run_on_full_disk};
 pub use model::{LogModel, Model, ModelBatch, SharedModel};
 pub use run::{Run, Tolerance};
 pub use settings::{Settings, small_store_options};

@@ -76,8 +76,8 @@ impl LogModel {
     /// Returns the actual end after truncating to `end`: the base offset of the batch that contains it, but at least
     /// the start offset.
     pub fn truncation_end(&self, end: i64) -> i64 {
-        let cut = self.batches.iter().find(|batch| batch.base < end && end < batch.end);
-        cut.map_or(end, |batch| batch.base.max(self.start)).min(self.end)
+        let straddling = self.batches.iter().find(|batch| batch.base < end && end < batch.end);
+        straddling.map_or(end, |batch| batch.base.max(self.start)).min(self.end)
     }
 
     /// Removes the batches at and after `end`.
@@ -112,11 +112,13 @@ impl LogModel {
     }
 
     /// Returns the last five batches of a producer's current epoch that are still in the log, oldest first.
-    pub fn repeatable(&self, producer_id: i64) -> Vec<Arc<ModelBatch>> {
-        let of = |batch: &&Arc<ModelBatch>| batch.sent.header().producer_id == producer_id;
-        let mine: Vec<_> = self.batches.iter().filter(of).cloned().collect();
-        let Some(epoch) = mine.last().map(|batch| batch.sent.header().producer_epoch) else { return mine };
-        let same = mine.into_iter().filter(|batch| batch.sent.header().producer_epoch == epoch);
+    pub fn retriable_batches(&self, producer_id: i64) -> Vec<Arc<ModelBatch>> {
+        let is_from_producer = |batch: &&Arc<ModelBatch>| batch.sent.header().producer_id == producer_id;
+        let of_producer: Vec<_> = self.batches.iter().filter(is_from_producer).cloned().collect();
+        let Some(epoch) = of_producer.last().map(|batch| batch.sent.header().producer_epoch) else {
+            return of_producer;
+        };
+        let same = of_producer.into_iter().filter(|batch| batch.sent.header().producer_epoch == epoch);
         let same: Vec<_> = same.collect();
         same.iter().skip(same.len().saturating_sub(5)).cloned().collect()
     }
@@ -124,16 +126,16 @@ impl LogModel {
 
 /// The kind of change that produced a state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Made {
-    ByAppend,
-    ByTruncation,
-    Otherwise,
+enum ChangeKind {
+    Append,
+    Truncation,
+    Other,
 }
 
 /// One state of a log. `None` means that the log does not exist.
 #[derive(Clone, Debug)]
 struct Version {
-    made: Made,
+    kind: ChangeKind,
     state: Option<LogModel>,
 }
 
@@ -145,8 +147,8 @@ pub(super) struct History {
 }
 
 impl History {
-    fn beginning(state: Option<LogModel>) -> Self {
-        Self { versions: vec![Version { made: Made::Otherwise, state }], floor: 0 }
+    fn new(state: Option<LogModel>) -> Self {
+        Self { versions: vec![Version { kind: ChangeKind::Other, state }], floor: 0 }
     }
 
     pub(super) fn latest(&self) -> Option<&LogModel> {
@@ -158,11 +160,11 @@ impl History {
         self.versions.iter().skip(self.floor).rev().map(|version| version.state.as_ref())
     }
 
-    fn note_durable(&mut self, end: i64) {
+    fn mark_durable(&mut self, end: i64) {
         for (index, version) in self.versions.iter().enumerate().skip(self.floor).rev() {
-            match (version.made, &version.state) {
-                (Made::ByTruncation, _) | (_, None) => return,
-                (Made::ByAppend, Some(state)) if state.end <= end => {
+            match (version.kind, &version.state) {
+                (ChangeKind::Truncation, _) | (_, None) => return,
+                (ChangeKind::Append, Some(state)) if state.end <= end => {
                     self.floor = index;
                     return;
                 }
@@ -177,7 +179,7 @@ impl History {
 pub struct Model {
     logs: BTreeMap<u64, History>,
     /// Describes an invalid report from the store, if there was one.
-    complaint: Option<String>,
+    violation: Option<String>,
     failed: bool,
     /// The log that is corrupt on disk, until its repair finishes.
     pub(super) damaged: Option<u64>,
@@ -193,10 +195,10 @@ impl StoreListener for SharedModel {
     fn durable_advanced(&self, advances: &[(LogId, Offset)]) {
         let mut model = self.0.lock();
         for (log, end) in advances {
-            model.note_durable(log.get(), end.get());
+            model.mark_durable(log.get(), end.get());
         }
         if model.failed {
-            model.complaint = Some("a durable end was reported after the directory had failed (I33)".into());
+            model.violation = Some("a durable end was reported after the directory had failed (I33)".into());
         }
     }
 
@@ -212,7 +214,7 @@ impl Model {
     }
 
     /// Logs that exist now.
-    pub fn live(&self) -> Vec<u64> {
+    pub fn live_logs(&self) -> Vec<u64> {
         self.logs.iter().filter(|(_, history)| history.latest().is_some()).map(|(id, _)| *id).collect()
     }
 
@@ -222,8 +224,8 @@ impl Model {
     }
 
     /// Resets the model to the states just observed in a store.
-    pub(super) fn begin_from(&mut self, states: BTreeMap<u64, LogModel>) {
-        let logs = states.into_iter().map(|(id, state)| (id, History::beginning(Some(state)))).collect();
+    pub(super) fn reset_to(&mut self, states: BTreeMap<u64, LogModel>) {
+        let logs = states.into_iter().map(|(id, state)| (id, History::new(Some(state)))).collect();
         *self = Self { logs, producer_epoch_max: self.producer_epoch_max, ..Self::default() };
     }
 
@@ -234,51 +236,51 @@ impl Model {
     }
 
     /// An append is about to happen.
-    pub(super) fn will_append(&mut self, log: u64, batch: ModelBatch) {
-        self.will(log, Made::ByAppend, |state| state.append(batch));
+    pub(super) fn record_append(&mut self, log: u64, batch: ModelBatch) {
+        self.record_change(log, ChangeKind::Append, |state| state.append(batch));
     }
 
     /// A truncation is about to happen.
-    pub(super) fn will_truncate(&mut self, log: u64, end: i64) {
-        self.will(log, Made::ByTruncation, |state| state.truncate(end));
+    pub(super) fn record_truncate(&mut self, log: u64, end: i64) {
+        self.record_change(log, ChangeKind::Truncation, |state| state.truncate(end));
     }
 
     /// Another change is about to happen.
-    pub(super) fn will_change(&mut self, log: u64, change: impl FnOnce(&mut LogModel)) {
-        self.will(log, Made::Otherwise, change);
+    pub(super) fn record_update(&mut self, log: u64, change: impl FnOnce(&mut LogModel)) {
+        self.record_change(log, ChangeKind::Other, change);
     }
 
-    fn will(&mut self, log: u64, made: Made, change: impl FnOnce(&mut LogModel)) {
+    fn record_change(&mut self, log: u64, kind: ChangeKind, change: impl FnOnce(&mut LogModel)) {
         let Some(history) = self.logs.get_mut(&log) else { return };
         let Some(mut state) = history.latest().cloned() else { return };
         change(&mut state);
-        history.versions.push(Version { made, state: Some(state) });
+        history.versions.push(Version { kind, state: Some(state) });
     }
 
     /// A log is about to be created.
-    pub(super) fn will_create(&mut self, log: u64, start: i64) {
-        let history = self.logs.entry(log).or_insert_with(|| History::beginning(None));
-        history.versions.push(Version { made: Made::Otherwise, state: Some(LogModel::empty(start)) });
+    pub(super) fn record_create(&mut self, log: u64, start: i64) {
+        let history = self.logs.entry(log).or_insert_with(|| History::new(None));
+        history.versions.push(Version { kind: ChangeKind::Other, state: Some(LogModel::empty(start)) });
     }
 
     /// A log is about to be deleted.
-    pub(super) fn will_delete(&mut self, log: u64) {
+    pub(super) fn record_delete(&mut self, log: u64) {
         if let Some(history) = self.logs.get_mut(&log) {
-            history.versions.push(Version { made: Made::Otherwise, state: None });
+            history.versions.push(Version { kind: ChangeKind::Other, state: None });
         }
     }
 
     /// Undoes the last change, which the store rejected.
-    pub(super) fn retract(&mut self, log: u64) {
+    pub(super) fn undo_last(&mut self, log: u64) {
         let Some(history) = self.logs.get_mut(&log) else { return };
         history.versions.pop();
         if history.floor >= history.versions.len() {
-            self.complaint = Some(format!("log {log}: a change was reported durable and then rejected"));
+            self.violation = Some(format!("log {log}: a change was reported durable and then rejected"));
         }
     }
 
     /// Updates the last change with its actual outcome.
-    pub(super) fn correct(&mut self, log: u64, change: impl FnOnce(&mut LogModel)) {
+    pub(super) fn amend_last(&mut self, log: u64, change: impl FnOnce(&mut LogModel)) {
         let history = self.logs.get_mut(&log);
         if let Some(state) = history.and_then(|history| history.versions.last_mut()?.state.as_mut()) {
             change(state);
@@ -287,42 +289,42 @@ impl Model {
 
     /// Records that the log is committed up to `end`, before the store learns it. Applies to every state that may
     /// survive power loss.
-    pub(super) fn note_committed(&mut self, log: u64, end: i64) {
-        self.each_allowed(log, |state| state.committed = state.committed.max(end.min(state.end)));
+    pub(super) fn mark_committed(&mut self, log: u64, end: i64) {
+        self.for_each_allowed(log, |state| state.committed = state.committed.max(end.min(state.end)));
     }
 
     /// Records that the log may be compacted from now on.
-    pub(super) fn will_be_compacted(&mut self, log: u64) {
-        self.each_allowed(log, |state| state.may_be_compacted = true);
+    pub(super) fn mark_compactable(&mut self, log: u64) {
+        self.for_each_allowed(log, |state| state.may_be_compacted = true);
     }
 
-    fn each_allowed(&mut self, log: u64, mut change: impl FnMut(&mut LogModel)) {
+    fn for_each_allowed(&mut self, log: u64, mut change: impl FnMut(&mut LogModel)) {
         let Some(history) = self.logs.get_mut(&log) else { return };
         let allowed = history.versions.iter_mut().skip(history.floor);
         allowed.filter_map(|version| version.state.as_mut()).for_each(&mut change);
     }
 
     /// Records that the store reported all changes durable.
-    pub(super) fn all_durable(&mut self) {
+    pub(super) fn mark_all_durable(&mut self) {
         for history in self.logs.values_mut() {
             history.floor = history.versions.len() - 1;
         }
     }
 
     /// Records that the store reported a log durable up to `end`.
-    pub(super) fn note_durable(&mut self, log: u64, end: i64) {
+    pub(super) fn mark_durable(&mut self, log: u64, end: i64) {
         if let Some(history) = self.logs.get_mut(&log) {
-            history.note_durable(end);
+            history.mark_durable(end);
         }
     }
 
     /// Returns the model to check against if power is lost now.
     pub(super) fn after_power_cut(&self) -> Self {
-        let cut = |history: &History| History {
+        let from_floor = |history: &History| History {
             versions: history.versions.iter().skip(history.floor).cloned().collect(),
             floor: 0,
         };
-        let logs = self.logs.iter().map(|(id, history)| (*id, cut(history))).collect();
+        let logs = self.logs.iter().map(|(id, history)| (*id, from_floor(history))).collect();
         let (damaged, producer_epoch_max) = (self.damaged, self.producer_epoch_max);
         Self { logs, damaged, producer_epoch_max, ..Self::default() }
     }
@@ -333,7 +335,7 @@ impl Model {
     }
 
     /// Records that the store returned a failure.
-    pub(super) fn note_failure(&mut self) {
+    pub(super) fn mark_failed(&mut self) {
         self.failed = true;
     }
 
@@ -344,7 +346,7 @@ impl Model {
 
     /// Checks that the store made no invalid report.
     pub(super) fn check_reports(&self) -> Result<()> {
-        ensure!(self.complaint.is_none(), "{}", self.complaint.as_deref().unwrap_or_default());
+        ensure!(self.violation.is_none(), "{}", self.violation.as_deref().unwrap_or_default());
         Ok(())
     }
 }

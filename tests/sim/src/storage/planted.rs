@@ -21,22 +21,22 @@ pub enum DiskPlant {
     /// A failed sync is retried, and the retry's success is trusted.
     SyncRetried,
     /// Stale frames from a journal file's previous generation appear to follow the newest frame.
-    AgelessFrames,
+    StaleFramesAccepted,
 }
 
 impl DiskPlant {
     /// Wraps a correct disk with this bug.
-    pub fn over(self, inner: SharedDisk) -> SharedDisk {
-        Arc::new(Planted { inner, plant: self })
+    pub fn wrap(self, inner: SharedDisk) -> SharedDisk {
+        Arc::new(PlantedDisk { inner, plant: self })
     }
 }
 
-struct Planted {
+struct PlantedDisk {
     inner: SharedDisk,
     plant: DiskPlant,
 }
 
-impl Disk for Planted {
+impl Disk for PlantedDisk {
     fn create_dir(&self, path: &Path) -> DiskResult<()> {
         self.inner.create_dir(path)
     }
@@ -112,13 +112,13 @@ impl DiskFile for PlantedFile {
     }
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> DiskResult<usize> {
         let read = self.inner.read_at(position, buffer)?;
-        if self.plant == DiskPlant::AgelessFrames && self.ends_with(".journal") {
+        if self.plant == DiskPlant::StaleFramesAccepted && self.ends_with(".journal") {
             let bytes = usize::try_from(self.inner.len()?).unwrap_or(0);
-            let mut whole = AlignedBuffer::new(bytes)?;
-            self.inner.read_at(0, whole.as_mut_slice())?;
-            stale_frames::rejuvenate(whole.as_mut_slice());
+            let mut contents = AlignedBuffer::new(bytes)?;
+            self.inner.read_at(0, contents.as_mut_slice())?;
+            stale_frames::restamp_stale_frames(contents.as_mut_slice());
             let from = usize::try_from(position).unwrap_or(usize::MAX);
-            for (to, from) in buffer.iter_mut().take(read).zip(whole.as_slice().iter().skip(from)) {
+            for (to, from) in buffer.iter_mut().take(read).zip(contents.as_slice().iter().skip(from)) {
                 *to = *from;
             }
         }

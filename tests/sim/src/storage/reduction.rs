@@ -13,7 +13,7 @@ const LIMIT: DecompressLimit = DecompressLimit { bytes_max: 1 << 24 };
 
 /// The part of a log that some bytes cover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Shows {
+pub(super) enum Coverage {
     /// From the start to the end.
     Everything,
     /// From the batch at or after this offset.
@@ -22,24 +22,24 @@ pub(super) enum Shows {
 
 impl LogModel {
     /// Checks that a log in this state may contain these batches.
-    pub(super) fn allows(&self, shown: &[u8], part: Shows) -> Result<()> {
+    pub(super) fn check_batches(&self, observed: &[u8], part: Coverage) -> Result<()> {
         let from = match part {
-            Shows::Everything => self.start,
-            Shows::From(offset) => offset,
+            Coverage::Everything => self.start,
+            Coverage::From(offset) => offset,
         };
         let expected = self.batches.iter().filter(|batch| batch.end > from);
-        let whole: Vec<u8> = expected.clone().flat_map(|batch| batch.bytes.iter().copied()).collect();
+        let uncompacted: Vec<u8> = expected.clone().flat_map(|batch| batch.bytes.iter().copied()).collect();
         let same = match part {
-            Shows::Everything => whole == shown,
-            Shows::From(_) => whole.starts_with(shown),
+            Coverage::Everything => uncompacted == observed,
+            Coverage::From(_) => uncompacted.starts_with(observed),
         };
         if same {
             return Ok(());
         }
-        ensure!(self.may_be_compacted, "{} bytes where {} other ones are", shown.len(), whole.len());
+        ensure!(self.may_be_compacted, "{} bytes where {} other ones are", observed.len(), uncompacted.len());
         let by_base: BTreeMap<i64, &Arc<ModelBatch>> = expected.map(|batch| (batch.base, batch)).collect();
         let (mut last_base, mut bases, mut offsets) = (None, BTreeSet::new(), BTreeSet::new());
-        let mut rest = bytes::Bytes::copy_from_slice(shown);
+        let mut rest = bytes::Bytes::copy_from_slice(observed);
         while let Some(batch) = Batch::split_first(&mut rest)? {
             let base = batch.header().base_offset;
             let original =
@@ -47,12 +47,12 @@ impl LogModel {
             ensure!(last_base.is_none_or(|last| last < base), "batch {base} is out of order");
             last_base = Some(base);
             // A batch that has lost its producer id cannot be used to detect a duplicate.
-            if !is_of_nobody(batch.header()) {
+            if !is_epoch_marker(batch.header()) {
                 bases.insert(base);
             }
-            offsets.extend(surviving(original, &batch).with_context(|| format!("batch {base}"))?);
+            offsets.extend(surviving_offsets(original, &batch).with_context(|| format!("batch {base}"))?);
         }
-        if part == Shows::Everything {
+        if part == Coverage::Everything {
             self.check_missing(&by_base, &bases, &offsets)?;
         }
         Ok(())
@@ -76,22 +76,26 @@ impl LogModel {
         }
         // Records before the start offset are invisible, even if their batch spans it.
         for record in records.into_iter().filter(|record| record.offset >= self.start) {
-            let is_shown = offsets.contains(&record.offset);
+            let is_present = offsets.contains(&record.offset);
             let last = record.key.as_ref().and_then(|key| last_of_key.get(&key[..]));
             let Some(last) = last.filter(|last| last.offset >= record.offset) else {
-                ensure!(is_shown, "record {} is missing, and nothing supersedes it", record.offset);
+                ensure!(is_present, "record {} is missing, and nothing supersedes it", record.offset);
                 continue;
             };
-            let last_is_shown = offsets.contains(&last.offset);
+            let last_is_present = offsets.contains(&last.offset);
             ensure!(
-                last_is_shown || last.value.is_none(),
+                last_is_present || last.value.is_none(),
                 "record {} is missing, the last of its key",
                 last.offset
             );
-            ensure!(last_is_shown || !is_shown, "record {} reappeared: its tombstone is gone", record.offset);
+            ensure!(
+                last_is_present || !is_present,
+                "record {} reappeared: its tombstone is gone",
+                record.offset
+            );
         }
         for producer_id in 1..4 {
-            for batch in self.repeatable(producer_id) {
+            for batch in self.retriable_batches(producer_id) {
                 let base = batch.base;
                 ensure!(
                     bases.contains(&base),
@@ -104,31 +108,31 @@ impl LogModel {
 }
 
 /// Returns the offsets of a batch's remaining records, and checks that each is unchanged.
-fn surviving(original: &ModelBatch, shown: &Batch) -> Result<Vec<i64>> {
-    if shown.bytes() == &original.bytes {
+fn surviving_offsets(original: &ModelBatch, observed: &Batch) -> Result<Vec<i64>> {
+    if observed.bytes() == &original.bytes {
         return Ok(original_records(original)?.iter().map(|record| record.offset).collect());
     }
-    ensure!(shown.crc_ok(), "its checksum is wrong");
-    let (old, new) = (BatchHeader::parse(&original.bytes)?, shown.header());
+    ensure!(observed.crc_ok(), "its checksum is wrong");
+    let (old, new) = (BatchHeader::parse(&original.bytes)?, observed.header());
     let kept = |header: &BatchHeader| {
         (header.base_offset, header.next_offset(), header.leader_epoch, header.timestamp_type())
     };
     let producer = |header: &BatchHeader| (header.producer_id, header.producer_epoch, header.base_sequence);
     ensure!(
-        kept(&old) == kept(new) && (producer(&old) == producer(new) || is_of_nobody(new)),
+        kept(&old) == kept(new) && (producer(&old) == producer(new) || is_epoch_marker(new)),
         "{new:?} was {old:?}"
     );
     let by_offset: BTreeMap<i64, &Record> =
         original_records(original)?.iter().map(|record| (record.offset, record)).collect();
-    let left = records_of(shown)?;
-    for record in &left {
+    let remaining = records_of(observed)?;
+    for record in &remaining {
         ensure!(by_offset.get(&record.offset) == Some(&record), "record {} has changed", record.offset);
     }
-    Ok(left.into_iter().map(|record| record.offset).collect())
+    Ok(remaining.into_iter().map(|record| record.offset).collect())
 }
 
 /// Whether the batch has no records and no producer, and only marks the start of an epoch.
-fn is_of_nobody(header: &BatchHeader) -> bool {
+fn is_epoch_marker(header: &BatchHeader) -> bool {
     header.record_count == 0
         && (header.producer_id, header.producer_epoch, header.base_sequence) == (-1, -1, -1)
 }

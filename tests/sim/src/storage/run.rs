@@ -3,9 +3,9 @@
 
 use super::{
     Settings, SharedModel,
-    check::states_of,
+    check::match_states,
     clock::ManualClock,
-    healing::heal,
+    healing::repair,
     model::{LogModel, ModelBatch},
     settings::log_options,
 };
@@ -36,7 +36,7 @@ pub enum Tolerance {
     /// None: no fault was injected.
     Nothing,
     /// A full disk: the store may reject writes but must not fail.
-    Refusals,
+    Rejections,
     /// One injected disk error: the store may reject a write or fail.
     Failures,
 }
@@ -47,7 +47,7 @@ pub struct Run {
     store: Option<Store>,
     pub(super) disk: SharedDisk,
     /// The same disk, if the run may corrupt it.
-    pub medium: Option<FaultyDisk>,
+    pub faulty_disk: Option<FaultyDisk>,
     pub(super) path: PathBuf,
     pub(super) settings: Settings,
     pub(super) clock: ManualClock,
@@ -55,11 +55,11 @@ pub struct Run {
     /// Shared with the power-loss checker.
     pub model: SharedModel,
     /// Slices that readers still hold, each with a copy of its original bytes.
-    pub(super) held: VecDeque<(Bytes, Vec<u8>)>,
+    pub(super) held_slices: VecDeque<(Bytes, Vec<u8>)>,
     pub(super) next_log: u64,
     pub(super) next_leader_epoch: i32,
     /// The last leader epoch started on each log since the store was opened.
-    pub(super) leading: BTreeMap<u64, i32>,
+    pub(super) leader_epochs: BTreeMap<u64, i32>,
     pub(super) options: BTreeMap<u64, LogOptions>,
     pub(super) tolerance: Tolerance,
     /// Every action so far, for the report.
@@ -85,59 +85,59 @@ impl Run {
         let mut run = Self {
             store: Some(store),
             disk,
-            medium: None,
+            faulty_disk: None,
             path,
             settings,
             clock,
             random: ChaCha8Rng::seed_from_u64(seed),
             model,
-            held: VecDeque::new(),
+            held_slices: VecDeque::new(),
             next_log: 1,
             next_leader_epoch: 0,
-            leading: BTreeMap::new(),
+            leader_epochs: BTreeMap::new(),
             options: BTreeMap::new(),
             tolerance,
             trace: Vec::new(),
         };
-        run.learn()?;
+        run.resync_model()?;
         Ok(run)
     }
 
     /// Compares the store with the model, then resets the model to the observed state.
-    fn learn(&mut self) -> Result<()> {
+    fn resync_model(&mut self) -> Result<()> {
         let model = self.model.0.lock().clone();
         if let Some(id) = model.damaged {
-            heal(self.store.as_ref().context("no store")?, id, &model, &mut self.random)
+            repair(self.store.as_ref().context("no store")?, id, &model, &mut self.random)
                 .context("healing after a start")?;
         }
-        let states = states_of(self.store()?, &model)?;
-        let gone = self.model.0.lock().histories().map(|(id, _)| id).max().unwrap_or(0);
-        self.next_log = self.next_log.max(gone + 1);
+        let states = match_states(self.store()?, &model)?;
+        let highest_id = self.model.0.lock().histories().map(|(id, _)| id).max().unwrap_or(0);
+        self.next_log = self.next_log.max(highest_id + 1);
         for id in states.keys() {
             let latest = self.log(*id)?.latest_epoch().map_or(0, LeaderEpoch::get);
             self.next_leader_epoch = self.next_leader_epoch.max(latest);
         }
-        self.model.0.lock().begin_from(states);
-        self.leading.clear();
+        self.model.0.lock().reset_to(states);
+        self.leader_epochs.clear();
         for id in self.store()?.log_ids() {
-            self.give_options(id.get())?;
+            self.randomize_options(id.get())?;
         }
         Ok(())
     }
 
-    pub(super) fn give_options(&mut self, id: u64) -> Result<()> {
+    pub(super) fn randomize_options(&mut self, id: u64) -> Result<()> {
         let options = log_options(&mut self.random);
         if options.compaction.is_some() {
-            self.model.0.lock().will_be_compacted(id);
+            self.model.0.lock().mark_compactable(id);
         }
         self.log(id)?.set_options(options.clone());
         // No caller waits for this log's syncs, so they are delayed.
-        self.log(id)?.count_written(self.random.random_bool(0.4));
+        self.log(id)?.track_written(self.random.random_bool(0.4));
         self.options.insert(id, options);
         Ok(())
     }
 
-    pub(super) fn stamps_time(&self, id: u64) -> bool {
+    pub(super) fn stamps_append_time(&self, id: u64) -> bool {
         self.options.get(&id).is_some_and(|options| options.stamp_append_time)
     }
 
@@ -146,12 +146,12 @@ impl Run {
     /// # Errors
     /// As for [`Run::open`].
     pub fn restart(&mut self) -> Result<()> {
-        let held = std::mem::take(&mut self.held);
-        check_held(held)?;
+        let held_slices = std::mem::take(&mut self.held_slices);
+        check_held_slices(held_slices)?;
         // Dropping the store commits its pending writes and notifies the model.
         drop(self.store.take());
         self.store = Some(open_store(&self.disk, &self.path, &self.settings, &self.clock, &self.model)?);
-        self.learn()
+        self.resync_model()
     }
 
     pub(super) fn store(&self) -> Result<&Store> {
@@ -167,19 +167,22 @@ impl Run {
     }
 
     /// Runs after every action. Checks that the log bounds match the model and that the store made no invalid report.
-    pub(super) fn check_ends(&self) -> Result<()> {
+    pub(super) fn check_bounds(&self) -> Result<()> {
         let mut model = self.model.0.lock();
         model.check_reports()?;
         ensure!(self.store()?.failure().is_none() || model.failed(), "the store failed without reporting it");
-        for id in model.live() {
+        for id in model.live_logs() {
             let Some(log) = self.store()?.log(LogId(id)) else { bail!("log {id} is missing") };
             let durable = log.durable();
             ensure!(durable <= log.end(), "log {id}: durable {durable} above the end {}", log.end());
-            model.note_durable(id, durable.get());
+            model.mark_durable(id, durable.get());
             let Some(state) = model.latest(id) else { continue };
-            let shown = (log.start().get(), log.end().get());
+            let observed = (log.start().get(), log.end().get());
             let expected = (state.start, state.end);
-            ensure!(model.failed() || shown == expected, "log {id} shows {shown:?}, the model {expected:?}");
+            ensure!(
+                model.failed() || observed == expected,
+                "log {id} shows {observed:?}, the model {expected:?}"
+            );
         }
         Ok(())
     }
@@ -200,7 +203,7 @@ impl Run {
     }
 
     /// Checks the result of an append.
-    pub(super) fn settle_append(
+    pub(super) fn check_append(
         &mut self,
         id: u64,
         expected: (i64, i64),
@@ -208,14 +211,17 @@ impl Run {
     ) -> Result<()> {
         match result {
             Ok(appended) => {
-                let shown = (appended.base_offset.get(), appended.end_offset.get());
-                ensure!(!appended.duplicate, "log {id}: a new batch was taken for a duplicate of {shown:?}");
-                ensure!(shown == expected, "log {id}: appended at {shown:?}, expected {expected:?}");
+                let observed = (appended.base_offset.get(), appended.end_offset.get());
+                ensure!(
+                    !appended.duplicate,
+                    "log {id}: a new batch was taken for a duplicate of {observed:?}"
+                );
+                ensure!(observed == expected, "log {id}: appended at {observed:?}, expected {expected:?}");
                 Ok(())
             }
-            Err(AppendError::Failed(failure)) => self.settle_failure(&failure),
+            Err(AppendError::Failed(failure)) => self.check_failure(&failure),
             Err(AppendError::NoSpace(_)) if self.tolerance != Tolerance::Nothing => {
-                self.model.0.lock().retract(id);
+                self.model.0.lock().undo_last(id);
                 Ok(())
             }
             Err(error) => bail!("log {id}: append was rejected: {error}"),
@@ -223,12 +229,12 @@ impl Run {
     }
 
     /// Checks the result of a change other than an append.
-    pub(super) fn settle_change(&mut self, id: u64, result: Result<(), TruncateError>) -> Result<()> {
+    pub(super) fn check_change(&mut self, id: u64, result: Result<(), TruncateError>) -> Result<()> {
         match result {
             Ok(()) => Ok(()),
-            Err(TruncateError::Failed(failure)) => self.settle_failure(&failure),
+            Err(TruncateError::Failed(failure)) => self.check_failure(&failure),
             Err(TruncateError::NoSpace(_)) if self.tolerance != Tolerance::Nothing => {
-                self.model.0.lock().retract(id);
+                self.model.0.lock().undo_last(id);
                 Ok(())
             }
             Err(error) => bail!("log {id}: {error}"),
@@ -236,18 +242,18 @@ impl Run {
     }
 
     /// Accepts a failure only if a fault was injected. The last change may or may not have been applied.
-    pub(super) fn settle_failure(&mut self, failure: &StoreFailure) -> Result<()> {
+    pub(super) fn check_failure(&mut self, failure: &StoreFailure) -> Result<()> {
         ensure!(self.tolerance == Tolerance::Failures, "the store failed: {failure}");
         ensure!(
             self.store()?.failure().is_some(),
             "a failure was returned, but the store is not fenced (I33)"
         );
-        self.model.0.lock().note_failure();
+        self.model.0.lock().mark_failed();
         Ok(())
     }
 
     /// Accepts a read error only if a fault was injected.
-    pub(super) fn settle_read(&self, error: &ReadError) -> Result<()> {
+    pub(super) fn check_read_error(&self, error: &ReadError) -> Result<()> {
         let injected = self.tolerance == Tolerance::Failures;
         ensure!(injected && matches!(error, ReadError::Damaged { .. } | ReadError::Disk(_)), "{error}");
         Ok(())
@@ -258,15 +264,15 @@ impl Run {
     /// # Errors
     /// A slice has changed.
     pub fn finish(self) -> Result<()> {
-        check_held(self.held)
+        check_held_slices(self.held_slices)
     }
 
     pub(super) fn begin_epoch(&mut self, id: u64) -> Result<i32> {
         self.next_leader_epoch += 1;
         let epoch = self.next_leader_epoch;
-        self.model.0.lock().will_change(id, |state| state.begin_epoch(epoch, state.end));
+        self.model.0.lock().record_update(id, |state| state.begin_epoch(epoch, state.end));
         self.log(id)?.begin_epoch(LeaderEpoch(epoch));
-        self.leading.insert(id, epoch);
+        self.leader_epochs.insert(id, epoch);
         Ok(epoch)
     }
 
@@ -276,13 +282,13 @@ impl Run {
         let options = log_options(&mut self.random);
         self.options.insert(id, options.clone());
         let is_compacted = options.compaction.is_some();
-        self.model.0.lock().will_create(id, 0);
+        self.model.0.lock().record_create(id, 0);
         if is_compacted {
-            self.model.0.lock().will_be_compacted(id);
+            self.model.0.lock().mark_compactable(id);
         }
         match self.store()?.create_log(LogId(id), Offset::ZERO, options) {
             Ok(_) => {}
-            Err(AppendError::Failed(failure)) => self.settle_failure(&failure)?,
+            Err(AppendError::Failed(failure)) => self.check_failure(&failure)?,
             Err(error) => bail!("log {id} cannot be created: {error}"),
         }
         Ok(id)
@@ -313,8 +319,8 @@ fn open_store(
     Ok(store)
 }
 
-fn check_held(held: VecDeque<(Bytes, Vec<u8>)>) -> Result<()> {
-    for (bytes, copy) in held {
+fn check_held_slices(held_slices: VecDeque<(Bytes, Vec<u8>)>) -> Result<()> {
+    for (bytes, copy) in held_slices {
         ensure!(bytes == copy, "bytes changed under a reader");
     }
     Ok(())

@@ -1,7 +1,8 @@
 //! Sizes small enough that every run has segment rolls, journal file reuse, checkpoints and a full ring.
 
 use cairn_storage::{
-    CompactionOptions, CompactorOptions, JournalOptions, LogOptions, ScrubOptions, StoreOptions, TailOptions,
+    CompactionOptions, CompactorOptions, JournalOptions, LogOptions, ScrubOptions, StoreOptions,
+    WriteBufferOptions,
 };
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
@@ -35,7 +36,7 @@ pub fn small_store_options() -> StoreOptions {
             group_bytes_max: 6 << 10,
             in_place_bytes_min: 1 << 10,
             queue_bytes_max: 12 << 10,
-            witness_after: Duration::from_millis(5),
+            sync_marker_delay: Duration::from_millis(5),
         },
         checkpoint_after_bytes: 48 << 10,
         index_interval_bytes: 512,
@@ -43,7 +44,7 @@ pub fn small_store_options() -> StoreOptions {
         allocate_bytes_max: 16 << 10,
         window_bytes: 1 << 10,
         // Fewer than the number of logs, so that both segment write paths are used.
-        tail: TailOptions {
+        write_buffer: WriteBufferOptions {
             files_max: 2,
             buffer_bytes: 4 << 10,
             bytes_per_second_min: 0,
@@ -77,6 +78,6 @@ pub(super) fn log_options(random: &mut ChaCha8Rng) -> LogOptions {
         }),
         batch_bytes_max: 1 << 20,
         stamp_append_time: random.random_bool(0.2),
-        syncs_at_once: random.random_bool(0.2),
+        syncs_immediately: random.random_bool(0.2),
     }
 }

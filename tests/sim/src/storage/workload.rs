@@ -4,7 +4,7 @@ use super::{
     Run, Tolerance,
     batches::{Sequence, batch},
     check::read_all,
-    reduction::Shows,
+    reduction::Coverage,
 };
 use anyhow::{Context, Result, bail, ensure};
 use cairn_base::{
@@ -23,13 +23,13 @@ const HELD_MAX: usize = 4;
 enum Action {
     Append,
     AppendIdempotent,
-    Repeat,
+    Resend,
     OutOfOrder,
     AppendAsFollower,
     BeginEpoch,
     Truncate,
     AdvanceStart,
-    Retain,
+    ApplyRetention,
     ChangeOptions,
     DeleteAndCreate,
     Step,
@@ -37,24 +37,24 @@ enum Action {
     Maintain,
     Checkpoint,
     Compact,
-    Heal,
+    Repair,
     Read,
     Restart,
     CloseAndOpen,
-    PassTime,
+    AdvanceClock,
 }
 
 /// The actions and their relative frequencies.
 const WEIGHTS: &[(Action, u32)] = &[
     (Action::Append, 24),
     (Action::AppendIdempotent, 14),
-    (Action::Repeat, 5),
+    (Action::Resend, 5),
     (Action::OutOfOrder, 1),
     (Action::AppendAsFollower, 4),
     (Action::BeginEpoch, 3),
     (Action::Truncate, 4),
     (Action::AdvanceStart, 3),
-    (Action::Retain, 3),
+    (Action::ApplyRetention, 3),
     (Action::ChangeOptions, 1),
     (Action::DeleteAndCreate, 2),
     (Action::Step, 14),
@@ -62,11 +62,11 @@ const WEIGHTS: &[(Action, u32)] = &[
     (Action::Maintain, 6),
     (Action::Checkpoint, 2),
     (Action::Compact, 5),
-    (Action::Heal, 2),
+    (Action::Repair, 2),
     (Action::Read, 6),
     (Action::Restart, 1),
     (Action::CloseAndOpen, 1),
-    (Action::PassTime, 3),
+    (Action::AdvanceClock, 3),
 ];
 
 impl Run {
@@ -74,20 +74,20 @@ impl Run {
     ///
     /// # Errors
     /// The store violates an invariant.
-    pub fn act(&mut self) -> Result<bool> {
+    pub fn run_random_action(&mut self) -> Result<bool> {
         if self.model.0.lock().failed() {
             return Ok(false);
         }
-        while self.model.0.lock().live().len() < self.settings.logs {
+        while self.model.0.lock().live_logs().len() < self.settings.logs {
             let id = self.create()?;
             self.trace.push(format!("create {id}"));
         }
         let action = WEIGHTS.choose_weighted(&mut self.random, |(_, weight)| *weight)?.0;
-        let live = self.model.0.lock().live();
+        let live = self.model.0.lock().live_logs();
         let Some(id) = live.choose(&mut self.random).copied() else { bail!("there is no log") };
         self.trace.push(format!("{action:?} {id}"));
         self.run(action, id)?;
-        self.check_ends()?;
+        self.check_bounds()?;
         if let (Some(log), Some(line)) = (self.store()?.log(LogId(id)), self.trace.last_mut()) {
             *line = format!("{line} [{}..{}, durable {}]", log.start(), log.end(), log.durable());
         }
@@ -98,28 +98,28 @@ impl Run {
     ///
     /// # Errors
     /// The store violates an invariant.
-    pub(super) fn append_everywhere(&mut self) -> Result<()> {
-        let live = self.model.0.lock().live();
+    pub(super) fn append_to_all_logs(&mut self) -> Result<()> {
+        let live = self.model.0.lock().live_logs();
         for id in live {
-            self.repeat_all(id)?;
+            self.resend_all(id)?;
             self.append_idempotent(id)?;
             self.append(id, None)?;
         }
-        self.check_ends()
+        self.check_bounds()
     }
 
     fn run(&mut self, action: Action, id: u64) -> Result<()> {
         match action {
             Action::Append => self.append(id, None),
             Action::AppendIdempotent => self.append_idempotent(id),
-            Action::Repeat => self.repeat_all(id),
+            Action::Resend => self.resend_all(id),
             Action::OutOfOrder => self.out_of_order(id),
             Action::AppendAsFollower => self.append_as_follower(id),
             Action::BeginEpoch => self.begin_epoch(id).map(|_| ()),
             Action::Truncate => self.truncate(id),
             Action::AdvanceStart => self.advance_start(id),
-            Action::Retain => self.retain(id),
-            Action::ChangeOptions => self.give_options(id),
+            Action::ApplyRetention => self.apply_retention(id),
+            Action::ChangeOptions => self.randomize_options(id),
             Action::DeleteAndCreate => self.delete(id),
             Action::Step => {
                 self.store()?.step();
@@ -132,11 +132,11 @@ impl Run {
             }
             Action::Checkpoint => self.checkpoint(),
             Action::Compact => self.compact(id),
-            Action::Heal => self.damage_and_heal(id),
+            Action::Repair => self.corrupt_and_repair(id),
             Action::Read => self.read(id),
             Action::Restart => self.restart(),
             Action::CloseAndOpen => self.close_and_open(),
-            Action::PassTime => {
+            Action::AdvanceClock => {
                 self.clock.advance(Duration::from_millis(self.random.random_range(1..90_000)));
                 Ok(())
             }
@@ -144,29 +144,29 @@ impl Run {
     }
 
     /// Appends a random batch and returns the result unchecked.
-    pub(super) fn append_anything(&mut self, log: &Log) -> Result<Result<Appended, AppendError>> {
+    pub(super) fn append_unchecked(&mut self, log: &Log) -> Result<Result<Appended, AppendError>> {
         let sent = batch(&mut self.random, self.clock.wall_ms(), None)?;
         Ok(log.append(&sent, LeaderEpoch(self.next_leader_epoch)))
     }
 
     fn append(&mut self, id: u64, sequence: Option<Sequence>) -> Result<()> {
         let sent = batch(&mut self.random, self.clock.wall_ms(), sequence)?;
-        let epoch = match self.leading.get(&id) {
+        let epoch = match self.leader_epochs.get(&id) {
             Some(epoch) => *epoch,
             None => self.begin_epoch(id)?,
         };
         let (log, state) = (self.log(id)?, self.state(id)?);
-        let stamped = self.stamped(&state, &sent, epoch, self.stamps_time(id));
+        let stamped = self.stamped(&state, &sent, epoch, self.stamps_append_time(id));
         let expected = (stamped.base, stamped.end);
-        self.model.0.lock().will_append(id, stamped);
+        self.model.0.lock().record_append(id, stamped);
         let result = log.append(&sent, LeaderEpoch(epoch));
-        self.settle_append(id, expected, result)
+        self.check_append(id, expected, result)
     }
 
     fn append_idempotent(&mut self, id: u64) -> Result<()> {
         let state = self.state(id)?;
         let producer_id = self.random.random_range(1..4_i64);
-        let last = state.repeatable(producer_id).last().map(|batch| *batch.sent.header());
+        let last = state.retriable_batches(producer_id).last().map(|batch| *batch.sent.header());
         let sequence = match last {
             Some(last) if self.random.random_bool(0.95) => {
                 let base = last.last_sequence().checked_add(1).unwrap_or(0);
@@ -181,23 +181,24 @@ impl Run {
     }
 
     /// Resends batches that are already in the log. The store must return the original offset of each.
-    fn repeat_all(&mut self, id: u64) -> Result<()> {
+    fn resend_all(&mut self, id: u64) -> Result<()> {
         let (log, state) = (self.log(id)?, self.state(id)?);
         for producer_id in 1..4 {
-            for original in state.repeatable(producer_id) {
-                let epoch = LeaderEpoch(self.leading.get(&id).copied().unwrap_or(self.next_leader_epoch));
+            for original in state.retriable_batches(producer_id) {
+                let epoch =
+                    LeaderEpoch(self.leader_epochs.get(&id).copied().unwrap_or(self.next_leader_epoch));
                 match log.append(&original.sent, epoch) {
-                    Ok(answer) => {
-                        let shown =
-                            (answer.base_offset.get(), answer.end_offset.get(), answer.append_time_ms);
+                    Ok(appended) => {
+                        let observed =
+                            (appended.base_offset.get(), appended.end_offset.get(), appended.append_time_ms);
                         let expected = (original.base, original.end, original.append_time_ms);
-                        ensure!(answer.duplicate, "log {id}: {expected:?} is in the log twice (I24, I40)");
+                        ensure!(appended.duplicate, "log {id}: {expected:?} is in the log twice (I24, I40)");
                         ensure!(
-                            shown == expected,
-                            "log {id}: a repetition of {expected:?} got {shown:?} (I25)"
+                            observed == expected,
+                            "log {id}: a repetition of {expected:?} got {observed:?} (I25)"
                         );
                     }
-                    Err(AppendError::Failed(failure)) => return self.settle_failure(&failure),
+                    Err(AppendError::Failed(failure)) => return self.check_failure(&failure),
                     Err(AppendError::NoSpace(_)) if self.tolerance != Tolerance::Nothing => {}
                     Err(error) => bail!("log {id}: repeating {}..: {error} (I40)", original.base),
                 }
@@ -208,14 +209,16 @@ impl Run {
 
     fn out_of_order(&mut self, id: u64) -> Result<()> {
         let (log, state) = (self.log(id)?, self.state(id)?);
-        let Some(last) = state.repeatable(1).last().map(|batch| *batch.sent.header()) else { return Ok(()) };
+        let Some(last) = state.retriable_batches(1).last().map(|batch| *batch.sent.header()) else {
+            return Ok(());
+        };
         let base = last.last_sequence().wrapping_add(9) & i32::MAX;
         let sequence = Sequence { producer_id: 1, epoch: last.producer_epoch, base };
         let sent = batch(&mut self.random, self.clock.wall_ms(), Some(sequence))?;
-        let epoch = LeaderEpoch(self.leading.get(&id).copied().unwrap_or(self.next_leader_epoch));
+        let epoch = LeaderEpoch(self.leader_epochs.get(&id).copied().unwrap_or(self.next_leader_epoch));
         match log.append(&sent, epoch) {
             Err(AppendError::OutOfOrderSequence { .. }) => Ok(()),
-            Err(AppendError::Failed(failure)) => self.settle_failure(&failure),
+            Err(AppendError::Failed(failure)) => self.check_failure(&failure),
             Err(AppendError::NoSpace(_)) if self.tolerance != Tolerance::Nothing => Ok(()),
             other => bail!("log {id}: a sequence was skipped, and the result is {other:?}"),
         }
@@ -228,16 +231,16 @@ impl Run {
             self.next_leader_epoch += i32::from(self.random.random_bool(0.2));
             let stamped = self.stamped(&self.state(id)?, &sent, self.next_leader_epoch, false);
             fetched.push(Batch::parse(stamped.bytes.clone())?);
-            self.model.0.lock().will_append(id, stamped);
+            self.model.0.lock().record_append(id, stamped);
         }
-        self.leading.remove(&id);
+        self.leader_epochs.remove(&id);
         let urgency = if self.random.random_bool(0.5) { Urgency::Backlog } else { Urgency::Awaited };
         match log.append_all_as_follower(&fetched, urgency) {
             Ok(()) => Ok(()),
-            Err(AppendError::Failed(failure)) => self.settle_failure(&failure),
+            Err(AppendError::Failed(failure)) => self.check_failure(&failure),
             Err(AppendError::NoSpace(_)) if self.tolerance != Tolerance::Nothing => {
-                let refused = fetched.iter().filter(|batch| batch.header().base_offset >= log.end().get());
-                refused.for_each(|_| self.model.0.lock().retract(id));
+                let rejected = fetched.iter().filter(|batch| batch.header().base_offset >= log.end().get());
+                rejected.for_each(|_| self.model.0.lock().undo_last(id));
                 Ok(())
             }
             Err(error) => bail!("log {id}: a follower's append was rejected: {error}"),
@@ -254,14 +257,14 @@ impl Run {
         if state.truncation_end(end) < state.start || state.truncation_end(end) == state.end {
             return Ok(());
         }
-        self.leading.remove(&id);
-        self.model.0.lock().will_truncate(id, end);
+        self.leader_epochs.remove(&id);
+        self.model.0.lock().record_truncate(id, end);
         let result = log.truncate(Offset(end));
         let done = result.is_ok();
-        self.settle_change(id, result)?;
+        self.check_change(id, result)?;
         if done {
             // The truncate frame is durable, and the journal has one order for all logs.
-            self.model.0.lock().all_durable();
+            self.model.0.lock().mark_all_durable();
         }
         Ok(())
     }
@@ -269,39 +272,42 @@ impl Run {
     fn advance_start(&mut self, id: u64) -> Result<()> {
         let (log, state) = (self.log(id)?, self.state(id)?);
         let start = self.random.random_range(state.start..=state.end.min(state.start + 12));
-        self.model.0.lock().will_change(id, |state| state.advance_start(start));
+        self.model.0.lock().record_update(id, |state| state.advance_start(start));
         let result = log.advance_start(Offset(start), DeletionCause::DeleteRecords);
-        self.settle_change(id, result)
+        self.check_change(id, result)
     }
 
-    fn retain(&mut self, id: u64) -> Result<()> {
+    fn apply_retention(&mut self, id: u64) -> Result<()> {
         let (log, state) = (self.log(id)?, self.state(id)?);
         let high_watermark = self.commit(id, &log);
         let start_max = high_watermark.get().max(state.start);
-        self.model.0.lock().will_change(id, |state| state.start_max = start_max);
+        self.model.0.lock().record_update(id, |state| state.start_max = start_max);
         let result = log.apply_retention(high_watermark);
         let moved = match &result {
             Ok(moved) => *moved,
-            Err(TruncateError::Failed(_)) => return self.settle_change(id, result.map(|_| ())),
+            Err(TruncateError::Failed(_)) => return self.check_change(id, result.map(|_| ())),
             Err(_) => None,
         };
         if let Some(start) = moved {
-            let whole = state.batches.iter().any(|batch| batch.end == start.get());
-            ensure!(start <= high_watermark && whole, "log {id}: retention moved the start to {start} (I39)");
+            let is_batch_boundary = state.batches.iter().any(|batch| batch.end == start.get());
+            ensure!(
+                start <= high_watermark && is_batch_boundary,
+                "log {id}: retention moved the start to {start} (I39)"
+            );
         }
         let start = moved.map_or(state.start, Offset::get);
-        self.model.0.lock().correct(id, |state| {
+        self.model.0.lock().amend_last(id, |state| {
             state.start_max = state.start;
             state.advance_start(start);
         });
-        result.map(|_| ()).or_else(|error| self.settle_change(id, Err(error)))
+        result.map(|_| ()).or_else(|error| self.check_change(id, Err(error)))
     }
 
     /// Marks all durable records as committed.
     fn commit(&mut self, id: u64, log: &Log) -> Offset {
         let durable = log.durable();
-        self.model.0.lock().note_committed(id, durable.get());
-        log.note_high_watermark(durable);
+        self.model.0.lock().mark_committed(id, durable.get());
+        log.record_high_watermark(durable);
         // As on a single broker, no other replica holds back the floor.
         let floor = log.checkpointed_compacted_to();
         log.set_cleaning(cairn_storage::Cleaning { floor, ..Default::default() });
@@ -323,9 +329,9 @@ impl Run {
     }
 
     fn delete(&mut self, id: u64) -> Result<()> {
-        self.model.0.lock().will_delete(id);
+        self.model.0.lock().record_delete(id);
         let result = self.store()?.delete_log(LogId(id), DeletionCause::TopicDelete);
-        self.settle_change(id, result)?;
+        self.check_change(id, result)?;
         self.create().map(|_| ())
     }
 
@@ -335,8 +341,8 @@ impl Run {
     /// The store failed, and no failure was injected.
     pub fn sync(&mut self) -> Result<()> {
         match self.store()?.sync() {
-            Ok(()) => self.model.0.lock().all_durable(),
-            Err(failure) => self.settle_failure(&failure)?,
+            Ok(()) => self.model.0.lock().mark_all_durable(),
+            Err(failure) => self.check_failure(&failure)?,
         }
         Ok(())
     }
@@ -344,16 +350,16 @@ impl Run {
     pub(super) fn checkpoint(&mut self) -> Result<()> {
         match self.store()?.checkpoint() {
             Ok(()) => Ok(()),
-            Err(_) if self.tolerance == Tolerance::Refusals && self.store()?.failure().is_none() => Ok(()),
-            Err(failure) => self.settle_failure(&failure),
+            Err(_) if self.tolerance == Tolerance::Rejections && self.store()?.failure().is_none() => Ok(()),
+            Err(failure) => self.check_failure(&failure),
         }
     }
 
     fn close_and_open(&mut self) -> Result<()> {
         match self.store()?.close() {
-            Ok(()) => self.model.0.lock().all_durable(),
-            Err(_) if self.tolerance == Tolerance::Refusals && self.store()?.failure().is_none() => {}
-            Err(failure) => return self.settle_failure(&failure),
+            Ok(()) => self.model.0.lock().mark_all_durable(),
+            Err(_) if self.tolerance == Tolerance::Rejections && self.store()?.failure().is_none() => {}
+            Err(failure) => return self.check_failure(&failure),
         }
         self.restart()
     }
@@ -366,15 +372,15 @@ impl Run {
         let offset = self.random.random_range(state.start..state.end);
         let run = match log.read(Offset(offset), Offset(state.end), 2_000, Residency::MayBlock) {
             Ok(run) => run,
-            Err(error) => return self.settle_read(&error),
+            Err(error) => return self.check_read_error(&error),
         };
-        let shown = state.allows(&run.bytes, Shows::From(offset));
-        shown.with_context(|| format!("log {id}: other bytes at {offset}"))?;
+        let observed = state.check_batches(&run.bytes, Coverage::From(offset));
+        observed.with_context(|| format!("log {id}: other bytes at {offset}"))?;
         ensure!(!run.bytes.is_empty() && run.next_offset.get() > offset, "log {id}: nothing at {offset}");
         let copy = run.bytes.to_vec();
-        self.held.push_back((run.bytes, copy));
-        if self.held.len() > HELD_MAX
-            && let Some((bytes, copy)) = self.held.pop_front()
+        self.held_slices.push_back((run.bytes, copy));
+        if self.held_slices.len() > HELD_MAX
+            && let Some((bytes, copy)) = self.held_slices.pop_front()
         {
             ensure!(bytes == copy, "bytes changed under a reader");
         }
@@ -386,7 +392,7 @@ impl Run {
     /// # Errors
     /// A log holds other bytes than the model.
     pub fn compare_all(&mut self) -> Result<()> {
-        let live = self.model.0.lock().live();
+        let live = self.model.0.lock().live_logs();
         live.into_iter().try_for_each(|id| self.compare(id))
     }
 
@@ -394,9 +400,11 @@ impl Run {
         let (log, state) = (self.log(id)?, self.state(id)?);
         let bytes = match read_all(&log, log.start(), log.end()) {
             Ok(bytes) => bytes,
-            Err(error) => return self.settle_read(error.downcast_ref().context("not an error of a read")?),
+            Err(error) => {
+                return self.check_read_error(error.downcast_ref().context("not an error of a read")?);
+            }
         };
-        let shown = state.allows(&bytes, Shows::Everything);
-        shown.with_context(|| format!("log {id} holds other bytes"))
+        let observed = state.check_batches(&bytes, Coverage::Everything);
+        observed.with_context(|| format!("log {id} holds other bytes"))
     }
 }

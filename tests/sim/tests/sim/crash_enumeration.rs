@@ -20,26 +20,26 @@ use std::{
 /// Minimum number of states that a test run recovers and compares.
 const STATES_MIN: u64 = 100_000;
 
-fn number(variable: &str) -> Option<u64> {
+fn env_number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
 }
 
-fn test(seed: u64) -> CrashTest {
+fn crash_test(seed: u64) -> CrashTest {
     CrashTest { seed, samples: 3, settings: Settings::default(), plant: None }
 }
 
 /// `TEST_SEED` repeats one seed, and `CRASH_STATES` raises the number of states. Runs one worker per core.
 #[test]
 fn acknowledged_data_survives_a_power_failure_at_any_call() {
-    let begin = Instant::now();
-    let given = number("TEST_SEED");
-    let states_min = if given.is_some() { 1 } else { number("CRASH_STATES").unwrap_or(STATES_MIN) };
-    let next_seed = AtomicU64::new(given.unwrap_or(1));
+    let started = Instant::now();
+    let replay_seed = env_number("TEST_SEED");
+    let states_min = if replay_seed.is_some() { 1 } else { env_number("CRASH_STATES").unwrap_or(STATES_MIN) };
+    let next_seed = AtomicU64::new(replay_seed.unwrap_or(1));
     let sum = Mutex::new(CrashReport::default());
     let work = || {
         while sum.lock().states < states_min {
             let seed = next_seed.fetch_add(1, Ordering::Relaxed);
-            let report = enumerate_crashes(&test(seed)).unwrap_or_else(|error| {
+            let report = enumerate_crashes(&crash_test(seed)).unwrap_or_else(|error| {
                 panic!("{error:#}\nreplay with: TEST_SEED={seed} cargo test -p cairn-sim power_failure_at_any_call")
             });
             let mut sum = sum.lock();
@@ -48,13 +48,13 @@ fn acknowledged_data_survives_a_power_failure_at_any_call() {
             sum.calls += report.calls;
         }
     };
-    let workers = if given.is_some() { 1 } else { available_parallelism().map_or(1, usize::from) };
+    let workers = if replay_seed.is_some() { 1 } else { available_parallelism().map_or(1, usize::from) };
     thread::scope(|scope| {
         for _ in 0..workers {
             scope.spawn(work);
         }
     });
-    let (sum, seconds) = (sum.into_inner(), begin.elapsed().as_secs_f64());
+    let (sum, seconds) = (sum.into_inner(), started.elapsed().as_secs_f64());
     let seeds = next_seed.into_inner() - 1;
     println!("{sum:?} in {seconds:.1} s, last seed {seeds}");
 }

@@ -17,13 +17,13 @@ use cairn_sim::faulty_disk::FaultyDisk;
 use std::path::{Path, PathBuf};
 
 /// A disk and an empty directory on it.
-struct Place {
+struct Fixture {
     disk: SharedDisk,
     root: PathBuf,
     _temporary: Option<tempfile::TempDir>,
 }
 
-impl Place {
+impl Fixture {
     fn real(parent: Option<&Path>) -> Self {
         let temporary = match parent {
             Some(parent) => tempfile::tempdir_in(parent),
@@ -40,17 +40,17 @@ impl Place {
         Self { disk: disk.shared(), root, _temporary: None }
     }
 
-    fn at(&self, name: &str) -> PathBuf {
+    fn path(&self, name: &str) -> PathBuf {
         self.root.join(name)
     }
 }
 
 /// Runs one check on every kind of disk.
-fn everywhere(check: impl Fn(&Place)) {
-    check(&Place::real(None));
+fn on_every_disk(check: impl Fn(&Fixture)) {
+    check(&Fixture::real(None));
     let memory = Path::new("/dev/shm");
     if memory.is_dir() {
-        check(&Place::real(Some(memory)));
+        check(&Fixture::real(Some(memory)));
     }
-    check(&Place::simulated());
+    check(&Fixture::simulated());
 }

@@ -11,14 +11,19 @@ use cairn_sim::{
 use rand::Rng;
 use std::path::{Path, PathBuf};
 
-/// `medium` is the faulty disk, if the test may corrupt it.
-fn work((disk, medium): (SharedDisk, Option<FaultyDisk>), path: PathBuf, seed: u64, actions: usize) {
+/// `faulty_disk` is the faulty disk, if the test may corrupt it.
+fn run_workload(
+    (disk, faulty_disk): (SharedDisk, Option<FaultyDisk>),
+    path: PathBuf,
+    seed: u64,
+    actions: usize,
+) {
     let (model, settings) = (SharedModel::default(), Settings::default());
     let mut run =
         Run::open(disk, path, settings, seed, model, Tolerance::Nothing).expect("an empty directory");
-    run.medium = medium;
+    run.faulty_disk = faulty_disk;
     for _ in 0..actions {
-        if let Err(error) = run.act() {
+        if let Err(error) = run.run_random_action() {
             let last = run.trace.len().saturating_sub(40);
             panic!("{error:#}\nafter {}", run.trace[last..].join(", "));
         }
@@ -34,7 +39,7 @@ fn store_on_the_real_disk_matches_the_model() {
     let mut random = seed::random();
     for _ in 0..3 {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        work((OsDisk::shared(), None), directory.path().join("store"), random.random(), 400);
+        run_workload((OsDisk::shared(), None), directory.path().join("store"), random.random(), 400);
     }
 }
 
@@ -44,6 +49,6 @@ fn store_on_the_faulty_disk_matches_the_model() {
     for _ in 0..20 {
         let disk = FaultyDisk::new(random.random());
         disk.make_durable_dir(Path::new("/data")).expect("an empty disk");
-        work((disk.shared(), Some(disk)), PathBuf::from("/data/store"), random.random(), 1_000);
+        run_workload((disk.shared(), Some(disk)), PathBuf::from("/data/store"), random.random(), 1_000);
     }
 }

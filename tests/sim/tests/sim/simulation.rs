@@ -3,24 +3,24 @@
 
 mod planted;
 
-use cairn_sim::simulator::{Scenario, Storm, simulate, simulate_all};
+use cairn_sim::simulator::{FaultProfile, Scenario, simulate, simulate_all};
 use std::time::Instant;
 
 /// Seeds of an ordinary run.
 const SEEDS: u64 = 2000;
 
-fn number(variable: &str) -> Option<u64> {
+fn env_number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
 }
 
 /// `SIMULATION_SEED` repeats one seed and prints the full trace. `SIMULATION_SEEDS` sets the number of seeds and
 /// `SIMULATION_FIRST` the first one. `SIMULATION_FAILURES` continues until that many seeds have failed.
 fn run(scenario: Scenario, seeds: u64) {
-    let (begin, given) = (Instant::now(), number("SIMULATION_SEED"));
-    let scenario = Scenario { whole_trace: given.is_some(), ..scenario };
-    let first = given.or_else(|| number("SIMULATION_FIRST")).unwrap_or(1);
-    let count = if given.is_some() { 1 } else { number("SIMULATION_SEEDS").unwrap_or(seeds) };
-    let failures_max = number("SIMULATION_FAILURES").unwrap_or(1);
+    let (started, replay_seed) = (Instant::now(), env_number("SIMULATION_SEED"));
+    let scenario = Scenario { full_trace: replay_seed.is_some(), ..scenario };
+    let first = replay_seed.or_else(|| env_number("SIMULATION_FIRST")).unwrap_or(1);
+    let count = if replay_seed.is_some() { 1 } else { env_number("SIMULATION_SEEDS").unwrap_or(seeds) };
+    let failures_max = env_number("SIMULATION_FAILURES").unwrap_or(1);
     let outcome = simulate_all(first..first + count, &scenario, usize::try_from(failures_max).unwrap_or(1));
     let report = match outcome {
         Ok(report) => report,
@@ -34,8 +34,8 @@ fn run(scenario: Scenario, seeds: u64) {
             )
         }
     };
-    println!("{count} seeds in {:.1} s: {report:?}", begin.elapsed().as_secs_f64());
-    assert!(given.is_some() || report.acknowledged > 20 * count, "the clusters did next to nothing");
+    println!("{count} seeds in {:.1} s: {report:?}", started.elapsed().as_secs_f64());
+    assert!(replay_seed.is_some() || report.acknowledged > 20 * count, "the clusters did next to nothing");
 }
 
 #[test]
@@ -46,7 +46,7 @@ fn no_seed_breaks_an_invariant() {
 /// Disk and power failures dominate all other faults, as the bugs in `planted` require.
 #[test]
 fn no_seed_breaks_an_invariant_while_disks_fail() {
-    run(Scenario { storm: Storm::Disks, ..Scenario::default() }, SEEDS / 10);
+    run(Scenario { faults: FaultProfile::Disks, ..Scenario::default() }, SEEDS / 10);
 }
 
 #[test]

@@ -13,13 +13,13 @@ use cairn_proto::kafka::{
 };
 
 /// Returns a request with `text` in its string fields, or `None` if this version has none.
-pub(super) fn saying(api: ApiKey, version: i16, text: &str) -> Option<RequestBody> {
-    let of_partitions = partitions(api, version, text);
-    of_partitions.or_else(|| of_topics(api, version, text)).or_else(|| of_groups(api, version, text))
+pub(super) fn request_with(api: ApiKey, version: i16, text: &str) -> Option<RequestBody> {
+    let request = partition_request(api, version, text);
+    request.or_else(|| topic_request(api, version, text)).or_else(|| group_request(api, version, text))
 }
 
 /// APIs that name topics and partitions in them.
-fn partitions(api: ApiKey, version: i16, text: &str) -> Option<RequestBody> {
+fn partition_request(api: ApiKey, version: i16, text: &str) -> Option<RequestBody> {
     let name = text.to_owned();
     Some(match api {
         ApiKey::Produce => {
@@ -89,7 +89,7 @@ fn partitions(api: ApiKey, version: i16, text: &str) -> Option<RequestBody> {
 }
 
 /// APIs that name topics.
-fn of_topics(api: ApiKey, version: i16, text: &str) -> Option<RequestBody> {
+fn topic_request(api: ApiKey, version: i16, text: &str) -> Option<RequestBody> {
     let name = text.to_owned();
     let (resource_type, resource_name) = (2, text.to_owned());
     Some(match api {
@@ -160,7 +160,7 @@ fn of_topics(api: ApiKey, version: i16, text: &str) -> Option<RequestBody> {
 }
 
 /// APIs that name groups, and those that name nothing else.
-fn of_groups(api: ApiKey, version: i16, text: &str) -> Option<RequestBody> {
+fn group_request(api: ApiKey, version: i16, text: &str) -> Option<RequestBody> {
     let (group_id, member_id) = (text.to_owned(), text.to_owned());
     Some(match api {
         ApiKey::ApiVersions if version >= 3 => {

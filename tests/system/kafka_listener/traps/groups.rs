@@ -1,6 +1,6 @@
 //! The traps of consumer groups: old versions (4), the first JoinGroup (9), offsets (16).
 
-use super::{LATE, Served, TOPIC, batch};
+use super::{TIMEOUT, TOPIC, TestServer, batch};
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use cairn_proto::kafka::{
@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 const GROUP: &str = "trapped-readers";
 const DELAY: Duration = Duration::from_millis(400);
 /// Short times, so that a test need not wait.
-pub(super) const QUICK: [&str; 4] =
+pub(super) const SHORT_TIMEOUTS: [&str; 4] =
     ["--group-initial-rebalance-delay-ms", "400", "--offsets-topic-partitions", "2"];
 
 fn join(group: &str, member_id: &str) -> JoinGroupRequest {
@@ -38,15 +38,15 @@ fn join(group: &str, member_id: &str) -> JoinGroupRequest {
 }
 
 /// Waits for a coordinator. The first lookup creates the offsets topic, and the tests must not measure that time.
-async fn coordinated(kafka: &mut KafkaConnection) -> Result<()> {
-    let begun = Instant::now();
+async fn wait_for_coordinator(kafka: &mut KafkaConnection) -> Result<()> {
+    let started = Instant::now();
     loop {
         let found =
             kafka.call(0, &FindCoordinatorRequest { key: GROUP.into(), ..Default::default() }).await?;
         if found.error_code.is_none() {
             return Ok(());
         }
-        ensure!(begun.elapsed() < LATE, "{found:?}");
+        ensure!(started.elapsed() < TIMEOUT, "{found:?}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -55,20 +55,20 @@ async fn coordinated(kafka: &mut KafkaConnection) -> Result<()> {
 /// them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_04_group_works_with_the_oldest_versions() -> Result<()> {
-    let mut served = Served::begin_with(&QUICK).await?;
-    served.kafka.create_topic(TOPIC, 1).await?;
-    served.kafka.produce(3, TOPIC, batch(&[b"a", b"b"])?).await?;
-    let kafka = &mut served.kafka;
+    let mut server = TestServer::start_with(&SHORT_TIMEOUTS).await?;
+    server.kafka.create_topic(TOPIC, 1).await?;
+    server.kafka.produce(3, TOPIC, batch(&[b"a", b"b"])?).await?;
+    let kafka = &mut server.kafka;
     let topic = MetadataRequestTopic { name: Some(TOPIC.into()), ..Default::default() };
     let metadata =
         kafka.call(1, &MetadataRequest { topics: Some(vec![topic]), ..Default::default() }).await?;
     ensure!(metadata.topics[0].partitions.len() == 1, "{metadata:?}");
-    coordinated(kafka).await?;
+    wait_for_coordinator(kafka).await?;
     let joined = kafka.call(0, &join(GROUP, "")).await?;
     expect_code(joined.error_code, ErrorCode::NONE, "JoinGroup 0")?;
     let (member_id, generation_id) = (joined.member_id.clone(), joined.generation_id);
     ensure!(joined.leader == member_id && joined.members.len() == 1 && generation_id > 0, "{joined:?}");
-    let share = SyncGroupRequestAssignment {
+    let assignment = SyncGroupRequestAssignment {
         member_id: member_id.clone(),
         assignment: Bytes::from_static(b"everything"),
     };
@@ -76,7 +76,7 @@ async fn trap_04_group_works_with_the_oldest_versions() -> Result<()> {
         group_id: GROUP.into(),
         generation_id,
         member_id: member_id.clone(),
-        assignments: vec![share],
+        assignments: vec![assignment],
         ..Default::default()
     };
     let synced = kafka.call(0, &sync).await?;
@@ -91,47 +91,47 @@ async fn trap_04_group_works_with_the_oldest_versions() -> Result<()> {
     expect_code(kafka.call(0, &heartbeat).await?.error_code, ErrorCode::NONE, "Heartbeat 0")?;
     let committed = commit(kafka, 2, (GROUP, generation_id, &member_id), &[(0, 2, "noted")]).await?;
     ensure!(committed == [ErrorCode::NONE], "{committed:?}");
-    let found = fetched(kafka, 1, GROUP, &[0]).await?;
+    let found = fetch_offsets(kafka, 1, GROUP, &[0]).await?;
     ensure!(found == [(0, 2, Some("noted".into()), ErrorCode::NONE)], "{found:?}");
     let leave = LeaveGroupRequest { group_id: GROUP.into(), member_id, ..Default::default() };
     expect_code(kafka.call(0, &leave).await?.error_code, ErrorCode::NONE, "LeaveGroup 0")?;
     let gone = kafka.call(0, &heartbeat).await?;
     expect_code(gone.error_code, ErrorCode::UNKNOWN_MEMBER_ID, "a heartbeat after leaving")?;
-    served.end().await
+    server.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_09_the_first_join_ends_with_the_initial_delay() -> Result<()> {
-    let mut served = Served::begin_with(&QUICK).await?;
-    served.kafka.create_topic(TOPIC, 1).await?;
-    coordinated(&mut served.kafka).await?;
+    let mut server = TestServer::start_with(&SHORT_TIMEOUTS).await?;
+    server.kafka.create_topic(TOPIC, 1).await?;
+    wait_for_coordinator(&mut server.kafka).await?;
     for version in ApiKey::JoinGroup.served() {
         let group = format!("{GROUP}-{version}");
-        let kafka = &mut served.kafka;
+        let kafka = &mut server.kafka;
         // librdkafka's default of five minutes.
         let rebalance_timeout_ms = if version == 0 { -1 } else { 300_000 };
         let mut request = JoinGroupRequest { rebalance_timeout_ms, ..join(&group, "") };
         if version >= 4 {
-            let told = kafka.call(version, &request).await?;
-            expect_code(told.error_code, ErrorCode::MEMBER_ID_REQUIRED, &format!("version {version}"))?;
-            ensure!(!told.member_id.is_empty(), "{told:?}");
-            request.member_id = told.member_id;
+            let response = kafka.call(version, &request).await?;
+            expect_code(response.error_code, ErrorCode::MEMBER_ID_REQUIRED, &format!("version {version}"))?;
+            ensure!(!response.member_id.is_empty(), "{response:?}");
+            request.member_id = response.member_id;
         }
-        let begun = Instant::now();
+        let started = Instant::now();
         let joined = kafka.call(version, &request).await?;
-        let waited = begun.elapsed();
+        let waited = started.elapsed();
         expect_code(joined.error_code, ErrorCode::NONE, &format!("version {version}"))?;
         ensure!(waited >= DELAY - Duration::from_millis(20), "version {version}: after {waited:?}");
-        ensure!(waited < LATE, "version {version}: after {waited:?}");
+        ensure!(waited < TIMEOUT, "version {version}: after {waited:?}");
         if version >= 5 {
-            static_member(kafka, version).await?;
+            check_static_member(kafka, version).await?;
         }
     }
-    served.end().await
+    server.stop().await
 }
 
 /// A static member needs no member id and rejoins without a rebalance. Its previous incarnation is fenced.
-async fn static_member(kafka: &mut KafkaConnection, version: i16) -> Result<()> {
+async fn check_static_member(kafka: &mut KafkaConnection, version: i16) -> Result<()> {
     let group = format!("{GROUP}-static-{version}");
     let instance = Some("the-one".to_owned());
     let request = JoinGroupRequest {
@@ -179,13 +179,13 @@ async fn commit(
     (group, generation, member): (&str, i32, &str),
     offsets: &[(i32, i64, &str)],
 ) -> Result<Vec<ErrorCode>> {
-    let one = |(partition_index, offset, note): &(i32, i64, &str)| OffsetCommitRequestPartition {
+    let entry = |(partition_index, offset, metadata): &(i32, i64, &str)| OffsetCommitRequestPartition {
         partition_index: *partition_index,
         committed_offset: *offset,
-        committed_metadata: Some((*note).to_owned()),
+        committed_metadata: Some((*metadata).to_owned()),
         ..Default::default()
     };
-    let partitions = offsets.iter().map(one).collect();
+    let partitions = offsets.iter().map(entry).collect();
     let request = OffsetCommitRequest {
         group_id: group.into(),
         generation_id_or_member_epoch: generation,
@@ -201,7 +201,7 @@ async fn commit(
 type FetchedOffset = (i32, i64, Option<String>, ErrorCode);
 
 /// Returns the index, offset, metadata and error code of each partition.
-async fn fetched(
+async fn fetch_offsets(
     kafka: &mut KafkaConnection,
     version: i16,
     group: &str,
@@ -215,33 +215,35 @@ async fn fetched(
         let topics = response.groups.into_iter().next().context("a group")?.topics;
         let partitions = topics.into_iter().flat_map(|topic| topic.partitions);
         return Ok(partitions
-            .map(|it| (it.partition_index, it.committed_offset, it.metadata, it.error_code))
+            .map(|entry| (entry.partition_index, entry.committed_offset, entry.metadata, entry.error_code))
             .collect());
     }
     let topics = Some(vec![OffsetFetchRequestTopic { name, partition_indexes }]);
     let request = OffsetFetchRequest { group_id: group.into(), topics, ..Default::default() };
     let response = kafka.call(version, &request).await?;
     let partitions = response.topics.into_iter().flat_map(|topic| topic.partitions);
-    Ok(partitions.map(|it| (it.partition_index, it.committed_offset, it.metadata, it.error_code)).collect())
+    Ok(partitions
+        .map(|entry| (entry.partition_index, entry.committed_offset, entry.metadata, entry.error_code))
+        .collect())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_16_offsets_are_never_an_empty_list() -> Result<()> {
-    let mut served = Served::begin_with(&QUICK).await?;
-    served.kafka.create_topic(TOPIC, 4).await?;
-    let kafka = &mut served.kafka;
-    coordinated(kafka).await?;
+    let mut server = TestServer::start_with(&SHORT_TIMEOUTS).await?;
+    server.kafka.create_topic(TOPIC, 4).await?;
+    let kafka = &mut server.kafka;
+    wait_for_coordinator(kafka).await?;
     // Commit metadata is returned unchanged, even when empty.
-    let notes = [(0, 7, ""), (1, 8, "état: 水, \"quoted\"\n\0"), (2, 9, " ")];
+    let commits = [(0, 7, ""), (1, 8, "état: 水, \"quoted\"\n\0"), (2, 9, " ")];
     for version in ApiKey::OffsetCommit.served() {
         let group = format!("{GROUP}-{version}");
-        let codes = commit(kafka, version, (&group, -1, ""), &notes).await?;
+        let codes = commit(kafka, version, (&group, -1, ""), &commits).await?;
         ensure!(codes == [ErrorCode::NONE; 3], "version {version}: {codes:?}");
         for fetch in ApiKey::OffsetFetch.served() {
-            let found = fetched(kafka, fetch, &group, &[0, 1, 2, 3, 99]).await?;
-            let known = notes
-                .iter()
-                .map(|(index, offset, note)| (*index, *offset, Some((*note).to_owned()), ErrorCode::NONE));
+            let found = fetch_offsets(kafka, fetch, &group, &[0, 1, 2, 3, 99]).await?;
+            let known = commits.iter().map(|(index, offset, metadata)| {
+                (*index, *offset, Some((*metadata).to_owned()), ErrorCode::NONE)
+            });
             // A partition without a commit returns offset -1 and no error.
             let unknown = [3, 99].map(|index| (index, -1, Some(String::new()), ErrorCode::NONE));
             let expected: Vec<_> = known.chain(unknown).collect();
@@ -250,10 +252,10 @@ async fn trap_16_offsets_are_never_an_empty_list() -> Result<()> {
     }
     for fetch in ApiKey::OffsetFetch.served() {
         for (group, code) in [("nobody", ErrorCode::NONE), ("", ErrorCode::INVALID_GROUP_ID)] {
-            let found = fetched(kafka, fetch, group, &[0, 1]).await?;
+            let found = fetch_offsets(kafka, fetch, group, &[0, 1]).await?;
             let expected = [0, 1].map(|index| (index, -1, Some(String::new()), code));
             ensure!(found == expected, "version {fetch}, {group:?}: {found:?}");
         }
     }
-    served.end().await
+    server.stop().await
 }

@@ -1,7 +1,7 @@
 //! Native and classic groups together: a group name has one kind of member at a time, and both kinds share its offsets.
 
 use super::*;
-use crate::native::{Beat, Directive, NativeError, Profile};
+use crate::native::{AssignmentUpdate, NativeError, NativeHeartbeat, Profile};
 
 const TOPIC_ID: TopicId = TopicId(uuid::Uuid::from_u128(1));
 
@@ -9,8 +9,8 @@ fn lookup(name: &str) -> Option<(TopicId, u32)> {
     (name == "topic").then_some((TOPIC_ID, 2))
 }
 
-fn beat(waiter: u64, epoch: i32) -> Beat {
-    Beat {
+fn heartbeat(waiter: u64, epoch: i32) -> NativeHeartbeat {
+    NativeHeartbeat {
         waiter: Waiter(waiter),
         member_id: "native-1".into(),
         epoch,
@@ -27,12 +27,12 @@ fn beat(waiter: u64, epoch: i32) -> Beat {
     }
 }
 
-fn answers(effects: Vec<NativeEffect>) -> Vec<Result<Directive, NativeError>> {
-    let answer = |effect| match effect {
-        NativeEffect::Answer(_, answer) => Some(answer),
+fn responses(effects: Vec<NativeEffect>) -> Vec<Result<AssignmentUpdate, NativeError>> {
+    let response = |effect| match effect {
+        NativeEffect::Respond(_, response) => Some(response),
         NativeEffect::Write(_) => None,
     };
-    effects.into_iter().filter_map(answer).collect()
+    effects.into_iter().filter_map(response).collect()
 }
 
 /// Completes the group's writes until it requests no more.
@@ -41,8 +41,8 @@ fn write_all(groups: &mut Groups, mut effects: Vec<NativeEffect>, records: &mut 
         effects.iter().find(|effect| matches!(effect, NativeEffect::Write(_)))
     {
         let version = *version;
-        records.extend(groups.native_record_of("g", 0));
-        effects = groups.native_written("g", version, Ok(()), 0);
+        records.extend(groups.native_record("g", 0));
+        effects = groups.on_native_written("g", version, Ok(()), 0);
     }
 }
 
@@ -50,7 +50,7 @@ fn write_all(groups: &mut Groups, mut effects: Vec<NativeEffect>, records: &mut 
 fn with_native() -> (Groups, Vec<Record>) {
     let (mut groups, mut records) = (Groups::new(GroupOptions::default()), Vec::new());
     for (waiter, epoch) in [(1, 0), (2, 2)] {
-        let effects = groups.native_heartbeat("g", beat(waiter, epoch), &lookup, at(0));
+        let effects = groups.native_heartbeat("g", heartbeat(waiter, epoch), &lookup, at(0));
         write_all(&mut groups, effects, &mut records);
     }
     (groups, records)
@@ -63,14 +63,14 @@ fn commit(number: u64, offset: i64) -> NativeCommit {
 #[test]
 fn group_has_members_of_one_kind_at_a_time() {
     let (mut groups, mut records) = with_native();
-    let refused = groups.join("g", join(9), at(1));
-    assert_eq!(refused, [Effect::Joined(Waiter(9), Err(GroupError::OtherKind))]);
-    assert_eq!(groups.commit("g", &nobody(), &offsets(5, 0), at(1)), Err(GroupError::UnknownMember));
+    let rejected = groups.join("g", join(9), at(1));
+    assert_eq!(rejected, [Effect::Joined(Waiter(9), Err(GroupError::OtherKind))]);
+    assert_eq!(groups.commit("g", &non_member(), &offsets(5, 0), at(1)), Err(GroupError::UnknownMember));
     assert_eq!(groups.set_offsets("g", &offsets(5, 0)), Err(DeleteGroupError::NotEmpty));
     assert_eq!(groups.delete("g"), Err(DeleteGroupError::NotEmpty));
     let checked = groups.native_commit("g", commit(1, 7)).expect("the member owns the partitions");
-    assert!(checked.refused.is_empty() && checked.records.len() == 2);
-    groups.committed("g", checked.offsets, 0);
+    assert!(checked.rejected.is_empty() && checked.records.len() == 2);
+    groups.on_committed("g", checked.offsets, 0);
     let effects = groups.native_leave("g", "native-1", at(2)).expect("a member");
     write_all(&mut groups, effects, &mut records);
     assert_eq!(
@@ -80,9 +80,9 @@ fn group_has_members_of_one_kind_at_a_time() {
     // The group is empty, so classic members can join and resume from its offsets.
     assert!(groups.join("g", join(9), at(3)).is_empty());
     assert_eq!(groups.describe("g").map(|group| group.kind), Some(GroupKind::Classic));
-    assert_eq!(groups.offset("g", &("topic".to_string(), 0)).map(|it| it.offset), Some(7));
-    let refused = answers(groups.native_heartbeat("g", beat(4, 0), &lookup, at(3)));
-    assert_eq!(refused, [Err(NativeError::OtherKind)]);
+    assert_eq!(groups.offset("g", &("topic".to_string(), 0)).map(|committed| committed.offset), Some(7));
+    let rejected = responses(groups.native_heartbeat("g", heartbeat(4, 0), &lookup, at(3)));
+    assert_eq!(rejected, [Err(NativeError::OtherKind)]);
 }
 
 #[test]
@@ -90,27 +90,27 @@ fn native_group_is_replayed_expired_and_deleted() {
     let (mut groups, mut records) = with_native();
     let checked = groups.native_commit("g", commit(1, 7)).expect("the member owns the partitions");
     records.extend(checked.records);
-    groups.committed("g", checked.offsets, 0);
-    let mut again = replayed(&records);
+    groups.on_committed("g", checked.offsets, 0);
+    let mut reloaded = replayed(&records);
     assert_eq!(
-        again.describe("g").map(|group| (group.kind, group.members.len())),
+        reloaded.describe("g").map(|group| (group.kind, group.members.len())),
         Some((GroupKind::Native, 1))
     );
-    assert_eq!(again.offsets("g").count(), 2);
-    let effects = again.native_heartbeat("g", beat(1, 2), &lookup, at(51));
+    assert_eq!(reloaded.offsets("g").count(), 2);
+    let effects = reloaded.native_heartbeat("g", heartbeat(1, 2), &lookup, at(51));
     assert!(matches!(&effects[..], [NativeEffect::Write(_)]), "the assignment is unchanged: {effects:?}");
-    write_all(&mut again, effects, &mut records);
-    let effects: Vec<_> = again.tick(at(62)).native.into_iter().map(|(_, effect)| effect).collect();
-    let [NativeEffect::Answer(_, Err(NativeError::UnknownMember)), NativeEffect::Write(_)] = &effects[..]
+    write_all(&mut reloaded, effects, &mut records);
+    let effects: Vec<_> = reloaded.tick(at(62)).native.into_iter().map(|(_, effect)| effect).collect();
+    let [NativeEffect::Respond(_, Err(NativeError::UnknownMember)), NativeEffect::Write(_)] = &effects[..]
     else {
         panic!("{effects:?}")
     };
-    write_all(&mut again, effects, &mut records);
-    assert_eq!(again.expired(Duration::from_secs(60), aged(10_000_000)), ["g"]);
-    let (deleted, places) = again.delete("g").expect("the group is empty");
+    write_all(&mut reloaded, effects, &mut records);
+    assert_eq!(reloaded.expired(Duration::from_secs(60), aged(10_000_000)), ["g"]);
+    let (deleted, keys) = reloaded.delete("g").expect("the group is empty");
     records.extend(deleted);
-    again.forget("g", &places);
-    assert_eq!((again.list().count(), again.next_deadline()), (0, None));
+    reloaded.on_deleted("g", &keys);
+    assert_eq!((reloaded.list().count(), reloaded.next_deadline()), (0, None));
     assert_eq!(replayed(&records).list().count(), 0);
 }
 
@@ -118,18 +118,22 @@ fn native_group_is_replayed_expired_and_deleted() {
 fn deleted_group_is_not_written_again() {
     let (mut groups, mut records) = with_native();
     // The members leave while a write is in flight, so their removal is still unwritten.
-    let effects =
-        groups.native_heartbeat("g", Beat { member_id: "native-2".into(), ..beat(5, 0) }, &lookup, at(1));
+    let effects = groups.native_heartbeat(
+        "g",
+        NativeHeartbeat { member_id: "native-2".into(), ..heartbeat(5, 0) },
+        &lookup,
+        at(1),
+    );
     let [NativeEffect::Write(version)] = effects[..] else { panic!("{effects:?}") };
-    records.extend(groups.native_record_of("g", 0));
+    records.extend(groups.native_record("g", 0));
     for id in ["native-1", "native-2"] {
         groups.native_leave("g", id, at(1)).expect("a member");
     }
-    let (deleted, places) = groups.delete("g").expect("the group is empty");
+    let (deleted, keys) = groups.delete("g").expect("the group is empty");
     records.extend(deleted);
-    let more = groups.native_written("g", version, Ok(()), 0);
+    let more = groups.on_native_written("g", version, Ok(()), 0);
     assert_eq!(more, [], "a write would follow the tombstone");
-    groups.forget("g", &places);
+    groups.on_deleted("g", &keys);
     assert_eq!(replayed(&records).list().count(), 0);
 }
 
@@ -137,7 +141,7 @@ fn deleted_group_is_not_written_again() {
 fn rejected_heartbeat_does_not_create_a_group() {
     let mut groups = Groups::new(GroupOptions::default());
     assert_eq!(
-        answers(groups.native_heartbeat("g", beat(1, 3), &lookup, at(0))),
+        responses(groups.native_heartbeat("g", heartbeat(1, 3), &lookup, at(0))),
         [Err(NativeError::UnknownMember)]
     );
     assert_eq!((groups.list().count(), groups.next_deadline()), (0, None));

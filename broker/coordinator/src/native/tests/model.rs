@@ -4,7 +4,10 @@
 //! assigned evenly.
 
 use super::{
-    super::{Beat, Directive, NativeEffect, NativeError, NativeGroup, Profile, WrittenGroup, member::after},
+    super::{
+        AssignmentUpdate, NativeEffect, NativeError, NativeGroup, NativeHeartbeat, Profile, StoredGroup,
+        member::after,
+    },
     SESSION, profile, topic,
 };
 use crate::group::{GroupOptions, Waiter};
@@ -29,33 +32,33 @@ const CALM_STEPS: usize = 400;
 #[derive(Debug, Default)]
 struct Client {
     number: usize,
-    life: usize,
+    incarnation: usize,
     instance: bool,
     running: bool,
     epoch: i32,
     known: i32,
     reading: BTreeSet<TopicPartition>,
     /// An assignment that the client has received but not applied yet.
-    told: Option<BTreeSet<TopicPartition>>,
+    unapplied: Option<BTreeSet<TopicPartition>>,
     /// The request whose response the client is waiting for, and its send time.
-    asking: Option<(u64, Monotonic)>,
+    in_flight: Option<(u64, Monotonic)>,
     /// Send time of the last request that got a response.
-    heard: Option<Monotonic>,
+    acked_at: Option<Monotonic>,
 }
 
 impl Client {
     fn id(&self) -> String {
-        format!("c{}-{}", self.number, self.life)
+        format!("c{}-{}", self.number, self.incarnation)
     }
 
-    fn begin(&mut self) {
-        let (number, life, instance) = (self.number, self.life + 1, self.instance);
-        *self = Self { number, life, instance, running: true, ..Self::default() };
+    fn restart(&mut self) {
+        let (number, incarnation, instance) = (self.number, self.incarnation + 1, self.instance);
+        *self = Self { number, incarnation, instance, running: true, ..Self::default() };
     }
 
     /// Whether the client may read: its session cannot have expired at the coordinator yet.
     fn is_alive(&self, now: Monotonic) -> bool {
-        self.running && self.heard.is_some_and(|heard| now < after(heard, SESSION))
+        self.running && self.acked_at.is_some_and(|acked_at| now < after(acked_at, SESSION))
     }
 
     fn profile(&self) -> Profile {
@@ -63,19 +66,20 @@ impl Client {
         Profile { instance_id, ..profile(&["t", "u"]) }
     }
 
-    fn take(&mut self, answer: Result<Directive, NativeError>, sent: Monotonic) {
-        match answer {
-            Ok(Directive { epoch, assigned }) => {
-                self.heard = Some(sent);
+    fn on_response(&mut self, response: Result<AssignmentUpdate, NativeError>, sent: Monotonic) {
+        match response {
+            Ok(AssignmentUpdate { epoch, assigned }) => {
+                self.acked_at = Some(sent);
                 if let Some(assigned) = assigned {
                     self.known = epoch;
-                    let share: BTreeSet<_> = assigned.into_iter().map(|(_, partition)| partition).collect();
+                    let assignment: BTreeSet<_> =
+                        assigned.into_iter().map(|(_, partition)| partition).collect();
                     // The client reads new partitions immediately, but takes a while to release revoked ones.
-                    self.reading.extend(share.iter().copied());
-                    self.told = Some(share);
+                    self.reading.extend(assignment.iter().copied());
+                    self.unapplied = Some(assignment);
                 }
             }
-            Err(NativeError::UnknownMember) => self.begin(),
+            Err(NativeError::UnknownMember) => self.restart(),
             Err(NativeError::FencedInstance) => self.running = false,
             Err(_) => {}
         }
@@ -83,7 +87,7 @@ impl Client {
 }
 
 enum Message {
-    Request(Beat),
+    Request(NativeHeartbeat),
     Leave(String),
 }
 
@@ -92,11 +96,11 @@ struct World {
     random: ChaCha8Rng,
     group: NativeGroup,
     /// The last durable state. `writing` is the write in flight.
-    durable: Option<WrittenGroup>,
-    writing: Option<(u64, WrittenGroup)>,
+    durable: Option<StoredGroup>,
+    writing: Option<(u64, StoredGroup)>,
     clients: Vec<Client>,
     network: Vec<Message>,
-    answers: Vec<(u64, Result<Directive, NativeError>)>,
+    responses: Vec<(u64, Result<AssignmentUpdate, NativeError>)>,
     sent: BTreeMap<u64, usize>,
     partitions: (u32, u32),
     now: Monotonic,
@@ -114,7 +118,7 @@ impl World {
             writing: None,
             clients: clients.collect(),
             network: Vec::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
             sent: BTreeMap::new(),
             partitions: (5, 2),
             now: Monotonic::default(),
@@ -130,17 +134,17 @@ impl World {
     fn perform(&mut self, effects: Vec<NativeEffect>) {
         for effect in effects {
             match effect {
-                NativeEffect::Answer(waiter, answer) => self.answers.push((waiter.0, answer)),
+                NativeEffect::Respond(waiter, response) => self.responses.push((waiter.0, response)),
                 NativeEffect::Write(version) => {
                     assert!(self.writing.is_none(), "two writes at a time");
-                    self.writing = Some((version, self.group.to_written()));
+                    self.writing = Some((version, self.group.to_stored()));
                 }
             }
         }
     }
 
     /// Clients apply their assignments and send heartbeats.
-    fn clients_act(&mut self) {
+    fn step_clients(&mut self) {
         for index in 0..self.clients.len() {
             let (begins, dies, leaves) = (self.chance(0.02), self.chance(0.005), self.chance(0.004));
             let (is_slow, gives_up_waiting) = (self.chance(0.3), self.chance(0.05));
@@ -148,7 +152,7 @@ impl World {
             if !client.running {
                 // Once the faults stop, all clients but one run.
                 if begins || (!self.faulty && client.number != 0) {
-                    client.begin();
+                    client.restart();
                 }
                 continue;
             }
@@ -161,20 +165,20 @@ impl World {
                 self.network.push(Message::Leave(client.id()));
                 continue;
             }
-            if !is_slow && let Some(share) = client.told.take() {
-                client.reading = share;
+            if !is_slow && let Some(assignment) = client.unapplied.take() {
+                client.reading = assignment;
                 client.epoch = client.known;
-                client.asking = None;
+                client.in_flight = None;
             }
             if gives_up_waiting {
-                client.asking = None;
+                client.in_flight = None;
             }
-            let patience = self.now.since(client.asking.map_or(self.now, |(_, sent)| sent));
-            if client.asking.is_none() || patience > SESSION / 2 {
+            let waited = self.now.since(client.in_flight.map_or(self.now, |(_, sent)| sent));
+            if client.in_flight.is_none() || waited > SESSION / 2 {
                 self.next_waiter += 1;
-                client.asking = Some((self.next_waiter, self.now));
+                client.in_flight = Some((self.next_waiter, self.now));
                 self.sent.insert(self.next_waiter, index);
-                self.network.push(Message::Request(Beat {
+                self.network.push(Message::Request(NativeHeartbeat {
                     waiter: Waiter(self.next_waiter),
                     member_id: client.id(),
                     epoch: client.epoch,
@@ -187,7 +191,7 @@ impl World {
     }
 
     /// Delivers requests, which may be delayed, duplicated, reordered or dropped.
-    fn network_acts(&mut self) {
+    fn step_network(&mut self) {
         for message in std::mem::take(&mut self.network) {
             if self.chance(0.05) {
                 continue;
@@ -204,10 +208,10 @@ impl World {
                 }
             };
             let effects = match message {
-                Message::Request(beat) => {
-                    let repeated = self.chance(0.03).then(|| beat.clone());
+                Message::Request(heartbeat) => {
+                    let repeated = self.chance(0.03).then(|| heartbeat.clone());
                     self.network.extend(repeated.map(Message::Request));
-                    self.group.heartbeat(beat, &lookup, self.now)
+                    self.group.heartbeat(heartbeat, &lookup, self.now)
                 }
                 Message::Leave(id) => self.group.leave(&id, self.now).unwrap_or_default(),
             };
@@ -215,77 +219,77 @@ impl World {
         }
     }
 
-    fn disk_acts(&mut self) {
+    fn step_disk(&mut self) {
         if self.writing.is_none() || self.chance(0.3) {
             return;
         }
         let fails = self.chance(0.1);
-        let Some((version, written)) = self.writing.take() else { return };
+        let Some((version, stored)) = self.writing.take() else { return };
         if !fails {
-            self.durable = Some(written);
+            self.durable = Some(stored);
         }
         let outcome = if fails { Err("planted".to_string()) } else { Ok(()) };
-        let effects = self.group.written(version, outcome);
+        let effects = self.group.on_written(version, outcome);
         self.perform(effects);
     }
 
     /// Sometimes crashes the coordinator. The write in flight may or may not be durable, and all responses are lost.
-    fn coordinator_acts(&mut self) {
+    fn step_coordinator(&mut self) {
         if !self.chance(0.01) {
             return;
         }
         let arrives = self.random.random_bool(0.5);
-        if let Some((_, written)) = self.writing.take().filter(|_| arrives) {
-            self.durable = Some(written);
+        if let Some((_, stored)) = self.writing.take().filter(|_| arrives) {
+            self.durable = Some(stored);
         }
-        self.answers.clear();
+        self.responses.clear();
         self.group = match self.durable.clone() {
-            Some(written) => {
-                assert!(written.is_consistent());
-                NativeGroup::restore(GroupOptions::default(), written)
+            Some(stored) => {
+                assert!(stored.is_consistent());
+                NativeGroup::restore(GroupOptions::default(), stored)
             }
             None => NativeGroup::new(GroupOptions::default()),
         };
         self.group.begin_sessions(self.now);
     }
 
-    fn answers_arrive(&mut self) {
-        for (waiter, answer) in std::mem::take(&mut self.answers) {
+    fn deliver_responses(&mut self) {
+        for (waiter, response) in std::mem::take(&mut self.responses) {
             if self.chance(0.05) {
                 continue;
             }
             if self.chance(0.1) {
-                self.answers.push((waiter, answer));
+                self.responses.push((waiter, response));
                 continue;
             }
             let Some(index) = self.sent.remove(&waiter) else { continue };
             let client = &mut self.clients[index];
-            if let Some((asked, sent)) = client.asking
-                && asked == waiter
+            if let Some((awaited, sent)) = client.in_flight
+                && awaited == waiter
                 && client.running
             {
-                client.asking = None;
-                client.take(answer, sent);
+                client.in_flight = None;
+                client.on_response(response, sent);
             }
         }
     }
 
     fn check(&self, seed: u64) {
-        let mut readers: BTreeMap<TopicPartition, String> = BTreeMap::new();
+        let mut owners: BTreeMap<TopicPartition, String> = BTreeMap::new();
         for client in self.clients.iter().filter(|client| client.is_alive(self.now)) {
             for partition in &client.reading {
-                let other = readers.insert(*partition, client.id());
+                let other = owners.insert(*partition, client.id());
                 assert_eq!(other, None, "seed {seed}: {partition:?} is read by {} as well", client.id());
             }
         }
     }
 
     fn step(&mut self, seed: u64) {
-        self.clients_act();
-        self.network_acts();
-        self.disk_acts();
-        self.coordinator_acts();
-        self.answers_arrive();
+        self.step_clients();
+        self.step_network();
+        self.step_disk();
+        self.step_coordinator();
+        self.deliver_responses();
         self.check(seed);
         self.now = after(self.now, STEP);
         let effects = self.group.tick(self.now);
@@ -308,13 +312,13 @@ fn partitions_have_one_reader_under_faults_and_end_up_balanced() {
         for _ in 0..CALM_STEPS {
             world.step(seed);
         }
-        let shares: Vec<usize> = world.clients.iter().map(|client| client.reading.len()).collect();
-        let shares = &shares[1..];
+        let loads: Vec<usize> = world.clients.iter().map(|client| client.reading.len()).collect();
+        let loads = &loads[1..];
         let all: BTreeSet<_> = world.clients[1..].iter().flat_map(|client| client.reading.clone()).collect();
         let expected = usize::try_from(world.partitions.0 + world.partitions.1).unwrap();
-        assert_eq!(all.len(), expected, "seed {seed}: some partitions have no reader: {shares:?}");
-        let (least, most) = (shares.iter().min().unwrap(), shares.iter().max().unwrap());
-        assert!(most - least <= 1, "seed {seed}: uneven: {shares:?}");
+        assert_eq!(all.len(), expected, "seed {seed}: some partitions have no reader: {loads:?}");
+        let (least, most) = (loads.iter().min().unwrap(), loads.iter().max().unwrap());
+        assert!(most - least <= 1, "seed {seed}: uneven: {loads:?}");
         assert_eq!(world.group.describe().state, "Stable", "seed {seed}");
         // The assignment stays stable from here on.
         let epoch = world.group.epoch();

@@ -8,14 +8,14 @@ use crate::{
 };
 use cairn_base::ids::{LeaderEpoch, Offset, PartitionEpoch};
 
-const P: (u128, u32) = (1, 0);
+const PARTITION: (u128, u32) = (1, 0);
 
-fn seen(cluster: &Cluster) -> PartitionEpoch {
-    cluster.record(P.0, P.1).partition_epoch
+fn current_epoch(cluster: &Cluster) -> PartitionEpoch {
+    cluster.record(PARTITION.0, PARTITION.1).partition_epoch
 }
 
 fn reassign(cluster: &mut Cluster, to: &[u32]) -> Result<Outcome, Rejection> {
-    let partition_epoch = seen(cluster);
+    let partition_epoch = current_epoch(cluster);
     cluster.apply(Command::ReassignPartition {
         partition: partition(1, 0),
         partition_epoch,
@@ -29,17 +29,17 @@ fn reassignment_completes_when_new_replicas_are_in_sync() {
     cluster.create_on(1, &[], &[1, 2, 3]);
     let before = cluster.record(1, 0).clone();
     reassign(&mut cluster, &[4, 2, 5]).expect("valid");
-    let moving = cluster.record(1, 0).clone();
-    assert_eq!((moving.replicas.clone(), moving.leader), (set(&[1, 2, 3, 4, 5]), before.leader));
-    assert_eq!((moving.adding.clone(), moving.removing.clone()), (set(&[4, 5]), set(&[1, 3])));
-    assert_eq!((moving.leader_epoch, moving.min_isr), (before.leader_epoch, 2));
+    let reassigning = cluster.record(1, 0).clone();
+    assert_eq!((reassigning.replicas.clone(), reassigning.leader), (set(&[1, 2, 3, 4, 5]), before.leader));
+    assert_eq!((reassigning.adding.clone(), reassigning.removing.clone()), (set(&[4, 5]), set(&[1, 3])));
+    assert_eq!((reassigning.leader_epoch, reassigning.min_isr), (before.leader_epoch, 2));
     cluster.change_isr(1, &[1, 2, 3, 4]).expect("current");
     assert_eq!(cluster.record(1, 0).replicas.len(), 5, "one is still missing");
     cluster.change_isr(1, &[1, 2, 3, 4, 5]).expect("current");
     let done = cluster.record(1, 0).clone();
     assert_eq!((done.replicas, done.isr, done.leader), (set(&[4, 2, 5]), set(&[2, 4, 5]), Some(BrokerId(4))));
     assert!(done.adding.is_empty() && done.removing.is_empty() && done.target.is_empty());
-    assert_eq!(done.leader_epoch, moving.leader_epoch.next());
+    assert_eq!(done.leader_epoch, reassigning.leader_epoch.next());
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn reassignment_can_be_cancelled_or_replaced() {
     let mut cluster = Cluster::with_brokers(5);
     cluster.create_on(1, &[], &[1, 2, 3]);
     let cancel = |cluster: &mut Cluster| {
-        let partition_epoch = seen(cluster);
+        let partition_epoch = current_epoch(cluster);
         cluster.apply(Command::CancelReassignment { partition: partition(1, 0), partition_epoch })
     };
     assert!(matches!(cancel(&mut cluster), Err(Rejection::NoReassignment { .. })));
@@ -83,7 +83,7 @@ fn only_complete_replica_cannot_be_dropped() {
     assert_eq!(cluster.record(1, 0).isr, set(&[2]), "it takes records alone from here on");
     cluster.fence(2);
     assert_eq!((cluster.record(1, 0).isr.clone(), cluster.record(1, 0).elr.clone()), (set(&[]), set(&[2])));
-    let partition_epoch = seen(&cluster);
+    let partition_epoch = current_epoch(&cluster);
     let cancel = Command::CancelReassignment { partition: partition(1, 0), partition_epoch };
     assert!(matches!(cluster.apply(cancel), Err(Rejection::TooFewInSync { in_sync: 0, min_isr: 1, .. })));
     assert!(matches!(reassign(&mut cluster, &[1, 3]), Err(Rejection::TooFewInSync { .. })));
@@ -98,7 +98,7 @@ fn format_1_log_replays_under_original_rules() {
     cluster.create_on(1, &[("durability", "async")], &[1]);
     let logged = |cluster: &mut Cluster, command: Command| {
         let index = cluster.state.index.next();
-        cluster.state.apply_by(Rules::First, index, &command)
+        cluster.state.apply_with_rules(Rules::First, index, &command)
     };
     let alter = |partitions, set| Command::AlterTopic {
         topic: topic_id(1),
@@ -108,7 +108,7 @@ fn format_1_log_replays_under_original_rules() {
         reset: Vec::new(),
     };
     logged(&mut cluster, alter(None, map(&[("durability", "fsync")]))).expect("valid");
-    let (partition, partition_epoch) = (partition(1, 0), seen(&cluster));
+    let (partition, partition_epoch) = (partition(1, 0), current_epoch(&cluster));
     let confirm = |partition_epoch| Command::ConfirmDurability {
         partition,
         replica: None,
@@ -120,7 +120,7 @@ fn format_1_log_replays_under_original_rules() {
     logged(&mut cluster, Command::ReassignPartition { partition, partition_epoch, replicas }).expect("valid");
     let late = logged(&mut cluster, confirm(partition_epoch));
     assert!(matches!(late, Err(Rejection::StalePartitionEpoch { .. })));
-    let now = seen(&cluster);
+    let now = current_epoch(&cluster);
     logged(&mut cluster, confirm(now)).expect("current");
     assert_eq!(cluster.record(1, 0).election_durability(), Durability::Fsync);
     logged(&mut cluster, alter(Some(3), map(&[]))).expect("valid");
@@ -133,15 +133,16 @@ fn min_isr_falls_at_once_and_rises_when_reassignment_completes() {
     let mut cluster = Cluster::with_brokers(3);
     cluster.create_on(1, &[], &[1, 2, 3]);
     reassign(&mut cluster, &[2]).expect("valid");
-    let one = cluster.record(1, 0).clone();
-    assert_eq!((one.replicas, one.isr, one.min_isr), (set(&[2]), set(&[2]), 1));
-    let of_new = |cluster: &Cluster| cluster.state.topic(topic_id(1)).expect("there").replication_factor;
-    assert_eq!(of_new(&cluster), 3, "as many as the other partition has");
+    let record = cluster.record(1, 0).clone();
+    assert_eq!((record.replicas, record.isr, record.min_isr), (set(&[2]), set(&[2]), 1));
+    let topic_factor =
+        |cluster: &Cluster| cluster.state.topic(topic_id(1)).expect("there").replication_factor;
+    assert_eq!(topic_factor(&cluster), 3, "as many as the other partition has");
     let partition_epoch = cluster.record(1, 1).partition_epoch;
     let other =
         Command::ReassignPartition { partition: partition(1, 1), partition_epoch, replicas: set(&[3]) };
     cluster.apply(other).expect("valid");
-    assert_eq!(of_new(&cluster), 1);
+    assert_eq!(topic_factor(&cluster), 1);
     reassign(&mut cluster, &[2, 1, 3]).expect("valid");
     assert_eq!(cluster.record(1, 0).min_isr, 1, "writes go on meanwhile");
     cluster.change_isr(1, &[1, 2, 3]).expect("current");
@@ -153,14 +154,14 @@ fn controlled_shutdown_hands_over_and_allows_immediate_registration() {
     let mut cluster = Cluster::with_brokers(3);
     cluster.create_on(1, &[], &[1, 2, 3]);
     let registration = cluster.registration(1);
-    let mut elsewhere = registration.clone();
-    elsewhere.directories = cluster.registration(9).directories;
-    let refused = cluster.apply(Command::RegisterBroker(elsewhere));
-    assert_eq!(refused, Err(Rejection::SessionActive { broker: BrokerId(1) }));
+    let mut duplicate = registration.clone();
+    duplicate.directories = cluster.registration(9).directories;
+    let rejected = cluster.apply(Command::RegisterBroker(duplicate));
+    assert_eq!(rejected, Err(Rejection::SessionActive { broker: BrokerId(1) }));
     // A delayed registration from an earlier incarnation.
     let late = Registration { disk_epoch: None, ..registration.clone() };
-    let refused = cluster.apply(Command::RegisterBroker(late));
-    assert_eq!(refused, Err(Rejection::SessionActive { broker: BrokerId(1) }));
+    let rejected = cluster.apply(Command::RegisterBroker(late));
+    assert_eq!(rejected, Err(Rejection::SessionActive { broker: BrokerId(1) }));
     let epoch = cluster.epoch(1);
     cluster.apply(Command::BeginShutdown { broker: BrokerId(1), epoch }).expect("registered");
     let record = cluster.record(1, 0).clone();
@@ -170,7 +171,7 @@ fn controlled_shutdown_hands_over_and_allows_immediate_registration() {
     };
     cluster.apply(Command::UnfenceBroker { broker: BrokerId(1), epoch }).expect("registered");
     cluster.change_isr(1, &[1, 2, 3]).expect("current");
-    let current = seen(&cluster);
+    let current = current_epoch(&cluster);
     let to = |to| Command::MoveLeader { partition: partition(1, 0), partition_epoch: current, to };
     cluster.apply(to(None)).expect("the preferred one is in sync");
     assert_eq!(cluster.record(1, 0).leader, Some(BrokerId(1)));
@@ -228,7 +229,7 @@ fn resigned_leader_is_elected_last() {
 }
 
 /// Returns a cluster in which all brokers lost power and no replica is provably complete.
-fn without_power(durability: &str) -> Cluster {
+fn after_power_loss(durability: &str) -> Cluster {
     let mut cluster = Cluster::with_brokers(3);
     cluster.create_on(1, &[("durability", durability)], &[1, 2, 3]);
     for broker in 1..=3 {
@@ -256,7 +257,7 @@ fn report(cluster: &mut Cluster, broker: u32, last_epoch: i32, end: i64, suspect
         suspect,
     };
     let epoch = cluster.epoch(broker);
-    assert!(cluster.state.log_ends_wanted(BrokerId(broker)).contains(&partition(1, 0)));
+    assert!(cluster.state.unreported_log_ends(BrokerId(broker)).contains(&partition(1, 0)));
     cluster
         .apply(Command::ReportLogEnds { broker: BrokerId(broker), epoch, ends: vec![end] })
         .expect("registered");
@@ -264,15 +265,15 @@ fn report(cluster: &mut Cluster, broker: u32, last_epoch: i32, end: i64, suspect
 
 #[test]
 fn async_power_loss_requires_unclean_election() {
-    let mut cluster = without_power("async");
+    let mut cluster = after_power_loss("async");
     assert_eq!(cluster.record(1, 0).recovery_state, RecoveryState::Suspect(LossCause::UncleanShutdown));
     report(&mut cluster, 1, 0, 10, false);
     report(&mut cluster, 3, 0, 12, false);
     report(&mut cluster, 2, 0, 11, false);
     assert_eq!(cluster.record(1, 0).leader, None, "not without an operator");
-    assert!(cluster.state.log_ends_wanted(BrokerId(1)).iter().all(|wanted| wanted.partition.get() == 1));
+    assert!(cluster.state.unreported_log_ends(BrokerId(1)).iter().all(|wanted| wanted.partition.get() == 1));
     let elect = |cluster: &mut Cluster, accept_data_loss| {
-        let partition_epoch = seen(cluster);
+        let partition_epoch = current_epoch(cluster);
         cluster.apply(Command::ElectUnclean {
             partition: partition(1, 0),
             partition_epoch,
@@ -291,15 +292,15 @@ fn async_power_loss_requires_unclean_election() {
 
 #[test]
 fn fsync_elects_automatically_from_two_intact_log_ends() {
-    let mut cluster = without_power("fsync");
+    let mut cluster = after_power_loss("fsync");
     assert_eq!(cluster.record(1, 0).unfit, set(&[1, 2, 3]));
     for broker in [1, 2, 3] {
         let fit = Command::ReportFitness {
             partition: partition(1, 0),
             broker: BrokerId(broker),
             broker_epoch: cluster.epoch(broker),
-            partition_epoch: seen(&cluster),
-            fitness: crate::Fitness::Fit,
+            partition_epoch: current_epoch(&cluster),
+            fitness: crate::ReplicaHealth::Fit,
         };
         cluster.apply(fit).expect("current");
     }
@@ -321,8 +322,8 @@ fn broker_must_be_fenced_and_empty_before_removal() {
     cluster.apply(Command::RetireBroker { broker: BrokerId(1), retiring: true }).expect("known");
     assert_eq!(cluster.record(1, 0).leader, Some(BrokerId(2)), "others lead at once");
     cluster.fence(1);
-    let refused = cluster.apply(remove.clone()).expect_err("it holds replicas");
-    assert!(refused.to_string().contains("2 partitions"), "{refused}");
+    let rejected = cluster.apply(remove.clone()).expect_err("it holds replicas");
+    assert!(rejected.to_string().contains("2 partitions"), "{rejected}");
     cluster.apply(Command::DeleteTopic { topic: topic_id(1) }).expect("there");
     cluster.apply(remove).expect("empty");
     assert_eq!(cluster.state.deleted.get(&topic_id(1)).expect("not yet").remaining, set(&[2]));
@@ -332,16 +333,16 @@ fn broker_must_be_fenced_and_empty_before_removal() {
 #[test]
 fn topic_created_during_drain_reports_missing_replicas() {
     let mut cluster = Cluster::with_brokers(3);
-    let drain = |retiring| Command::RetireBroker { broker: BrokerId(3), retiring };
+    let drain = |draining| Command::RetireBroker { broker: BrokerId(3), retiring: draining };
     cluster.apply(drain(true)).expect("known");
     let created = cluster.create(1, &[], 0).expect("two are enough to begin with");
     assert!(matches!(created, Outcome::TopicCreated { replication_factor: 2, .. }), "{created:?}");
-    let said = |cluster: &Cluster| -> Vec<String> {
+    let reasons = |cluster: &Cluster| -> Vec<String> {
         explain(&cluster.state, partition(1, 0)).iter().map(ToString::to_string).collect()
     };
     cluster.apply(drain(false)).expect("known");
     let lacks = "2 of 3 replicas: there were no other brokers when the topic was made";
-    assert_eq!(said(&cluster), [lacks], "also when the drain is over");
+    assert_eq!(reasons(&cluster), [lacks], "also when the drain is over");
     let more = Command::AlterTopic {
         topic: topic_id(1),
         partitions: Some(3),
@@ -355,14 +356,14 @@ fn topic_created_during_drain_reports_missing_replicas() {
         let (partition, replicas) = (partition(1, index), set(&[1, 2, 3]));
         let partition_epoch = cluster.record(1, index).partition_epoch;
         cluster.apply(Command::ReassignPartition { partition, partition_epoch, replicas }).expect("current");
-        assert!(!said(&cluster).iter().any(|reason| reason == lacks));
+        assert!(!reasons(&cluster).iter().any(|reason| reason == lacks));
     }
 
     cluster.apply(drain(true)).expect("known");
-    let refused = cluster.create(2, &[], 3).expect_err("asked for");
+    let rejected = cluster.create(2, &[], 3).expect_err("asked for");
     assert!(
-        refused.to_string().contains("use 1 to 2") && refused.to_string().contains("drained: 3"),
-        "{refused}"
+        rejected.to_string().contains("use 1 to 2") && rejected.to_string().contains("drained: 3"),
+        "{rejected}"
     );
 }
 
@@ -412,9 +413,9 @@ fn one_command_fails_over_ten_thousand_partitions_quickly() {
         .expect("valid");
     let before = cluster.state.clone();
     let clock = cairn_base::clock::SystemClock::shared();
-    let begun = clock.now();
+    let started = clock.now();
     cluster.fence(1);
-    let took = clock.now().since(begun);
+    let took = clock.now().since(started);
     println!("fencing a broker with 10,000 replicas took {took:?}");
     assert!(took.as_millis() < 1_000, "{took:?}");
     let topic = cluster.state.topic(topic_id(1)).expect("there");
@@ -426,13 +427,13 @@ fn one_command_fails_over_ten_thousand_partitions_quickly() {
     assert!(led[2].abs_diff(led[3]) <= 2, "leadership is split evenly: {led:?}");
     let earlier = before.topic(topic_id(1)).expect("there");
     assert_eq!(topic.changed_since(earlier).count(), 10_000);
-    let settled = cluster.state.clone();
-    let begun = clock.now();
+    let after_fencing = cluster.state.clone();
+    let started = clock.now();
     for _ in 0..1_000 {
         cluster.change_isr(1, &[3]).or_else(|_| cluster.change_isr(1, &[2])).expect("one of both leads");
         cluster.change_isr(1, &[2, 3]).expect("current");
     }
-    println!("2,000 changes of one partition of them took {:?}", clock.now().since(begun));
+    println!("2,000 changes of one partition of them took {:?}", clock.now().since(started));
     let after = cluster.state.topic(topic_id(1)).expect("there");
-    assert_eq!(after.changed_since(settled.topic(topic_id(1)).expect("there")).count(), 1);
+    assert_eq!(after.changed_since(after_fencing.topic(topic_id(1)).expect("there")).count(), 1);
 }

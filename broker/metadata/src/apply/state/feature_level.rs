@@ -7,7 +7,7 @@
 #[cfg(feature = "planted-bugs")]
 use crate::MetadataPlant;
 use crate::{
-    ClusterState, Command, Liveness, Outcome, Presence, Registration, Rejection, model::topic_config,
+    ClusterState, Command, Liveness, Outcome, Registration, Rejection, SessionStatus, model::topic_config,
 };
 use cairn_base::{
     clock::Monotonic,
@@ -25,8 +25,8 @@ pub fn plan_level(
     now: Monotonic,
 ) -> Option<Command> {
     plan_raise(state, voters, |broker, epoch| {
-        let is_leaving = state.broker(broker)?.shutting_down;
-        let is_running = !is_leaving && liveness.presence(broker, epoch, now) == Presence::Here;
+        let is_shutting_down = state.broker(broker)?.shutting_down;
+        let is_running = !is_shutting_down && liveness.status(broker, epoch, now) == SessionStatus::Alive;
         liveness.last_heartbeat(broker, epoch).filter(|_| is_running).map(|last| last.level_max)
     })
 }

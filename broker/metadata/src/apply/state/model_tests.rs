@@ -4,7 +4,7 @@
 
 use super::*;
 use crate::{
-    Command, Fitness, PartitionRecord, RecoveryState,
+    Command, PartitionRecord, RecoveryState, ReplicaHealth,
     testing::{Cluster, map, partition, set},
 };
 use cairn_base::ids::LeaderEpoch;
@@ -23,7 +23,7 @@ struct Disk {
     log: Vec<Entry>,
     is_up: bool,
     /// The log length that the replica has reported to the leader of this epoch.
-    shown: (LeaderEpoch, usize),
+    reported: (LeaderEpoch, usize),
 }
 
 /// An ISR change request that is in flight.
@@ -39,7 +39,7 @@ struct World {
     acknowledged: Vec<Entry>,
     in_flight: Option<InFlight>,
     /// The leader's log end at its election.
-    begun: (LeaderEpoch, usize),
+    epoch_start: (LeaderEpoch, usize),
     random: ChaCha8Rng,
     next: u32,
 }
@@ -54,7 +54,7 @@ impl World {
             disks,
             acknowledged: Vec::new(),
             in_flight: None,
-            begun: (LeaderEpoch(0), 0),
+            epoch_start: (LeaderEpoch(0), 0),
             random: ChaCha8Rng::seed_from_u64(seed),
             next: 0,
         }
@@ -94,11 +94,11 @@ impl World {
         let common = disk.log.iter().zip(&source).take_while(|(own, others)| own == others).count();
         disk.log.truncate(common);
         disk.log.extend(source.iter().skip(common).take(more));
-        disk.shown = (record.leader_epoch, disk.log.len());
+        disk.reported = (record.leader_epoch, disk.log.len());
     }
 
     /// The leader requests an ISR change, which may be delivered later.
-    fn ask_for_isr(&mut self, member: u32) {
+    fn request_isr_change(&mut self, member: u32) {
         let record = self.record();
         let Some(leader) = self.leader().filter(|leader| *leader != member) else { return };
         if self.in_flight.is_some() {
@@ -106,21 +106,21 @@ impl World {
         }
         let mut isr: BTreeSet<u32> = record.isr.iter().map(BrokerId::get).collect();
         if !isr.remove(&member) {
-            let (epoch, shown) = self.disks[&member].shown;
+            let (epoch, reported) = self.disks[&member].reported;
             let is_known = epoch == record.leader_epoch && record.replicas.contains(BrokerId(member));
-            if !is_known || shown < self.acknowledged.len() || shown < self.begun.1 {
+            if !is_known || reported < self.acknowledged.len() || reported < self.epoch_start.1 {
                 return;
             }
             isr.insert(member);
         }
-        let named = |broker: &u32| (BrokerId(*broker), self.cluster.epoch(*broker));
+        let with_epoch = |broker: &u32| (BrokerId(*broker), self.cluster.epoch(*broker));
         let command = Command::ChangePartition {
             partition: partition(1, 0),
             broker: BrokerId(leader),
             broker_epoch: self.cluster.epoch(leader),
             leader_epoch: record.leader_epoch,
             partition_epoch: record.partition_epoch,
-            isr: isr.iter().map(named).collect(),
+            isr: isr.iter().map(with_epoch).collect(),
         };
         self.in_flight = Some(InFlight { command, leader_epoch: record.leader_epoch, isr });
     }
@@ -134,25 +134,26 @@ impl World {
     /// Advances the high watermark to what every member of the maximal ISR has reported.
     fn acknowledge(&mut self) {
         let record = self.record();
-        if record.leader_epoch != self.begun.0 {
+        if record.leader_epoch != self.epoch_start.0 {
             let end = record.leader.map_or(0, |leader| self.disks[&leader.get()].log.len());
-            self.begun = (record.leader_epoch, end);
+            self.epoch_start = (record.leader_epoch, end);
         }
         let Some(leader) = self.leader() else { return };
         if u32::try_from(record.isr.len()).expect("few") < record.min_isr {
             return;
         }
         let mut maximal: BTreeSet<u32> = record.isr.iter().map(BrokerId::get).collect();
-        if let Some(asked) = self.in_flight.as_ref().filter(|asked| asked.leader_epoch == record.leader_epoch)
+        if let Some(request) =
+            self.in_flight.as_ref().filter(|request| request.leader_epoch == record.leader_epoch)
         {
-            maximal.extend(&asked.isr);
+            maximal.extend(&request.isr);
         }
-        let counted = |broker: &u32| match &self.disks[broker] {
+        let replicated = |broker: &u32| match &self.disks[broker] {
             disk if *broker == leader => disk.log.len(),
-            disk if disk.shown.0 == record.leader_epoch => disk.shown.1,
+            disk if disk.reported.0 == record.leader_epoch => disk.reported.1,
             _ => 0,
         };
-        let end = maximal.iter().map(counted).min().unwrap_or(0);
+        let end = maximal.iter().map(replicated).min().unwrap_or(0);
         if end > self.acknowledged.len() {
             self.acknowledged = self.disks[&leader].log[..end].to_vec();
         }
@@ -171,17 +172,17 @@ impl World {
         self.cluster.apply(Command::RegisterBroker(registration)).expect("it is fenced");
         let disk = self.disk(broker);
         disk.is_up = true;
-        disk.shown = (LeaderEpoch(-1), 0);
+        disk.reported = (LeaderEpoch(-1), 0);
     }
 
-    fn operate(&mut self, broker: u32) {
+    fn run_operator_command(&mut self, broker: u32) {
         let record = self.record();
         let (partition, partition_epoch) = (partition(1, 0), record.partition_epoch);
         let epoch = self.cluster.epoch(broker);
         let command = match self.random.random_range(0..7) {
             0 => Command::MoveLeader { partition, partition_epoch, to: Some(BrokerId(broker)) },
             1 => {
-                let others: Vec<_> = (1..=BROKERS).filter(|one| *one != broker).map(BrokerId).collect();
+                let others: Vec<_> = (1..=BROKERS).filter(|other| *other != broker).map(BrokerId).collect();
                 let count = self.random.random_range(2..=others.len());
                 let replicas = others.into_iter().take(count).collect();
                 Command::ReassignPartition { partition, partition_epoch, replicas }
@@ -212,7 +213,7 @@ impl World {
         match self.random.random_range(0..40) {
             0..8 => self.append(),
             8..22 => self.fetch(broker),
-            22..26 => self.ask_for_isr(broker),
+            22..26 => self.request_isr_change(broker),
             26..29 => self.deliver(),
             29 => self.disk(broker).is_up = false,
             // Sometimes fence a running broker, as after a pause or a network partition.
@@ -221,7 +222,7 @@ impl World {
             }
             32..36 => self.restart(broker),
             36..39 if self.disks[&broker].is_up => self.cluster.unfence(broker),
-            39 => self.operate(broker),
+            39 => self.run_operator_command(broker),
             _ => {}
         }
         self.acknowledge();
@@ -291,14 +292,14 @@ fn damaged_leader_hands_over_or_continues_alone() {
         partition_epoch: cluster.record(1, 0).partition_epoch,
         fitness,
     };
-    let damaged = report(&cluster, 1, Fitness::Damaged);
+    let damaged = report(&cluster, 1, ReplicaHealth::Damaged);
     cluster.apply(damaged).expect("current");
     let record = cluster.record(1, 0).clone();
     assert_eq!((record.leader, record.isr, record.unfit), (Some(BrokerId(2)), set(&[2, 3]), set(&[1])));
     let ineligible = cluster.change_isr(1, &[1, 2, 3]).expect("answered");
     assert!(matches!(ineligible, Outcome::Partition { ineligible: true, .. }), "{ineligible:?}");
     cluster.fence(3);
-    let damaged = report(&cluster, 2, Fitness::Damaged);
+    let damaged = report(&cluster, 2, ReplicaHealth::Damaged);
     cluster.apply(damaged).expect("current");
     let record = cluster.record(1, 0).clone();
     assert_eq!(
@@ -310,8 +311,8 @@ fn damaged_leader_hands_over_or_continues_alone() {
     cluster.unfence(3);
     let record = cluster.record(1, 0).clone();
     assert_eq!((record.leader, record.isr), (Some(BrokerId(3)), set(&[3])));
-    let healed = report(&cluster, 1, Fitness::Fit);
-    cluster.apply(healed).expect("current");
+    let repaired = report(&cluster, 1, ReplicaHealth::Fit);
+    cluster.apply(repaired).expect("current");
     cluster.change_isr(1, &[1, 3]).expect("current");
     assert_eq!(cluster.record(1, 0).isr, set(&[1, 3]));
 }

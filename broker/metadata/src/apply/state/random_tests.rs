@@ -73,7 +73,7 @@ fn command(
             let broker =
                 record.and_then(|record| record.leader).filter(|_| bit(5)).unwrap_or(BrokerId(broker));
             let registered =
-                |broker: BrokerId| cluster.state.broker(broker).map_or(BrokerEpoch(9), |one| one.epoch);
+                |broker: BrokerId| cluster.state.broker(broker).map_or(BrokerEpoch(9), |known| known.epoch);
             Command::ChangePartition {
                 partition: partition(topic, 0),
                 broker,
@@ -81,8 +81,8 @@ fn command(
                 leader_epoch,
                 partition_epoch,
                 isr: (1..4)
-                    .filter(|one| bit(*one))
-                    .map(|one| BrokerId(one.into()))
+                    .filter(|number| bit(*number))
+                    .map(|number| BrokerId(number.into()))
                     .map(|b| (b, registered(b)))
                     .collect(),
             }

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 #[test]
 fn commands_are_rejected_until_cluster_is_formed() {
     let mut state = ClusterState::new();
-    let refused = state.apply(MetadataIndex(1), &Command::AllocateProducerIds { count: 1 });
-    assert_eq!(refused, Err(Rejection::NotFormed));
+    let rejected = state.apply(MetadataIndex(1), &Command::AllocateProducerIds { count: 1 });
+    assert_eq!(rejected, Err(Rejection::NotFormed));
     assert_eq!(state, ClusterState::new());
     let mut cluster = Cluster::formed();
     let again = cluster.apply(Command::FormCluster { cluster: ClusterId(uuid(8)) });
@@ -79,14 +79,14 @@ fn delayed_registration_does_not_replace_current_one() {
     let following = |registration, epoch| Registration { follows: Some(epoch), ..registration };
     // Both follow the same incarnation. The earlier registration was delayed until its process had exited and the next
     // had registered.
-    let (late, present) =
+    let (late, current) =
         (following(cluster.registration(1), epoch), following(cluster.registration(1), epoch));
-    cluster.apply(Command::RegisterBroker(present.clone())).expect("a new incarnation");
+    cluster.apply(Command::RegisterBroker(current.clone())).expect("a new incarnation");
     let (before, epoch) = (cluster.state.brokers.clone(), cluster.epoch(1));
-    let refused = cluster.apply(Command::RegisterBroker(late.clone()));
-    assert_eq!(refused, Err(Rejection::RegisteredMeanwhile { broker: BrokerId(1), epoch }));
+    let rejected = cluster.apply(Command::RegisterBroker(late.clone()));
+    assert_eq!(rejected, Err(Rejection::RegisteredMeanwhile { broker: BrokerId(1), epoch }));
     assert_eq!(
-        cluster.apply(Command::RegisterBroker(present)),
+        cluster.apply(Command::RegisterBroker(current)),
         Ok(Outcome::Registered { epoch }),
         "a retry succeeds"
     );
@@ -159,12 +159,12 @@ fn replicas_leaving_isr_below_minimum_stay_eligible() {
     let leader = cluster.record(1, 0).leader.expect("led");
     let replicas = cluster.record(1, 0).replicas.clone();
     let order: Vec<u32> = replicas.iter().map(BrokerId::get).collect();
-    for (gone, broker) in order.iter().enumerate() {
+    for (fenced_count, broker) in order.iter().enumerate() {
         let epoch = cluster.epoch(*broker);
         cluster.apply(Command::FenceBroker { broker: BrokerId(*broker), epoch }).expect("registered");
         let record = cluster.record(1, 0);
         let (isr, elr) = (record.isr.clone(), record.elr.clone());
-        match gone {
+        match fenced_count {
             0 => {
                 assert_eq!((isr, elr, record.leader), (set(&order[1..]), set(&[]), Some(BrokerId(order[1]))))
             }
@@ -277,13 +277,13 @@ fn alter_topic_is_atomic() {
         reset: reset.iter().map(|name| (*name).to_string()).collect(),
     };
     let before = cluster.state.clone();
-    for refused in [
+    for rejected in [
         alter(Some(5), &[("durability", "maybe")], &[]),
         alter(Some(1), &[("durability", "async")], &[]),
         alter(None, &[], &["no.such"]),
         alter(Some(100_001), &[], &[]),
     ] {
-        cluster.apply(refused).expect_err("refused");
+        cluster.apply(rejected).expect_err("refused");
         assert_eq!(cluster.state, before);
     }
     cluster.apply(alter(Some(5), &[("segment.ms", "7")], &["retention.ms"])).expect("valid");
@@ -316,12 +316,12 @@ fn switch_to_fsync_counts_as_async_until_confirmed() {
         partition_epoch: PartitionEpoch(partition_epoch),
         durability: Durability::Fsync,
     };
-    let of_each =
+    let durabilities =
         |cluster: &Cluster| [1, 2].map(|broker| cluster.record(1, 0).durability_of(BrokerId(broker)));
     cluster.apply(confirm(1, 0)).expect("a stale confirmation is accepted");
-    assert_eq!(of_each(&cluster), [Durability::Async; 2], "a stale confirmation has no effect");
+    assert_eq!(durabilities(&cluster), [Durability::Async; 2], "a stale confirmation has no effect");
     cluster.apply(confirm(1, 1)).expect("current");
-    assert_eq!(of_each(&cluster), [Durability::Fsync, Durability::Async]);
+    assert_eq!(durabilities(&cluster), [Durability::Fsync, Durability::Async]);
     cluster.apply(confirm(2, 1)).expect("a confirmation stays valid at a later partition epoch");
     assert_eq!(cluster.record(1, 0).fsync_unconfirmed, None);
     assert_eq!(cluster.record(1, 1).election_durability(), Durability::Async);

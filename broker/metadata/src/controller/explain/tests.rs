@@ -6,7 +6,7 @@ use crate::{
     testing::{Cluster, partition, set},
 };
 
-fn said(cluster: &Cluster) -> Vec<String> {
+fn explanations(cluster: &Cluster) -> Vec<String> {
     let reasons = explain(&cluster.state, partition(1, 0));
     reasons.iter().map(|reason| format!("{reason}. {}", reason.advice())).collect()
 }
@@ -15,7 +15,7 @@ fn said(cluster: &Cluster) -> Vec<String> {
 fn healthy_partition_has_no_reasons() {
     let mut cluster = Cluster::with_brokers(3);
     cluster.create_on(1, &[], &[1, 2, 3]);
-    assert_eq!(said(&cluster), Vec::<String>::new());
+    assert_eq!(explanations(&cluster), Vec::<String>::new());
     assert_eq!(explain(&cluster.state, partition(9, 0)), []);
 }
 
@@ -24,18 +24,20 @@ fn missing_brokers_are_named_with_advice() {
     let mut cluster = Cluster::with_brokers(3);
     cluster.create_on(1, &[], &[1, 2, 3]);
     cluster.fence(1);
-    assert_eq!(said(&cluster).len(), 1);
+    assert_eq!(explanations(&cluster).len(), 1);
     assert!(
-        said(&cluster)[0].starts_with("the replica on broker 1 is behind: the broker is not running. Start")
+        explanations(&cluster)[0]
+            .starts_with("the replica on broker 1 is behind: the broker is not running. Start")
     );
     cluster.unfence(1);
-    assert!(said(&cluster)[0].contains("broker 1 is catching up"));
+    assert!(explanations(&cluster)[0].contains("broker 1 is catching up"));
     cluster.fence(2);
     assert!(
-        said(&cluster)[0].starts_with("1 of at least 2 replicas in sync: writes with acks=all are refused")
+        explanations(&cluster)[0]
+            .starts_with("1 of at least 2 replicas in sync: writes with acks=all are refused")
     );
     cluster.fence(3);
-    let no_leader = said(&cluster)[0].clone();
+    let no_leader = explanations(&cluster)[0].clone();
     assert!(
         no_leader.contains("on brokers 2, 3, which are not running. Start one of the brokers 2, 3."),
         "{no_leader}"
@@ -52,9 +54,9 @@ fn damaged_replica_advice_names_stopped_complete_replica() {
     cluster.start(registration);
     let record = cluster.record(1, 0);
     assert_eq!((&record.elr, &record.unfit), (&set(&[2]), &set(&[1])));
-    let said = said(&cluster);
-    let damaged = said.iter().find(|line| line.contains("broker 1 is damaged")).expect("it is damaged");
-    assert!(damaged.contains("Start broker 2: the missing records are repaired from there."), "{said:?}");
+    let lines = explanations(&cluster);
+    let damaged = lines.iter().find(|line| line.contains("broker 1 is damaged")).expect("it is damaged");
+    assert!(damaged.contains("Start broker 2: the missing records are repaired from there."), "{lines:?}");
 }
 
 #[test]
@@ -62,16 +64,20 @@ fn drain_without_target_broker_is_reported() {
     let mut cluster = Cluster::with_brokers(3);
     cluster.create_on(1, &[], &[1, 2, 3]);
     cluster.apply(Command::RetireBroker { broker: BrokerId(1), retiring: true }).expect("known");
-    assert!(said(&cluster)[0].contains("no other broker can take its replica"), "{:?}", said(&cluster));
+    assert!(
+        explanations(&cluster)[0].contains("no other broker can take its replica"),
+        "{:?}",
+        explanations(&cluster)
+    );
     let registration = cluster.registration(4);
     cluster.start(registration);
-    assert_eq!(said(&cluster), Vec::<String>::new());
+    assert_eq!(explanations(&cluster), Vec::<String>::new());
     let partition_epoch = cluster.record(1, 0).partition_epoch;
     let replicas = set(&[2, 3, 4]);
     cluster
         .apply(Command::ReassignPartition { partition: partition(1, 0), partition_epoch, replicas })
         .expect("current");
-    assert!(said(&cluster).iter().any(|line| line.starts_with("moving to brokers 2, 3, 4")));
+    assert!(explanations(&cluster).iter().any(|line| line.starts_with("moving to brokers 2, 3, 4")));
 }
 
 #[test]
@@ -83,9 +89,9 @@ fn adding_replica_is_reported_only_if_its_broker_is_down() {
     cluster
         .apply(Command::ReassignPartition { partition: partition(1, 0), partition_epoch, replicas })
         .expect("current");
-    let moving = Reason::Moving { to: set(&[2, 3, 4]) };
-    assert_eq!(explain(&cluster.state, partition(1, 0)), std::slice::from_ref(&moving));
+    let reassigning = Reason::Reassigning { to: set(&[2, 3, 4]) };
+    assert_eq!(explain(&cluster.state, partition(1, 0)), std::slice::from_ref(&reassigning));
     cluster.fence(4);
-    let away = Reason::BrokerAway { broker: BrokerId(4) };
-    assert_eq!(explain(&cluster.state, partition(1, 0)), [away, moving]);
+    let down = Reason::BrokerDown { broker: BrokerId(4) };
+    assert_eq!(explain(&cluster.state, partition(1, 0)), [down, reassigning]);
 }

@@ -39,15 +39,15 @@ fn state() -> ClusterState {
     state
 }
 
-struct Watched {
+struct Fixture {
     state: ClusterState,
     liveness: Liveness,
 }
 
-impl Watched {
+impl Fixture {
     fn new() -> Self {
         let (state, mut liveness) = (state(), Liveness::new(LivenessOptions::default(), at(0)));
-        liveness.look(&state, at(0));
+        liveness.poll(&state, at(0));
         Self { state, liveness }
     }
 
@@ -55,7 +55,7 @@ impl Watched {
         self.state.broker(broker).expect("registered").epoch
     }
 
-    fn heard(&mut self, link: u64, broker: BrokerId, ms: u64) {
+    fn heartbeat(&mut self, stream_id: u64, broker: BrokerId, ms: u64) {
         let epoch = self.epoch(broker);
         let heartbeat = Heartbeat {
             broker,
@@ -64,84 +64,84 @@ impl Watched {
             disk: DiskCondition::Healthy,
             level_max: cairn_base::levels::FeatureLevel::FIRST,
         };
-        self.liveness.heard(link, heartbeat, at(ms));
+        self.liveness.record_heartbeat(stream_id, heartbeat, at(ms));
     }
 
-    fn presence(&self, broker: BrokerId, ms: u64) -> Presence {
-        self.liveness.presence(broker, self.epoch(broker), at(ms))
+    fn status(&self, broker: BrokerId, ms: u64) -> SessionStatus {
+        self.liveness.status(broker, self.epoch(broker), at(ms))
     }
 }
 
 #[test]
 fn lost_connection_expires_after_reconnect_grace() {
-    let mut watched = Watched::new();
-    watched.heard(1, ONE, 100);
-    assert_eq!(watched.presence(ONE, 500), Presence::Here);
-    watched.liveness.dropped(1, ONE, at(600));
-    assert_eq!(watched.presence(ONE, 849), Presence::Doubtful);
-    assert_eq!(watched.presence(ONE, 850), Presence::Gone);
-    watched.heard(2, ONE, 840);
-    assert_eq!(watched.presence(ONE, 850), Presence::Here);
+    let mut fixture = Fixture::new();
+    fixture.heartbeat(1, ONE, 100);
+    assert_eq!(fixture.status(ONE, 500), SessionStatus::Alive);
+    fixture.liveness.record_disconnect(1, ONE, at(600));
+    assert_eq!(fixture.status(ONE, 849), SessionStatus::Suspect);
+    assert_eq!(fixture.status(ONE, 850), SessionStatus::Expired);
+    fixture.heartbeat(2, ONE, 840);
+    assert_eq!(fixture.status(ONE, 850), SessionStatus::Alive);
     // The end of the old connection is noticed late.
-    watched.liveness.dropped(1, ONE, at(860));
-    assert_eq!(watched.presence(ONE, 2_000), Presence::Here);
+    fixture.liveness.record_disconnect(1, ONE, at(860));
+    assert_eq!(fixture.status(ONE, 2_000), SessionStatus::Alive);
 }
 
 #[test]
 fn closed_port_expires_only_that_incarnation() {
-    let mut watched = Watched::new();
-    watched.heard(1, ONE, 100);
-    let (one, two) = ((ONE, watched.epoch(ONE)), (TWO, watched.epoch(TWO)));
-    assert_eq!(watched.liveness.doubtful(&watched.state, at(100)), [two], "broker 2 has not connected yet");
-    watched.liveness.dropped(1, ONE, at(600));
-    assert_eq!(watched.liveness.doubtful(&watched.state, at(600)), [one, two]);
-    watched.liveness.closed(ONE, BrokerEpoch(0));
-    assert_eq!(watched.presence(ONE, 600), Presence::Doubtful, "the probe was for an earlier incarnation");
-    watched.liveness.closed(ONE, one.1);
-    assert_eq!(watched.presence(ONE, 600), Presence::Gone);
-    assert_eq!(watched.liveness.doubtful(&watched.state, at(600)), [two]);
-    watched.heard(2, ONE, 610);
-    watched.liveness.closed(ONE, one.1);
-    assert_eq!(watched.presence(ONE, 610), Presence::Here, "a broker that has reconnected is alive");
+    let mut fixture = Fixture::new();
+    fixture.heartbeat(1, ONE, 100);
+    let (one, two) = ((ONE, fixture.epoch(ONE)), (TWO, fixture.epoch(TWO)));
+    assert_eq!(fixture.liveness.suspects(&fixture.state, at(100)), [two], "broker 2 has not connected yet");
+    fixture.liveness.record_disconnect(1, ONE, at(600));
+    assert_eq!(fixture.liveness.suspects(&fixture.state, at(600)), [one, two]);
+    fixture.liveness.record_port_closed(ONE, BrokerEpoch(0));
+    assert_eq!(fixture.status(ONE, 600), SessionStatus::Suspect, "the probe was for an earlier incarnation");
+    fixture.liveness.record_port_closed(ONE, one.1);
+    assert_eq!(fixture.status(ONE, 600), SessionStatus::Expired);
+    assert_eq!(fixture.liveness.suspects(&fixture.state, at(600)), [two]);
+    fixture.heartbeat(2, ONE, 610);
+    fixture.liveness.record_port_closed(ONE, one.1);
+    assert_eq!(fixture.status(ONE, 610), SessionStatus::Alive, "a broker that has reconnected is alive");
 }
 
 #[test]
 fn silent_broker_expires_after_session_timeout() {
-    let mut watched = Watched::new();
-    watched.heard(1, ONE, 100);
-    assert_eq!(watched.presence(ONE, 2_099), Presence::Here);
-    assert_eq!(watched.presence(ONE, 2_100), Presence::Gone);
-    assert_eq!(watched.liveness.next_expiry(&watched.state), Some(at(1_000)), "broker 2 has not connected");
-    watched.heard(2, TWO, 200);
-    assert_eq!(watched.liveness.next_expiry(&watched.state), Some(at(2_100)));
+    let mut fixture = Fixture::new();
+    fixture.heartbeat(1, ONE, 100);
+    assert_eq!(fixture.status(ONE, 2_099), SessionStatus::Alive);
+    assert_eq!(fixture.status(ONE, 2_100), SessionStatus::Expired);
+    assert_eq!(fixture.liveness.next_expiry(&fixture.state), Some(at(1_000)), "broker 2 has not connected");
+    fixture.heartbeat(2, TWO, 200);
+    assert_eq!(fixture.liveness.next_expiry(&fixture.state), Some(at(2_100)));
 }
 
 #[test]
 fn new_controller_waits_for_takeover_grace() {
-    let watched = Watched::new();
-    assert_eq!(watched.presence(ONE, 999), Presence::Doubtful);
-    assert_eq!(watched.presence(ONE, 1_000), Presence::Gone);
+    let fixture = Fixture::new();
+    assert_eq!(fixture.status(ONE, 999), SessionStatus::Suspect);
+    assert_eq!(fixture.status(ONE, 1_000), SessionStatus::Expired);
 }
 
 #[test]
 fn paused_controller_restarts_all_timeouts() {
-    let mut watched = Watched::new();
-    watched.heard(1, ONE, 0);
-    watched.heard(2, TWO, 0);
-    watched.liveness.dropped(2, TWO, at(5));
-    watched.liveness.look(&watched.state, at(30_000));
-    assert_eq!(watched.presence(ONE, 30_000), Presence::Here);
-    assert_eq!(watched.presence(TWO, 30_000), Presence::Doubtful);
-    assert_eq!(watched.presence(TWO, 30_250), Presence::Gone);
+    let mut fixture = Fixture::new();
+    fixture.heartbeat(1, ONE, 0);
+    fixture.heartbeat(2, TWO, 0);
+    fixture.liveness.record_disconnect(2, TWO, at(5));
+    fixture.liveness.poll(&fixture.state, at(30_000));
+    assert_eq!(fixture.status(ONE, 30_000), SessionStatus::Alive);
+    assert_eq!(fixture.status(TWO, 30_000), SessionStatus::Suspect);
+    assert_eq!(fixture.status(TWO, 30_250), SessionStatus::Expired);
 }
 
 #[test]
 fn heartbeat_of_earlier_incarnation_is_ignored() {
-    let mut watched = Watched::new();
-    watched.heard(1, ONE, 100);
-    let old = watched.epoch(ONE);
+    let mut fixture = Fixture::new();
+    fixture.heartbeat(1, ONE, 100);
+    let old = fixture.epoch(ONE);
     let epoch = BrokerEpoch(99);
-    watched.liveness.heard(
+    fixture.liveness.record_heartbeat(
         2,
         Heartbeat {
             broker: ONE,
@@ -159,21 +159,21 @@ fn heartbeat_of_earlier_incarnation_is_ignored() {
         disk: DiskCondition::Healthy,
         level_max: cairn_base::levels::FeatureLevel::FIRST,
     };
-    watched.liveness.heard(1, late, at(300));
-    assert_eq!(watched.liveness.presence(ONE, epoch, at(300)), Presence::Here);
-    assert_eq!(watched.liveness.last_heartbeat(ONE, old), None);
-    assert_eq!(watched.liveness.last_heartbeat(ONE, epoch).map(|last| last.disk), Some(DiskCondition::Full));
+    fixture.liveness.record_heartbeat(1, late, at(300));
+    assert_eq!(fixture.liveness.status(ONE, epoch, at(300)), SessionStatus::Alive);
+    assert_eq!(fixture.liveness.last_heartbeat(ONE, old), None);
+    assert_eq!(fixture.liveness.last_heartbeat(ONE, epoch).map(|last| last.disk), Some(DiskCondition::Full));
 }
 
 #[test]
 fn applied_everywhere_is_minimum_of_live_brokers() {
-    let mut watched = Watched::new();
-    watched.heard(1, ONE, 700);
-    assert_eq!(watched.liveness.applied_everywhere(&watched.state, at(700)), MetadataIndex(0));
-    watched.heard(2, TWO, 500);
-    assert_eq!(watched.liveness.applied_everywhere(&watched.state, at(700)), MetadataIndex(500));
-    watched.liveness.dropped(2, TWO, at(700));
-    let later = watched.liveness.applied_everywhere(&watched.state, at(1_000));
+    let mut fixture = Fixture::new();
+    fixture.heartbeat(1, ONE, 700);
+    assert_eq!(fixture.liveness.applied_everywhere(&fixture.state, at(700)), MetadataIndex(0));
+    fixture.heartbeat(2, TWO, 500);
+    assert_eq!(fixture.liveness.applied_everywhere(&fixture.state, at(700)), MetadataIndex(500));
+    fixture.liveness.record_disconnect(2, TWO, at(700));
+    let later = fixture.liveness.applied_everywhere(&fixture.state, at(1_000));
     assert_eq!(later, MetadataIndex(700), "dead brokers are not counted");
-    assert_eq!(watched.liveness.steady_for(ONE, watched.epoch(ONE), at(900)), Duration::from_millis(200));
+    assert_eq!(fixture.liveness.connected_for(ONE, fixture.epoch(ONE), at(900)), Duration::from_millis(200));
 }

@@ -52,7 +52,7 @@ fn commands_of_earlier_versions_still_decode() {
     for line in logged {
         let earlier = format!(r#"{{"format":1,"command":{line}}}"#);
         let entry = format!(r#"{{"format":2,"command":{line}}}"#);
-        let command = Command::decode(entry.as_bytes()).unwrap_or_else(|problem| panic!("{line}: {problem}"));
+        let command = Command::decode(entry.as_bytes()).unwrap_or_else(|error| panic!("{line}: {error}"));
         let earlier = Command::decode_logged(earlier.as_bytes()).expect("still read");
         assert_eq!(earlier, (command.clone(), Rules::First));
         assert_eq!(String::from_utf8_lossy(&command.encode(FeatureLevel::FIRST)), entry);

@@ -10,7 +10,7 @@
 //! The leading 2 is the format number. A higher number comes from a newer version.
 
 use super::{
-    types::{Entry, Group, LogId, Membership, ProposalId, Proposed},
+    types::{CommandBatch, Entry, LogId, Membership, ProposalId, Proposed},
     wire::{Malformed, Reader, Writer},
 };
 use crate::Voter;
@@ -40,12 +40,12 @@ pub(in crate::raft) fn encode(payload: &EntryPayload<super::types::Types>) -> By
             write_membership(&mut writer, membership);
         }
         EntryPayload::Normal(group) => {
-            writer
-                .0
-                .reserve(group.commands.iter().map(|one| one.command.len() + PROPOSED_HEADER_BYTES).sum());
+            writer.0.reserve(
+                group.commands.iter().map(|proposal| proposal.command.len() + PROPOSED_HEADER_BYTES).sum(),
+            );
             writer.u8(GROUP).u64(group.term);
             for Proposed { id, command } in &group.commands {
-                writer.u64(id.life).u64(id.number).bytes(command);
+                writer.u64(id.incarnation).u64(id.number).bytes(command);
             }
         }
     }
@@ -57,7 +57,7 @@ pub(in crate::raft) fn decode(log_id: LogId, value: Bytes) -> Result<Entry, Malf
     let mut reader = Reader(value);
     if reader.0.first() == Some(&b'{') {
         let only = Proposed { id: ProposalId::default(), command: reader.0 };
-        let group = Group { term: log_id.leader_id.term, commands: vec![only] };
+        let group = CommandBatch { term: log_id.leader_id.term, commands: vec![only] };
         return Ok(Entry { log_id, payload: EntryPayload::Normal(group) });
     }
     if reader.u8()? != ENTRY_FORMAT {
@@ -67,9 +67,9 @@ pub(in crate::raft) fn decode(log_id: LogId, value: Bytes) -> Result<Entry, Malf
         BLANK => EntryPayload::Blank,
         MEMBERSHIP => EntryPayload::Membership(read_membership(&mut reader)?),
         GROUP => {
-            let mut group = Group { term: reader.u64()?, commands: Vec::new() };
+            let mut group = CommandBatch { term: reader.u64()?, commands: Vec::new() };
             while !reader.is_empty() {
-                let id = ProposalId { life: reader.u64()?, number: reader.u64()? };
+                let id = ProposalId { incarnation: reader.u64()?, number: reader.u64()? };
                 group.commands.push(Proposed { id, command: reader.bytes()? });
             }
             EntryPayload::Normal(group)

@@ -30,7 +30,7 @@ pub(in crate::raft) enum Request {
     /// Requests a broker's [`Identity`].
     Identify,
     /// Forwards proposals to the leader.
-    Propose(Forwarded),
+    Propose(ForwardedProposals),
     /// Asks the leader to restore the vote of a voter that has a new directory.
     Join(NodeId, Voter),
     /// The leader asks a voter whether it can connect to this node.
@@ -50,9 +50,9 @@ pub(in crate::raft) struct SnapshotPart {
 
 /// Proposals of one broker for one term.
 #[derive(Debug, Clone)]
-pub(in crate::raft) struct Forwarded {
+pub(in crate::raft) struct ForwardedProposals {
     pub(in crate::raft) term: u64,
-    pub(in crate::raft) life: u64,
+    pub(in crate::raft) incarnation: u64,
     /// Increases with each message of this incarnation, so that the leader accepts a resent message only once.
     pub(in crate::raft) message: u64,
     pub(in crate::raft) proposed: Vec<Proposed>,
@@ -66,24 +66,24 @@ pub(in crate::raft) struct Identity {
     /// The broker has a log entry of some cluster.
     pub(in crate::raft) knows_cluster: bool,
     /// The broker believes that it leads the quorum.
-    pub(in crate::raft) leads: bool,
+    pub(in crate::raft) is_leader: bool,
     /// The broker has a live leader and wants no election.
-    pub(in crate::raft) content: bool,
+    pub(in crate::raft) opposes_election: bool,
     /// The voters in the broker's `--quorum` setting.
-    pub(in crate::raft) listed: Vec<BrokerId>,
+    pub(in crate::raft) configured_voters: Vec<BrokerId>,
 }
 
 /// The response to a request that only the leader can handle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::raft) enum LeaderReply {
     /// Accepted. The proposals will be written after this index.
-    Done(u64),
+    Accepted(u64),
     /// The broker is not the leader, or not in that term. The request had no effect.
     NotLeader(Option<Voter>),
     /// The queue or the disk is full; a retry may succeed. The request had no effect.
-    Later(String),
+    RetryLater(String),
     /// Permanently rejected. The request had no effect.
-    Refused(String),
+    Rejected(String),
 }
 
 impl Request {
@@ -111,9 +111,9 @@ impl Request {
                 writer.u8(4);
             }
             Self::Propose(forwarded) => {
-                writer.u8(5).u64(forwarded.term).u64(forwarded.life).u64(forwarded.message);
-                for one in &forwarded.proposed {
-                    writer.u64(one.id.number).bytes(&one.command);
+                writer.u8(5).u64(forwarded.term).u64(forwarded.incarnation).u64(forwarded.message);
+                for proposal in &forwarded.proposed {
+                    writer.u64(proposal.id.number).bytes(&proposal.command);
                 }
             }
             Self::Join(node, voter) => {
@@ -132,12 +132,12 @@ impl Request {
         let mut reader = Reader(message);
         let request = match reader.u8()? {
             1 => {
-                let (to, vote) = (reader.u64()?, needed_vote(&mut reader)?);
+                let (to, vote) = (reader.u64()?, read_required_vote(&mut reader)?);
                 Self::Vote(to, VoteRequest { vote, last_log_id: read_log_id(&mut reader)? })
             }
             2 => Self::Append(reader.u64()?, read_append(&mut reader)?),
             3 => {
-                let (to, vote) = (reader.u64()?, needed_vote(&mut reader)?);
+                let (to, vote) = (reader.u64()?, read_required_vote(&mut reader)?);
                 let (transfer, offset, total) = (reader.u64()?, reader.u64()?, reader.u64()?);
                 Self::Snapshot(to, SnapshotPart { vote, transfer, offset, total, bytes: reader.bytes()? })
             }
@@ -152,7 +152,7 @@ impl Request {
     }
 }
 
-fn needed_vote(reader: &mut Reader) -> Result<Vote, Malformed> {
+fn read_required_vote(reader: &mut Reader) -> Result<Vote, Malformed> {
     let vote = read_vote(reader)?.ok_or(Malformed("a vote is missing"))?;
     if vote.leader_id.voted_for.is_none() {
         return Err(Malformed("a vote without a candidate"));
@@ -161,7 +161,7 @@ fn needed_vote(reader: &mut Reader) -> Result<Vote, Malformed> {
 }
 
 fn read_append(reader: &mut Reader) -> Result<AppendEntriesRequest<Types>, Malformed> {
-    let vote = needed_vote(reader)?;
+    let vote = read_required_vote(reader)?;
     if !vote.committed {
         return Err(Malformed("an append request with an uncommitted vote"));
     }
@@ -179,14 +179,14 @@ fn read_append(reader: &mut Reader) -> Result<AppendEntriesRequest<Types>, Malfo
     Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
 }
 
-fn read_forwarded(reader: &mut Reader) -> Result<Forwarded, Malformed> {
-    let (term, life, message) = (read_term(reader)?, reader.u64()?, reader.u64()?);
+fn read_forwarded(reader: &mut Reader) -> Result<ForwardedProposals, Malformed> {
+    let (term, incarnation, message) = (read_term(reader)?, reader.u64()?, reader.u64()?);
     let mut proposed = Vec::new();
     while !reader.is_empty() {
-        let id = ProposalId { life, number: reader.u64()? };
+        let id = ProposalId { incarnation, number: reader.u64()? };
         proposed.push(Proposed { id, command: reader.bytes()? });
     }
-    Ok(Forwarded { term, life, message, proposed })
+    Ok(ForwardedProposals { term, incarnation, message, proposed })
 }
 
 pub(in crate::raft) fn write_entry(writer: &mut Writer, entry: &Entry) {
@@ -269,9 +269,9 @@ impl Identity {
             .u32(self.broker.get())
             .u64(self.node)
             .flag(self.knows_cluster)
-            .flag(self.leads)
-            .flag(self.content);
-        for broker in &self.listed {
+            .flag(self.is_leader)
+            .flag(self.opposes_election);
+        for broker in &self.configured_voters {
             writer.u32(broker.get());
         }
         writer.finish()
@@ -280,12 +280,12 @@ impl Identity {
     pub(in crate::raft) fn decode(reply: Bytes) -> Result<Self, Malformed> {
         let mut reader = Reader(reply);
         let (broker, node) = (BrokerId(reader.u32()?), reader.u64()?);
-        let (knows_cluster, leads, content) = (reader.flag()?, reader.flag()?, reader.flag()?);
-        let mut listed = Vec::new();
+        let (knows_cluster, is_leader, opposes_election) = (reader.flag()?, reader.flag()?, reader.flag()?);
+        let mut configured_voters = Vec::new();
         while !reader.is_empty() {
-            listed.push(BrokerId(reader.u32()?));
+            configured_voters.push(BrokerId(reader.u32()?));
         }
-        Ok(Self { broker, node, knows_cluster, leads, content, listed })
+        Ok(Self { broker, node, knows_cluster, is_leader, opposes_election, configured_voters })
     }
 }
 
@@ -293,7 +293,7 @@ impl LeaderReply {
     pub(in crate::raft) fn encode(&self) -> Bytes {
         let mut writer = Writer::default();
         match self {
-            Self::Done(after) => {
+            Self::Accepted(after) => {
                 writer.u8(0).u64(*after);
             }
             Self::NotLeader(leader) => {
@@ -302,11 +302,11 @@ impl LeaderReply {
                     write_voter(&mut writer, leader);
                 }
             }
-            Self::Later(why) => {
-                writer.u8(2).bytes(why.as_bytes());
+            Self::RetryLater(reason) => {
+                writer.u8(2).bytes(reason.as_bytes());
             }
-            Self::Refused(why) => {
-                writer.u8(3).bytes(why.as_bytes());
+            Self::Rejected(reason) => {
+                writer.u8(3).bytes(reason.as_bytes());
             }
         }
         writer.finish()
@@ -315,11 +315,11 @@ impl LeaderReply {
     pub(in crate::raft) fn decode(reply: Bytes) -> Result<Self, Malformed> {
         let mut reader = Reader(reply);
         Ok(match reader.u8()? {
-            0 => Self::Done(reader.u64()?),
+            0 => Self::Accepted(reader.u64()?),
             1 if reader.flag()? => Self::NotLeader(Some(read_voter(&mut reader)?)),
             1 => Self::NotLeader(None),
-            2 => Self::Later(reader.text()?),
-            3 => Self::Refused(reader.text()?),
+            2 => Self::RetryLater(reader.text()?),
+            3 => Self::Rejected(reader.text()?),
             _ => return Err(Malformed("unknown response type")),
         })
     }
@@ -327,7 +327,7 @@ impl LeaderReply {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::types::Group, *};
+    use super::{super::types::CommandBatch, *};
     use openraft::{EntryPayload, Membership};
     use proptest::prelude::*;
     use std::collections::{BTreeMap, BTreeSet};
@@ -335,13 +335,13 @@ mod tests {
     fn samples() -> Vec<Request> {
         let vote = Vote::new_committed(3, 9);
         let voter = Voter { broker: BrokerId(4), address: "host:1".into() };
-        let id = ProposalId { life: 8, number: 1 };
+        let id = ProposalId { incarnation: 8, number: 1 };
         let proposed = vec![Proposed { id, command: Bytes::from_static(b"{}") }];
         let members = Membership::new(vec![BTreeSet::from([9])], BTreeMap::from([(9, voter.clone())]));
         let payloads = [
             EntryPayload::Blank,
             EntryPayload::Membership(members),
-            EntryPayload::Normal(Group { term: 3, commands: proposed.clone() }),
+            EntryPayload::Normal(CommandBatch { term: 3, commands: proposed.clone() }),
         ];
         let entries = (6..).zip(payloads).map(|(index, payload)| Entry { log_id: log_id(3, index), payload });
         let part = SnapshotPart { vote, transfer: 1, offset: 2, total: 9, bytes: Bytes::from_static(b"abc") };
@@ -358,7 +358,7 @@ mod tests {
             ),
             Request::Snapshot(7, part),
             Request::Identify,
-            Request::Propose(Forwarded { term: 3, life: 8, message: 2, proposed }),
+            Request::Propose(ForwardedProposals { term: 3, incarnation: 8, message: 2, proposed }),
             Request::Join(7, voter),
         ]
     }

@@ -26,13 +26,13 @@ pub(in crate::raft) enum Frame {
 
 /// The body of the observer's first message: the state that it already has.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::raft) struct Opening {
+pub(in crate::raft) struct FollowRequest {
     pub(in crate::raft) last: Option<LogId>,
     /// Needed because entries of two clusters can have the same log ids.
     pub(in crate::raft) cluster: Option<ClusterId>,
 }
 
-impl Opening {
+impl FollowRequest {
     pub(in crate::raft) fn encode(&self) -> Bytes {
         let mut writer = Writer::default();
         write_log_id(&mut writer, self.last.as_ref());

@@ -2,14 +2,14 @@
 
 use super::types::{LogId, Membership, StoredMembership, log_id};
 use crate::Voter;
-use cairn_metadata::snapshot::LogPosition;
+use cairn_metadata::snapshot::StoredPosition;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The log position as stored in a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct LogPoint {
+pub(crate) struct LogPosition {
     index: u64,
     term: u64,
     /// The entry that set the membership.
@@ -21,7 +21,7 @@ pub(crate) struct LogPoint {
     nodes: BTreeMap<u64, Voter>,
 }
 
-impl LogPoint {
+impl LogPosition {
     pub(crate) fn new(last: LogId, members: &StoredMembership) -> Self {
         let at = members.log_id().unwrap_or_default();
         Self {
@@ -51,14 +51,14 @@ impl LogPoint {
     }
 }
 
-impl LogPosition for LogPoint {
-    fn is_possible(&self) -> bool {
+impl StoredPosition for LogPosition {
+    fn is_valid_partition(&self) -> bool {
         let limit = 1 << 62;
         let terms = self.term < i32::MAX as u64 && self.members_term <= self.term;
-        let named = |voters: &BTreeSet<u64>| voters.iter().all(|node| self.nodes.contains_key(node));
+        let are_known = |voters: &BTreeSet<u64>| voters.iter().all(|node| self.nodes.contains_key(node));
         terms
             && self.index < limit
             && self.members_index <= self.index
-            && self.voters.iter().all(|voters| !voters.is_empty() && named(voters))
+            && self.voters.iter().all(|voters| !voters.is_empty() && are_known(voters))
     }
 }

@@ -25,7 +25,7 @@ pub(crate) type StorageError = openraft::StorageError<NodeId>;
 pub(crate) struct Types;
 
 impl openraft::RaftTypeConfig for Types {
-    type D = Group;
+    type D = CommandBatch;
     // Proposers get their outcome from the state machine.
     type R = ();
     type NodeId = NodeId;
@@ -39,7 +39,7 @@ impl openraft::RaftTypeConfig for Types {
 /// Identifies a proposal by the proposer's incarnation and a sequence number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct ProposalId {
-    pub(crate) life: u64,
+    pub(crate) incarnation: u64,
     pub(crate) number: u64,
 }
 
@@ -53,7 +53,7 @@ pub(crate) struct Proposed {
 
 /// Commands that were proposed together: one entry, one sync.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Group {
+pub(crate) struct CommandBatch {
     /// The only term in which the group is valid. In an entry of another term it has no effect, so no proposal is
     /// applied twice.
     pub(crate) term: u64,

@@ -3,8 +3,8 @@
 
 use crate::raft::{
     codec::{
-        point::LogPoint,
-        types::{Entry, Group, LogId, ProposalId, StoredMembership},
+        point::LogPosition,
+        types::{CommandBatch, Entry, LogId, ProposalId, StoredMembership},
     },
     proposals::Proposals,
 };
@@ -18,26 +18,26 @@ type Outcome = (ProposalId, Result<Committed, Rejection>);
 
 /// The content of a snapshot: the state, its log position and the membership.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Machine {
+pub(crate) struct AppliedState {
     pub(crate) state: ClusterState,
     pub(crate) last: Option<LogId>,
     pub(crate) members: StoredMembership,
 }
 
-impl Machine {
+impl AppliedState {
     /// Restores a snapshot. A snapshot of the first version has no log position; there every command was one entry of
     /// term 1.
-    pub(crate) fn of(state: ClusterState, point: Option<&LogPoint>) -> Self {
+    pub(crate) fn of(state: ClusterState, position: Option<&LogPosition>) -> Self {
         let old = (state.index.get() > 0).then(|| crate::raft::codec::types::log_id(1, state.index.get()));
         Self {
-            last: point.map_or(old, |point| Some(point.last())),
-            members: point.map(LogPoint::members).unwrap_or_default(),
+            last: position.map_or(old, |position| Some(position.last())),
+            members: position.map(LogPosition::members).unwrap_or_default(),
             state,
         }
     }
 
-    pub(crate) fn point(&self) -> Option<LogPoint> {
-        self.last.map(|last| LogPoint::new(last, &self.members))
+    pub(crate) fn position(&self) -> Option<LogPosition> {
+        self.last.map(|last| LogPosition::new(last, &self.members))
     }
 
     /// Applies the next entry. An unknown command is an error, because skipping it would make the state diverge.
@@ -50,8 +50,8 @@ impl Machine {
             }
             // Proposed for another term. Its proposers have learned, or will learn, that it was not applied.
             EntryPayload::Normal(group) if group.term != term => {}
-            EntryPayload::Normal(group) => self.apply_group(group, outcomes).map_err(|problem| {
-                format!("entry {} of the metadata log cannot be applied: {problem}", entry.log_id.index)
+            EntryPayload::Normal(group) => self.apply_group(group, outcomes).map_err(|error| {
+                format!("entry {} of the metadata log cannot be applied: {error}", entry.log_id.index)
             })?,
         }
         self.last = Some(entry.log_id);
@@ -60,25 +60,27 @@ impl Machine {
 
     /// Removes the commands that would be rejected from `group` and returns their rejections. Valid only if this state
     /// is current: on the leader, between two entries.
-    pub(crate) fn refusals(&self, group: &mut Group) -> Vec<Outcome> {
-        let (mut trial, mut refusals) = (self.state.clone(), Vec::new());
+    pub(crate) fn take_rejected(&self, group: &mut CommandBatch) -> Vec<Outcome> {
+        let (mut trial, mut rejections) = (self.state.clone(), Vec::new());
         group.commands.retain(|proposed| {
             let index = trial.index.next();
             let Ok((command, rules)) = Command::decode_logged(&proposed.command) else { return true };
-            let Err(rejection) = trial.apply_by(rules, index, &command) else { return true };
-            refusals.push((proposed.id, Err(rejection)));
+            let Err(rejection) = trial.apply_with_rules(rules, index, &command) else { return true };
+            rejections.push((proposed.id, Err(rejection)));
             false
         });
-        refusals
+        rejections
     }
 
-    fn apply_group(&mut self, group: &Group, outcomes: &mut Vec<Outcome>) -> Result<(), String> {
+    fn apply_group(&mut self, group: &CommandBatch, outcomes: &mut Vec<Outcome>) -> Result<(), String> {
         for proposed in &group.commands {
             let (command, rules) =
-                Command::decode_logged(&proposed.command).map_err(|problem| problem.to_string())?;
+                Command::decode_logged(&proposed.command).map_err(|error| error.to_string())?;
             let index = self.state.index.next();
-            let outcome =
-                self.state.apply_by(rules, index, &command).map(|outcome| Committed { index, outcome });
+            let outcome = self
+                .state
+                .apply_with_rules(rules, index, &command)
+                .map(|outcome| Committed { index, outcome });
             outcomes.push((proposed.id, outcome));
         }
         Ok(())
@@ -86,14 +88,14 @@ impl Machine {
 }
 
 /// The consumers of state changes: image watchers and this broker's proposers.
-pub(crate) struct Audience {
+pub(crate) struct StatePublisher {
     pub(crate) images: watch::Sender<Arc<ClusterState>>,
     pub(crate) proposals: Mutex<Proposals>,
     /// Wakes the forwarding task when there are proposals to send.
-    pub(crate) errands: Notify,
+    pub(crate) forwarder_waker: Notify,
 }
 
-impl Audience {
+impl StatePublisher {
     /// Publishes a committed state, unless another source has already published a newer one.
     pub(crate) fn publish(&self, state: &ClusterState) {
         self.images.send_if_modified(|image| {
@@ -106,20 +108,20 @@ impl Audience {
     }
 
     /// Completes proposals after entries up to one of `term` have been applied and published.
-    pub(crate) fn answer(&self, outcomes: Vec<Outcome>, term: u64) {
+    pub(crate) fn complete_proposals(&self, outcomes: Vec<Outcome>, term: u64) {
         let mut proposals = self.proposals.lock();
         for (id, outcome) in outcomes {
-            proposals.applied(id, outcome);
+            proposals.complete_applied(id, outcome);
         }
-        if proposals.passed(term) {
-            self.errands.notify_one();
+        if proposals.advance_term(term) {
+            self.forwarder_waker.notify_one();
         }
     }
 
     /// Publishes a snapshot, which skips over individual commands.
-    pub(crate) fn jump(&self, machine: &Machine) {
+    pub(crate) fn publish_snapshot(&self, machine: &AppliedState) {
         if self.images.borrow().index < machine.state.index {
-            self.proposals.lock().jumped(machine.last.map_or(0, |last| last.index));
+            self.proposals.lock().record_snapshot(machine.last.map_or(0, |last| last.index));
             self.publish(&machine.state);
         }
     }
@@ -132,19 +134,19 @@ mod tests {
     use cairn_base::{ids::ClusterId, levels::FeatureLevel};
     use uuid::Uuid;
 
-    fn entry(index: u64, term: u64, said: u64) -> Entry {
+    fn entry(index: u64, term: u64, proposed_term: u64) -> Entry {
         let command = Command::FormCluster { cluster: ClusterId(Uuid::from_u128(index.into())) };
         let command = Proposed {
-            id: ProposalId { life: 1, number: index },
+            id: ProposalId { incarnation: 1, number: index },
             command: command.encode(FeatureLevel::FIRST).into(),
         };
-        let group = Group { term: said, commands: vec![command.clone(), command] };
+        let group = CommandBatch { term: proposed_term, commands: vec![command.clone(), command] };
         Entry { log_id: log_id(term, index), payload: EntryPayload::Normal(group) }
     }
 
     #[test]
     fn group_applies_only_in_its_term_and_rejections_use_no_index() {
-        let (mut machine, mut outcomes) = (Machine::default(), Vec::new());
+        let (mut machine, mut outcomes) = (AppliedState::default(), Vec::new());
         machine.apply(&entry(1, 5, 4), &mut outcomes).expect("readable");
         assert_eq!((machine.state.clone(), outcomes.len()), (ClusterState::new(), 0), "it came too late");
         machine.apply(&entry(2, 5, 5), &mut outcomes).expect("readable");
@@ -160,7 +162,7 @@ mod tests {
         if let EntryPayload::Normal(group) = &mut unknown.payload {
             group.commands[0].command = r#"{"format":99,"command":"x"}"#.into();
         }
-        let problem = Machine::default().apply(&unknown, &mut Vec::new()).expect_err("unknown");
-        assert!(problem.contains("entry 1") && problem.contains("99"), "{problem}");
+        let error = AppliedState::default().apply(&unknown, &mut Vec::new()).expect_err("unknown");
+        assert!(error.contains("entry 1") && error.contains("99"), "{error}");
     }
 }

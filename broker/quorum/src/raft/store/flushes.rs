@@ -23,7 +23,7 @@ impl Flushes {
     }
 
     /// Waits until damaged entries are reported, whether new or already known.
-    pub(in crate::raft) async fn damage(&self) {
+    pub(in crate::raft) async fn wait_for_damage(&self) {
         self.damage.notified().await;
     }
 

@@ -6,7 +6,7 @@
 
 mod cutting;
 
-use super::{flushes::Flushes, maintenance::Upkeep, voter_file::VoterRecord};
+use super::{flushes::Flushes, maintenance::MaintenanceThread, voter_file::VoterRecord};
 use crate::raft::codec::{
     entry::{self, PROPOSED_HEADER_BYTES},
     messages::BATCH_BYTES,
@@ -49,7 +49,7 @@ pub(crate) struct LogParts {
     pub(crate) flushes: Arc<Flushes>,
     pub(crate) record: VoterRecord,
     /// The last entry that the snapshot on disk covers.
-    pub(crate) kept: Option<LogId>,
+    pub(crate) snapshot_last: Option<LogId>,
 }
 
 /// The Raft log and vote storage. Cheap to clone. Any task may read it, but only the Raft core writes.
@@ -60,23 +60,23 @@ pub(crate) struct LogStore {
 
 struct Inner {
     parts: LogParts,
-    upkeep: Upkeep,
-    known: Mutex<Known>,
+    maintenance: MaintenanceThread,
+    state: Mutex<LogStoreState>,
     /// Held while the voter file is written, so that a concurrent change cannot overwrite a vote.
-    recording: Mutex<()>,
+    record_lock: Mutex<()>,
 }
 
-struct Known {
+struct LogStoreState {
     /// The content of the voter file.
     record: VoterRecord,
     last: Option<LogId>,
     /// The last entry that the Raft core has purged. An incoming snapshot advances it before that snapshot is on disk.
     purged: Option<LogId>,
     /// The last entry that the snapshot on disk covers.
-    kept: Option<LogId>,
+    snapshot_last: Option<LogId>,
 }
 
-pub(in crate::raft) fn failed(
+pub(in crate::raft) fn storage_error(
     subject: ErrorSubject<u64>,
     verb: ErrorVerb,
     error: impl std::fmt::Display,
@@ -84,43 +84,45 @@ pub(in crate::raft) fn failed(
     StorageIOError::new(subject, verb, AnyError::error(error.to_string())).into()
 }
 
-fn unreadable(error: impl std::fmt::Display) -> StorageError {
-    failed(ErrorSubject::Logs, ErrorVerb::Read, error)
+fn read_error(error: impl std::fmt::Display) -> StorageError {
+    storage_error(ErrorSubject::Logs, ErrorVerb::Read, error)
 }
 
-fn unwritten(error: impl std::fmt::Display) -> StorageError {
-    failed(ErrorSubject::Logs, ErrorVerb::Write, error)
+fn write_error(error: impl std::fmt::Display) -> StorageError {
+    storage_error(ErrorSubject::Logs, ErrorVerb::Write, error)
 }
 
 impl LogStore {
     pub(crate) fn open(parts: LogParts) -> Result<Self, StorageError> {
-        let upkeep = Upkeep::start(parts.store.clone(), Arc::clone(&parts.clock)).map_err(unreadable)?;
+        let maintenance =
+            MaintenanceThread::start(parts.store.clone(), Arc::clone(&parts.clock)).map_err(read_error)?;
         let (record, purged) = (parts.record, parts.record.purged);
-        let known = Mutex::new(Known { record, last: purged, purged, kept: parts.kept });
-        let this = Self { inner: Arc::new(Inner { parts, upkeep, known, recording: Mutex::new(()) }) };
+        let state =
+            Mutex::new(LogStoreState { record, last: purged, purged, snapshot_last: parts.snapshot_last });
+        let this = Self { inner: Arc::new(Inner { parts, maintenance, state, record_lock: Mutex::new(()) }) };
         let last = this.last_before(u64::MAX)?;
-        this.inner.known.lock().last = last;
+        this.inner.state.lock().last = last;
         Ok(this)
     }
 
     pub(crate) fn record(&self) -> VoterRecord {
-        self.inner.known.lock().record
+        self.inner.state.lock().record
     }
 
     pub(crate) fn last(&self) -> Option<LogId> {
-        self.inner.known.lock().last
+        self.inner.state.lock().last
     }
 
     fn purged(&self) -> Option<LogId> {
-        self.inner.known.lock().purged
+        self.inner.state.lock().purged
     }
 
     /// The index of the last damaged entry, if any.
     pub(crate) fn last_damaged(&self) -> Option<u64> {
         let log = &self.inner.parts.log;
         log.first_damaged()?;
-        let behind = log.damaged_ranges().last()?.to;
-        u64::try_from(behind.get() - 1).ok()
+        let end = log.damaged_ranges().last()?.to;
+        u64::try_from(end.get() - 1).ok()
     }
 
     /// Approximate size of the entries that no snapshot covers.
@@ -137,14 +139,14 @@ impl LogStore {
         while next < end && read_bytes < bytes_max {
             let run = log
                 .read(next, end, bytes_max - read_bytes, cairn_storage::Residency::MayBlock)
-                .map_err(unreadable)?;
+                .map_err(read_error)?;
             if run.next_offset <= next {
                 break;
             }
             (next, read_bytes) = (run.next_offset, read_bytes + run.bytes.len());
             let mut bytes = run.bytes;
-            while let Some(batch) = Batch::split_first(&mut bytes).map_err(unreadable)? {
-                entries.push(entry_of(&batch)?);
+            while let Some(batch) = Batch::split_first(&mut bytes).map_err(read_error)? {
+                entries.push(decode_batch(&batch)?);
             }
         }
         Ok(entries)
@@ -158,59 +160,59 @@ impl LogStore {
         if last < log.start() || last.get() < 0 || purged.is_some_and(|purged| offset_of(&purged) >= last) {
             return Ok(purged);
         }
-        let index = u64::try_from(last.get()).map_err(unreadable)?;
+        let index = u64::try_from(last.get()).map_err(read_error)?;
         Ok(self.read(index, index + 1, 1)?.first().map(|entry| entry.log_id))
     }
 
     /// Reserves space for the next entry, so that a full disk rejects the proposal instead of failing the store.
-    pub(crate) fn make_room(&self, bytes: usize) -> Result<(), AppendError> {
-        self.inner.parts.log.make_room(bytes + 4096)
+    pub(crate) fn reserve_space(&self, bytes: usize) -> Result<(), AppendError> {
+        self.inner.parts.log.preallocate(bytes + 4096)
     }
 
     /// Appends one entry; it is durable after a sync.
     pub(crate) fn append_one(&self, entry: &Entry) -> Result<Offset, AppendError> {
-        let Inner { parts, upkeep, known, .. } = &*self.inner;
+        let Inner { parts, maintenance, state, .. } = &*self.inner;
         let Ok(term) = i32::try_from(entry.log_id.leader_id.term) else {
             return Err(AppendError::Closed("the term exceeds the largest leader epoch"));
         };
-        let unfit = |_| AppendError::Closed("an entry does not fit a batch");
-        let batch = batch_of(entry, parts.clock.wall_ms()).map_err(unfit)?;
+        let encode_error = |_| AppendError::Closed("an entry does not fit a batch");
+        let batch = encode_batch(entry, parts.clock.wall_ms()).map_err(encode_error)?;
         let (log, base) = (&parts.log, offset_of(&entry.log_id));
         let appended = if base == log.end() {
             log.append(&batch, LeaderEpoch(term))?
         } else {
             // The entry follows a snapshot that extends past the end of this log.
             let stamped = batch.stamp(base.get(), term, None).to_bytes();
-            log.append_as_follower(&Batch::parse(stamped).map_err(unfit)?)?
+            log.append_as_follower(&Batch::parse(stamped).map_err(encode_error)?)?
         };
-        upkeep.wake();
+        maintenance.wake();
         assert!(appended.base_offset == base, "an entry's offset is its index: {appended:?}");
-        known.lock().last = Some(entry.log_id);
+        state.lock().last = Some(entry.log_id);
         Ok(appended.end_offset)
     }
 
     /// Sets the node id and vote determined at startup, and writes them to disk if `durably`.
-    pub(crate) fn remember(&self, record: VoterRecord, durably: bool) -> DiskResult<()> {
+    pub(crate) fn set_record(&self, record: VoterRecord, durably: bool) -> DiskResult<()> {
         if durably {
-            return self.change_record(|known| *known = record);
+            return self.update_record(|state| *state = record);
         }
-        self.inner.known.lock().record = record;
+        self.inner.state.lock().record = record;
         Ok(())
     }
 
-    fn change_record(&self, change: impl FnOnce(&mut VoterRecord)) -> DiskResult<()> {
+    fn update_record(&self, change: impl FnOnce(&mut VoterRecord)) -> DiskResult<()> {
         let parts = &self.inner.parts;
-        let _one_at_a_time = self.inner.recording.lock();
+        let _guard = self.inner.record_lock.lock();
         let mut record = self.record();
         change(&mut record);
         parts.store.with_reserve(|| record.write(&*parts.disk, &parts.path))?;
-        self.inner.known.lock().record = record;
+        self.inner.state.lock().record = record;
         Ok(())
     }
 
     /// Syncs everything, writes a checkpoint and closes the store.
     pub(crate) fn close(&self) -> Result<(), cairn_storage::StoreFailure> {
-        self.inner.upkeep.stop();
+        self.inner.maintenance.stop();
         self.inner.parts.store.close()
     }
 
@@ -220,7 +222,7 @@ impl LogStore {
 }
 
 fn offset(index: u64) -> Result<Offset, StorageError> {
-    i64::try_from(index).map(Offset).map_err(unreadable)
+    i64::try_from(index).map(Offset).map_err(read_error)
 }
 
 pub(in crate::raft) fn offset_of(id: &LogId) -> Offset {
@@ -230,7 +232,7 @@ pub(in crate::raft) fn offset_of(id: &LogId) -> Offset {
     }
 }
 
-fn batch_of(entry: &Entry, wall_ms: i64) -> Result<Batch, BatchError> {
+fn encode_batch(entry: &Entry, wall_ms: i64) -> Result<Batch, BatchError> {
     let value = entry::encode(&entry.payload);
     let capacity_bytes = value.len() + 128;
     let mut builder = BatchBuilder::new(BatchOptions { capacity_bytes, ..Default::default() });
@@ -238,14 +240,14 @@ fn batch_of(entry: &Entry, wall_ms: i64) -> Result<Batch, BatchError> {
     Batch::parse(builder.finish()?)
 }
 
-fn entry_of(batch: &Batch) -> Result<Entry, StorageError> {
-    batch.check_crc().map_err(unreadable)?;
+fn decode_batch(batch: &Batch) -> Result<Entry, StorageError> {
+    batch.check_crc().map_err(read_error)?;
     let header = batch.header();
-    let term = u64::try_from(header.leader_epoch).map_err(unreadable)?;
-    let index = u64::try_from(header.base_offset).map_err(unreadable)?;
-    let value: Bytes = crate::raft::codec::value::single_value(batch).map_err(unreadable)?;
+    let term = u64::try_from(header.leader_epoch).map_err(read_error)?;
+    let index = u64::try_from(header.base_offset).map_err(read_error)?;
+    let value: Bytes = crate::raft::codec::value::single_value(batch).map_err(read_error)?;
     entry::decode(log_id(term, index), value)
-        .map_err(|problem| unreadable(format!("entry {index} of the metadata log: {problem}")))
+        .map_err(|error| read_error(format!("entry {index} of the metadata log: {error}")))
 }
 
 impl RaftLogReader<Types> for LogStore {
@@ -275,8 +277,8 @@ impl RaftLogStorage<Types> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<Types>, StorageError> {
-        let known = self.inner.known.lock();
-        Ok(LogState { last_purged_log_id: known.purged, last_log_id: known.last })
+        let state = self.inner.state.lock();
+        Ok(LogState { last_purged_log_id: state.purged, last_log_id: state.last })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -284,8 +286,8 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
-        let saved = self.change_record(|record| record.vote = Some(*vote));
-        saved.map_err(|error| failed(ErrorSubject::Vote, ErrorVerb::Write, error))
+        let saved = self.update_record(|record| record.vote = Some(*vote));
+        saved.map_err(|error| storage_error(ErrorSubject::Vote, ErrorVerb::Write, error))
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
@@ -300,11 +302,11 @@ impl RaftLogStorage<Types> for LogStore {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let parts = &self.inner.parts;
         let mut end = parts.log.end();
-        self.without_gap().await;
+        self.wait_for_snapshot().await;
         for entry in &entries {
             if offset_of(&entry.log_id) < parts.log.end() {
                 // Only entries that a snapshot has replaced can still be at this offset.
-                parts.log.truncate(offset_of(&entry.log_id)).map_err(unwritten)?;
+                parts.log.truncate(offset_of(&entry.log_id)).map_err(write_error)?;
             }
             end = loop {
                 match self.append_one(entry) {
@@ -313,13 +315,13 @@ impl RaftLogStorage<Types> for LogStore {
                         tracing::warn!("metadata: no space for the log, waiting for it: {error}");
                         tokio::time::sleep(SPACE_RETRY).await;
                     }
-                    Err(error) => return Err(unwritten(error)),
+                    Err(error) => return Err(write_error(error)),
                 }
             };
         }
         parts.flushes.when_durable(&parts.log, end, callback);
         if parts.driver == CommitDriver::Stepped {
-            parts.store.sync().map_err(unwritten)?;
+            parts.store.sync().map_err(write_error)?;
         }
         Ok(())
     }
@@ -331,13 +333,13 @@ impl RaftLogStorage<Types> for LogStore {
         // damage.
         let last = self.last_before(id.index)?;
         if end < log.end() {
-            log.truncate(end).map_err(unwritten)?;
+            log.truncate(end).map_err(write_error)?;
         }
-        self.inner.known.lock().last = last;
+        self.inner.state.lock().last = last;
         Ok(())
     }
 
     async fn purge(&mut self, id: LogId) -> Result<(), StorageError> {
-        self.cut_behind(id)
+        self.request_purge(id)
     }
 }

@@ -12,17 +12,17 @@ use std::{
 };
 
 /// The delay before maintenance, so that a burst of appends, especially at startup, finishes first.
-const MAINTAIN_AFTER: Duration = Duration::from_millis(100);
+const MAINTENANCE_DELAY: Duration = Duration::from_millis(100);
 /// Above this many journal bytes, maintenance prepares the next journal file immediately, before an append has to.
 const FILLED_BYTES: u64 = 64 << 10;
 
 /// The thread's handle. Dropping it ends the thread.
-pub(in crate::raft) struct Upkeep {
+pub(in crate::raft) struct MaintenanceThread {
     wake: Mutex<Option<SyncSender<()>>>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
-impl Upkeep {
+impl MaintenanceThread {
     pub(in crate::raft) fn start(store: Store, clock: SharedClock) -> io::Result<Self> {
         let (wake, woken) = sync_channel(1);
         let thread = thread::Builder::new()
@@ -51,8 +51,8 @@ impl Upkeep {
 }
 
 fn run(store: &Store, clock: &SharedClock, woken: &Receiver<()>) {
-    let later = |wait: Duration| Monotonic(clock.now().0.saturating_add(wait));
-    let mut due = Some(later(MAINTAIN_AFTER));
+    let deadline_in = |wait: Duration| Monotonic(clock.now().0.saturating_add(wait));
+    let mut due = Some(deadline_in(MAINTENANCE_DELAY));
     loop {
         let message = match due {
             Some(due) => woken.recv_timeout(due.since(clock.now())),
@@ -60,7 +60,7 @@ fn run(store: &Store, clock: &SharedClock, woken: &Receiver<()>) {
         };
         match message {
             Ok(()) => {
-                let due = *due.get_or_insert_with(|| later(MAINTAIN_AFTER));
+                let due = *due.get_or_insert_with(|| deadline_in(MAINTENANCE_DELAY));
                 let filled = store.status().journal_bytes_uncheckpointed > FILLED_BYTES;
                 if !filled && due > clock.now() {
                     continue;
@@ -69,6 +69,6 @@ fn run(store: &Store, clock: &SharedClock, woken: &Receiver<()>) {
             Err(RecvTimeoutError::Disconnected) => return,
             Err(RecvTimeoutError::Timeout) => {}
         }
-        due = store.maintain().map(later);
+        due = store.maintain().map(deadline_in);
     }
 }

@@ -3,7 +3,7 @@
 //! first version opens as a single voter.
 
 use super::{
-    applier::{Audience, Machine},
+    applier::{AppliedState, StatePublisher},
     flushes::Flushes,
     log_store::{LogParts, LogStore, offset_of},
     reset,
@@ -22,7 +22,7 @@ use cairn_base::ids::{ClusterId, LogId as StoreLogId, Offset};
 use cairn_disk::DiskErrorKind;
 use cairn_storage::{
     JournalOptions, Log, LogOptions, RecoveryReport, ScrubOptions, Store, StoreOptions, StoreSetup,
-    TailOptions,
+    WriteBufferOptions,
 };
 use openraft::EntryPayload;
 use std::{
@@ -42,14 +42,14 @@ pub(crate) struct Opened {
     pub(crate) log: LogStore,
     pub(crate) machine: StateMachine,
     /// This is the only voter, so its whole log is committed and it leads immediately.
-    pub(crate) alone: bool,
+    pub(crate) is_single_voter: bool,
     /// The cluster that the snapshot or the log names.
     pub(crate) cluster: Option<ClusterId>,
 }
 
 fn store_options(scrub: ScrubOptions) -> StoreOptions {
     StoreOptions {
-        tail: TailOptions::none(),
+        write_buffer: WriteBufferOptions::none(),
         journal: JournalOptions {
             ring_bytes_max: 64 << 20,
             file_bytes_first: 1 << 20,
@@ -77,76 +77,76 @@ pub(in crate::raft) fn log_options() -> LogOptions {
         compaction: None,
         batch_bytes_max: super::log_store::ENTRY_BYTES_MAX + 4096,
         stamp_append_time: false,
-        syncs_at_once: false,
+        syncs_immediately: false,
     }
 }
 
 /// The content of the directory.
-pub(in crate::raft) struct Found {
+pub(in crate::raft) struct StoredState {
     pub(in crate::raft) log: LogStore,
     /// The state in the snapshot, if there is one.
-    kept: Option<Machine>,
+    snapshotted: Option<AppliedState>,
     /// The snapshot's state with all later entries applied.
-    pub(in crate::raft) full: Machine,
+    pub(in crate::raft) replayed: AppliedState,
     has_record: bool,
 }
 
 pub(crate) fn open(
     setup: &MetadataSetup,
     flushes: &Arc<Flushes>,
-    audience: &Arc<Audience>,
+    publisher: &Arc<StatePublisher>,
 ) -> Result<Opened, MetadataError> {
-    let Found { log, kept, mut full, has_record } = find(setup, flushes)?;
-    fencing::refuse_fenced(setup, full.last)?;
-    let cluster = full.state.cluster;
+    let StoredState { log, snapshotted, mut replayed, has_record } = load(setup, flushes)?;
+    fencing::check_not_fenced(setup, replayed.last)?;
+    let cluster = replayed.state.cluster;
     let damaged = |detail: &str| damaged(&setup.path, detail.into());
-    let members = full.members.membership();
+    let members = replayed.members.membership();
     let is_new = members.get_joint_config().is_empty();
     let record = log.record();
-    let alone = is_alone(setup, &record, &full);
-    if !is_new && !alone && !has_record {
+    let is_single_voter = is_only_voter(setup, &record, &replayed);
+    if !is_new && !is_single_voter && !has_record {
         return Err(damaged("the file \"voter\" is missing, so this voter's last vote is unknown"));
     }
     let id = match members.nodes().next() {
-        Some((only, _)) if alone => *only,
+        Some((only, _)) if is_single_voter => *only,
         _ if record.node != 0 => record.node,
-        _ => new_node(),
+        _ => new_node_id(),
     };
-    if alone {
-        if log.last() < full.last {
+    if is_single_voter {
+        if log.last() < replayed.last {
             return Err(damaged("there is a snapshot, but the log after it is missing"));
         }
         let voter = Voter { broker: setup.broker, address: setup.address.clone() };
-        lead(&log, &mut full, id, is_new.then_some(voter))?;
+        start_single_voter_term(&log, &mut replayed, id, is_new.then_some(voter))?;
     } else {
         // Leadership does not survive a restart: the new process must win an election like any other voter.
         let vote = record.vote.map(|mut vote| {
             vote.committed &= vote.leader_id.voted_for != Some(id);
             vote
         });
-        log.remember(VoterRecord { node: id, vote, ..record }, !has_record)?;
+        log.set_record(VoterRecord { node: id, vote, ..record }, !has_record)?;
     }
-    let applied = if alone { full } else { kept.clone().unwrap_or_default() };
-    let place = (Arc::clone(&setup.disk), setup.path.clone());
-    let machine = StateMachine::new(applied, kept, Arc::clone(audience), log.clone(), place);
-    Ok(Opened { id, log, machine, alone, cluster })
+    let applied = if is_single_voter { replayed } else { snapshotted.clone().unwrap_or_default() };
+    let location = (Arc::clone(&setup.disk), setup.path.clone());
+    let machine = StateMachine::new(applied, snapshotted, Arc::clone(publisher), log.clone(), location);
+    Ok(Opened { id, log, machine, is_single_voter, cluster })
 }
 
-pub(in crate::raft) fn new_node() -> NodeId {
+pub(in crate::raft) fn new_node_id() -> NodeId {
     Uuid::new_v4().as_u64_pair().0.max(1)
 }
 
 /// Whether this is the only voter. Holding a single voter's log is not enough, because this broker may have crashed
 /// while joining that voter.
-fn is_alone(setup: &MetadataSetup, record: &VoterRecord, full: &Machine) -> bool {
-    let members = full.members.membership();
+fn is_only_voter(setup: &MetadataSetup, record: &VoterRecord, replayed: &AppliedState) -> bool {
+    let members = replayed.members.membership();
     let mut nodes = members.nodes().map(|(node, _)| *node);
     match (members.get_joint_config().len(), nodes.next(), nodes.next()) {
         // A node that has voted has had peers. A cluster without a membership entry predates quorums and had one
         // broker.
         (0, ..) => {
-            let is_listed_alone = setup.voters.iter().all(|voter| voter.broker == setup.broker);
-            record.vote.is_none() && (full.state.index.get() > 0 || is_listed_alone)
+            let is_only_listed = setup.voters.iter().all(|voter| voter.broker == setup.broker);
+            record.vote.is_none() && (replayed.state.index.get() > 0 || is_only_listed)
         }
         // A voter that never had peers has no voter file.
         (1, Some(only), None) => record.node == 0 || record.node == only,
@@ -156,9 +156,9 @@ fn is_alone(setup: &MetadataSetup, record: &VoterRecord, full: &Machine) -> bool
 
 /// Starts a single voter's next term by appending an entry. The vote needs no file: the entry records the term, and
 /// anything that others could observe is synced after that entry.
-fn lead(
+fn start_single_voter_term(
     log: &LogStore,
-    machine: &mut Machine,
+    machine: &mut AppliedState,
     id: NodeId,
     founder: Option<Voter>,
 ) -> Result<(), MetadataError> {
@@ -176,7 +176,7 @@ fn lead(
     log.append_one(&entry)?;
     machine.apply(&entry, &mut Vec::new()).map_err(MetadataError::Quorum)?;
     let vote = Some(Vote::new_committed(term, id));
-    log.remember(VoterRecord { node: id, vote, ..log.record() }, false)?;
+    log.set_record(VoterRecord { node: id, vote, ..log.record() }, false)?;
     Ok(())
 }
 
@@ -198,32 +198,36 @@ pub(in crate::raft) fn open_store(
     })?)
 }
 
-pub(in crate::raft) fn find(setup: &MetadataSetup, flushes: &Arc<Flushes>) -> Result<Found, MetadataError> {
+pub(in crate::raft) fn load(
+    setup: &MetadataSetup,
+    flushes: &Arc<Flushes>,
+) -> Result<StoredState, MetadataError> {
     let (disk, path) = (&setup.disk, &setup.path);
     disk.create_dir(path)?;
     reset::finish(setup, flushes)?;
-    let found = snapshot::read(&**disk, path)?;
+    let copies = snapshot::read(&**disk, path)?;
     let record = VoterRecord::read(&**disk, path)?;
     let (store, report) = open_store(setup, flushes)?;
-    refuse_suspect(path, &report)?;
+    reject_suspect_log(path, &report)?;
     let mut log = match store.log_ids().last().and_then(|last| store.log(*last)) {
         Some(log) => log,
-        None if found.state.is_some() || !found.problems.is_empty() => {
+        None if copies.state.is_some() || !copies.problems.is_empty() => {
             return Err(damaged(path, "there is a snapshot, but the log after it is missing".into()));
         }
         None => store.create_log(LOG, Offset::ZERO, log_options())?,
     };
     log.set_options(log_options());
-    for problem in &found.problems {
+    for problem in &copies.problems {
         tracing::warn!("metadata: {problem}; the other copy or the log has everything");
     }
-    let kept = found.state.map(|(state, point)| Machine::of(state, point.as_ref()));
-    let mut known = record.unwrap_or_default();
-    known.purged = known.purged.or_else(|| first_cut(&log));
-    let last_kept = kept.as_ref().and_then(|kept| kept.last);
-    let is_behind = |purged: &LogId| purged.index > 0 && purged.index >= next_index(last_kept.as_ref());
-    if let Some(purged) = known.purged.filter(is_behind) {
-        let problems: Vec<_> = found.problems.iter().map(ToString::to_string).collect();
+    let snapshotted = copies.state.map(|(state, position)| AppliedState::of(state, position.as_ref()));
+    let mut voter_record = record.unwrap_or_default();
+    voter_record.purged = voter_record.purged.or_else(|| infer_purge_point(&log));
+    let snapshot_last = snapshotted.as_ref().and_then(|snapshotted| snapshotted.last);
+    let is_past_snapshot =
+        |purged: &LogId| purged.index > 0 && purged.index >= next_index(snapshot_last.as_ref());
+    if let Some(purged) = voter_record.purged.filter(is_past_snapshot) {
+        let problems: Vec<_> = copies.problems.iter().map(ToString::to_string).collect();
         let (start, problems) = (log.start(), problems.join("; "));
         if record.is_none() || offset_of(&purged) < log.end() {
             let detail = format!("commands from {start} on do not follow a snapshot. {problems}");
@@ -232,13 +236,13 @@ pub(in crate::raft) fn find(setup: &MetadataSetup, flushes: &Arc<Flushes>) -> Re
         tracing::warn!(
             "metadata: the snapshot received from the leader is missing and will be sent again. {problems}"
         );
-        log = go_back(&store, log, last_kept)?;
-        known = VoterRecord { node: new_node(), purged: last_kept, ..known };
-        store.with_reserve(|| known.write(&**disk, path))?;
+        log = reset_log_to_snapshot(&store, log, snapshot_last)?;
+        voter_record = VoterRecord { node: new_node_id(), purged: snapshot_last, ..voter_record };
+        store.with_reserve(|| voter_record.write(&**disk, path))?;
     }
-    if let Some(kept) = kept.as_ref().filter(|_| !found.whole) {
+    if let Some(snapshotted) = snapshotted.as_ref().filter(|_| !copies.both_current) {
         // One copy was missing or outdated. Restore both before anything relies on them.
-        write_again(setup, &store, kept)?;
+        rewrite_snapshot(setup, &store, snapshotted)?;
     }
     let log = LogStore::open(LogParts {
         store,
@@ -248,36 +252,40 @@ pub(in crate::raft) fn find(setup: &MetadataSetup, flushes: &Arc<Flushes>) -> Re
         clock: Arc::clone(&setup.clock),
         driver: setup.driver,
         flushes: Arc::clone(flushes),
-        record: known,
-        kept: last_kept,
+        record: voter_record,
+        snapshot_last,
     })
     .map_err(|error| damaged(path, error.to_string()))?;
-    let full = replay(path, &log, kept.clone().unwrap_or_default())?;
-    Ok(Found { log, kept, full, has_record: record.is_some() })
+    let replayed = replay(path, &log, snapshotted.clone().unwrap_or_default())?;
+    Ok(StoredState { log, snapshotted, replayed, has_record: record.is_some() })
 }
 
 /// Resets the log to follow the existing snapshot. The caller takes a new node id, because this node has lost entries:
 /// an earlier build purged the log before the leader's snapshot was on disk. A log's start offset never decreases, so a
 /// new log may have to replace it.
-fn go_back(store: &Store, log: Log, kept: Option<LogId>) -> Result<Log, MetadataError> {
-    let next = kept.map_or(Offset::ZERO, |kept| Offset(offset_of(&kept).get() + 1));
+fn reset_log_to_snapshot(store: &Store, log: Log, snapshotted: Option<LogId>) -> Result<Log, MetadataError> {
+    let next = snapshotted.map_or(Offset::ZERO, |snapshotted| Offset(offset_of(&snapshotted).get() + 1));
     if log.start() <= next {
         return Ok(log);
     }
-    let again = store.create_log(StoreLogId(log.id().get() + 1), next, log_options())?;
+    let new_log = store.create_log(StoreLogId(log.id().get() + 1), next, log_options())?;
     store.sync()?;
-    Ok(again)
+    Ok(new_log)
 }
 
 /// Infers the purge point for the first version, which had no voter file, started at entry 1 and used a single term.
-fn first_cut(log: &Log) -> Option<LogId> {
+fn infer_purge_point(log: &Log) -> Option<LogId> {
     let before = u64::try_from(log.start().get()).ok()?.checked_sub(1)?;
     Some(log_id(u64::from(before > 0), before))
 }
 
-fn write_again(setup: &MetadataSetup, store: &Store, kept: &Machine) -> Result<(), MetadataError> {
-    let point = kept.point();
-    let write = || snapshot::write(&*setup.disk, &setup.path, &kept.state, point.as_ref());
+fn rewrite_snapshot(
+    setup: &MetadataSetup,
+    store: &Store,
+    snapshotted: &AppliedState,
+) -> Result<(), MetadataError> {
+    let position = snapshotted.position();
+    let write = || snapshot::write(&*setup.disk, &setup.path, &snapshotted.state, position.as_ref());
     match store.with_reserve(write) {
         Err(error) if error.kind == DiskErrorKind::NoSpace => {
             tracing::warn!("metadata: no space to rewrite the lost copy of the snapshot: {error}");
@@ -288,7 +296,7 @@ fn write_again(setup: &MetadataSetup, store: &Store, kept: &Machine) -> Result<(
 }
 
 /// Applies all entries after the snapshot, committed or not. On a single voter all of them are committed.
-fn replay(path: &Path, log: &LogStore, mut machine: Machine) -> Result<Machine, MetadataError> {
+fn replay(path: &Path, log: &LogStore, mut machine: AppliedState) -> Result<AppliedState, MetadataError> {
     let mut outcomes = Vec::new();
     let purged = next_index(log.record().purged.as_ref());
     let mut next = next_index(machine.last.as_ref()).max(purged);
@@ -317,16 +325,16 @@ fn replay(path: &Path, log: &LogStore, mut machine: Machine) -> Result<Machine, 
 }
 
 /// Rejects a log that may lack synced entries. It would yield an earlier state, and ids would be assigned twice.
-fn refuse_suspect(path: &Path, report: &RecoveryReport) -> Result<(), MetadataError> {
+fn reject_suspect_log(path: &Path, report: &RecoveryReport) -> Result<(), MetadataError> {
     for problem in &report.problems {
         tracing::warn!("metadata: {problem}");
     }
     if report.suspect_logs.is_empty() {
         return Ok(());
     }
-    let why = match report.problems.as_slice() {
+    let reason = match report.problems.as_slice() {
         [] => "an earlier start found the journal damaged".to_owned(),
         problems => problems.join("; "),
     };
-    Err(damaged(path, format!("commands that were synced may be missing: {why}")))
+    Err(damaged(path, format!("commands that were synced may be missing: {reason}")))
 }

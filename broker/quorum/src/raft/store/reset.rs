@@ -9,14 +9,14 @@
 use super::{
     flushes::Flushes,
     log_store::offset_of,
-    open::{self, Found},
+    open::{self, StoredState},
     voter_file::VoterRecord,
 };
 use crate::{
     MetadataError, MetadataSetup, Voter,
     raft::{
         codec::{
-            point::LogPoint,
+            point::LogPosition,
             types::{Membership, NodeId, StoredMembership, Vote, log_id},
         },
         fencing,
@@ -37,7 +37,7 @@ const FILE: &str = "recovery";
 const FILE_BYTES_MAX: usize = 1 << 30;
 
 /// The placeholder node id of a broker's seat. Real node ids are random.
-pub(in crate::raft) fn seat_of(broker: BrokerId) -> NodeId {
+pub(in crate::raft) fn reserved_node_id(broker: BrokerId) -> NodeId {
     u64::from(broker.get()) + 1
 }
 
@@ -55,19 +55,20 @@ pub(crate) struct StoredQuorum {
 
 /// Opens the directory without joining a quorum, and closes it again.
 pub(crate) fn read(setup: &MetadataSetup) -> Result<StoredQuorum, MetadataError> {
-    let Found { log, full, .. } = open::find(setup, &Arc::new(Flushes::new(watch::Sender::new(None))))?;
+    let StoredState { log, replayed, .. } =
+        open::load(setup, &Arc::new(Flushes::new(watch::Sender::new(None))))?;
     let terms =
-        [log.record().vote.map(|vote| vote.leader_id.term), full.last.map(|last| last.leader_id.term)];
+        [log.record().vote.map(|vote| vote.leader_id.term), replayed.last.map(|last| last.leader_id.term)];
     log.close()?;
-    let members = full.members.membership();
+    let members = replayed.members.membership();
     let votes = |id: &NodeId| members.get_joint_config().last().is_some_and(|config| config.contains(id));
-    let voters = members.nodes().filter(|(id, voter)| votes(id) || **id == seat_of(voter.broker));
+    let voters = members.nodes().filter(|(id, voter)| votes(id) || **id == reserved_node_id(voter.broker));
     let voters: BTreeMap<BrokerId, &Voter> = voters.map(|(_, voter)| (voter.broker, voter)).collect();
     Ok(StoredQuorum {
         voters: voters.into_values().cloned().collect(),
         fenced_by: fencing::fenced_by(&*setup.disk, &setup.path)?,
         term: terms.into_iter().flatten().max().unwrap_or(0),
-        state: full.state,
+        state: replayed.state,
     })
 }
 
@@ -80,12 +81,13 @@ pub(crate) fn reset(
     let generation = Generation::of(state.index.get());
     let gap = generation.epoch_gap_since(Generation::of(stored.state.index.get()));
     let last = log_id(stored.term + u64::from(gap.unsigned_abs()), generation.first());
-    let node = open::new_node();
-    let node_of = |voter: &Voter| if voter.broker == setup.broker { node } else { seat_of(voter.broker) };
+    let node = open::new_node_id();
+    let node_of =
+        |voter: &Voter| if voter.broker == setup.broker { node } else { reserved_node_id(voter.broker) };
     let nodes: BTreeMap<NodeId, Voter> =
         stored.voters.iter().map(|voter| (node_of(voter), voter.clone())).collect();
     let members = StoredMembership::new(Some(last), Membership::new(vec![BTreeSet::from([node])], nodes));
-    let file = snapshot::encode(state, Some(&LogPoint::new(last, &members)));
+    let file = snapshot::encode(state, Some(&LogPosition::new(last, &members)));
     // Once the file exists, a state that cannot be decoded would prevent every start.
     decode(setup, &file)?;
     replace_file(&*setup.disk, &setup.path, FILE, &file)?;
@@ -100,9 +102,9 @@ pub(in crate::raft) fn finish(setup: &MetadataSetup, flushes: &Arc<Flushes>) -> 
     }
     // The process that renamed the file may have died before the name was durable.
     disk.sync_dir(path)?;
-    let (state, point, node) = decode(setup, &read_file(disk, &path.join(FILE), FILE_BYTES_MAX)?)?;
-    snapshot::write(disk, path, &state, Some(&point))?;
-    let (last, (store, _)) = (point.last(), open::open_store(setup, flushes)?);
+    let (state, position, node) = decode(setup, &read_file(disk, &path.join(FILE), FILE_BYTES_MAX)?)?;
+    snapshot::write(disk, path, &state, Some(&position))?;
+    let (last, (store, _)) = (position.last(), open::open_store(setup, flushes)?);
     let old_logs = store.log_ids();
     let new_log = old_logs.last().map_or(StoreLogId(1), |newest| newest.next());
     store.create_log(new_log, offset_of(&last).next(), open::log_options())?;
@@ -119,10 +121,10 @@ pub(in crate::raft) fn finish(setup: &MetadataSetup, flushes: &Arc<Flushes>) -> 
 }
 
 /// Returns the state, its position in the log, and the only voter.
-fn decode(setup: &MetadataSetup, file: &[u8]) -> Result<(ClusterState, LogPoint, NodeId), MetadataError> {
+fn decode(setup: &MetadataSetup, file: &[u8]) -> Result<(ClusterState, LogPosition, NodeId), MetadataError> {
     let damaged = |detail: String| MetadataError::Damaged { file: setup.path.join(FILE), detail };
-    let (state, point) = snapshot::decode(file).map_err(|problem| damaged(format!("{problem:?}")))?;
-    let node = point.as_ref().and_then(|point| point.members().voter_ids().next());
-    let (point, node) = point.zip(node).ok_or_else(|| damaged("it names no voter".into()))?;
-    Ok((state, point, node))
+    let (state, position) = snapshot::decode(file).map_err(|problem| damaged(format!("{problem:?}")))?;
+    let node = position.as_ref().and_then(|position| position.members().voter_ids().next());
+    let (position, node) = position.zip(node).ok_or_else(|| damaged("it names no voter".into()))?;
+    Ok((state, position, node))
 }

@@ -4,8 +4,8 @@
 #![expect(clippy::result_large_err, reason = "the library's storage traits return this error")]
 
 use super::{
-    applier::{Audience, Machine},
-    log_store::{LogStore, failed},
+    applier::{AppliedState, StatePublisher},
+    log_store::{LogStore, storage_error},
 };
 use crate::{
     raft::codec::types::{
@@ -27,32 +27,35 @@ pub(crate) struct StateMachine {
 }
 
 struct Inner {
-    machine: Mutex<Machine>,
+    machine: Mutex<AppliedState>,
     /// The newest snapshot on disk.
-    kept: Mutex<Option<Machine>>,
+    snapshotted: Mutex<Option<AppliedState>>,
     /// Held while a snapshot is written, so that an older one never overwrites a newer one.
-    writing: Mutex<()>,
+    write_lock: Mutex<()>,
     /// The index after the last applied entry.
     applied: watch::Sender<u64>,
-    audience: Arc<Audience>,
+    publisher: Arc<StatePublisher>,
     log: LogStore,
     disk: SharedDisk,
     path: PathBuf,
 }
 
 impl StateMachine {
-    /// `kept` is the snapshot on disk, and `machine` is that snapshot plus the entries applied so far.
+    /// `snapshotted` is the snapshot on disk, and `machine` is that snapshot plus the entries applied so far.
     pub(crate) fn new(
-        machine: Machine,
-        kept: Option<Machine>,
-        audience: Arc<Audience>,
+        machine: AppliedState,
+        snapshotted: Option<AppliedState>,
+        publisher: Arc<StatePublisher>,
         log: LogStore,
         (disk, path): (SharedDisk, PathBuf),
     ) -> Self {
-        audience.publish(&machine.state);
+        publisher.publish(&machine.state);
         let applied = watch::Sender::new(next_index(machine.last.as_ref()));
-        let (machine, kept, writing) = (Mutex::new(machine), Mutex::new(kept), Mutex::new(()));
-        Self { inner: Arc::new(Inner { machine, kept, writing, applied, audience, log, disk, path }) }
+        let (machine, snapshotted, write_lock) =
+            (Mutex::new(machine), Mutex::new(snapshotted), Mutex::new(()));
+        Self {
+            inner: Arc::new(Inner { machine, snapshotted, write_lock, applied, publisher, log, disk, path }),
+        }
     }
 
     /// Watches the index after the last applied entry.
@@ -61,83 +64,92 @@ impl StateMachine {
     }
 
     /// Returns a copy of the current state.
-    pub(crate) fn machine(&self) -> Machine {
+    pub(crate) fn applied_copy(&self) -> AppliedState {
         self.inner.machine.lock().clone()
     }
 
     /// Returns once everything up to `last` is applied.
-    pub(crate) async fn settled(&self, last: Option<LogId>) {
+    pub(crate) async fn wait_until_applied(&self, last: Option<LogId>) {
         let end = next_index(last.as_ref());
         // This cannot fail, because `self` owns the sender.
         let _ = self.applied().wait_for(|applied| *applied >= end).await;
     }
 
     /// Whether the snapshot on disk covers this entry.
-    pub(crate) fn is_kept(&self, index: u64) -> bool {
-        self.inner.kept.lock().as_ref().is_some_and(|kept| index < next_index(kept.last.as_ref()))
+    pub(crate) fn is_snapshotted(&self, index: u64) -> bool {
+        self.inner
+            .snapshotted
+            .lock()
+            .as_ref()
+            .is_some_and(|snapshotted| index < next_index(snapshotted.last.as_ref()))
     }
 
     /// Entries that no snapshot covers.
     pub(crate) fn entries_since_snapshot(&self) -> u64 {
-        let kept = self.inner.kept.lock().as_ref().map_or(0, |kept| next_index(kept.last.as_ref()));
-        self.inner.applied.borrow().saturating_sub(kept)
+        let snapshotted = self
+            .inner
+            .snapshotted
+            .lock()
+            .as_ref()
+            .map_or(0, |snapshotted| next_index(snapshotted.last.as_ref()));
+        self.inner.applied.borrow().saturating_sub(snapshotted)
     }
 
     fn apply_all(&self, entries: Vec<Entry>) -> Result<usize, StorageError> {
         let mut outcomes = Vec::new();
         let mut machine = self.inner.machine.lock();
         for entry in &entries {
-            machine.apply(entry, &mut outcomes).map_err(unappliable)?;
+            machine.apply(entry, &mut outcomes).map_err(apply_error)?;
         }
-        self.inner.audience.publish(&machine.state);
+        self.inner.publisher.publish(&machine.state);
         let (last, next) = (machine.last, next_index(machine.last.as_ref()));
         drop(machine);
         self.inner.applied.send_replace(next);
-        self.inner.audience.answer(outcomes, last.map_or(0, |last| last.leader_id.term));
+        self.inner.publisher.complete_proposals(outcomes, last.map_or(0, |last| last.leader_id.term));
         Ok(entries.len())
     }
 
     /// Writes a snapshot durably. Returns `false` if the disk is full.
-    async fn write(&self, machine: Machine) -> Result<bool, StorageError> {
+    async fn write(&self, machine: AppliedState) -> Result<bool, StorageError> {
         let (this, last) = (self.clone(), machine.last);
         let written = tokio::task::spawn_blocking(move || {
-            let Inner { log, disk, path, writing, kept, .. } = &*this.inner;
-            let _one_at_a_time = writing.lock();
-            if kept.lock().as_ref().is_some_and(|kept| kept.last >= machine.last) {
+            let Inner { log, disk, path, write_lock, snapshotted, .. } = &*this.inner;
+            let _guard = write_lock.lock();
+            if snapshotted.lock().as_ref().is_some_and(|snapshotted| snapshotted.last >= machine.last) {
                 return Ok(());
             }
-            let point = machine.point();
-            let write = || snapshot::write(&**disk, path, &machine.state, point.as_ref());
+            let position = machine.position();
+            let write = || snapshot::write(&**disk, path, &machine.state, position.as_ref());
             let written = log.store().with_reserve(write);
             if written.is_ok() {
-                *kept.lock() = Some(machine);
+                *snapshotted.lock() = Some(machine);
             }
             written
         });
-        match written.await.map_err(unwritten)? {
-            Ok(()) => self.inner.log.note_snapshot(last).map(|()| true),
+        match written.await.map_err(write_error)? {
+            Ok(()) => self.inner.log.record_snapshot(last).map(|()| true),
             Err(error) if error.kind == DiskErrorKind::NoSpace => {
                 tracing::warn!("metadata: no space for a snapshot, the log grows meanwhile: {error}");
                 Ok(false)
             }
-            Err(error) => Err(unwritten(error)),
+            Err(error) => Err(write_error(error)),
         }
     }
 
-    fn kept_snapshot(&self) -> Option<Snapshot> {
-        self.inner.kept.lock().as_ref().map(snapshot_of)
+    fn stored_snapshot(&self) -> Option<Snapshot> {
+        self.inner.snapshotted.lock().as_ref().map(snapshot_of)
     }
 }
 
-fn unappliable(problem: String) -> StorageError {
-    failed(ErrorSubject::StateMachine, ErrorVerb::Write, problem)
+fn apply_error(problem: String) -> StorageError {
+    storage_error(ErrorSubject::StateMachine, ErrorVerb::Write, problem)
 }
 
-fn unwritten(error: impl std::fmt::Display) -> StorageError {
-    failed(ErrorSubject::Snapshot(None), ErrorVerb::Write, error)
+fn write_error(error: impl std::fmt::Display) -> StorageError {
+    storage_error(ErrorSubject::Snapshot(None), ErrorVerb::Write, error)
 }
 
-fn snapshot_of(machine: &Machine) -> Snapshot {
+fn snapshot_of(machine: &AppliedState) -> Snapshot {
     let snapshot_id = machine.last.map(|last| last.to_string()).unwrap_or_default();
     Snapshot {
         meta: SnapshotMeta {
@@ -151,12 +163,12 @@ fn snapshot_of(machine: &Machine) -> Snapshot {
 
 impl RaftSnapshotBuilder<Types> for StateMachine {
     async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
-        let machine = self.machine();
+        let machine = self.applied_copy();
         if self.write(machine.clone()).await? {
             return Ok(snapshot_of(&machine));
         }
         // Return the previous snapshot, so that no newer entry is purged.
-        Ok(self.kept_snapshot().unwrap_or_else(|| snapshot_of(&Machine::default())))
+        Ok(self.stored_snapshot().unwrap_or_else(|| snapshot_of(&AppliedState::default())))
     }
 }
 
@@ -191,18 +203,18 @@ impl RaftStateMachine<Types> for StateMachine {
         snapshot: Box<ClusterState>,
     ) -> Result<(), StorageError> {
         let installed =
-            Machine { state: *snapshot, last: meta.last_log_id, members: meta.last_membership.clone() };
+            AppliedState { state: *snapshot, last: meta.last_log_id, members: meta.last_membership.clone() };
         while !self.write(installed.clone()).await? {
             tokio::time::sleep(std::time::Duration::from_millis(200)).await;
         }
         let next = next_index(installed.last.as_ref());
         *self.inner.machine.lock() = installed.clone();
-        self.inner.audience.jump(&installed);
+        self.inner.publisher.publish_snapshot(&installed);
         self.inner.applied.send_replace(next);
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
-        Ok(self.kept_snapshot())
+        Ok(self.stored_snapshot())
     }
 }

@@ -83,7 +83,7 @@ impl VoterRecord {
         match Self::decode(bytes) {
             Ok(record) => Ok(Some(record)),
             Err(Ok(found)) => Err(MetadataError::NewerFormat { file, found, known: FORMAT }),
-            Err(Err(problem)) => Err(MetadataError::Damaged { file, detail: problem.0.into() }),
+            Err(Err(error)) => Err(MetadataError::Damaged { file, detail: error.0.into() }),
         }
     }
 
@@ -158,15 +158,15 @@ mod tests {
     #[test]
     fn every_bit_flip_and_truncation_is_detected() {
         for record in [sample(), VoterRecord { node: 1, ..VoterRecord::default() }] {
-            let sound = record.encode().to_vec();
-            assert_eq!(VoterRecord::decode(sound.clone()), Ok(record));
-            for byte in 0..sound.len() {
+            let intact = record.encode().to_vec();
+            assert_eq!(VoterRecord::decode(intact.clone()), Ok(record));
+            for byte in 0..intact.len() {
                 for bit in 0..8 {
-                    let mut damaged = sound.clone();
+                    let mut damaged = intact.clone();
                     damaged[byte] ^= 1 << bit;
                     assert!(VoterRecord::decode(damaged).is_err(), "a flipped bit");
                 }
-                assert!(VoterRecord::decode(sound[..byte].to_vec()).is_err(), "a truncated file");
+                assert!(VoterRecord::decode(intact[..byte].to_vec()).is_err(), "a truncated file");
             }
         }
     }

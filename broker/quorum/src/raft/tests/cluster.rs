@@ -6,7 +6,7 @@ mod recovered;
 mod strangers;
 mod voters;
 
-use super::network::{Network, Wire};
+use super::network::{MemoryTransport, Network};
 use crate::{Handle, MembershipError, MetadataOptions, MetadataSetup, Voter};
 use cairn_base::{
     clock::SystemClock,
@@ -68,7 +68,7 @@ impl Cluster {
     }
 
     fn setup(&self, me: &Voter, directory: &Path) -> MetadataSetup {
-        let wire = Wire { from: me.address.clone(), network: Arc::clone(&self.network) };
+        let transport = MemoryTransport { from: me.address.clone(), network: Arc::clone(&self.network) };
         MetadataSetup {
             disk: Arc::clone(&self.disk),
             path: directory.join("metadata"),
@@ -78,7 +78,7 @@ impl Cluster {
             broker: me.broker,
             address: me.address.clone(),
             voters: self.voters.clone(),
-            transport: Some(Arc::new(wire)),
+            transport: Some(Arc::new(transport)),
         }
     }
 
@@ -89,7 +89,7 @@ impl Cluster {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
-        in_time(removed).await;
+        with_timeout(removed).await;
     }
 
     async fn add(&self, broker: u32) {
@@ -99,11 +99,11 @@ impl Cluster {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
-        in_time(added).await;
+        with_timeout(added).await;
     }
 
     /// Checks that every broker, voter or not, can commit proposals and that all converge on the same state.
-    async fn works_everywhere(&self) {
+    async fn assert_all_can_commit(&self) {
         for (broker, handle) in &self.running {
             let allocated = allocate(handle).await;
             assert!(
@@ -112,7 +112,7 @@ impl Cluster {
                 *handle.quorum().borrow()
             );
         }
-        self.agree().await;
+        self.wait_for_convergence().await;
     }
 
     /// Stops a broker without notifying the others.
@@ -143,33 +143,33 @@ impl Cluster {
         let known = |view: &crate::QuorumView| {
             view.leader.is_some_and(|leader| self.running.contains_key(&leader.get()))
         };
-        let view = in_time(view.wait_for(known)).await.expect("it runs").clone();
+        let view = with_timeout(view.wait_for(known)).await.expect("it runs").clone();
         view.leader.expect("known").get()
     }
 
     /// Waits until all images are equal.
-    async fn agree(&self) {
+    async fn wait_for_convergence(&self) {
         let newest = self.running.values().map(|handle| handle.image().index).max().expect("one");
         for handle in self.running.values() {
             let mut images = handle.watch();
-            in_time(images.wait_for(|image| image.index >= newest)).await.expect("it runs");
+            with_timeout(images.wait_for(|image| image.index >= newest)).await.expect("it runs");
         }
         let images: Vec<_> = self.running.values().map(Handle::image).collect();
         assert!(images.windows(2).all(|pair| pair[0] == pair[1]), "the same state everywhere");
     }
 }
 
-async fn in_time<T>(future: impl Future<Output = T>) -> T {
+async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(20), future).await.expect("in time")
 }
 
 async fn form(handle: &Handle) {
     let command = Command::FormCluster { cluster: ClusterId(Uuid::from_u128(1)) };
-    in_time(handle.propose(command)).await.expect("formed");
+    with_timeout(handle.propose(command)).await.expect("formed");
 }
 
 async fn allocate(handle: &Handle) -> Result<i64, ProposeError> {
-    let committed = in_time(handle.propose(Command::AllocateProducerIds { count: 10 })).await?;
+    let committed = with_timeout(handle.propose(Command::AllocateProducerIds { count: 10 })).await?;
     let Outcome::ProducerIds { first, .. } = committed.outcome else { panic!("{committed:?}") };
     assert!(handle.image().index >= committed.index, "the image is there before the answer");
     Ok(first.get())
@@ -183,18 +183,19 @@ async fn three_voters_form_a_quorum_and_each_accepts_proposals() {
         firsts.push(allocate(handle).await.expect("accepted"));
     }
     assert_eq!(firsts, [0, 10, 20]);
-    let refused = in_time(cluster.running[&3].propose(Command::DeleteTopic { topic: TopicId(Uuid::nil()) }));
-    let refused = refused.await.expect_err("there is none");
-    assert!(matches!(refused, ProposeError::Rejected(Rejection::UnknownTopic { .. })), "{refused}");
-    cluster.agree().await;
+    let rejected =
+        with_timeout(cluster.running[&3].propose(Command::DeleteTopic { topic: TopicId(Uuid::nil()) }));
+    let rejected = rejected.await.expect_err("there is none");
+    assert!(matches!(rejected, ProposeError::Rejected(Rejection::UnknownTopic { .. })), "{rejected}");
+    cluster.wait_for_convergence().await;
     let leader = cluster.leader().await;
     for (broker, handle) in &cluster.running {
         let view = handle.quorum().borrow().clone();
         assert_eq!(view.voters, [voter(1), voter(2), voter(3)]);
         assert_eq!(handle.confirm_leadership().await.ok(), (*broker == leader).then_some(view.term));
         let two = [Command::AllocateProducerIds { count: 10 }, Command::AllocateProducerIds { count: 10 }];
-        let mine = handle.propose_in_term(view.term, &two).await;
-        assert!(mine.iter().all(|one| one.is_ok() == (*broker == leader)), "{mine:?}");
+        let results = handle.propose_in_term(view.term, &two).await;
+        assert!(results.iter().all(|result| result.is_ok() == (*broker == leader)), "{results:?}");
     }
 }
 
@@ -218,19 +219,19 @@ async fn dead_leader_is_replaced_and_no_command_is_applied_twice() {
             });
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
-        let killed = SystemClock::shared();
-        let since = killed.now();
+        let clock = SystemClock::shared();
+        let since = clock.now();
         cluster.kill(leader).await;
         let mut firsts = Vec::new();
-        while let Some(answered) = proposals.join_next().await {
-            firsts.push(answered.expect("no panic").expect("accepted in the end"));
+        while let Some(result) = proposals.join_next().await {
+            firsts.push(result.expect("no panic").expect("accepted in the end"));
         }
-        println!("round {round}: the last one was answered {:?} after the kill", killed.now().since(since));
+        println!("round {round}: the last one was answered {:?} after the kill", clock.now().since(since));
         firsts.sort_unstable();
         let expected: Vec<i64> = (0..40).map(|number| before + number * 10).collect();
         assert_eq!(firsts, expected, "each once");
         cluster.start(leader).await;
-        cluster.agree().await;
+        cluster.wait_for_convergence().await;
     }
 }
 
@@ -238,21 +239,21 @@ async fn dead_leader_is_replaced_and_no_command_is_applied_twice() {
 async fn only_the_isolated_broker_reports_the_lost_quorum() {
     let cluster = Cluster::formed(1..=3).await;
     let leader = cluster.leader().await;
-    let until = async |broker: u32, hears: bool| {
-        while cluster.running[&broker].hears_quorum() != hears {
+    let until = async |broker: u32, has_contact: bool| {
+        while cluster.running[&broker].has_quorum_contact() != has_contact {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
     for broker in 1..=3 {
-        in_time(until(broker, true)).await;
+        with_timeout(until(broker, true)).await;
     }
     cluster.network.isolate(&voter(leader).address, true);
-    in_time(until(leader, false)).await;
+    with_timeout(until(leader, false)).await;
     let other = (1..=3).find(|broker| *broker != leader).expect("two others");
     allocate(&cluster.running[&other]).await.expect("two are enough");
-    assert!(cluster.running[&other].hears_quorum());
+    assert!(cluster.running[&other].has_quorum_contact());
     cluster.network.isolate(&voter(leader).address, false);
-    in_time(until(leader, true)).await;
+    with_timeout(until(leader, true)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -266,29 +267,29 @@ async fn state_survives_a_restart_of_all_voters() {
         cluster.start(broker).await;
     }
     assert_eq!(allocate(&cluster.running[&3]).await.expect("accepted"), 10);
-    cluster.agree().await;
+    cluster.wait_for_convergence().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn returning_voter_catches_up_by_log_or_snapshot() {
-    for kept_entries in [1000, 0] {
+    for retained_entries in [1000, 0] {
         let mut cluster = Cluster::of(1..=3);
-        cluster.options.kept_entries = kept_entries;
+        cluster.options.retained_entries = retained_entries;
         cluster.options.snapshot_after_commands = 10;
         for broker in 1..=3 {
             cluster.start(broker).await;
         }
         form(&cluster.running[&1]).await;
-        cluster.agree().await;
-        let away = (1..=3).find(|broker| *broker != 1).expect("one");
-        cluster.network.isolate(&voter(away).address, true);
+        cluster.wait_for_convergence().await;
+        let lagging = (1..=3).find(|broker| *broker != 1).expect("one");
+        cluster.network.isolate(&voter(lagging).address, true);
         for _ in 0..50 {
             allocate(&cluster.running[&1]).await.expect("two are enough");
         }
-        assert!(cluster.running[&away].image().next_producer.get() < 500);
-        cluster.network.isolate(&voter(away).address, false);
-        cluster.agree().await;
-        allocate(&cluster.running[&away]).await.expect("accepted");
+        assert!(cluster.running[&lagging].image().next_producer.get() < 500);
+        cluster.network.isolate(&voter(lagging).address, false);
+        cluster.wait_for_convergence().await;
+        allocate(&cluster.running[&lagging]).await.expect("accepted");
     }
 }
 
@@ -298,24 +299,24 @@ async fn a_broker_outside_the_quorum_follows_and_proposes() {
     allocate(&cluster.running[&1]).await.expect("accepted");
     let fourth = cluster.start(4).await;
     assert_eq!(allocate(&fourth).await.expect("accepted"), 10);
-    cluster.agree().await;
+    cluster.wait_for_convergence().await;
     let leader = cluster.leader().await;
     cluster.kill(leader).await;
     assert_eq!(allocate(&fourth).await.expect("accepted"), 20);
     assert!(!fourth.quorum().borrow().is_leader);
-    cluster.agree().await;
+    cluster.wait_for_convergence().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn voter_with_an_empty_directory_rejoins_the_quorum() {
     let mut cluster = Cluster::formed(1..=3).await;
     allocate(&cluster.running[&1]).await.expect("accepted");
-    cluster.agree().await;
+    cluster.wait_for_convergence().await;
     cluster.kill(2).await;
     cluster.wipe(2);
     let second = cluster.start(2).await;
     assert_eq!(allocate(&second).await.expect("accepted"), 10);
-    cluster.agree().await;
+    cluster.wait_for_convergence().await;
     // Its vote counts again: it forms a quorum with one other voter.
     let voted = async {
         while !second.quorum().borrow().voters.contains(&voter(2)) {
@@ -323,7 +324,7 @@ async fn voter_with_an_empty_directory_rejoins_the_quorum() {
         }
         tokio::time::sleep(Duration::from_secs(2)).await;
     };
-    in_time(voted).await;
+    with_timeout(voted).await;
     cluster.kill(3).await;
     assert_eq!(allocate(&second).await.expect("accepted"), 20);
 }
@@ -335,20 +336,20 @@ async fn single_voter_quorum_grows_and_shrinks_again() {
     form(&first).await;
     for broker in 2..=3 {
         cluster.start(broker).await;
-        in_time(first.add_voter(voter(broker))).await.expect("it votes");
+        with_timeout(first.add_voter(voter(broker))).await.expect("it votes");
     }
     assert_eq!(first.quorum().borrow().voters.len(), 3);
     assert_eq!(allocate(&cluster.running[&3]).await.expect("accepted"), 0);
-    cluster.agree().await;
+    cluster.wait_for_convergence().await;
     cluster.kill(1).await;
     assert_eq!(allocate(&cluster.running[&3]).await.expect("two of three go on"), 10);
     cluster.start(1).await;
-    cluster.agree().await;
+    cluster.wait_for_convergence().await;
     let leader = cluster.leader().await;
     let other = (1..=3).find(|broker| *broker != leader).expect("one");
-    in_time(cluster.running[&leader].remove_voter(BrokerId(other))).await.expect("it follows");
+    with_timeout(cluster.running[&leader].remove_voter(BrokerId(other))).await.expect("it follows");
     assert_eq!(allocate(&cluster.running[&other]).await.expect("accepted"), 20);
-    cluster.agree().await;
+    cluster.wait_for_convergence().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -362,7 +363,7 @@ async fn snapshot_replaces_corrupt_entries() {
     for _ in 0..20 {
         allocate(&cluster.running[&1]).await.expect("accepted");
     }
-    cluster.agree().await;
+    cluster.wait_for_convergence().await;
     let leader = cluster.leader().await;
     let damaged = (1..=3).find(|broker| *broker != leader).expect("one");
     let segment = cluster.directories[&damaged].path().join("metadata/logs/1/00000000000000000000.log");
@@ -373,7 +374,7 @@ async fn snapshot_replaces_corrupt_entries() {
     file.write_all_at(&[byte[0] ^ 1], 200).expect("written");
     let log = cluster.running[&damaged].shared().node().log.clone();
     let purged = log.record().purged;
-    in_time(async {
+    with_timeout(async {
         // Wait until the corrupt entries are purged from the log.
         while log.record().purged == purged || log.last_damaged().is_some() {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -383,5 +384,5 @@ async fn snapshot_replaces_corrupt_entries() {
     cluster.kill(damaged).await;
     cluster.start(damaged).await;
     allocate(&cluster.running[&damaged]).await.expect("accepted");
-    cluster.agree().await;
+    cluster.wait_for_convergence().await;
 }

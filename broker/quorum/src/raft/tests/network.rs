@@ -16,7 +16,7 @@ use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 pub(crate) struct Network {
     listening: Mutex<BTreeMap<String, Handle>>,
     isolated: Mutex<BTreeSet<String>>,
-    walled_in: Mutex<BTreeSet<String>>,
+    inbound_blocked: Mutex<BTreeSet<String>>,
 }
 
 impl Network {
@@ -38,77 +38,77 @@ impl Network {
     }
 
     /// Blocks all calls to this address. Its outgoing calls still get responses.
-    pub(crate) fn wall_in(&self, address: &str) {
-        self.walled_in.lock().insert(address.into());
+    pub(crate) fn block_inbound(&self, address: &str) {
+        self.inbound_blocked.lock().insert(address.into());
     }
 
-    pub(crate) fn remove_walls(&self) {
-        self.walled_in.lock().clear();
+    pub(crate) fn unblock_inbound(&self) {
+        self.inbound_blocked.lock().clear();
     }
 
-    fn is_cut(&self, from: &str, to: &str) -> bool {
+    fn is_blocked(&self, from: &str, to: &str) -> bool {
         let isolated = self.isolated.lock();
-        isolated.contains(from) || isolated.contains(to) || self.walled_in.lock().contains(to)
+        isolated.contains(from) || isolated.contains(to) || self.inbound_blocked.lock().contains(to)
     }
 }
 
 /// One broker's outgoing transport.
-pub(crate) struct Wire {
+pub(crate) struct MemoryTransport {
     pub(crate) from: String,
     pub(crate) network: Arc<Network>,
 }
 
-fn unanswered(address: &str) -> TransportError {
-    TransportError::Unanswered { address: address.into(), detail: "the link is cut".into() }
+fn no_response(address: &str) -> TransportError {
+    TransportError::NoResponse { address: address.into(), detail: "the link is cut".into() }
 }
 
-impl PeerTransport for Wire {
+impl PeerTransport for MemoryTransport {
     fn call(
         &self,
         address: &str,
         message: Bytes,
-        patience: Duration,
+        timeout: Duration,
     ) -> BoxFuture<Result<Bytes, TransportError>> {
         let (network, from, to) = (Arc::clone(&self.network), self.from.clone(), address.to_string());
         Box::pin(async move {
-            if network.is_cut(&from, &to) {
-                tokio::time::sleep(patience).await;
-                return Err(unanswered(&to));
+            if network.is_blocked(&from, &to) {
+                tokio::time::sleep(timeout).await;
+                return Err(no_response(&to));
             }
             let handle = network.listening.lock().get(&to).cloned();
             let Some(handle) = handle else {
                 return Err(TransportError::Unreachable { address: to, detail: "nobody listens".into() });
             };
-            let answer = tokio::time::timeout(patience, handle.serve(message)).await;
-            match answer {
-                Ok(Ok(reply)) if !network.is_cut(&from, &to) => Ok(reply),
-                Ok(Err(refusal)) => Err(TransportError::Refused(refusal)),
-                _ => Err(unanswered(&to)),
+            let response = tokio::time::timeout(timeout, handle.serve(message)).await;
+            match response {
+                Ok(Ok(reply)) if !network.is_blocked(&from, &to) => Ok(reply),
+                Ok(Err(rejection)) => Err(TransportError::Rejected(rejection)),
+                _ => Err(no_response(&to)),
             }
         })
     }
 
-    fn converse(
+    fn open_peer_stream(
         &self,
         address: &str,
         outgoing: mpsc::Receiver<Bytes>,
     ) -> BoxStream<Result<Bytes, TransportError>> {
         let (network, from, to) = (Arc::clone(&self.network), self.from.clone(), address.to_string());
         let handle = network.listening.lock().get(&to).cloned();
-        let Some(handle) = handle.filter(|_| !network.is_cut(&from, &to)) else {
-            return Box::pin(tokio_stream::once(Err(unanswered(&to))));
+        let Some(handle) = handle.filter(|_| !network.is_blocked(&from, &to)) else {
+            return Box::pin(tokio_stream::once(Err(no_response(&to))));
         };
-        let answers = handle.serve_conversation(Box::pin(ReceiverStream::new(outgoing)));
-        Box::pin(answers.map(move |answer| match answer {
-            _ if network.is_cut(&from, &to) => Err(unanswered(&to)),
+        let responses = handle.serve_peer_stream(Box::pin(ReceiverStream::new(outgoing)));
+        Box::pin(responses.map(move |response| match response {
+            _ if network.is_blocked(&from, &to) => Err(no_response(&to)),
             Ok(frame) => Ok(frame),
-            Err(why) => Err(TransportError::Refused(why)),
+            Err(reason) => Err(TransportError::Rejected(reason)),
         }))
     }
 
-    fn is_closed(&self, address: &str) -> BoxFuture<bool> {
-        let is_cut = self.network.is_cut(&self.from, address);
-        let is_closed = !is_cut && !self.network.listening.lock().contains_key(address);
+    fn is_port_closed(&self, address: &str) -> BoxFuture<bool> {
+        let is_blocked = self.network.is_blocked(&self.from, address);
+        let is_closed = !is_blocked && !self.network.listening.lock().contains_key(address);
         Box::pin(std::future::ready(is_closed))
     }
 }

@@ -6,7 +6,7 @@ use crate::{
     raft::{
         codec::types::{Entry, StorageError, Types, log_id},
         store::{
-            applier::{Audience, Machine},
+            applier::{AppliedState, StatePublisher},
             flushes::Flushes,
             log_store::LogStore,
             open,
@@ -48,15 +48,16 @@ impl StoreBuilder<Types, LogStore, StateMachine, TempDir> for Builder {
             transport: None,
         };
         let flushes = Arc::new(Flushes::new(watch::Sender::new(None)));
-        let audience = Arc::new(Audience {
+        let publisher = Arc::new(StatePublisher {
             images: watch::Sender::new(Arc::new(ClusterState::new())),
             proposals: Mutex::new(Proposals::new(1, Limits { proposals_max: 10, bytes_max: 1000 })),
-            errands: Notify::new(),
+            forwarder_waker: Notify::new(),
         });
-        let found = open::find(&setup, &flushes).expect("an empty directory opens");
-        let place = (setup.disk, setup.path);
-        let machine = StateMachine::new(Machine::default(), None, audience, found.log.clone(), place);
-        Ok((directory, found.log, machine))
+        let stored = open::load(&setup, &flushes).expect("an empty directory opens");
+        let location = (setup.disk, setup.path);
+        let machine =
+            StateMachine::new(AppliedState::default(), None, publisher, stored.log.clone(), location);
+        Ok((directory, stored.log, machine))
     }
 }
 
@@ -77,7 +78,7 @@ async fn append_after_a_snapshot_waits_until_the_snapshot_is_on_disk() {
         timeout(Duration::from_millis(300), &mut appended).await.is_err(),
         "the append would leave a gap"
     );
-    log.note_snapshot(Some(last)).expect("cut off");
+    log.record_snapshot(Some(last)).expect("cut off");
     appended.await.expect("written");
     assert_eq!((log.record().purged, log.last()), (Some(last), Some(log_id(1, 10))));
 }

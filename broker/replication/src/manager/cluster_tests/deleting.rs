@@ -10,29 +10,29 @@ fn deletion_is_not_acknowledged_below_min_isr() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     cluster.produce(partition, Acks::All, batch(&["a", "b"]));
-    cluster.settle();
-    let waits = delete(&cluster, partition);
+    cluster.run_until_idle();
+    let pending = delete(&cluster, partition);
     let others = cluster.followers(partition);
     for other in &others {
         cluster.kill(*other);
         cluster.fence(*other);
     }
     let late = delete(&cluster, partition);
-    for answer in [waits, late] {
-        let answer = answer.lock().take().expect("the request fails without waiting for the ISR to grow");
+    for response in [pending, late] {
+        let response = response.lock().take().expect("the request fails without waiting for the ISR to grow");
         assert!(
-            matches!(answer, Err(DeleteRecordsError::NotEnoughReplicas { in_sync: 1, min_isr: 2 })),
-            "{answer:?}"
+            matches!(response, Err(DeleteRecordsError::NotEnoughReplicas { in_sync: 1, min_isr: 2 })),
+            "{response:?}"
         );
     }
     // The leader still deletes, because that may be the only way to free space for the replicas that must join.
     assert_eq!(cluster.status(cluster.leader(partition), partition).log_start, Offset(2));
     cluster.boot(others[1]);
-    cluster.settle();
-    cluster.pass_time(Duration::from_millis(100));
-    let again = delete(&cluster, partition);
-    cluster.settle();
-    assert_eq!(again.lock().take().expect("answered").expect("deleted"), Offset(2));
+    cluster.run_until_idle();
+    cluster.advance_time(Duration::from_millis(100));
+    let retry = delete(&cluster, partition);
+    cluster.run_until_idle();
+    assert_eq!(retry.lock().take().expect("answered").expect("deleted"), Offset(2));
 }
 
 /// The follower is caught up but still has deleted records, which would reappear if it became the leader.
@@ -40,22 +40,22 @@ fn deletion_is_not_acknowledged_below_min_isr() {
 fn follower_joins_the_isr_only_after_applying_deletions() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
-    let (leader, away) = (cluster.leader(partition), cluster.followers(partition)[0]);
+    let (leader, absent) = (cluster.leader(partition), cluster.followers(partition)[0]);
     for value in ["a", "b"] {
         cluster.produce(partition, Acks::All, batch(&[value]));
     }
-    cluster.settle();
-    cluster.kill(away);
-    cluster.fence(away);
+    cluster.run_until_idle();
+    cluster.kill(absent);
+    cluster.fence(absent);
     cluster.member(leader).replicas.delete_records(partition, Some(Offset(1)), Box::new(|_| {}));
-    cluster.settle();
-    cluster.boot(away);
-    let first = cluster.member(away).followings[&leader].report().expect("it begins");
-    assert_eq!((first.positions[0].counted, first.positions[0].log_start), (Offset(2), Offset(0)));
-    cluster.member(leader).feeds[&away].receive(first);
+    cluster.run_until_idle();
+    cluster.boot(absent);
+    let first = cluster.member(absent).receivers[&leader].report().expect("it begins");
+    assert_eq!((first.positions[0].replicated, first.positions[0].log_start), (Offset(2), Offset(0)));
+    cluster.member(leader).senders[&absent].receive(first);
     assert!(cluster.member(leader).replicas.isr_changes().is_empty(), "it still has the first record");
-    cluster.settle();
-    cluster.pass_time(Duration::from_millis(100));
+    cluster.run_until_idle();
+    cluster.advance_time(Duration::from_millis(100));
     assert_eq!(cluster.record(partition).isr.len(), 3);
-    assert_eq!(cluster.status(away, partition).log_start, Offset(1));
+    assert_eq!(cluster.status(absent, partition).log_start, Offset(1));
 }

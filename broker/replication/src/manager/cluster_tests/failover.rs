@@ -9,18 +9,18 @@ fn deposed() -> (Cluster, TopicPartition, u32) {
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     let old = cluster.leader(partition);
     let committed = cluster.produce(partition, Acks::All, batch(&["committed"]));
-    cluster.settle();
-    assert_eq!(base(&committed), 0);
+    cluster.run_until_idle();
+    assert_eq!(base_offset(&committed), 0);
     for other in cluster.followers(partition) {
-        cluster.cut.extend([(old, other), (other, old)]);
+        cluster.disconnected.extend([(old, other), (other, old)]);
     }
-    let waits = cluster.produce(partition, Acks::All, batch(&["only here", "and this"]));
-    cluster.settle();
+    let pending = cluster.produce(partition, Acks::All, batch(&["only here", "and this"]));
+    cluster.run_until_idle();
     assert_eq!(cluster.ends(old, partition), [3, 3, 1]);
-    assert!(waits.lock().is_empty());
+    assert!(pending.lock().is_empty());
     cluster.fence(old);
-    let answer = waits.lock().pop().expect("answered");
-    assert!(matches!(answer, Err(ProduceError::OutcomeUnknown(_))), "{answer:?}");
+    let response = pending.lock().pop().expect("answered");
+    assert!(matches!(response, Err(ProduceError::OutcomeUnknown(_))), "{response:?}");
     assert_ne!(cluster.leader(partition), old);
     (cluster, partition, old)
 }
@@ -29,34 +29,34 @@ fn deposed() -> (Cluster, TopicPartition, u32) {
 fn deposed_leader_truncates_at_the_divergence_and_rejoins() {
     let (mut cluster, partition, old) = deposed();
     let new = cluster.leader(partition);
-    let answer = cluster.produce(partition, Acks::All, batch(&["behind"]));
-    cluster.settle();
-    assert_eq!(base(&answer), 1, "two are in sync");
-    cluster.cut.clear();
+    let response = cluster.produce(partition, Acks::All, batch(&["behind"]));
+    cluster.run_until_idle();
+    assert_eq!(base_offset(&response), 1, "two are in sync");
+    cluster.disconnected.clear();
     cluster.unfence(old);
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(cluster.bytes(old, partition), cluster.bytes(new, partition));
     assert_eq!(cluster.record(partition).isr.len(), 3);
-    cluster.pass_time(Duration::from_millis(100));
+    cluster.advance_time(Duration::from_millis(100));
     assert_eq!(cluster.ends(old, partition), [2, 2, 2]);
 }
 
 #[test]
 fn deposed_leader_truncates_even_if_the_new_leader_has_no_new_records() {
     let (mut cluster, partition, old) = deposed();
-    cluster.cut.clear();
+    cluster.disconnected.clear();
     cluster.unfence(old);
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(cluster.ends(old, partition)[..2], [1, 1]);
     // Depose the new leader too. Epochs without records cause no divergence.
     let new = cluster.leader(partition);
     cluster.fence(new);
-    cluster.settle();
+    cluster.run_until_idle();
     cluster.unfence(new);
-    cluster.settle();
-    let answer = cluster.produce(partition, Acks::All, batch(&["next"]));
-    cluster.settle();
-    assert_eq!(base(&answer), 1);
+    cluster.run_until_idle();
+    let response = cluster.produce(partition, Acks::All, batch(&["next"]));
+    cluster.run_until_idle();
+    assert_eq!(base_offset(&response), 1);
     let leader = cluster.leader(partition);
     for follower in cluster.followers(partition) {
         assert_eq!(cluster.bytes(follower, partition), cluster.bytes(leader, partition));
@@ -68,13 +68,13 @@ fn new_leader_hides_the_latest_offset_until_it_knows_what_is_committed() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     let old = cluster.leader(partition);
-    let answer = cluster.produce(partition, Acks::All, batch(&["a", "b"]));
+    let response = cluster.produce(partition, Acks::All, batch(&["a", "b"]));
     // All replicas have the batch, but only the leader knows that it is committed.
     while cluster.exchange() || cluster.sync() {}
-    assert_eq!(base(&answer), 0);
+    assert_eq!(base_offset(&response), 0);
     let others = cluster.followers(partition);
     others.iter().for_each(|other| assert_eq!(cluster.ends(*other, partition)[2], 0));
-    cluster.cut.extend([(others[0], others[1]), (others[1], others[0])]);
+    cluster.disconnected.extend([(others[0], others[1]), (others[1], others[0])]);
     cluster.kill(old);
     cluster.fence(old);
     let new = cluster.leader(partition);
@@ -87,16 +87,16 @@ fn new_leader_hides_the_latest_offset_until_it_knows_what_is_committed() {
     };
     assert!(matches!(latest(&cluster), Err(FetchError::NotAvailable)), "{:?}", latest(&cluster));
     assert!(matches!(cluster.read(new, partition, 0), Err(FetchError::NotAvailable)));
-    cluster.cut.clear();
-    cluster.settle();
+    cluster.disconnected.clear();
+    cluster.run_until_idle();
     assert_eq!(latest(&cluster).expect("known"), Some(Offset(2)));
 }
 
 /// Counts wake-ups.
 #[derive(Default)]
-struct Woken(AtomicU64);
+struct WakeRecorder(AtomicU64);
 
-impl FetchWaker for Woken {
+impl FetchWaker for WakeRecorder {
     fn wake(&self, _token: u64) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
@@ -108,8 +108,8 @@ fn fetches_on_a_new_leader_wait_until_it_knows_what_is_committed() {
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     let old = cluster.leader(partition);
     cluster.produce(partition, Acks::All, batch(&["a"]));
-    cluster.settle();
-    cluster.pass_time(Duration::from_millis(100));
+    cluster.run_until_idle();
+    cluster.advance_time(Duration::from_millis(100));
     cluster.produce(partition, Acks::All, batch(&["b"]));
     while cluster.exchange() || cluster.sync() {}
     // Both records are committed, but the followers know that only of the first.
@@ -117,11 +117,11 @@ fn fetches_on_a_new_leader_wait_until_it_knows_what_is_committed() {
     others.iter().for_each(|other| assert_eq!(cluster.ends(*other, partition), [2, 2, 1]));
     cluster.kill(old);
     cluster.fence(old);
-    let woken = Arc::new(Woken::default());
+    let woken = Arc::new(WakeRecorder::default());
     let waker: Arc<dyn FetchWaker> = Arc::clone(&woken) as _;
     let new = cluster.member(cluster.leader(partition)).replicas.clone();
     assert!(new.wait_readable(partition, Offset(0), &waker, 1), "even the first record is not visible yet");
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(woken.0.load(Ordering::Relaxed), 1);
 }
 
@@ -133,18 +133,18 @@ fn new_leader_has_the_producer_state() {
     let numbered = |sequence| sequenced(&["x", "y"], Some((7, 0, sequence)));
     let first = cluster.produce(partition, Acks::All, numbered(0));
     let second = cluster.produce(partition, Acks::All, numbered(2));
-    cluster.settle();
-    assert_eq!((base(&first), base(&second)), (0, 2));
+    cluster.run_until_idle();
+    assert_eq!((base_offset(&first), base_offset(&second)), (0, 2));
     cluster.kill(old);
     cluster.fence(old);
-    let again = cluster.produce(partition, Acks::All, numbered(2));
-    assert!(again.lock().is_empty(), "not before the new leader knows that it is committed");
-    cluster.settle();
-    assert_eq!(base(&again), 2, "the original offset");
+    let retry = cluster.produce(partition, Acks::All, numbered(2));
+    assert!(retry.lock().is_empty(), "not before the new leader knows that it is committed");
+    cluster.run_until_idle();
+    assert_eq!(base_offset(&retry), 2, "the original offset");
     let next = cluster.produce(partition, Acks::All, numbered(4));
     let gap = cluster.produce(partition, Acks::All, numbered(9));
-    cluster.settle();
-    assert_eq!(base(&next), 4);
+    cluster.run_until_idle();
+    assert_eq!(base_offset(&next), 4);
     assert!(matches!(gap.lock()[..], [Err(ProduceError::OutOfOrderSequence { expected: 6, .. })]));
 }
 
@@ -154,16 +154,16 @@ fn restarted_broker_catches_up() {
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     let old = cluster.leader(partition);
     cluster.produce(partition, Acks::All, batch(&["a"]));
-    cluster.settle();
+    cluster.run_until_idle();
     cluster.kill(old);
     cluster.fence(old);
     for number in 0..50 {
-        let answer = cluster.produce(partition, Acks::All, batch(&["while it was away"]));
-        cluster.settle();
-        assert_eq!(base(&answer), number + 1);
+        let response = cluster.produce(partition, Acks::All, batch(&["while it was away"]));
+        cluster.run_until_idle();
+        assert_eq!(base_offset(&response), number + 1);
     }
     cluster.boot(old);
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(cluster.record(partition).isr.len(), 3);
     assert_eq!(cluster.bytes(old, partition), cluster.bytes(cluster.leader(partition), partition));
 }
@@ -175,16 +175,16 @@ fn acknowledged_records_survive_a_restart_of_all_brokers() {
     for _ in 0..10 {
         cluster.produce(partition, Acks::All, batch(&["x", "y"]));
     }
-    cluster.settle();
+    cluster.run_until_idle();
     (1..=3).for_each(|broker| cluster.kill(broker));
     (1..=3).for_each(|broker| cluster.boot(broker));
-    cluster.settle();
+    cluster.run_until_idle();
     let leader = cluster.leader(partition);
     assert_eq!(cluster.ends(leader, partition), [20, 20, 20]);
     assert_eq!(cluster.record(partition).isr.len(), 3);
-    let answer = cluster.produce(partition, Acks::All, batch(&["z"]));
-    cluster.settle();
-    assert_eq!(base(&answer), 20);
+    let response = cluster.produce(partition, Acks::All, batch(&["z"]));
+    cluster.run_until_idle();
+    assert_eq!(base_offset(&response), 20);
 }
 
 #[test]
@@ -192,8 +192,8 @@ fn follower_goes_offline_instead_of_truncating_committed_records() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     cluster.produce(partition, Acks::All, batch(&["a", "b"]));
-    cluster.settle();
-    cluster.pass_time(Duration::from_millis(100));
+    cluster.run_until_idle();
+    cluster.advance_time(Duration::from_millis(100));
     let (leader, follower) = (cluster.leader(partition), cluster.followers(partition)[0]);
     let known = cluster.record(partition);
     // Simulate a leader whose log ends below this follower's high watermark.
@@ -201,10 +201,10 @@ fn follower_goes_offline_instead_of_truncating_committed_records() {
     (record.leader_epoch, record.partition_epoch) = (known.leader_epoch.next(), known.partition_epoch.next());
     let replica = cluster.member(follower).replicas.inner.table.get(partition).expect("there");
     replica.follow(&record);
-    let following = cluster.member(follower).followings.get(&leader).expect("joined");
-    let position = following.report().expect("the stream restarts").positions[0];
-    following.receive(vec![Push::Diverging {
-        stretch: position.stretch,
+    let receiver = cluster.member(follower).receivers.get(&leader).expect("joined");
+    let position = receiver.report().expect("the stream restarts").positions[0];
+    receiver.receive(vec![Push::Diverging {
+        stream_id: position.stream_id,
         epoch: position.last_epoch.expect("records"),
         end: Offset(1),
     }]);

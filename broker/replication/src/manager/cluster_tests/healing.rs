@@ -4,9 +4,9 @@ use super::*;
 use crate::{Range, RangeRequest, RangeSource};
 
 /// Calls the other brokers directly.
-struct Others<'a>(&'a Cluster);
+struct DirectSource<'a>(&'a Cluster);
 
-impl RangeSource for Others<'_> {
+impl RangeSource for DirectSource<'_> {
     fn range(&self, broker: BrokerId, request: RangeRequest) -> Result<Range, String> {
         let member = self.0.members.get(&broker.get()).ok_or("the broker is not running")?;
         member.replicas.range(&request).map_err(|error| error.to_string())
@@ -31,7 +31,7 @@ impl Cluster {
         }
         self.fence(broker);
         self.boot(broker);
-        self.settle();
+        self.run_until_idle();
     }
 }
 
@@ -40,30 +40,30 @@ fn corrupt_follower_leaves_the_isr_is_repaired_and_rejoins() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(9, 3, &[("min.insync.replicas", "2")]);
     for number in 0..20 {
-        let answer = cluster.produce(partition, Acks::All, batch(&[&format!("record {number}")]));
-        cluster.settle();
-        assert_eq!(base(&answer), number);
+        let response = cluster.produce(partition, Acks::All, batch(&[&format!("record {number}")]));
+        cluster.run_until_idle();
+        assert_eq!(base_offset(&response), number);
     }
     let (leader, follower) = (cluster.leader(partition), cluster.followers(partition)[0]);
     cluster.damage(follower, partition);
-    cluster.pass_time(Duration::from_millis(200));
-    assert!(matches!(cluster.read(follower, partition, 0), Err(FetchError::Healing { .. })));
-    cluster.follow_images();
-    cluster.settle();
+    cluster.advance_time(Duration::from_millis(200));
+    assert!(matches!(cluster.read(follower, partition, 0), Err(FetchError::Repairing { .. })));
+    cluster.apply_images();
+    cluster.run_until_idle();
     let record = cluster.record(partition);
     assert!(record.unfit.contains(BrokerId(follower)) && !record.isr.contains(BrokerId(follower)));
-    cluster.pass_time(Duration::from_millis(200));
+    cluster.advance_time(Duration::from_millis(200));
     assert!(!cluster.record(partition).isr.contains(BrokerId(follower)), "a corrupt replica does not rejoin");
 
     // Replication continues, also to the corrupt follower.
-    let answer = cluster.produce(partition, Acks::All, batch(&["one more"]));
-    cluster.settle();
-    assert_eq!(base(&answer), 20);
-    assert!(!cluster.member(follower).replicas.heal(&cluster.state, &Others(&cluster)));
+    let response = cluster.produce(partition, Acks::All, batch(&["one more"]));
+    cluster.run_until_idle();
+    assert_eq!(base_offset(&response), 20);
+    assert!(!cluster.member(follower).replicas.repair(&cluster.state, &DirectSource(&cluster)));
     assert_eq!(cluster.bytes(follower, partition), cluster.bytes(leader, partition));
-    cluster.follow_images();
-    cluster.settle();
-    cluster.pass_time(Duration::from_millis(200));
+    cluster.apply_images();
+    cluster.run_until_idle();
+    cluster.advance_time(Duration::from_millis(200));
     let record = cluster.record(partition);
     assert!(!record.unfit.contains(BrokerId(follower)));
     assert!(record.isr.contains(BrokerId(follower)), "{record:?}");
@@ -75,32 +75,32 @@ fn corrupt_leader_hands_over_and_is_repaired_from_its_successor() {
     let partition = cluster.create(9, 3, &[("min.insync.replicas", "2")]);
     for number in 0..5 {
         cluster.produce(partition, Acks::All, batch(&[&format!("record {number}")]));
-        cluster.settle();
+        cluster.run_until_idle();
     }
     let old = cluster.leader(partition);
     // It can become the leader again only while the corruption is undetected.
     cluster.damage(old, partition);
-    cluster.pass_time(Duration::from_millis(200));
+    cluster.advance_time(Duration::from_millis(200));
     let wanted = BrokerId(old);
     if cluster.leader(partition) != old {
         let partition_epoch = cluster.record(partition).partition_epoch;
         let back = Command::MoveLeader { partition, partition_epoch, to: Some(wanted) };
         cluster.propose(back).expect("it is in sync");
-        cluster.follow_images();
-        cluster.settle();
+        cluster.apply_images();
+        cluster.run_until_idle();
     }
     assert_eq!(cluster.leader(partition), old);
     let damaged = cluster.read(old, partition, 0);
-    assert!(matches!(damaged, Err(FetchError::Healing { .. })), "the others are intact: {damaged:?}");
-    cluster.follow_images();
-    cluster.settle();
+    assert!(matches!(damaged, Err(FetchError::Repairing { .. })), "the others are intact: {damaged:?}");
+    cluster.apply_images();
+    cluster.run_until_idle();
     assert_ne!(cluster.leader(partition), old, "another one can lead");
     assert!(cluster.read(cluster.leader(partition), partition, 0).is_ok());
-    assert!(!cluster.member(old).replicas.heal(&cluster.state, &Others(&cluster)));
+    assert!(!cluster.member(old).replicas.repair(&cluster.state, &DirectSource(&cluster)));
     assert!(cluster.read(old, partition, 0).is_err(), "it is not in sync yet");
-    cluster.follow_images();
-    cluster.settle();
-    cluster.pass_time(Duration::from_millis(200));
+    cluster.apply_images();
+    cluster.run_until_idle();
+    cluster.advance_time(Duration::from_millis(200));
     assert!(cluster.record(partition).isr.contains(wanted));
     assert!(cluster.read(old, partition, 0).is_ok());
 }
@@ -110,16 +110,16 @@ fn follower_repaired_before_the_metadata_knows_counts_again() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(9, 3, &[("min.insync.replicas", "2")]);
     cluster.produce(partition, Acks::All, batch(&["to be damaged"]));
-    cluster.settle();
+    cluster.run_until_idle();
     let follower = cluster.followers(partition)[0];
     cluster.damage(follower, partition);
-    cluster.pass_time(Duration::from_millis(200));
-    assert!(matches!(cluster.read(follower, partition, 0), Err(FetchError::Healing { .. })));
-    let answer = cluster.produce(partition, Acks::All, batch(&["the last one"]));
+    cluster.advance_time(Duration::from_millis(200));
+    assert!(matches!(cluster.read(follower, partition, 0), Err(FetchError::Repairing { .. })));
+    let response = cluster.produce(partition, Acks::All, batch(&["the last one"]));
     while cluster.exchange() | cluster.sync() {}
     assert_eq!(cluster.status(cluster.leader(partition), partition).high_watermark, Offset(1));
-    assert!(!cluster.member(follower).replicas.heal(&cluster.state, &Others(&cluster)));
-    cluster.follow_images();
-    cluster.settle();
-    assert_eq!(base(&answer), 1);
+    assert!(!cluster.member(follower).replicas.repair(&cluster.state, &DirectSource(&cluster)));
+    cluster.apply_images();
+    cluster.run_until_idle();
+    assert_eq!(base_offset(&response), 1);
 }

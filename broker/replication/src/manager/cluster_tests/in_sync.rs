@@ -2,24 +2,24 @@
 
 use super::*;
 use crate::stream::Report;
-use cairn_metadata::{DiskCondition, Fitness};
+use cairn_metadata::{DiskCondition, ReplicaHealth};
 
 #[test]
 fn lagging_follower_leaves_the_isr_and_rejoins() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     let (leader, slow) = (cluster.leader(partition), cluster.followers(partition)[0]);
-    cluster.pass_time(Duration::from_secs(60));
-    cluster.cut.insert((leader, slow));
-    let answer = cluster.produce(partition, Acks::All, batch(&["a"]));
-    cluster.pass_time(Duration::from_secs(9));
-    assert!(answer.lock().is_empty(), "the follower is still in the ISR");
+    cluster.advance_time(Duration::from_secs(60));
+    cluster.disconnected.insert((leader, slow));
+    let response = cluster.produce(partition, Acks::All, batch(&["a"]));
+    cluster.advance_time(Duration::from_secs(9));
+    assert!(response.lock().is_empty(), "the follower is still in the ISR");
     assert_eq!(cluster.record(partition).isr.len(), 3, "idle time does not count as lag");
-    cluster.pass_time(Duration::from_secs(2));
-    assert_eq!(base(&answer), 0);
+    cluster.advance_time(Duration::from_secs(2));
+    assert_eq!(base_offset(&response), 0);
     assert_eq!(cluster.record(partition).isr.len(), 2);
-    cluster.cut.clear();
-    cluster.pass_time(Duration::from_millis(100));
+    cluster.disconnected.clear();
+    cluster.advance_time(Duration::from_millis(100));
     assert_eq!(cluster.record(partition).isr.len(), 3);
     assert_eq!(cluster.ends(slow, partition), [1, 1, 1]);
 }
@@ -31,15 +31,19 @@ fn leader_with_a_hung_disk_resigns_without_acknowledging() {
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     let (former, sent) = (cluster.leader(partition), sequenced(&["a"], Some((7, 0, 0))));
     cluster.hung.insert(former);
-    let answer = cluster.produce(partition, Acks::All, sent.clone());
-    cluster.pass_time(Duration::from_secs(25));
+    let response = cluster.produce(partition, Acks::All, sent.clone());
+    cluster.advance_time(Duration::from_secs(25));
     assert_ne!(cluster.leader(partition), former);
-    assert!(matches!(answer.lock()[..], [Err(_)]), "{:?}", answer.lock());
-    let again = cluster.produce(partition, Acks::All, sent);
-    cluster.settle();
-    assert_eq!((base(&again), cluster.record(partition).isr.len()), (0, 2), "the others continue without it");
+    assert!(matches!(response.lock()[..], [Err(_)]), "{:?}", response.lock());
+    let retry = cluster.produce(partition, Acks::All, sent);
+    cluster.run_until_idle();
+    assert_eq!(
+        (base_offset(&retry), cluster.record(partition).isr.len()),
+        (0, 2),
+        "the others continue without it"
+    );
     cluster.hung.clear();
-    cluster.pass_time(Duration::from_millis(200));
+    cluster.advance_time(Duration::from_millis(200));
     assert_eq!(cluster.record(partition).isr.len(), 3);
     for broker in 1..=3 {
         assert_eq!(cluster.ends(broker, partition), [1, 1, 1], "broker {broker}");
@@ -52,16 +56,16 @@ fn leader_cut_off_from_all_followers_resigns() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     let (former, followers) = (cluster.leader(partition), cluster.followers(partition));
-    cluster.cut.extend(followers.into_iter().map(|follower| (former, follower)));
-    let answer = cluster.produce(partition, Acks::All, batch(&["a"]));
-    cluster.pass_time(Duration::from_secs(35));
+    cluster.disconnected.extend(followers.into_iter().map(|follower| (former, follower)));
+    let response = cluster.produce(partition, Acks::All, batch(&["a"]));
+    cluster.advance_time(Duration::from_secs(35));
     let leader = cluster.leader(partition);
     assert_ne!(leader, former);
-    assert!(matches!(answer.lock()[..], [Err(_)]), "{:?}", answer.lock());
+    assert!(matches!(response.lock()[..], [Err(_)]), "{:?}", response.lock());
     let other = cluster.produce(partition, Acks::All, batch(&["b"]));
-    cluster.pass_time(Duration::from_millis(200));
+    cluster.advance_time(Duration::from_millis(200));
     assert_eq!(
-        (base(&other), cluster.record(partition).isr.len()),
+        (base_offset(&other), cluster.record(partition).isr.len()),
         (0, 3),
         "it can follow in the working direction"
     );
@@ -76,19 +80,19 @@ fn caught_up_follower_joins_once_the_leader_learns_it_is_fit() {
     let partition = cluster.create(5, 3, &[]);
     let (leader, follower) = (cluster.leader(partition), cluster.followers(partition)[0]);
     cluster.produce(partition, Acks::All, batch(&["a"]));
-    for fitness in [Fitness::Damaged, Fitness::Fit] {
-        cluster.pass_time(Duration::from_millis(100));
+    for fitness in [ReplicaHealth::Damaged, ReplicaHealth::Fit] {
+        cluster.advance_time(Duration::from_millis(100));
         let (broker, partition_epoch) = (BrokerId(follower), cluster.record(partition).partition_epoch);
         let broker_epoch = cluster.state.broker(broker).expect("registered").epoch;
         let command = Command::ReportFitness { partition, broker, broker_epoch, partition_epoch, fitness };
         cluster.propose(command).expect("accepted");
-        for one in [follower, leader] {
-            cluster.member(one).replicas.apply_image(&cluster.state);
-            cluster.settle();
+        for node in [follower, leader] {
+            cluster.member(node).replicas.apply_image(&cluster.state);
+            cluster.run_until_idle();
         }
     }
     assert_eq!(cluster.record(partition).isr.len(), 2);
-    cluster.pass_time(Duration::from_millis(100));
+    cluster.advance_time(Duration::from_millis(100));
     assert_eq!(cluster.record(partition).isr.len(), 3);
 }
 
@@ -107,18 +111,18 @@ fn committed_isr_change_is_no_longer_polled() {
         replicas.isr_changes().pop()
     });
     let change = wanted.expect("the leader proposes the follower again");
-    let answer = cluster.propose(change.command());
+    let response = cluster.propose(change.command());
     assert_eq!(cluster.record(partition).isr.len(), 3);
     let replicas = &cluster.member(leader).replicas;
-    replicas.isr_answered(&change, answer);
-    assert!(replicas.inner.links.changing().is_empty());
+    replicas.on_isr_response(&change, response);
+    assert!(replicas.inner.shared.pending_isr().is_empty());
 }
 
 fn fail_disk(cluster: &mut Cluster, broker: u32) {
     let epoch = cluster.state.broker(BrokerId(broker)).expect("registered").epoch;
     let (broker, disk) = (BrokerId(broker), DiskCondition::Failed);
     cluster.propose(Command::ReportDisk { broker, epoch, disk }).expect("accepted");
-    cluster.follow_images();
+    cluster.apply_images();
 }
 
 #[test]
@@ -127,11 +131,11 @@ fn follower_with_a_failed_disk_is_not_proposed_repeatedly() {
     let partition = cluster.create(5, 3, &[]);
     let follower = cluster.followers(partition)[0];
     cluster.produce(partition, Acks::All, batch(&["a"]));
-    cluster.settle();
+    cluster.run_until_idle();
     fail_disk(&mut cluster, follower);
     let record = cluster.record(partition).clone();
     assert_eq!(record.isr.len(), 2);
-    cluster.pass_time(Duration::from_secs(1));
+    cluster.advance_time(Duration::from_secs(1));
     assert_eq!(*cluster.record(partition), record);
 }
 
@@ -141,12 +145,12 @@ fn sole_leader_with_a_failed_disk_admits_its_successor() {
     let partition = cluster.create(5, 3, &[]);
     let (leader, others) = (cluster.leader(partition), cluster.followers(partition));
     cluster.produce(partition, Acks::All, batch(&["a"]));
-    cluster.settle();
+    cluster.run_until_idle();
     others.iter().for_each(|other| cluster.fence(*other));
     fail_disk(&mut cluster, leader);
     assert_eq!(cluster.leader(partition), leader);
     cluster.unfence(others[0]);
-    cluster.pass_time(Duration::from_millis(100));
+    cluster.advance_time(Duration::from_millis(100));
     assert_eq!(cluster.leader(partition), others[0]);
 }
 
@@ -159,21 +163,21 @@ fn early_position_does_not_override_a_newer_one() {
     let position = |cluster: &Cluster| {
         let member = cluster.member(followers[0]);
         let replica = member.replicas.inner.table.get(partition).expect("there");
-        replica.position(&member.followings[&leader].queue).expect("it follows")
+        replica.position(&member.receivers[&leader].queue).expect("it follows")
     };
     let mut positions = Vec::new();
     for value in ["a", "b"] {
         cluster.produce(partition, Acks::All, batch(&[value]));
-        cluster.settle();
+        cluster.run_until_idle();
         positions.push(position(&cluster));
     }
-    let feed = &cluster.member(leader).feeds[&followers[0]];
-    feed.queue.keep_early(&positions[0]);
-    feed.receive(Report { bytes_taken: 0, positions: vec![positions[1]] });
+    let sender = &cluster.member(leader).senders[&followers[0]];
+    sender.queue.defer_position(&positions[0]);
+    sender.receive(Report { bytes_consumed: 0, positions: vec![positions[1]] });
     // The leader learns of new terms.
     cluster.fence(followers[1]);
-    let Member { replicas, feeds, .. } = cluster.member(leader);
-    feeds[&followers[0]].next(1 << 20);
+    let Member { replicas, senders, .. } = cluster.member(leader);
+    senders[&followers[0]].next(1 << 20);
     assert!(replicas.follower_has(partition, BrokerId(followers[0]), Offset(2)));
 }
 
@@ -183,21 +187,21 @@ fn nothing_commits_below_min_isr() {
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     let leader = cluster.leader(partition);
     cluster.produce(partition, Acks::All, batch(&["a"]));
-    cluster.settle();
+    cluster.run_until_idle();
     let others = cluster.followers(partition);
     for other in &others {
-        cluster.cut.insert((leader, *other));
+        cluster.disconnected.insert((leader, *other));
         cluster.fence(*other);
     }
-    let refused = cluster.produce(partition, Acks::All, batch(&["b"]));
-    assert!(matches!(refused.lock()[..], [Err(ProduceError::NotEnoughReplicas { in_sync: 1, min_isr: 2 })]));
+    let rejected = cluster.produce(partition, Acks::All, batch(&["b"]));
+    assert!(matches!(rejected.lock()[..], [Err(ProduceError::NotEnoughReplicas { in_sync: 1, min_isr: 2 })]));
     let own = cluster.produce(partition, Acks::Leader, batch(&["c"]));
-    cluster.settle();
-    assert_eq!(base(&own), 1, "acknowledged by the leader alone");
+    cluster.run_until_idle();
+    assert_eq!(base_offset(&own), 1, "acknowledged by the leader alone");
     assert_eq!(cluster.ends(leader, partition), [2, 2, 1], "not visible");
-    cluster.cut.clear();
+    cluster.disconnected.clear();
     cluster.unfence(others[0]);
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(cluster.ends(leader, partition), [2, 2, 2]);
     assert_eq!(cluster.record(partition).isr.len(), 2);
 }
@@ -206,9 +210,9 @@ fn nothing_commits_below_min_isr() {
 fn async_durability_counts_written_records() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2"), ("durability", "async")]);
-    let answer = cluster.produce(partition, Acks::All, batch(&["a"]));
-    cluster.settle();
-    assert_eq!(base(&answer), 0);
+    let response = cluster.produce(partition, Acks::All, batch(&["a"]));
+    cluster.run_until_idle();
+    assert_eq!(base_offset(&response), 0);
 }
 
 #[test]
@@ -217,8 +221,8 @@ fn in_sync_follower_serves_reads_that_allow_it() {
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     let (leader, follower) = (cluster.leader(partition), cluster.followers(partition)[0]);
     cluster.produce(partition, Acks::All, batch(&["a"]));
-    cluster.settle();
-    cluster.pass_time(Duration::from_millis(100));
+    cluster.run_until_idle();
+    cluster.advance_time(Duration::from_millis(100));
     let read = cluster.read(follower, partition, 0).expect("in sync");
     assert_eq!((read.next_offset, read.high_watermark), (Offset(1), Offset(1)));
     assert_eq!(read.batches, cluster.read(leader, partition, 0).expect("it leads").batches);
@@ -238,11 +242,11 @@ pub(super) fn delete(
     cluster: &Cluster,
     partition: TopicPartition,
 ) -> Arc<Mutex<Option<Result<Offset, DeleteRecordsError>>>> {
-    let answer = Arc::new(Mutex::new(None));
-    let into = Arc::clone(&answer);
-    let done = Box::new(move |result| *into.lock() = Some(result));
+    let response = Arc::new(Mutex::new(None));
+    let sink = Arc::clone(&response);
+    let done = Box::new(move |result| *sink.lock() = Some(result));
     cluster.member(cluster.leader(partition)).replicas.delete_records(partition, None, done);
-    answer
+    response
 }
 
 #[test]
@@ -250,11 +254,11 @@ fn deletion_completes_once_every_isr_member_has_applied_it() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     cluster.produce(partition, Acks::All, batch(&["a", "b"]));
-    cluster.settle();
-    let answer = delete(&cluster, partition);
-    assert!(answer.lock().is_none(), "the followers have not deleted yet");
-    cluster.settle();
-    assert_eq!(answer.lock().take().expect("answered").expect("deleted"), Offset(2));
+    cluster.run_until_idle();
+    let response = delete(&cluster, partition);
+    assert!(response.lock().is_none(), "the followers have not deleted yet");
+    cluster.run_until_idle();
+    assert_eq!(response.lock().take().expect("answered").expect("deleted"), Offset(2));
     for broker in 1..=3 {
         assert_eq!(cluster.status(broker, partition).log_start, Offset(2), "broker {broker}");
     }
@@ -264,87 +268,87 @@ fn deletion_completes_once_every_isr_member_has_applied_it() {
 fn follower_below_the_leaders_log_start_resets_its_log() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
-    let away = cluster.followers(partition)[0];
+    let absent = cluster.followers(partition)[0];
     cluster.produce(partition, Acks::All, batch(&["a"]));
-    cluster.settle();
-    cluster.kill(away);
-    cluster.fence(away);
+    cluster.run_until_idle();
+    cluster.kill(absent);
+    cluster.fence(absent);
     for _ in 0..3 {
         cluster.produce(partition, Acks::All, sequenced(&["b"], Some((7, 0, 0))));
     }
-    cluster.settle();
-    let answer = delete(&cluster, partition);
-    cluster.settle();
-    assert_eq!(answer.lock().take().expect("answered").expect("deleted"), Offset(2));
+    cluster.run_until_idle();
+    let response = delete(&cluster, partition);
+    cluster.run_until_idle();
+    assert_eq!(response.lock().take().expect("answered").expect("deleted"), Offset(2));
     cluster.produce(partition, Acks::All, sequenced(&["c"], Some((7, 0, 1))));
-    cluster.boot(away);
-    cluster.settle();
-    cluster.pass_time(Duration::from_millis(100));
-    let status = cluster.status(away, partition);
+    cluster.boot(absent);
+    cluster.run_until_idle();
+    cluster.advance_time(Duration::from_millis(100));
+    let status = cluster.status(absent, partition);
     assert_eq!((status.log_start, status.log_end, status.durable_end), (Offset(2), Offset(3), Offset(3)));
     assert_eq!(cluster.record(partition).isr.len(), 3);
     // The new log start survives a restart.
-    cluster.kill(away);
-    cluster.fence(away);
-    cluster.boot(away);
-    cluster.settle();
-    assert_eq!(cluster.status(away, partition).log_start, Offset(2));
-    assert_eq!(cluster.bytes(away, partition), cluster.bytes(cluster.leader(partition), partition));
+    cluster.kill(absent);
+    cluster.fence(absent);
+    cluster.boot(absent);
+    cluster.run_until_idle();
+    assert_eq!(cluster.status(absent, partition).log_start, Offset(2));
+    assert_eq!(cluster.bytes(absent, partition), cluster.bytes(cluster.leader(partition), partition));
 }
 
 #[test]
 fn reset_replica_detects_a_retry_of_a_deleted_batch() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
-    let away = cluster.followers(partition)[0];
-    cluster.kill(away);
-    cluster.fence(away);
+    let absent = cluster.followers(partition)[0];
+    cluster.kill(absent);
+    cluster.fence(absent);
     cluster.produce(partition, Acks::All, batch(&["a"]));
     let first = cluster.produce(partition, Acks::All, sequenced(&["b"], Some((7, 0, 0))));
-    cluster.settle();
-    assert_eq!(base(&first), 1);
+    cluster.run_until_idle();
+    assert_eq!(base_offset(&first), 1);
     delete(&cluster, partition);
-    cluster.settle();
-    cluster.boot(away);
-    cluster.settle();
-    cluster.pass_time(Duration::from_millis(100));
+    cluster.run_until_idle();
+    cluster.boot(absent);
+    cluster.run_until_idle();
+    cluster.advance_time(Duration::from_millis(100));
     // The producer state is in the journal, not only in memory.
-    cluster.kill(away);
-    cluster.fence(away);
-    cluster.boot(away);
-    cluster.settle();
-    cluster.pass_time(Duration::from_millis(100));
+    cluster.kill(absent);
+    cluster.fence(absent);
+    cluster.boot(absent);
+    cluster.run_until_idle();
+    cluster.advance_time(Duration::from_millis(100));
     assert_eq!(cluster.record(partition).isr.len(), 3);
-    let (partition_epoch, to) = (cluster.record(partition).partition_epoch, Some(BrokerId(away)));
+    let (partition_epoch, to) = (cluster.record(partition).partition_epoch, Some(BrokerId(absent)));
     cluster.propose(Command::MoveLeader { partition, partition_epoch, to }).expect("in sync");
-    cluster.follow_images();
-    cluster.settle();
-    assert_eq!(cluster.leader(partition), away);
-    let again = cluster.produce(partition, Acks::All, sequenced(&["b"], Some((7, 0, 0))));
-    cluster.settle();
-    assert_eq!((base(&again), cluster.ends(away, partition)), (1, [2, 2, 2]), "nothing is appended");
+    cluster.apply_images();
+    cluster.run_until_idle();
+    assert_eq!(cluster.leader(partition), absent);
+    let retry = cluster.produce(partition, Acks::All, sequenced(&["b"], Some((7, 0, 0))));
+    cluster.run_until_idle();
+    assert_eq!((base_offset(&retry), cluster.ends(absent, partition)), (1, [2, 2, 2]), "nothing is appended");
 }
 
 #[test]
 fn follower_can_reset_to_a_log_start_inside_a_batch() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
-    let away = cluster.followers(partition)[0];
-    cluster.kill(away);
-    cluster.fence(away);
+    let absent = cluster.followers(partition)[0];
+    cluster.kill(absent);
+    cluster.fence(absent);
     cluster.produce(partition, Acks::All, batch(&["a", "b", "c"]));
-    cluster.settle();
+    cluster.run_until_idle();
     let leader = cluster.member(cluster.leader(partition)).replicas.clone();
     leader.delete_records(partition, Some(Offset(1)), Box::new(|_| {}));
-    cluster.settle();
-    cluster.boot(away);
-    cluster.settle();
+    cluster.run_until_idle();
+    cluster.boot(absent);
+    cluster.run_until_idle();
     assert_eq!(cluster.record(partition).isr.len(), 3);
-    cluster.kill(away);
-    cluster.boot(away);
-    let status = cluster.status(away, partition);
+    cluster.kill(absent);
+    cluster.boot(absent);
+    let status = cluster.status(absent, partition);
     assert_eq!((status.log_start, status.log_end), (Offset(1), Offset(3)));
-    assert_eq!(cluster.bytes(away, partition), cluster.bytes(cluster.leader(partition), partition));
+    assert_eq!(cluster.bytes(absent, partition), cluster.bytes(cluster.leader(partition), partition));
 }
 
 #[test]
@@ -353,19 +357,19 @@ fn former_leader_reports_its_log_start_only_once_durable() {
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
     let (former, next) = (cluster.leader(partition), cluster.followers(partition)[0]);
     cluster.produce(partition, Acks::All, batch(&["a", "b"]));
-    cluster.settle();
+    cluster.run_until_idle();
     let log = cluster.member(former).replicas.log(partition).expect("a replica");
     log.advance_start(Offset(1), cairn_storage::DeletionCause::Retention).expect("it moves");
     let (partition_epoch, to) = (cluster.record(partition).partition_epoch, Some(BrokerId(next)));
     cluster.propose(Command::MoveLeader { partition, partition_epoch, to }).expect("another one leads");
-    cluster.follow_images();
-    let feed = cluster.member(next).feeds.get(&former).expect("joined");
-    let following = cluster.member(former).followings.get(&next).expect("joined");
-    let first = following.report().expect("it begins");
+    cluster.apply_images();
+    let sender = cluster.member(next).senders.get(&former).expect("joined");
+    let receiver = cluster.member(former).receivers.get(&next).expect("joined");
+    let first = receiver.report().expect("it begins");
     assert_eq!(first.positions[0].log_start, Offset::ZERO, "a power failure could still undo it");
-    feed.receive(first);
-    following.receive(feed.next(1 << 20));
-    let second = following.report().expect("there is a new position");
+    sender.receive(first);
+    receiver.receive(sender.next(1 << 20));
+    let second = receiver.report().expect("there is a new position");
     assert_eq!(second.positions[0].log_start, Offset(1));
 }
 
@@ -374,11 +378,11 @@ fn retention_on_an_idle_partition_reaches_the_followers() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("retention.ms", "1000")]);
     cluster.produce(partition, Acks::All, batch(&["a", "b"]));
-    cluster.pass_time(Duration::from_secs(2));
+    cluster.advance_time(Duration::from_secs(2));
     let (leader, follower) = (cluster.leader(partition), cluster.followers(partition)[0]);
     cluster.member(leader).replicas.maintain();
     assert_eq!(cluster.status(leader, partition).log_start, Offset(2));
-    cluster.pass_time(Duration::from_millis(200));
+    cluster.advance_time(Duration::from_millis(200));
     assert_eq!(
         cluster.status(follower, partition).log_start,
         Offset(2),
@@ -395,17 +399,17 @@ fn producer_is_unknown_only_if_no_earlier_batch_was_rejected() {
         cluster.kill(*follower);
         cluster.fence(*follower);
     }
-    cluster.settle();
+    cluster.run_until_idle();
     let first = cluster.produce(short, Acks::All, sequenced(&["a"], Some((7, 0, 0))));
     assert!(matches!(first.lock()[..], [Err(ProduceError::NotEnoughReplicas { .. })]), "{:?}", first.lock());
     followers.iter().for_each(|follower| cluster.boot(*follower));
-    cluster.pass_time(Duration::from_secs(1));
+    cluster.advance_time(Duration::from_secs(1));
     for (partition, expected) in [(short, true), (other, false)] {
         let second = cluster.produce(partition, Acks::All, sequenced(&["b"], Some((7, 0, 1))));
-        let told = matches!(
+        let is_expected = matches!(
             second.lock()[..],
             [Err(ProduceError::OutOfOrderSequence { is_known, .. })] if is_known == expected
         );
-        assert!(told, "{:?}", second.lock());
+        assert!(is_expected, "{:?}", second.lock());
     }
 }

@@ -11,14 +11,14 @@ fn after_a_loss(deleted_to: i64) -> (Cluster, TopicPartition, u32) {
     let (leader, others) = (cluster.leader(partition), cluster.followers(partition));
     let (returning, short) = (others[0], others[1]);
     cluster.produce(partition, Acks::All, batch(&["a"]));
-    cluster.settle();
+    cluster.run_until_idle();
     cluster.kill(short);
     cluster.fence(short);
     (0..5).for_each(|_| drop(cluster.produce(partition, Acks::All, batch(&["lost"]))));
-    cluster.settle();
+    cluster.run_until_idle();
     let replicas = cluster.member(leader).replicas.clone();
     replicas.delete_records(partition, Some(Offset(deleted_to)), Box::new(|_| {}));
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(cluster.status(returning, partition).log_start, Offset(deleted_to));
     for gone in [leader, returning] {
         cluster.kill(gone);
@@ -30,8 +30,8 @@ fn after_a_loss(deleted_to: i64) -> (Cluster, TopicPartition, u32) {
     cluster
         .propose(Command::ElectUnclean { partition, partition_epoch, replica, accept_data_loss: true })
         .expect("the loss is accepted");
-    cluster.follow_images();
-    cluster.settle();
+    cluster.apply_images();
+    cluster.run_until_idle();
     assert_eq!(cluster.ends(short, partition), [1, 1, 1]);
     (cluster, partition, returning)
 }
@@ -42,19 +42,19 @@ fn log_that_starts_after_the_leaders_end_is_recreated() {
         let (mut cluster, partition, returning) = after_a_loss(deleted_to);
         let write = |cluster: &mut Cluster| {
             (0..10).for_each(|_| drop(cluster.produce(partition, Acks::All, batch(&["new"]))));
-            cluster.settle();
+            cluster.run_until_idle();
         };
         if is_late {
             write(&mut cluster);
         }
         cluster.boot(returning);
-        cluster.settle();
+        cluster.run_until_idle();
         if !is_late {
             write(&mut cluster);
         }
         for _ in 0..3 {
-            cluster.follow_images();
-            cluster.pass_time(Duration::from_millis(600));
+            cluster.apply_images();
+            cluster.advance_time(Duration::from_millis(600));
         }
         let case = format!("deleted to {deleted_to}, late: {is_late}");
         assert!(cluster.record(partition).isr.contains(BrokerId(returning)), "{case}");

@@ -12,8 +12,8 @@ fn replaced_process_does_not_lead_its_successors_partitions() {
     cluster.propose(Command::UnfenceBroker { broker: BrokerId(broker), epoch }).expect("unfenced");
     assert_eq!(cluster.leader(partition), broker, "the other process");
     assert_eq!(cluster.member(broker).replicas.apply_image(&cluster.state), Vec::new());
-    let refused = cluster.produce(partition, Acks::All, batch(&["a"]));
-    assert!(matches!(refused.lock()[..], [Err(ProduceError::NotLeader)]), "{:?}", refused.lock());
+    let rejected = cluster.produce(partition, Acks::All, batch(&["a"]));
+    assert!(matches!(rejected.lock()[..], [Err(ProduceError::NotLeader)]), "{:?}", rejected.lock());
 }
 
 #[test]
@@ -29,20 +29,20 @@ fn broker_removed_while_isolated_leads_nothing_on_return() {
     cluster.propose(drained).expect("both have everything");
     cluster.propose(Command::RemoveBroker { broker: BrokerId(broker) }).expect("it holds nothing");
     assert_eq!(cluster.member(broker).replicas.apply_image(&cluster.state), Vec::new());
-    let refused = cluster.produce_to(broker, partition, Acks::Leader, batch(&["a"]));
-    assert!(matches!(refused.lock()[..], [Err(ProduceError::NotLeader)]), "{:?}", refused.lock());
+    let rejected = cluster.produce_to(broker, partition, Acks::Leader, batch(&["a"]));
+    assert!(matches!(rejected.lock()[..], [Err(ProduceError::NotLeader)]), "{:?}", rejected.lock());
 }
 
 #[test]
 fn replaced_follower_does_not_end_its_successors_link() {
     let cluster = Cluster::start(2);
-    let Member { replicas, feeds, .. } = cluster.member(1);
+    let Member { replicas, senders, .. } = cluster.member(1);
     let BrokerEpoch(known) = cluster.state.broker(BrokerId(2)).expect("registered").epoch;
-    let feed = |epoch| replicas.feed(BrokerId(2), BrokerEpoch(epoch), Arc::new(Ignored));
-    assert!(feed(known - 1).is_none(), "the image has a later one");
-    assert!(!feeds[&2].has_ended());
-    let successor = feed(known + 1).expect("the leader's image may be behind");
-    assert!(feeds[&2].has_ended());
-    assert!(feed(known).is_none());
+    let sender = |epoch| replicas.open_sender(BrokerId(2), BrokerEpoch(epoch), Arc::new(NoopWaker));
+    assert!(sender(known - 1).is_none(), "the image has a later one");
+    assert!(!senders[&2].has_ended());
+    let successor = sender(known + 1).expect("the leader's image may be behind");
+    assert!(senders[&2].has_ended());
+    assert!(sender(known).is_none());
     assert!(!successor.has_ended());
 }

@@ -9,9 +9,10 @@ fn send(
     partition: TopicPartition,
     sequence: i32,
 ) -> Result<Produced, ProduceError> {
-    let answers = cluster.produce_to(broker, partition, Acks::All, sequenced(&["a"], Some((7, 0, sequence))));
-    cluster.settle();
-    answers.lock().pop().expect("a response")
+    let responses =
+        cluster.produce_to(broker, partition, Acks::All, sequenced(&["a"], Some((7, 0, sequence))));
+    cluster.run_until_idle();
+    responses.lock().pop().expect("a response")
 }
 
 /// A topic created after another was deleted, and after producer 7 got its id.
@@ -28,12 +29,12 @@ fn new_producer_must_start_at_zero_after_deletion_and_leader_change() {
     let partition = cluster.create(5, 3, &[]);
     let old_leader = cluster.leader(partition);
     cluster.produce(partition, Acks::All, batch(&["a", "b"]));
-    cluster.settle();
+    cluster.run_until_idle();
     cluster.member(old_leader).replicas.delete_records(partition, None, Box::new(drop));
-    cluster.pass_time(Duration::from_secs(1));
+    cluster.advance_time(Duration::from_secs(1));
     cluster.kill(old_leader);
     cluster.fence(old_leader);
-    cluster.settle();
+    cluster.run_until_idle();
     let leader = cluster.leader(partition);
     assert_eq!(cluster.status(leader, partition).log_start, Offset(2));
     for _retry in 0..2 {
@@ -82,7 +83,7 @@ fn topic_recreated_at_level_1_still_accepts_its_earlier_producers_at_level_2() {
     cluster
         .propose(Command::RaiseLevel { level: cairn_base::levels::FeatureLevel(2), brokers })
         .expect("accepted");
-    cluster.follow_images();
+    cluster.apply_images();
     let leader = cluster.leader(partition);
     let new_producer = cluster.produce(partition, Acks::All, sequenced(&["a"], Some((10, 0, 40))));
     assert!(matches!(new_producer.lock()[..], [Err(ProduceError::OutOfOrderSequence { expected: 0, .. })]));

@@ -1,18 +1,18 @@
 //! When a leader's disk stalls, the threads that move its link messages do not block.
 
 use super::*;
-use cairn_disk::testing::{Stall, Step};
+use cairn_disk::testing::{DiskOp, Stall};
 use std::thread::{self, JoinHandle};
 
 /// Makes the leader append more than its segment has space for, on a thread that blocks in the allocation.
 fn hang(cluster: &Cluster, stall: &Stall, partition: TopicPartition) -> JoinHandle<()> {
     let leader = cluster.leader(partition);
-    stall.begin(Step::Allocate, &cluster.directory.path().join(format!("{leader}/logs")));
+    stall.begin(DiskOp::Allocate, &cluster.directory.path().join(format!("{leader}/logs")));
     let replicas = cluster.member(leader).replicas.clone();
     let batch = batch(&["b".repeat(100_000).as_str()]);
     let request = ProduceRequest { partition, leader_epoch: None, acks: Acks::All, batch };
     let writer = thread::spawn(move || replicas.produce(request, Box::new(|_| {})));
-    stall.wait_until_met();
+    stall.wait_until_stalled();
     writer
 }
 
@@ -27,22 +27,22 @@ fn log_blocked_on_disk_does_not_block_its_link() {
     // The first record is queued for a send slot.
     cluster.produce(partition, Acks::All, batch(&["a"]));
     let writer = hang(&cluster, &stall, partition);
-    let feed = &cluster.member(leader).feeds[&follower];
-    assert!(feed.next(1 << 20).is_empty() && feed.is_held_up());
+    let sender = &cluster.member(leader).senders[&follower];
+    assert!(sender.next(1 << 20).is_empty() && sender.is_blocked());
     assert!(stall.end(), "the link waited for the disk");
     writer.join().expect("it ends");
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(cluster.ends(follower, partition)[..2], [2, 2]);
 
     // The point of divergence cannot be looked up while the log is blocked.
     let writer = hang(&cluster, &stall, partition);
-    cluster.join(leader, follower);
-    let (feed, following) =
-        (&cluster.member(leader).feeds[&follower], &cluster.member(follower).followings[&leader]);
-    feed.receive(following.report().expect("the stream restarts"));
-    assert!(feed.next(1 << 20).is_empty() && feed.is_held_up());
+    cluster.connect(leader, follower);
+    let (sender, receiver) =
+        (&cluster.member(leader).senders[&follower], &cluster.member(follower).receivers[&leader]);
+    sender.receive(receiver.report().expect("the stream restarts"));
+    assert!(sender.next(1 << 20).is_empty() && sender.is_blocked());
     assert!(stall.end(), "the link waited for the disk");
     writer.join().expect("it ends");
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(cluster.ends(follower, partition)[..2], [3, 3]);
 }

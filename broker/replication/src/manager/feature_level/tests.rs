@@ -1,7 +1,7 @@
 //! The order of `cairn.meta` and the store's level.
 
 use super::*;
-use crate::{CommitDriver, Lanes, ReplicasOptions, ReplicasSetup};
+use crate::{AppendWorkers, CommitDriver, ReplicasOptions, ReplicasSetup};
 use cairn_base::{
     clock::SystemClock,
     ids::{BrokerId, DirectoryId},
@@ -26,7 +26,7 @@ fn store_level_after_failed_write(mut image: ClusterState) -> FeatureLevel {
         options: ReplicasOptions::default(),
         clock: SystemClock::shared(),
         driver: CommitDriver::Stepped,
-        lanes: Lanes::Inline,
+        workers: AppendWorkers::Inline,
     };
     let (replicas, _) = Replicas::open(setup).expect("it opens");
     image.feature_level = FeatureLevel(2);

@@ -1,12 +1,14 @@
 //! Builds the commands that report this broker's replicas to the metadata: created logs, completed durability switches,
 //! corruption, and the log ends of leaderless partitions. Each command is repeated until an image reflects it.
 
-use super::Follower;
+use super::Reconciler;
 use cairn_base::ids::{BrokerId, LeaderEpoch, TopicPartition};
-use cairn_metadata::{BrokerRecord, ClusterState, Command, Durability, Fitness, LogEnd, PartitionRecord};
+use cairn_metadata::{
+    BrokerRecord, ClusterState, Command, Durability, LogEnd, PartitionRecord, ReplicaHealth,
+};
 
 /// Durability switches to confirm before checking for a newer image.
-const CONFIRMED_AT_ONCE: usize = 64;
+const CONFIRMATIONS_MAX: usize = 64;
 /// Log ends per command. Each takes about 140 bytes, and a command is limited to 2 MiB.
 const LOG_ENDS_MAX: usize = 5_000;
 
@@ -16,10 +18,10 @@ pub(super) fn is_switched(partition: &PartitionRecord, replica: BrokerId) -> boo
     partition.durability_of(replica) != partition.durability
 }
 
-impl Follower {
-    pub(super) fn news(&mut self, image: &ClusterState, record: &BrokerRecord) -> Vec<Command> {
+impl Reconciler {
+    pub(super) fn report_commands(&mut self, image: &ClusterState, record: &BrokerRecord) -> Vec<Command> {
         let mut commands = self.confirmations(image, record);
-        commands.extend(self.fitness(image, record));
+        commands.extend(self.fitness_reports(image, record));
         commands.extend(self.log_ends(image, record));
         commands
     }
@@ -28,19 +30,19 @@ impl Follower {
     fn confirmations(&mut self, image: &ClusterState, record: &BrokerRecord) -> Vec<Command> {
         let mut commands = Vec::new();
         // Sync before this broker is admitted: once it leads, a missing log counts as corruption again.
-        if self.unconfirmed.is_empty() && self.switched.is_empty() && !self.begun_anew {
+        if self.unconfirmed.is_empty() && self.switched.is_empty() && !self.has_unsynced_logs {
             return commands;
         }
         if self.creation_failed || self.store.sync().is_err() {
             return commands;
         }
-        self.begun_anew = false;
+        self.has_unsynced_logs = false;
         if !self.unconfirmed.is_empty() {
             let (broker, epoch, below) = (self.broker, record.epoch, image.next_log);
             commands.push(Command::ConfirmLogs { broker, epoch, below });
         }
         // The rest go in the next round, because no newer image is applied until these commands have been proposed.
-        for id in self.switched.iter().take(CONFIRMED_AT_ONCE) {
+        for id in self.switched.iter().take(CONFIRMATIONS_MAX) {
             if let Some(partition) = image.partition(*id).filter(|one| is_switched(one, self.broker)) {
                 commands.push(Command::ConfirmDurability {
                     partition: *id,
@@ -55,18 +57,20 @@ impl Follower {
     }
 
     /// Reports each replica whose corruption state differs from the one in the metadata.
-    fn fitness(&mut self, image: &ClusterState, record: &BrokerRecord) -> Vec<Command> {
-        for partition in self.links.take_doubtful().into_iter().filter_map(|log| self.table.by_log(log)) {
+    fn fitness_reports(&mut self, image: &ClusterState, record: &BrokerRecord) -> Vec<Command> {
+        for partition in
+            self.shared.take_damage_changed().into_iter().filter_map(|log| self.table.by_log(log))
+        {
             partition.on_log_changed();
-            self.doubtful.insert(partition.id);
+            self.fitness_unreported.insert(partition.id);
         }
         let (broker, broker_epoch) = (self.broker, record.epoch);
         let mut commands = Vec::new();
-        self.doubtful.retain(|id| {
-            let Some((known, partition)) = self.table.get(*id).zip(image.partition(*id)) else {
+        self.fitness_unreported.retain(|id| {
+            let Some((replica, partition)) = self.table.get(*id).zip(image.partition(*id)) else {
                 return false;
             };
-            let is_damaged = known.is_damaged();
+            let is_damaged = replica.is_damaged();
             if is_damaged == partition.unfit.contains(broker) {
                 return false;
             }
@@ -75,7 +79,7 @@ impl Follower {
                 broker,
                 broker_epoch,
                 partition_epoch: partition.partition_epoch,
-                fitness: if is_damaged { Fitness::Damaged } else { Fitness::Fit },
+                fitness: if is_damaged { ReplicaHealth::Damaged } else { ReplicaHealth::Fit },
             });
             true
         });
@@ -87,7 +91,7 @@ impl Follower {
         if self.leaderless.is_empty() {
             return Vec::new();
         }
-        let wanted = image.log_ends_wanted(self.broker);
+        let wanted = image.unreported_log_ends(self.broker);
         let ends: Vec<LogEnd> = wanted.into_iter().filter_map(|id| self.log_end(image, id)).collect();
         let report = |ends: &[LogEnd]| Command::ReportLogEnds {
             broker: self.broker,
@@ -98,8 +102,8 @@ impl Follower {
     }
 
     fn log_end(&self, image: &ClusterState, id: TopicPartition) -> Option<LogEnd> {
-        let (known, partition) = self.table.get(id).zip(image.partition(id))?;
-        let log = known.log.as_ref()?;
+        let (replica, partition) = self.table.get(id).zip(image.partition(id))?;
+        let log = replica.log.as_ref()?;
         let end = match partition.election_durability() {
             Durability::Fsync => log.durable(),
             // Without a leader nothing is appended, so everything in the log was written or recovered.
@@ -110,7 +114,7 @@ impl Follower {
             leader_epoch: partition.leader_epoch,
             last_epoch: log.trim_epochs().unwrap_or(LeaderEpoch(-1)),
             end,
-            suspect: known.is_damaged() || self.suspect.contains(&partition.log),
+            suspect: replica.is_damaged() || self.suspect.contains(&partition.log),
         })
     }
 }

@@ -2,36 +2,36 @@
 //! at deleted offsets, so such a replica is removed and replicated again from the leader's log start. This applies only
 //! to replicas that the cluster does not rely on.
 
-use super::Follower;
+use super::Reconciler;
 use cairn_base::ids::{LogId, Offset, TopicPartition};
 use cairn_metadata::{BrokerRecord, ClusterState, PartitionRecord};
 use cairn_storage::{DeletionCause, Log};
 
-impl Follower {
+impl Reconciler {
     /// Recreates the logs that their links have found to be completely diverged.
-    pub(super) fn replace_parted(&mut self, image: &ClusterState, record: &BrokerRecord) {
-        for log in self.links.take_parted() {
-            let Some(known) = self.table.by_log(log) else { continue };
+    pub(super) fn replace_diverged(&mut self, image: &ClusterState, record: &BrokerRecord) {
+        for log in self.shared.take_diverged() {
+            let Some(replica) = self.table.by_log(log) else { continue };
             // If the log cannot be recreated now, its link detects the divergence again.
-            if let Some(partition) = image.partition(known.id).filter(|one| self.may_begin_anew(one)) {
-                self.remove_parted(known.id, log);
-                self.follow(known.id, partition, &known.settings(), record);
+            if let Some(partition) = image.partition(replica.id).filter(|one| self.may_start_empty(one)) {
+                self.remove_diverged(replica.id, log);
+                self.reconcile_partition(replica.id, partition, &replica.settings(), record);
             }
         }
     }
 
     /// Whether a replica that is about to follow a new leader may have diverged undetectably: the partition has a
     /// recorded loss, and the replica has no record left to compare.
-    pub(super) fn may_have_parted(&self, partition: &PartitionRecord) -> bool {
+    pub(super) fn may_have_diverged(&self, partition: &PartitionRecord) -> bool {
         let is_emptied = |log: Log| log.start() == log.end() && log.start() > Offset::ZERO;
-        let known = self.table.by_log(partition.log);
+        let replica = self.table.by_log(partition.log);
         !partition.loss_events.is_empty()
-            && self.may_begin_anew(partition)
-            && !known.is_some_and(|known| known.follows_in(partition.leader_epoch))
+            && self.may_start_empty(partition)
+            && !replica.is_some_and(|replica| replica.follows_in(partition.leader_epoch))
             && self.store.log(partition.log).is_some_and(is_emptied)
     }
 
-    pub(super) fn remove_parted(&self, id: TopicPartition, log: LogId) {
+    pub(super) fn remove_diverged(&self, id: TopicPartition, log: LogId) {
         tracing::info!(
             "{id}: log {log} may have diverged from the leader's after a recorded loss, replicating it again"
         );

@@ -43,7 +43,7 @@ fn rejection_lists_the_records_with_invalid_timestamps() {
     let mut node = Node::start(directory.path(), ClusterState::new());
     let partition = node.create(5, &[("message.timestamp.before.max.ms", "3600000")]);
     let now_ms = SystemClock::shared().wall_ms();
-    let refused = |hours: &[i64]| {
+    let rejected = |hours: &[i64]| {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         for hours in hours {
             builder.append(now_ms + hours * HOUR_MS, None, Some(b"x"), &[]).expect("it fits");
@@ -51,8 +51,8 @@ fn rejection_lists_the_records_with_invalid_timestamps() {
         let batch = builder.finish().expect("a batch");
         error(&node.produce(partition, Acks::All, batch)).records().to_vec()
     };
-    assert_eq!(refused(&[0, 2, -2, 3]), [1, 3], "future timestamps are reported first, from the header");
-    assert_eq!(refused(&[0, -2, 0, 0, -3]), [1, 4], "then timestamps that are too old");
+    assert_eq!(rejected(&[0, 2, -2, 3]), [1, 3], "future timestamps are reported first, from the header");
+    assert_eq!(rejected(&[0, -2, 0, 0, -3]), [1, 4], "then timestamps that are too old");
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn batches_are_stored_with_the_topics_compression() {
     let text = "a cairn is a pile of stones; ".repeat(20);
     let done = node.produce(partition, Acks::All, batch(&[&text, &text]));
     node.sync();
-    assert_eq!(base(&done), 0);
+    assert_eq!(base_offset(&done), 0);
     node.alter(partition, "compression.type", "uncompressed");
     let mut stored = node.read(partition, 0).expect("readable").batches;
     let packed = Batch::split_first(&mut stored).expect("whole").expect("a batch");
@@ -73,7 +73,7 @@ fn batches_are_stored_with_the_topics_compression() {
     let again = Bytes::from([&sent.encode()[..], &packed.body()].concat());
     let done = node.produce(partition, Acks::All, again);
     node.sync();
-    assert_eq!(base(&done), 2);
+    assert_eq!(base_offset(&done), 2);
     let plain = Batch::parse(node.read(partition, 2).expect("readable").batches).expect("a batch");
     assert_eq!((plain.header().compression(), plain.header().record_count), (Ok(Compression::None), 2));
     assert!(plain.total_bytes() > 2 * text.len());

@@ -3,12 +3,12 @@
 use super::*;
 use cairn_record::Retained;
 
-/// Appends a batch of three records, of which compaction has left the first `left`.
-fn append_rest(node: &Node, partition: TopicPartition, left: i64) {
+/// Appends a batch of three records, of which compaction has left the first `kept`.
+fn append_compacted(node: &Node, partition: TopicPartition, kept: i64) {
     let log = node.replicas.log(partition).expect("there");
     let sent = Batch::parse(batch(&["a", "b", "c"])).expect("a batch");
     let limit = DecompressLimit { bytes_max: 1000 };
-    let rest = match sent.retain(limit, None, |record| record.offset < left).expect("readable") {
+    let rest = match sent.retain(limit, None, |record| record.offset < kept).expect("readable") {
         Retained::Whole => sent,
         Retained::Rewritten(rest) => rest,
         Retained::Nothing => sent.emptied(),
@@ -23,7 +23,7 @@ fn request(partition: TopicPartition, offset: i64, bytes_max: usize) -> ReadRequ
 }
 
 /// Returns each batch's base offset and record count, and the next offset.
-fn shown(node: &Node, request: &ReadRequest) -> (Vec<(i64, i32)>, i64) {
+fn read_batches(node: &Node, request: &ReadRequest) -> (Vec<(i64, i32)>, i64) {
     let read = node.replicas.read(request, Residency::MayBlock).expect("readable");
     let (mut rest, mut batches) = (read.batches, Vec::new());
     while let Some(batch) = Batch::split_first(&mut rest).expect("whole batches") {
@@ -37,10 +37,10 @@ fn read_skips_to_new_records_and_stops_before_an_empty_batch() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = Node::start(directory.path(), ClusterState::new());
     let partition = node.create(5, &[("cleanup.policy", "compact")]);
-    [0, 0, 1, 0, 3, 3, 0, 0].into_iter().for_each(|left| append_rest(&node, partition, left));
+    [0, 0, 1, 0, 3, 3, 0, 0].into_iter().for_each(|kept| append_compacted(&node, partition, kept));
     node.sync();
     for bytes_max in [1, 1 << 20] {
-        let read = |offset| shown(&node, &request(partition, offset, bytes_max));
+        let read = |offset| read_batches(&node, &request(partition, offset, bytes_max));
         assert_eq!(read(0), (vec![(6, 1)], 9), "two empty batches come first");
         assert_eq!(read(6), (vec![(6, 1)], 9));
         let further = if bytes_max == 1 { (vec![(12, 3)], 15) } else { (vec![(12, 3), (15, 3)], 18) };
@@ -56,11 +56,11 @@ fn skipping_many_empty_batches_needs_a_blocking_read() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = Node::start(directory.path(), ClusterState::new());
     let partition = node.create(5, &[("cleanup.policy", "compact")]);
-    (0..100).for_each(|_| append_rest(&node, partition, 0));
-    append_rest(&node, partition, 3);
+    (0..100).for_each(|_| append_compacted(&node, partition, 0));
+    append_compacted(&node, partition, 3);
     node.sync();
     let one_by_one = request(partition, 0, 1);
-    assert_eq!(shown(&node, &one_by_one), (vec![(300, 3)], 303));
+    assert_eq!(read_batches(&node, &one_by_one), (vec![(300, 3)], 303));
     let at_once = node.replicas.read(&one_by_one, Residency::Required);
     assert!(matches!(at_once, Err(FetchError::WouldBlock)), "{at_once:?}");
 }

@@ -5,9 +5,9 @@ use cairn_base::clock::Clock;
 use cairn_storage::{CompactorOptions, StoreOptions};
 
 /// Wall clock and monotonic time, both set by the test.
-struct Hands(Mutex<(i64, Duration)>);
+struct ManualClock(Mutex<(i64, Duration)>);
 
-impl Clock for Hands {
+impl Clock for ManualClock {
     fn wall_ms(&self) -> i64 {
         self.0.lock().0
     }
@@ -22,7 +22,7 @@ fn clock_jump_keeps_records_and_leaves_log_options_unchanged() {
     const WALL_MS: i64 = 1_700_000_000_000;
     const MONTH_MS: i64 = 30 * 24 * 3_600_000;
     let directory = tempfile::tempdir().expect("a directory");
-    let hands = Arc::new(Hands(Mutex::new((WALL_MS, Duration::ZERO))));
+    let clock = Arc::new(ManualClock(Mutex::new((WALL_MS, Duration::ZERO))));
     // Setting a log's options queues it for a compaction check. With this interval, only the first round runs that
     // check.
     let compaction = CompactorOptions { interval: Duration::from_secs(3600), ..CompactorOptions::default() };
@@ -32,21 +32,21 @@ fn clock_jump_keeps_records_and_leaves_log_options_unchanged() {
         path: directory.path().join("data"),
         broker: BROKER,
         options: ReplicasOptions { store, ..ReplicasOptions::default() },
-        clock: Arc::clone(&hands) as SharedClock,
+        clock: Arc::clone(&clock) as SharedClock,
         driver: CommitDriver::Stepped,
-        lanes: Lanes::Inline,
+        workers: AppendWorkers::Inline,
     };
     let mut node = Node::with(Replicas::open(setup).expect("it opens").0, ClusterState::new());
     let partition = node.create(5, &[("cleanup.policy", "compact,delete")]);
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(1000, Some(b"key"), Some(b"value"), &[]).expect("it fits");
-    let answer = node.produce(partition, Acks::All, builder.finish().expect("a batch"));
+    let response = node.produce(partition, Acks::All, builder.finish().expect("a batch"));
     node.sync();
-    assert_eq!(base(&answer), 0);
+    assert_eq!(base_offset(&response), 0);
     let waiting = || node.replicas.status().store.compaction.logs_waiting;
     node.replicas.maintain();
     assert_eq!(waiting(), 0);
-    *hands.0.lock() = (WALL_MS + MONTH_MS, Duration::from_secs(31));
+    *clock.0.lock() = (WALL_MS + MONTH_MS, Duration::from_secs(31));
     node.replicas.maintain();
     assert_eq!(node.replicas.describe(partition).expect("there").log_start, Offset(0));
     assert_eq!(waiting(), 0, "the log's options were set again, which could overwrite newer ones");

@@ -12,7 +12,7 @@ pub(super) fn replicas(path: &Path) -> (Replicas, RecoveryReport) {
         options: ReplicasOptions::default(),
         clock: SystemClock::shared(),
         driver: CommitDriver::Stepped,
-        lanes: Lanes::Inline,
+        workers: AppendWorkers::Inline,
     })
     .expect("it opens")
 }
@@ -21,10 +21,10 @@ pub(super) fn replicas(path: &Path) -> (Replicas, RecoveryReport) {
 pub(super) struct Node {
     pub(super) state: ClusterState,
     pub(super) replicas: Replicas,
-    lives: u128,
+    incarnations: u128,
 }
 
-pub(super) type Answers = Arc<Mutex<Vec<Result<Produced, ProduceError>>>>;
+pub(super) type Responses = Arc<Mutex<Vec<Result<Produced, ProduceError>>>>;
 
 impl Node {
     pub(super) fn start(path: &Path, state: ClusterState) -> Self {
@@ -32,7 +32,7 @@ impl Node {
     }
 
     pub(super) fn with(replicas: Replicas, state: ClusterState) -> Self {
-        let mut node = Self { state, replicas, lives: 0 };
+        let mut node = Self { state, replicas, incarnations: 0 };
         if node.state.cluster.is_none() {
             node.propose(Command::FormCluster { cluster: ClusterId(Uuid::from_u128(1)) });
         }
@@ -47,12 +47,12 @@ impl Node {
 
     pub(super) fn register(&mut self) {
         let known = self.state.broker(BROKER).cloned();
-        self.lives += 1;
+        self.incarnations += 1;
         self.propose(Command::RegisterBroker(Registration {
             broker: BROKER,
             follows: None,
             incarnation: IncarnationId(Uuid::from_u128(
-                self.lives + u128::from(self.state.index.get()) * 100,
+                self.incarnations + u128::from(self.state.index.get()) * 100,
             )),
             endpoints: Endpoints::default(),
             rack: None,
@@ -66,11 +66,11 @@ impl Node {
         let epoch = BrokerEpoch(self.state.index.get());
         self.replicas.set_epoch(epoch);
         self.propose(Command::UnfenceBroker { broker: BROKER, epoch });
-        self.follow();
+        self.apply_images();
     }
 
     /// Applies the image, as a node does, until no commands remain.
-    pub(super) fn follow(&mut self) {
+    pub(super) fn apply_images(&mut self) {
         for _ in 0..10 {
             let commands = self.replicas.apply_image(&self.state);
             if commands.is_empty() {
@@ -93,7 +93,7 @@ impl Node {
             configs,
             internal: false,
         });
-        self.follow();
+        self.apply_images();
         TopicPartition { topic, partition: PartitionIndex(0) }
     }
 
@@ -106,21 +106,21 @@ impl Node {
             set,
             reset: Vec::new(),
         });
-        self.follow();
+        self.apply_images();
     }
 
     pub(super) fn epoch(&self, partition: TopicPartition) -> LeaderEpoch {
         self.state.partition(partition).expect("there").leader_epoch
     }
 
-    pub(super) fn send(&self, request: ProduceRequest) -> Answers {
-        let answers = Answers::default();
-        let into = Arc::clone(&answers);
-        self.replicas.produce(request, Box::new(move |answer| into.lock().push(answer)));
-        answers
+    pub(super) fn send(&self, request: ProduceRequest) -> Responses {
+        let responses = Responses::default();
+        let sink = Arc::clone(&responses);
+        self.replicas.produce(request, Box::new(move |response| sink.lock().push(response)));
+        responses
     }
 
-    pub(super) fn produce(&self, partition: TopicPartition, acks: Acks, batch: Bytes) -> Answers {
+    pub(super) fn produce(&self, partition: TopicPartition, acks: Acks, batch: Bytes) -> Responses {
         self.send(ProduceRequest { partition, leader_epoch: None, acks, batch })
     }
 
@@ -158,15 +158,15 @@ pub(super) fn batch(values: &[&str]) -> Bytes {
     batch_of(values, None, 1000)
 }
 
-pub(super) fn base(answers: &Answers) -> i64 {
-    match answers.lock().as_slice() {
+pub(super) fn base_offset(responses: &Responses) -> i64 {
+    match responses.lock().as_slice() {
         [Ok(produced)] => produced.base_offset.get(),
         other => panic!("{other:?}"),
     }
 }
 
-pub(super) fn error(answers: &Answers) -> ProduceError {
-    match answers.lock().as_slice() {
+pub(super) fn error(responses: &Responses) -> ProduceError {
+    match responses.lock().as_slice() {
         [Err(error)] => error.clone(),
         other => panic!("{other:?}"),
     }

@@ -11,9 +11,9 @@ use cairn_record::{Batch, BatchHeader, Compression, DecompressLimit};
 use cairn_storage::{Log, ReadError, ReadRun, Residency};
 
 /// Runs without new records that a non-blocking read may skip. Skipping more needs a thread that may block.
-const PASSED_AT_ONCE_MAX: usize = 16;
+const SKIPPED_RUNS_MAX: usize = 16;
 /// Decompression limit, far above what a producer may send.
-const DECOMPRESSED: DecompressLimit = DecompressLimit { bytes_max: 256 << 20 };
+const DECOMPRESS_LIMIT: DecompressLimit = DecompressLimit { bytes_max: 256 << 20 };
 
 /// Like [`Log::read`], with the guarantee in the module documentation.
 ///
@@ -25,24 +25,24 @@ pub(super) fn read_records(
     bytes_max: usize,
     residency: Residency,
 ) -> Result<ReadRun, ReadError> {
-    let mut part = part_of(&log.read(offset, bound, bytes_max, residency)?);
-    let mut passed = 0;
+    let mut part = trim_empty_batches(&log.read(offset, bound, bytes_max, residency)?);
+    let mut skipped = 0;
     while part.next_offset < bound && !has_records_from(offset, &part.bytes, residency)? {
-        if passed == PASSED_AT_ONCE_MAX && residency == Residency::Required {
+        if skipped == SKIPPED_RUNS_MAX && residency == Residency::Required {
             return Err(ReadError::WouldBlock);
         }
-        passed += 1;
-        let further = part_of(&log.read(part.next_offset, bound, bytes_max, residency)?);
-        if further.bytes.is_empty() {
+        skipped += 1;
+        let next = trim_empty_batches(&log.read(part.next_offset, bound, bytes_max, residency)?);
+        if next.bytes.is_empty() {
             break;
         }
-        part = further;
+        part = next;
     }
     Ok(part)
 }
 
 /// Returns the run's first non-empty batches, up to the next empty one. If all are empty, returns the last.
-fn part_of(run: &ReadRun) -> ReadRun {
+fn trim_empty_batches(run: &ReadRun) -> ReadRun {
     let (mut from, mut to, mut has_records) = (0, 0, false);
     let mut next_offset = run.next_offset;
     while let Some(Ok(header)) = run.bytes.get(to..).map(BatchHeader::parse) {
@@ -64,16 +64,16 @@ fn part_of(run: &ReadRun) -> ReadRun {
 fn has_records_from(offset: Offset, part: &Bytes, residency: Residency) -> Result<bool, ReadError> {
     let Ok(first) = BatchHeader::parse(part) else { return Ok(false) };
     let is_alone = first.total_bytes() >= part.len();
-    let is_whole = first.record_count > first.last_offset_delta;
-    if first.record_count == 0 || !is_alone || is_whole || first.base_offset >= offset.get() {
+    let is_complete = first.record_count > first.last_offset_delta;
+    if first.record_count == 0 || !is_alone || is_complete || first.base_offset >= offset.get() {
         return Ok(first.record_count > 0);
     }
     if residency == Residency::Required && first.compression() != Ok(Compression::None) {
         return Err(ReadError::WouldBlock);
     }
     let mut last = None;
-    let seen = Batch::parse(part.clone())
-        .and_then(|batch| batch.visit_records(DECOMPRESSED, |record| last = Some(record.offset)));
+    let decoded = Batch::parse(part.clone())
+        .and_then(|batch| batch.visit_records(DECOMPRESS_LIMIT, |record| last = Some(record.offset)));
     // Pass on an undecodable batch and let the client report it.
-    Ok(seen.is_err() || last >= Some(offset.get()))
+    Ok(decoded.is_err() || last >= Some(offset.get()))
 }

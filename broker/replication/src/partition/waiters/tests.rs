@@ -40,9 +40,9 @@ fn acknowledgements_complete_in_end_offset_order() {
 }
 
 #[derive(Default)]
-struct Woken(Mutex<Vec<u64>>);
+struct WakeRecorder(Mutex<Vec<u64>>);
 
-impl FetchWaker for Woken {
+impl FetchWaker for WakeRecorder {
     fn wake(&self, token: u64) {
         self.0.lock().push(token);
     }
@@ -50,7 +50,7 @@ impl FetchWaker for Woken {
 
 #[test]
 fn fetch_is_woken_once_and_only_when_its_offset_is_readable() {
-    let woken = Arc::new(Woken::default());
+    let woken = Arc::new(WakeRecorder::default());
     let waker: Arc<dyn FetchWaker> = Arc::clone(&woken) as _;
     let mut waiters = FetchWaiters::default();
     for (offset, token) in [(5, 1), (6, 2), (5, 3), (7, 4), (5, 3)] {
@@ -72,39 +72,39 @@ fn fetch_is_woken_once_and_only_when_its_offset_is_readable() {
 #[test]
 fn responses_are_delivered_in_decision_order() {
     let outbox = Arc::new(Outbox::default());
-    let told = Arc::new(Mutex::new(Vec::new()));
-    let (go_on, wait) = mpsc::channel::<()>();
-    let (begun, begins) = mpsc::channel();
-    let answer = |number: i32, mut meanwhile: Box<dyn FnMut() + Send>| {
-        let told = Arc::clone(&told);
+    let delivered = Arc::new(Mutex::new(Vec::new()));
+    let (release, wait) = mpsc::channel::<()>();
+    let (started_tx, started_rx) = mpsc::channel();
+    let respond = |number: i32, mut hook: Box<dyn FnMut() + Send>| {
+        let delivered = Arc::clone(&delivered);
         let done: OnProduced = Box::new(move |_| {
-            meanwhile();
-            told.lock().push(number);
+            hook();
+            delivered.lock().push(number);
         });
         outbox.push(Completion { done, result: Err(ProduceError::NotLeader) });
     };
     // The first callback blocks, and then adds another response itself.
-    let again = Arc::clone(&outbox);
-    let told_too = Arc::clone(&told);
-    answer(
+    let reentrant = Arc::clone(&outbox);
+    let delivered_clone = Arc::clone(&delivered);
+    respond(
         1,
         Box::new(move || {
-            begun.send(()).expect("the test is receiving");
+            started_tx.send(()).expect("the test is receiving");
             wait.recv().expect("the test releases the callback");
-            let told = Arc::clone(&told_too);
-            let done: OnProduced = Box::new(move |_| told.lock().push(4));
-            again.push(Completion { done, result: Err(ProduceError::NotLeader) });
-            again.flush();
+            let delivered = Arc::clone(&delivered_clone);
+            let done: OnProduced = Box::new(move |_| delivered.lock().push(4));
+            reentrant.push(Completion { done, result: Err(ProduceError::NotLeader) });
+            reentrant.flush();
         }),
     );
-    answer(2, Box::new(|| {}));
+    respond(2, Box::new(|| {}));
     let other = Arc::clone(&outbox);
-    let teller = std::thread::spawn(move || other.flush());
-    begins.recv().expect("the first response is being delivered");
-    answer(3, Box::new(|| {}));
+    let flusher = std::thread::spawn(move || other.flush());
+    started_rx.recv().expect("the first response is being delivered");
+    respond(3, Box::new(|| {}));
     outbox.flush();
-    assert!(told.lock().is_empty(), "nothing overtakes the first response");
-    go_on.send(()).expect("the first callback is waiting");
-    teller.join().expect("the flush finishes");
-    assert_eq!(*told.lock(), [1, 2, 3, 4]);
+    assert!(delivered.lock().is_empty(), "nothing overtakes the first response");
+    release.send(()).expect("the first callback is waiting");
+    flusher.join().expect("the flush finishes");
+    assert_eq!(*delivered.lock(), [1, 2, 3, 4]);
 }

@@ -18,7 +18,7 @@ fn follower(losses: &[i32]) -> FollowerState {
 }
 
 /// Epoch 1 has offsets 0 to 4, and epoch 3 has the rest.
-fn own(epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
+fn own_epoch_end(epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
     match epoch.get() {
         ..=0 => Some((epoch, Offset(0))),
         1 | 2 => Some((LeaderEpoch(1), Offset(5))),
@@ -27,40 +27,47 @@ fn own(epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
     }
 }
 
-fn cut(epoch: i32, end: i64) -> Cut {
-    follower(&[]).cut((LeaderEpoch(epoch), Offset(end)), Offset::ZERO, own)
+fn truncation(epoch: i32, end: i64) -> Truncation {
+    follower(&[]).find_truncation((LeaderEpoch(epoch), Offset(end)), Offset::ZERO, own_epoch_end)
 }
 
 #[test]
 fn log_is_truncated_at_the_earlier_end_of_the_common_epoch() {
-    assert_eq!(cut(3, 7), Cut::To(Offset(7)));
-    assert_eq!(cut(3, 12), Cut::To(Offset(10)), "no further than its own end");
-    assert_eq!(cut(1, 8), Cut::To(Offset(5)), "the leader has more of epoch 1 than this log");
+    assert_eq!(truncation(3, 7), Truncation::To(Offset(7)));
+    assert_eq!(truncation(3, 12), Truncation::To(Offset(10)), "no further than its own end");
+    assert_eq!(truncation(1, 8), Truncation::To(Offset(5)), "the leader has more of epoch 1 than this log");
 }
 
 #[test]
 fn unknown_leader_epoch_truncates_to_the_end_of_the_preceding_epoch() {
-    assert_eq!(cut(2, 8), Cut::To(Offset(5)));
+    assert_eq!(truncation(2, 8), Truncation::To(Offset(5)));
 }
 
 #[test]
 fn committed_records_are_truncated_only_after_a_recorded_loss() {
-    assert_eq!(cut(3, 4), Cut::Forbidden(Offset(4)));
-    let after = |losses: &[i32]| follower(losses).cut((LeaderEpoch(3), Offset(4)), Offset::ZERO, own);
-    assert_eq!(after(&[5]), Cut::To(Offset(4)));
-    assert_eq!(after(&[6]), Cut::To(Offset(4)), "this leader's own epoch");
-    assert_eq!(after(&[2, 3]), Cut::Forbidden(Offset(4)), "the log already reflects those losses");
-    assert_eq!(after(&[7]), Cut::Forbidden(Offset(4)), "that loss is in a future epoch");
+    assert_eq!(truncation(3, 4), Truncation::Forbidden(Offset(4)));
+    let after = |losses: &[i32]| {
+        follower(losses).find_truncation((LeaderEpoch(3), Offset(4)), Offset::ZERO, own_epoch_end)
+    };
+    assert_eq!(after(&[5]), Truncation::To(Offset(4)));
+    assert_eq!(after(&[6]), Truncation::To(Offset(4)), "this leader's own epoch");
+    assert_eq!(after(&[2, 3]), Truncation::Forbidden(Offset(4)), "the log already reflects those losses");
+    assert_eq!(after(&[7]), Truncation::Forbidden(Offset(4)), "that loss is in a future epoch");
 }
 
 #[test]
 fn log_is_recreated_when_no_record_survives_a_recorded_loss() {
-    let cut =
-        |losses: &[i32], log_start| follower(losses).cut((LeaderEpoch(3), Offset(4)), Offset(log_start), own);
-    assert_eq!(cut(&[5], 3), Cut::To(Offset(4)));
-    assert_eq!((cut(&[5], 4), cut(&[5], 5)), (Cut::Everything, Cut::Everything));
-    assert_eq!(cut(&[], 5), Cut::Forbidden(Offset(4)));
-    assert_eq!(follower(&[]).allowed(Offset(5), Offset(5)), Cut::To(Offset(5)), "nothing was lost");
+    let truncation = |losses: &[i32], log_start| {
+        follower(losses).find_truncation((LeaderEpoch(3), Offset(4)), Offset(log_start), own_epoch_end)
+    };
+    assert_eq!(truncation(&[5], 3), Truncation::To(Offset(4)));
+    assert_eq!((truncation(&[5], 4), truncation(&[5], 5)), (Truncation::Everything, Truncation::Everything));
+    assert_eq!(truncation(&[], 5), Truncation::Forbidden(Offset(4)));
+    assert_eq!(
+        follower(&[]).check_truncation(Offset(5), Offset(5)),
+        Truncation::To(Offset(5)),
+        "nothing was lost"
+    );
 }
 
 #[test]
@@ -78,7 +85,7 @@ fn high_watermark_follows_the_leader_up_to_the_log_end() {
 #[test]
 fn log_start_is_adopted_only_with_a_cause_and_up_to_the_high_watermark() {
     let pushed = |log_start, start_cause| PushedRecords {
-        stretch: Stretch {
+        stream_id: StreamId {
             partition: cairn_base::ids::TopicPartition {
                 topic: cairn_base::ids::TopicId(uuid::Uuid::nil()),
                 partition: cairn_base::ids::PartitionIndex(0),
@@ -96,10 +103,10 @@ fn log_start_is_adopted_only_with_a_cause_and_up_to_the_high_watermark() {
     };
     let retention = Some(cairn_storage::DeletionCause::Retention);
     let state = follower(&[]);
-    assert_eq!(state.start_to_take(&pushed(3, retention), Offset(0)), Some(Offset(3)));
-    assert_eq!(state.start_to_take(&pushed(8, retention), Offset(0)), Some(Offset(5)));
-    assert_eq!(state.start_to_take(&pushed(3, retention), Offset(3)), None);
-    assert_eq!(state.start_to_take(&pushed(3, None), Offset(0)), None, "no cause");
+    assert_eq!(state.start_to_adopt(&pushed(3, retention), Offset(0)), Some(Offset(3)));
+    assert_eq!(state.start_to_adopt(&pushed(8, retention), Offset(0)), Some(Offset(5)));
+    assert_eq!(state.start_to_adopt(&pushed(3, retention), Offset(3)), None);
+    assert_eq!(state.start_to_adopt(&pushed(3, None), Offset(0)), None, "no cause");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Tests ISR changes: when one is proposed, which replicas count while it is pending, and the effect of each response.
 
 use super::*;
-use crate::protocol::leader::{Ends, FollowerFacts, Terms};
+use crate::protocol::leader::{FollowerReport, LeaderOffsets, PartitionMetadata};
 use cairn_base::ids::{MetadataIndex, TopicId, TopicPartition};
 use cairn_metadata::Durability;
 
@@ -16,8 +16,8 @@ fn set(members: &[u32]) -> BrokerSet {
     members.iter().copied().map(BrokerId).collect()
 }
 
-fn terms(partition_epoch: i32, isr: &[u32]) -> Terms {
-    Terms {
+fn partition_metadata(partition_epoch: i32, isr: &[u32]) -> PartitionMetadata {
+    PartitionMetadata {
         leader_epoch: EPOCHS.0,
         partition_epoch: PartitionEpoch(partition_epoch),
         replicas: set(&[1, 2, 3]),
@@ -30,24 +30,24 @@ fn terms(partition_epoch: i32, isr: &[u32]) -> Terms {
 
 /// Broker 1 leads a log of 10 records, all committed.
 fn leader(isr: &[u32]) -> LeaderState {
-    let ends = Ends { log: Offset(10), own: Offset(10) };
-    LeaderState::become_leader(BrokerId(1), terms(5, isr), ends, Offset(10), at(0))
+    let ends = LeaderOffsets { log: Offset(10), own: Offset(10) };
+    LeaderState::become_leader(BrokerId(1), partition_metadata(5, isr), ends, Offset(10), at(0))
 }
 
 fn live(_: BrokerId) -> Option<BrokerEpoch> {
     Some(BrokerEpoch(7))
 }
 
-fn moment(seconds: u64) -> Moment<'static> {
-    Moment { now: at(seconds), lag_time: LAG_TIME, live: &live, joinable: &live }
+fn context_at(seconds: u64) -> IsrContext<'static> {
+    IsrContext { now: at(seconds), lag_time: LAG_TIME, live: &live, joinable: &live }
 }
 
-fn fetched(state: &mut LeaderState, follower: u32, counted: i64, log_end: i64, seconds: u64) {
+fn report_offset(state: &mut LeaderState, follower: u32, replicated: i64, log_end: i64, seconds: u64) {
     let broker_epoch = BrokerEpoch(7);
-    let (broker, counted) = (BrokerId(follower), Offset(counted));
-    let facts =
-        FollowerFacts { broker, broker_epoch, counted, log_start: Offset(0), compacted_to: Offset(0) };
-    state.on_follower(facts, Offset(log_end), moment(seconds));
+    let (broker, replicated) = (BrokerId(follower), Offset(replicated));
+    let report =
+        FollowerReport { broker, broker_epoch, replicated, log_start: Offset(0), compacted_to: Offset(0) };
+    state.on_follower(report, Offset(log_end), context_at(seconds));
 }
 
 /// Returns the broker ids of the ISR that is proposed now.
@@ -64,9 +64,9 @@ fn reply(state: &mut LeaderState, reply: Reply, seconds: u64) -> bool {
 #[test]
 fn follower_joins_at_the_high_watermark_and_epoch_start() {
     let mut state = leader(&[1, 2]);
-    fetched(&mut state, 3, 9, 10, 0);
+    report_offset(&mut state, 3, 9, 10, 0);
     assert_eq!(proposed(&mut state, 0), None);
-    fetched(&mut state, 3, 10, 10, 0);
+    report_offset(&mut state, 3, 10, 10, 0);
     assert_eq!(proposed(&mut state, 0), Some(vec![1, 2, 3]));
     assert!(state.is_in_maximal_isr(BrokerId(3)), "it counts before the controller responds");
     assert_eq!(proposed(&mut state, 0), None, "one request in flight");
@@ -75,23 +75,23 @@ fn follower_joins_at_the_high_watermark_and_epoch_start() {
 #[test]
 fn corrupt_fenced_or_reregistered_follower_does_not_join() {
     let mut unfit = leader(&[1, 2]);
-    unfit.terms.unfit = set(&[3]);
-    fetched(&mut unfit, 3, 10, 10, 0);
+    unfit.metadata.unfit = set(&[3]);
+    report_offset(&mut unfit, 3, 10, 10, 0);
     assert_eq!(proposed(&mut unfit, 0), None);
     for epoch in [None, Some(BrokerEpoch(8))] {
         let mut state = leader(&[1, 2]);
-        let facts = FollowerFacts {
+        let report = FollowerReport {
             broker: BrokerId(3),
             broker_epoch: BrokerEpoch(7),
-            counted: Offset(10),
+            replicated: Offset(10),
             log_start: Offset(0),
             compacted_to: Offset(0),
         };
         let live = |broker: BrokerId| if broker == BrokerId(3) { epoch } else { Some(BrokerEpoch(7)) };
         state.on_follower(
-            facts,
+            report,
             Offset(10),
-            Moment { now: at(0), lag_time: LAG_TIME, live: &live, joinable: &live },
+            IsrContext { now: at(0), lag_time: LAG_TIME, live: &live, joinable: &live },
         );
         assert_eq!(proposed(&mut state, 0), None, "{epoch:?}");
     }
@@ -100,15 +100,15 @@ fn corrupt_fenced_or_reregistered_follower_does_not_join() {
 #[test]
 fn lagging_follower_is_removed_and_counts_until_the_change_commits() {
     let mut state = leader(&[1, 2, 3]);
-    fetched(&mut state, 2, 10, 10, 0);
-    fetched(&mut state, 3, 10, 10, 0);
+    report_offset(&mut state, 2, 10, 10, 0);
+    report_offset(&mut state, 3, 10, 10, 0);
     // An hour passes without records. Then broker 3 stops receiving.
-    state.observe(Offset(11), moment(3600));
-    fetched(&mut state, 2, 11, 11, 3601);
-    state.on_own_offset(Ends { log: Offset(11), own: Offset(11) });
-    state.observe(Offset(11), moment(3610));
+    state.observe(Offset(11), context_at(3600));
+    report_offset(&mut state, 2, 11, 11, 3601);
+    state.on_own_offset(LeaderOffsets { log: Offset(11), own: Offset(11) });
+    state.observe(Offset(11), context_at(3610));
     assert_eq!(proposed(&mut state, 3610), None);
-    state.observe(Offset(11), moment(3611));
+    state.observe(Offset(11), context_at(3611));
     assert_eq!(proposed(&mut state, 3611), Some(vec![1, 2]));
     assert_eq!(state.advance(Offset(11)), None, "it still counts");
     let committed = Reply::Committed { leader_epoch: EPOCHS.0, partition_epoch: PartitionEpoch(6) };
@@ -121,8 +121,8 @@ fn follower_with_a_small_constant_lag_stays_in_the_isr() {
     let mut state = leader(&[1, 2]);
     for second in 0..100i64 {
         let seconds = u64::try_from(second).expect("positive");
-        fetched(&mut state, 2, 10 + (second - 3).max(0), 10 + second, seconds);
-        state.observe(Offset(10 + second), moment(seconds));
+        report_offset(&mut state, 2, 10 + (second - 3).max(0), 10 + second, seconds);
+        state.observe(Offset(10 + second), context_at(seconds));
         assert_eq!(proposed(&mut state, seconds), None, "after {second} s");
     }
 }
@@ -131,7 +131,7 @@ fn follower_with_a_small_constant_lag_stays_in_the_isr() {
 fn each_reply_keeps_resends_or_drops_the_pending_change() {
     let joining = || {
         let mut state = leader(&[1, 2]);
-        fetched(&mut state, 3, 10, 10, 0);
+        report_offset(&mut state, 3, 10, 10, 0);
         assert!(proposed(&mut state, 0).is_some());
         state
     };
@@ -153,15 +153,15 @@ fn each_reply_keeps_resends_or_drops_the_pending_change() {
     assert_eq!(proposed(&mut state, 6), Some(vec![1, 2, 3]));
     // The partition record changed: the leader waits for the image.
     let mut state = joining();
-    reply(&mut state, Reply::RecordMoved, 0);
+    reply(&mut state, Reply::RecordChanged, 0);
     assert_eq!((proposed(&mut state, 100), counts(&state)), (None, true));
-    let ends = Ends { log: Offset(10), own: Offset(10) };
-    state.renew(terms(6, &[1, 2]), ends, at(0));
+    let ends = LeaderOffsets { log: Offset(10), own: Offset(10) };
+    state.update_metadata(partition_metadata(6, &[1, 2]), ends, at(0));
     assert!(!counts(&state));
     // A response to a change that is no longer pending is ignored.
     let mut state = joining();
     let isr = state.pending.as_ref().expect("pending").isr.clone();
-    state.renew(terms(6, &[1, 2]), ends, at(0));
+    state.update_metadata(partition_metadata(6, &[1, 2]), ends, at(0));
     let committed = Reply::Committed { leader_epoch: EPOCHS.0, partition_epoch: PartitionEpoch(6) };
     assert!(!state.on_reply(&isr, EPOCHS, committed, at(0)));
     assert!(!counts(&state));
@@ -172,16 +172,16 @@ fn proposal_results_are_classified() {
     let partition =
         TopicPartition { topic: TopicId(uuid::Uuid::nil()), partition: cairn_base::ids::PartitionIndex(0) };
     let (leader_epoch, partition_epoch) = EPOCHS;
-    let answered = |ineligible| {
+    let committed = |ineligible| {
         let outcome = Outcome::Partition { leader_epoch, partition_epoch, ineligible };
         Ok(Committed { index: MetadataIndex(9), outcome })
     };
-    let refused = |rejection| Err(ProposeError::Rejected(rejection));
-    assert_eq!(Reply::of(&answered(false)), Reply::Committed { leader_epoch, partition_epoch });
-    assert_eq!(Reply::of(&answered(true)), Reply::RecordMoved);
+    let rejected = |rejection| Err(ProposeError::Rejected(rejection));
+    assert_eq!(Reply::of(&committed(false)), Reply::Committed { leader_epoch, partition_epoch });
+    assert_eq!(Reply::of(&committed(true)), Reply::RecordChanged);
     let not_controller = Rejection::NotController { partition, leader_epoch, partition_epoch };
-    assert_eq!(Reply::of(&refused(not_controller)), Reply::Unknown);
+    assert_eq!(Reply::of(&rejected(not_controller)), Reply::Unknown);
     let fenced = Rejection::FencedLeaderEpoch { partition, sent: LeaderEpoch(0), current: leader_epoch };
-    assert_eq!(Reply::of(&refused(fenced)), Reply::RecordMoved);
+    assert_eq!(Reply::of(&rejected(fenced)), Reply::RecordChanged);
     assert_eq!(Reply::of(&Err(ProposeError::Busy { waiting: 1 })), Reply::NotAttempted);
 }

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 /// A follower's reported state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct FollowerFacts {
+pub(crate) struct FollowerReport {
     pub(crate) broker: BrokerId,
     /// The broker epoch of the reporting process.
     pub(crate) broker_epoch: BrokerEpoch,
     /// The follower's replicated offset.
-    pub(crate) counted: Offset,
+    pub(crate) replicated: Offset,
     /// The follower's durable log start.
     pub(crate) log_start: Offset,
     /// How far its log is durably compacted.
@@ -25,11 +25,11 @@ pub(crate) struct FollowerFacts {
 pub(crate) struct Progress {
     pub(crate) broker: BrokerId,
     /// The last report. `None` until the follower has reported in this leader epoch.
-    pub(crate) facts: Option<FollowerFacts>,
+    pub(crate) report: Option<FollowerReport>,
     /// Whether the follower meets every condition for joining the ISR except its offset. The high watermark then waits
     /// for it, so that it can catch up.
     pub(crate) is_joining: bool,
-    heard_at: Monotonic,
+    reported_at: Monotonic,
     lag: Lag,
 }
 
@@ -41,53 +41,53 @@ struct Lag {
     marked_at: Monotonic,
     caught_up_at: Option<Monotonic>,
     /// The follower had the whole log at the last check, so its lag is measured from the next check.
-    had_all: bool,
+    was_at_end: bool,
 }
 
 impl Progress {
     /// An ISR member starts as caught up, and any other replica as unknown.
     pub(super) fn new(broker: BrokerId, in_sync: bool, log_end: Offset, now: Monotonic) -> Self {
         let caught_up_at = in_sync.then_some(now);
-        let lag = Lag { mark: log_end, marked_at: now, caught_up_at, had_all: false };
-        Self { broker, facts: None, is_joining: false, heard_at: now, lag }
+        let lag = Lag { mark: log_end, marked_at: now, caught_up_at, was_at_end: false };
+        Self { broker, report: None, is_joining: false, reported_at: now, lag }
     }
 
     /// Records a report from the follower.
-    pub(super) fn hear(&mut self, facts: FollowerFacts, now: Monotonic) {
-        (self.facts, self.heard_at) = (Some(facts), now);
+    pub(super) fn record_report(&mut self, report: FollowerReport, now: Monotonic) {
+        (self.report, self.reported_at) = (Some(report), now);
     }
 
     /// Whether the follower has reported within `lag_time`.
-    pub(crate) fn was_heard(&self, now: Monotonic, lag_time: Duration) -> bool {
-        now.since(self.heard_at) <= lag_time
+    pub(crate) fn reported_recently(&self, now: Monotonic, lag_time: Duration) -> bool {
+        now.since(self.reported_at) <= lag_time
     }
 
     /// The follower's replicated offset, or 0 until it has reported in this leader epoch.
-    pub(crate) fn counted(&self) -> Offset {
-        self.facts.map_or(Offset::ZERO, |facts| facts.counted)
+    pub(crate) fn replicated(&self) -> Offset {
+        self.report.map_or(Offset::ZERO, |report| report.replicated)
     }
 
     /// Updates the lag. Even a follower that has not moved may have started to lag, or caught up.
     pub(crate) fn observe(&mut self, log_end: Offset, now: Monotonic) {
-        let (counted, lag) = (self.counted(), &mut self.lag);
-        let has_all = self.facts.is_some() && counted >= log_end;
-        if has_all || lag.had_all {
+        let (replicated, lag) = (self.replicated(), &mut self.lag);
+        let is_at_end = self.report.is_some() && replicated >= log_end;
+        if is_at_end || lag.was_at_end {
             lag.caught_up_at = Some(now);
-        } else if self.facts.is_some() && counted >= lag.mark {
+        } else if self.report.is_some() && replicated >= lag.mark {
             lag.caught_up_at = lag.caught_up_at.max(Some(lag.marked_at));
         } else {
             return;
         }
-        (lag.mark, lag.marked_at, lag.had_all) = (log_end, now, has_all);
+        (lag.mark, lag.marked_at, lag.was_at_end) = (log_end, now, is_at_end);
     }
 
     /// Whether the follower had the whole log at the last check.
-    pub(crate) fn had_all(&self) -> bool {
-        self.lag.had_all
+    pub(crate) fn was_at_end(&self) -> bool {
+        self.lag.was_at_end
     }
 
     /// Whether the follower has caught up with a log end from within the last `lag_time`.
     pub(crate) fn is_caught_up(&self, now: Monotonic, lag_time: Duration) -> bool {
-        self.lag.had_all || self.lag.caught_up_at.is_some_and(|at| now.since(at) <= lag_time)
+        self.lag.was_at_end || self.lag.caught_up_at.is_some_and(|at| now.since(at) <= lag_time)
     }
 }

@@ -3,16 +3,16 @@
 use crate::{
     listener::grpc::{
         Services,
-        cluster::known,
+        cluster::broker_id_or_unknown,
         convert::invalid,
-        error_code::{Coded, success},
+        error_code::{ToErrorCode, success},
     },
-    service::{Context, ElectionError, LossyElection, NamedPartition},
+    service::{Context, ElectionError, NamedPartition, UncleanElection},
 };
 use cairn_base::ids::{BrokerId, PartitionEpoch, PartitionIndex};
 use cairn_proto::v1::{self, ErrorCode};
 
-impl Coded for ElectionError {
+impl ToErrorCode for ElectionError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::Topic(error) => error.code(),
@@ -29,26 +29,26 @@ impl Services {
         context: &Context,
         request: v1::ElectLeadersRequest,
     ) -> v1::ElectLeadersResponse {
-        let refused = |(error, message)| v1::ElectLeadersResponse { error, message, outcomes: Vec::new() };
+        let reject = |(error, message)| v1::ElectLeadersResponse { error, message, outcomes: Vec::new() };
         let outcomes = match v1::Election::try_from(request.election) {
             Ok(v1::Election::Preferred) => {
-                let named = |one: v1::PartitionElection| (one.topic, PartitionIndex(one.partition));
+                let named = |entry: v1::PartitionElection| (entry.topic, PartitionIndex(entry.partition));
                 let partitions = request.partitions.into_iter().map(named).collect();
                 match self.broker.elect_preferred(context, partitions).await {
-                    Ok(outcomes) => outcomes.into_iter().map(told).collect(),
-                    Err(refusal) => return refused(refusal.parts()),
+                    Ok(outcomes) => outcomes.into_iter().map(encode_outcome).collect(),
+                    Err(rejection) => return reject(rejection.code_and_message()),
                 }
             }
             Ok(v1::Election::Unclean) => {
                 let mut outcomes = Vec::with_capacity(request.partitions.len());
-                for one in request.partitions {
-                    outcomes.push(self.elect_lossy(context, one).await);
+                for entry in request.partitions {
+                    outcomes.push(self.elect_unclean(context, entry).await);
                 }
                 outcomes
             }
             Err(_) => {
-                return refused(
-                    invalid("election", request.election, "0 (preferred) or 1 (unclean)").parts(),
+                return reject(
+                    invalid("election", request.election, "0 (preferred) or 1 (unclean)").code_and_message(),
                 );
             }
         };
@@ -56,25 +56,31 @@ impl Services {
         v1::ElectLeadersResponse { error, message, outcomes }
     }
 
-    async fn elect_lossy(&self, context: &Context, wanted: v1::PartitionElection) -> v1::ElectionOutcome {
-        let election = LossyElection {
-            topic: wanted.topic.clone(),
-            partition: PartitionIndex(wanted.partition),
-            replica: BrokerId(wanted.replica),
-            partition_epoch: PartitionEpoch(wanted.partition_epoch),
-            accept_data_loss: wanted.accept_data_loss,
+    async fn elect_unclean(&self, context: &Context, request: v1::PartitionElection) -> v1::ElectionOutcome {
+        let election = UncleanElection {
+            topic: request.topic.clone(),
+            partition: PartitionIndex(request.partition),
+            replica: BrokerId(request.replica),
+            partition_epoch: PartitionEpoch(request.partition_epoch),
+            accept_data_loss: request.accept_data_loss,
         };
-        let outcome = self.broker.elect_lossy(context, &election).await;
-        told(((election.topic, election.partition), outcome))
+        let outcome = self.broker.elect_unclean(context, &election).await;
+        encode_outcome(((election.topic, election.partition), outcome))
     }
 }
 
-fn told(
+fn encode_outcome(
     ((topic, partition), outcome): (NamedPartition, Result<BrokerId, ElectionError>),
 ) -> v1::ElectionOutcome {
     let ((error, message), leader) = match outcome {
         Ok(leader) => (success(), Some(leader)),
-        Err(refused) => (refused.parts(), None),
+        Err(failure) => (failure.code_and_message(), None),
     };
-    v1::ElectionOutcome { topic, partition: partition.get(), error, message, leader: known(leader) }
+    v1::ElectionOutcome {
+        topic,
+        partition: partition.get(),
+        error,
+        message,
+        leader: broker_id_or_unknown(leader),
+    }
 }

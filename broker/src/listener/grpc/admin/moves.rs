@@ -3,16 +3,16 @@
 use crate::{
     listener::grpc::{
         Services,
-        error_code::{Coded as _, success},
+        error_code::{ToErrorCode as _, success},
     },
-    service::{Context, Move, Placement, TopicError},
+    service::{Context, Placement, Reassignment, TopicError},
 };
 use cairn_base::ids::{BrokerId, PartitionIndex};
 use cairn_metadata::{BrokerSet, Reason};
 use cairn_proto::v1::{self, ErrorCode};
 use std::sync::Arc;
 
-pub(super) fn numbers(brokers: &BrokerSet) -> Vec<u32> {
+pub(super) fn broker_ids(brokers: &BrokerSet) -> Vec<u32> {
     brokers.iter().map(BrokerId::get).collect()
 }
 
@@ -23,55 +23,57 @@ impl Services {
         request: v1::AlterReassignmentsRequest,
     ) -> v1::AlterReassignmentsResponse {
         let v1::AlterReassignmentsRequest { reassignments, brokers, replication_factor } = request;
-        let among: Arc<[BrokerId]> = brokers.into_iter().map(BrokerId).collect();
-        let wanted = |one: &v1::Reassignment| Move {
-            topic: one.topic.clone(),
-            partition: PartitionIndex(one.partition),
-            to: match (one.cancel, one.replicas.is_empty()) {
-                (true, _) => Placement::AsBefore,
-                (false, true) => Placement::Chosen { among: Arc::clone(&among), replication_factor },
-                (false, false) => Placement::On(one.replicas.iter().copied().map(BrokerId).collect()),
+        let candidates: Arc<[BrokerId]> = brokers.into_iter().map(BrokerId).collect();
+        let parse = |entry: &v1::Reassignment| Reassignment {
+            topic: entry.topic.clone(),
+            partition: PartitionIndex(entry.partition),
+            to: match (entry.cancel, entry.replicas.is_empty()) {
+                (true, _) => Placement::Cancel,
+                (false, true) => {
+                    Placement::Automatic { candidates: Arc::clone(&candidates), replication_factor }
+                }
+                (false, false) => Placement::Explicit(entry.replicas.iter().copied().map(BrokerId).collect()),
             },
         };
-        let moves = reassignments.iter().map(wanted).collect();
-        let outcomes = match self.broker.reassign(context, moves).await {
+        let requests = reassignments.iter().map(parse).collect();
+        let outcomes = match self.broker.reassign(context, requests).await {
             Ok(outcomes) => outcomes,
-            Err(refusal) => {
-                let (error, message) = refusal.parts();
+            Err(rejection) => {
+                let (error, message) = rejection.code_and_message();
                 return v1::AlterReassignmentsResponse { error, message, outcomes: Vec::new() };
             }
         };
-        let told = |(one, outcome): (v1::Reassignment, Result<BrokerSet, TopicError>)| {
+        let encode = |(entry, outcome): (v1::Reassignment, Result<BrokerSet, TopicError>)| {
             let ((error, message), replicas) = match outcome {
-                Ok(replicas) => (success(), numbers(&replicas)),
-                Err(refused) => (refused.parts(), Vec::new()),
+                Ok(replicas) => (success(), broker_ids(&replicas)),
+                Err(failure) => (failure.code_and_message(), Vec::new()),
             };
-            let (topic, partition) = (one.topic, one.partition);
+            let (topic, partition) = (entry.topic, entry.partition);
             v1::ReassignmentOutcome { topic, partition, error, message, replicas }
         };
         let (error, message) = success();
-        let outcomes = reassignments.into_iter().zip(outcomes).map(told).collect();
+        let outcomes = reassignments.into_iter().zip(outcomes).map(encode).collect();
         v1::AlterReassignmentsResponse { error, message, outcomes }
     }
 
     pub(super) fn reassignments(&self, context: &Context, topic: &str) -> v1::ListReassignmentsResponse {
         let moving = match self.broker.reassignments(context, topic) {
             Ok(moving) => moving,
-            Err(refused) => {
-                let (error, message) = refused.parts();
+            Err(failure) => {
+                let (error, message) = failure.code_and_message();
                 return v1::ListReassignmentsResponse { error, message, reassignments: Vec::new() };
             }
         };
-        let told = moving.into_iter().map(|(topic, partition, record)| v1::OngoingReassignment {
+        let ongoing = moving.into_iter().map(|(topic, partition, record)| v1::OngoingReassignment {
             topic,
             partition: partition.get(),
-            replicas: numbers(&record.replicas),
-            adding: numbers(&record.adding),
-            removing: numbers(&record.removing),
-            isr: numbers(&record.isr),
+            replicas: broker_ids(&record.replicas),
+            adding: broker_ids(&record.adding),
+            removing: broker_ids(&record.removing),
+            isr: broker_ids(&record.isr),
         });
         let (error, message) = success();
-        v1::ListReassignmentsResponse { error, message, reassignments: told.collect() }
+        v1::ListReassignmentsResponse { error, message, reassignments: ongoing.collect() }
     }
 
     pub(super) async fn drain(
@@ -84,7 +86,7 @@ impl Services {
             topic,
             partition: partition.get(),
             error: match reason {
-                Reason::NowhereToGo { .. } => ErrorCode::InvalidReplicationFactor,
+                Reason::NoDrainTarget { .. } => ErrorCode::InvalidReplicationFactor,
                 _ => ErrorCode::NotEnoughReplicas,
             }
             .into(),
@@ -95,11 +97,11 @@ impl Services {
             Ok(progress) => {
                 let (error, message) = success();
                 let refused = progress.reasons.into_iter().map(stuck).collect();
-                let (moving, stuck) = (progress.held, progress.stuck);
+                let (moving, stuck) = (progress.remaining, progress.stuck);
                 v1::DrainBrokerResponse { error, message, moving, refused, stuck }
             }
-            Err(refused) => {
-                let (error, message) = refused.parts();
+            Err(failure) => {
+                let (error, message) = failure.code_and_message();
                 v1::DrainBrokerResponse { error, message, ..v1::DrainBrokerResponse::default() }
             }
         }

@@ -3,17 +3,17 @@
 use crate::{
     listener::grpc::{
         Services, cluster,
-        error_code::{Coded, success},
+        error_code::{ToErrorCode, success},
     },
     service::{Context, VoterError},
 };
 use cairn_base::ids::BrokerId;
 use cairn_proto::v1::{self, ErrorCode};
 
-impl Coded for VoterError {
+impl ToErrorCode for VoterError {
     fn code(&self) -> ErrorCode {
         match self {
-            Self::Refused(refusal) => refusal.code(),
+            Self::Rejected(rejection) => rejection.code(),
             Self::UnknownBroker { .. } | Self::NoAddress { .. } | Self::Membership(_) => {
                 ErrorCode::InvalidRequest
             }
@@ -32,8 +32,8 @@ impl Services {
                 observers: description.observers.into_iter().map(BrokerId::get).collect(),
                 ..v1::DescribeQuorumResponse::default()
             },
-            Err(refusal) => {
-                let (error, message) = refusal.parts();
+            Err(rejection) => {
+                let (error, message) = rejection.code_and_message();
                 v1::DescribeQuorumResponse { error, message, ..v1::DescribeQuorumResponse::default() }
             }
         }
@@ -48,7 +48,7 @@ impl Services {
         let ((error, message), quorum) = match self.broker.change_voters(context, BrokerId(broker), add).await
         {
             Ok(view) => (success(), Some(cluster::quorum(&view))),
-            Err(refused) => (refused.parts(), None),
+            Err(failure) => (failure.code_and_message(), None),
         };
         v1::ChangeVotersResponse { error, message, quorum }
     }

@@ -1,18 +1,18 @@
 //! Converts the coordinator's results to responses of the `Groups` service.
 
-use super::super::convert::number;
+use super::super::convert::saturating_u32;
 use cairn_base::ids::TopicId;
 use cairn_coordinator::{
-    FoundOffsets,
+    CommittedOffsets,
     group::{DescribedMember, Description, GroupKind},
-    groups::Place,
-    native::Directive,
-    subscription::{places_of, topics_of},
+    groups::PartitionKey,
+    native::AssignmentUpdate,
+    subscription::{assigned_partitions, topics_of},
 };
 use cairn_proto::v1;
 use std::collections::BTreeMap;
 
-pub(super) fn directive(directive: Directive) -> v1::GroupHeartbeatResponse {
+pub(super) fn directive(directive: AssignmentUpdate) -> v1::GroupHeartbeatResponse {
     let changed = directive.assigned.is_some();
     let mut topics: BTreeMap<(String, TopicId), Vec<u32>> = BTreeMap::new();
     for (name, partition) in directive.assigned.into_iter().flatten() {
@@ -31,22 +31,23 @@ pub(super) fn directive(directive: Directive) -> v1::GroupHeartbeatResponse {
     }
 }
 
-pub(super) fn offsets(found: FoundOffsets) -> Vec<v1::FetchedOffset> {
-    let one = |((topic, partition), committed): (Place, cairn_coordinator::record::CommittedOffset)| {
-        Some(v1::FetchedOffset {
-            topic,
-            topic_id: committed.topic.as_bytes().to_vec().into(),
-            partition: u32::try_from(partition).ok()?,
-            offset: committed.offset,
-            leader_epoch: committed.leader_epoch.unwrap_or(-1),
-            metadata: committed.metadata,
-            committed_ms: committed.committed_ms,
-        })
-    };
-    found.into_iter().filter_map(one).collect()
+pub(super) fn offsets(found: CommittedOffsets) -> Vec<v1::FetchedOffset> {
+    let encode =
+        |((topic, partition), committed): (PartitionKey, cairn_coordinator::record::CommittedOffset)| {
+            Some(v1::FetchedOffset {
+                topic,
+                topic_id: committed.topic.as_bytes().to_vec().into(),
+                partition: u32::try_from(partition).ok()?,
+                offset: committed.offset,
+                leader_epoch: committed.leader_epoch.unwrap_or(-1),
+                metadata: committed.metadata,
+                committed_ms: committed.committed_ms,
+            })
+        };
+    found.into_iter().filter_map(encode).collect()
 }
 
-pub(super) fn places(places: impl IntoIterator<Item = Place>) -> Vec<v1::TopicPartitions> {
+pub(super) fn places(places: impl IntoIterator<Item = PartitionKey>) -> Vec<v1::TopicPartitions> {
     let mut topics: BTreeMap<String, Vec<u32>> = BTreeMap::new();
     for (topic, partition) in places {
         topics.entry(topic).or_default().extend(u32::try_from(partition));
@@ -66,7 +67,7 @@ pub(super) fn summary(group: String, description: &Description) -> v1::GroupSumm
         epoch: description.generation,
         protocol_type: description.protocol_type.clone().unwrap_or_default(),
         protocol: description.protocol.clone().unwrap_or_default(),
-        members: number(description.members.len()),
+        members: saturating_u32(description.members.len()),
     }
 }
 
@@ -76,7 +77,7 @@ pub(super) fn members(description: Description) -> Vec<v1::GroupMember> {
     let is_known = description.protocol_type.as_deref() == Some("consumer");
     let member = |DescribedMember { id, member }: DescribedMember| {
         let topics = topics_of(&member.metadata(&protocol)).filter(|_| is_known).unwrap_or_default();
-        let assigned = places_of(&member.assignment).filter(|_| is_known).unwrap_or_default();
+        let assigned = assigned_partitions(&member.assignment).filter(|_| is_known).unwrap_or_default();
         let assigned = assigned.into_iter().map(|(topic, partitions)| v1::TopicPartitions {
             topic,
             partitions: partitions.into_iter().filter_map(|index| u32::try_from(index).ok()).collect(),

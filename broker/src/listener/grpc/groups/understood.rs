@@ -1,13 +1,13 @@
 //! Converts requests of the `Groups` service to the broker's types. Every number and name is validated before the
 //! coordinator stores it.
 
-use super::super::convert::{self, Invalid, invalid};
+use super::super::convert::{self, InvalidField, invalid};
 use cairn_base::ids::TopicId;
 use cairn_coordinator::{
-    FoundOffsets,
+    CommittedOffsets,
     group::Waiter,
-    groups::Place,
-    native::{Beat, Profile},
+    groups::PartitionKey,
+    native::{NativeHeartbeat, Profile},
     record::CommittedOffset,
 };
 use cairn_metadata::ClusterState;
@@ -17,7 +17,7 @@ use std::time::Duration;
 /// The maximum length of member ids, instance ids and topic names.
 const NAME_BYTES_MAX: usize = 249;
 
-fn name(field: &'static str, given: String) -> Result<String, Invalid> {
+fn name(field: &'static str, given: String) -> Result<String, InvalidField> {
     match given.len() {
         1..=NAME_BYTES_MAX => Ok(given),
         length => Err(invalid(field, format!("{length} bytes long"), "1 to 249 bytes long")),
@@ -30,7 +30,10 @@ pub(super) struct Origin {
     pub(super) client_host: String,
 }
 
-pub(super) fn heartbeat(request: v1::GroupHeartbeatRequest, origin: Origin) -> Result<Beat, Invalid> {
+pub(super) fn heartbeat(
+    request: v1::GroupHeartbeatRequest,
+    origin: Origin,
+) -> Result<NativeHeartbeat, InvalidField> {
     let instance_id = Some(request.instance_id).filter(|instance| !instance.is_empty());
     let instance_id = instance_id.map(|instance| name("instance_id", instance)).transpose()?;
     let topics = request.topics.into_iter().map(|topic| name("topics", topic)).collect::<Result<_, _>>()?;
@@ -40,7 +43,7 @@ pub(super) fn heartbeat(request: v1::GroupHeartbeatRequest, origin: Origin) -> R
         }
     }
     let milliseconds = |ms: u32| Duration::from_millis(ms.into());
-    Ok(Beat {
+    Ok(NativeHeartbeat {
         // The coordinator assigns the waiter id.
         waiter: Waiter(0),
         member_id: name("member_id", request.member_id)?,
@@ -63,43 +66,43 @@ pub(super) fn offsets(
     given: Vec<v1::OffsetToCommit>,
     image: &ClusterState,
     now_ms: i64,
-) -> Result<(FoundOffsets, Vec<Place>), Invalid> {
-    let (mut offsets, mut unknown) = (FoundOffsets::new(), Vec::new());
-    for one in given {
-        let place = (one.topic, place_number(one.partition)?);
-        let known = image.topic_by_name(&place.0).filter(|topic| {
-            let is_meant = one.topic_id.is_empty() || one.topic_id[..] == topic.id.as_bytes()[..];
-            is_meant && topic.partition(cairn_base::ids::PartitionIndex(one.partition)).is_some()
+) -> Result<(CommittedOffsets, Vec<PartitionKey>), InvalidField> {
+    let (mut offsets, mut unknown) = (CommittedOffsets::new(), Vec::new());
+    for entry in given {
+        let key = (entry.topic, partition_index(entry.partition)?);
+        let known = image.topic_by_name(&key.0).filter(|topic| {
+            let id_matches = entry.topic_id.is_empty() || entry.topic_id[..] == topic.id.as_bytes()[..];
+            id_matches && topic.partition(cairn_base::ids::PartitionIndex(entry.partition)).is_some()
         });
         let Some(id) = known.map(|topic| topic.id) else {
-            unknown.push(place);
+            unknown.push(key);
             continue;
         };
         let committed = CommittedOffset {
             topic: TopicId(id.0),
-            offset: convert::offset("offset", one.offset)?.get(),
-            leader_epoch: convert::epoch("leader_epoch", one.leader_epoch)?.map(|epoch| epoch.get()),
-            metadata: one.metadata,
+            offset: convert::offset("offset", entry.offset)?.get(),
+            leader_epoch: convert::epoch("leader_epoch", entry.leader_epoch)?.map(|epoch| epoch.get()),
+            metadata: entry.metadata,
             committed_ms: now_ms,
         };
-        offsets.insert(place, committed);
+        offsets.insert(key, committed);
     }
     Ok((offsets, unknown))
 }
 
 /// Expands the topics into partitions, each with a copy of the topic name. The caller must check the count first,
 /// because a short message can name very many.
-pub(super) fn places(topics: Vec<v1::TopicPartitions>) -> Result<Vec<Place>, Invalid> {
-    let mut places = Vec::new();
+pub(super) fn partition_keys(topics: Vec<v1::TopicPartitions>) -> Result<Vec<PartitionKey>, InvalidField> {
+    let mut keys = Vec::new();
     for v1::TopicPartitions { topic, partitions } in topics {
         let topic = name("topic", topic)?;
         for index in partitions {
-            places.push((topic.clone(), place_number(index)?));
+            keys.push((topic.clone(), partition_index(index)?));
         }
     }
-    Ok(places)
+    Ok(keys)
 }
 
-fn place_number(partition: u32) -> Result<i32, Invalid> {
+fn partition_index(partition: u32) -> Result<i32, InvalidField> {
     i32::try_from(partition).map_err(|_large| invalid("partition", partition, "0 to 2147483647"))
 }

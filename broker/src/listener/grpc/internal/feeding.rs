@@ -3,13 +3,13 @@
 
 use super::InternalServices;
 use crate::{
-    listener::grpc::pushes::{Pushes, WithBatches},
-    peers::{self, LinkBell, Messages},
+    listener::grpc::pushes::{PushBody, WithBatches},
+    peers::{self, Messages, NotifyWaker},
 };
 use bytes::Bytes;
 use cairn_base::ids::{BrokerEpoch, BrokerId};
 use cairn_proto::internal_v1::{self as wire, replica_server::ReplicaServer};
-use cairn_replication::stream::{Feed, Push};
+use cairn_replication::stream::{Push, ReplicaSender};
 use std::{
     convert::Infallible,
     future::ready,
@@ -34,7 +34,7 @@ const ROUND_BYTES: usize = 1 << 20;
 /// Maximum pushes queued between a stream's task and its socket.
 const QUEUED_MAX: usize = 64;
 /// How often a log that is blocked on disk I/O is polled.
-const HELD_UP_RETRY: Duration = Duration::from_millis(5);
+const BLOCKED_RETRY: Duration = Duration::from_millis(5);
 
 type ToFollower = mpsc::Sender<Result<wire::Push, Status>>;
 
@@ -54,10 +54,10 @@ impl ReplicaService {
         let (to_follower, pushes) = mpsc::channel(QUEUED_MAX);
         let reports = Messages::new(request.into_body(), REPORT_BYTES_MAX);
         let (services, stop) = (self.services.clone(), self.stop.clone());
-        self.services.links.spawn(async move {
-            let link = Link { to_follower: to_follower.clone(), reports };
+        self.services.streams.spawn(async move {
+            let stream = FollowerStream { to_follower: to_follower.clone(), reports };
             let outcome = tokio::select! {
-                outcome = link.run(&services) => outcome,
+                outcome = stream.run(&services) => outcome,
                 () = stop.cancelled() => Err(Status::unavailable("this broker is shutting down")),
             };
             if let Err(status) = outcome {
@@ -65,7 +65,7 @@ impl ReplicaService {
                 let _ = to_follower.send(Err(status)).await;
             }
         });
-        Body::new(Pushes::new(ReceiverStream::new(pushes)))
+        Body::new(PushBody::new(ReceiverStream::new(pushes)))
     }
 }
 
@@ -101,27 +101,27 @@ impl WithBatches for wire::Push {
 }
 
 /// The stream to one follower. Receiving reports, sending from memory and sending from disk run concurrently.
-struct Link {
+struct FollowerStream {
     to_follower: ToFollower,
     reports: Messages<wire::Report>,
 }
 
-impl Link {
+impl FollowerStream {
     async fn run(mut self, services: &InternalServices) -> Result<(), Status> {
         let Some(first) = self.reports.message().await? else { return Ok(()) };
         let (follower, epoch) = check_opening(services, first.opening.as_ref())?;
-        let bell = Arc::new(LinkBell::default());
+        let waker = Arc::new(NotifyWaker::default());
         let replicas = services.partitions()?;
-        let feed = replicas.feed(follower, epoch, Arc::clone(&bell) as _).ok_or_else(|| {
+        let sender = replicas.open_sender(follower, epoch, Arc::clone(&waker) as _).ok_or_else(|| {
             Status::failed_precondition(format!("a newer process has registered as broker {follower}"))
         })?;
-        let feed = Arc::new(feed);
-        take(&feed, first)?;
+        let sender = Arc::new(sender);
+        handle_report(&sender, first)?;
         let Self { to_follower, reports } = self;
         tokio::select! {
-            ended = receive(&feed, reports) => ended,
-            ended = send_from_memory(&feed, &bell, &to_follower) => ended,
-            ended = send_from_disk(&feed, &bell, &to_follower) => ended,
+            ended = receive(&sender, reports) => ended,
+            ended = send_from_memory(&sender, &waker, &to_follower) => ended,
+            ended = send_from_disk(&sender, &waker, &to_follower) => ended,
         }
     }
 }
@@ -143,42 +143,51 @@ fn check_opening(
     Ok((BrokerId(opening.follower), BrokerEpoch(opening.follower_epoch)))
 }
 
-fn take(feed: &Feed, report: wire::Report) -> Result<(), Status> {
-    feed.receive(peers::report(report).map_err(|error| Status::invalid_argument(error.to_string()))?);
+fn handle_report(sender: &ReplicaSender, report: wire::Report) -> Result<(), Status> {
+    sender
+        .receive(peers::decode_report(report).map_err(|error| Status::invalid_argument(error.to_string()))?);
     Ok(())
 }
 
-async fn receive(feed: &Feed, mut reports: Messages<wire::Report>) -> Result<(), Status> {
+async fn receive(sender: &ReplicaSender, mut reports: Messages<wire::Report>) -> Result<(), Status> {
     while let Some(report) = reports.message().await? {
-        take(feed, report)?;
+        handle_report(sender, report)?;
     }
     Ok(())
 }
 
-async fn send_from_memory(feed: &Feed, bell: &LinkBell, to_follower: &ToFollower) -> Result<(), Status> {
+async fn send_from_memory(
+    sender: &ReplicaSender,
+    waker: &NotifyWaker,
+    to_follower: &ToFollower,
+) -> Result<(), Status> {
     loop {
-        let pushes = feed.next(ROUND_BYTES);
+        let pushes = sender.next(ROUND_BYTES);
         if pushes.is_empty() {
-            if feed.has_ended() {
+            if sender.has_ended() {
                 return Err(Status::aborted("the follower has opened another replication stream"));
             }
-            if feed.is_held_up() {
+            if sender.is_blocked() {
                 // Poll the blocked log again, even without a wake.
-                let _ = tokio::time::timeout(HELD_UP_RETRY, bell.rung()).await;
+                let _ = tokio::time::timeout(BLOCKED_RETRY, waker.notified()).await;
             } else {
-                bell.rung().await;
+                waker.notified().await;
             }
         }
         send(to_follower, pushes).await?;
     }
 }
 
-async fn send_from_disk(feed: &Arc<Feed>, bell: &LinkBell, to_follower: &ToFollower) -> Result<(), Status> {
+async fn send_from_disk(
+    sender: &Arc<ReplicaSender>,
+    waker: &NotifyWaker,
+    to_follower: &ToFollower,
+) -> Result<(), Status> {
     loop {
-        bell.rung_cold().await;
+        waker.notified_cold().await;
         loop {
-            let reading = Arc::clone(feed);
-            let read = tokio::task::spawn_blocking(move || reading.next_cold(ROUND_BYTES)).await;
+            let reader = Arc::clone(sender);
+            let read = tokio::task::spawn_blocking(move || reader.next_cold(ROUND_BYTES)).await;
             let pushes = read.map_err(|error| Status::internal(error.to_string()))?;
             if pushes.is_empty() {
                 break;
@@ -190,7 +199,7 @@ async fn send_from_disk(feed: &Arc<Feed>, bell: &LinkBell, to_follower: &ToFollo
 
 async fn send(to_follower: &ToFollower, pushes: Vec<Push>) -> Result<(), Status> {
     for push in pushes {
-        let sent = to_follower.send(Ok(peers::push_message(push))).await;
+        let sent = to_follower.send(Ok(peers::encode_push(push))).await;
         sent.map_err(|_gone| Status::cancelled("the follower disconnected"))?;
     }
     Ok(())

@@ -10,8 +10,8 @@ use super::{
     connection::{self, Connection},
 };
 use crate::{
-    listener::{Accept, ConnectionLimits},
-    peers::range_request,
+    listener::{Acceptor, ConnectionLimits},
+    peers::decode_range_request,
     telemetry::metrics::Metrics,
 };
 use cairn_base::ids::BrokerId;
@@ -49,7 +49,7 @@ pub struct InternalServices {
     /// The replicas, set once they are recovered. Quorum votes do not wait for recovery.
     pub replicas: Arc<OnceLock<Replicas>>,
     /// Owns the tasks of the replication streams.
-    pub links: TaskTracker,
+    pub streams: TaskTracker,
 }
 
 /// This listener's share of the process's open files.
@@ -75,12 +75,12 @@ pub async fn serve(
     let pool = Arc::new(Semaphore::new(connections_max));
     let limits =
         ConnectionLimits { connections_max, pool, open_files_max, handshake_timeout: HANDSHAKE_TIMEOUT };
-    let accepted = Accept::new(vec![listener], limits, connection::refusal(connections_max), metrics);
-    let incoming = accepted.map(|accepted| accepted.map(|one| Connection::new(one, HANDSHAKE_TIMEOUT)));
+    let accepted = Acceptor::new(vec![listener], limits, connection::goaway_frame(connections_max), metrics);
+    let incoming = accepted.map(|accepted| accepted.map(|socket| Connection::new(socket, HANDSHAKE_TIMEOUT)));
     let peer = PeerServer::new(services.clone())
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    let links = services.links.clone();
+    let streams = services.streams.clone();
     let outcome = Server::builder()
         .accept_http1(false)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -93,8 +93,8 @@ pub async fn serve(
         .add_service(ReplicaService::new(services, stop.clone()))
         .serve_with_incoming_shutdown(incoming, stop.cancelled())
         .await;
-    links.close();
-    links.wait().await;
+    streams.close();
+    streams.wait().await;
     outcome.map_err(|error| format!("the internal listener failed: {error}"))
 }
 
@@ -109,8 +109,8 @@ impl Peer for InternalServices {
     type ConverseStream = BoxStream<Result<Envelope, Status>>;
 
     async fn call(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
-        let answer = self.metadata.serve(request.into_inner().payload).await;
-        answer.map(|payload| Response::new(Envelope { payload })).map_err(Status::failed_precondition)
+        let response = self.metadata.serve(request.into_inner().payload).await;
+        response.map(|payload| Response::new(Envelope { payload })).map_err(Status::failed_precondition)
     }
 
     async fn converse(
@@ -119,18 +119,18 @@ impl Peer for InternalServices {
     ) -> Result<Response<Self::ConverseStream>, Status> {
         // A broken connection ends the peer stream like a closed one.
         let incoming = request.into_inner().map_while(Result::ok).map(|envelope| envelope.payload);
-        let answers = self.metadata.serve_conversation(Box::pin(incoming)).map(|answer| match answer {
+        let responses = self.metadata.serve_peer_stream(Box::pin(incoming)).map(|response| match response {
             Ok(payload) => Ok(Envelope { payload }),
             Err(reason) => Err(Status::failed_precondition(reason)),
         });
-        Ok(Response::new(Box::pin(answers)))
+        Ok(Response::new(Box::pin(responses)))
     }
 
     async fn read_range(
         &self,
         request: Request<wire::RangeRequest>,
     ) -> Result<Response<wire::Range>, Status> {
-        let request = range_request(&request.into_inner()).ok_or_else(|| {
+        let request = decode_range_request(&request.into_inner()).ok_or_else(|| {
             Status::invalid_argument(
                 "the range request has no valid topic id, or its offsets are out of range",
             )

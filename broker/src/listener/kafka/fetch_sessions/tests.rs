@@ -7,14 +7,14 @@ use cairn_proto::kafka::fetch::ForgottenTopic;
 const NOW: Monotonic = Monotonic(Duration::ZERO);
 
 fn request(session_id: i32, session_epoch: i32, partitions: &[(i32, i64)]) -> FetchRequest {
-    let one = |(partition, fetch_offset): &(i32, i64)| FetchPartition {
+    let build = |(partition, fetch_offset): &(i32, i64)| FetchPartition {
         partition: *partition,
         fetch_offset: *fetch_offset,
         ..Default::default()
     };
     let topic = FetchTopic {
         topic: "t".into(),
-        partitions: partitions.iter().map(one).collect(),
+        partitions: partitions.iter().map(build).collect(),
         ..Default::default()
     };
     let topics = if partitions.is_empty() { Vec::new() } else { vec![topic] };
@@ -27,65 +27,70 @@ fn empty(partition_index: i32, high_watermark: i64) -> PartitionData {
 
 /// Completes a fetch with high watermark `end` and records for one partition. Returns the session id and the partitions
 /// in the response.
-fn answer(sessions: &FetchSessions, fetching: Fetching, end: i64, records: Option<i32>) -> (i32, Vec<i32>) {
-    let one = |entry: &Entry| {
-        let partition = entry.wanted.partition;
+fn respond(
+    sessions: &FetchSessions,
+    context: FetchContext,
+    end: i64,
+    records: Option<i32>,
+) -> (i32, Vec<i32>) {
+    let build = |entry: &Entry| {
+        let partition = entry.params.partition;
         let mut data = empty(partition, end);
         if records == Some(partition) {
             data.records = Some(Bytes::from_static(b"records"));
         }
         data
     };
-    let answers = fetching.entries.iter().map(one).collect();
-    let (id, told) = sessions.finish(fetching, answers, false, NOW);
-    (id, told.into_iter().map(|(_, data)| data.partition_index).collect())
+    let results = context.entries.iter().map(build).collect();
+    let (id, sent) = sessions.finish(context, results, false, NOW);
+    (id, sent.into_iter().map(|(_, data)| data.partition_index).collect())
 }
 
 #[test]
 fn session_keeps_its_partitions_and_returns_only_changes() {
     let sessions = FetchSessions::default();
-    let fetching = sessions.begin(&request(0, FIRST, &[(0, 0), (1, 0), (2, 0)]), false).expect("new");
-    let (id, told) = answer(&sessions, fetching, 5, None);
+    let context = sessions.begin(&request(0, INITIAL_EPOCH, &[(0, 0), (1, 0), (2, 0)]), false).expect("new");
+    let (id, sent) = respond(&sessions, context, 5, None);
     assert!(id > 0);
-    assert_eq!(told, [0, 1, 2]);
+    assert_eq!(sent, [0, 1, 2]);
 
-    let fetching = sessions.begin(&request(id, 1, &[]), false).expect("known");
-    assert_eq!(answer(&sessions, fetching, 5, Some(0)), (id, vec![0]));
+    let context = sessions.begin(&request(id, 1, &[]), false).expect("known");
+    assert_eq!(respond(&sessions, context, 5, Some(0)), (id, vec![0]));
     // Partition 0 returned records, so it is now read last.
-    let fetching = sessions.begin(&request(id, 2, &[(0, 7)]), false).expect("known");
+    let context = sessions.begin(&request(id, 2, &[(0, 7)]), false).expect("known");
     let order: Vec<_> =
-        fetching.entries.iter().map(|entry| (entry.wanted.partition, entry.wanted.fetch_offset)).collect();
+        context.entries.iter().map(|entry| (entry.params.partition, entry.params.fetch_offset)).collect();
     assert_eq!(order, [(1, 0), (2, 0), (0, 7)]);
-    assert_eq!(answer(&sessions, fetching, 6, None), (id, vec![1, 2, 0]));
+    assert_eq!(respond(&sessions, context, 6, None), (id, vec![1, 2, 0]));
 
     let mut changed = request(id, 3, &[(9, 0)]);
     let forgotten = ForgottenTopic { topic: "t".into(), partitions: vec![1, 2], ..Default::default() };
     changed.forgotten_topics_data = vec![forgotten];
-    let fetching = sessions.begin(&changed, false).expect("known");
-    assert_eq!(answer(&sessions, fetching, 6, None), (id, vec![9]));
+    let context = sessions.begin(&changed, false).expect("known");
+    assert_eq!(respond(&sessions, context, 6, None), (id, vec![9]));
 }
 
 #[test]
 fn unknown_or_mismatched_session_is_rejected() {
     let sessions = FetchSessions::default();
-    let refused = |request: &FetchRequest, by_id| sessions.begin(request, by_id).expect_err("refused");
-    assert_eq!(refused(&request(7, 1, &[]), false), ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
-    let fetching = sessions.begin(&request(0, FIRST, &[(0, 0)]), false).expect("new");
-    let (id, _) = answer(&sessions, fetching, 0, None);
-    assert_eq!(refused(&request(id, 2, &[]), false), ErrorCode::INVALID_FETCH_SESSION_EPOCH);
-    assert_eq!(refused(&request(id, 1, &[]), true), ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
+    let rejection = |request: &FetchRequest, by_id| sessions.begin(request, by_id).expect_err("refused");
+    assert_eq!(rejection(&request(7, 1, &[]), false), ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
+    let context = sessions.begin(&request(0, INITIAL_EPOCH, &[(0, 0)]), false).expect("new");
+    let (id, _) = respond(&sessions, context, 0, None);
+    assert_eq!(rejection(&request(id, 2, &[]), false), ErrorCode::INVALID_FETCH_SESSION_EPOCH);
+    assert_eq!(rejection(&request(id, 1, &[]), true), ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
     // A session that one request has taken is unavailable to others, and is lost unless it is put back.
     let _taken = sessions.begin(&request(id, 1, &[]), false).expect("known");
-    assert_eq!(refused(&request(id, 1, &[]), false), ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
+    assert_eq!(rejection(&request(id, 1, &[]), false), ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
 }
 
 #[test]
 fn sessionless_request_closes_the_named_session() {
     let sessions = FetchSessions::default();
-    let fetching = sessions.begin(&request(0, FIRST, &[(0, 0)]), false).expect("new");
-    let (id, _) = answer(&sessions, fetching, 0, None);
-    let fetching = sessions.begin(&request(id, OUTSIDE, &[(0, 0)]), false).expect("outside");
-    assert_eq!(answer(&sessions, fetching, 0, None), (NO_SESSION, vec![0]));
+    let context = sessions.begin(&request(0, INITIAL_EPOCH, &[(0, 0)]), false).expect("new");
+    let (id, _) = respond(&sessions, context, 0, None);
+    let context = sessions.begin(&request(id, FINAL_EPOCH, &[(0, 0)]), false).expect("outside");
+    assert_eq!(respond(&sessions, context, 0, None), (NO_SESSION, vec![0]));
     assert!(sessions.sessions.lock().is_empty());
 }
 
@@ -93,43 +98,43 @@ fn sessionless_request_closes_the_named_session() {
 fn no_session_is_created_beyond_the_limits() {
     let sessions = FetchSessions::default();
     for _ in 0..SESSIONS_MAX {
-        let fetching = sessions.begin(&request(0, FIRST, &[(0, 0)]), false).expect("new");
-        assert!(answer(&sessions, fetching, 0, None).0 > 0);
+        let context = sessions.begin(&request(0, INITIAL_EPOCH, &[(0, 0)]), false).expect("new");
+        assert!(respond(&sessions, context, 0, None).0 > 0);
     }
-    let fetching = sessions.begin(&request(0, FIRST, &[(0, 0)]), false).expect("new");
-    assert_eq!(answer(&sessions, fetching, 0, None), (NO_SESSION, vec![0]));
+    let context = sessions.begin(&request(0, INITIAL_EPOCH, &[(0, 0)]), false).expect("new");
+    assert_eq!(respond(&sessions, context, 0, None), (NO_SESSION, vec![0]));
     // A long-unused session is evicted.
-    let fetching = sessions.begin(&request(0, FIRST, &[(0, 0)]), false).expect("new");
-    let (id, _) = sessions.finish(fetching, vec![empty(0, 0)], false, Monotonic(UNUSED));
+    let context = sessions.begin(&request(0, INITIAL_EPOCH, &[(0, 0)]), false).expect("new");
+    let (id, _) = sessions.finish(context, vec![empty(0, 0)], false, Monotonic(EVICTION_AGE));
     assert!(id > 0);
     assert_eq!(sessions.sessions.lock().len(), SESSIONS_MAX);
 
     let sessions = FetchSessions::default();
     let many: Vec<_> = (0..).map(|index| (index, 0)).take(PARTITIONS_MAX + 1).collect();
-    let fetching = sessions.begin(&request(0, FIRST, &many), false).expect("new");
-    assert_eq!(answer(&sessions, fetching, 0, None).0, NO_SESSION);
+    let context = sessions.begin(&request(0, INITIAL_EPOCH, &many), false).expect("new");
+    assert_eq!(respond(&sessions, context, 0, None).0, NO_SESSION);
 }
 
 #[test]
 fn partition_error_is_repeated_in_every_response() {
     let sessions = FetchSessions::default();
-    let fetching = sessions.begin(&request(0, FIRST, &[(0, 0)]), false).expect("new");
-    let (id, _) = answer(&sessions, fetching, 0, None);
+    let context = sessions.begin(&request(0, INITIAL_EPOCH, &[(0, 0)]), false).expect("new");
+    let (id, _) = respond(&sessions, context, 0, None);
     for epoch in 1..4 {
-        let fetching = sessions.begin(&request(id, epoch, &[]), false).expect("known");
+        let context = sessions.begin(&request(id, epoch, &[]), false).expect("known");
         let data = PartitionData { error_code: ErrorCode::OFFSET_OUT_OF_RANGE, ..empty(0, -1) };
-        assert_eq!(sessions.finish(fetching, vec![data], false, NOW).1.len(), 1);
+        assert_eq!(sessions.finish(context, vec![data], false, NOW).1.len(), 1);
     }
 }
 
 #[test]
 fn redirect_is_repeated_in_every_response() {
     let sessions = FetchSessions::default();
-    let fetching = sessions.begin(&request(0, FIRST, &[(0, 0)]), false).expect("new");
-    let sent_away = || PartitionData { preferred_read_replica: 3, ..empty(0, -1) };
-    let (id, _) = sessions.finish(fetching, vec![sent_away()], false, NOW);
+    let context = sessions.begin(&request(0, INITIAL_EPOCH, &[(0, 0)]), false).expect("new");
+    let redirect = || PartitionData { preferred_read_replica: 3, ..empty(0, -1) };
+    let (id, _) = sessions.finish(context, vec![redirect()], false, NOW);
     for epoch in 1..4 {
-        let fetching = sessions.begin(&request(id, epoch, &[]), false).expect("known");
-        assert_eq!(sessions.finish(fetching, vec![sent_away()], false, NOW).1.len(), 1);
+        let context = sessions.begin(&request(id, epoch, &[]), false).expect("known");
+        assert_eq!(sessions.finish(context, vec![redirect()], false, NOW).1.len(), 1);
     }
 }

@@ -3,10 +3,10 @@
 use super::Call;
 use crate::{
     listener::kafka::{
-        config_resource::{ConfigResource, Problem},
-        error_code::Coded as _,
+        config_resource::{ConfigResource, ApiError},
+        error_code::ToErrorCode as _,
     },
-    service::{ConfigChanges, Refusal},
+    service::{ConfigChanges, AdmissionError},
 };
 use cairn_proto::kafka::{
     ErrorCode,
@@ -16,24 +16,24 @@ use cairn_proto::kafka::{
 };
 use std::collections::BTreeMap;
 
-pub(super) async fn handle(call: &Call, request: AlterConfigsRequest) -> Result<AlterConfigsResponse, Refusal> {
+pub(super) async fn handle(call: &Call, request: AlterConfigsRequest) -> Result<AlterConfigsResponse, AdmissionError> {
     let resources = request.resources.iter();
     let named = resources.map(|resource| (resource.resource_type, resource.resource_name.as_str()));
-    let checked = check_named(call, named);
+    let checked = check_resources(call, named);
     let mut responses = Vec::with_capacity(request.resources.len());
     for (resource, checked) in request.resources.into_iter().zip(checked) {
         let (resource_type, resource_name) = (resource.resource_type, resource.resource_name.clone());
         let outcome = match checked {
             Ok(()) => alter(call, resource, request.validate_only).await,
-            refused => refused,
+            rejected => rejected,
         };
-        let (error_code, error_message) = told(outcome);
+        let (error_code, error_message) = error_fields(outcome);
         responses.push(AlterConfigsResourceResponse { error_code, error_message, resource_type, resource_name });
     }
     Ok(AlterConfigsResponse { responses, ..Default::default() })
 }
 
-async fn alter(call: &Call, resource: AlterConfigsResource, validate_only: bool) -> Result<(), Problem> {
+async fn alter(call: &Call, resource: AlterConfigsResource, validate_only: bool) -> Result<(), ApiError> {
     let mut values = Vec::with_capacity(resource.configs.len());
     for config in resource.configs {
         let value = config.value.ok_or_else(|| no_value(&config.name))?;
@@ -49,7 +49,7 @@ pub(super) async fn apply(
     (resource_type, name): (i8, &str),
     changes: ConfigChanges,
     validate_only: bool,
-) -> Result<(), Problem> {
+) -> Result<(), ApiError> {
     let broker = &call.shared.broker;
     match ConfigResource::parse(resource_type, name, broker.id())? {
         ConfigResource::Topic(name) => {
@@ -64,17 +64,17 @@ pub(super) async fn apply(
 }
 
 /// Returns a result per resource: an error if the request names too many resources, or this one more than once.
-pub(super) fn check_named<'a>(
+pub(super) fn check_resources<'a>(
     call: &Call,
     named: impl Iterator<Item = (i8, &'a str)> + Clone,
-) -> Vec<Result<(), Problem>> {
+) -> Vec<Result<(), ApiError>> {
     let mut counts: BTreeMap<(i8, &str), usize> = BTreeMap::new();
     for resource in named.clone() {
         *counts.entry(resource).or_default() += 1;
     }
-    let too_many = call.shared.broker.check_places(counts.values().sum()).err();
+    let too_many = call.shared.broker.check_item_count(counts.values().sum()).err();
     let check = |resource: (i8, &'a str)| match &too_many {
-        Some(refusal) => Err((refusal.code(), refusal.to_string())),
+        Some(rejection) => Err((rejection.code(), rejection.to_string())),
         None if counts.get(&resource).is_some_and(|count| *count > 1) => {
             Err((ErrorCode::INVALID_REQUEST, "the request names the topic or broker twice".into()))
         }
@@ -83,13 +83,13 @@ pub(super) fn check_named<'a>(
     named.map(check).collect()
 }
 
-pub(super) fn no_value(name: &str) -> Problem {
-    let shown: String = name.chars().take(64).collect();
-    (ErrorCode::INVALID_REQUEST, format!("{shown:?} has no value"))
+pub(super) fn no_value(name: &str) -> ApiError {
+    let short_name: String = name.chars().take(64).collect();
+    (ErrorCode::INVALID_REQUEST, format!("{short_name:?} has no value"))
 }
 
 /// Converts a result to the response's error code and message.
-pub(super) fn told(outcome: Result<(), Problem>) -> (ErrorCode, Option<String>) {
+pub(super) fn error_fields(outcome: Result<(), ApiError>) -> (ErrorCode, Option<String>) {
     match outcome {
         Ok(()) => (ErrorCode::NONE, None),
         Err((error_code, message)) => (error_code, Some(message)),

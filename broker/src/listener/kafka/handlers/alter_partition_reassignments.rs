@@ -3,9 +3,9 @@
 use super::Call;
 use crate::{
     ids::{BrokerId, PartitionIndex},
-    listener::kafka::{error_code::Coded as _, names::weight},
+    listener::kafka::{error_code::ToErrorCode as _, names::item_weight},
     metadata::{BrokerSet, ProposeError, Rejection},
-    service::{Move, Placement, Refusal, TopicError},
+    service::{Reassignment, Placement, AdmissionError, TopicError},
 };
 use cairn_proto::kafka::{
     ErrorCode,
@@ -20,27 +20,27 @@ type Outcome = Result<BrokerSet, TopicError>;
 pub(super) async fn handle(
     call: &Call,
     request: AlterPartitionReassignmentsRequest,
-) -> Result<AlterPartitionReassignmentsResponse, Refusal> {
+) -> Result<AlterPartitionReassignmentsResponse, AdmissionError> {
     let broker = &call.shared.broker;
-    let context = call.until(request.timeout_ms);
-    let places = request.topics.iter().map(|topic| weight(&topic.name, topic.partitions.len())).sum();
-    if let Err(refusal) = broker.check_places(places) {
-        return Ok(refused(request, &refusal));
+    let context = call.context_with_timeout(request.timeout_ms);
+    let item_count = request.topics.iter().map(|topic| item_weight(&topic.name, topic.partitions.len())).sum();
+    if let Err(rejection) = broker.check_item_count(item_count) {
+        return Ok(reject_all(request, &rejection));
     }
-    let mut moves = Vec::new();
+    let mut reassignments = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let mut understood = |partition: ReassignablePartition| {
-            let wanted = wanted(&topic.name, &partition);
-            (partition.partition_index, wanted.map(|wanted| moves.push(wanted)))
+        let mut parse = |partition: ReassignablePartition| {
+            let entry = parse_reassignment(&topic.name, &partition);
+            (partition.partition_index, entry.map(|entry| reassignments.push(entry)))
         };
-        let partitions: Vec<_> = topic.partitions.into_iter().map(&mut understood).collect();
+        let partitions: Vec<_> = topic.partitions.into_iter().map(&mut parse).collect();
         topics.push((topic.name, partitions));
     }
-    let mut outcomes = broker.reassign(&context, moves).await?.into_iter();
-    let mut told = |(partition_index, understood): (i32, Result<(), ErrorCode>)| {
-        let (error_code, error_message) = match understood {
-            Ok(()) => answered(outcomes.next()),
+    let mut outcomes = broker.reassign(&context, reassignments).await?.into_iter();
+    let mut encode = |(partition_index, parsed): (i32, Result<(), ErrorCode>)| {
+        let (error_code, error_message) = match parsed {
+            Ok(()) => error_fields(outcomes.next()),
             Err(code) => {
                 (code, Some("specify an existing partition and a list of distinct brokers".to_owned()))
             }
@@ -49,51 +49,51 @@ pub(super) async fn handle(
     };
     let responses = topics.into_iter().map(|(name, partitions)| ReassignableTopicResponse {
         name,
-        partitions: partitions.into_iter().map(&mut told).collect(),
+        partitions: partitions.into_iter().map(&mut encode).collect(),
     });
     Ok(AlterPartitionReassignmentsResponse { responses: responses.collect(), ..Default::default() })
 }
 
 /// Rejects the whole request. The message appears once, but clients still expect a result for each partition.
-fn refused(
+fn reject_all(
     request: AlterPartitionReassignmentsRequest,
-    refusal: &Refusal,
+    rejection: &AdmissionError,
 ) -> AlterPartitionReassignmentsResponse {
-    let error_code = refusal.code();
-    let one = |partition: ReassignablePartition| ReassignablePartitionResponse {
+    let error_code = rejection.code();
+    let reject = |partition: ReassignablePartition| ReassignablePartitionResponse {
         partition_index: partition.partition_index,
         error_code,
         error_message: None,
     };
     let responses = request.topics.into_iter().map(|topic| ReassignableTopicResponse {
         name: topic.name,
-        partitions: topic.partitions.into_iter().map(one).collect(),
+        partitions: topic.partitions.into_iter().map(reject).collect(),
     });
     AlterPartitionReassignmentsResponse {
         error_code,
-        error_message: Some(refusal.to_string()),
+        error_message: Some(rejection.to_string()),
         responses: responses.collect(),
         ..Default::default()
     }
 }
 
-fn wanted(topic: &str, partition: &ReassignablePartition) -> Result<Move, ErrorCode> {
+fn parse_reassignment(topic: &str, partition: &ReassignablePartition) -> Result<Reassignment, ErrorCode> {
     let index = u32::try_from(partition.partition_index).or(Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))?;
     let to = match &partition.replicas {
-        None => Placement::AsBefore,
-        Some(numbers) => Placement::On(brokers(numbers).ok_or(ErrorCode::INVALID_REPLICA_ASSIGNMENT)?),
+        None => Placement::Cancel,
+        Some(numbers) => Placement::Explicit(parse_brokers(numbers).ok_or(ErrorCode::INVALID_REPLICA_ASSIGNMENT)?),
     };
-    Ok(Move { topic: topic.to_owned(), partition: PartitionIndex(index), to })
+    Ok(Reassignment { topic: topic.to_owned(), partition: PartitionIndex(index), to })
 }
 
 /// Converts a replica list. Returns `None` unless it is non-empty and its ids are valid and distinct.
-pub(super) fn brokers(numbers: &[i32]) -> Option<BrokerSet> {
+pub(super) fn parse_brokers(numbers: &[i32]) -> Option<BrokerSet> {
     let brokers: Option<BrokerSet> =
         numbers.iter().map(|number| u32::try_from(*number).ok().map(BrokerId)).collect();
     brokers.filter(|brokers| !brokers.is_empty() && brokers.len() == numbers.len())
 }
 
-fn answered(outcome: Option<Outcome>) -> (ErrorCode, Option<String>) {
+fn error_fields(outcome: Option<Outcome>) -> (ErrorCode, Option<String>) {
     match outcome {
         Some(Ok(_)) => (ErrorCode::NONE, None),
         Some(Err(error)) => {
@@ -115,9 +115,9 @@ mod tests {
 
     #[test]
     fn replica_list_must_be_nonempty_and_distinct() {
-        assert_eq!(brokers(&[3, 1]).map(|set| set.len()), Some(2));
+        assert_eq!(parse_brokers(&[3, 1]).map(|set| set.len()), Some(2));
         for wrong in [&[][..], &[1, 1], &[-1]] {
-            assert_eq!(brokers(wrong), None, "{wrong:?}");
+            assert_eq!(parse_brokers(wrong), None, "{wrong:?}");
         }
     }
 }

@@ -1,19 +1,19 @@
 //! `ApiVersions`: lists the supported APIs and their versions.
 
 use super::{Call, SERVED};
-use crate::service::Refusal;
+use crate::service::AdmissionError;
 use cairn_proto::kafka::{
     ErrorCode,
     api_versions::{ApiVersionsRequest, ApiVersionsResponse},
 };
 
 /// The first version in which clients send their software name and version.
-const NAMED_SINCE: i16 = 3;
+const SOFTWARE_NAME_SINCE: i16 = 3;
 
 #[expect(clippy::unused_async, reason = "handlers are called alike")]
-pub(super) async fn handle(call: &Call, request: ApiVersionsRequest) -> Result<ApiVersionsResponse, Refusal> {
+pub(super) async fn handle(call: &Call, request: ApiVersionsRequest) -> Result<ApiVersionsResponse, AdmissionError> {
     let names = [&request.client_software_name, &request.client_software_version];
-    if call.version >= NAMED_SINCE && !names.into_iter().all(|name| is_software_name(name)) {
+    if call.version >= SOFTWARE_NAME_SINCE && !names.into_iter().all(|name| is_software_name(name)) {
         return Ok(ApiVersionsResponse { error_code: ErrorCode::INVALID_REQUEST, ..Default::default() });
     }
     Ok(ApiVersionsResponse::advertise(SERVED.iter().copied()))

@@ -1,10 +1,10 @@
 //! `CreatePartitions`: adds partitions to topics.
 
-use super::{Call, alter_partition_reassignments::brokers};
+use super::{Call, alter_partition_reassignments::parse_brokers};
 use crate::{
-    listener::kafka::{config_resource::Problem, error_code::Coded as _},
+    listener::kafka::{config_resource::ApiError, error_code::ToErrorCode as _},
     metadata::BrokerSet,
-    service::{Context, MorePartitions, Refusal},
+    service::{Context, NewPartitions, AdmissionError},
 };
 use cairn_proto::kafka::{
     ErrorCode,
@@ -18,9 +18,9 @@ use std::collections::BTreeMap;
 pub(super) async fn handle(
     call: &Call,
     request: CreatePartitionsRequest,
-) -> Result<CreatePartitionsResponse, Refusal> {
+) -> Result<CreatePartitionsResponse, AdmissionError> {
     call.shared.broker.admission().admit(&call.context)?;
-    let context = call.until(request.timeout_ms);
+    let context = call.context_with_timeout(request.timeout_ms);
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for topic in &request.topics {
         *counts.entry(topic.name.clone()).or_default() += 1;
@@ -48,25 +48,25 @@ async fn create(
     context: &Context,
     topic: &CreatePartitionsTopic,
     validate_only: bool,
-) -> Result<(), Problem> {
+) -> Result<(), ApiError> {
     let broker = &call.shared.broker;
     // Report an invalid count in preference to an invalid assignment.
-    let image = broker.cluster(context).map_err(|refusal| (refusal.code(), refusal.to_string()))?;
-    let present = image.topic_by_name(&topic.name).map_or(0, |known| known.partitions.len());
-    let added = usize::try_from(topic.count).unwrap_or(0).saturating_sub(present);
-    let assignment = match topic.assignments.as_ref().filter(|_| added > 0 && present > 0) {
-        Some(assignments) => assigned(assignments, added)?,
+    let image = broker.cluster(context).map_err(|rejection| (rejection.code(), rejection.to_string()))?;
+    let current = image.topic_by_name(&topic.name).map_or(0, |known| known.partitions.len());
+    let added = usize::try_from(topic.count).unwrap_or(0).saturating_sub(current);
+    let assignment = match topic.assignments.as_ref().filter(|_| added > 0 && current > 0) {
+        Some(assignments) => parse_assignments(assignments, added)?,
         None => Vec::new(),
     };
     let (name, total) = (topic.name.clone(), topic.count.into());
     let created =
-        broker.add_partitions(context, MorePartitions { name, total, assignment, validate_only }).await;
+        broker.add_partitions(context, NewPartitions { name, total, assignment, validate_only }).await;
     created.map_err(|error| (error.code(), error.to_string()))
 }
 
 /// Checks that each new partition has one valid replica list.
-fn assigned(assignments: &[CreatePartitionsAssignment], added: usize) -> Result<Vec<BrokerSet>, Problem> {
-    let sets: Option<Vec<BrokerSet>> = assignments.iter().map(|one| brokers(&one.broker_ids)).collect();
+fn parse_assignments(assignments: &[CreatePartitionsAssignment], added: usize) -> Result<Vec<BrokerSet>, ApiError> {
+    let sets: Option<Vec<BrokerSet>> = assignments.iter().map(|entry| parse_brokers(&entry.broker_ids)).collect();
     sets.filter(|sets| sets.len() == added).ok_or_else(|| {
         let message = format!("assign each of the {added} new partitions to a list of distinct brokers");
         (ErrorCode::INVALID_REPLICA_ASSIGNMENT, message)
@@ -82,7 +82,7 @@ mod tests {
         let check = |rows: &[&[i32]], added| {
             let row = |brokers: &&[i32]| CreatePartitionsAssignment { broker_ids: brokers.to_vec() };
             let rows: Vec<_> = rows.iter().map(row).collect();
-            assigned(&rows, added).map(|sets| sets.len()).map_err(|(code, _)| code)
+            parse_assignments(&rows, added).map(|sets| sets.len()).map_err(|(code, _)| code)
         };
         assert_eq!(check(&[&[7], &[7, 8]], 2), Ok(2));
         let wrong: [(&[&[i32]], usize); 4] = [(&[&[7]], 2), (&[], 1), (&[&[7, 7]], 1), (&[&[]], 1)];

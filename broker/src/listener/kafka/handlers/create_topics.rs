@@ -1,15 +1,15 @@
 //! `CreateTopics`: creates topics concurrently. In every version, a partition count or replication factor of -1 selects
 //! the broker's default.
 
-use super::{Call, alter_partition_reassignments::brokers};
+use super::{Call, alter_partition_reassignments::parse_brokers};
 use crate::{
     ids::TopicId,
     listener::kafka::{
-        config_resource::{Problem, source_number},
-        error_code::Coded as _,
+        config_resource::{ApiError, source_number},
+        error_code::ToErrorCode as _,
     },
     metadata::{BrokerSet, is_topic_name},
-    service::{Context, CreatedTopic, DescribedConfig, NewTopic, Refusal, topic_configs},
+    service::{Context, CreatedTopic, DescribedConfig, NewTopic, AdmissionError, topic_configs},
 };
 use cairn_proto::kafka::{
     ErrorCode,
@@ -26,7 +26,7 @@ type Counts = (Option<u32>, Option<u32>);
 
 /// Maximum topics created or deleted concurrently. Their commands share the quorum's syncs, so a request for thousands
 /// completes within the client's timeout.
-pub(super) const TOGETHER: usize = 256;
+pub(super) const CONCURRENCY: usize = 256;
 
 /// The protocol's value for "use the default".
 const DEFAULT: i32 = -1;
@@ -34,24 +34,24 @@ const DEFAULT: i32 = -1;
 pub(super) async fn handle(
     call: &Call,
     request: CreateTopicsRequest,
-) -> Result<CreateTopicsResponse, Refusal> {
+) -> Result<CreateTopicsResponse, AdmissionError> {
     call.shared.broker.admission().admit(&call.context)?;
-    let too_many = call.shared.broker.check_places(request.topics.len()).err();
-    let context = call.until(request.timeout_ms);
-    let (mut seen, mut twice) = (BTreeSet::new(), BTreeSet::new());
+    let too_many = call.shared.broker.check_item_count(request.topics.len()).err();
+    let context = call.context_with_timeout(request.timeout_ms);
+    let (mut seen, mut duplicates) = (BTreeSet::new(), BTreeSet::new());
     for topic in &request.topics {
         if !seen.insert(topic.name.clone()) {
-            twice.insert(topic.name.clone());
+            duplicates.insert(topic.name.clone());
         }
     }
     // A reply names each topic once.
-    let wanted: Vec<_> = request.topics.into_iter().filter(|topic| seen.remove(&topic.name)).collect();
-    let (too_many, twice, context, validate_only) = (&too_many, &twice, &context, request.validate_only);
-    let one = |topic: CreatableTopic| async move {
+    let distinct: Vec<_> = request.topics.into_iter().filter(|topic| seen.remove(&topic.name)).collect();
+    let (too_many, duplicates, context, validate_only) = (&too_many, &duplicates, &context, request.validate_only);
+    let create_one = |topic: CreatableTopic| async move {
         let name = topic.name.clone();
         let outcome = match too_many {
-            Some(refusal) => Err((refusal.code(), refusal.to_string())),
-            None if twice.contains(&name) => {
+            Some(rejection) => Err((rejection.code(), rejection.to_string())),
+            None if duplicates.contains(&name) => {
                 Err((ErrorCode::INVALID_REQUEST, "the request names the topic twice".into()))
             }
             None => create(call, context, topic, validate_only).await,
@@ -65,7 +65,7 @@ pub(super) async fn handle(
             ..Default::default()
         })
     };
-    let topics = stream::iter(wanted).map(one).buffered(TOGETHER).collect().await;
+    let topics = stream::iter(distinct).map(create_one).buffered(CONCURRENCY).collect().await;
     Ok(CreateTopicsResponse { topics, ..Default::default() })
 }
 
@@ -74,12 +74,12 @@ async fn create(
     context: &Context,
     topic: CreatableTopic,
     validate_only: bool,
-) -> Result<CreatableTopicResult, Problem> {
+) -> Result<CreatableTopicResult, ApiError> {
     let broker = &call.shared.broker;
     check_name(call, &topic.name)?;
     let (assignment, (partitions, replication_factor)) = match topic.assignments.as_slice() {
-        [] => (Vec::new(), numbers(&topic)?),
-        assignments => assigned(&topic, assignments)?,
+        [] => (Vec::new(), parse_counts(&topic)?),
+        assignments => parse_assignments(&topic, assignments)?,
     };
     let mut configs = BTreeMap::new();
     for config in topic.configs {
@@ -87,7 +87,7 @@ async fn create(
         let value = config.value.ok_or_else(no_value)?;
         configs.insert(config.name, value);
     }
-    let listed = topic_configs(&configs, false).iter().map(told).collect();
+    let listed = topic_configs(&configs, false).iter().map(encode_config).collect();
     let name = topic.name.clone();
     let new =
         NewTopic { name: topic.name, partitions, replication_factor, assignment, configs, validate_only };
@@ -106,9 +106,9 @@ async fn create(
 
 /// Checks the name first, so that creating an existing topic reports that it exists, whatever else is wrong with the
 /// request. The metadata state machine makes the final check.
-fn check_name(call: &Call, name: &str) -> Result<(), Problem> {
+fn check_name(call: &Call, name: &str) -> Result<(), ApiError> {
     let broker = &call.shared.broker;
-    let image = broker.cluster(&call.context).map_err(|refusal| (refusal.code(), refusal.to_string()))?;
+    let image = broker.cluster(&call.context).map_err(|rejection| (rejection.code(), rejection.to_string()))?;
     if !is_topic_name(name) {
         // Omit the name: it may already have the protocol's maximum string length, and the message would not fit.
         let message =
@@ -122,7 +122,7 @@ fn check_name(call: &Call, name: &str) -> Result<(), Problem> {
 }
 
 /// Validates the requested partition count and replication factor.
-fn numbers(topic: &CreatableTopic) -> Result<Counts, Problem> {
+fn parse_counts(topic: &CreatableTopic) -> Result<Counts, ApiError> {
     let partitions = count(topic.num_partitions).map_err(|given| {
         (ErrorCode::INVALID_PARTITIONS, format!("{given} partitions: at least 1, or -1 for the default"))
     })?;
@@ -143,16 +143,16 @@ fn count(given: i32) -> Result<Option<u32>, i32> {
 }
 
 /// Validates an explicit assignment and derives the counts from it. All partitions need the same number of replicas.
-fn assigned(
+fn parse_assignments(
     topic: &CreatableTopic,
     assignments: &[CreatableReplicaAssignment],
-) -> Result<(Vec<BrokerSet>, Counts), Problem> {
+) -> Result<(Vec<BrokerSet>, Counts), ApiError> {
     if topic.num_partitions != DEFAULT || i32::from(topic.replication_factor) != DEFAULT {
         let message = "with a replica assignment, the partition count and replication factor must be -1";
         return Err((ErrorCode::INVALID_REQUEST, message.into()));
     }
     let by_index: BTreeMap<i32, Option<BrokerSet>> =
-        assignments.iter().map(|one| (one.partition_index, brokers(&one.broker_ids))).collect();
+        assignments.iter().map(|entry| (entry.partition_index, parse_brokers(&entry.broker_ids))).collect();
     let in_order = (0..).zip(by_index.keys()).all(|(expected, index)| expected == *index);
     let sets: Option<Vec<BrokerSet>> = by_index.values().cloned().collect();
     let replicas = sets.iter().flatten().next().map_or(0, BrokerSet::len);
@@ -168,7 +168,7 @@ fn assigned(
     Ok((sets, counts))
 }
 
-fn told(config: &DescribedConfig) -> CreatableTopicConfigs {
+fn encode_config(config: &DescribedConfig) -> CreatableTopicConfigs {
     CreatableTopicConfigs {
         name: config.name.to_owned(),
         value: Some(config.value().to_owned()),
@@ -189,9 +189,9 @@ mod tests {
 
     #[test]
     fn minus_one_selects_the_default_and_zero_is_rejected() {
-        assert_eq!(numbers(&topic(-1, -1)), Ok((None, None)));
-        assert_eq!(numbers(&topic(3, 1)), Ok((Some(3), Some(1))));
-        let code = |topic| numbers(&topic).expect_err("refused").0;
+        assert_eq!(parse_counts(&topic(-1, -1)), Ok((None, None)));
+        assert_eq!(parse_counts(&topic(3, 1)), Ok((Some(3), Some(1))));
+        let code = |topic| parse_counts(&topic).expect_err("refused").0;
         assert_eq!(code(topic(0, 1)), ErrorCode::INVALID_PARTITIONS);
         assert_eq!(code(topic(-2, 1)), ErrorCode::INVALID_PARTITIONS);
         assert_eq!(code(topic(1, 0)), ErrorCode::INVALID_REPLICATION_FACTOR);
@@ -205,7 +205,7 @@ mod tests {
                 broker_ids: brokers.to_vec(),
             };
             let rows: Vec<_> = rows.iter().map(row).collect();
-            assigned(&topic(-1, -1), &rows).map(|(_, counts)| counts).map_err(|(code, _)| code)
+            parse_assignments(&topic(-1, -1), &rows).map(|(_, counts)| counts).map_err(|(code, _)| code)
         };
         assert_eq!(assign(&[(1, &[7]), (0, &[7])]), Ok((Some(2), Some(1))));
         assert_eq!(assign(&[(0, &[7, 8])]), Ok((Some(1), Some(2))));
@@ -214,7 +214,7 @@ mod tests {
         for rows in wrong {
             assert_eq!(assign(rows), Err(ErrorCode::INVALID_REPLICA_ASSIGNMENT), "{rows:?}");
         }
-        let both = assigned(&topic(1, -1), &[CreatableReplicaAssignment::default()]);
+        let both = parse_assignments(&topic(1, -1), &[CreatableReplicaAssignment::default()]);
         assert_eq!(both.expect_err("refused").0, ErrorCode::INVALID_REQUEST);
     }
 }

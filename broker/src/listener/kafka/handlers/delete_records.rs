@@ -3,8 +3,8 @@
 use super::Call;
 use crate::{
     ids::{Offset, PartitionIndex},
-    listener::kafka::{error_code::Coded as _, names::weight},
-    service::{Deletion, Refusal},
+    listener::kafka::{error_code::ToErrorCode as _, names::item_weight},
+    service::{Deletion, AdmissionError},
 };
 use cairn_proto::kafka::{
     ErrorCode,
@@ -18,25 +18,25 @@ use cairn_proto::kafka::{
 const HIGH_WATERMARK: i64 = -1;
 const UNKNOWN: i64 = -1;
 
-pub(super) async fn handle(call: &Call, request: DeleteRecordsRequest) -> Result<DeleteRecordsResponse, Refusal> {
+pub(super) async fn handle(call: &Call, request: DeleteRecordsRequest) -> Result<DeleteRecordsResponse, AdmissionError> {
     let broker = &call.shared.broker;
-    let context = call.until(request.timeout_ms);
-    let places = request.topics.iter().map(|topic| weight(&topic.name, topic.partitions.len())).sum();
-    let checked = broker.check_places(places).map_err(|refusal| refusal.code());
+    let context = call.context_with_timeout(request.timeout_ms);
+    let item_count = request.topics.iter().map(|topic| item_weight(&topic.name, topic.partitions.len())).sum();
+    let checked = broker.check_item_count(item_count).map_err(|rejection| rejection.code());
     let mut deletions = Vec::new();
     // Invalid partitions get an error at their position. The valid ones are processed together.
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let understood = |wanted: &DeleteRecordsPartition| {
-            let deletion = checked.and_then(|()| deletion(&topic.name, wanted));
-            (wanted.partition_index, deletion.map(|deletion| deletions.push(deletion)))
+        let parse = |requested: &DeleteRecordsPartition| {
+            let deletion = checked.and_then(|()| deletion(&topic.name, requested));
+            (requested.partition_index, deletion.map(|deletion| deletions.push(deletion)))
         };
-        let partitions: Vec<_> = topic.partitions.iter().map(understood).collect();
+        let partitions: Vec<_> = topic.partitions.iter().map(parse).collect();
         topics.push((topic.name, partitions));
     }
     let mut outcomes = broker.delete_records(&context, deletions).await?.into_iter();
-    let mut told = |(partition_index, understood): (i32, Result<(), ErrorCode>)| {
-        let outcome = understood.and_then(|()| match outcomes.next() {
+    let mut encode = |(partition_index, parsed): (i32, Result<(), ErrorCode>)| {
+        let outcome = parsed.and_then(|()| match outcomes.next() {
             Some(outcome) => outcome.map_err(|error| error.code()),
             None => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
         });
@@ -48,15 +48,15 @@ pub(super) async fn handle(call: &Call, request: DeleteRecordsRequest) -> Result
     };
     let topics = topics.into_iter().map(|(name, partitions)| DeleteRecordsTopicResult {
         name,
-        partitions: partitions.into_iter().map(&mut told).collect(),
+        partitions: partitions.into_iter().map(&mut encode).collect(),
     });
     Ok(DeleteRecordsResponse { topics: topics.collect(), ..Default::default() })
 }
 
-fn deletion(topic: &str, wanted: &DeleteRecordsPartition) -> Result<Deletion, ErrorCode> {
-    let index = u32::try_from(wanted.partition_index);
+fn deletion(topic: &str, requested: &DeleteRecordsPartition) -> Result<Deletion, ErrorCode> {
+    let index = u32::try_from(requested.partition_index);
     let partition = index.map_err(|_negative| ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-    let before = match wanted.offset {
+    let before = match requested.offset {
         HIGH_WATERMARK => None,
         offset => Some(Offset(offset)),
     };

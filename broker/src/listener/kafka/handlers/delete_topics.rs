@@ -1,11 +1,11 @@
 //! `DeleteTopics`: deletes topics concurrently, by name or id. A topic that is named more than once is not deleted.
 
-use super::{Call, create_topics::TOGETHER};
+use super::{Call, create_topics::CONCURRENCY};
 use crate::{
     ids::TopicId,
-    listener::kafka::{error_code::Coded as _, names::TopicKey},
+    listener::kafka::{error_code::ToErrorCode as _, names::TopicKey},
     metadata::ClusterState,
-    service::{Context, Refusal},
+    service::{Context, AdmissionError},
 };
 use cairn_proto::kafka::{
     ErrorCode,
@@ -21,17 +21,17 @@ const BY_ID_SINCE: i16 = 6;
 pub(super) async fn handle(
     call: &Call,
     request: DeleteTopicsRequest,
-) -> Result<DeleteTopicsResponse, Refusal> {
-    let context = call.until(request.timeout_ms);
+) -> Result<DeleteTopicsResponse, AdmissionError> {
+    let context = call.context_with_timeout(request.timeout_ms);
     let named = |name| DeleteTopicState { name: Some(name), ..Default::default() };
-    let wanted = match call.version >= BY_ID_SINCE {
+    let requested = match call.version >= BY_ID_SINCE {
         true => request.topics,
         false => request.topic_names.into_iter().map(named).collect(),
     };
     let image = call.shared.broker.cluster(&call.context)?;
-    let (wanted, mut responses) = once_each(&image, wanted);
+    let (requested, mut responses) = split_duplicates(&image, requested);
     let (image, context) = (&*image, &context);
-    let one = |topic: DeleteTopicState| async move {
+    let delete_one = |topic: DeleteTopicState| async move {
         let known = match (&topic.name, topic.topic_id.is_nil()) {
             (None, false) => TopicKey::Id(topic.topic_id).find(image).ok(),
             (Some(name), true) => TopicKey::Name(name).find(image).ok(),
@@ -48,18 +48,18 @@ pub(super) async fn handle(
         }
         result
     };
-    responses.extend(stream::iter(wanted).map(one).buffered(TOGETHER).collect::<Vec<_>>().await);
+    responses.extend(stream::iter(requested).map(delete_one).buffered(CONCURRENCY).collect::<Vec<_>>().await);
     Ok(DeleteTopicsResponse { responses, ..Default::default() })
 }
 
 /// Returns the topics that are named once, and one error for each of the others.
-fn once_each(
+fn split_duplicates(
     image: &ClusterState,
-    wanted: Vec<DeleteTopicState>,
+    requested: Vec<DeleteTopicState>,
 ) -> (Vec<DeleteTopicState>, Vec<DeletableTopicResult>) {
     let mut named: BTreeMap<(Option<String>, Uuid), Vec<DeleteTopicState>> = BTreeMap::new();
-    let mut order = Vec::with_capacity(wanted.len());
-    for topic in wanted {
+    let mut order = Vec::with_capacity(requested.len());
+    for topic in requested {
         let found = match (&topic.name, topic.topic_id.is_nil()) {
             (Some(name), true) => TopicKey::Name(name).find(image).ok(),
             (None, false) => TopicKey::Id(topic.topic_id).find(image).ok(),
@@ -76,20 +76,20 @@ fn once_each(
         }
         same.push(topic);
     }
-    let (mut once, mut refused) = (Vec::new(), Vec::new());
+    let (mut unique, mut rejected) = (Vec::new(), Vec::new());
     for mut same in order.into_iter().filter_map(|key| named.remove(&key)) {
         if same.len() > 1 {
-            refused.push(DeletableTopicResult {
+            rejected.push(DeletableTopicResult {
                 name: same.iter().find_map(|topic| topic.name.clone()),
                 topic_id: same.iter().map(|topic| topic.topic_id).max().unwrap_or_default(),
                 error_code: ErrorCode::INVALID_REQUEST,
                 error_message: Some("the request names the topic more than once".into()),
             });
         } else {
-            once.append(&mut same);
+            unique.append(&mut same);
         }
     }
-    (once, refused)
+    (unique, rejected)
 }
 
 async fn delete(call: &Call, context: &Context, topic: &DeleteTopicState) -> Result<(), (ErrorCode, String)> {

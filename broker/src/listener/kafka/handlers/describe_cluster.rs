@@ -3,7 +3,7 @@
 use super::Call;
 use crate::{
     listener::kafka::names::{cluster_id, controller_number, kafka_brokers},
-    service::Refusal,
+    service::AdmissionError,
 };
 use cairn_proto::kafka::{
     ErrorCode,
@@ -21,17 +21,17 @@ pub(super) const CLUSTER_OPERATIONS: i32 = 0b1_1111_1010_0000;
 pub(super) async fn handle(
     call: &Call,
     request: DescribeClusterRequest,
-) -> Result<DescribeClusterResponse, Refusal> {
+) -> Result<DescribeClusterResponse, AdmissionError> {
     let broker = &call.shared.broker;
     let image = broker.cluster(&call.context)?;
-    let refused = |error_code, message: &str| {
+    let reject = |error_code, message: &str| {
         let error_message = Some(message.to_owned());
         Ok(DescribeClusterResponse { error_code, error_message, ..Default::default() })
     };
     match request.endpoint_type {
         BROKERS => {}
-        CONTROLLERS => return refused(ErrorCode::MISMATCHED_ENDPOINT_TYPE, "this is a broker endpoint"),
-        _ => return refused(ErrorCode::UNSUPPORTED_ENDPOINT_TYPE, "unsupported endpoint type"),
+        CONTROLLERS => return reject(ErrorCode::MISMATCHED_ENDPOINT_TYPE, "this is a broker endpoint"),
+        _ => return reject(ErrorCode::UNSUPPORTED_ENDPOINT_TYPE, "unsupported endpoint type"),
     }
     let brokers = kafka_brokers(&image).map(|(broker_id, record, host, port)| {
         let rack = record.rack.clone();

@@ -3,10 +3,10 @@
 use super::Call;
 use crate::{
     listener::kafka::{
-        config_resource::{ConfigResource, Problem, source_number, type_number},
-        error_code::Coded as _,
+        config_resource::{ConfigResource, ApiError, source_number, type_number},
+        error_code::ToErrorCode as _,
     },
-    service::{DescribedConfig, Refusal},
+    service::{DescribedConfig, AdmissionError},
 };
 use cairn_proto::kafka::{
     ErrorCode,
@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 
 /// The optional details that the client requested.
 #[derive(Clone, Copy, Debug)]
-struct Wanted {
+struct Include {
     synonyms: bool,
     documentation: bool,
 }
@@ -28,9 +28,9 @@ struct Wanted {
 pub(super) async fn handle(
     call: &Call,
     request: DescribeConfigsRequest,
-) -> Result<DescribeConfigsResponse, Refusal> {
-    let too_many = call.shared.broker.check_places(request.resources.len()).err();
-    let wanted = Wanted { synonyms: request.include_synonyms, documentation: request.include_documentation };
+) -> Result<DescribeConfigsResponse, AdmissionError> {
+    let too_many = call.shared.broker.check_item_count(request.resources.len()).err();
+    let include = Include { synonyms: request.include_synonyms, documentation: request.include_documentation };
     let mut seen = BTreeSet::new();
     let mut results = Vec::new();
     for resource in request.resources {
@@ -39,27 +39,27 @@ pub(super) async fn handle(
             continue;
         }
         let outcome = match &too_many {
-            Some(refusal) => Err((refusal.code(), refusal.to_string())),
-            None => described(call, &resource),
+            Some(rejection) => Err((rejection.code(), rejection.to_string())),
+            None => describe(call, &resource),
         };
         let (configs, (error_code, error_message)) = match outcome {
             Ok(configs) => (configs, (ErrorCode::NONE, None)),
             Err((error_code, message)) => (Vec::new(), (error_code, Some(message))),
         };
         let keys = resource.configuration_keys.unwrap_or_default();
-        let asked = |config: &DescribedConfig| keys.is_empty() || keys.iter().any(|key| key == config.name);
+        let is_requested = |config: &DescribedConfig| keys.is_empty() || keys.iter().any(|key| key == config.name);
         results.push(DescribeConfigsResult {
             error_code,
             error_message,
             resource_type: resource.resource_type,
             resource_name: resource.resource_name,
-            configs: configs.iter().filter(|config| asked(config)).map(|config| told(config, wanted)).collect(),
+            configs: configs.iter().filter(|config| is_requested(config)).map(|config| encode_config(config, include)).collect(),
         });
     }
     Ok(DescribeConfigsResponse { results, ..Default::default() })
 }
 
-fn described(call: &Call, resource: &DescribeConfigsResource) -> Result<Vec<DescribedConfig>, Problem> {
+fn describe(call: &Call, resource: &DescribeConfigsResource) -> Result<Vec<DescribedConfig>, ApiError> {
     let broker = &call.shared.broker;
     match ConfigResource::parse(resource.resource_type, &resource.resource_name, broker.id())? {
         ConfigResource::Topic(name) => {
@@ -68,13 +68,13 @@ fn described(call: &Call, resource: &DescribeConfigsResource) -> Result<Vec<Desc
         }
         ConfigResource::OwnBroker => {
             let configs = broker.describe_broker_configs(&call.context);
-            configs.map_err(|refusal| (refusal.code(), refusal.to_string()))
+            configs.map_err(|rejection| (rejection.code(), rejection.to_string()))
         }
         ConfigResource::AllBrokers => Ok(Vec::new()),
     }
 }
 
-fn told(config: &DescribedConfig, wanted: Wanted) -> DescribeConfigsResourceResult {
+fn encode_config(config: &DescribedConfig, include: Include) -> DescribeConfigsResourceResult {
     let synonym = |synonym: &crate::service::ConfigSynonym| DescribeConfigsSynonym {
         name: synonym.name.to_owned(),
         value: Some(synonym.value.clone()),
@@ -87,8 +87,8 @@ fn told(config: &DescribedConfig, wanted: Wanted) -> DescribeConfigsResourceResu
         config_source: source_number(config.source()),
         // None of the settings is a secret.
         is_sensitive: false,
-        synonyms: config.synonyms.iter().filter(|_| wanted.synonyms).map(synonym).collect(),
+        synonyms: config.synonyms.iter().filter(|_| include.synonyms).map(synonym).collect(),
         config_type: type_number(config.config_type),
-        documentation: wanted.documentation.then(|| config.documentation.to_owned()),
+        documentation: include.documentation.then(|| config.documentation.to_owned()),
     }
 }

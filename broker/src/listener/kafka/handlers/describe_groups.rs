@@ -3,8 +3,8 @@
 use super::Call;
 use crate::{
     coordinator::group::{DescribedMember, Description},
-    listener::kafka::error_code::Coded as _,
-    service::Refusal,
+    listener::kafka::error_code::ToErrorCode as _,
+    service::AdmissionError,
 };
 use cairn_proto::kafka::describe_groups::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, DescribedGroupMember,
@@ -20,26 +20,26 @@ const STABLE: &str = "Stable";
 pub(super) async fn handle(
     call: &Call,
     request: DescribeGroupsRequest,
-) -> Result<DescribeGroupsResponse, Refusal> {
-    let one = |group_id: String| {
-        let mut told = match call.shared.broker.describe_group(&call.context, &group_id) {
-            Ok(Some(group)) => described(group),
+) -> Result<DescribeGroupsResponse, AdmissionError> {
+    let describe = |group_id: String| {
+        let mut result = match call.shared.broker.describe_group(&call.context, &group_id) {
+            Ok(Some(group)) => encode_group(group),
             Ok(None) => DescribedGroup { group_state: "Dead".into(), ..Default::default() },
             Err(error) => DescribedGroup { error_code: error.code(), ..Default::default() },
         };
-        if request.include_authorized_operations && told.error_code.is_none() {
-            told.authorized_operations = GROUP_OPERATIONS;
+        if request.include_authorized_operations && result.error_code.is_none() {
+            result.authorized_operations = GROUP_OPERATIONS;
         }
-        DescribedGroup { group_id, ..told }
+        DescribedGroup { group_id, ..result }
     };
     // Skip duplicates, because each result contains all members of a group.
     let mut seen = BTreeSet::new();
     let names = request.groups.into_iter().filter(|name| seen.insert(name.clone()));
-    let groups = names.map(one).collect();
+    let groups = names.map(describe).collect();
     Ok(DescribeGroupsResponse { groups, ..Default::default() })
 }
 
-fn described(group: Description) -> DescribedGroup {
+fn encode_group(group: Description) -> DescribedGroup {
     let protocol = group.protocol.filter(|_| group.state == STABLE);
     let member = |DescribedMember { id, member }: DescribedMember| DescribedGroupMember {
         member_id: id,

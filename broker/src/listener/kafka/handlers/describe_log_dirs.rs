@@ -1,7 +1,7 @@
 //! `DescribeLogDirs`: returns the data directory's capacity and the size of each partition in it.
 
 use super::Call;
-use crate::{ids::PartitionIndex, service::Refusal};
+use crate::{ids::PartitionIndex, service::AdmissionError};
 use cairn_proto::kafka::{
     ErrorCode,
     describe_log_dirs::{
@@ -14,23 +14,23 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) async fn handle(
     call: &Call,
     request: DescribeLogDirsRequest,
-) -> Result<DescribeLogDirsResponse, Refusal> {
-    let asked = request.topics.map(|topics| {
-        let mut asked: BTreeMap<String, BTreeSet<u32>> = BTreeMap::new();
+) -> Result<DescribeLogDirsResponse, AdmissionError> {
+    let requested = request.topics.map(|topics| {
+        let mut requested: BTreeMap<String, BTreeSet<u32>> = BTreeMap::new();
         for topic in topics {
             let partitions = topic.partitions.into_iter().filter_map(|index| u32::try_from(index).ok());
-            asked.entry(topic.topic).or_default().extend(partitions);
+            requested.entry(topic.topic).or_default().extend(partitions);
         }
-        asked
+        requested
     });
-    let wanted = move |topic: &str, partition: PartitionIndex| match &asked {
+    let is_requested = move |topic: &str, partition: PartitionIndex| match &requested {
         None => true,
-        Some(asked) => asked.get(topic).is_some_and(|partitions| partitions.contains(&partition.get())),
+        Some(requested) => requested.get(topic).is_some_and(|partitions| partitions.contains(&partition.get())),
     };
-    let directory = call.shared.broker.directory_size(&call.context, wanted).await?;
+    let directory = call.shared.broker.directory_size(&call.context, is_requested).await?;
     let mut topics: Vec<DescribeLogDirsTopic> = Vec::new();
     for ((name, partition), bytes) in directory.partitions {
-        let one = DescribeLogDirsPartition {
+        let entry = DescribeLogDirsPartition {
             partition_index: i32::try_from(partition.get()).unwrap_or(i32::MAX),
             partition_size: signed(bytes),
             // The lag is always reported as 0.
@@ -38,8 +38,8 @@ pub(super) async fn handle(
             is_future_key: false,
         };
         match topics.last_mut() {
-            Some(topic) if topic.name == name => topic.partitions.push(one),
-            _ => topics.push(DescribeLogDirsTopic { name, partitions: vec![one] }),
+            Some(topic) if topic.name == name => topic.partitions.push(entry),
+            _ => topics.push(DescribeLogDirsTopic { name, partitions: vec![entry] }),
         }
     }
     let unknown_or = |bytes: Option<u64>| bytes.map_or(-1, signed);

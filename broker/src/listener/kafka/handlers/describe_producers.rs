@@ -3,13 +3,13 @@
 use super::Call;
 use crate::{
     listener::kafka::{
-        config_resource::Problem,
-        error_code::Coded as _,
+        config_resource::ApiError,
+        error_code::ToErrorCode as _,
         names::{NONE, TopicKey, partition},
     },
     metadata::is_topic_name,
-    replication::{FetchError, ProducerFacts},
-    service::Refusal,
+    replication::{FetchError, ProducerInfo},
+    service::AdmissionError,
 };
 use cairn_proto::kafka::{
     ErrorCode,
@@ -25,38 +25,38 @@ const NO_OFFSET: i64 = -1;
 pub(super) async fn handle(
     call: &Call,
     request: DescribeProducersRequest,
-) -> Result<DescribeProducersResponse, Refusal> {
+) -> Result<DescribeProducersResponse, AdmissionError> {
     let broker = &call.shared.broker;
     let image = broker.cluster(&call.context)?;
     // Merge duplicates, because a result is much larger than its request.
-    let mut wanted: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
+    let mut requested: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
     for topic in request.topics {
-        wanted.entry(topic.name).or_default().extend(topic.partition_indexes);
+        requested.entry(topic.name).or_default().extend(topic.partition_indexes);
     }
-    let mut asked = Vec::new();
-    let mut topics = Vec::with_capacity(wanted.len());
-    for (name, indexes) in wanted {
+    let mut targets = Vec::new();
+    let mut topics = Vec::with_capacity(requested.len());
+    for (name, indexes) in requested {
         // Clients retry for an unknown topic, but give up on an invalid name.
         let topic = match is_topic_name(&name) {
             true => TopicKey::Name(&name).find(&image),
             false => Err(ErrorCode::INVALID_TOPIC_EXCEPTION),
         };
-        let mut understood = |index: i32| {
+        let mut resolve = |index: i32| {
             let found = topic.and_then(|topic| partition(topic, index));
-            (index, found.map(|partition| asked.push(partition)))
+            (index, found.map(|partition| targets.push(partition)))
         };
-        let partitions: Vec<_> = indexes.into_iter().map(&mut understood).collect();
+        let partitions: Vec<_> = indexes.into_iter().map(&mut resolve).collect();
         topics.push((name, partitions));
     }
-    let (answers, too_many) = match broker.describe_producers(&call.context, asked).await {
-        Err(refusal @ Refusal::TooMuch { .. }) => (Vec::new(), Some((refusal.code(), refusal.to_string()))),
-        answers => (answers?, None),
+    let (results, too_many) = match broker.describe_producers(&call.context, targets).await {
+        Err(rejection @ AdmissionError::LimitExceeded { .. }) => (Vec::new(), Some((rejection.code(), rejection.to_string()))),
+        results => (results?, None),
     };
-    let mut answers = answers.into_iter();
-    let mut told = |(partition_index, understood): (i32, Result<(), ErrorCode>)| {
-        let outcome = understood.map_err(no_such_partition).and_then(|()| match &too_many {
+    let mut results = results.into_iter();
+    let mut encode = |(partition_index, resolved): (i32, Result<(), ErrorCode>)| {
+        let outcome = resolved.map_err(no_such_partition).and_then(|()| match &too_many {
             Some(problem) => Err(problem.clone()),
-            None => answered(answers.next()),
+            None => encode_producers(results.next()),
         });
         let (active_producers, (error_code, error_message)) = match outcome {
             Ok(producers) => (producers, (ErrorCode::NONE, None)),
@@ -66,22 +66,22 @@ pub(super) async fn handle(
     };
     let topics = topics.into_iter().map(|(name, partitions)| TopicResponse {
         name,
-        partitions: partitions.into_iter().map(&mut told).collect(),
+        partitions: partitions.into_iter().map(&mut encode).collect(),
     });
     Ok(DescribeProducersResponse { topics: topics.collect(), ..Default::default() })
 }
 
-fn no_such_partition(error_code: ErrorCode) -> Problem {
+fn no_such_partition(error_code: ErrorCode) -> ApiError {
     (error_code, "there is no such partition".into())
 }
 
-fn answered(answer: Option<Result<Vec<ProducerFacts>, FetchError>>) -> Result<Vec<ProducerState>, Problem> {
-    let unanswered = || (ErrorCode::UNKNOWN_SERVER_ERROR, "no result for this partition".to_owned());
-    let producers = answer.ok_or_else(unanswered)?.map_err(|error| (error.code(), error.to_string()))?;
+fn encode_producers(result: Option<Result<Vec<ProducerInfo>, FetchError>>) -> Result<Vec<ProducerState>, ApiError> {
+    let missing = || (ErrorCode::UNKNOWN_SERVER_ERROR, "no result for this partition".to_owned());
+    let producers = result.ok_or_else(missing)?.map_err(|error| (error.code(), error.to_string()))?;
     Ok(producers.iter().map(state).collect())
 }
 
-fn state(producer: &ProducerFacts) -> ProducerState {
+fn state(producer: &ProducerInfo) -> ProducerState {
     ProducerState {
         producer_id: producer.producer_id,
         producer_epoch: producer.epoch.into(),

@@ -4,7 +4,7 @@ use super::Call;
 use crate::{
     ids::BrokerId,
     listener::kafka::names::{NONE, broker_number, host_and_port},
-    service::{QuorumDescription, Refusal},
+    service::{QuorumDescription, AdmissionError},
 };
 use cairn_proto::kafka::{
     ErrorCode,
@@ -22,12 +22,12 @@ const LISTENER: &str = "INTERNAL";
 pub(super) async fn handle(
     call: &Call,
     request: DescribeQuorumRequest,
-) -> Result<DescribeQuorumResponse, Refusal> {
+) -> Result<DescribeQuorumResponse, AdmissionError> {
     let quorum = call.shared.broker.quorum(&call.context)?;
     let now_ms = call.shared.broker.clock().wall_ms();
     let topics = request.topics.into_iter().map(|topic| {
-        let one = |partition: &PartitionData| match (&*topic.topic_name, partition.partition_index) {
-            (METADATA_TOPIC, 0) => described(&quorum, now_ms),
+        let describe = |partition: &PartitionData| match (&*topic.topic_name, partition.partition_index) {
+            (METADATA_TOPIC, 0) => encode_quorum(&quorum, now_ms),
             (_, partition_index) => PartitionQuorum {
                 partition_index,
                 error_code: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
@@ -35,7 +35,7 @@ pub(super) async fn handle(
                 ..Default::default()
             },
         };
-        TopicQuorum { partitions: topic.partitions.iter().map(one).collect(), topic_name: topic.topic_name }
+        TopicQuorum { partitions: topic.partitions.iter().map(describe).collect(), topic_name: topic.topic_name }
     });
     let nodes = quorum.view.voters.iter().filter_map(|voter| {
         let (host, port) = host_and_port(&voter.address)?;
@@ -45,19 +45,19 @@ pub(super) async fn handle(
     Ok(DescribeQuorumResponse { topics: topics.collect(), nodes: nodes.collect(), ..Default::default() })
 }
 
-fn described(quorum: &QuorumDescription, now_ms: i64) -> PartitionQuorum {
+fn encode_quorum(quorum: &QuorumDescription, now_ms: i64) -> PartitionQuorum {
     let end = i64::try_from(quorum.index.get()).unwrap_or(i64::MAX);
     // The leader is always caught up. Only the leader knows the progress of the others, and it does not publish it.
     let state = |broker: BrokerId| {
-        let (log_end_offset, has_all_ms) = match quorum.view.leader == Some(broker) {
+        let (log_end_offset, caught_up_ms) = match quorum.view.leader == Some(broker) {
             true => (end, now_ms),
             false => (NONE.into(), NONE.into()),
         };
         ReplicaState {
             replica_id: broker_number(broker),
             log_end_offset,
-            last_fetch_timestamp: has_all_ms,
-            last_caught_up_timestamp: has_all_ms,
+            last_fetch_timestamp: caught_up_ms,
+            last_caught_up_timestamp: caught_up_ms,
             ..Default::default()
         }
     };

@@ -3,13 +3,13 @@
 
 use super::{
     Call,
-    metadata::{TOPIC_OPERATIONS, numbers, offline},
+    metadata::{TOPIC_OPERATIONS, broker_ids, offline},
 };
 use crate::{
     ids::PartitionIndex,
     listener::kafka::names::{NONE, broker_number},
     metadata::{ClusterState, PartitionRecord, Topic, is_topic_name},
-    service::Refusal,
+    service::AdmissionError,
 };
 use cairn_proto::kafka::{
     ErrorCode,
@@ -27,44 +27,44 @@ const PARTITIONS_MAX: usize = 2000;
 pub(super) async fn handle(
     call: &Call,
     request: DescribeTopicPartitionsRequest,
-) -> Result<DescribeTopicPartitionsResponse, Refusal> {
+) -> Result<DescribeTopicPartitionsResponse, AdmissionError> {
     let image = call.shared.broker.cluster(&call.context)?;
     Ok(page(&image, request))
 }
 
 fn page(image: &ClusterState, request: DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
-    let asked: BTreeSet<String> = request.topics.into_iter().map(|topic| topic.name).collect();
+    let requested: BTreeSet<String> = request.topics.into_iter().map(|topic| topic.name).collect();
     let begin = request.cursor.unwrap_or_default();
     let Ok(first) = usize::try_from(begin.partition_index) else {
         // The response has no top-level error field.
-        let named = if asked.is_empty() { BTreeSet::from([begin.topic_name]) } else { asked };
+        let named = if requested.is_empty() { BTreeSet::from([begin.topic_name]) } else { requested };
         let topics = named.into_iter().map(|name| failed(name, ErrorCode::INVALID_REQUEST)).collect();
         return DescribeTopicPartitionsResponse { topics, ..Default::default() };
     };
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0).clamp(1, PARTITIONS_MAX);
-    let mut pages = Pages { image, left: limit, topics: Vec::new() };
-    let next_cursor = match asked.is_empty() {
+    let mut builder = PageBuilder { image, left: limit, topics: Vec::new() };
+    let next_cursor = match requested.is_empty() {
         true => {
-            let behind: (Bound<&str>, Bound<&str>) = (Bound::Included(&begin.topic_name), Bound::Unbounded);
-            let names = image.names.range::<_, str>(behind).map(|(name, _)| name.clone());
-            pages.fill(names, (&begin.topic_name, first))
+            let range: (Bound<&str>, Bound<&str>) = (Bound::Included(&begin.topic_name), Bound::Unbounded);
+            let names = image.names.range::<_, str>(range).map(|(name, _)| name.clone());
+            builder.fill(names, (&begin.topic_name, first))
         }
         false => {
-            let names = asked.into_iter().filter(|name| *name >= begin.topic_name);
-            pages.fill(names, (&begin.topic_name, first))
+            let names = requested.into_iter().filter(|name| *name >= begin.topic_name);
+            builder.fill(names, (&begin.topic_name, first))
         }
     };
-    DescribeTopicPartitionsResponse { topics: pages.topics, next_cursor, ..Default::default() }
+    DescribeTopicPartitionsResponse { topics: builder.topics, next_cursor, ..Default::default() }
 }
 
 /// The page, and how many more partitions fit on it.
-struct Pages<'a> {
+struct PageBuilder<'a> {
     image: &'a ClusterState,
     left: usize,
     topics: Vec<DescribeTopicPartitionsResponseTopic>,
 }
 
-impl Pages<'_> {
+impl PageBuilder<'_> {
     /// Adds topics until the page is full. Returns the cursor of the next page, if there is one.
     fn fill(
         &mut self,
@@ -84,7 +84,7 @@ impl Pages<'_> {
             if self.left == 0 {
                 return Some(cursor(name, first));
             }
-            let described = described(self.image, topic, (first, self.left));
+            let described = describe_topic(self.image, topic, (first, self.left));
             self.left -= described.partitions.len();
             let next = first.saturating_add(described.partitions.len());
             self.topics.push(described);
@@ -105,7 +105,7 @@ fn failed(name: String, error_code: ErrorCode) -> DescribeTopicPartitionsRespons
 }
 
 /// A topic with its partitions from `first` on, at most `count`.
-fn described(
+fn describe_topic(
     image: &ClusterState,
     topic: &Topic,
     (first, count): (usize, usize),
@@ -132,10 +132,10 @@ fn partition(
         partition_index: i32::try_from(index.get()).unwrap_or(NONE),
         leader_id: leader.map_or(NONE, broker_number),
         leader_epoch: record.leader_epoch.get(),
-        replica_nodes: numbers(&record.replicas),
-        isr_nodes: numbers(&record.isr),
-        eligible_leader_replicas: Some(numbers(&record.elr)),
-        last_known_elr: Some(numbers(&record.last_elr)),
+        replica_nodes: broker_ids(&record.replicas),
+        isr_nodes: broker_ids(&record.isr),
+        eligible_leader_replicas: Some(broker_ids(&record.elr)),
+        last_known_elr: Some(broker_ids(&record.last_elr)),
         offline_replicas: offline(image, record),
     }
 }

@@ -5,10 +5,10 @@ use super::Call;
 use crate::{
     ids::{BrokerId, PartitionIndex},
     listener::kafka::{
-        error_code::Coded as _,
-        names::{TopicKey, weight},
+        error_code::ToErrorCode as _,
+        names::{TopicKey, item_weight},
     },
-    service::{ElectionError, NamedPartition, Refusal},
+    service::{ElectionError, NamedPartition, AdmissionError},
 };
 use cairn_proto::kafka::{
     ErrorCode,
@@ -24,15 +24,15 @@ type Outcome = (ErrorCode, Option<String>);
 pub(super) async fn handle(
     call: &Call,
     request: ElectLeadersRequest,
-) -> Result<ElectLeadersResponse, Refusal> {
+) -> Result<ElectLeadersResponse, AdmissionError> {
     let broker = &call.shared.broker;
-    let context = call.until(request.timeout_ms);
+    let context = call.context_with_timeout(request.timeout_ms);
     let wants_all = request.topic_partitions.is_none();
     let named = request.topic_partitions.iter().flatten();
-    match broker.check_places(named.map(|topic| weight(&topic.topic, topic.partitions.len())).sum()) {
+    match broker.check_item_count(named.map(|topic| item_weight(&topic.topic, topic.partitions.len())).sum()) {
         // Version 0 has no top-level error field.
-        Err(refusal) if call.version > 0 => {
-            return Ok(ElectLeadersResponse { error_code: refusal.code(), ..Default::default() });
+        Err(rejection) if call.version > 0 => {
+            return Ok(ElectLeadersResponse { error_code: rejection.code(), ..Default::default() });
         }
         checked => checked?,
     }
@@ -46,23 +46,23 @@ pub(super) async fn handle(
             }
         }
     }
-    let answered: Vec<(NamedPartition, Outcome)> = match request.election_type {
+    let elected: Vec<(NamedPartition, Outcome)> = match request.election_type {
         PREFERRED if wants_all || !partitions.is_empty() => {
             let outcomes = broker.elect_preferred(&context, partitions).await?;
-            outcomes.into_iter().map(|(named, outcome)| (named, told(outcome))).collect()
+            outcomes.into_iter().map(|(named, outcome)| (named, error_fields(outcome))).collect()
         }
         PREFERRED => Vec::new(),
-        UNCLEAN => partitions.into_iter().map(|named| (named.clone(), unclean(call, &named))).collect(),
+        UNCLEAN => partitions.into_iter().map(|named| (named.clone(), reject_unclean(call, &named))).collect(),
         _ => {
             let error_code = ErrorCode::INVALID_REQUEST;
             return Ok(ElectLeadersResponse { error_code, ..Default::default() });
         }
     };
-    let known = answered
+    let known = elected
         .into_iter()
         .map(|((topic, index), outcome)| (topic, i32::try_from(index.get()).unwrap_or(i32::MAX), outcome));
-    let nowhere = (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, Some("there is no such partition".to_owned()));
-    let unknown = unknown.into_iter().map(|(topic, index)| (topic, index, nowhere.clone()));
+    let not_found = (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, Some("there is no such partition".to_owned()));
+    let unknown = unknown.into_iter().map(|(topic, index)| (topic, index, not_found.clone()));
     let mut results: Vec<ReplicaElectionResult> = Vec::new();
     for (topic, partition_id, (error_code, error_message)) in known.chain(unknown) {
         let result = PartitionResult { partition_id, error_code, error_message };
@@ -74,7 +74,7 @@ pub(super) async fn handle(
     Ok(ElectLeadersResponse { replica_election_results: results, ..Default::default() })
 }
 
-fn told(outcome: Result<BrokerId, ElectionError>) -> Outcome {
+fn error_fields(outcome: Result<BrokerId, ElectionError>) -> Outcome {
     match outcome {
         Ok(_) => (ErrorCode::NONE, None),
         Err(error) => {
@@ -88,10 +88,10 @@ fn told(outcome: Result<BrokerId, ElectionError>) -> Outcome {
     }
 }
 
-fn unclean(call: &Call, (topic, index): &NamedPartition) -> Outcome {
+fn reject_unclean(call: &Call, (topic, index): &NamedPartition) -> Outcome {
     let image = match call.shared.broker.cluster(&call.context) {
         Ok(image) => image,
-        Err(refusal) => return (refusal.code(), Some(refusal.to_string())),
+        Err(rejection) => return (rejection.code(), Some(rejection.to_string())),
     };
     let record = TopicKey::Name(topic).find(&image).ok().and_then(|topic| topic.partition(*index));
     match record {

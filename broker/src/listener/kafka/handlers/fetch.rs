@@ -5,14 +5,14 @@ use super::Call;
 use crate::{
     ids::{BrokerId, Offset, TopicPartition},
     listener::kafka::{
-        elsewhere::Elsewhere,
-        error_code::Coded as _,
+        elsewhere::LeaderHints,
+        error_code::ToErrorCode as _,
         fetch_sessions::Entry,
         names::{TopicKey, broker_number, known_epoch, partition},
     },
     metadata::ClusterState,
     replication::{FetchError, Read, ReadRequest},
-    service::{FetchOnce, Misdirected as _, Refusal},
+    service::{FetchOnce, NotLeader as _, AdmissionError},
 };
 use bytes::Bytes;
 use cairn_proto::kafka::{
@@ -31,19 +31,19 @@ const RACKS_SINCE: i16 = 11;
 /// The `read_committed` isolation level.
 const COMMITTED: i8 = 1;
 
-pub(super) async fn handle(call: &Call, request: FetchRequest) -> Result<FetchResponse, Refusal> {
+pub(super) async fn handle(call: &Call, request: FetchRequest) -> Result<FetchResponse, AdmissionError> {
     let sessions = &call.shared.fetch_sessions;
     let by_id = call.version >= BY_ID_SINCE;
-    let fetching = match sessions.begin(&request, by_id) {
-        Ok(fetching) => fetching,
+    let context = match sessions.begin(&request, by_id) {
+        Ok(context) => context,
         Err(error_code) => return Ok(FetchResponse { error_code, ..Default::default() }),
     };
-    let (answers, node_endpoints) = read(call, &request, &fetching.entries).await?;
+    let (results, node_endpoints) = read(call, &request, &context.entries).await?;
     let now = call.shared.broker.clock().now();
-    let (session_id, told) = sessions.finish(fetching, answers, by_id, now);
-    let responses = by_topic(told);
+    let (session_id, changed) = sessions.finish(context, results, by_id, now);
+    let responses = by_topic(changed);
     let response = FetchResponse { session_id, responses, node_endpoints, ..Default::default() };
-    count(call, &response);
+    record_metrics(call, &response);
     Ok(response)
 }
 
@@ -52,58 +52,58 @@ async fn read(
     call: &Call,
     request: &FetchRequest,
     entries: &[Entry],
-) -> Result<(Vec<PartitionData>, Vec<NodeEndpoint>), Refusal> {
+) -> Result<(Vec<PartitionData>, Vec<NodeEndpoint>), AdmissionError> {
     let broker = &call.shared.broker;
     let image = broker.cluster(&call.context)?;
-    let mut asked = Vec::with_capacity(entries.len());
-    let mut understand = |entry: &Entry| {
-        let question = question(&image, entry, call.version)?;
-        let place = (question.partition, question.offset);
-        let nearer = broker.replica_in_rack(&image, place, &request.rack_id);
-        if nearer.is_none() {
-            asked.push(question);
+    let mut requests = Vec::with_capacity(entries.len());
+    let mut resolve = |entry: &Entry| {
+        let query = read_request(&image, entry, call.version)?;
+        let position = (query.partition, query.offset);
+        let preferred = broker.replica_in_rack(&image, position, &request.rack_id);
+        if preferred.is_none() {
+            requests.push(query);
         }
-        Ok((question.partition, nearer))
+        Ok((query.partition, preferred))
     };
-    let understood: Vec<Result<(TopicPartition, Option<BrokerId>), ErrorCode>> =
-        entries.iter().map(&mut understand).collect();
-    let wanted = FetchOnce {
+    let resolved: Vec<Result<(TopicPartition, Option<BrokerId>), ErrorCode>> =
+        entries.iter().map(&mut resolve).collect();
+    let fetch = FetchOnce {
         bytes_max: size(request.max_bytes),
         bytes_min: size(request.min_bytes),
-        wait_max: wait(call, request, &understood),
-        partitions: asked,
+        wait_max: max_wait(call, request, &resolved),
+        partitions: requests,
     };
-    let mut reads = broker.fetch_once(&call.context, wanted).await?.into_iter();
+    let mut reads = broker.fetch_once(&call.context, fetch).await?.into_iter();
     let committed = request.isolation_level == COMMITTED;
-    let mut elsewhere = Elsewhere::default();
-    let mut one = |(entry, understood): (&Entry, Result<(TopicPartition, Option<BrokerId>), ErrorCode>)| {
-        let index = entry.wanted.partition;
-        let data = match understood {
+    let mut hints = LeaderHints::default();
+    let mut encode = |(entry, resolved): (&Entry, Result<(TopicPartition, Option<BrokerId>), ErrorCode>)| {
+        let index = entry.params.partition;
+        let data = match resolved {
             // Read nothing here. The client immediately fetches from the preferred replica.
-            Ok((_, Some(nearer))) => {
-                let preferred_read_replica = broker_number(nearer);
+            Ok((_, Some(preferred))) => {
+                let preferred_read_replica = broker_number(preferred);
                 PartitionData { preferred_read_replica, ..failed(index, ErrorCode::NONE) }
             }
             Ok((partition, None)) => match reads.next() {
-                Some(Err(error)) if error.is_misdirected() => {
-                    let (code, current_leader) = elsewhere.direct(broker, partition, &error);
+                Some(Err(error)) if error.is_not_leader() => {
+                    let (code, current_leader) = hints.code_and_hint(broker, partition, &error);
                     PartitionData { current_leader, ..failed(index, code) }
                 }
-                Some(read) => answered(index, read, call.version),
+                Some(read) => partition_data(index, read, call.version),
                 None => failed(index, ErrorCode::UNKNOWN_SERVER_ERROR),
             },
             Err(code) => failed(index, code),
         };
         PartitionData { aborted_transactions: committed.then(Vec::new), ..data }
     };
-    let answers = entries.iter().zip(understood).map(&mut one).collect();
-    Ok((answers, elsewhere.endpoints))
+    let results = entries.iter().zip(resolved).map(&mut encode).collect();
+    Ok((results, hints.endpoints))
 }
 
 /// Groups consecutive partitions of the same topic.
-fn by_topic(told: Vec<(Entry, PartitionData)>) -> Vec<FetchableTopicResponse> {
+fn by_topic(changed: Vec<(Entry, PartitionData)>) -> Vec<FetchableTopicResponse> {
     let mut topics: Vec<FetchableTopicResponse> = Vec::new();
-    for (Entry { topic, topic_id, .. }, data) in told {
+    for (Entry { topic, topic_id, .. }, data) in changed {
         match topics.last_mut() {
             Some(last) if last.topic == *topic && last.topic_id == topic_id => last.partitions.push(data),
             _ => {
@@ -115,7 +115,7 @@ fn by_topic(told: Vec<(Entry, PartitionData)>) -> Vec<FetchableTopicResponse> {
     topics
 }
 
-fn count(call: &Call, response: &FetchResponse) {
+fn record_metrics(call: &Call, response: &FetchResponse) {
     let metrics = call.shared.broker.metrics();
     metrics.fetch_responses.inc();
     for data in response.responses.iter().flat_map(|topic| &topic.partitions) {
@@ -133,41 +133,41 @@ fn size(bytes: i32) -> usize {
 }
 
 /// The maximum wait: zero if any partition has an error or a redirect, and never more than the idle timeout.
-fn wait<T>(
+fn max_wait<T>(
     call: &Call,
     request: &FetchRequest,
     partitions: &[Result<(T, Option<BrokerId>), ErrorCode>],
 ) -> Duration {
-    let is_told_at_once = |one: &Result<(T, Option<BrokerId>), ErrorCode>| !matches!(one, Ok((_, None)));
-    if partitions.iter().any(is_told_at_once) {
+    let is_immediate = |entry: &Result<(T, Option<BrokerId>), ErrorCode>| !matches!(entry, Ok((_, None)));
+    if partitions.iter().any(is_immediate) {
         return Duration::ZERO;
     }
-    let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
-    wait.min(call.shared.options.idle_timeout)
+    let max_wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
+    max_wait.min(call.shared.options.idle_timeout)
 }
 
-fn question(image: &ClusterState, entry: &Entry, version: i16) -> Result<ReadRequest, ErrorCode> {
-    let wanted = &entry.wanted;
+fn read_request(image: &ClusterState, entry: &Entry, version: i16) -> Result<ReadRequest, ErrorCode> {
+    let requested = &entry.params;
     let key = match version >= BY_ID_SINCE {
         true => TopicKey::Id(entry.topic_id),
         false => TopicKey::Name(&entry.topic),
     };
     let topic = key.find(image)?;
-    if wanted.fetch_offset < 0 {
+    if requested.fetch_offset < 0 {
         return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
     }
     Ok(ReadRequest {
-        partition: partition(topic, wanted.partition)?,
-        offset: Offset(wanted.fetch_offset),
-        leader_epoch: known_epoch(wanted.current_leader_epoch),
-        last_epoch: known_epoch(wanted.last_fetched_epoch),
+        partition: partition(topic, requested.partition)?,
+        offset: Offset(requested.fetch_offset),
+        leader_epoch: known_epoch(requested.current_leader_epoch),
+        last_epoch: known_epoch(requested.last_fetched_epoch),
         // A client that supports redirects may read from a follower.
         from_follower: version >= RACKS_SINCE,
-        bytes_max: size(wanted.partition_max_bytes).max(1),
+        bytes_max: size(requested.partition_max_bytes).max(1),
     })
 }
 
-fn answered(partition_index: i32, outcome: Result<Read, FetchError>, version: i16) -> PartitionData {
+fn partition_data(partition_index: i32, outcome: Result<Read, FetchError>, version: i16) -> PartitionData {
     match outcome {
         Ok(read) => PartitionData {
             error_code: ErrorCode::NONE,

@@ -5,10 +5,10 @@ use super::Call;
 use crate::{
     ids::BrokerId,
     listener::kafka::{
-        error_code::Coded as _,
+        error_code::ToErrorCode as _,
         names::{NONE, broker_number, kafka_brokers},
     },
-    service::{Context, Refusal},
+    service::{Context, AdmissionError},
 };
 use cairn_proto::kafka::{
     ErrorCode,
@@ -19,19 +19,19 @@ use cairn_proto::kafka::{
 const GROUP: i8 = 0;
 const TRANSACTIONAL_ID: i8 = 1;
 /// The first version that looks up several keys at once.
-const MANY_SINCE: i16 = 4;
+const BATCHED_SINCE: i16 = 4;
 /// The timeout of a whole request, however many keys it has. Clients retry afterwards.
-const READY_MS: i32 = 10_000;
+const READY_TIMEOUT_MS: i32 = 10_000;
 
-type Problem = (ErrorCode, String);
+type ApiError = (ErrorCode, String);
 
 pub(super) async fn handle(
     call: &Call,
     request: FindCoordinatorRequest,
-) -> Result<FindCoordinatorResponse, Refusal> {
+) -> Result<FindCoordinatorResponse, AdmissionError> {
     // All keys share one deadline.
-    let context = call.until(READY_MS);
-    if call.version >= MANY_SINCE {
+    let context = call.context_with_timeout(READY_TIMEOUT_MS);
+    if call.version >= BATCHED_SINCE {
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
         for key in request.coordinator_keys {
             coordinators.push(find(call, &context, key, request.key_type).await);
@@ -65,10 +65,10 @@ async fn find(call: &Call, context: &Context, key: String, key_type: i8) -> Coor
     }
 }
 
-fn address(call: &Call, id: BrokerId) -> Result<(i32, String, i32), Problem> {
+fn address(call: &Call, id: BrokerId) -> Result<(i32, String, i32), ApiError> {
     let unavailable = |message: String| (ErrorCode::COORDINATOR_NOT_AVAILABLE, message);
     let image =
-        call.shared.broker.cluster(&call.context).map_err(|refusal| unavailable(refusal.to_string()))?;
+        call.shared.broker.cluster(&call.context).map_err(|rejection| unavailable(rejection.to_string()))?;
     let number = broker_number(id);
     let mut brokers = kafka_brokers(&image);
     let found = brokers.find(|(node_id, ..)| *node_id == number);

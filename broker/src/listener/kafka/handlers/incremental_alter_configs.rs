@@ -2,11 +2,11 @@
 
 use super::{
     Call,
-    alter_configs::{apply, check_named, no_value, told},
+    alter_configs::{apply, check_resources, no_value, error_fields},
 };
 use crate::{
-    listener::kafka::config_resource::Problem,
-    service::{ConfigChange, ConfigChanges, Refusal, is_topic_setting},
+    listener::kafka::config_resource::ApiError,
+    service::{ConfigChange, ConfigChanges, AdmissionError, is_topic_setting},
 };
 use cairn_proto::kafka::{
     ErrorCode,
@@ -19,18 +19,18 @@ use cairn_proto::kafka::{
 pub(super) async fn handle(
     call: &Call,
     request: IncrementalAlterConfigsRequest,
-) -> Result<IncrementalAlterConfigsResponse, Refusal> {
+) -> Result<IncrementalAlterConfigsResponse, AdmissionError> {
     let resources = request.resources.iter();
     let named = resources.map(|resource| (resource.resource_type, resource.resource_name.as_str()));
-    let checked = check_named(call, named);
+    let checked = check_resources(call, named);
     let mut responses = Vec::with_capacity(request.resources.len());
     for (resource, checked) in request.resources.into_iter().zip(checked) {
         let (resource_type, resource_name) = (resource.resource_type, resource.resource_name.clone());
         let outcome = match checked {
             Ok(()) => alter(call, resource, request.validate_only).await,
-            refused => refused,
+            rejected => rejected,
         };
-        let (error_code, error_message) = told(outcome);
+        let (error_code, error_message) = error_fields(outcome);
         responses.push(AlterConfigsResourceResponse {
             error_code,
             error_message,
@@ -51,15 +51,15 @@ const THROTTLES: [&str; 5] = [
     "follower.replication.throttled.replicas",
 ];
 
-async fn alter(call: &Call, resource: AlterConfigsResource, validate_only: bool) -> Result<(), Problem> {
+async fn alter(call: &Call, resource: AlterConfigsResource, validate_only: bool) -> Result<(), ApiError> {
     let changes = changes(resource.configs)?;
     let named = (resource.resource_type, resource.resource_name.as_str());
-    apply(call, named, ConfigChanges::Each(changes), validate_only).await
+    apply(call, named, ConfigChanges::Incremental(changes), validate_only).await
 }
 
 /// Converts the changes, ignoring resets of unknown settings. Kafka's tool resets its throttles whenever it checks
 /// progress, and MirrorMaker resets every setting that has its default at the source.
-fn changes(configs: Vec<AlterableConfig>) -> Result<Vec<(String, ConfigChange)>, Problem> {
+fn changes(configs: Vec<AlterableConfig>) -> Result<Vec<(String, ConfigChange)>, ApiError> {
     let mut changes = Vec::with_capacity(configs.len());
     for config in configs {
         let (name, change) = change(config)?;
@@ -77,7 +77,7 @@ fn changes(configs: Vec<AlterableConfig>) -> Result<Vec<(String, ConfigChange)>,
     Ok(changes)
 }
 
-fn change(config: AlterableConfig) -> Result<(String, ConfigChange), Problem> {
+fn change(config: AlterableConfig) -> Result<(String, ConfigChange), ApiError> {
     let AlterableConfig { name, config_operation, value } = config;
     let value = value.ok_or_else(|| no_value(&name));
     let change = match config_operation {

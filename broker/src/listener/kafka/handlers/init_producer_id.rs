@@ -2,7 +2,7 @@
 //! a new id. One with a transactional id may request the next epoch of its current id.
 
 use super::Call;
-use crate::{listener::kafka::error_code::Coded as _, service::Refusal};
+use crate::{listener::kafka::error_code::ToErrorCode as _, service::AdmissionError};
 use cairn_proto::kafka::{
     ErrorCode,
     init_producer_id::{InitProducerIdRequest, InitProducerIdResponse},
@@ -16,28 +16,28 @@ const TRANSACTION_TIMEOUT_MS_MAX: i32 = 900_000;
 pub(super) async fn handle(
     call: &Call,
     request: InitProducerIdRequest,
-) -> Result<InitProducerIdResponse, Refusal> {
-    let refused = |error_code| InitProducerIdResponse { error_code, producer_epoch: -1, ..Default::default() };
+) -> Result<InitProducerIdResponse, AdmissionError> {
+    let reject = |error_code| InitProducerIdResponse { error_code, producer_epoch: -1, ..Default::default() };
     let identity = (request.producer_id, request.producer_epoch);
     // The id and the epoch must be both set or both unset.
     if (identity.0 == NONE.0) != (identity.1 == NONE.1) {
-        return Ok(refused(ErrorCode::INVALID_REQUEST));
+        return Ok(reject(ErrorCode::INVALID_REQUEST));
     }
     let (producer_id, epoch) = match &request.transactional_id {
         None => NONE,
-        Some(id) if id.is_empty() => return Ok(refused(ErrorCode::INVALID_REQUEST)),
+        Some(id) if id.is_empty() => return Ok(reject(ErrorCode::INVALID_REQUEST)),
         Some(_) if !(1..=TRANSACTION_TIMEOUT_MS_MAX).contains(&request.transaction_timeout_ms) => {
-            return Ok(refused(ErrorCode::INVALID_TRANSACTION_TIMEOUT));
+            return Ok(reject(ErrorCode::INVALID_TRANSACTION_TIMEOUT));
         }
         Some(_) => identity,
     };
-    let given = call.shared.broker.init_producer_id(&call.context, producer_id, epoch.into()).await;
-    Ok(match given {
+    let result = call.shared.broker.init_producer_id(&call.context, producer_id, epoch.into()).await;
+    Ok(match result {
         Ok(identity) => InitProducerIdResponse {
             producer_id: identity.producer.get(),
             producer_epoch: identity.epoch,
             ..Default::default()
         },
-        Err(error) => refused(error.code()),
+        Err(error) => reject(error.code()),
     })
 }

@@ -6,8 +6,8 @@ use crate::{
         CoordinatorError,
         group::{Assignor, GroupError, JoinRequest, Joined, Waiter},
     },
-    listener::kafka::error_code::Coded as _,
-    service::{GroupCallError, Refusal},
+    listener::kafka::error_code::ToErrorCode as _,
+    service::{GroupCallError, AdmissionError},
 };
 use bytes::Bytes;
 use cairn_proto::kafka::join_group::{JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember};
@@ -15,36 +15,36 @@ use std::time::Duration;
 use uuid::Uuid;
 
 /// The first version in which a new member receives its id and must rejoin with it (KIP-394).
-const COMES_AGAIN_SINCE: i16 = 4;
+const MEMBER_ID_REQUIRED_SINCE: i16 = 4;
 /// The first version in which the protocol name may be null.
 const NO_PROTOCOL_SINCE: i16 = 7;
 /// The first version in which the leader may skip computing the assignment (KIP-814).
-const SKIPS_SINCE: i16 = 9;
+const SKIP_ASSIGNMENT_SINCE: i16 = 9;
 
-pub(super) async fn handle(call: &Call, request: JoinGroupRequest) -> Result<JoinGroupResponse, Refusal> {
+pub(super) async fn handle(call: &Call, request: JoinGroupRequest) -> Result<JoinGroupResponse, AdmissionError> {
     let (group, member_id) = (request.group_id.clone(), request.member_id.clone());
-    let request = (understood(call, request), call.take_memory());
+    let request = (parse_request(call, request), call.take_memory());
     let joined = call.shared.broker.join_group(&call.context, &group, request).await;
     Ok(match joined {
-        Ok(joined) => answered(joined),
+        Ok(joined) => encode_response(joined),
         Err(error) => {
-            let given = match &error {
+            let assigned_id = match &error {
                 GroupCallError::Coordinator(CoordinatorError::Group(GroupError::MemberIdRequired(id))) => id.clone(),
                 _ => member_id,
             };
             let protocol_name = (call.version < NO_PROTOCOL_SINCE).then(String::new);
-            JoinGroupResponse { error_code: error.code(), member_id: given, protocol_name, ..Default::default() }
+            JoinGroupResponse { error_code: error.code(), member_id: assigned_id, protocol_name, ..Default::default() }
         }
     })
 }
 
-fn understood(call: &Call, request: JoinGroupRequest) -> JoinRequest {
+fn parse_request(call: &Call, request: JoinGroupRequest) -> JoinRequest {
     let session_timeout = milliseconds(request.session_timeout_ms).unwrap_or_default();
-    let named_after = request.group_instance_id.as_deref().unwrap_or(&call.context.client_id);
+    let id_prefix = request.group_instance_id.as_deref().unwrap_or(&call.context.client_id);
     JoinRequest {
         // The coordinator assigns the waiter id.
         waiter: Waiter(0),
-        new_member_id: format!("{named_after}-{}", Uuid::new_v4()),
+        new_member_id: format!("{id_prefix}-{}", Uuid::new_v4()),
         member_id: request.member_id,
         instance_id: request.group_instance_id,
         client_id: call.context.client_id.to_string(),
@@ -62,8 +62,8 @@ fn understood(call: &Call, request: JoinGroupRequest) -> JoinRequest {
                 metadata: Bytes::copy_from_slice(&protocol.metadata),
             })
             .collect(),
-        comes_again: call.version >= COMES_AGAIN_SINCE,
-        may_skip_assignment: call.version >= SKIPS_SINCE,
+        requires_member_id: call.version >= MEMBER_ID_REQUIRED_SINCE,
+        may_skip_assignment: call.version >= SKIP_ASSIGNMENT_SINCE,
     }
 }
 
@@ -71,7 +71,7 @@ fn milliseconds(given: i32) -> Option<Duration> {
     u64::try_from(given).ok().map(Duration::from_millis)
 }
 
-fn answered(joined: Joined) -> JoinGroupResponse {
+fn encode_response(joined: Joined) -> JoinGroupResponse {
     let members = joined.members.into_iter().map(|member| JoinGroupResponseMember {
         member_id: member.member_id,
         group_instance_id: member.instance_id,

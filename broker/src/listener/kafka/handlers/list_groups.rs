@@ -1,7 +1,7 @@
 //! `ListGroups`: lists the groups that this broker coordinates, optionally filtered by state and type.
 
 use super::Call;
-use crate::{coordinator::group::GroupKind, listener::kafka::error_code::Coded as _, service::Refusal};
+use crate::{coordinator::group::GroupKind, listener::kafka::error_code::ToErrorCode as _, service::AdmissionError};
 use cairn_proto::kafka::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 
 /// Kafka's name for the group type, which indicates whether a member or the coordinator assigns partitions.
@@ -13,18 +13,18 @@ fn group_type(kind: GroupKind) -> &'static str {
 }
 
 #[expect(clippy::unused_async, reason = "handlers are called alike")]
-pub(super) async fn handle(call: &Call, request: ListGroupsRequest) -> Result<ListGroupsResponse, Refusal> {
+pub(super) async fn handle(call: &Call, request: ListGroupsRequest) -> Result<ListGroupsResponse, AdmissionError> {
     let all = match call.shared.broker.list_groups(&call.context) {
         Ok(all) => all,
         Err(error) => return Ok(ListGroupsResponse { error_code: error.code(), ..Default::default() }),
     };
     let passes = |filter: &[String], given: &str| {
-        filter.is_empty() || filter.iter().any(|wanted| wanted.eq_ignore_ascii_case(given))
+        filter.is_empty() || filter.iter().any(|allowed| allowed.eq_ignore_ascii_case(given))
     };
-    let wanted = all
+    let matching = all
         .into_iter()
         .filter(|(_, group)| passes(&request.states_filter, group.state) && passes(&request.types_filter, group_type(group.kind)));
-    let groups = wanted.map(|(group_id, group)| ListedGroup {
+    let groups = matching.map(|(group_id, group)| ListedGroup {
         group_id,
         protocol_type: group.protocol_type.unwrap_or_default(),
         group_state: group.state.to_owned(),

@@ -3,12 +3,12 @@
 use super::Call;
 use crate::{
     listener::kafka::{
-        error_code::Coded as _,
+        error_code::ToErrorCode as _,
         names::{NONE, TopicKey, known_epoch, partition},
     },
     metadata::ClusterState,
-    replication::{FetchError, OffsetAnswer, OffsetQuery},
-    service::{OffsetRequest, Refusal},
+    replication::{FetchError, OffsetLookup, OffsetQuery},
+    service::{OffsetRequest, AdmissionError},
 };
 use cairn_proto::kafka::{
     ErrorCode,
@@ -19,63 +19,63 @@ use cairn_proto::kafka::{
 };
 
 /// The timestamp that requests the last offset in remote storage, and its first version. Cairn has no remote storage.
-const LATEST_ELSEWHERE: i64 = -5;
-const ELSEWHERE_SINCE: i16 = 9;
+const LATEST_TIERED: i64 = -5;
+const TIERED_SINCE: i16 = 9;
 /// The first version in which clients understand `OFFSET_NOT_AVAILABLE`.
 const NOT_AVAILABLE_SINCE: i16 = 5;
 
-type Answer = Result<OffsetAnswer, FetchError>;
+type LookupResult = Result<OffsetLookup, FetchError>;
 
-pub(super) async fn handle(call: &Call, request: ListOffsetsRequest) -> Result<ListOffsetsResponse, Refusal> {
+pub(super) async fn handle(call: &Call, request: ListOffsetsRequest) -> Result<ListOffsetsResponse, AdmissionError> {
     let broker = &call.shared.broker;
     let image = broker.cluster(&call.context)?;
     // Invalid partitions get an error at their position. The valid ones are looked up together.
-    let mut asked = Vec::new();
+    let mut requests = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let understood = |wanted: &ListOffsetsPartition| {
-            let query = question(&image, &topic.name, wanted, call.version);
-            let outcome = query.map(|query| asked.push(query));
-            (wanted.partition_index, outcome)
+        let parse = |requested: &ListOffsetsPartition| {
+            let query = offset_request(&image, &topic.name, requested, call.version);
+            let outcome = query.map(|query| requests.push(query));
+            (requested.partition_index, outcome)
         };
-        let partitions: Vec<_> = topic.partitions.iter().map(understood).collect();
+        let partitions: Vec<_> = topic.partitions.iter().map(parse).collect();
         topics.push((topic.name, partitions));
     }
-    let answers = broker.list_offsets(&call.context, asked).await;
-    let (mut answers, refused) = match answers {
-        Ok(answers) => (answers.into_iter(), ErrorCode::UNKNOWN_SERVER_ERROR),
+    let results = broker.list_offsets(&call.context, requests).await;
+    let (mut results, fallback_code) = match results {
+        Ok(results) => (results.into_iter(), ErrorCode::UNKNOWN_SERVER_ERROR),
         Err(error) => (Vec::new().into_iter(), error.code()),
     };
-    let mut answer = |(partition_index, outcome): (i32, Result<(), ErrorCode>)| match outcome {
-        Ok(()) => match answers.next() {
-            Some(answer) => answered(partition_index, answer, call.version),
-            None => failed(partition_index, refused),
+    let mut encode = |(partition_index, outcome): (i32, Result<(), ErrorCode>)| match outcome {
+        Ok(()) => match results.next() {
+            Some(result) => partition_response(partition_index, result, call.version),
+            None => failed(partition_index, fallback_code),
         },
         Err(error_code) => failed(partition_index, error_code),
     };
     let topics = topics.into_iter().map(|(name, partitions)| ListOffsetsTopicResponse {
         name,
-        partitions: partitions.into_iter().map(&mut answer).collect(),
+        partitions: partitions.into_iter().map(&mut encode).collect(),
     });
     Ok(ListOffsetsResponse { topics: topics.collect(), ..Default::default() })
 }
 
-fn question(
+fn offset_request(
     image: &ClusterState,
     topic: &str,
-    wanted: &ListOffsetsPartition,
+    requested: &ListOffsetsPartition,
     version: i16,
 ) -> Result<OffsetRequest, ErrorCode> {
     let topic = TopicKey::Name(topic).find(image)?;
-    let partition = partition(topic, wanted.partition_index)?;
-    if wanted.timestamp == LATEST_ELSEWHERE && version >= ELSEWHERE_SINCE {
+    let partition = partition(topic, requested.partition_index)?;
+    if requested.timestamp == LATEST_TIERED && version >= TIERED_SINCE {
         // No error, and no offset.
         return Err(ErrorCode::NONE);
     }
     Ok(OffsetRequest {
         partition,
-        leader_epoch: known_epoch(wanted.current_leader_epoch),
-        query: query(wanted.timestamp, version).ok_or(ErrorCode::UNSUPPORTED_VERSION)?,
+        leader_epoch: known_epoch(requested.current_leader_epoch),
+        query: query(requested.timestamp, version).ok_or(ErrorCode::UNSUPPORTED_VERSION)?,
     })
 }
 
@@ -92,14 +92,14 @@ fn query(timestamp: i64, version: i16) -> Option<OffsetQuery> {
     }
 }
 
-fn answered(partition_index: i32, answer: Answer, version: i16) -> ListOffsetsPartitionResponse {
-    match answer {
-        Ok(answer) => ListOffsetsPartitionResponse {
+fn partition_response(partition_index: i32, result: LookupResult, version: i16) -> ListOffsetsPartitionResponse {
+    match result {
+        Ok(result) => ListOffsetsPartitionResponse {
             partition_index,
             error_code: ErrorCode::NONE,
-            timestamp: answer.timestamp_ms.unwrap_or(-1),
-            offset: answer.offset.map_or(-1, |offset| offset.get()),
-            leader_epoch: answer.leader_epoch.map_or(NONE, |epoch| epoch.get()),
+            timestamp: result.timestamp_ms.unwrap_or(-1),
+            offset: result.offset.map_or(-1, |offset| offset.get()),
+            leader_epoch: result.leader_epoch.map_or(NONE, |epoch| epoch.get()),
         },
         Err(error) => match error.code() {
             ErrorCode::OFFSET_NOT_AVAILABLE if version < NOT_AVAILABLE_SINCE => {
@@ -120,9 +120,9 @@ mod tests {
 
     #[test]
     fn offset_not_available_maps_to_a_code_that_the_version_knows() {
-        let told = |version| answered(0, Err(FetchError::NotAvailable), version).error_code;
-        assert_eq!(told(4), ErrorCode::LEADER_NOT_AVAILABLE);
-        assert_eq!(told(5), ErrorCode::OFFSET_NOT_AVAILABLE);
+        let code_for = |version| partition_response(0, Err(FetchError::NotAvailable), version).error_code;
+        assert_eq!(code_for(4), ErrorCode::LEADER_NOT_AVAILABLE);
+        assert_eq!(code_for(5), ErrorCode::OFFSET_NOT_AVAILABLE);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! `ListPartitionReassignments`: lists the reassignments in progress.
 
-use super::{Call, metadata::numbers};
-use crate::{listener::kafka::error_code::Coded as _, service::Refusal};
+use super::{Call, metadata::broker_ids};
+use crate::{listener::kafka::error_code::ToErrorCode as _, service::AdmissionError};
 use cairn_proto::kafka::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, OngoingPartitionReassignment,
     OngoingTopicReassignment,
@@ -11,7 +11,7 @@ use cairn_proto::kafka::list_partition_reassignments::{
 pub(super) async fn handle(
     call: &Call,
     request: ListPartitionReassignmentsRequest,
-) -> Result<ListPartitionReassignmentsResponse, Refusal> {
+) -> Result<ListPartitionReassignmentsResponse, AdmissionError> {
     let moving = match call.shared.broker.reassignments(&call.context, "") {
         Ok(moving) => moving,
         Err(error) => {
@@ -22,17 +22,17 @@ pub(super) async fn handle(
     let mut topics: Vec<OngoingTopicReassignment> = Vec::new();
     for (name, index, record) in moving {
         let partition_index = i32::try_from(index.get()).unwrap_or(i32::MAX);
-        let is_asked = request.topics.as_ref().is_none_or(|asked| {
-            asked.iter().any(|topic| topic.name == name && topic.partition_indexes.contains(&partition_index))
+        let is_requested = request.topics.as_ref().is_none_or(|requested| {
+            requested.iter().any(|topic| topic.name == name && topic.partition_indexes.contains(&partition_index))
         });
-        if !is_asked {
+        if !is_requested {
             continue;
         }
         let partition = OngoingPartitionReassignment {
             partition_index,
-            replicas: numbers(&record.replicas),
-            adding_replicas: numbers(&record.adding),
-            removing_replicas: numbers(&record.removing),
+            replicas: broker_ids(&record.replicas),
+            adding_replicas: broker_ids(&record.adding),
+            removing_replicas: broker_ids(&record.removing),
         };
         match topics.last_mut() {
             Some(last) if last.name == name => last.partitions.push(partition),

@@ -4,11 +4,11 @@
 use super::{Call, describe_cluster::CLUSTER_OPERATIONS};
 use crate::{
     listener::kafka::{
-        error_code::Coded as _,
+        error_code::ToErrorCode as _,
         names::{NONE, TopicKey, broker_number, cluster_id, controller_number, kafka_brokers_with},
     },
     metadata::{BrokerRecord, BrokerSet, ClusterState, PartitionRecord, Topic},
-    service::{Broker, Context, Refusal, TopicError},
+    service::{Broker, Context, AdmissionError, TopicError},
 };
 use cairn_proto::kafka::{
     ErrorCode,
@@ -24,25 +24,25 @@ use std::{collections::HashSet, sync::Arc};
 /// and alter configs.
 pub(super) const TOPIC_OPERATIONS: i32 = 0b1101_1111_1000;
 /// The first version in which a topic can be requested by id and returned without a name.
-const NAMELESS_SINCE: i16 = 12;
+const BY_ID_SINCE: i16 = 12;
 /// The timeout for creating all topics of a request. Clients wait 30 s and then try another broker.
-const MADE_WITHIN_MS: i32 = 10_000;
+const CREATE_TIMEOUT_MS: i32 = 10_000;
 /// Maximum topics created concurrently.
-const MADE_AT_ONCE: usize = 32;
+const CREATE_CONCURRENCY: usize = 32;
 
-pub(super) async fn handle(call: &Call, request: MetadataRequest) -> Result<MetadataResponse, Refusal> {
+pub(super) async fn handle(call: &Call, request: MetadataRequest) -> Result<MetadataResponse, AdmissionError> {
     let broker = &call.shared.broker;
-    broker.await_successors().await;
+    broker.await_failover().await;
     let may_create = request.allow_auto_topic_creation && call.shared.options.auto_create_topics;
     let mut topics = match &request.topics {
-        Some(asked) if call.version > 0 || !asked.is_empty() => asked_topics(call, asked, may_create).await?,
+        Some(requested) if call.version > 0 || !requested.is_empty() => requested_topics(call, requested, may_create).await?,
         _ => all_topics(&*broker.cluster(&call.context)?),
     };
     if request.include_topic_authorized_operations {
         topics.iter_mut().for_each(|topic| topic.topic_authorized_operations = TOPIC_OPERATIONS);
     }
     let image = broker.cluster(&call.context)?;
-    let lost = broker.lately_lost();
+    let lost = broker.recently_lost_leaders();
     let brokers = kafka_brokers_with(&image, &lost).map(|(node_id, record, host, port)| {
         let rack = record.rack.clone();
         MetadataResponseBroker { node_id, host, port, rack }
@@ -62,48 +62,48 @@ pub(super) async fn handle(call: &Call, request: MetadataRequest) -> Result<Meta
 
 fn all_topics(image: &ClusterState) -> Vec<MetadataResponseTopic> {
     let topics = image.names.values().filter_map(|id| image.topic(*id));
-    topics.map(|topic| described(image, topic)).collect()
+    topics.map(|topic| describe_topic(image, topic)).collect()
 }
 
-async fn asked_topics(
+async fn requested_topics(
     call: &Call,
-    asked: &[MetadataRequestTopic],
+    requested: &[MetadataRequestTopic],
     may_create: bool,
-) -> Result<Vec<MetadataResponseTopic>, Refusal> {
+) -> Result<Vec<MetadataResponseTopic>, AdmissionError> {
     let broker = &call.shared.broker;
     // A topic that is requested twice is returned once.
     let mut seen = HashSet::new();
-    let asked: Vec<_> = asked.iter().filter(|one| seen.insert((&one.name, one.topic_id))).collect();
-    let context = call.until(MADE_WITHIN_MS);
-    let mut found = Vec::with_capacity(asked.len());
-    for some in asked.chunks(MADE_AT_ONCE) {
-        found.extend(join_all(some.iter().map(|one| find(broker, (call, &context), one, may_create))).await);
+    let requested: Vec<_> = requested.iter().filter(|entry| seen.insert((&entry.name, entry.topic_id))).collect();
+    let context = call.context_with_timeout(CREATE_TIMEOUT_MS);
+    let mut found = Vec::with_capacity(requested.len());
+    for chunk in requested.chunks(CREATE_CONCURRENCY) {
+        found.extend(join_all(chunk.iter().map(|entry| find(broker, (call, &context), entry, may_create))).await);
     }
     let image = broker.cluster(&call.context)?;
-    let told = |(one, found): (&MetadataRequestTopic, Result<Arc<Topic>, ErrorCode>)| match found {
-        Ok(topic) => described(&image, &topic),
+    let encode = |(entry, found): (&MetadataRequestTopic, Result<Arc<Topic>, ErrorCode>)| match found {
+        Ok(topic) => describe_topic(&image, &topic),
         Err(error_code) => {
-            let nameless = (call.version < NAMELESS_SINCE).then(String::new);
-            let name = one.name.clone().filter(|_| !is_by_id(call, one)).or(nameless);
-            MetadataResponseTopic { error_code, name, topic_id: one.topic_id, ..Default::default() }
+            let nameless = (call.version < BY_ID_SINCE).then(String::new);
+            let name = entry.name.clone().filter(|_| !is_by_id(call, entry)).or(nameless);
+            MetadataResponseTopic { error_code, name, topic_id: entry.topic_id, ..Default::default() }
         }
     };
-    Ok(asked.into_iter().zip(found).map(told).collect())
+    Ok(requested.into_iter().zip(found).map(encode).collect())
 }
 
 async fn find(
     broker: &Broker,
     (call, context): (&Call, &Context),
-    asked: &MetadataRequestTopic,
+    requested: &MetadataRequestTopic,
     may_create: bool,
 ) -> Result<Arc<Topic>, ErrorCode> {
-    let image = broker.cluster(context).map_err(|refusal| refusal.code())?;
-    match &asked.name {
-        _ if is_by_id(call, asked) => TopicKey::Id(asked.topic_id).find(&image).cloned(),
-        Some(_) if !asked.topic_id.is_nil() => Err(ErrorCode::INVALID_REQUEST),
+    let image = broker.cluster(context).map_err(|rejection| rejection.code())?;
+    match &requested.name {
+        _ if is_by_id(call, requested) => TopicKey::Id(requested.topic_id).find(&image).cloned(),
+        Some(_) if !requested.topic_id.is_nil() => Err(ErrorCode::INVALID_REQUEST),
         Some(name) if may_create => {
             let found = broker.find_or_create_topic(context, name).await;
-            found.map_err(|error| not_made(&error))
+            found.map_err(|error| create_error_code(&error))
         }
         Some(name) => match TopicKey::Name(name).find(&image) {
             Err(_) if !crate::metadata::is_topic_name(name) => Err(ErrorCode::INVALID_TOPIC_EXCEPTION),
@@ -116,7 +116,7 @@ async fn find(
 
 /// The error code for a failed auto-creation. Transient quorum errors become `LEADER_NOT_AVAILABLE`, because clients
 /// retry soon only on that code.
-fn not_made(error: &TopicError) -> ErrorCode {
+fn create_error_code(error: &TopicError) -> ErrorCode {
     match error.code() {
         ErrorCode::NOT_CONTROLLER | ErrorCode::REQUEST_TIMED_OUT | ErrorCode::THROTTLING_QUOTA_EXCEEDED => {
             ErrorCode::LEADER_NOT_AVAILABLE
@@ -126,20 +126,20 @@ fn not_made(error: &TopicError) -> ErrorCode {
 }
 
 /// Whether to look the topic up by id. An id takes precedence over a name.
-fn is_by_id(call: &Call, asked: &MetadataRequestTopic) -> bool {
-    call.version >= NAMELESS_SINCE && !asked.topic_id.is_nil()
+fn is_by_id(call: &Call, requested: &MetadataRequestTopic) -> bool {
+    call.version >= BY_ID_SINCE && !requested.topic_id.is_nil()
 }
 
-pub(super) fn numbers(brokers: &BrokerSet) -> Vec<i32> {
+pub(super) fn broker_ids(brokers: &BrokerSet) -> Vec<i32> {
     brokers.iter().map(broker_number).collect()
 }
 
 /// The brokers that have a replica and are down.
 pub(super) fn offline(image: &ClusterState, record: &PartitionRecord) -> Vec<i32> {
-    numbers(&record.replicas.filter(|id| !image.broker(id).is_some_and(BrokerRecord::is_live)))
+    broker_ids(&record.replicas.filter(|id| !image.broker(id).is_some_and(BrokerRecord::is_live)))
 }
 
-fn described(image: &ClusterState, topic: &Topic) -> MetadataResponseTopic {
+fn describe_topic(image: &ClusterState, topic: &Topic) -> MetadataResponseTopic {
     let partition = |(index, record): (crate::ids::PartitionIndex, &PartitionRecord)| {
         let leader = record.leader;
         MetadataResponsePartition {
@@ -147,8 +147,8 @@ fn described(image: &ClusterState, topic: &Topic) -> MetadataResponseTopic {
             partition_index: i32::try_from(index.get()).unwrap_or(NONE),
             leader_id: leader.map_or(NONE, broker_number),
             leader_epoch: record.leader_epoch.get(),
-            replica_nodes: numbers(&record.replicas),
-            isr_nodes: numbers(&record.isr),
+            replica_nodes: broker_ids(&record.replicas),
+            isr_nodes: broker_ids(&record.isr),
             offline_replicas: offline(image, record),
         }
     };

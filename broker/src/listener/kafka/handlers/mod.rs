@@ -4,7 +4,7 @@
 pub(super) mod produce;
 
 use super::answering::Call;
-use crate::service::Refusal;
+use crate::service::AdmissionError;
 use cairn_proto::kafka::{ApiKey, RequestBody, ResponseBody};
 
 /// Declares the supported and advertised APIs as `Name => module`. Produce is handled separately.
@@ -19,7 +19,7 @@ macro_rules! handlers {
         ///
         /// # Errors
         /// The broker is shutting down: the connection ends.
-        pub(super) async fn answer(call: &Call, request: RequestBody) -> Result<ResponseBody, Refusal> {
+        pub(super) async fn answer(call: &Call, request: RequestBody) -> Result<ResponseBody, AdmissionError> {
             match request {
                 // Boxed, so that a connection's future is not as large as the largest handler's.
                 $(RequestBody::$api(request) => Ok(Box::pin($module::handle(call, request)).await?.into()),)*

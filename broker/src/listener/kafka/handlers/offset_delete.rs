@@ -3,12 +3,12 @@
 
 use super::Call;
 use crate::{
-    coordinator::{ForgottenOffsets, groups::Place},
+    coordinator::{DeletedOffsets, groups::PartitionKey},
     listener::kafka::{
-        error_code::Coded as _,
-        names::{TopicKey, partition, weight},
+        error_code::ToErrorCode as _,
+        names::{TopicKey, partition, item_weight},
     },
-    service::Refusal,
+    service::AdmissionError,
 };
 use cairn_proto::kafka::{
     ErrorCode,
@@ -18,39 +18,39 @@ use cairn_proto::kafka::{
 };
 use std::collections::BTreeSet;
 
-pub(super) async fn handle(call: &Call, request: OffsetDeleteRequest) -> Result<OffsetDeleteResponse, Refusal> {
+pub(super) async fn handle(call: &Call, request: OffsetDeleteRequest) -> Result<OffsetDeleteResponse, AdmissionError> {
     let broker = &call.shared.broker;
     let image = broker.cluster(&call.context)?;
-    let places = request.topics.iter().map(|topic| weight(&topic.name, topic.partitions.len())).sum();
-    if let Err(refusal) = broker.check_places(places) {
-        return Ok(OffsetDeleteResponse { error_code: refusal.code(), ..Default::default() });
+    let item_count = request.topics.iter().map(|topic| item_weight(&topic.name, topic.partitions.len())).sum();
+    if let Err(rejection) = broker.check_item_count(item_count) {
+        return Ok(OffsetDeleteResponse { error_code: rejection.code(), ..Default::default() });
     }
-    let mut places = Vec::new();
+    let mut keys = Vec::new();
     for topic in &request.topics {
-        for wanted in &topic.partitions {
-            places.push((topic.name.clone(), wanted.partition_index));
+        for requested in &topic.partitions {
+            keys.push((topic.name.clone(), requested.partition_index));
         }
     }
-    let ForgottenOffsets { gone, in_use } =
-        match broker.delete_offsets(&call.context, &request.group_id, places).await {
-            Ok(forgotten) => forgotten,
+    let DeletedOffsets { deleted: gone, in_use } =
+        match broker.delete_offsets(&call.context, &request.group_id, keys).await {
+            Ok(deleted) => deleted,
             Err(error) => return Ok(OffsetDeleteResponse { error_code: error.code(), ..Default::default() }),
         };
     let (gone, in_use) = (BTreeSet::from_iter(gone), BTreeSet::from_iter(in_use));
-    let code = |place: &Place| {
-        if gone.contains(place) {
+    let code = |key: &PartitionKey| {
+        if gone.contains(key) {
             return ErrorCode::NONE;
         }
-        match TopicKey::Name(&place.0).find(&image).and_then(|topic| partition(topic, place.1)) {
+        match TopicKey::Name(&key.0).find(&image).and_then(|topic| partition(topic, key.1)) {
             Err(error_code) => error_code,
-            Ok(_) if in_use.contains(place) => ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC,
+            Ok(_) if in_use.contains(key) => ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC,
             Ok(_) => ErrorCode::NONE,
         }
     };
     let topics = request.topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|wanted| OffsetDeleteResponsePartition {
-            partition_index: wanted.partition_index,
-            error_code: code(&(topic.name.clone(), wanted.partition_index)),
+        let partitions = topic.partitions.iter().map(|requested| OffsetDeleteResponsePartition {
+            partition_index: requested.partition_index,
+            error_code: code(&(topic.name.clone(), requested.partition_index)),
         });
         OffsetDeleteResponseTopic { partitions: partitions.collect(), name: topic.name }
     });

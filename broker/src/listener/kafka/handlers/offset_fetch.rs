@@ -3,9 +3,9 @@
 
 use super::Call;
 use crate::{
-    coordinator::{FoundOffsets, groups::Place},
-    listener::kafka::{error_code::Coded as _, names::{NONE, weight}},
-    service::{Context, Refusal},
+    coordinator::{CommittedOffsets, groups::PartitionKey},
+    listener::kafka::{error_code::ToErrorCode as _, names::{NONE, item_weight}},
+    service::{Context, AdmissionError},
 };
 use cairn_proto::kafka::{
     ErrorCode,
@@ -18,27 +18,27 @@ use cairn_proto::kafka::{
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The first version that fetches several groups at once.
-const MANY_SINCE: i16 = 8;
+const BATCHED_SINCE: i16 = 8;
 /// The total wait for all groups of a request to load. Clients retry afterwards.
-const READY_MS: i32 = 5_000;
+const READY_TIMEOUT_MS: i32 = 5_000;
 
-pub(super) async fn handle(call: &Call, request: OffsetFetchRequest) -> Result<OffsetFetchResponse, Refusal> {
-    let of_one = request.topics.iter().flatten().map(|topic| weight(&topic.name, topic.partition_indexes.len()));
-    let of_many = request.groups.iter().flat_map(|group| group.topics.iter().flatten());
-    let of_many = of_many.map(|topic| weight(&topic.name, topic.partition_indexes.len()));
+pub(super) async fn handle(call: &Call, request: OffsetFetchRequest) -> Result<OffsetFetchResponse, AdmissionError> {
+    let single = request.topics.iter().flatten().map(|topic| item_weight(&topic.name, topic.partition_indexes.len()));
+    let batched = request.groups.iter().flat_map(|group| group.topics.iter().flatten());
+    let batched = batched.map(|topic| item_weight(&topic.name, topic.partition_indexes.len()));
     // A group without topics requests all its committed offsets.
-    let is_whole = |group: &&OffsetFetchRequestGroup| group.topics.as_ref().is_none_or(Vec::is_empty);
-    let whole = request.groups.iter().filter(is_whole).count();
-    call.shared.broker.check_consumed(of_one.chain(of_many).chain([whole]).sum())?;
+    let wants_all = |group: &&OffsetFetchRequestGroup| group.topics.as_ref().is_none_or(Vec::is_empty);
+    let unfiltered = request.groups.iter().filter(wants_all).count();
+    call.shared.broker.check_subscription_count(single.chain(batched).chain([unfiltered]).sum())?;
     // All groups share one deadline.
-    let context = call.until(READY_MS);
-    if call.version >= MANY_SINCE {
+    let context = call.context_with_timeout(READY_TIMEOUT_MS);
+    if call.version >= BATCHED_SINCE {
         // Skip duplicates, because a result may contain all of a group's offsets.
         let mut seen = BTreeSet::new();
         let mut groups = Vec::new();
         for group in request.groups {
             if seen.insert(group.group_id.clone()) {
-                groups.push(of_group(call, &context, group).await);
+                groups.push(fetch_group(call, &context, group).await);
             }
         }
         return Ok(OffsetFetchResponse { groups, ..Default::default() });
@@ -50,16 +50,16 @@ pub(super) async fn handle(call: &Call, request: OffsetFetchRequest) -> Result<O
         });
         topics.collect()
     });
-    let group = of_group(call, &context, OffsetFetchRequestGroup { group_id: request.group_id, topics }).await;
+    let group = fetch_group(call, &context, OffsetFetchRequestGroup { group_id: request.group_id, topics }).await;
     let topics = group.topics.into_iter().map(|topic| OffsetFetchResponseTopic {
         name: topic.name,
-        partitions: topic.partitions.into_iter().map(as_before).collect(),
+        partitions: topic.partitions.into_iter().map(to_legacy).collect(),
     });
     Ok(OffsetFetchResponse { error_code: group.error_code, topics: topics.collect(), ..Default::default() })
 }
 
 /// Converts a partition's result to the single-group format of older versions.
-fn as_before(partition: OffsetFetchResponsePartitions) -> OffsetFetchResponsePartition {
+fn to_legacy(partition: OffsetFetchResponsePartitions) -> OffsetFetchResponsePartition {
     OffsetFetchResponsePartition {
         partition_index: partition.partition_index,
         committed_offset: partition.committed_offset,
@@ -69,36 +69,36 @@ fn as_before(partition: OffsetFetchResponsePartitions) -> OffsetFetchResponsePar
     }
 }
 
-async fn of_group(call: &Call, context: &Context, asked: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup {
-    let OffsetFetchRequestGroup { group_id, mut topics } = asked;
-    tell_once(topics.iter_mut().flatten());
-    let wanted: Option<Vec<Place>> = topics.as_ref().map(|topics| {
-        let places = |topic: &OffsetFetchRequestTopics| {
+async fn fetch_group(call: &Call, context: &Context, request: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup {
+    let OffsetFetchRequestGroup { group_id, mut topics } = request;
+    dedup_partitions(topics.iter_mut().flatten());
+    let requested: Option<Vec<PartitionKey>> = topics.as_ref().map(|topics| {
+        let keys = |topic: &OffsetFetchRequestTopics| {
             let name = topic.name.clone();
             topic.partition_indexes.clone().into_iter().map(move |index| (name.clone(), index))
         };
-        topics.iter().flat_map(places).collect()
+        topics.iter().flat_map(keys).collect()
     });
     // If the coordinator is still not ready, the next call reports it.
     let _ = call.shared.broker.wait_for_group(context, &group_id).await;
-    let found = call.shared.broker.committed_offsets(&call.context, &group_id, wanted.as_deref());
+    let found = call.shared.broker.committed_offsets(&call.context, &group_id, requested.as_deref());
     let (found, error_code) = match found.map_err(|error| error.code()) {
         Ok(found) => (found, ErrorCode::NONE),
         // Some clients treat the first code as fatal. On the second they look up the coordinator again.
-        Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) => (FoundOffsets::new(), ErrorCode::NOT_COORDINATOR),
-        Err(error_code) => (FoundOffsets::new(), error_code),
+        Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) => (CommittedOffsets::new(), ErrorCode::NOT_COORDINATOR),
+        Err(error_code) => (CommittedOffsets::new(), error_code),
     };
     let topics = topics.unwrap_or_else(|| topics_of(&found));
     let topics = topics.into_iter().map(|topic| {
-        let one = |index: i32| partition(&found, (topic.name.clone(), index), error_code);
-        let partitions = topic.partition_indexes.iter().map(|index| one(*index)).collect();
+        let encode = |index: i32| partition(&found, (topic.name.clone(), index), error_code);
+        let partitions = topic.partition_indexes.iter().map(|index| encode(*index)).collect();
         OffsetFetchResponseTopics { name: topic.name.clone(), partitions }
     });
     OffsetFetchResponseGroup { topics: topics.collect(), group_id, error_code }
 }
 
 /// Keeps only the first occurrence of each partition, because a result can be much larger than its request.
-fn tell_once<'a>(topics: impl Iterator<Item = &'a mut OffsetFetchRequestTopics>) {
+fn dedup_partitions<'a>(topics: impl Iterator<Item = &'a mut OffsetFetchRequestTopics>) {
     let mut seen = BTreeSet::new();
     for OffsetFetchRequestTopics { name, partition_indexes } in topics {
         partition_indexes.retain(|index| seen.insert((name.clone(), *index)));
@@ -106,7 +106,7 @@ fn tell_once<'a>(topics: impl Iterator<Item = &'a mut OffsetFetchRequestTopics>)
 }
 
 /// Lists the partitions that were found, in the request's format.
-fn topics_of(found: &FoundOffsets) -> Vec<OffsetFetchRequestTopics> {
+fn topics_of(found: &CommittedOffsets) -> Vec<OffsetFetchRequestTopics> {
     let mut topics: BTreeMap<&String, Vec<i32>> = BTreeMap::new();
     for (name, index) in found.keys() {
         topics.entry(name).or_default().push(*index);
@@ -117,10 +117,10 @@ fn topics_of(found: &FoundOffsets) -> Vec<OffsetFetchRequestTopics> {
     topics.into_iter().map(topic).collect()
 }
 
-fn partition(found: &FoundOffsets, place: Place, error_code: ErrorCode) -> OffsetFetchResponsePartitions {
-    let committed = found.get(&place);
+fn partition(found: &CommittedOffsets, key: PartitionKey, error_code: ErrorCode) -> OffsetFetchResponsePartitions {
+    let committed = found.get(&key);
     OffsetFetchResponsePartitions {
-        partition_index: place.1,
+        partition_index: key.1,
         committed_offset: committed.map_or(-1, |committed| committed.offset),
         committed_leader_epoch: committed.and_then(|committed| committed.leader_epoch).unwrap_or(NONE),
         metadata: Some(committed.map(|committed| committed.metadata.clone()).unwrap_or_default()),

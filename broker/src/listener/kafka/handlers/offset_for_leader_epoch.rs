@@ -4,11 +4,11 @@ use super::Call;
 use crate::{
     ids::LeaderEpoch,
     listener::kafka::{
-        error_code::Coded as _,
+        error_code::ToErrorCode as _,
         names::{TopicKey, known_epoch, partition},
     },
     metadata::ClusterState,
-    service::{EpochEnd, EpochRequest, Refusal},
+    service::{EpochEnd, EpochRequest, AdmissionError},
 };
 use cairn_proto::kafka::{
     ErrorCode,
@@ -21,39 +21,39 @@ use cairn_proto::kafka::{
 pub(super) async fn handle(
     call: &Call,
     request: OffsetForLeaderEpochRequest,
-) -> Result<OffsetForLeaderEpochResponse, Refusal> {
+) -> Result<OffsetForLeaderEpochResponse, AdmissionError> {
     let broker = &call.shared.broker;
     let image = broker.cluster(&call.context)?;
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for wanted in &topic.partitions {
-            let answer = match question(&image, &topic.topic, wanted) {
-                Ok(question) => broker.epoch_end(question).await.map_err(|error| error.code()),
+        for requested in &topic.partitions {
+            let result = match epoch_request(&image, &topic.topic, requested) {
+                Ok(query) => broker.epoch_end(query).await.map_err(|error| error.code()),
                 Err(error_code) => Err(error_code),
             };
-            partitions.push(answered(wanted.partition, answer));
+            partitions.push(encode_result(requested.partition, result));
         }
         topics.push(OffsetForLeaderTopicResult { partitions, topic: topic.topic });
     }
     Ok(OffsetForLeaderEpochResponse { topics, ..Default::default() })
 }
 
-fn question(
+fn epoch_request(
     image: &ClusterState,
     topic: &str,
-    wanted: &OffsetForLeaderPartition,
+    requested: &OffsetForLeaderPartition,
 ) -> Result<EpochRequest, ErrorCode> {
     let topic = TopicKey::Name(topic).find(image)?;
     Ok(EpochRequest {
-        partition: partition(topic, wanted.partition)?,
-        leader_epoch: known_epoch(wanted.current_leader_epoch),
-        epoch: LeaderEpoch(wanted.leader_epoch),
+        partition: partition(topic, requested.partition)?,
+        leader_epoch: known_epoch(requested.current_leader_epoch),
+        epoch: LeaderEpoch(requested.leader_epoch),
     })
 }
 
-fn answered(partition: i32, answer: Result<EpochEnd, ErrorCode>) -> EpochEndOffset {
-    match answer {
+fn encode_result(partition: i32, result: Result<EpochEnd, ErrorCode>) -> EpochEndOffset {
+    match result {
         Ok(Some((epoch, end))) if epoch.get() >= 0 => EpochEndOffset {
             error_code: ErrorCode::NONE,
             partition,

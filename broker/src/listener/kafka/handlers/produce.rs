@@ -3,9 +3,9 @@
 
 use crate::{
     listener::kafka::{
-        answering::{AnsweringError, Replying},
-        elsewhere::Elsewhere,
-        error_code::Coded,
+        answering::{DispatchError, ReplyHeader},
+        elsewhere::LeaderHints,
+        error_code::ToErrorCode,
         names::{TopicKey, partition},
     },
     service::{Broker, Context, PendingBatches},
@@ -30,13 +30,13 @@ use std::time::Duration;
 /// The first version that allows zstd (KIP-110).
 const ZSTD_SINCE: i16 = 7;
 
-type Refused = (ErrorCode, String);
+type ApiError = (ErrorCode, String);
 
 /// A produce request whose batches are in flight.
 pub(in crate::listener::kafka) struct PendingProduce {
-    replying: Replying,
+    reply_header: ReplyHeader,
     /// The producer expects no response (`acks=0`).
-    silent: bool,
+    no_ack: bool,
     deadline: Monotonic,
     batches: PendingBatches,
     topics: Vec<PendingTopic>,
@@ -45,26 +45,26 @@ pub(in crate::listener::kafka) struct PendingProduce {
 struct PendingTopic {
     name: String,
     /// Each partition's index and validation result. Accepted partitions take their results from `batches` in order.
-    partitions: Vec<(i32, Result<TopicPartition, Refused>)>,
+    partitions: Vec<(i32, Result<TopicPartition, ApiError>)>,
 }
 
 /// Validates the request and passes its batches to their partitions.
 pub(in crate::listener::kafka) fn start(
     broker: &Broker,
-    (context, replying): (&Context, Replying),
+    (context, reply_header): (&Context, ReplyHeader),
     request: wire::ProduceRequest,
-) -> Result<PendingProduce, AnsweringError> {
+) -> Result<PendingProduce, DispatchError> {
     let image = broker.cluster(context)?;
     let acks = acks(request.acks);
-    let rules = Rules { version: replying.version, transactional: request.transactional_id.is_some() };
+    let rules = Rules { version: reply_header.version, transactional: request.transactional_id.is_some() };
     let mut batches = Vec::new();
     let mut topics = Vec::with_capacity(request.topic_data.len());
     for topic in request.topic_data {
         let wire::TopicProduceData { name, partition_data } = topic;
-        let mut one = |data: wire::PartitionProduceData| {
+        let mut handle_partition = |data: wire::PartitionProduceData| {
             let records = data.records.unwrap_or_default();
             let outcome = acks.clone().and_then(|acks| {
-                let partition = place(&image, &name, data.index)?;
+                let partition = resolve_partition(&image, &name, data.index)?;
                 let batch = rules.check(records.clone())?;
                 batches.push(ProduceRequest { partition, leader_epoch: None, acks, batch });
                 Ok(partition)
@@ -74,13 +74,13 @@ pub(in crate::listener::kafka) fn start(
             }
             (data.index, outcome)
         };
-        let partitions = partition_data.into_iter().map(&mut one).collect();
+        let partitions = partition_data.into_iter().map(&mut handle_partition).collect();
         topics.push(PendingTopic { name, partitions });
     }
     let batches = broker.produce_batches(context, batches)?;
     Ok(PendingProduce {
-        replying,
-        silent: request.acks == 0,
+        reply_header,
+        no_ack: request.acks == 0,
         deadline: deadline(broker, request.timeout_ms),
         batches,
         topics,
@@ -102,46 +102,46 @@ impl PendingProduce {
     ///
     /// # Errors
     /// An `acks=0` batch failed. Closing the connection is the only way to signal this to the producer.
-    pub(in crate::listener::kafka) fn reply(self, broker: &Broker) -> Result<Option<Frame>, AnsweringError> {
+    pub(in crate::listener::kafka) fn reply(self, broker: &Broker) -> Result<Option<Frame>, DispatchError> {
         let mut outcomes = self.batches.take().into_iter();
-        let mut refused = false;
-        let mut elsewhere = Elsewhere::default();
-        let mut one = |(index, outcome): (i32, Result<TopicPartition, Refused>)| {
+        let mut rejected = false;
+        let mut hints = LeaderHints::default();
+        let mut encode = |(index, outcome): (i32, Result<TopicPartition, ApiError>)| {
             let response = match outcome {
                 Ok(partition) => match outcomes.next().flatten() {
                     Some(Err(error)) => {
-                        let (code, current_leader) = elsewhere.direct(broker, partition, &error);
+                        let (code, current_leader) = hints.code_and_hint(broker, partition, &error);
                         PartitionProduceResponse { current_leader, ..not_appended(index, code, &error) }
                     }
-                    outcome => answered(index, outcome),
+                    outcome => partition_response(index, outcome),
                 },
                 Err((code, message)) => failed(index, code, message),
             };
             if let Some(name) = response.error_code.name().filter(|_| !response.error_code.is_none()) {
-                refused = true;
+                rejected = true;
                 broker.metrics().count_error("produce", name);
             }
             response
         };
         let topics = self.topics.into_iter().map(|topic| TopicProduceResponse {
             name: topic.name,
-            partition_responses: topic.partitions.into_iter().map(&mut one).collect(),
+            partition_responses: topic.partitions.into_iter().map(&mut encode).collect(),
         });
         let responses = topics.collect();
-        let node_endpoints = elsewhere.endpoints;
+        let node_endpoints = hints.endpoints;
         let response = ProduceResponse { responses, node_endpoints, ..Default::default() };
-        match (self.silent, refused) {
-            (true, true) => Err(AnsweringError::Silenced),
+        match (self.no_ack, rejected) {
+            (true, true) => Err(DispatchError::NoAckRejected),
             (true, false) => Ok(None),
             (false, _) => {
-                let Replying { correlation_id, version } = self.replying;
+                let ReplyHeader { correlation_id, version } = self.reply_header;
                 Ok(Some(response_frame(correlation_id, version, &response)?))
             }
         }
     }
 }
 
-fn acks(acks: i16) -> Result<Acks, Refused> {
+fn acks(acks: i16) -> Result<Acks, ApiError> {
     match acks {
         -1 => Ok(Acks::All),
         0 => Ok(Acks::None),
@@ -157,7 +157,7 @@ fn deadline(broker: &Broker, timeout_ms: i32) -> Monotonic {
     Monotonic(broker.clock().now().0.saturating_add(timeout))
 }
 
-fn place(image: &ClusterState, topic: &str, index: i32) -> Result<TopicPartition, Refused> {
+fn resolve_partition(image: &ClusterState, topic: &str, index: i32) -> Result<TopicPartition, ApiError> {
     let found = TopicKey::Name(topic).find(image).and_then(|topic| partition(topic, index));
     found.map_err(|code| (code, "there is no such partition: refresh the metadata".into()))
 }
@@ -170,7 +170,7 @@ struct Rules {
 }
 
 impl Rules {
-    fn check(self, records: Bytes) -> Result<Bytes, Refused> {
+    fn check(self, records: Bytes) -> Result<Bytes, ApiError> {
         if records.is_empty() {
             return Err((ErrorCode::INVALID_RECORD, "exactly one record batch must be sent".into()));
         }
@@ -188,7 +188,10 @@ impl Rules {
     }
 }
 
-fn answered(index: i32, outcome: Option<Result<Produced, ProduceError>>) -> PartitionProduceResponse {
+fn partition_response(
+    index: i32,
+    outcome: Option<Result<Produced, ProduceError>>,
+) -> PartitionProduceResponse {
     match outcome {
         Some(Ok(produced)) => PartitionProduceResponse {
             index,
@@ -218,11 +221,11 @@ fn not_appended(index: i32, code: ErrorCode, error: &ProduceError) -> PartitionP
 /// Lists the individual records that caused a batch to be rejected.
 fn record_errors(error: &ProduceError) -> Vec<BatchIndexAndErrorMessage> {
     let ProduceError::Invalid(BatchError::Keyless { indexes }) = error else { return Vec::new() };
-    let one = |batch_index: &i32| BatchIndexAndErrorMessage {
+    let encode = |batch_index: &i32| BatchIndexAndErrorMessage {
         batch_index: *batch_index,
         batch_index_error_message: Some("a record of a compacted topic needs a key".into()),
     };
-    indexes.iter().map(one).collect()
+    indexes.iter().map(encode).collect()
 }
 
 fn failed(index: i32, error_code: ErrorCode, message: String) -> PartitionProduceResponse {

@@ -3,8 +3,8 @@
 use super::Call;
 use crate::{
     coordinator::group::{SyncRequest, Waiter},
-    listener::kafka::error_code::Coded as _,
-    service::Refusal,
+    listener::kafka::error_code::ToErrorCode as _,
+    service::AdmissionError,
 };
 use bytes::Bytes;
 use cairn_proto::kafka::{
@@ -15,17 +15,17 @@ use cairn_proto::kafka::{
 /// The first version in which a client must send the protocol type and name.
 const PROTOCOL_SINCE: i16 = 5;
 
-pub(super) async fn handle(call: &Call, request: SyncGroupRequest) -> Result<SyncGroupResponse, Refusal> {
+pub(super) async fn handle(call: &Call, request: SyncGroupRequest) -> Result<SyncGroupResponse, AdmissionError> {
     if call.version >= PROTOCOL_SINCE && (request.protocol_type.is_none() || request.protocol_name.is_none()) {
         let error_code = ErrorCode::INCONSISTENT_GROUP_PROTOCOL;
         return Ok(SyncGroupResponse { error_code, ..Default::default() });
     }
     // Copy, because a slice would keep the whole request alive for the member's lifetime.
-    let shares = request
+    let assignments = request
         .assignments
         .into_iter()
-        .map(|share| (share.member_id, Bytes::copy_from_slice(&share.assignment)));
-    let asked = SyncRequest {
+        .map(|entry| (entry.member_id, Bytes::copy_from_slice(&entry.assignment)));
+    let sync = SyncRequest {
         // The coordinator assigns the waiter id.
         waiter: Waiter(0),
         member_id: request.member_id,
@@ -33,10 +33,10 @@ pub(super) async fn handle(call: &Call, request: SyncGroupRequest) -> Result<Syn
         generation: request.generation_id,
         protocol_type: request.protocol_type,
         protocol: request.protocol_name,
-        assignments: shares.collect(),
+        assignments: assignments.collect(),
     };
-    let asked = (asked, call.take_memory());
-    Ok(match call.shared.broker.sync_group(&call.context, &request.group_id, asked).await {
+    let sync = (sync, call.take_memory());
+    Ok(match call.shared.broker.sync_group(&call.context, &request.group_id, sync).await {
         Ok(synced) => SyncGroupResponse {
             protocol_type: Some(synced.protocol_type),
             protocol_name: Some(synced.protocol),

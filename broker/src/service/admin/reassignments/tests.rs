@@ -10,11 +10,14 @@ use uuid::Uuid;
 #[test]
 fn stuck_drain_reports_its_reasons() {
     let mut state = three_brokers();
-    assert_eq!((held(&state, BrokerId(3)).held, held(&state, BrokerId(9)).held), (1, 0));
+    assert_eq!(
+        (drain_progress(&state, BrokerId(3)).remaining, drain_progress(&state, BrokerId(9)).remaining),
+        (1, 0)
+    );
     apply(&mut state, &Command::RetireBroker { broker: BrokerId(3), retiring: true });
-    let progress = held(&state, BrokerId(3));
+    let progress = drain_progress(&state, BrokerId(3));
     // Three replicas need three brokers.
-    assert_eq!((progress.held, progress.stuck, progress.reasons.len()), (1, 1, 1), "{progress:?}");
+    assert_eq!((progress.remaining, progress.stuck, progress.reasons.len()), (1, 1, 1), "{progress:?}");
     let many = Command::CreateTopic {
         topic: TopicId(Uuid::from_u128(10)),
         name: "many".into(),
@@ -25,19 +28,19 @@ fn stuck_drain_reports_its_reasons() {
         internal: false,
     };
     apply(&mut state, &many);
-    let progress = held(&state, BrokerId(3));
-    assert_eq!((progress.held, progress.stuck, progress.reasons.len()), (151, 151, REASONS_MAX));
+    let progress = drain_progress(&state, BrokerId(3));
+    assert_eq!((progress.remaining, progress.stuck, progress.reasons.len()), (151, 151, REASONS_MAX));
 }
 
-fn decided(state: &ClusterState, to: &Placement) -> Result<Option<Command>, Rejection> {
+fn plan(state: &ClusterState, to: &Placement) -> Result<Option<Command>, Rejection> {
     let record = state.partition(PARTITION).expect("there");
-    decide(state, (PARTITION, record), to).map(|(_, command)| command)
+    plan_reassignment(state, (PARTITION, record), to).map(|(_, command)| command)
 }
 
 /// Reassigns the partition to `brokers`, then sets its ISR to `isr`.
-fn move_to(state: &mut ClusterState, brokers: &[u32], isr: &[u32]) {
-    let to = Placement::On(brokers.iter().copied().map(BrokerId).collect());
-    let command = decided(state, &to).expect("possible").expect("another place");
+fn reassign_to(state: &mut ClusterState, brokers: &[u32], isr: &[u32]) {
+    let to = Placement::Explicit(brokers.iter().copied().map(BrokerId).collect());
+    let command = plan(state, &to).expect("possible").expect("another place");
     apply(state, &command);
     let record = state.partition(PARTITION).expect("there").clone();
     let leader = record.leader.expect("led");
@@ -55,34 +58,34 @@ fn move_to(state: &mut ClusterState, brokers: &[u32], isr: &[u32]) {
 #[test]
 fn sole_replica_on_a_dead_broker_blocks_drain_but_can_be_reassigned() {
     let mut state = three_brokers();
-    move_to(&mut state, &[1], &[1]);
+    reassign_to(&mut state, &[1], &[1]);
     fence(&mut state, 1);
     apply(&mut state, &Command::RetireBroker { broker: BrokerId(1), retiring: true });
-    let progress = held(&state, BrokerId(1));
-    assert_eq!((progress.held, progress.stuck), (1, 1), "{progress:?}");
+    let progress = drain_progress(&state, BrokerId(1));
+    assert_eq!((progress.remaining, progress.stuck), (1, 1), "{progress:?}");
     assert!(matches!(progress.reasons.as_slice(), [(_, _, Reason::WaitingFor { .. })]), "{progress:?}");
-    let elsewhere = Placement::On(BrokerSet::one(BrokerId(2)));
-    assert!(decided(&state, &elsewhere).expect("possible").is_some());
+    let target = Placement::Explicit(BrokerSet::one(BrokerId(2)));
+    assert!(plan(&state, &target).expect("possible").is_some());
 }
 
 #[test]
 fn drain_to_a_fenced_broker_is_reported_as_stuck() {
     let mut state = three_brokers();
-    move_to(&mut state, &[1], &[1]);
-    let command = decided(&state, &Placement::On(BrokerSet::one(BrokerId(2)))).expect("possible");
+    reassign_to(&mut state, &[1], &[1]);
+    let command = plan(&state, &Placement::Explicit(BrokerSet::one(BrokerId(2)))).expect("possible");
     apply(&mut state, &command.expect("another place"));
-    assert_eq!(held(&state, BrokerId(1)).stuck, 0, "it is being copied");
+    assert_eq!(drain_progress(&state, BrokerId(1)).stuck, 0, "it is being copied");
     fence(&mut state, 2);
-    let progress = held(&state, BrokerId(1));
+    let progress = drain_progress(&state, BrokerId(1));
     let [(_, _, reason)] = &progress.reasons[..] else { panic!("{progress:?}") };
-    assert!(matches!(reason, Reason::BrokerAway { broker: BrokerId(2) }), "{reason:?}");
+    assert!(matches!(reason, Reason::BrokerDown { broker: BrokerId(2) }), "{reason:?}");
 }
 
 #[test]
 fn cancel_is_rejected_while_only_an_adding_replica_may_be_complete() {
     let mut state = three_brokers();
-    move_to(&mut state, &[1], &[1]);
-    move_to(&mut state, &[1, 2, 3], &[1, 2]);
+    reassign_to(&mut state, &[1], &[1]);
+    reassign_to(&mut state, &[1, 2, 3], &[1, 2]);
     fence(&mut state, 1);
     assert_eq!(state.partition(PARTITION).expect("there").leader, Some(BrokerId(2)), "it leads alone");
     fence(&mut state, 2);
@@ -97,11 +100,11 @@ fn cancel_is_rejected_while_only_an_adding_replica_may_be_complete() {
     let record = state.partition(PARTITION).expect("there");
     assert!(record.leader.is_none() && record.isr.is_empty() && record.elr.is_empty(), "{record:?}");
 
-    let refused = decided(&state, &Placement::AsBefore).expect_err("broker 1 would lead").to_string();
-    assert!(refused.contains("on broker 2,") && refused.contains("--unclean"), "{refused}");
-    decided(&state, &Placement::On(BrokerSet::one(BrokerId(1)))).expect_err("equivalent to cancelling");
-    let without_3 = Placement::On([1, 2].map(BrokerId).into_iter().collect());
-    decided(&state, &without_3).expect("broker 3 never had everything");
+    let rejected = plan(&state, &Placement::Cancel).expect_err("broker 1 would lead").to_string();
+    assert!(rejected.contains("on broker 2,") && rejected.contains("--unclean"), "{rejected}");
+    plan(&state, &Placement::Explicit(BrokerSet::one(BrokerId(1)))).expect_err("equivalent to cancelling");
+    let without_3 = Placement::Explicit([1, 2].map(BrokerId).into_iter().collect());
+    plan(&state, &without_3).expect("broker 3 never had everything");
 
     let returned = epoch(&state, 1);
     apply(&mut state, &Command::UnfenceBroker { broker: BrokerId(1), epoch: returned });
@@ -112,15 +115,15 @@ fn cancel_is_rejected_while_only_an_adding_replica_may_be_complete() {
         accept_data_loss: true,
     };
     apply(&mut state, &accepted);
-    decided(&state, &Placement::AsBefore).expect("the loss was accepted");
+    plan(&state, &Placement::Cancel).expect("the loss was accepted");
 }
 
 #[test]
 fn leaderless_partition_keeps_at_least_min_isr_replicas() {
     let mut state = three_brokers();
-    let [one, two] =
-        [&[1][..], &[1, 2]].map(|brokers| Placement::On(brokers.iter().copied().map(BrokerId).collect()));
-    decided(&state, &one).expect("its leader has everything");
+    let [one, two] = [&[1][..], &[1, 2]]
+        .map(|brokers| Placement::Explicit(brokers.iter().copied().map(BrokerId).collect()));
+    plan(&state, &one).expect("its leader has everything");
     let log = state.partition(PARTITION).expect("there").log;
     for broker in 1..=3 {
         let returned = Registration {
@@ -135,7 +138,7 @@ fn leaderless_partition_keeps_at_least_min_isr_replicas() {
     let record = state.partition(PARTITION).expect("there");
     assert_eq!((record.leader, record.min_isr), (None, 2));
     assert!(record.isr.is_empty() && record.elr.is_empty(), "{record:?}");
-    let refused = decided(&state, &one).expect_err("it would lead without a comparison").to_string();
-    assert!(refused.contains("on 2 of its replicas"), "{refused}");
-    decided(&state, &two).expect("one of them has everything");
+    let rejected = plan(&state, &one).expect_err("it would lead without a comparison").to_string();
+    assert!(rejected.contains("on 2 of its replicas"), "{rejected}");
+    plan(&state, &two).expect("one of them has everything");
 }

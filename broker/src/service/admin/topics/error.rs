@@ -1,6 +1,6 @@
 //! Errors of topic operations.
 
-use crate::service::{ConfigChangeError, Refusal};
+use crate::service::{AdmissionError, ConfigChangeError};
 use cairn_metadata::ProposeError;
 
 /// Why a topic could not be created, altered, deleted or described.
@@ -8,7 +8,7 @@ use cairn_metadata::ProposeError;
 pub enum TopicError {
     /// Admission control rejected the call.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Rejected(#[from] AdmissionError),
     /// No topic of that name.
     #[error("there is no topic {name:?}")]
     Unknown {
@@ -33,7 +33,7 @@ pub enum TopicError {
     #[error(
         "max.message.bytes = {given}: this broker's journal accepts batches of up to {max} bytes. Choose at most that, or raise the broker's journal-file-bytes-max and journal-ring-bytes-max"
     )]
-    BatchBeyondJournal {
+    BatchExceedsJournal {
         /// The requested `max.message.bytes`.
         given: usize,
         /// The largest batch that the journal accepts, in bytes.
@@ -60,14 +60,14 @@ impl TopicError {
     /// Whether the same request may succeed later.
     pub fn retryable(&self) -> bool {
         match self {
-            Self::Refused(refusal) => refusal.retryable(),
+            Self::Rejected(rejection) => rejection.retryable(),
             Self::Propose(error) => error.retryable(),
             Self::TimedOut => true,
             Self::DirectoryFailed(_)
             | Self::Unknown { .. }
             | Self::Internal { .. }
             | Self::Partitions { .. }
-            | Self::BatchBeyondJournal { .. }
+            | Self::BatchExceedsJournal { .. }
             | Self::Config(_)
             | Self::NothingToChange => false,
         }

@@ -8,7 +8,7 @@ use cairn_base::{
 use cairn_disk::{DataDirectory, OsDisk};
 use cairn_metadata::{Endpoints, Registration};
 use cairn_quorum::{MetadataOptions, MetadataSetup};
-use cairn_replication::{CommitDriver, Lanes, ReplicasOptions, ReplicasSetup};
+use cairn_replication::{AppendWorkers, CommitDriver, ReplicasOptions, ReplicasSetup};
 use std::{collections::BTreeMap, path::Path, pin::pin};
 use uuid::Uuid;
 
@@ -38,7 +38,7 @@ fn replicas(path: &Path) -> Replicas {
         options: ReplicasOptions::default(),
         clock: SystemClock::shared(),
         driver: CommitDriver::Stepped,
-        lanes: Lanes::Inline,
+        workers: AppendWorkers::Inline,
     };
     Replicas::open(setup).expect("it opens").0
 }
@@ -61,7 +61,7 @@ fn registration() -> Registration {
 }
 
 /// Creates a topic with 30 partitions and async durability, then switches it to fsync.
-fn switched() -> [Command; 2] {
+fn fsync_switch_commands() -> [Command; 2] {
     let durability = |value: &str| BTreeMap::from([("durability".to_string(), value.to_string())]);
     let create = Command::CreateTopic {
         topic: TOPIC,
@@ -101,14 +101,14 @@ async fn fsync_confirmations_of_a_topic_are_batched() {
     let epoch = metadata.image().broker(BROKER).expect("registered").epoch;
     replicas.set_epoch(epoch);
     metadata.propose(Command::UnfenceBroker { broker: BROKER, epoch }).await.expect("accepted");
-    for command in switched() {
+    for command in fsync_switch_commands() {
         metadata.propose(command).await.expect("accepted");
     }
     let first = metadata.image();
     assert_eq!(unconfirmed(&first), 30);
 
     let (mut images, mut written) = (metadata.watch(), 0);
-    let level = LevelFollower::new(BROKER, epoch, data.level_file());
+    let level = LevelRecorder::new(BROKER, epoch, data.level_file());
     let mut starting = pin!(Applier::start(metadata.clone(), replicas, level, first));
     let _started = loop {
         tokio::select! {

@@ -9,14 +9,14 @@ use cairn_base::{
 use cairn_disk::OsDisk;
 use cairn_metadata::Command;
 use cairn_proto::record::{Batch, BatchBuilder, BatchOptions};
-use cairn_replication::{CommitDriver, Lanes, Range, RangeRequest, ReplicasOptions, ReplicasSetup};
+use cairn_replication::{AppendWorkers, CommitDriver, Range, RangeRequest, ReplicasOptions, ReplicasSetup};
 use std::path::Path;
 use tokio::{sync::mpsc, task::JoinSet, time::timeout};
 
 /// A source that has no data and records which broker was contacted.
-struct Nothing(mpsc::UnboundedSender<BrokerId>);
+struct EmptySource(mpsc::UnboundedSender<BrokerId>);
 
-impl RangeSource for Nothing {
+impl RangeSource for EmptySource {
     fn range(&self, broker: BrokerId, _request: RangeRequest) -> Result<Range, String> {
         let _ = self.0.send(broker);
         Err("it has nothing".into())
@@ -32,7 +32,7 @@ fn open(path: &Path, state: &ClusterState) -> Replicas {
         options: ReplicasOptions::default(),
         clock: SystemClock::shared(),
         driver: CommitDriver::Stepped,
-        lanes: Lanes::Inline,
+        workers: AppendWorkers::Inline,
     };
     let (replicas, _) = Replicas::open(setup).expect("it opens");
     replicas.set_epoch(epoch(state, 1));
@@ -41,7 +41,7 @@ fn open(path: &Path, state: &ClusterState) -> Replicas {
 }
 
 /// Opens broker 1's replicas after deleting the only segment of one.
-fn damaged(path: &Path, state: &ClusterState) -> Replicas {
+fn open_damaged(path: &Path, state: &ClusterState) -> Replicas {
     let replicas = open(path, state);
     let log = replicas.log(PARTITION).expect("a replica");
     let mut builder = BatchBuilder::new(BatchOptions::default());
@@ -59,27 +59,30 @@ async fn replica_that_rejoins_the_isr_is_tried_immediately() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut state = three_brokers();
     fence(&mut state, 2);
-    let replicas = damaged(&directory.path().join("data"), &state);
-    let (asked, mut asks) = mpsc::unbounded_channel();
-    let (images, followed) = watch::channel(Arc::new(state.clone()));
+    let replicas = open_damaged(&directory.path().join("data"), &state);
+    let (sender, mut requests) = mpsc::unbounded_channel();
+    let (images, image_receiver) = watch::channel(Arc::new(state.clone()));
     let mut tasks = JoinSet::new();
-    tasks.spawn(Healing::new(replicas, Arc::new(Nothing(asked))).run(followed, CancellationToken::new()));
-    let first = timeout(Duration::from_secs(60), asks.recv()).await.expect("the first attempt is immediate");
+    tasks.spawn(
+        Repair::new(replicas, Arc::new(EmptySource(sender))).run(image_receiver, CancellationToken::new()),
+    );
+    let first =
+        timeout(Duration::from_secs(60), requests.recv()).await.expect("the first attempt is immediate");
     assert_eq!(first, Some(BrokerId(3)));
 
-    let back = Command::UnfenceBroker { broker: BrokerId(2), epoch: epoch(&state, 2) };
-    apply(&mut state, &back);
-    let known = state.partition(PARTITION).expect("there");
+    let unfence = Command::UnfenceBroker { broker: BrokerId(2), epoch: epoch(&state, 2) };
+    apply(&mut state, &unfence);
+    let record = state.partition(PARTITION).expect("there");
     let in_sync = Command::ChangePartition {
         partition: PARTITION,
         broker: BrokerId(1),
         broker_epoch: epoch(&state, 1),
-        leader_epoch: known.leader_epoch,
-        partition_epoch: known.partition_epoch,
+        leader_epoch: record.leader_epoch,
+        partition_epoch: record.partition_epoch,
         isr: (1..=3).map(|broker| (BrokerId(broker), epoch(&state, broker))).collect(),
     };
     apply(&mut state, &in_sync);
     images.send_replace(Arc::new(state));
-    let is_asked = async { while asks.recv().await != Some(BrokerId(2)) {} };
-    timeout(RETRY_AFTER / 2, is_asked).await.expect("the attempt precedes the retry delay");
+    let requested = async { while requests.recv().await != Some(BrokerId(2)) {} };
+    timeout(BACKOFF_MIN / 2, requested).await.expect("the attempt precedes the retry delay");
 }

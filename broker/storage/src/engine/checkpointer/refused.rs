@@ -1,7 +1,7 @@
 //! Handles a checkpoint that found no space, or would be too large for recovery to read. Nothing may depend on it, so
 //! all the work it planned has to be redone.
 
-use super::Plan;
+use super::CheckpointPlan;
 use crate::{StoreFailure, engine::Engine, segment::layout::LogFile, state::LogState};
 use cairn_base::ids::LogId;
 use cairn_disk::{DiskError, DiskErrorKind};
@@ -10,28 +10,28 @@ use std::collections::BTreeSet;
 impl Engine {
     /// Handles a failed checkpoint write. After a full disk or an oversized file, the next checkpoint processes the
     /// same logs again. Any other error, and any failed sync, fences the directory.
-    pub(super) fn refused(
+    pub(super) fn handle_checkpoint_error(
         &self,
         touched: &BTreeSet<LogId>,
-        plans: Vec<Plan>,
+        plans: Vec<CheckpointPlan>,
         error: DiskError,
     ) -> Result<bool, StoreFailure> {
-        let is_refusal = matches!(error.kind, DiskErrorKind::NoSpace | DiskErrorKind::TooLarge);
-        if !is_refusal || error.operation == "sync" {
+        let is_retryable = matches!(error.kind, DiskErrorKind::NoSpace | DiskErrorKind::TooLarge);
+        if !is_retryable || error.operation == "sync" {
             return Err(self.fail(error));
         }
         tracing::warn!(%error, "cannot write a checkpoint, will retry");
-        *self.refused_at.lock() = Some(self.clock.now());
+        *self.checkpoint_failed_at.lock() = Some(self.clock.now());
         for plan in plans {
             let core = self.logs.read().get(&plan.log).cloned();
             if let Some(core) = core {
-                take_back(&mut core.state.lock(), plan);
+                roll_back(&mut core.state.lock(), plan);
             }
         }
         for log in touched {
             let core = self.logs.read().get(log).cloned();
             if let Some(core) = core {
-                self.touch(*log, &mut core.state.lock());
+                self.mark_dirty(*log, &mut core.state.lock());
             }
         }
         Ok(false)
@@ -40,12 +40,12 @@ impl Engine {
 
 /// Rolls back a plan. Its files may or may not exist, so no entry may depend on them. Its snapshots stay listed, so
 /// that a truncation removes them.
-fn take_back(state: &mut LogState, plan: Plan) {
+fn roll_back(state: &mut LogState, plan: CheckpointPlan) {
     state.replaced.extend(plan.replaced);
     state.snapshots.extend(plan.old_snapshots);
     state.snapshots.sort();
     let mut snapshots = Vec::new();
-    for (file, content) in plan.small {
+    for (file, content) in plan.small_files {
         match file {
             LogFile::Producers(end) => {
                 state.snapshot_base.take_if(|base| *base == end);
@@ -59,5 +59,5 @@ fn take_back(state: &mut LogState, plan: Plan) {
             LogFile::Segment(_) => {}
         }
     }
-    state.owe_snapshots(snapshots);
+    state.queue_snapshots(snapshots);
 }

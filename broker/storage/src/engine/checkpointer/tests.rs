@@ -7,7 +7,9 @@ use super::{CHECKPOINT_FILE, LogFile};
 use crate::{
     CommitDriver, DeletionCause, Log, LogOptions, Store, StoreSetup,
     engine::{Engine, LogCore},
-    tests::{EPOCH, LOG, Told, batch, check_all, fill, idempotent, open, small_log, small_options},
+    tests::{
+        DurableRecorder, EPOCH, LOG, batch, check_all, fill, idempotent, open, small_log, small_options,
+    },
 };
 use cairn_base::{
     clock::{Clock, Monotonic, SharedClock, SystemClock},
@@ -17,12 +19,12 @@ use cairn_disk::{DiskError, OsDisk};
 use parking_lot::{Condvar, Mutex};
 use std::{collections::BTreeSet, path::Path, sync::Arc, thread, time::Duration};
 
-const TRUNCATES: &str = "truncates";
+const TRUNCATE_THREAD: &str = "truncates";
 
 #[derive(Default)]
 struct Gate {
     closed: bool,
-    somebody_waits: bool,
+    has_waiter: bool,
 }
 
 /// The system clock, except that the truncating thread sleeps for as long as the gate is closed.
@@ -40,26 +42,26 @@ impl Clock for GateClock {
         self.system.now()
     }
     fn sleep(&self, duration: Duration) {
-        if thread::current().name() != Some(TRUNCATES) {
+        if thread::current().name() != Some(TRUNCATE_THREAD) {
             return self.system.sleep(duration);
         }
         let mut gate = self.gate.lock();
-        gate.somebody_waits = true;
+        gate.has_waiter = true;
         while gate.closed {
             self.changed.wait(&mut gate);
         }
-        gate.somebody_waits = false;
+        gate.has_waiter = false;
     }
 }
 
-struct Rig {
+struct Fixture {
     directory: tempfile::TempDir,
     clock: Arc<GateClock>,
     store: Store,
     engine: Arc<Engine>,
 }
 
-impl Rig {
+impl Fixture {
     fn new() -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         let clock = Arc::new(GateClock {
@@ -73,7 +75,7 @@ impl Rig {
             options: small_options(),
             clock: Arc::clone(&clock) as SharedClock,
             driver: CommitDriver::Thread,
-            listener: Arc::new(Told::default()),
+            listener: Arc::new(DurableRecorder::default()),
         };
         let (store, _) = Store::open(setup).expect("the store opens");
         let engine = Arc::clone(store.engine());
@@ -94,35 +96,36 @@ impl Rig {
 
     /// Truncates the log repeatedly until a truncation is paused after queuing its frame. Returns its thread and frame
     /// sequence.
-    fn catch_truncation(&self) -> (thread::JoinHandle<()>, u64) {
+    fn pause_truncation(&self) -> (thread::JoinHandle<()>, u64) {
         for _ in 0..10_000 {
             fill(&self.log(LOG), 2);
             self.sync();
             let log = self.log(LOG);
             let end = Offset(log.end().get() - 1);
             self.clock.gate.lock().closed = true;
-            let truncates = move || log.truncate(end).expect("truncated");
-            let thread = thread::Builder::new().name(TRUNCATES.into()).spawn(truncates).expect("a thread");
-            while !thread.is_finished() && !self.clock.gate.lock().somebody_waits {
+            let truncate = move || log.truncate(end).expect("truncated");
+            let thread =
+                thread::Builder::new().name(TRUNCATE_THREAD.into()).spawn(truncate).expect("a thread");
+            while !thread.is_finished() && !self.clock.gate.lock().has_waiter {
                 thread::yield_now();
             }
             let truncating = self.core(LOG).state.lock().truncating;
-            if let Some(sequence) = truncating.filter(|_| self.clock.gate.lock().somebody_waits) {
+            if let Some(sequence) = truncating.filter(|_| self.clock.gate.lock().has_waiter) {
                 return (thread, sequence);
             }
-            self.let_pass();
+            self.open_gate();
             thread.join().expect("the truncation finishes");
         }
         panic!("every truncation was synced before the test could pause it");
     }
 
-    fn let_pass(&self) {
+    fn open_gate(&self) {
         self.clock.gate.lock().closed = false;
         self.clock.changed.notify_all();
     }
 
     /// Opens a copy of the directory as a kill at this moment would leave it.
-    fn after_kill(&self, name: &str) -> Store {
+    fn open_crash_copy(&self, name: &str) -> Store {
         let copy = self.directory.path().join(name);
         copy_directory(&self.directory.path().join("store"), &copy);
         let (store, report) = open(&copy);
@@ -146,98 +149,105 @@ fn copy_directory(from: &Path, to: &Path) {
 
 #[test]
 fn checkpoint_does_not_cover_a_truncate_frame_before_it_is_applied() {
-    let rig = Rig::new();
+    let fixture = Fixture::new();
     let other = LogId(8);
-    rig.store.create_log(LOG, Offset(0), small_log()).expect("created");
-    rig.store.create_log(other, Offset(0), LogOptions::default()).expect("created");
-    let (thread, sequence) = rig.catch_truncation();
-    let (end, core) = (rig.log(LOG).end(), rig.core(LOG));
-    while rig.engine.journal.synced() <= sequence {
+    fixture.store.create_log(LOG, Offset(0), small_log()).expect("created");
+    fixture.store.create_log(other, Offset(0), LogOptions::default()).expect("created");
+    let (thread, sequence) = fixture.pause_truncation();
+    let (end, core) = (fixture.log(LOG).end(), fixture.core(LOG));
+    while fixture.engine.journal.synced() <= sequence {
         thread::yield_now();
     }
     // The first checkpoint finds the log among the changed ones. After that only the other log changes, and later
     // checkpoints must still not cover the truncate frame.
     for number in 0..3 {
-        assert!(rig.engine.write_checkpoint().expect("written"));
-        let covers = rig.engine.checkpoint.lock().covers;
+        assert!(fixture.engine.write_checkpoint().expect("written"));
+        let covers = fixture.engine.checkpoint.lock().covers;
         assert!(covers <= sequence, "checkpoint {number} covers {covers}, the truncate frame is {sequence}");
-        rig.log(other).append(&batch(number, 100), EPOCH).expect("appended");
-        rig.sync();
+        fixture.log(other).append(&batch(number, 100), EPOCH).expect("appended");
+        fixture.sync();
     }
     assert_eq!(core.state.lock().truncating, Some(sequence));
-    let killed = rig.after_kill("killed before the cut");
+    let killed = fixture.open_crash_copy("killed before the cut");
     let log = killed.log(LOG).expect("the log exists");
     assert_eq!(log.end(), Offset(end.get() - 1), "a durably truncated record reappeared");
     check_all(&log);
 
-    rig.let_pass();
+    fixture.open_gate();
     thread.join().expect("the truncation finishes");
-    assert!(rig.engine.write_checkpoint().expect("written"));
-    assert!(rig.engine.checkpoint.lock().covers > sequence);
-    let killed = rig.after_kill("killed after the cut");
+    assert!(fixture.engine.write_checkpoint().expect("written"));
+    assert!(fixture.engine.checkpoint.lock().covers > sequence);
+    let killed = fixture.open_crash_copy("killed after the cut");
     assert_eq!(killed.log(LOG).expect("the log exists").end(), Offset(end.get() - 1));
 }
 
 #[test]
 fn checkpoint_after_a_failed_one_lists_only_written_files() {
-    let rig = Rig::new();
-    let log = rig.store.create_log(LOG, Offset(0), small_log()).expect("created");
+    let fixture = Fixture::new();
+    let log = fixture.store.create_log(LOG, Offset(0), small_log()).expect("created");
     for producer in 0..100 {
         log.append(&idempotent(0, 100, Some((producer, 0, 0))), EPOCH).expect("appended");
     }
-    rig.sync();
-    let (engine, core) = (&rig.engine, rig.core(LOG));
+    fixture.sync();
+    let (engine, core) = (&fixture.engine, fixture.core(LOG));
     for _ in 0..2 {
         let plan = engine.plan(&core, None);
-        assert!(plan.small.len() > 3, "indexes and snapshots");
-        let refused =
-            engine.refused(&BTreeSet::from([LOG]), vec![plan], engine.no_space("injected by the test"));
-        assert!(!refused.expect("the directory is not fenced"));
+        assert!(plan.small_files.len() > 3, "indexes and snapshots");
+        let result = engine.handle_checkpoint_error(
+            &BTreeSet::from([LOG]),
+            vec![plan],
+            engine.no_space("injected by the test"),
+        );
+        assert!(!result.expect("the directory is not fenced"));
     }
-    assert!(rig.engine.write_checkpoint().expect("written"));
+    assert!(fixture.engine.write_checkpoint().expect("written"));
     let state = core.state.lock();
     let indexes = state.segments.iter().filter(|segment| segment.index_on_disk > 0);
-    let mut named: Vec<LogFile> = indexes.map(super::Segment::index_name).collect();
-    assert!(named.len() > 1 && state.snapshot_base.is_some() && state.snapshots.len() > 1);
-    named.extend(state.snapshots.iter().chain(&state.snapshot_base).map(|end| LogFile::Producers(*end)));
-    for file in named {
+    let mut listed: Vec<LogFile> = indexes.map(super::Segment::index_name).collect();
+    assert!(listed.len() > 1 && state.snapshot_base.is_some() && state.snapshots.len() > 1);
+    listed.extend(state.snapshots.iter().chain(&state.snapshot_base).map(|end| LogFile::Producers(*end)));
+    for file in listed {
         assert!(engine.files.file(LOG, file).exists(), "{file:?}");
     }
 }
 
 #[test]
 fn failed_checkpoint_is_retried_even_if_no_log_is_left() {
-    let rig = Rig::new();
-    let log = rig.store.create_log(LOG, Offset(0), small_log()).expect("created");
+    let fixture = Fixture::new();
+    let log = fixture.store.create_log(LOG, Offset(0), small_log()).expect("created");
     fill(&log, 5);
-    rig.sync();
-    assert!(rig.engine.write_checkpoint().expect("written"));
-    let covers = || rig.engine.checkpoint.lock().covers;
+    fixture.sync();
+    assert!(fixture.engine.write_checkpoint().expect("written"));
+    let covers = || fixture.engine.checkpoint.lock().covers;
     let covered = covers();
-    rig.store.delete_log(LOG, DeletionCause::TopicDelete).expect("deleted");
-    rig.sync();
+    fixture.store.delete_log(LOG, DeletionCause::TopicDelete).expect("deleted");
+    fixture.sync();
     // Make every write to the next checkpoint file fail for lack of space.
-    let next = rig.directory.path().join("store").join(format!("{CHECKPOINT_FILE}.tmp"));
+    let next = fixture.directory.path().join("store").join(format!("{CHECKPOINT_FILE}.tmp"));
     std::os::unix::fs::symlink("/dev/full", &next).expect("linked");
-    assert!(!rig.engine.write_checkpoint().expect("the directory is not fenced"));
+    assert!(!fixture.engine.write_checkpoint().expect("the directory is not fenced"));
     assert_eq!(covers(), covered);
     std::fs::remove_file(&next).expect("removed");
-    assert!(rig.engine.write_checkpoint().expect("written"));
+    assert!(fixture.engine.write_checkpoint().expect("written"));
     assert!(covers() > covered);
 }
 
 #[test]
 fn append_after_truncation_reallocates_space_released_by_a_failed_checkpoint() {
-    let rig = Rig::new();
-    let log = rig.store.create_log(LOG, Offset(0), small_log()).expect("created");
+    let fixture = Fixture::new();
+    let log = fixture.store.create_log(LOG, Offset(0), small_log()).expect("created");
     fill(&log, 50);
-    rig.sync();
-    let (engine, core) = (&rig.engine, rig.core(LOG));
+    fixture.sync();
+    let (engine, core) = (&fixture.engine, fixture.core(LOG));
     let plan = engine.plan(&core, None);
     // Closed segments are trimmed here.
     engine.make_durable(std::slice::from_ref(&plan)).expect("durable");
-    let refused = engine.refused(&BTreeSet::from([LOG]), vec![plan], engine.no_space("injected by the test"));
-    assert!(!refused.expect("the directory is not fenced"));
+    let result = engine.handle_checkpoint_error(
+        &BTreeSet::from([LOG]),
+        vec![plan],
+        engine.no_space("injected by the test"),
+    );
+    assert!(!result.expect("the directory is not fenced"));
     let end = core.state.lock().segments[0].end;
     log.truncate(end).expect("cut");
     // With the default segment size, the first segment is no longer full.
@@ -251,23 +261,28 @@ fn append_after_truncation_reallocates_space_released_by_a_failed_checkpoint() {
 
 #[test]
 fn oversized_checkpoint_fails_without_fencing_the_directory() {
-    let rig = Rig::new();
+    let fixture = Fixture::new();
     let error = DiskError::too_large(Path::new(CHECKPOINT_FILE), 2, 1);
-    assert!(!rig.engine.refused(&BTreeSet::new(), Vec::new(), error).expect("the directory is not fenced"));
+    assert!(
+        !fixture
+            .engine
+            .handle_checkpoint_error(&BTreeSet::new(), Vec::new(), error)
+            .expect("the directory is not fenced")
+    );
 }
 
 #[test]
 fn checkpoint_entry_stays_small_as_the_segment_grows() {
-    let rig = Rig::new();
-    let log = rig.store.create_log(LOG, Offset(0), LogOptions::default()).expect("created");
+    let fixture = Fixture::new();
+    let log = fixture.store.create_log(LOG, Offset(0), LogOptions::default()).expect("created");
     let mut entry_bytes = 0;
     for number in 0..3_000 {
         // Each batch gets an index entry.
         log.append(&batch(number, 300), EPOCH).expect("appended");
         if number % 125 == 124 {
-            rig.sync();
-            assert!(rig.engine.write_checkpoint().expect("written"));
-            entry_bytes = entry_bytes.max(rig.engine.checkpoint.lock().logs[&LOG].len());
+            fixture.sync();
+            assert!(fixture.engine.write_checkpoint().expect("written"));
+            entry_bytes = entry_bytes.max(fixture.engine.checkpoint.lock().logs[&LOG].len());
         }
     }
     assert!(entry_bytes < 256 * 16 + 200, "{entry_bytes} bytes");
@@ -275,7 +290,7 @@ fn checkpoint_entry_stays_small_as_the_segment_grows() {
 
 #[test]
 fn checkpoint_entry_stays_small_after_a_kill_between_index_and_checkpoint_writes() {
-    let rig = Rig::new();
+    let fixture = Fixture::new();
     let append_more = |log: &Log| {
         for _ in 0..100 {
             let number = u64::try_from(log.end().get()).expect("positive");
@@ -283,16 +298,16 @@ fn checkpoint_entry_stays_small_after_a_kill_between_index_and_checkpoint_writes
             log.append(&batch(number, 300), EPOCH).expect("appended");
         }
     };
-    let log = rig.store.create_log(LOG, Offset(0), LogOptions::default()).expect("created");
+    let log = fixture.store.create_log(LOG, Offset(0), LogOptions::default()).expect("created");
     append_more(&log);
-    rig.sync();
-    assert!(rig.engine.write_checkpoint().expect("written"));
+    fixture.sync();
+    assert!(fixture.engine.write_checkpoint().expect("written"));
     append_more(&log);
-    rig.sync();
-    let plan = rig.engine.plan(&rig.core(LOG), None);
-    assert!(!plan.small.is_empty(), "a longer index");
-    rig.engine.make_durable(std::slice::from_ref(&plan)).expect("durable");
-    let store = rig.after_kill("killed before the checkpoint file was replaced");
+    fixture.sync();
+    let plan = fixture.engine.plan(&fixture.core(LOG), None);
+    assert!(!plan.small_files.is_empty(), "a longer index");
+    fixture.engine.make_durable(std::slice::from_ref(&plan)).expect("durable");
+    let store = fixture.open_crash_copy("killed before the checkpoint file was replaced");
     let log = store.log(LOG).expect("the log exists");
     for _ in 0..5 {
         append_more(&log);

@@ -1,7 +1,7 @@
 //! Disk errors. Running out of space while allocating changes nothing, but a failed write or sync is permanent.
 
 use super::*;
-use cairn_disk::testing::{AskingDisk, Step};
+use cairn_disk::testing::{DiskOp, HookedDisk};
 use cairn_disk::{DiskErrorKind, DiskResult};
 use std::sync::atomic::AtomicUsize;
 
@@ -25,15 +25,15 @@ fn fault(kind: &Mutex<Option<DiskErrorKind>>, path: &Path, operation: &'static s
 }
 
 impl Faults {
-    fn meet(&self, step: Step, path: &Path) -> DiskResult<()> {
+    fn inject(&self, step: DiskOp, path: &Path) -> DiskResult<()> {
         match step {
-            Step::Open(_) | Step::Remove | Step::SyncNames => Ok(()),
-            Step::Allocate => fault(&self.on_allocate, path, "allocate space in"),
-            Step::Write => {
+            DiskOp::Open(_) | DiskOp::Remove | DiskOp::SyncDir => Ok(()),
+            DiskOp::Allocate => fault(&self.on_allocate, path, "allocate space in"),
+            DiskOp::Write => {
                 self.writes.fetch_add(1, Ordering::Relaxed);
                 fault(&self.on_write, path, "write")
             }
-            Step::Sync => {
+            DiskOp::Sync => {
                 self.syncs.fetch_add(1, Ordering::Relaxed);
                 fault(&self.on_sync, path, "sync")
             }
@@ -41,11 +41,11 @@ impl Faults {
     }
 }
 
-fn faulty() -> (Rig, Arc<Faults>) {
+fn faulty() -> (Fixture, Arc<Faults>) {
     let faults = Arc::new(Faults::default());
-    let met = Arc::clone(&faults);
-    let disk = AskingDisk::shared(OsDisk::shared(), move |step, path| met.meet(step, path));
-    (Rig::with_disk(disk), faults)
+    let hooked = Arc::clone(&faults);
+    let disk = HookedDisk::shared(OsDisk::shared(), move |step, path| hooked.inject(step, path));
+    (Fixture::with_disk(disk), faults)
 }
 
 fn counts(faults: &Faults) -> (usize, usize) {
@@ -54,8 +54,8 @@ fn counts(faults: &Faults) -> (usize, usize) {
 
 #[test]
 fn group_takes_one_write_and_one_sync() {
-    let (rig, faults) = faulty();
-    let journal = rig.start(0);
+    let (fixture, faults) = faulty();
+    let journal = fixture.start(0);
     let before = counts(&faults);
     commit(&journal, (0..10).map(|offset| append(1, offset, 100)));
     let after = counts(&faults);
@@ -66,8 +66,8 @@ fn group_takes_one_write_and_one_sync() {
 fn failed_write_or_sync_is_permanent_and_the_first_cause_wins() {
     for kind in [DiskErrorKind::Failed, DiskErrorKind::NoSpace] {
         for on_sync in [false, true] {
-            let (rig, faults) = faulty();
-            let journal = rig.start(0);
+            let (fixture, faults) = faulty();
+            let journal = fixture.start(0);
             commit(&journal, [append(1, 0, 10)]);
             let fault = if on_sync { &faults.on_sync } else { &faults.on_write };
             *fault.lock() = Some(kind);
@@ -82,21 +82,22 @@ fn failed_write_or_sync_is_permanent_and_the_first_cause_wins() {
             assert!(journal.prepare().is_err());
             assert!(journal.close().is_err());
             assert_eq!(counts(&faults), counted, "a sync or a write was repeated");
-            let other = DiskError { kind, operation: "read", path: rig.directory(), detail: "later".into() };
+            let other =
+                DiskError { kind, operation: "read", path: fixture.directory(), detail: "later".into() };
             assert_eq!(journal.fail(other).cause.detail, "planted");
-            let told = rig.recorder.failed.lock().len();
-            assert_eq!(told, 1);
-            assert_eq!(rig.recorder.synced.lock().len(), 1);
+            let failures = fixture.recorder.failed.lock().len();
+            assert_eq!(failures, 1);
+            assert_eq!(fixture.recorder.synced.lock().len(), 1);
         }
     }
 }
 
 #[test]
 fn waiting_thread_receives_the_failure() {
-    let (rig, faults) = faulty();
+    let (fixture, faults) = faulty();
     let clock = cairn_base::clock::SystemClock::shared();
-    let journal = Journal::open(JournalSetup { clock, ..rig.setup() }, &rig.scan(0)).unwrap();
-    journal.start_thread(Arc::clone(&rig.recorder) as Arc<dyn CommitListener>).unwrap();
+    let journal = Journal::open(JournalSetup { clock, ..fixture.setup() }, &fixture.scan(0)).unwrap();
+    journal.start_thread(Arc::clone(&fixture.recorder) as Arc<dyn CommitListener>).unwrap();
     *faults.on_sync.lock() = Some(DiskErrorKind::Failed);
     let sequence = journal.enqueue(append(1, 0, 10)).unwrap();
     assert!(journal.wait_synced(sequence + 1).is_err());
@@ -106,12 +107,12 @@ fn waiting_thread_receives_the_failure() {
 
 #[test]
 fn no_space_for_the_next_file_is_recoverable() {
-    let (rig, faults) = faulty();
-    let journal = rig.start(0);
+    let (fixture, faults) = faulty();
+    let journal = fixture.start(0);
     *faults.on_allocate.lock() = Some(DiskErrorKind::NoSpace);
     assert!(!journal.prepare().unwrap());
     assert!(journal.failure().is_none() && journal.wants_prepare());
-    assert_eq!(rig.disk.read_dir(&rig.directory()).unwrap().len(), 1, "the space was freed");
+    assert_eq!(fixture.disk.read_dir(&fixture.directory()).unwrap().len(), 1, "the space was freed");
     assert!(journal.prepare().unwrap());
     *faults.on_write.lock() = Some(DiskErrorKind::NoSpace);
     assert!(!journal.prepare().unwrap(), "a file system that does not preallocate fails at the write");
@@ -123,8 +124,8 @@ fn no_space_for_the_next_file_is_recoverable() {
 
 #[test]
 fn failed_write_of_the_next_file_fences_the_directory() {
-    let (rig, faults) = faulty();
-    let journal = rig.start(0);
+    let (fixture, faults) = faulty();
+    let journal = fixture.start(0);
     assert!(journal.prepare().unwrap());
     *faults.on_write.lock() = Some(DiskErrorKind::Failed);
     assert!(journal.prepare().is_err());
@@ -133,10 +134,10 @@ fn failed_write_of_the_next_file_fences_the_directory() {
 
 #[test]
 fn no_space_at_startup_is_reported_and_a_later_startup_succeeds() {
-    let (rig, faults) = faulty();
+    let (fixture, faults) = faulty();
     *faults.on_allocate.lock() = Some(DiskErrorKind::NoSpace);
-    let found = rig.scan(0);
-    let refused = Journal::open(rig.setup(), &found).map(|_| ()).unwrap_err();
-    assert_eq!(refused.kind, DiskErrorKind::NoSpace, "{refused}");
-    assert!(Journal::open(rig.setup(), &found).is_ok());
+    let found = fixture.scan(0);
+    let error = Journal::open(fixture.setup(), &found).map(|_| ()).unwrap_err();
+    assert_eq!(error.kind, DiskErrorKind::NoSpace, "{error}");
+    assert!(Journal::open(fixture.setup(), &found).is_ok());
 }

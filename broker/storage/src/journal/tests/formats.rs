@@ -2,8 +2,8 @@
 
 use super::{
     super::{
-        frame_codec::{FrameHead, FramePlace, FrameProblem, decode, encode, encoded_bytes},
-        header::{FileHeader, HeaderPage, LapEnd, choose},
+        frame_codec::{FrameError, FrameHead, FramePosition, decode, encode, encoded_bytes},
+        header::{FileHeader, GenerationEnd, HeaderPage, choose_header},
     },
     *,
 };
@@ -11,15 +11,15 @@ use crate::DeletionCause;
 use cairn_base::ids::LeaderEpoch;
 use proptest::prelude::*;
 
-fn encoded(frame: &Frame, place: FramePlace) -> Vec<u8> {
+fn encoded(frame: &Frame, place: FramePosition) -> Vec<u8> {
     let mut bytes = vec![0xaa; encoded_bytes(frame)];
     encode(frame, place, &mut bytes);
     bytes
 }
 
-fn place() -> FramePlace {
-    FramePlace {
-        lap: 5,
+fn sample_position() -> FramePosition {
+    FramePosition {
+        generation: 5,
         sequence: 0x0102_0304,
         synced: 0x0102_0300,
         chain: 0xdead_beef,
@@ -51,28 +51,31 @@ fn golden_bytes_of_a_frame() {
         "00000000",
         "0003020100000000",
     );
-    let bytes = encoded(&Frame { log: LogId(7), body }, place());
+    let bytes = encoded(&Frame { log: LogId(7), body }, sample_position());
     assert_eq!(hex(&bytes), golden);
     let cause = DeletionCause::DeleteRecords;
     let body = FrameBody::LogStart { start: Offset(258), cause };
-    let bytes = encoded(&Frame { log: LogId(7), body }, FramePlace { last: true, ..place() });
+    let bytes = encoded(&Frame { log: LogId(7), body }, FramePosition { last: true, ..sample_position() });
     assert_eq!(hex(&bytes[4..12]), "4100000001030300");
     assert_eq!(bytes[64..], [2]);
-    let bytes = encoded(&append(7, 258, 3), place());
+    let bytes = encoded(&append(7, 258, 3), sample_position());
     assert_eq!(hex(&bytes[8..12]), "01010100");
     assert_eq!(hex(&bytes[64..80]), "00000000000000004d00000000000000");
-    let whole = bytes;
-    let bytes = encoded(&Frame { log: LogId(7), body: in_place(&append(7, 258, 3).body).unwrap() }, place());
+    let full_frame = bytes;
+    let bytes = encoded(
+        &Frame { log: LogId(7), body: in_place(&append(7, 258, 3).body).unwrap() },
+        sample_position(),
+    );
     assert_eq!(hex(&bytes[8..12]), "010a0100");
-    assert_eq!(bytes[64..], whole[64..64 + 16 + 61], "position and header are those of an append");
+    assert_eq!(bytes[64..], full_frame[64..64 + 16 + 61], "position and header are those of an append");
     assert_eq!(hex(&bytes[80..88]), "0000000000000102", "the batch follows, its offset first");
 }
 
 #[test]
 fn golden_bytes_of_a_file_header() {
-    let predecessor = LapEnd { lap: 4, position: 0x2000, sequence: 17, chain: 0xdead_beef };
+    let predecessor = GenerationEnd { generation: 4, position: 0x2000, sequence: 17, chain: 0xdead_beef };
     let header =
-        FileHeader { lap: 5, file_bytes: 0x10000, block_bytes: 4096, first_sequence: 17, predecessor };
+        FileHeader { generation: 5, file_bytes: 0x10000, block_bytes: 4096, first_sequence: 17, predecessor };
     let mut pages = vec![0xaa; 8192];
     header.encode(&mut pages);
     let golden = concat!(
@@ -99,11 +102,16 @@ fn golden_bytes_of_a_file_header() {
     let checksum = crc32fast::hash(&newer[4..96]);
     newer[..4].copy_from_slice(&checksum.to_le_bytes());
     assert_eq!(FileHeader::decode(&newer), HeaderPage::Newer(2));
-    let older = HeaderPage::Valid(FileHeader { lap: 4, predecessor: LapEnd::default(), ..header });
+    let older =
+        HeaderPage::Valid(FileHeader { generation: 4, predecessor: GenerationEnd::default(), ..header });
     let valid = HeaderPage::Valid(header);
-    assert_eq!(choose([older, valid]), (valid, None), "a torn header belongs to the lap that was starting");
-    assert_eq!(choose([HeaderPage::Damaged, valid]), (valid, Some(0)));
-    assert_eq!(choose([HeaderPage::Blank, HeaderPage::Damaged]), (HeaderPage::Blank, Some(4096)));
+    assert_eq!(
+        choose_header([older, valid]),
+        (valid, None),
+        "a torn header belongs to the lap that was starting"
+    );
+    assert_eq!(choose_header([HeaderPage::Damaged, valid]), (valid, Some(0)));
+    assert_eq!(choose_header([HeaderPage::Blank, HeaderPage::Damaged]), (HeaderPage::Blank, Some(4096)));
 }
 
 /// Returns the in-place frame for the same batch, as written once its segment is durable.
@@ -135,7 +143,7 @@ fn any_frame() -> impl Strategy<Value = Frame> {
             .prop_map(|(start, cause)| FrameBody::LogStart { start: Offset(start), cause }),
         (offset.clone(), cause.clone(), proptest::collection::vec(any::<u8>(), 0..300)).prop_map(
             |(start, cause, producers)| {
-                FrameBody::BeginAnew { start: Offset(start), cause, producers: producers.into() }
+                FrameBody::Reset { start: Offset(start), cause, producers: producers.into() }
             }
         ),
         offset.clone().prop_map(|start| FrameBody::Create { start: Offset(start) }),
@@ -147,32 +155,39 @@ fn any_frame() -> impl Strategy<Value = Frame> {
     (any::<u64>(), body).prop_map(|(log, body)| Frame { log: LogId(log), body })
 }
 
-fn any_place() -> impl Strategy<Value = FramePlace> {
+fn any_position() -> impl Strategy<Value = FramePosition> {
     let numbers = (any::<u64>(), any::<u64>(), any::<u64>(), any::<u32>());
-    (numbers, any::<bool>(), any::<bool>()).prop_map(|((lap, sequence, synced, chain), first, last)| {
-        FramePlace { lap, sequence, synced, chain, first, last }
-    })
+    (numbers, any::<bool>(), any::<bool>()).prop_map(
+        |((generation, sequence, synced, chain), first, last)| FramePosition {
+            generation,
+            sequence,
+            synced,
+            chain,
+            first,
+            last,
+        },
+    )
 }
 
 proptest! {
     #[test]
-    fn frame_round_trips(frame in any_frame(), place in any_place()) {
+    fn frame_round_trips(frame in any_frame(), place in any_position()) {
         let bytes = Bytes::from(encoded(&frame, place));
         let head = FrameHead::parse(&bytes).unwrap();
-        prop_assert!(head.checks(&bytes));
-        prop_assert_eq!(head.place, place);
+        prop_assert!(head.is_intact(&bytes));
+        prop_assert_eq!(head.position, place);
         prop_assert_eq!(head.length, bytes.len());
         let read = decode(&head, &bytes).unwrap();
-        prop_assert!(same(&read, &frame), "{:?}", read);
+        prop_assert!(frames_equal(&read, &frame), "{:?}", read);
         prop_assert_eq!(encoded(&read, place), bytes);
     }
 
     #[test]
-    fn flipped_bit_in_a_frame_is_detected(frame in any_frame(), place in any_place(), bit in any::<prop::sample::Index>()) {
+    fn flipped_bit_in_a_frame_is_detected(frame in any_frame(), place in any_position(), bit in any::<prop::sample::Index>()) {
         let mut bytes = encoded(&frame, place);
         let bit = bit.index(bytes.len() * 8);
         bytes[bit / 8] ^= 1 << (bit % 8);
-        let checks = FrameHead::parse(&bytes).is_some_and(|head| head.checks(&bytes));
+        let checks = FrameHead::parse(&bytes).is_some_and(|head| head.is_intact(&bytes));
         prop_assert!(!checks, "bit {bit}");
     }
 
@@ -189,7 +204,7 @@ proptest! {
         let mut data = Vec::new();
         let mut chain = 0;
         for (sequence, frame) in (0..).zip(&frames) {
-            let place = FramePlace { lap: 1, sequence, synced: 0, chain, first: sequence == 0, last: false };
+            let place = FramePosition { generation: 1, sequence, synced: 0, chain, first: sequence == 0, last: false };
             let mut bytes = vec![0; encoded_bytes(frame)];
             chain = encode(frame, place, &mut bytes);
             data.extend(bytes);
@@ -204,18 +219,18 @@ proptest! {
 
 #[test]
 fn intact_frame_with_malformed_content_is_an_error() {
-    let good = encoded(&append(7, 5, 30), place());
-    let spoil = |at: usize, byte: u8| {
+    let good = encoded(&append(7, 5, 30), sample_position());
+    let corrupt = |at: usize, byte: u8| {
         let mut bytes = good.clone();
         bytes[at] = byte;
         let bytes = Bytes::from(bytes);
         decode(&FrameHead::parse(&bytes).unwrap(), &bytes).map(|_| ())
     };
-    assert_eq!(spoil(100, good[100]), Ok(()));
-    assert_eq!(spoil(9, 7), Err(FrameProblem::Newer { found: 7 }), "reserved for compaction");
-    assert!(matches!(spoil(9, 4), Err(FrameProblem::Malformed(_))), "a creation with a payload");
-    assert!(matches!(spoil(47, 0x80), Err(FrameProblem::Malformed(_))), "a negative offset");
-    assert!(matches!(spoil(87, 6), Err(FrameProblem::Malformed(_))), "frame header and batch disagree");
-    assert!(matches!(spoil(91, 0xff), Err(FrameProblem::Malformed(_))), "the batch's length");
+    assert_eq!(corrupt(100, good[100]), Ok(()));
+    assert_eq!(corrupt(9, 7), Err(FrameError::Newer { found: 7 }), "reserved for compaction");
+    assert!(matches!(corrupt(9, 4), Err(FrameError::Malformed(_))), "a creation with a payload");
+    assert!(matches!(corrupt(47, 0x80), Err(FrameError::Malformed(_))), "a negative offset");
+    assert!(matches!(corrupt(87, 6), Err(FrameError::Malformed(_))), "frame header and batch disagree");
+    assert!(matches!(corrupt(91, 0xff), Err(FrameError::Malformed(_))), "the batch's length");
     assert_eq!(bytes_of("x").len(), 1);
 }

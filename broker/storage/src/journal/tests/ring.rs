@@ -7,16 +7,16 @@ fn prepare_all(journal: &Journal) {
     while journal.prepare().unwrap() {}
 }
 
-fn files_and_bytes(rig: &Rig) -> (usize, u64) {
-    let names = rig.disk.read_dir(&rig.directory()).unwrap();
-    let bytes = names.iter().map(|entry| content_of(&rig.directory().join(&entry.name)).len() as u64);
+fn files_and_bytes(fixture: &Fixture) -> (usize, u64) {
+    let names = fixture.disk.read_dir(&fixture.directory()).unwrap();
+    let bytes = names.iter().map(|entry| content_of(&fixture.directory().join(&entry.name)).len() as u64);
     (names.len(), bytes.sum())
 }
 
 #[test]
 fn file_sizes_double_within_the_file_and_ring_limits() {
-    let rig = Rig::new();
-    let journal = rig.start(0);
+    let fixture = Fixture::new();
+    let journal = fixture.start(0);
     for offset in 0.. {
         prepare_all(&journal);
         if journal.wait_for_room().unwrap() == Room::RingFull {
@@ -25,16 +25,19 @@ fn file_sizes_double_within_the_file_and_ring_limits() {
         journal.enqueue(append(1, offset, 9000)).unwrap();
     }
     assert!(journal.is_ring_full());
-    let (files, bytes) = files_and_bytes(&rig);
+    let (files, bytes) = files_and_bytes(&fixture);
     assert!((4..=5).contains(&files), "{files} files");
-    assert!(bytes <= rig.options.ring_bytes_max && bytes > rig.options.ring_bytes_max / 2, "{bytes} bytes");
+    assert!(
+        bytes <= fixture.options.ring_bytes_max && bytes > fixture.options.ring_bytes_max / 2,
+        "{bytes} bytes"
+    );
     assert!(!journal.wants_prepare());
 }
 
 #[test]
 fn full_ring_accepts_control_frames_and_resumes_after_a_checkpoint() {
-    let rig = Rig::new();
-    let journal = rig.start(0);
+    let fixture = Fixture::new();
+    let journal = fixture.start(0);
     prepare_all(&journal);
     let mut offset = 0;
     while journal.wait_for_room().unwrap() == Room::Free {
@@ -53,7 +56,7 @@ fn full_ring_accepts_control_frames_and_resumes_after_a_checkpoint() {
     journal.recycle(journal.synced());
     assert_eq!(journal.wait_for_room().unwrap(), Room::Free);
     // Three more rounds: the same files, lap after lap.
-    let before = files_and_bytes(&rig);
+    let before = files_and_bytes(&fixture);
     for _ in 0..300 {
         if journal.wait_for_room().unwrap() == Room::RingFull {
             journal.recycle(journal.synced());
@@ -62,44 +65,44 @@ fn full_ring_accepts_control_frames_and_resumes_after_a_checkpoint() {
         offset += 1;
     }
     assert!(journal.wait_synced(journal.next_sequence()).unwrap());
-    assert_eq!(files_and_bytes(&rig), before);
+    assert_eq!(files_and_bytes(&fixture), before);
     let covered = journal.synced() - 3;
     drop(journal);
-    let scan = rig.scan(covered);
+    let scan = fixture.scan(covered);
     assert!(scan.damage.is_empty() && scan.torn_tail.is_none(), "{scan:?}");
     assert_eq!(sequences(&frames_of(&scan)), [covered, covered + 1, covered + 2]);
 }
 
 #[test]
 fn single_file_is_reused_once_fully_covered() {
-    let mut rig = Rig::new();
-    rig.options.ring_bytes_max = rig.options.file_bytes_first;
-    let journal = rig.start(0);
-    let mut laps = 0;
+    let mut fixture = Fixture::new();
+    fixture.options.ring_bytes_max = fixture.options.file_bytes_first;
+    let journal = fixture.start(0);
+    let mut generations = 0;
     for offset in 0..60 {
         if journal.wait_for_room().unwrap() == Room::RingFull {
             journal.recycle(journal.synced());
-            laps += 1;
+            generations += 1;
             assert_eq!(journal.wait_for_room().unwrap(), Room::Free);
         }
         commit(&journal, [append(1, offset, 3000)]);
     }
-    assert!(laps >= 3, "{laps} laps");
-    assert_eq!(files_and_bytes(&rig).0, 1);
+    assert!(generations >= 3, "{generations} laps");
+    assert_eq!(files_and_bytes(&fixture).0, 1);
     let covered = journal.synced() - 1;
     drop(journal);
-    let scan = rig.scan(covered);
+    let scan = fixture.scan(covered);
     assert!(scan.damage.is_empty(), "{scan:?}");
     assert_eq!(sequences(&frames_of(&scan)), [covered]);
 }
 
 #[test]
 fn two_files_alternate() {
-    let mut rig = Rig::new();
-    rig.options.ring_bytes_max = 2 * rig.options.file_bytes_first;
-    let journal = rig.start(0);
+    let mut fixture = Fixture::new();
+    fixture.options.ring_bytes_max = 2 * fixture.options.file_bytes_first;
+    let journal = fixture.start(0);
     prepare_all(&journal);
-    assert_eq!(files_and_bytes(&rig), (2, rig.options.ring_bytes_max));
+    assert_eq!(files_and_bytes(&fixture), (2, fixture.options.ring_bytes_max));
     let mut checkpoints = 0;
     for offset in 0..100 {
         while journal.wait_for_room().unwrap() == Room::RingFull {
@@ -114,11 +117,11 @@ fn two_files_alternate() {
 
 #[test]
 fn file_is_not_free_until_its_last_frame_is_covered() {
-    let rig = Rig::new();
-    let journal = rig.start(0);
+    let fixture = Fixture::new();
+    let journal = fixture.start(0);
     prepare_all(&journal);
     let mut offset = 0;
-    while rig.scan(0).live.len() < 2 {
+    while fixture.scan(0).live.len() < 2 {
         commit(&journal, [append(1, offset, 12_000)]);
         offset += 1;
     }
@@ -131,21 +134,21 @@ fn file_is_not_free_until_its_last_frame_is_covered() {
 
 #[test]
 fn batch_larger_than_every_file_gets_a_file_that_fits() {
-    let rig = Rig::new();
-    let journal = rig.start(0);
+    let fixture = Fixture::new();
+    let journal = fixture.start(0);
     prepare_all(&journal);
     journal.enqueue(append(1, 0, 300_000)).unwrap();
     assert!(!journal.step());
     assert!(journal.is_ring_full() && journal.wants_prepare());
     prepare_all(&journal);
     assert!(journal.step());
-    assert_eq!(frames_of(&rig.scan(0)).len(), 1);
+    assert_eq!(frames_of(&fixture.scan(0)).len(), 1);
 }
 
 #[test]
 fn consecutive_large_batches_reuse_the_only_large_file() {
-    let rig = Rig::new();
-    let journal = rig.start(0);
+    let fixture = Fixture::new();
+    let journal = fixture.start(0);
     prepare_all(&journal);
     for offset in 0..4 {
         journal.enqueue(append(1, offset, 300_000)).unwrap();
@@ -162,26 +165,26 @@ fn consecutive_large_batches_reuse_the_only_large_file() {
 
 #[test]
 fn uncovered_bytes_fall_with_a_checkpoint() {
-    let rig = Rig::new();
-    let journal = rig.start(0);
+    let fixture = Fixture::new();
+    let journal = fixture.start(0);
     assert_eq!(journal.uncheckpointed_bytes(), 0);
     commit(&journal, [append(1, 0, 10)]);
     assert_eq!(journal.uncheckpointed_bytes(), 4096);
     journal.recycle(journal.synced());
     assert_eq!(journal.uncheckpointed_bytes(), 0);
     drop(journal);
-    let journal = rig.start(0);
+    let journal = fixture.start(0);
     assert_eq!(journal.uncheckpointed_bytes(), 4096, "recovered frames count");
 }
 
 #[test]
 fn unfinished_file_is_removed_at_the_next_startup() {
-    let rig = Rig::new();
-    let journal = rig.start(0);
+    let fixture = Fixture::new();
+    let journal = fixture.start(0);
     assert!(journal.prepare().unwrap());
-    assert_eq!(files_and_bytes(&rig).0, 2);
+    assert_eq!(files_and_bytes(&fixture).0, 2);
     drop(journal);
-    let _journal = rig.start(0);
-    let names = rig.disk.read_dir(&rig.directory()).unwrap();
+    let _journal = fixture.start(0);
+    let names = fixture.disk.read_dir(&fixture.directory()).unwrap();
     assert!(names.iter().all(|entry| entry.name.ends_with(".journal")), "{names:?}");
 }

@@ -3,14 +3,14 @@
 //! In the compacted part of a log, the repair instead requests the entire rest of that part. The other replica may
 //! still have a record that a tombstone removed here, and no trace of that tombstone would be left after it.
 
-use super::{Lacking, outputs::Outputs};
+use super::{MissingRange, outputs::Outputs};
 use crate::{
-    HealError,
-    log::{Log, read::Plan, rewrite::Source},
+    RepairError,
+    log::{Log, read::ReadPlan, rewrite::Source},
     segment::{
         Segment,
         files::OpenSegment,
-        scan::{Paging, Stretch, Walk, WalkError},
+        scan::{ByteRange, Paging, Walk, WalkError},
     },
     state::{LogState, epochs::EpochCache},
 };
@@ -19,39 +19,40 @@ use cairn_disk::DiskErrorKind;
 use std::sync::Arc;
 
 /// Progress of copying segments that contain corruption.
-pub(super) struct Copying {
+pub(super) struct SegmentCopier {
     /// The first source is the one being read. The others are replaced with it only where the log is compacted.
     sources: Vec<Source>,
     /// Number of sources that are replaced.
-    taken: usize,
+    replaced_count: usize,
     /// Whether the batches after the corruption must also come from a replica.
     is_compacted: bool,
-    plan: Plan,
+    plan: ReadPlan,
     open: Option<Arc<OpenSegment>>,
     offset: Offset,
     position: u64,
 }
 
-impl Copying {
+impl SegmentCopier {
     /// Starts at the first batch of the segment at index `at`.
     pub(super) fn new(state: &LogState, at: usize) -> Option<Self> {
         let segment = state.segments.get(at)?;
         let offset = segment.base;
-        let plan = Plan::new(state, segment, Paging::Read, |_| (offset, 0), offset);
+        let plan = ReadPlan::new(state, segment, Paging::Read, |_| (offset, 0), offset);
         // An unfinished compaction round has replaced segments beyond `compacted_to`.
-        let has_rounds = state.options.compaction.is_some() || state.compacted_to > state.start;
-        let is_compacted =
-            |segment: &Segment| segment.base < state.compacted_to || (has_rounds && segment.version > 0);
+        let may_be_compacted = state.options.compaction.is_some() || state.compacted_to > state.start;
+        let is_compacted = |segment: &Segment| {
+            segment.base < state.compacted_to || (may_be_compacted && segment.version > 0)
+        };
         let last_compacted = state.segments.iter().rposition(is_compacted).filter(|last| *last >= at);
         let group = state.segments.get(at..=last_compacted.unwrap_or(at))?;
         let sources = group.iter().map(Source::of).collect();
         let is_compacted = last_compacted.is_some();
-        Some(Self { sources, taken: 1, is_compacted, plan, open: None, offset, position: 0 })
+        Some(Self { sources, replaced_count: 1, is_compacted, plan, open: None, offset, position: 0 })
     }
 
     /// Returns the segments that are replaced.
     pub(super) fn sources(&self) -> &[Source] {
-        self.sources.get(..self.taken).unwrap_or_default()
+        self.sources.get(..self.replaced_count).unwrap_or_default()
     }
 
     /// Returns all segments that may be replaced.
@@ -63,12 +64,12 @@ impl Copying {
     ///
     /// # Errors
     /// An I/O operation failed.
-    pub(super) fn copy_on(
+    pub(super) fn copy_to_next_damage(
         &mut self,
         log: &Log,
         outputs: &mut Outputs,
         epochs: &EpochCache,
-    ) -> Result<Option<Lacking>, HealError> {
+    ) -> Result<Option<MissingRange>, RepairError> {
         let Some(source) = self.sources.first().copied() else { return Ok(None) };
         if self.offset >= source.end {
             return Ok(None);
@@ -79,20 +80,20 @@ impl Copying {
         };
         let Some((from, to, position)) = damage else { return Ok(None) };
         if let Some(last) = self.sources.last().filter(|_| self.is_compacted) {
-            (self.taken, self.offset) = (self.sources.len(), last.end);
-            return Ok(Some(Lacking { from, to: last.end }));
+            (self.replaced_count, self.offset) = (self.sources.len(), last.end);
+            return Ok(Some(MissingRange { from, to: last.end }));
         }
         (self.offset, self.position) = (to, position);
-        Ok(Some(Lacking { from, to }))
+        Ok(Some(MissingRange { from, to }))
     }
 
     /// Opens the source segment. Returns `None` if the file is missing.
-    fn open(&mut self, log: &Log) -> Result<Option<Arc<OpenSegment>>, HealError> {
+    fn open(&mut self, log: &Log) -> Result<Option<Arc<OpenSegment>>, RepairError> {
         if self.open.is_none() {
             match log.open(&self.plan) {
                 Ok(open) => self.open = Some(open),
                 Err(WalkError::Disk(error)) if error.kind == DiskErrorKind::NotFound => {}
-                Err(error) => return Err(other(error)),
+                Err(error) => return Err(to_repair_error(error)),
             }
         }
         Ok(self.open.clone())
@@ -106,8 +107,8 @@ impl Copying {
         log: &Log,
         outputs: &mut Outputs,
         epochs: &EpochCache,
-    ) -> Result<Option<(Offset, Offset, u64)>, HealError> {
-        let stretch = Stretch {
+    ) -> Result<Option<(Offset, Offset, u64)>, RepairError> {
+        let byte_range = ByteRange {
             position: self.position,
             offset: self.offset,
             limit: source.bytes,
@@ -116,7 +117,7 @@ impl Copying {
             end: source.end,
             paging: Paging::Read,
         };
-        let mut walk = Walk::new(&*open.file, stretch);
+        let mut walk = Walk::new(&*open.file, byte_range);
         loop {
             let next = walk.peek().and_then(|header| {
                 let Some(header) = header else { return Ok(None) };
@@ -124,23 +125,23 @@ impl Copying {
             });
             match next {
                 Ok(Some(batch)) => {
-                    walk.pass(batch.header());
+                    walk.advance(batch.header());
                     outputs.push(&batch)?;
                 }
                 Ok(None) => return Ok(None),
                 Err(WalkError::Bad(bad)) => {
-                    let (to, position) = log.readable_behind(&self.plan, &bad);
+                    let (to, position) = log.find_next_readable(&self.plan, &bad);
                     return Ok(Some((bad.offset, to, position)));
                 }
-                Err(error) => return Err(other(error)),
+                Err(error) => return Err(to_repair_error(error)),
             }
         }
     }
 }
 
-fn other(error: WalkError) -> HealError {
+fn to_repair_error(error: WalkError) -> RepairError {
     match error {
-        WalkError::Disk(error) => HealError::Disk(Arc::new(error)),
-        WalkError::Bad(_) | WalkError::WouldBlock => HealError::Overtaken,
+        WalkError::Disk(error) => RepairError::Disk(Arc::new(error)),
+        WalkError::Bad(_) | WalkError::WouldBlock => RepairError::Stale,
     }
 }

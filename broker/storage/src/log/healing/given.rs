@@ -1,7 +1,7 @@
 //! Validates that the batches from another replica are exactly the missing ones. Does no I/O.
 
-use super::Lacking;
-use crate::{HealError, segment::scan::checked_batch, state::epochs::EpochCache};
+use super::MissingRange;
+use crate::{RepairError, segment::scan::checked_batch, state::epochs::EpochCache};
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_record::Batch;
@@ -22,15 +22,16 @@ pub(super) struct Rules<'a> {
     pub(super) epoch_before: Option<LeaderEpoch>,
     /// A planted bug: the supplied batches are accepted without validation.
     #[cfg(feature = "planted-bugs")]
-    pub(super) is_blind: bool,
+    pub(super) skips_validation: bool,
 }
 
 impl Rules<'_> {
-    fn allows(&self, epoch: LeaderEpoch, known: Option<LeaderEpoch>, lacking: Lacking) -> bool {
+    fn allows(&self, epoch: LeaderEpoch, known: Option<LeaderEpoch>, missing_range: MissingRange) -> bool {
         if known == Some(epoch) {
             return true;
         }
-        let highest = self.epochs.epoch_at(lacking.to).or(self.epochs.latest().map(|latest| latest.epoch));
+        let highest =
+            self.epochs.epoch_at(missing_range.to).or(self.epochs.latest().map(|latest| latest.epoch));
         self.epochs_may_be_missing && known <= Some(epoch) && Some(epoch) <= highest
     }
 }
@@ -38,56 +39,56 @@ impl Rules<'_> {
 /// Splits `bytes` into validated batches. They must be all that exists of the missing offsets below `to`.
 ///
 /// # Errors
-/// `Refused` at the first batch that does not match.
-pub(super) fn batches_of(
+/// `Rejected` at the first batch that does not match.
+pub(super) fn validate_batches(
     mut bytes: Bytes,
     to: Offset,
-    lacking: Lacking,
+    missing_range: MissingRange,
     rules: Rules<'_>,
-) -> Result<Vec<Batch>, HealError> {
-    let refused = |offset: Offset, detail: String| HealError::Refused { offset, detail };
-    if to <= lacking.from || to > lacking.to {
-        let Lacking { from, to: wanted_to } = lacking;
-        return Err(refused(
+) -> Result<Vec<Batch>, RepairError> {
+    let reject = |offset: Offset, detail: String| RepairError::Rejected { offset, detail };
+    if to <= missing_range.from || to > missing_range.to {
+        let MissingRange { from, to: wanted_to } = missing_range;
+        return Err(reject(
             from,
             format!("received batches up to {to}, but offsets {from} to {wanted_to} are missing"),
         ));
     }
-    let (mut next, mut epoch_before, mut batches) = (lacking.from, rules.epoch_before, Vec::new());
+    let (mut next, mut epoch_before, mut batches) = (missing_range.from, rules.epoch_before, Vec::new());
     while !bytes.is_empty() {
-        let split = Batch::split_first(&mut bytes).map_err(|error| refused(next, error.to_string()))?;
+        let split = Batch::split_first(&mut bytes).map_err(|error| reject(next, error.to_string()))?;
         let Some(batch) = split else { break };
-        let batch = checked_batch(batch.bytes().clone(), None).map_err(|detail| refused(next, detail))?;
+        let batch = checked_batch(batch.bytes().clone(), None).map_err(|detail| reject(next, detail))?;
         let header = batch.header();
         let (base, end) = (Offset(header.base_offset), Offset(header.next_offset()));
         let epoch = LeaderEpoch(header.leader_epoch);
         #[cfg(feature = "planted-bugs")]
-        if rules.is_blind {
+        if rules.skips_validation {
             batches.push(batch);
             continue;
         }
         let is_first = batches.is_empty() && base >= rules.first_base_min;
         let follows = base == next || (base > next && rules.may_have_gaps) || (base < next && is_first);
         if !follows || end <= next || end > to {
-            return Err(refused(
+            return Err(reject(
                 next,
                 format!("unexpected batch of offsets {base} to {end} in a range that ends at {to}"),
             ));
         }
         let known = rules.epochs.epoch_of(header);
-        if !rules.allows(epoch, known, lacking) || epoch_before.is_some_and(|before| epoch < before) {
+        if !rules.allows(epoch, known, missing_range) || epoch_before.is_some_and(|before| epoch < before) {
             let known = known.map_or(-1, LeaderEpoch::get);
-            return Err(refused(base, format!("a batch of leader epoch {epoch} where the log has {known}")));
+            return Err(reject(base, format!("a batch of leader epoch {epoch} where the log has {known}")));
         }
         (next, epoch_before) = (end, Some(epoch));
         batches.push(batch);
     }
     #[cfg(feature = "planted-bugs")]
-    if rules.is_blind {
+    if rules.skips_validation {
         return Ok(batches);
     }
     if next < to && !rules.may_have_gaps {
-        return Err(refused(next, format!("the batches end at {next} and not at {to}")));
+        return Err(reject(next, format!("the batches end at {next} and not at {to}")));
     }
     Ok(batches)
 }

@@ -1,9 +1,9 @@
 //! Repairs a corrupt segment by rewriting it. Intact batches are copied, and the rest is fetched from another replica.
 //!
-//! 1. `Log::heal` starts copying the first corrupt part to new files, batch by batch.
-//! 2. `Healing::lacks` names the missing offsets. The caller fetches them from a replica and passes them to
-//!    `Healing::give`.
-//! 3. `Healing::finish` syncs the new files, swaps them in, writes a checkpoint and clears the corrupt range.
+//! 1. `Log::start_repair` starts copying the first corrupt part to new files, batch by batch.
+//! 2. `Repair::next_missing` names the missing offsets. The caller fetches them from a replica and passes them to
+//!    `Repair::supply`.
+//! 3. `Repair::finish` syncs the new files, swaps them in, writes a checkpoint and clears the corrupt range.
 //!
 //! Invariants:
 //! * Only exactly the missing data is accepted: whole batches with valid checksums, with the epoch that this log has
@@ -19,9 +19,9 @@ mod swap;
 
 use super::Log;
 #[cfg(feature = "planted-bugs")]
-use crate::options::StorePlant;
+use crate::options::StoreBug;
 use crate::{
-    HealError,
+    RepairError,
     segment::layout::SegmentId,
     state::{
         LogState,
@@ -30,13 +30,13 @@ use crate::{
 };
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset};
-use copying::Copying;
-use given::{Rules, batches_of};
+use copying::SegmentCopier;
+use given::{Rules, validate_batches};
 use outputs::{Outputs, Replaced};
 
 /// A range of offsets that is missing on this replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Lacking {
+pub struct MissingRange {
     /// The first missing offset. Fetch batches from another replica starting here.
     pub from: Offset,
     /// The exclusive end of the range.
@@ -44,15 +44,15 @@ pub struct Lacking {
 }
 
 /// The part of the log that is rewritten.
-enum Part {
+enum RepairTarget {
     /// A segment and, in a compacted log, the compacted segments after it.
-    Segments(Copying),
+    Segments(SegmentCopier),
     /// Offsets between two segments for which no file is left.
-    Gap(Lacking),
+    Gap(MissingRange),
 }
 
 /// The log's state when the repair began.
-struct Known {
+struct LogSnapshot {
     epochs: EpochCache,
     log_start: Offset,
     /// Compaction may have removed offsets.
@@ -60,23 +60,23 @@ struct Known {
 }
 
 /// A repair in progress. Dropping it leaves the log unchanged.
-pub struct Healing {
+pub struct Repair {
     log: Log,
-    part: Part,
-    known: Known,
+    target: RepairTarget,
+    snapshot: LogSnapshot,
     outputs: Outputs,
-    lacking: Option<Lacking>,
+    missing_range: Option<MissingRange>,
     /// Whether anything was missing so far. If not, the old file is intact.
-    has_lacked: bool,
+    had_missing: bool,
     /// Epochs whose start was missing too.
     epochs_found: Vec<EpochStart>,
     epoch_before: Option<LeaderEpoch>,
 }
 
-impl std::fmt::Debug for Healing {
+impl std::fmt::Debug for Repair {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { log, lacking, .. } = self;
-        f.debug_struct("Healing").field("log", log).field("lacking", lacking).finish_non_exhaustive()
+        let Self { log, missing_range, .. } = self;
+        f.debug_struct("Healing").field("log", log).field("lacking", missing_range).finish_non_exhaustive()
     }
 }
 
@@ -85,12 +85,12 @@ impl Log {
     /// first corrupt one, so it may block for as long as copying a segment takes.
     ///
     /// # Errors
-    /// See [`HealError`]; nothing has changed.
-    pub fn heal(&self) -> Result<Option<Healing>, HealError> {
+    /// See [`RepairError`]; nothing has changed.
+    pub fn start_repair(&self) -> Result<Option<Repair>, RepairError> {
         let mut state = self.core.state.lock();
-        self.check_healable(&state)?;
+        self.check_repairable(&state)?;
         let Some(range) = state.damaged.first().cloned() else { return Ok(None) };
-        let known = Known {
+        let snapshot = LogSnapshot {
             epochs: state.epochs.clone(),
             log_start: state.start,
             may_have_gaps: state.options.compaction.is_some()
@@ -98,52 +98,52 @@ impl Log {
                 || state.segments.iter().any(|segment| !segment.gapless),
         };
         let at = state.segment_index(range.from);
-        let behind = at.and_then(|at| state.segments.get(at));
-        let is_gap = behind.is_none_or(|behind| range.from < behind.base);
-        let gap_to = behind.map_or(range.to, |behind| behind.base.min(range.to));
-        let copying = at.filter(|_| !is_gap).and_then(|at| Copying::new(&state, at));
+        let segment_at = at.and_then(|at| state.segments.get(at));
+        let is_gap = segment_at.is_none_or(|segment_at| range.from < segment_at.base);
+        let gap_to = segment_at.map_or(range.to, |segment_at| segment_at.base.min(range.to));
+        let copier = at.filter(|_| !is_gap).and_then(|at| SegmentCopier::new(&state, at));
         let segment_bytes_max = state.options.segment_bytes;
-        let (part, replaced) = match copying {
-            Some(copying) => {
+        let (target, replaced) = match copier {
+            Some(copier) => {
                 // Append nothing more to a segment that is being replaced.
                 state.roll_due |= at.is_some_and(|at| at + 1 == state.segments.len());
-                let replaced = replaced_by(&copying, segment_bytes_max);
-                (Part::Segments(copying), replaced)
+                let replaced = replaced_by(&copier, segment_bytes_max);
+                (RepairTarget::Segments(copier), replaced)
             }
             None => {
-                let (first, now_ms) = (SegmentId::appended(range.from), self.engine.clock.wall_ms());
+                let (first, now_ms) = (SegmentId::original(range.from), self.engine.clock.wall_ms());
                 let replaced = Replaced { first, appended_ms: (now_ms, now_ms), segment_bytes_max };
-                (Part::Gap(Lacking { from: range.from, to: gap_to }), replaced)
+                (RepairTarget::Gap(MissingRange { from: range.from, to: gap_to }), replaced)
             }
         };
         drop(state);
-        let mut healing = Healing {
+        let mut repair = Repair {
             log: self.clone(),
-            part,
-            known,
+            target,
+            snapshot,
             outputs: Outputs::new(&self.engine, &self.core, replaced),
-            lacking: None,
-            has_lacked: false,
+            missing_range: None,
+            had_missing: false,
             epochs_found: Vec::new(),
             epoch_before: None,
         };
-        match healing.part {
-            Part::Gap(lacking) => healing.lack(lacking),
-            Part::Segments(_) => healing.copy_on()?,
+        match repair.target {
+            RepairTarget::Gap(missing_range) => repair.set_missing(missing_range),
+            RepairTarget::Segments(_) => repair.continue_copy()?,
         }
-        Ok(Some(healing))
+        Ok(Some(repair))
     }
 
-    fn check_healable(&self, state: &LogState) -> Result<(), HealError> {
+    fn check_repairable(&self, state: &LogState) -> Result<(), RepairError> {
         if let Some(failure) = self.engine.journal.failure() {
             return Err(failure.into());
         }
-        if state.closed || self.engine.is_closed() { Err(HealError::Closed) } else { Ok(()) }
+        if state.closed || self.engine.is_closed() { Err(RepairError::Closed) } else { Ok(()) }
     }
 }
 
-fn replaced_by(copying: &Copying, segment_bytes_max: u64) -> Replaced {
-    let sources = copying.all_sources();
+fn replaced_by(copier: &SegmentCopier, segment_bytes_max: u64) -> Replaced {
+    let sources = copier.all_sources();
     let version = sources.iter().map(|source| source.id.version).max().unwrap_or(0);
     let base = sources.first().map_or(Offset::ZERO, |first| first.id.base);
     let first_ms = sources.iter().map(|source| source.first_append_ms).min().unwrap_or(0);
@@ -157,69 +157,73 @@ fn replaced_by(copying: &Copying, segment_bytes_max: u64) -> Replaced {
     }
 }
 
-impl Healing {
-    /// Returns the range to fetch from a replica next, or `None` if nothing is missing and [`Healing::finish`] can be
+impl Repair {
+    /// Returns the range to fetch from a replica next, or `None` if nothing is missing and [`Repair::finish`] can be
     /// called.
-    pub fn lacks(&self) -> Option<Lacking> {
-        self.lacking
+    pub fn next_missing(&self) -> Option<MissingRange> {
+        self.missing_range
     }
 
-    /// Accepts whole batches from `lacks().from` on, as stored in another replica's log. That replica must have no
+    /// Accepts whole batches from `next_missing().from` on, as stored in another replica's log. That replica must have no
     /// other batches between there and `to`. Then copies up to the next corrupt range, so it may block.
     ///
     /// # Errors
-    /// `Refused` if the batches are not the missing ones; the caller may supply others. After any other error, restart
+    /// `Rejected` if the batches are not the missing ones; the caller may supply others. After any other error, restart
     /// the repair.
-    pub fn give(&mut self, batches: Bytes, to: Offset) -> Result<(), HealError> {
-        let Some(lacking) = self.lacking else {
-            return Err(HealError::Refused { offset: to, detail: "nothing is missing".into() });
+    pub fn supply(&mut self, batches: Bytes, to: Offset) -> Result<(), RepairError> {
+        let Some(missing_range) = self.missing_range else {
+            return Err(RepairError::Rejected { offset: to, detail: "nothing is missing".into() });
         };
         let copied_to = self.outputs.end().unwrap_or(Offset::ZERO);
         let rules = Rules {
-            epochs: &self.known.epochs,
-            epochs_may_be_missing: self.log.has_hole_in(lacking),
-            may_have_gaps: self.known.may_have_gaps,
-            first_base_min: if lacking.from == self.known.log_start { copied_to } else { lacking.from },
+            epochs: &self.snapshot.epochs,
+            epochs_may_be_missing: self.log.has_hole_in(missing_range),
+            may_have_gaps: self.snapshot.may_have_gaps,
+            first_base_min: if missing_range.from == self.snapshot.log_start {
+                copied_to
+            } else {
+                missing_range.from
+            },
             epoch_before: self.epoch_before,
             #[cfg(feature = "planted-bugs")]
-            is_blind: self.log.engine.options.plant == Some(StorePlant::HealedUnchecked),
+            skips_validation: self.log.engine.options.planted_bug == Some(StoreBug::RepairUnchecked),
         };
-        for batch in batches_of(batches, to, lacking, rules)? {
-            let begun = EpochStart {
+        for batch in validate_batches(batches, to, missing_range, rules)? {
+            let epoch_start = EpochStart {
                 epoch: LeaderEpoch(batch.header().leader_epoch),
-                start: Offset(batch.header().base_offset).max(self.known.log_start),
+                start: Offset(batch.header().base_offset).max(self.snapshot.log_start),
             };
-            if self.known.epochs.epoch_of(batch.header()) != Some(begun.epoch)
-                && self.epochs_found.last().is_none_or(|last| last.epoch < begun.epoch)
+            if self.snapshot.epochs.epoch_of(batch.header()) != Some(epoch_start.epoch)
+                && self.epochs_found.last().is_none_or(|last| last.epoch < epoch_start.epoch)
             {
-                self.epochs_found.push(begun);
+                self.epochs_found.push(epoch_start);
             }
-            self.epoch_before = Some(begun.epoch);
+            self.epoch_before = Some(epoch_start.epoch);
             self.outputs.push(&batch)?;
         }
-        if to < lacking.to {
-            self.lacking = Some(Lacking { from: to, ..lacking });
+        if to < missing_range.to {
+            self.missing_range = Some(MissingRange { from: to, ..missing_range });
             return Ok(());
         }
-        self.lacking = None;
-        self.copy_on()
+        self.missing_range = None;
+        self.continue_copy()
     }
 
     /// Copies up to the next corrupt range that extends past the log start.
-    fn copy_on(&mut self) -> Result<(), HealError> {
-        while self.lacking.is_none() {
-            let Part::Segments(copying) = &mut self.part else { return Ok(()) };
-            let next = copying.copy_on(&self.log, &mut self.outputs, &self.known.epochs)?;
-            let Some(lacking) = next else { return Ok(()) };
+    fn continue_copy(&mut self) -> Result<(), RepairError> {
+        while self.missing_range.is_none() {
+            let RepairTarget::Segments(copier) = &mut self.target else { return Ok(()) };
+            let next = copier.copy_to_next_damage(&self.log, &mut self.outputs, &self.snapshot.epochs)?;
+            let Some(missing_range) = next else { return Ok(()) };
             self.epoch_before = None;
-            self.lack(lacking);
+            self.set_missing(missing_range);
         }
         Ok(())
     }
 
-    fn lack(&mut self, Lacking { from, to }: Lacking) {
-        self.has_lacked = true;
-        let start = self.known.log_start;
-        self.lacking = (to > start).then(|| Lacking { from: from.max(start), to });
+    fn set_missing(&mut self, MissingRange { from, to }: MissingRange) {
+        self.had_missing = true;
+        let start = self.snapshot.log_start;
+        self.missing_range = (to > start).then(|| MissingRange { from: from.max(start), to });
     }
 }

@@ -1,7 +1,7 @@
 //! The output files of a repair. Nothing refers to them until they are swapped in, and dropping them removes them.
 
 use crate::{
-    HealError,
+    RepairError,
     engine::{Engine, LogCore},
     log::rewrite::Output,
     segment::{
@@ -30,24 +30,24 @@ pub(super) struct Outputs {
     engine: Arc<Engine>,
     core: Arc<LogCore>,
     replaced: Replaced,
-    whole: Vec<Segment>,
+    finished: Vec<Segment>,
     writing: Option<Output>,
 }
 
 impl Outputs {
     pub(super) fn new(engine: &Arc<Engine>, core: &Arc<LogCore>, replaced: Replaced) -> Self {
         let (engine, core) = (Arc::clone(engine), Arc::clone(core));
-        Self { engine, core, replaced, whole: Vec::new(), writing: None }
+        Self { engine, core, replaced, finished: Vec::new(), writing: None }
     }
 
     /// Appends a batch.
     ///
     /// # Errors
     /// An I/O operation failed, or the log was deleted.
-    pub(super) fn push(&mut self, batch: &Batch) -> Result<(), HealError> {
+    pub(super) fn push(&mut self, batch: &Batch) -> Result<(), RepairError> {
         let Replaced { first, appended_ms: (first_ms, last_ms), segment_bytes_max } = self.replaced;
         let is_full = |output: &Output| {
-            let (_, bytes) = output.so_far();
+            let (_, bytes) = output.base_and_size();
             bytes > 0 && bytes.saturating_add(batch.total_bytes() as u64) > segment_bytes_max
         };
         if self.writing.as_ref().is_some_and(is_full) {
@@ -57,20 +57,20 @@ impl Outputs {
             Some(output) => output,
             None => {
                 let base =
-                    if self.whole.is_empty() { first.base } else { Offset(batch.header().base_offset) };
+                    if self.finished.is_empty() { first.base } else { Offset(batch.header().base_offset) };
                 let id = SegmentId { base, ..first };
                 let created = Output::create(&self.engine, &self.core, id, first_ms);
-                created.map_err(|error| self.failed(error))?.ok_or(HealError::Closed)?
+                created.map_err(|error| self.classify_error(error))?.ok_or(RepairError::Closed)?
             }
         };
         let pushed = output.push(&self.engine, batch, last_ms);
         self.writing = Some(output);
-        pushed.map_err(|error| self.failed(error))
+        pushed.map_err(|error| self.classify_error(error))
     }
 
     /// Returns the end offset of the last batch.
     pub(super) fn end(&self) -> Option<Offset> {
-        self.writing.as_ref().map(Output::end).or(self.whole.last().map(|last| last.end))
+        self.writing.as_ref().map(Output::end).or(self.finished.last().map(|last| last.end))
     }
 
     fn end_file(&mut self) -> DiskResult<()> {
@@ -78,7 +78,7 @@ impl Outputs {
         let id = output.id();
         match output.finish(&self.engine, self.replaced.appended_ms) {
             Ok(segment) => {
-                self.whole.push(segment);
+                self.finished.push(segment);
                 Ok(())
             }
             Err(error) => {
@@ -92,28 +92,28 @@ impl Outputs {
     ///
     /// # Errors
     /// An I/O operation failed.
-    pub(super) fn finish(&mut self) -> Result<(), HealError> {
-        self.end_file().map_err(|error| self.failed(error))
+    pub(super) fn finish(&mut self) -> Result<(), RepairError> {
+        self.end_file().map_err(|error| self.classify_error(error))
     }
 
     /// Classifies an I/O error: lack of space before a write is retryable, and any other error fences the directory.
-    fn failed(&self, error: DiskError) -> HealError {
+    fn classify_error(&self, error: DiskError) -> RepairError {
         match error.kind {
             DiskErrorKind::NoSpace if error.operation != "sync" && error.operation != "write" => {
-                HealError::NoSpace(Arc::new(error))
+                RepairError::NoSpace(Arc::new(error))
             }
-            _ => HealError::Failed(self.engine.fail(error)),
+            _ => RepairError::Failed(self.engine.fail(error)),
         }
     }
 
     /// Returns whether there are no completed files.
     pub(super) fn is_empty(&self) -> bool {
-        self.whole.is_empty()
+        self.finished.is_empty()
     }
 
     /// Transfers the files to the log, so that dropping `self` no longer removes them.
-    pub(super) fn hand_over(&mut self) -> Vec<Segment> {
-        std::mem::take(&mut self.whole)
+    pub(super) fn take_finished(&mut self) -> Vec<Segment> {
+        std::mem::take(&mut self.finished)
     }
 
     fn remove(&self, id: SegmentId) {
@@ -127,7 +127,7 @@ impl Outputs {
 impl Drop for Outputs {
     fn drop(&mut self) {
         let writing = self.writing.take().map(|output| output.id());
-        for id in writing.into_iter().chain(self.whole.iter().map(Segment::id)) {
+        for id in writing.into_iter().chain(self.finished.iter().map(Segment::id)) {
             self.remove(id);
         }
     }

@@ -14,7 +14,7 @@ use cairn_record::Batch;
 use std::sync::Arc;
 
 /// Bytes buffered per write.
-const PIECE_BYTES: usize = 1 << 20;
+const BUFFER_BYTES: usize = 1 << 20;
 
 /// A segment being written.
 pub(crate) struct Output {
@@ -22,7 +22,7 @@ pub(crate) struct Output {
     open: Arc<OpenSegment>,
     segment: Segment,
     /// Buffered bytes, to be written at position `written`.
-    piece: Vec<u8>,
+    buffer: Vec<u8>,
     written: u64,
     allocated: u64,
     /// The group's last batch without its records, if that batch was dropped.
@@ -47,10 +47,10 @@ impl Output {
         }
         segment.version = state.new_version(first).version;
         segment.generation = engine.files.next_generation();
-        engine.files.make_directory(log, &mut state.has_directory)?;
+        engine.files.ensure_directory(log, &mut state.has_directory)?;
         let open = engine.files.create_segment(log, segment.id())?;
         segment.open = Arc::downgrade(&open);
-        Ok(Some(Self { log, open, segment, piece: Vec::new(), written: 0, allocated: 0, emptied: None }))
+        Ok(Some(Self { log, open, segment, buffer: Vec::new(), written: 0, allocated: 0, emptied: None }))
     }
 
     pub(crate) fn id(&self) -> SegmentId {
@@ -58,7 +58,7 @@ impl Output {
     }
 
     /// Returns the base offset and the current size.
-    pub(crate) fn so_far(&self) -> (Offset, u64) {
+    pub(crate) fn base_and_size(&self) -> (Offset, u64) {
         (self.segment.base, self.segment.bytes)
     }
 
@@ -71,12 +71,14 @@ impl Output {
     pub(crate) fn push(&mut self, engine: &Engine, batch: &Batch, append_ms: i64) -> DiskResult<()> {
         let too_large = self.segment.bytes.saturating_add(batch.total_bytes() as u64) > u64::from(u32::MAX);
         if too_large {
-            return Err(self.refusal("compact", "the compacted segments are too large to merge into one"));
+            return Err(
+                self.no_space_error("compact", "the compacted segments are too large to merge into one")
+            );
         }
         self.emptied = None;
-        self.segment.note(batch.header(), batch.total_bytes() as u64, append_ms);
-        self.piece.extend_from_slice(batch.bytes());
-        if self.piece.len() >= PIECE_BYTES { self.flush(engine) } else { Ok(()) }
+        self.segment.record_batch(batch.header(), batch.total_bytes() as u64, append_ms);
+        self.buffer.extend_from_slice(batch.bytes());
+        if self.buffer.len() >= BUFFER_BYTES { self.flush(engine) } else { Ok(()) }
     }
 
     /// Drops a batch. If it turns out to be the group's last, it is written without its records.
@@ -85,7 +87,7 @@ impl Output {
     }
 
     fn flush(&mut self, engine: &Engine) -> DiskResult<()> {
-        let bytes = self.piece.len() as u64;
+        let bytes = self.buffer.len() as u64;
         if self.written + bytes > self.allocated {
             engine.check_reserve()?;
             let missing = self.written + bytes - self.allocated;
@@ -99,10 +101,10 @@ impl Output {
             };
             self.allocated += allocated?;
         }
-        self.open.file.write_at(self.written, &[&self.piece])?;
+        self.open.file.write_at(self.written, &[&self.buffer])?;
         self.open.file.start_writeback(self.written, bytes)?;
         self.written += bytes;
-        self.piece.clear();
+        self.buffer.clear();
         Ok(())
     }
 
@@ -114,7 +116,7 @@ impl Output {
         (first_append_ms, append_ms): (i64, i64),
     ) -> DiskResult<Segment> {
         // On failure the caller unlinks the file. Its space is freed only once no handle is open.
-        self.write_rest(engine, append_ms).inspect_err(|_| engine.files.forget(&self.open))?;
+        self.write_rest(engine, append_ms).inspect_err(|_| engine.files.evict(&self.open))?;
         let mut segment = self.segment;
         segment.first_append_ms = first_append_ms;
         segment.allocated = segment.bytes;
@@ -131,20 +133,20 @@ impl Output {
         self.flush(engine)?;
         self.open.file.set_len(self.written)?;
         #[cfg(feature = "planted-bugs")]
-        let is_synced = engine.options.plant != Some(crate::options::StorePlant::CompactedNotSynced);
+        let is_synced = engine.options.planted_bug != Some(crate::options::StoreBug::CompactedNotSynced);
         #[cfg(not(feature = "planted-bugs"))]
         let is_synced = true;
         if is_synced { self.open.file.sync_data() } else { Ok(()) }
     }
 
-    fn refusal(&self, operation: &'static str, detail: &str) -> DiskError {
+    fn no_space_error(&self, operation: &'static str, detail: &str) -> DiskError {
         let path = self.open.file.path().to_path_buf();
         DiskError { kind: DiskErrorKind::NoSpace, operation, path, detail: detail.into() }
     }
 
     /// Removes the unneeded file.
     pub(crate) fn discard(self, engine: &Engine) -> DiskResult<()> {
-        engine.files.forget(&self.open);
+        engine.files.evict(&self.open);
         engine.files.remove(self.log, LogFile::Segment(self.id()))
     }
 }

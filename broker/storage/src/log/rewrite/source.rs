@@ -29,12 +29,12 @@ impl Source {
     }
 
     /// Returns whether `segment` is this source, unchanged.
-    pub(crate) fn is(&self, segment: &Segment) -> bool {
-        self.is_in(segment) && segment.bytes == self.bytes
+    pub(crate) fn is_unchanged(&self, segment: &Segment) -> bool {
+        self.is_prefix_of(segment) && segment.bytes == self.bytes
     }
 
     /// Returns whether `segment` is this source, unchanged or only appended to.
-    pub(crate) fn is_in(&self, segment: &Segment) -> bool {
+    pub(crate) fn is_prefix_of(&self, segment: &Segment) -> bool {
         segment.id() == self.id && segment.generation == self.generation && segment.bytes >= self.bytes
     }
 }

@@ -12,42 +12,48 @@ use std::ops::Range;
 impl Engine {
     /// Replaces `group` with `segment`. Returns `false`, without modifying the log, if the log has changed
     /// concurrently.
-    pub(crate) fn put_in_place(&self, core: &LogCore, group: &[Source], mut segment: Segment) -> bool {
-        let _changing = core.changing.lock();
+    pub(crate) fn install_segment(&self, core: &LogCore, group: &[Source], mut segment: Segment) -> bool {
+        let _write_guard = core.write_lock.lock();
         let mut state = core.state.lock();
-        let Some(place) = place_of(&state, group).filter(|_| !self.is_closed()) else { return false };
+        let Some(indexes) = replaceable_indexes(&state, group).filter(|_| !self.is_closed()) else {
+            return false;
+        };
         // The new segment covers the same offsets as the group, wherever its last batch ends.
-        segment.end_at(group.last().map_or(segment.end, |last| last.end));
-        let old: Vec<Segment> = state.segments.splice(place, [segment]).collect();
+        segment.extend_to(group.last().map_or(segment.end, |last| last.end));
+        let old: Vec<Segment> = state.segments.splice(indexes, [segment]).collect();
         for old in old {
             if let Some(open) = old.open.upgrade() {
-                self.files.forget(&open);
+                self.files.evict(&open);
             }
             state.replaced.push(old.id());
         }
         #[cfg(feature = "planted-bugs")]
-        if self.options.plant == Some(crate::options::StorePlant::ReplacedRemovedAtOnce) {
+        if self.options.planted_bug == Some(crate::options::StoreBug::ReplacedRemovedEarly) {
             for id in std::mem::take(&mut state.replaced) {
                 // The planted bug ignores errors.
                 let _ = self.files.remove(core.id, crate::segment::layout::LogFile::Segment(id));
             }
         }
-        state.names_changed += 1;
-        self.touch(core.id, &mut state);
+        state.dir_changes += 1;
+        self.mark_dirty(core.id, &mut state);
         true
     }
 }
 
 /// Returns the index range of `group` if its segments are all still present, unchanged, closed and consecutive.
-fn place_of(state: &LogState, group: &[Source]) -> Option<Range<usize>> {
+fn replaceable_indexes(state: &LogState, group: &[Source]) -> Option<Range<usize>> {
     // The last segment counts as closed once the next append has to begin a new one.
     let (first, closed) = (group.first()?, state.segments.len().checked_sub(usize::from(!state.roll_due))?);
     let from = state.segments.iter().position(|segment| segment.id() == first.id)?;
-    let place = from..from + group.len();
-    let same =
-        state.segments.get(place.clone())?.iter().zip(group).all(|(segment, source)| source.is(segment));
+    let indexes = from..from + group.len();
+    let same = state
+        .segments
+        .get(indexes.clone())?
+        .iter()
+        .zip(group)
+        .all(|(segment, source)| source.is_unchanged(segment));
     // A round checks the log's state before every batch, but other threads may change it while a batch is being
     // processed.
     let may_change = !state.closed && state.truncating.is_none() && state.options.compaction.is_some();
-    (same && place.end <= closed && may_change).then_some(place)
+    (same && indexes.end <= closed && may_change).then_some(indexes)
 }

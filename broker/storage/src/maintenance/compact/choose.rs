@@ -7,9 +7,9 @@ use cairn_base::ids::Offset;
 
 /// A log that is due for compaction. The greatest value has the highest priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Due {
+pub(super) struct Candidate {
     /// Whether a record has exceeded the maximum compaction lag.
-    is_late: bool,
+    is_overdue: bool,
     /// Share of uncompacted bytes, in millionths.
     dirty_millionths: u32,
     /// Everything below this offset, the end of a segment, may be compacted.
@@ -18,17 +18,17 @@ pub(super) struct Due {
     pub(super) is_survey: bool,
 }
 
-impl Due {
+impl Candidate {
     /// Returns work of the lowest priority.
-    fn last(end: Offset, is_survey: bool) -> Self {
-        Self { is_late: false, dirty_millionths: 0, end, is_survey }
+    fn lowest_priority(end: Offset, is_survey: bool) -> Self {
+        Self { is_overdue: false, dirty_millionths: 0, end, is_survey }
     }
 }
 
 /// Whether a log is due for compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
-    Due(Due),
+pub(super) enum Decision {
+    Due(Candidate),
     /// Time or the high watermark may make it due.
     Later,
     /// Only another segment, floor or target may make it due.
@@ -37,7 +37,7 @@ pub(super) enum Verdict {
 
 /// The properties of a segment that the decision uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Facts {
+struct SegmentInfo {
     end: Offset,
     bytes: u64,
     first_append_ms: i64,
@@ -45,15 +45,15 @@ struct Facts {
 }
 
 /// Decides whether a log is due. `now_ms` is `None` while the wall clock is not trusted.
-pub(super) fn verdict(state: &LogState, cleaning: Cleaning, now_ms: Option<i64>) -> Verdict {
-    let Some(options) = &state.options.compaction else { return Verdict::Idle };
-    let Some((active, closed)) = state.segments.split_last() else { return Verdict::Idle };
+pub(super) fn decide(state: &LogState, cleaning: Cleaning, now_ms: Option<i64>) -> Decision {
+    let Some(options) = &state.options.compaction else { return Decision::Idle };
+    let Some((active, closed)) = state.segments.split_last() else { return Decision::Idle };
     // Replicas roll at different offsets. On an idle partition the active segment would hold the floor back indefinitely.
-    let takes_active =
+    let includes_active =
         active.bytes > 0 && cleaning.target.max(state.compacted_to) > active.base.max(state.start);
-    let facts: Vec<Facts> = (if takes_active { state.segments.as_slice() } else { closed })
+    let infos: Vec<SegmentInfo> = (if includes_active { state.segments.as_slice() } else { closed })
         .iter()
-        .map(|segment| Facts {
+        .map(|segment| SegmentInfo {
             end: segment.end,
             bytes: segment.bytes,
             first_append_ms: segment.first_append_ms,
@@ -63,20 +63,23 @@ pub(super) fn verdict(state: &LogState, cleaning: Cleaning, now_ms: Option<i64>)
     let stable = state.producers.first_open_transaction().unwrap_or(Offset(i64::MAX));
     let compacted_to = state.compacted_to.max(state.round_to);
     let range = (compacted_to, state.high_watermark.min(stable));
-    let by_records = verdict_on(&facts, range, options, now_ms);
-    if matches!(by_records, Verdict::Due(_)) {
+    let by_records = decide_by_ratio_and_lag(&infos, range, options, now_ms);
+    if matches!(by_records, Decision::Due(_)) {
         return by_records;
     }
-    let ready_to = ready(&facts, range, options, now_ms).last().map_or(Offset::ZERO, |last| last.end);
+    let ready_to =
+        eligible_segments(&infos, range, options, now_ms).last().map_or(Offset::ZERO, |last| last.end);
     let tombstones = state.cleaning.tombstones.as_ref();
     let expired = tombstones.and_then(|tombstones| tombstones.first_expired(now_ms));
     let can_drop = expired.is_some_and(|first| first < drop_limit(state, cleaning).min(ready_to));
     if can_drop || compacted_to < cleaning.target.min(ready_to) {
-        return Verdict::Due(Due::last(ready_to, false));
+        return Decision::Due(Candidate::lowest_priority(ready_to, false));
     }
     match tombstones {
-        None if state.compacted_to > state.start => Verdict::Due(Due::last(state.compacted_to, true)),
-        Some(tombstones) if tombstones.waits_for_time(now_ms) => Verdict::Later,
+        None if state.compacted_to > state.start => {
+            Decision::Due(Candidate::lowest_priority(state.compacted_to, true))
+        }
+        Some(tombstones) if tombstones.has_pending_expiry(now_ms) => Decision::Later,
         _ => by_records,
     }
 }
@@ -98,57 +101,57 @@ fn is_older(append_ms: i64, than_ms: i64, now_ms: Option<i64>) -> bool {
     now_ms.is_some_and(|now_ms| now_ms.saturating_sub(append_ms) >= than_ms)
 }
 
-/// Returns the first segments that a round may compact now. The arguments are those of [`verdict_on`].
-fn ready<'a>(
-    closed: &'a [Facts],
+/// Returns the first segments that a round may compact now. The arguments are those of [`decide_by_ratio_and_lag`].
+fn eligible_segments<'a>(
+    closed: &'a [SegmentInfo],
     (compacted_to, bound): (Offset, Offset),
     options: &CompactionOptions,
     now_ms: Option<i64>,
-) -> &'a [Facts] {
-    let may_go = |facts: &&Facts| {
-        let is_young = options.lag_min_ms > 0 && !is_older(facts.last_append_ms, options.lag_min_ms, now_ms);
-        facts.end <= bound && (facts.end <= compacted_to || !is_young)
+) -> &'a [SegmentInfo] {
+    let is_eligible = |info: &&SegmentInfo| {
+        let is_young = options.lag_min_ms > 0 && !is_older(info.last_append_ms, options.lag_min_ms, now_ms);
+        info.end <= bound && (info.end <= compacted_to || !is_young)
     };
-    closed.get(..closed.iter().take_while(may_go).count()).unwrap_or_default()
+    closed.get(..closed.iter().take_while(is_eligible).count()).unwrap_or_default()
 }
 
 /// Decides by dirty ratio and lag. `closed` are the segments that a round may replace, oldest first. `compacted_to` is
 /// the offset that the last round reached, and `bound` is the end of the committed records.
-fn verdict_on(
-    closed: &[Facts],
+fn decide_by_ratio_and_lag(
+    closed: &[SegmentInfo],
     (compacted_to, bound): (Offset, Offset),
     options: &CompactionOptions,
     now_ms: Option<i64>,
-) -> Verdict {
-    let ready = ready(closed, (compacted_to, bound), options, now_ms);
+) -> Decision {
+    let ready = eligible_segments(closed, (compacted_to, bound), options, now_ms);
     let is_blocked = ready.len() < closed.len();
-    let (clean, dirty) = ready.split_at(ready.partition_point(|facts| facts.end <= compacted_to));
-    let bytes = |facts: &[Facts]| facts.iter().map(|facts| u128::from(facts.bytes)).sum::<u128>();
+    let (clean, dirty) = ready.split_at(ready.partition_point(|info| info.end <= compacted_to));
+    let bytes = |facts: &[SegmentInfo]| facts.iter().map(|facts| u128::from(facts.bytes)).sum::<u128>();
     let (Some(first), Some(last)) = (dirty.first(), dirty.last()) else {
-        return if is_blocked { Verdict::Later } else { Verdict::Idle };
+        return if is_blocked { Decision::Later } else { Decision::Idle };
     };
-    let share = bytes(dirty) * 1_000_000 / (bytes(clean) + bytes(dirty)).max(1);
-    let dirty_millionths = u32::try_from(share).unwrap_or(u32::MAX);
-    let is_late =
+    let ratio = bytes(dirty) * 1_000_000 / (bytes(clean) + bytes(dirty)).max(1);
+    let dirty_millionths = u32::try_from(ratio).unwrap_or(u32::MAX);
+    let is_overdue =
         options.lag_max_ms.is_some_and(|lag_max_ms| is_older(first.first_append_ms, lag_max_ms, now_ms));
-    if is_late || dirty_millionths > options.dirty_ratio_min_millionths {
-        Verdict::Due(Due { is_late, dirty_millionths, end: last.end, is_survey: false })
+    if is_overdue || dirty_millionths > options.dirty_ratio_min_millionths {
+        Decision::Due(Candidate { is_overdue, dirty_millionths, end: last.end, is_survey: false })
     } else if is_blocked || options.lag_max_ms.is_some() {
-        Verdict::Later
+        Decision::Later
     } else {
-        Verdict::Idle
+        Decision::Idle
     }
 }
 
 /// Returns whether a segment can be merged into the current output: the size and the offset span must fit in one
 /// segment even if all of its records are kept.
-pub(super) fn joins(
-    (first_base, left_bytes): (Offset, u64),
+pub(super) fn can_merge(
+    (first_base, output_bytes): (Offset, u64),
     (end, bytes): (Offset, u64),
     segment_bytes_max: u64,
 ) -> bool {
     let span = end.get().saturating_sub(first_base.get());
-    left_bytes.saturating_add(bytes) <= segment_bytes_max && span <= i64::from(i32::MAX)
+    output_bytes.saturating_add(bytes) <= segment_bytes_max && span <= i64::from(i32::MAX)
 }
 
 #[cfg(test)]

@@ -6,14 +6,14 @@ use cairn_base::ids::Offset;
 use cairn_record::{Batch, BatchError, DecompressLimit, KeyedRecord, Retained};
 
 /// A stored batch that decompresses to more than this is corrupt. The limit for produced batches is far lower.
-pub(super) const DECOMPRESSED: DecompressLimit = DecompressLimit { bytes_max: 256 << 20 };
+pub(super) const DECOMPRESS_LIMIT: DecompressLimit = DecompressLimit { bytes_max: 256 << 20 };
 
 /// The inputs of one compaction round's decisions.
 pub(super) struct Round {
-    /// The newest offset of each key from the uncompacted part, up to `known_to`.
+    /// The newest offset of each key from the uncompacted part, up to `mapped_to`.
     pub(super) newest: OffsetMap,
     /// The first offset that the map does not cover.
-    pub(super) known_to: Offset,
+    pub(super) mapped_to: Offset,
     /// The wall-clock time, if the clock is trusted.
     pub(super) now_ms: Option<i64>,
     /// How long a tombstone is kept from now on, if its batch has no delete horizon yet.
@@ -27,7 +27,7 @@ pub(super) struct Round {
 impl Round {
     /// Returns whether a batch's records may be dropped and may supersede others. Control and transactional batches are
     /// excluded, because compaction does not know whether their transaction committed.
-    pub(super) fn looks_into(batch: &Batch) -> bool {
+    pub(super) fn is_compactable(batch: &Batch) -> bool {
         !batch.header().is_control() && !batch.header().is_transactional()
     }
 
@@ -35,36 +35,37 @@ impl Round {
     ///
     /// # Errors
     /// The records cannot be decoded although the checksum matches.
-    pub(super) fn fate(&self, batch: &Batch) -> Result<Retained, BatchError> {
+    pub(super) fn filter_batch(&self, batch: &Batch) -> Result<Retained, BatchError> {
         let header = batch.header();
-        if !Self::looks_into(batch) || header.base_offset >= self.known_to.get() {
+        if !Self::is_compactable(batch) || header.base_offset >= self.mapped_to.get() {
             return Ok(Retained::Whole);
         }
         let is_past = |now_ms: i64| header.has_delete_horizon() && header.base_timestamp_ms <= now_ms;
         let drops_tombstones = !self.keeps_tombstones && self.now_ms.is_some_and(is_past);
         // Set a delete horizon only if this round removes everything that the batch's tombstones delete.
-        let is_known = header.next_offset() <= self.known_to.get() && !self.keeps_tombstones;
-        let horizon_ms = self.now_ms.filter(|_| is_known);
+        let is_mapped = header.next_offset() <= self.mapped_to.get() && !self.keeps_tombstones;
+        let horizon_ms = self.now_ms.filter(|_| is_mapped);
         let horizon_ms = horizon_ms.map(|now_ms| now_ms.saturating_add(self.delete_retention_ms));
-        batch.retain(DECOMPRESSED, horizon_ms, |record| self.stays(record, drops_tombstones))
+        batch.retain(DECOMPRESS_LIMIT, horizon_ms, |record| self.keeps_record(record, drops_tombstones))
     }
 
     /// Returns whether a batch that this round keeps may hold tombstones that a later round can drop. One without a delete horizon
     /// holds none, unless this round could not give it one.
     pub(super) fn may_drop_later(&self, kept: &Batch) -> bool {
-        let (header, known_to) = (kept.header(), self.known_to.get());
-        let lacks_horizon = self.now_ms.is_none() || header.next_offset() > known_to;
+        let (header, mapped_to) = (kept.header(), self.mapped_to.get());
+        let lacks_horizon = self.now_ms.is_none() || header.next_offset() > mapped_to;
         !self.keeps_tombstones
-            && header.base_offset < known_to
+            && header.base_offset < mapped_to
             && (header.has_delete_horizon() || lacks_horizon)
     }
 
-    fn stays(&self, record: KeyedRecord<'_>, drops_tombstones: bool) -> bool {
+    fn keeps_record(&self, record: KeyedRecord<'_>, drops_tombstones: bool) -> bool {
         // A record without a key predates compaction of the topic, and nothing supersedes it.
         let Some(key) = record.key else { return true };
         let is_superseded = self.newest.newest(key).is_some_and(|newest| newest.get() > record.offset);
-        let is_obeyed = record.is_tombstone && drops_tombstones && record.offset < self.floor.get();
-        !(is_superseded || is_obeyed)
+        let is_expired_tombstone =
+            record.is_tombstone && drops_tombstones && record.offset < self.floor.get();
+        !(is_superseded || is_expired_tombstone)
     }
 }
 

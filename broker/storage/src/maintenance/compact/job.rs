@@ -8,9 +8,9 @@ mod survey;
 
 use super::{
     Tombstones,
-    choose::joins,
-    fate::{DECOMPRESSED, Round},
-    offset_map::Noted,
+    choose::can_merge,
+    fate::{DECOMPRESS_LIMIT, Round},
+    offset_map::InsertResult,
     recent::RecentBatches,
 };
 use crate::{
@@ -21,7 +21,7 @@ use crate::{
 use cairn_base::ids::Offset;
 use cairn_disk::{DiskError, DiskErrorKind};
 use cairn_record::{Batch, Retained};
-use reading::Reading;
+use reading::SourceReader;
 use std::{
     collections::BTreeSet,
     sync::{Arc, atomic::Ordering},
@@ -36,22 +36,22 @@ pub(super) enum Progress {
     /// A survey has found the log's tombstones.
     Surveyed,
     /// The round stopped early: the log changed or was deleted, or there is no space.
-    Ended,
+    Aborted,
 }
 
 /// The reason why a step was interrupted.
-enum Stop {
+enum Interruption {
     /// A batch cannot be read.
     Damaged(String),
     /// There is no space, or a read failed. A later round may succeed.
-    Refused(DiskError),
+    Postponed(DiskError),
     /// The log changed concurrently.
-    Overtaken,
+    Stale,
     Failed(DiskError),
 }
 
 /// The group of segments that is being merged into one output file.
-struct Rewriting {
+struct RewriteGroup {
     /// Index of its first source.
     from: usize,
     /// Index of the source being read.
@@ -77,14 +77,14 @@ pub(super) struct Job {
     segment_bytes_max: u64,
     round: Round,
     recent: RecentBatches,
-    reading: Option<Reading>,
+    reader: Option<SourceReader>,
     /// Sources in which a batch cannot be read, by index.
-    left_alone: BTreeSet<usize>,
+    skipped_sources: BTreeSet<usize>,
     /// Whether the key map filled up. The round then ends before the first key that did not fit.
     is_map_full: bool,
     /// Index of the current source, while keys are being collected.
     collecting: Option<usize>,
-    rewriting: Rewriting,
+    rewriting: RewriteGroup,
 }
 
 impl Job {
@@ -100,12 +100,12 @@ impl Job {
     ) -> Result<(u64, Progress), StoreFailure> {
         let (mut used_bytes, mut progress) = (0, Progress::Working);
         while used_bytes < budget_bytes && progress == Progress::Working {
-            let is_over = {
+            let is_cancelled = {
                 let state = self.core.state.lock();
                 state.closed || state.options.compaction.is_none()
             };
-            let done = if is_over {
-                Err(Stop::Overtaken)
+            let result = if is_cancelled {
+                Err(Interruption::Stale)
             } else if self.is_survey {
                 self.survey(engine, &mut used_bytes)
             } else if self.collecting.is_some() {
@@ -113,9 +113,9 @@ impl Job {
             } else {
                 self.rewrite(engine, &mut used_bytes)
             };
-            progress = match done {
+            progress = match result {
                 Ok(progress) => progress,
-                Err(stop) => self.stopped(engine, stop)?,
+                Err(interruption) => self.handle_interruption(engine, interruption)?,
             };
         }
         Ok((used_bytes, progress))
@@ -123,37 +123,41 @@ impl Job {
 
     /// Handles an interruption. Corruption skips one segment and discards the current group's output. Anything else
     /// ends the round.
-    fn stopped(&mut self, engine: &Engine, stop: Stop) -> Result<Progress, StoreFailure> {
-        self.reading = None;
+    fn handle_interruption(
+        &mut self,
+        engine: &Engine,
+        interruption: Interruption,
+    ) -> Result<Progress, StoreFailure> {
+        self.reader = None;
         self.discard_output(engine)?;
         let log = self.core.id;
-        match stop {
-            Stop::Damaged(detail) => {
+        match interruption {
+            Interruption::Damaged(detail) => {
                 tracing::error!(%log, detail, "compaction is skipping a damaged segment");
-                engine.compactor.done.segments_left_alone.fetch_add(1, Ordering::Relaxed);
+                engine.compactor.counters.segments_left_alone.fetch_add(1, Ordering::Relaxed);
                 match &mut self.collecting {
                     // The keys of a skipped segment supersede nothing.
                     Some(at) => {
-                        self.left_alone.insert(*at);
+                        self.skipped_sources.insert(*at);
                         *at += 1;
                     }
                     // Redo the earlier segments of the group without the corrupt one.
                     None => {
-                        self.left_alone.insert(self.rewriting.at);
+                        self.skipped_sources.insert(self.rewriting.at);
                         self.next_group(self.rewriting.from);
                     }
                 }
                 Ok(Progress::Working)
             }
-            Stop::Refused(error) => {
+            Interruption::Postponed(error) => {
                 tracing::warn!(%log, %error, "compaction is postponed");
                 if error.kind == DiskErrorKind::NoSpace {
-                    engine.note_refusal(log);
+                    engine.start_backoff(log);
                 }
-                Ok(Progress::Ended)
+                Ok(Progress::Aborted)
             }
-            Stop::Overtaken => Ok(Progress::Ended),
-            Stop::Failed(error) => Err(engine.fail(error)),
+            Interruption::Stale => Ok(Progress::Aborted),
+            Interruption::Failed(error) => Err(engine.fail(error)),
         }
     }
 
@@ -167,7 +171,7 @@ impl Job {
     }
 
     /// Collects the keys of one batch, or advances to the next segment or to the rewrite phase.
-    fn collect(&mut self, engine: &Engine, used_bytes: &mut u64) -> Result<(), Stop> {
+    fn collect(&mut self, engine: &Engine, used_bytes: &mut u64) -> Result<(), Interruption> {
         let Some(at) = self.collecting else { return Ok(()) };
         let Some(source) = self.sources.get(at).copied() else {
             self.begin_rewriting();
@@ -176,67 +180,67 @@ impl Job {
         let from = self.keys_from;
         let next = if source.end <= from { None } else { self.next_batch(engine, &source, from)? };
         let Some(batch) = next else {
-            (self.reading, self.collecting) = (None, Some(at + 1));
+            (self.reader, self.collecting) = (None, Some(at + 1));
             return Ok(());
         };
         *used_bytes += batch.total_bytes() as u64;
-        engine.compactor.done.bytes_read.fetch_add(batch.total_bytes() as u64, Ordering::Relaxed);
-        if self.is_of_a_known_producer(&batch) {
-            self.recent.note(batch.header());
+        engine.compactor.counters.bytes_read.fetch_add(batch.total_bytes() as u64, Ordering::Relaxed);
+        if self.has_known_producer(&batch) {
+            self.recent.record(batch.header());
         }
-        if !Round::looks_into(&batch) {
+        if !Round::is_compactable(&batch) {
             return Ok(());
         }
         let (newest, mut full_at) = (&mut self.round.newest, None);
-        let collected = batch.visit_records(DECOMPRESSED, |record| {
+        let collected = batch.visit_records(DECOMPRESS_LIMIT, |record| {
             let offset = Offset(record.offset);
             if let Some(key) = record.key.filter(|_| full_at.is_none() && offset >= from)
-                && newest.note(key, offset) == Noted::Full
+                && newest.insert(key, offset) == InsertResult::Full
             {
                 full_at = Some(offset);
             }
         });
         collected.map_err(|error| {
-            Stop::Damaged(format!("{} at {}: {error}", source.id.base, batch.header().base_offset))
+            Interruption::Damaged(format!("{} at {}: {error}", source.id.base, batch.header().base_offset))
         })?;
         if let Some(full_at) = full_at {
             // Leave the remaining keys for another round.
-            (self.round.known_to, self.is_map_full) = (full_at, true);
+            (self.round.mapped_to, self.is_map_full) = (full_at, true);
             self.begin_rewriting();
         }
         Ok(())
     }
 
-    fn is_of_a_known_producer(&self, batch: &Batch) -> bool {
+    fn has_known_producer(&self, batch: &Batch) -> bool {
         let producer_id = batch.header().producer_id;
-        producer_id >= 0 && self.core.state.lock().producers.know(producer_id)
+        producer_id >= 0 && self.core.state.lock().producers.contains(producer_id)
     }
 
     /// Returns whether the batch begins a leader epoch. A replica of this log derives its epochs from the batches
     /// alone.
-    fn begins_an_epoch(&self, batch: &Batch) -> bool {
+    fn starts_epoch(&self, batch: &Batch) -> bool {
         self.core.state.lock().epochs.begins_with(batch.header())
     }
 
     fn begin_rewriting(&mut self) {
-        (self.collecting, self.reading) = (None, None);
-        let known_to = self.round.known_to;
+        (self.collecting, self.reader) = (None, None);
+        let known_to = self.round.mapped_to;
         self.sources.retain(|source| source.id.base < known_to);
     }
 
     /// Rewrites one batch, or ends a segment, a group or the round.
-    fn rewrite(&mut self, engine: &Engine, used_bytes: &mut u64) -> Result<Progress, Stop> {
+    fn rewrite(&mut self, engine: &Engine, used_bytes: &mut u64) -> Result<Progress, Interruption> {
         let at = self.rewriting.at;
         let Some(source) = self.sources.get(at).copied() else {
             self.end_group(engine)?;
             self.finish(engine);
             return Ok(Progress::Finished);
         };
-        if !self.goes_into_the_group(at, &source) {
+        if !self.belongs_to_group(at, &source) {
             self.end_group(engine)?;
             // Lost offsets may be restored from a replica, including records that a later tombstone deletes.
             self.round.keeps_tombstones |= self.follows_lost_offsets(at, &source);
-            if self.left_alone.contains(&at) {
+            if self.skipped_sources.contains(&at) {
                 self.round.keeps_tombstones = true;
                 self.next_group(at + 1);
                 return Ok(Progress::Working);
@@ -244,24 +248,25 @@ impl Job {
         }
         if self.rewriting.output.is_none() {
             let created = Output::create(engine, &self.core, source.id, source.first_append_ms);
-            self.rewriting.output = Some(created.map_err(stop_of)?.ok_or(Stop::Overtaken)?);
+            self.rewriting.output = Some(created.map_err(classify_error)?.ok_or(Interruption::Stale)?);
         }
         let Some(batch) = self.next_batch(engine, &source, Offset(i64::MIN))? else {
-            (self.reading, self.rewriting.at) = (None, at + 1);
+            (self.reader, self.rewriting.at) = (None, at + 1);
             return Ok(Progress::Working);
         };
         *used_bytes += batch.total_bytes() as u64;
-        engine.compactor.done.bytes_read.fetch_add(batch.total_bytes() as u64, Ordering::Relaxed);
+        engine.compactor.counters.bytes_read.fetch_add(batch.total_bytes() as u64, Ordering::Relaxed);
         *used_bytes += self.rewrite_batch(engine, &source, &batch)?;
         Ok(Progress::Working)
     }
 
     /// Returns whether a source belongs to the current group or can join it.
-    fn goes_into_the_group(&self, at: usize, source: &Source) -> bool {
-        let Some(output) = &self.rewriting.output else { return !self.left_alone.contains(&at) };
-        let is_begun = self.reading.is_some();
-        let fits = joins(output.so_far(), (source.end, source.bytes), self.segment_bytes_max);
-        let may_join = || fits && !self.left_alone.contains(&at) && !self.follows_lost_offsets(at, source);
+    fn belongs_to_group(&self, at: usize, source: &Source) -> bool {
+        let Some(output) = &self.rewriting.output else { return !self.skipped_sources.contains(&at) };
+        let is_begun = self.reader.is_some();
+        let fits = can_merge(output.base_and_size(), (source.end, source.bytes), self.segment_bytes_max);
+        let may_join =
+            || fits && !self.skipped_sources.contains(&at) && !self.follows_lost_offsets(at, source);
         is_begun || at == self.rewriting.from || may_join()
     }
 
@@ -277,40 +282,49 @@ impl Job {
     }
 
     /// Writes what compaction keeps of a batch. Returns the number of bytes written.
-    fn rewrite_batch(&mut self, engine: &Engine, source: &Source, batch: &Batch) -> Result<u64, Stop> {
-        let fate = self.round.fate(batch).map_err(|error| {
-            Stop::Damaged(format!("segment {} at {}: {error}", source.id.base, batch.header().base_offset))
+    fn rewrite_batch(
+        &mut self,
+        engine: &Engine,
+        source: &Source,
+        batch: &Batch,
+    ) -> Result<u64, Interruption> {
+        let retained = self.round.filter_batch(batch).map_err(|error| {
+            Interruption::Damaged(format!(
+                "segment {} at {}: {error}",
+                source.id.base,
+                batch.header().base_offset
+            ))
         })?;
         #[cfg(feature = "planted-bugs")]
-        let fate = match engine.options.plant {
-            Some(crate::options::StorePlant::LastOfKeyDropped) if batch.header().base_offset % 11 == 0 => {
+        let retained = match engine.options.planted_bug {
+            Some(crate::options::StoreBug::LastOfKeyDropped) if batch.header().base_offset % 11 == 0 => {
                 Retained::Nothing
             }
-            _ => fate,
+            _ => retained,
         };
         // A later tombstone may delete a record of this transaction, which is kept.
-        self.round.keeps_tombstones |= !Round::looks_into(batch);
-        let stays = match fate {
+        self.round.keeps_tombstones |= !Round::is_compactable(batch);
+        let kept = match retained {
             Retained::Whole => Some(batch.clone()),
             Retained::Rewritten(rewritten) => Some(rewritten),
             Retained::Nothing
-                if self.recent.may_hold(batch.header()) && self.is_of_a_known_producer(batch) =>
+                if self.recent.may_be_recent(batch.header()) && self.has_known_producer(batch) =>
             {
                 Some(batch.emptied())
             }
-            Retained::Nothing if self.begins_an_epoch(batch) => Some(batch.emptied().of_nobody()),
+            Retained::Nothing if self.starts_epoch(batch) => Some(batch.emptied().of_nobody()),
             Retained::Nothing => None,
         };
-        if let Some(stays) = stays.as_ref().filter(|stays| self.round.may_drop_later(stays)) {
-            let added = self.tombstones.add_batch(stays);
-            added.map_err(|error| Stop::Damaged(format!("segment {}: {error}", source.id.base)))?;
+        if let Some(kept) = kept.as_ref().filter(|kept| self.round.may_drop_later(kept)) {
+            let added = self.tombstones.add_batch(kept);
+            added.map_err(|error| Interruption::Damaged(format!("segment {}: {error}", source.id.base)))?;
         }
-        let Rewriting { output: Some(output), is_changed, .. } = &mut self.rewriting else { return Ok(0) };
-        *is_changed |= stays.as_ref().is_none_or(|stays| stays.bytes() != batch.bytes());
-        match stays {
-            Some(stays) => {
-                output.push(engine, &stays, source.last_append_ms).map_err(stop_of)?;
-                Ok(stays.total_bytes() as u64)
+        let RewriteGroup { output: Some(output), is_changed, .. } = &mut self.rewriting else { return Ok(0) };
+        *is_changed |= kept.as_ref().is_none_or(|kept| kept.bytes() != batch.bytes());
+        match kept {
+            Some(kept) => {
+                output.push(engine, &kept, source.last_append_ms).map_err(classify_error)?;
+                Ok(kept.total_bytes() as u64)
             }
             None => {
                 output.skip(batch.emptied());
@@ -320,12 +334,12 @@ impl Job {
     }
 
     /// Replaces the current group with its output file, if there is one and it differs from the group.
-    fn end_group(&mut self, engine: &Engine) -> Result<(), Stop> {
+    fn end_group(&mut self, engine: &Engine) -> Result<(), Interruption> {
         let (from, at) = (self.rewriting.from, self.rewriting.at);
         let Some(output) = self.rewriting.output.take() else { return Ok(()) };
         let members = self.sources.get(from..at).unwrap_or_default();
         if !self.rewriting.is_changed && members.len() < 2 {
-            output.discard(engine).map_err(Stop::Failed)?;
+            output.discard(engine).map_err(Interruption::Failed)?;
             self.next_group(at);
             return Ok(());
         }
@@ -334,29 +348,29 @@ impl Job {
         let id = output.id();
         let first_append_ms = members.iter().map(|source| source.first_append_ms).min().unwrap_or(0);
         let finished = output.finish(engine, (first_append_ms, append_ms));
-        let in_place = finished.map(|segment| {
+        let installed = finished.map(|segment| {
             let after = segment.bytes;
-            engine.put_in_place(&self.core, members, segment).then_some(after)
+            engine.install_segment(&self.core, members, segment).then_some(after)
         });
-        if !matches!(in_place, Ok(Some(_))) {
+        if !matches!(installed, Ok(Some(_))) {
             let name = crate::segment::layout::LogFile::Segment(id);
-            engine.files.remove(self.core.id, name).map_err(Stop::Failed)?;
+            engine.files.remove(self.core.id, name).map_err(Interruption::Failed)?;
         }
-        let after = in_place.map_err(stop_of)?.ok_or(Stop::Overtaken)?;
-        let done = &engine.compactor.done;
-        done.bytes_written.fetch_add(after, Ordering::Relaxed);
-        done.bytes_freed.fetch_add(before.saturating_sub(after), Ordering::Relaxed);
+        let after = installed.map_err(classify_error)?.ok_or(Interruption::Stale)?;
+        let counters = &engine.compactor.counters;
+        counters.bytes_written.fetch_add(after, Ordering::Relaxed);
+        counters.bytes_freed.fetch_add(before.saturating_sub(after), Ordering::Relaxed);
         self.next_group(at);
         Ok(())
     }
 }
 
 /// Classifies an I/O error: lack of space before a write is retryable, and any other error fences the directory.
-fn stop_of(error: DiskError) -> Stop {
+fn classify_error(error: DiskError) -> Interruption {
     match error.kind {
         DiskErrorKind::NoSpace if error.operation != "sync" && error.operation != "write" => {
-            Stop::Refused(error)
+            Interruption::Postponed(error)
         }
-        _ => Stop::Failed(error),
+        _ => Interruption::Failed(error),
     }
 }

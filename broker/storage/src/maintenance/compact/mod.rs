@@ -33,16 +33,16 @@ mod tombstones;
 
 pub(crate) use tombstones::Tombstones;
 
-use super::rate_limiter::Pace;
+use super::rate_limiter::RateLimiter;
 use crate::{
     CompactionStatus, CompactorOptions, StoreFailure,
     engine::{Engine, LogCore},
 };
 use cairn_base::{clock::Monotonic, ids::LogId};
-use choose::{Due, Verdict, floor_wanted, verdict};
+use choose::{Candidate, Decision, decide, floor_wanted};
 use job::{Job, Progress};
 use parking_lot::Mutex;
-use refusal::Refusal;
+use refusal::Backoff;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
@@ -54,24 +54,24 @@ use std::{
 
 /// The compaction state of one store.
 pub(crate) struct Compactor {
-    /// Logs that may be due. A log that cannot become due without a call to [`Compactor::note`] is not listed.
+    /// Logs that may be due. A log that cannot become due without a call to [`Compactor::schedule`] is not listed.
     waiting: Mutex<BTreeSet<LogId>>,
     /// Logs whose last round found no space.
-    refusals: Mutex<BTreeMap<LogId, Refusal>>,
-    work: Mutex<Work>,
-    done: Done,
+    backoffs: Mutex<BTreeMap<LogId, Backoff>>,
+    state: Mutex<CompactorState>,
+    counters: Counters,
 }
 
-struct Work {
+struct CompactorState {
     job: Option<Job>,
-    pace: Pace,
+    limiter: RateLimiter,
     /// When to check the waiting logs next.
-    look_at: Monotonic,
+    next_check_at: Monotonic,
 }
 
 /// Counters since the store was opened.
 #[derive(Default)]
-struct Done {
+struct Counters {
     rounds: AtomicU64,
     bytes_read: AtomicU64,
     bytes_written: AtomicU64,
@@ -81,19 +81,19 @@ struct Done {
 
 impl Compactor {
     pub(crate) fn new(options: &CompactorOptions, now: Monotonic) -> Self {
-        let pace = Pace::new(options.bytes_per_second, now);
-        let work = Mutex::new(Work { job: None, pace, look_at: now });
-        Self { waiting: Mutex::default(), refusals: Mutex::default(), work, done: Done::default() }
+        let limiter = RateLimiter::new(options.bytes_per_second, now);
+        let state = Mutex::new(CompactorState { job: None, limiter, next_check_at: now });
+        Self { waiting: Mutex::default(), backoffs: Mutex::default(), state, counters: Counters::default() }
     }
 
     /// Marks a compacted log as possibly due. Call it after adding a segment or changing the log's options, floor or
     /// target.
-    pub(crate) fn note(&self, log: LogId) {
+    pub(crate) fn schedule(&self, log: LogId) {
         self.waiting.lock().insert(log);
     }
 
     pub(crate) fn status(&self) -> CompactionStatus {
-        let Done { rounds, bytes_read, bytes_written, bytes_freed, segments_left_alone } = &self.done;
+        let Counters { rounds, bytes_read, bytes_written, bytes_freed, segments_left_alone } = &self.counters;
         CompactionStatus {
             rounds: rounds.load(Ordering::Relaxed),
             bytes_read: bytes_read.load(Ordering::Relaxed),
@@ -109,79 +109,79 @@ impl Engine {
     /// Runs one compaction step, if one is due. Returns the maximum delay until the next call, or `None` if none is
     /// needed before the next append.
     pub(crate) fn compact(&self) -> Result<Option<Duration>, StoreFailure> {
-        let Some(mut work) = self.compactor.work.try_lock() else { return Ok(None) };
+        let Some(mut state) = self.compactor.state.try_lock() else { return Ok(None) };
         if self.is_closed() {
             return Ok(None);
         }
         let now = self.clock.now();
-        if work.job.is_none() && now >= work.look_at {
-            work.job = self.most_due();
-            work.look_at = Monotonic(now.0.saturating_add(self.options.compaction.interval));
+        if state.job.is_none() && now >= state.next_check_at {
+            state.job = self.start_next_job();
+            state.next_check_at = Monotonic(now.0.saturating_add(self.options.compaction.interval));
         }
-        let Work { job: running, pace, look_at } = &mut *work;
+        let CompactorState { job: running, limiter, next_check_at } = &mut *state;
         let Some(job) = running else {
-            return Ok((!self.compactor.waiting.lock().is_empty()).then(|| look_at.since(now)));
+            return Ok((!self.compactor.waiting.lock().is_empty()).then(|| next_check_at.since(now)));
         };
-        let budget_bytes = pace.budget_bytes(now);
+        let budget_bytes = limiter.budget_bytes(now);
         if budget_bytes > 0 {
             let (used_bytes, progress) = job.step(self, budget_bytes)?;
-            pace.use_up(used_bytes);
+            limiter.consume(used_bytes);
             if progress != Progress::Working {
                 *running = None;
             }
             if progress == Progress::Surveyed {
-                *look_at = now;
+                *next_check_at = now;
             }
             if progress == Progress::Finished {
-                self.compactor.done.rounds.fetch_add(1, Ordering::Relaxed);
+                self.compactor.counters.rounds.fetch_add(1, Ordering::Relaxed);
                 // Another log may be due, or the rest of this one.
-                *look_at = now;
+                *next_check_at = now;
                 // The next checkpoint removes the replaced files.
                 self.checkpoint_wanted.store(true, Ordering::Release);
             }
         }
-        Ok(Some(pace.wait()))
+        Ok(Some(limiter.delay()))
     }
 
     /// Starts a job for the log that has exceeded its maximum lag, or else for the one with the highest dirty ratio.
-    fn most_due(&self) -> Option<Job> {
+    fn start_next_job(&self) -> Option<Job> {
         let waiting: Vec<LogId> = self.compactor.waiting.lock().iter().copied().collect();
         if waiting.is_empty() {
             return None;
         }
         let now_ms = self.trusted_wall_ms();
-        let mut most: Option<(Due, Arc<LogCore>)> = None;
+        let mut best: Option<(Candidate, Arc<LogCore>)> = None;
         for log in waiting {
             let Some(core) = self.logs.read().get(&log).cloned() else {
                 self.compactor.waiting.lock().remove(&log);
-                self.compactor.refusals.lock().remove(&log);
+                self.compactor.backoffs.lock().remove(&log);
                 continue;
             };
-            if self.is_refused_still(log) {
+            if self.is_backing_off(log) {
                 continue;
             }
-            if let Verdict::Due(due) = self.examine(&core, now_ms)
-                && most.as_ref().is_none_or(|(most, _)| *most < due)
+            if let Decision::Due(due) = self.examine(&core, now_ms)
+                && best.as_ref().is_none_or(|(best, _)| *best < due)
             {
-                most = Some((due, core));
+                best = Some((due, core));
             }
         }
-        let (due, core) = most?;
+        let (due, core) = best?;
         if let Err(error) = self.check_reserve() {
             tracing::debug!(log = %core.id, %error, "compaction is postponed");
             return None;
         }
-        self.compactor.refusals.lock().remove(&core.id);
+        self.compactor.backoffs.lock().remove(&core.id);
         Job::begin(self, core, due, now_ms)
     }
 
     /// Decides whether a log is due and stays among the waiting ones, and publishes the floor that it needs.
-    fn examine(&self, core: &LogCore, now_ms: Option<i64>) -> Verdict {
+    fn examine(&self, core: &LogCore, now_ms: Option<i64>) -> Decision {
         let state = core.state.lock();
-        // The marks change without the log's lock. Holding this one, no concurrent [`Compactor::note`] is lost.
+        // The marks change without the log's lock. Holding this one, no concurrent [`Compactor::schedule`] is lost.
         let mut waiting = self.compactor.waiting.lock();
-        let verdict = verdict(&state, core.cleaning.get(), now_ms);
-        if verdict == Verdict::Idle {
+        let decision = decide(&state, core.cleaning.get(), now_ms);
+        if decision == Decision::Idle {
             waiting.remove(&core.id);
         }
         let is_changed = core.cleaning.set_wanted(floor_wanted(&state, now_ms));
@@ -189,18 +189,18 @@ impl Engine {
         if is_changed {
             self.commits.notify_cleaning(core.id);
         }
-        verdict
+        decision
     }
 
     /// Records that a round ran out of space. The round has already released the space it used.
-    fn note_refusal(&self, log: LogId) {
-        let refusal = Refusal { at: self.clock.now(), free_bytes: self.free_bytes() };
-        self.compactor.refusals.lock().insert(log, refusal);
+    fn start_backoff(&self, log: LogId) {
+        let backoff = Backoff { at: self.clock.now(), free_bytes: self.free_bytes() };
+        self.compactor.backoffs.lock().insert(log, backoff);
     }
 
-    fn is_refused_still(&self, log: LogId) -> bool {
-        let refusal = self.compactor.refusals.lock().get(&log).copied();
-        refusal.is_some_and(|refusal| !refusal.is_over(self.clock.now(), self.free_bytes()))
+    fn is_backing_off(&self, log: LogId) -> bool {
+        let backoff = self.compactor.backoffs.lock().get(&log).copied();
+        backoff.is_some_and(|backoff| !backoff.may_retry(self.clock.now(), self.free_bytes()))
     }
 
     fn free_bytes(&self) -> u64 {

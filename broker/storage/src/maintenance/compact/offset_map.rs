@@ -32,8 +32,8 @@ pub(super) struct OffsetMap {
 
 /// The result of inserting a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Noted {
-    Yes,
+pub(super) enum InsertResult {
+    Inserted,
     /// The key is new and the map is full.
     Full,
 }
@@ -51,21 +51,21 @@ impl OffsetMap {
     }
 
     /// Records that `key` has a record at `offset`. Offsets must be passed in ascending order.
-    pub(super) fn note(&mut self, key: &[u8], offset: Offset) -> Noted {
+    pub(super) fn insert(&mut self, key: &[u8], offset: Offset) -> InsertResult {
         let hashes = self.hashes(key);
         let is_full = self.filled >= self.filled_max;
         let Some(slot) = self.find(hashes).and_then(|index| self.slots.get_mut(index)) else {
-            return Noted::Full;
+            return InsertResult::Full;
         };
         if slot.offset == FREE {
             if is_full {
-                return Noted::Full;
+                return InsertResult::Full;
             }
             slot.key = hashes;
             self.filled += 1;
         }
         slot.offset = slot.offset.max(offset.get());
-        Noted::Yes
+        InsertResult::Inserted
     }
 
     /// Returns the newest offset recorded for `key`.
@@ -82,9 +82,9 @@ impl OffsetMap {
     fn find(&self, key: Hashes) -> Option<usize> {
         let slots = self.slots.len();
         let first = usize::try_from(key.0 % slots as u64).unwrap_or(0);
-        let belongs =
+        let is_match =
             |index: &usize| self.slots.get(*index).is_some_and(|slot| slot.offset == FREE || slot.key == key);
-        (first..slots).chain(0..first).find(belongs)
+        (first..slots).chain(0..first).find(is_match)
     }
 }
 
@@ -97,7 +97,7 @@ mod tests {
         let mut map = OffsetMap::new(1 << 20, 10_000);
         for offset in 0..9_000_i64 {
             let key = format!("key {}", offset % 3_000);
-            assert_eq!(map.note(key.as_bytes(), Offset(offset)), Noted::Yes);
+            assert_eq!(map.insert(key.as_bytes(), Offset(offset)), InsertResult::Inserted);
         }
         for number in 0..3_000_i64 {
             let key = format!("key {number}");
@@ -110,10 +110,11 @@ mod tests {
     #[test]
     fn full_map_updates_existing_keys_and_rejects_new_ones() {
         let mut map = OffsetMap::new(100 * SLOT_BYTES, u64::MAX);
-        let taken = (0..1_000_i64)
-            .take_while(|number| map.note(&number.to_be_bytes(), Offset(*number)) == Noted::Yes);
+        let taken = (0..1_000_i64).take_while(|number| {
+            map.insert(&number.to_be_bytes(), Offset(*number)) == InsertResult::Inserted
+        });
         assert_eq!(taken.count(), 80);
-        assert_eq!(map.note(&7_i64.to_be_bytes(), Offset(500)), Noted::Yes);
+        assert_eq!(map.insert(&7_i64.to_be_bytes(), Offset(500)), InsertResult::Inserted);
         assert_eq!(map.newest(&7_i64.to_be_bytes()), Some(Offset(500)));
         assert_eq!(map.newest(&80_i64.to_be_bytes()), None);
         assert!(map.slots.len() * SLOT_BYTES <= 100 * SLOT_BYTES, "the map stays within its memory limit");
@@ -123,6 +124,6 @@ mod tests {
     fn a_small_log_needs_little_memory() {
         assert!(OffsetMap::new(1 << 30, 50).slots.len() < 300);
         let mut map = OffsetMap::new(0, 50);
-        assert_eq!(map.note(b"k", Offset(3)), Noted::Yes, "there is always room for some keys");
+        assert_eq!(map.insert(b"k", Offset(3)), InsertResult::Inserted, "there is always room for some keys");
     }
 }

@@ -16,7 +16,7 @@ pub(super) struct RecentBatches {
 
 impl RecentBatches {
     /// Records the next batch of the log.
-    pub(super) fn note(&mut self, header: &BatchHeader) {
+    pub(super) fn record(&mut self, header: &BatchHeader) {
         let batches = self.by_producer.entry(header.producer_id).or_default();
         if batches.len() == BATCHES_MAX {
             batches.pop_front();
@@ -26,7 +26,7 @@ impl RecentBatches {
 
     /// Returns whether the batch may be one of its producer's last five. If the producer has no batch in the
     /// uncompacted part, any of its batches may be.
-    pub(super) fn may_hold(&self, header: &BatchHeader) -> bool {
+    pub(super) fn may_be_recent(&self, header: &BatchHeader) -> bool {
         let batches = self.by_producer.get(&header.producer_id);
         batches.is_none_or(|batches| {
             batches.contains(&header.base_offset)
@@ -54,16 +54,16 @@ mod tests {
     fn last_five_batches_are_kept_and_older_ones_if_fewer_are_known() {
         let mut recent = RecentBatches::default();
         for base in 10..17 {
-            recent.note(&header(1, base));
+            recent.record(&header(1, base));
         }
-        recent.note(&header(2, 20));
-        let held: Vec<_> = (0..20).filter(|base| recent.may_hold(&header(1, *base))).collect();
-        assert_eq!(held, [12, 13, 14, 15, 16]);
+        recent.record(&header(2, 20));
+        let kept: Vec<_> = (0..20).filter(|base| recent.may_be_recent(&header(1, *base))).collect();
+        assert_eq!(kept, [12, 13, 14, 15, 16]);
         assert!(
-            recent.may_hold(&header(2, 20)) && recent.may_hold(&header(2, 3)),
+            recent.may_be_recent(&header(2, 20)) && recent.may_be_recent(&header(2, 3)),
             "an older batch may be among the last five"
         );
-        assert!(!recent.may_hold(&header(2, 21)));
-        assert!(recent.may_hold(&header(3, 5)), "this producer has no known newer batch");
+        assert!(!recent.may_be_recent(&header(2, 21)));
+        assert!(recent.may_be_recent(&header(3, 5)), "this producer has no known newer batch");
     }
 }

@@ -1,7 +1,7 @@
 //! A summary of the tombstones in a log's compacted part, so that the compactor knows without reading when one can be
 //! dropped. Does no I/O.
 
-use super::fate::DECOMPRESSED;
+use super::fate::DECOMPRESS_LIMIT;
 use cairn_base::ids::Offset;
 use cairn_record::{Batch, BatchError};
 
@@ -23,7 +23,7 @@ impl Tombstones {
         if !self.is_earliest(horizon_ms) {
             return Ok(());
         }
-        batch.visit_records(DECOMPRESSED, |record| {
+        batch.visit_records(DECOMPRESS_LIMIT, |record| {
             if record.is_tombstone && record.key.is_some() {
                 self.add(Offset(record.offset), horizon_ms);
             }
@@ -47,7 +47,7 @@ impl Tombstones {
     }
 
     /// Returns whether time alone will lower [`Tombstones::first_expired`].
-    pub(super) fn waits_for_time(&self, now_ms: Option<i64>) -> bool {
+    pub(super) fn has_pending_expiry(&self, now_ms: Option<i64>) -> bool {
         self.front.first().is_some_and(|(_, horizon_ms)| now_ms.is_none_or(|now_ms| now_ms < *horizon_ms))
     }
 }
@@ -62,7 +62,7 @@ mod tests {
         for (offset, horizon_ms) in [(10, 500), (20, 600), (30, 100), (40, 100)] {
             tombstones.add(Offset(offset), horizon_ms);
         }
-        let at = |now_ms| (tombstones.first_expired(now_ms), tombstones.waits_for_time(now_ms));
+        let at = |now_ms| (tombstones.first_expired(now_ms), tombstones.has_pending_expiry(now_ms));
         assert_eq!(at(None), (None, true));
         assert_eq!(at(Some(99)), (None, true));
         assert_eq!(at(Some(100)), (Some(Offset(30)), true));

@@ -12,7 +12,7 @@ mod passing;
 mod reading;
 mod second_look;
 
-use super::rate_limiter::Pace;
+use super::rate_limiter::RateLimiter;
 use crate::{
     ScrubOptions, ScrubStatus,
     engine::{Engine, load},
@@ -22,8 +22,8 @@ use cairn_base::{
     ids::{LogId, Offset},
 };
 use parking_lot::Mutex;
-use reading::Reading;
-use second_look::SecondLook;
+use reading::ScrubReader;
+use second_look::Recheck;
 use std::{
     ops::Bound::{Excluded, Unbounded},
     sync::{
@@ -36,7 +36,7 @@ use std::{
 /// Delays the first pass so that it does not compete with startup.
 const FIRST_PASS_AFTER: Duration = Duration::from_secs(10 * 60);
 /// Maximum bytes read per round, rounded up to the end of a batch.
-const PIECE_BYTES: u64 = 1 << 20;
+const STEP_BYTES: u64 = 1 << 20;
 
 /// The scrubber state of one store.
 pub(crate) struct Scrubber {
@@ -44,17 +44,17 @@ pub(crate) struct Scrubber {
     has_data: AtomicBool,
     /// Whether recovery found recorded corruption. If so, a pass starts immediately to check whether it is still there.
     is_urgent: AtomicBool,
-    work: Mutex<Work>,
+    state: Mutex<ScrubberState>,
     passes: AtomicU64,
     bytes_read: AtomicU64,
     damage_found: AtomicU64,
 }
 
-struct Work {
-    pace: Pace,
+struct ScrubberState {
+    limiter: RateLimiter,
     pass: Option<Pass>,
     next_pass_at: Monotonic,
-    second_look: SecondLook,
+    recheck: Recheck,
 }
 
 /// The position of a pass. All earlier logs are done, and so are the segments of `log` below offset `below`.
@@ -65,7 +65,7 @@ struct Pass {
     /// The log's end when the pass reached it. Later segments are left to the next pass, because the log may grow
     /// faster than the scrubber reads.
     end: Offset,
-    reading: Option<Reading>,
+    reader: Option<ScrubReader>,
 }
 
 impl Scrubber {
@@ -74,11 +74,11 @@ impl Scrubber {
         Self {
             has_data: AtomicBool::new(false),
             is_urgent: AtomicBool::new(false),
-            work: Mutex::new(Work {
-                pace: Pace::new(options.bytes_per_second, now),
+            state: Mutex::new(ScrubberState {
+                limiter: RateLimiter::new(options.bytes_per_second, now),
                 pass: None,
                 next_pass_at: Monotonic(now.0.saturating_add(first)),
-                second_look: SecondLook::new(now),
+                recheck: Recheck::new(now),
             }),
             passes: AtomicU64::new(0),
             bytes_read: AtomicU64::new(0),
@@ -87,7 +87,7 @@ impl Scrubber {
     }
 
     /// Records that a log has a segment. `is_damaged` is set if recovery found recorded corruption in that log.
-    pub(crate) fn note_data(&self, is_damaged: bool) {
+    pub(crate) fn record_data(&self, is_damaged: bool) {
         self.has_data.store(true, Ordering::Relaxed);
         if is_damaged {
             self.is_urgent.store(true, Ordering::Relaxed);
@@ -114,38 +114,38 @@ impl Engine {
         {
             return None;
         }
-        let mut work = scrubber.work.try_lock()?;
+        let mut state = scrubber.state.try_lock()?;
         let now = self.clock.now();
-        let Work { pace, pass, next_pass_at, second_look } = &mut *work;
-        let budget_bytes = pace.budget_bytes(now).min(PIECE_BYTES);
+        let ScrubberState { limiter, pass, next_pass_at, recheck } = &mut *state;
+        let budget_bytes = limiter.budget_bytes(now).min(STEP_BYTES);
         // Recheck known corruption first, because a pass may take days.
         if budget_bytes > 0
-            && let Some(read_bytes) = second_look.step(self, now, budget_bytes)
+            && let Some(read_bytes) = recheck.step(self, now, budget_bytes)
         {
-            pace.use_up(read_bytes);
+            limiter.consume(read_bytes);
             scrubber.bytes_read.fetch_add(read_bytes, Ordering::Relaxed);
-            return Some(pace.wait());
+            return Some(limiter.delay());
         }
         if pass.is_none() {
             if now < *next_pass_at && !scrubber.is_urgent.swap(false, Ordering::Relaxed) {
-                let next_at = second_look.wanted_at().map_or(*next_pass_at, |at| at.min(*next_pass_at));
-                return Some(next_at.since(now).max(pace.wait()));
+                let next_at = recheck.due_at().map_or(*next_pass_at, |at| at.min(*next_pass_at));
+                return Some(next_at.since(now).max(limiter.delay()));
             }
             *pass = Some(Pass::default());
         }
-        let Some(running) = pass.as_mut().filter(|_| budget_bytes > 0) else { return Some(pace.wait()) };
+        let Some(running) = pass.as_mut().filter(|_| budget_bytes > 0) else { return Some(limiter.delay()) };
         let (read_bytes, is_done) = running.step(self, budget_bytes);
-        pace.use_up(read_bytes);
+        limiter.consume(read_bytes);
         scrubber.bytes_read.fetch_add(read_bytes, Ordering::Relaxed);
         if !is_done {
-            return Some(pace.wait());
+            return Some(limiter.delay());
         }
         *pass = None;
         let interval = self.options.scrub.interval;
         *next_pass_at = Monotonic(now.0.saturating_add(interval));
         scrubber.passes.fetch_add(1, Ordering::Relaxed);
         // Return in time to recheck any corruption that the pass found.
-        Some(interval.min(second_look::EVERY))
+        Some(interval.min(second_look::RECHECK_INTERVAL))
     }
 }
 
@@ -154,32 +154,32 @@ impl Pass {
     fn step(&mut self, engine: &Arc<Engine>, budget_bytes: u64) -> (u64, bool) {
         let mut read_bytes = 0;
         while read_bytes < budget_bytes {
-            if self.reading.is_none() {
-                self.reading = self.next(engine);
+            if self.reader.is_none() {
+                self.reader = self.next(engine);
             }
-            let Some(reading) = &mut self.reading else { return (read_bytes, true) };
-            let piece = reading.step(engine, budget_bytes - read_bytes);
-            read_bytes += piece.bytes;
-            engine.scrubber.damage_found.fetch_add(piece.damage_found, Ordering::Relaxed);
-            if piece.is_done {
-                self.reading = None;
+            let Some(reader) = &mut self.reader else { return (read_bytes, true) };
+            let result = reader.step(engine, budget_bytes - read_bytes);
+            read_bytes += result.bytes;
+            engine.scrubber.damage_found.fetch_add(result.damage_found, Ordering::Relaxed);
+            if result.is_done {
+                self.reader = None;
             }
         }
         (read_bytes, false)
     }
 
     /// Returns the next segment to read.
-    fn next(&mut self, engine: &Engine) -> Option<Reading> {
+    fn next(&mut self, engine: &Engine) -> Option<ScrubReader> {
         loop {
             let log = self.log.and_then(|log| engine.logs.read().get(&log).map(Arc::clone));
             let offsets = self.below..self.end;
-            if let Some((reading, end)) = log.and_then(|core| Reading::first_in(engine, &core, offsets)) {
+            if let Some((reader, end)) = log.and_then(|core| ScrubReader::first_in(engine, &core, offsets)) {
                 self.below = end;
-                return Some(reading);
+                return Some(reader);
             }
-            let behind = self.log.map_or(Unbounded, Excluded);
+            let after = self.log.map_or(Unbounded, Excluded);
             let logs = engine.logs.read();
-            let (log, core) = logs.range((behind, Unbounded)).next()?;
+            let (log, core) = logs.range((after, Unbounded)).next()?;
             (self.log, self.below, self.end) = (Some(*log), Offset::ZERO, load(&core.end));
         }
     }

@@ -8,14 +8,14 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 
 /// A file and the chunk of it that was read last.
-pub(super) struct Passing {
+pub(super) struct UncachedFile {
     file: Arc<dyn DiskFile>,
-    piece: Mutex<(u64, Bytes)>,
+    chunk: Mutex<(u64, Bytes)>,
 }
 
-impl Passing {
+impl UncachedFile {
     pub(super) fn new(file: Arc<dyn DiskFile>) -> Self {
-        Self { file, piece: Mutex::default() }
+        Self { file, chunk: Mutex::default() }
     }
 
     fn read(&self, position: u64, length: usize) -> DiskResult<Bytes> {
@@ -29,17 +29,17 @@ impl Passing {
     }
 }
 
-impl Pages for Passing {
+impl Pages for UncachedFile {
     fn len(&self) -> DiskResult<u64> {
         self.file.len()
     }
 
     fn slice(&self, position: u64, length: usize) -> DiskResult<Bytes> {
-        let (from, piece) = &*self.piece.lock();
+        let (from, chunk) = &*self.chunk.lock();
         let at = position.checked_sub(*from).and_then(|at| usize::try_from(at).ok());
         let range = at.and_then(|at| Some(at..at.checked_add(length)?));
-        match range.filter(|range| range.end <= piece.len()) {
-            Some(range) => Ok(piece.slice(range)),
+        match range.filter(|range| range.end <= chunk.len()) {
+            Some(range) => Ok(chunk.slice(range)),
             None => self.read(position, length),
         }
     }
@@ -50,11 +50,11 @@ impl Pages for Passing {
 
     fn prefault(&self, position: u64, length: usize) -> DiskResult<()> {
         let was_resident = self.file.is_resident(position, length).unwrap_or(true);
-        let piece = self.read(position, length)?;
+        let chunk = self.read(position, length)?;
         if !was_resident {
             self.file.release(position, length as u64);
         }
-        *self.piece.lock() = (position, piece);
+        *self.chunk.lock() = (position, chunk);
         Ok(())
     }
 }

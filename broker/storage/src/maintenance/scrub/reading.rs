@@ -1,14 +1,14 @@
 //! Rereads one segment, or one corrupt range of it, as it was when the read began. Published bytes never change, and a
 //! segment that is replaced or truncated concurrently is ignored.
 
-use super::passing::Passing;
+use super::passing::UncachedFile;
 use crate::{
     DamagedRange,
     engine::{Engine, LogCore},
-    log::{Log, Plan, rewrite::Source},
+    log::{Log, ReadPlan, rewrite::Source},
     segment::{
         Segment,
-        scan::{BadBatch, Paging, Stretch, Walk, WalkError},
+        scan::{BadBatch, ByteRange, Paging, Walk, WalkError},
     },
     state::{LogState, epochs::EpochCache},
 };
@@ -18,11 +18,11 @@ use parking_lot::MutexGuard;
 use std::{ops::Range, sync::Arc};
 
 /// A segment and the read position in it.
-pub(super) struct Reading {
+pub(super) struct ScrubReader {
     core: Arc<LogCore>,
     source: Source,
-    plan: Plan,
-    file: DiskResult<Passing>,
+    plan: ReadPlan,
+    file: DiskResult<UncachedFile>,
     offset: Offset,
     position: u64,
     epochs: EpochCache,
@@ -30,17 +30,17 @@ pub(super) struct Reading {
     known: Vec<DamagedRange>,
     is_damaged: bool,
     /// The end offset of the range, if only one known corrupt range is being read.
-    part_end: Option<Offset>,
+    range_end: Option<Offset>,
 }
 
 /// The result of one step.
-pub(super) struct Piece {
+pub(super) struct StepResult {
     pub(super) bytes: u64,
     pub(super) damage_found: u64,
     pub(super) is_done: bool,
 }
 
-impl Reading {
+impl ScrubReader {
     /// Starts reading the first segment whose base is in `offsets`, and also returns its end. A segment that was
     /// already read may have grown since.
     pub(super) fn first_in(
@@ -53,26 +53,33 @@ impl Reading {
         let is_in = |segment: &&Segment| segment.base < offsets.end && segment.end > offsets.start;
         let segment = state.segments.get(at).filter(|segment| !state.closed && is_in(segment))?;
         let (base, end) = (segment.base, segment.end);
-        let is_here = |range: &&DamagedRange| range.from >= base && range.to <= end;
-        let known = state.damaged.iter().filter(is_here).cloned().collect();
+        let is_in_segment = |range: &&DamagedRange| range.from >= base && range.to <= end;
+        let known = state.damaged.iter().filter(is_in_segment).cloned().collect();
         Some((Self::begin(engine, core, state, (at, known))?, end))
     }
 
     /// Starts reading a known corrupt range at its first batch. Returns `None` if no segment holds the range, or if a
     /// segment was just replaced.
-    pub(super) fn of_damage(engine: &Engine, core: &Arc<LogCore>, range: DamagedRange) -> Option<Self> {
-        let no_checkpoint = engine.checkpoint.lock();
+    pub(super) fn for_damaged_range(
+        engine: &Engine,
+        core: &Arc<LogCore>,
+        range: DamagedRange,
+    ) -> Option<Self> {
+        let checkpoint_guard = engine.checkpoint.lock();
         let state = core.state.lock();
-        drop(no_checkpoint);
+        drop(checkpoint_guard);
         let at = state.segment_index(range.from)?;
-        let holds = state.segments.get(at).is_some_and(|it| it.base <= range.from && range.to <= it.end);
+        let contains_range = state
+            .segments
+            .get(at)
+            .is_some_and(|segment| segment.base <= range.from && range.to <= segment.end);
         // A repaired range still counts as corrupt until a checkpoint records the repair.
-        if state.closed || !state.replaced.is_empty() || !holds {
+        if state.closed || !state.replaced.is_empty() || !contains_range {
             return None;
         }
-        let (offset, position, part_end) = (range.from, range.position, Some(range.to));
-        let whole = Self::begin(engine, core, state, (at, vec![range]))?;
-        Some(Self { offset, position, part_end, ..whole })
+        let (offset, position, range_end) = (range.from, range.position, Some(range.to));
+        let reader = Self::begin(engine, core, state, (at, vec![range]))?;
+        Some(Self { offset, position, range_end, ..reader })
     }
 
     /// Starts reading the whole segment at index `at`, with its `known` corrupt ranges. Unlocks the log before opening
@@ -85,10 +92,10 @@ impl Reading {
     ) -> Option<Self> {
         let segment = state.segments.get(at)?;
         let (source, base) = (Source::of(segment), segment.base);
-        let plan = Plan::new(&state, segment, Paging::Read, |_| (base, 0), base);
+        let plan = ReadPlan::new(&state, segment, Paging::Read, |_| (base, 0), base);
         let epochs = state.epochs.clone();
         drop(state);
-        let file = engine.files.open_apart(core.id, source.id, OpenMode::Read).map(Passing::new);
+        let file = engine.files.open_unshared(core.id, source.id, OpenMode::Read).map(UncachedFile::new);
         Some(Self {
             core: Arc::clone(core),
             source,
@@ -99,15 +106,15 @@ impl Reading {
             epochs,
             known,
             is_damaged: false,
-            part_end: None,
+            range_end: None,
         })
     }
 
     /// Verifies about `budget_bytes` of batches.
-    pub(super) fn step(&mut self, engine: &Arc<Engine>, budget_bytes: u64) -> Piece {
+    pub(super) fn step(&mut self, engine: &Arc<Engine>, budget_bytes: u64) -> StepResult {
         let from = self.position;
-        let piece = |reading: &Self, damage_found: u64, is_done: bool| Piece {
-            bytes: reading.position.saturating_sub(from),
+        let result = |reader: &Self, damage_found: u64, is_done: bool| StepResult {
+            bytes: reader.position.saturating_sub(from),
             damage_found,
             is_done,
         };
@@ -115,26 +122,26 @@ impl Reading {
         match self.check(budget_bytes) {
             Ok(is_done) => {
                 if is_done && !self.is_damaged && !self.known.is_empty() {
-                    log.release_damage(&self.source, &self.known);
+                    log.clear_damage(&self.source, &self.known);
                 }
-                piece(self, 0, is_done)
+                result(self, 0, is_done)
             }
             // The range is still corrupt.
-            Err(WalkError::Bad(_)) if self.part_end.is_some() => piece(self, 0, true),
+            Err(WalkError::Bad(_)) if self.range_end.is_some() => result(self, 0, true),
             Err(WalkError::Bad(bad)) => {
                 self.is_damaged = true;
                 let known = log.damaged_ranges().len();
-                let Some((range, behind)) = log.quarantine(&self.plan, *bad) else {
-                    return piece(self, 0, true);
+                let Some((range, resume_at)) = log.quarantine(&self.plan, *bad) else {
+                    return result(self, 0, true);
                 };
-                (self.offset, self.position) = (range.to, behind);
+                (self.offset, self.position) = (range.to, resume_at);
                 let found = log.damaged_ranges().len().saturating_sub(known);
-                piece(self, found as u64, range.to >= self.source.end)
+                result(self, found as u64, range.to >= self.source.end)
             }
             Err(error) => {
                 // The error does not imply corruption. The next pass retries.
                 tracing::debug!(log = %self.core.id, ?error, "cannot scrub a segment, skipping it in this pass");
-                piece(self, 0, true)
+                result(self, 0, true)
             }
         }
     }
@@ -151,7 +158,7 @@ impl Reading {
             }
             Err(error) => return Err(WalkError::Disk(error.clone())),
         };
-        let stretch = Stretch {
+        let byte_range = ByteRange {
             position: self.position,
             offset: self.offset,
             limit: bytes,
@@ -160,20 +167,20 @@ impl Reading {
             end,
             paging: Paging::Read,
         };
-        let mut walk = Walk::new(file, stretch);
-        let is_behind = |offset: i64| self.part_end.is_some_and(|end| offset >= end.get());
+        let mut walk = Walk::new(file, byte_range);
+        let is_past_end = |offset: i64| self.range_end.is_some_and(|end| offset >= end.get());
         let mut is_done = false;
         let checked = loop {
             if walk.position - self.position >= budget_bytes {
                 break Ok(());
             }
             match walk.peek() {
-                Ok(Some(header)) if is_behind(header.base_offset) => {
+                Ok(Some(header)) if is_past_end(header.base_offset) => {
                     is_done = true;
                     break Ok(());
                 }
                 Ok(Some(header)) => match walk.batch(&header, self.epochs.epoch_of(&header)) {
-                    Ok(_) => walk.pass(&header),
+                    Ok(_) => walk.advance(&header),
                     Err(error) => break Err(error),
                 },
                 Ok(None) => {

@@ -6,7 +6,7 @@
 //!   read.
 //! * Each maintenance round reads at most one range, because a failing disk may be slow to return an error.
 
-use super::reading::Reading;
+use super::reading::ScrubReader;
 use crate::engine::{Engine, load};
 use cairn_base::{
     clock::Monotonic,
@@ -15,32 +15,32 @@ use cairn_base::{
 use std::{sync::Arc, time::Duration};
 
 /// Time from the end of one recheck of all corruption to the start of the next.
-pub(super) const EVERY: Duration = Duration::from_secs(5 * 60);
+pub(super) const RECHECK_INTERVAL: Duration = Duration::from_secs(5 * 60);
 const BEGINNING: (LogId, Offset) = (LogId(0), Offset::ZERO);
 
 /// The progress of the recheck.
-pub(super) struct SecondLook {
+pub(super) struct Recheck {
     next_at: Monotonic,
     /// The corrupt ranges of this log from this offset on, and those of all later logs, remain to be checked.
     from: (LogId, Offset),
-    reading: Option<Reading>,
+    reader: Option<ScrubReader>,
     /// Whether the previous recheck encountered any corrupt range.
-    has_met_any: bool,
+    found_damage: bool,
 }
 
-impl SecondLook {
+impl Recheck {
     pub(super) fn new(now: Monotonic) -> Self {
         Self::after(now, false)
     }
 
-    fn after(now: Monotonic, has_met_any: bool) -> Self {
-        let next_at = Monotonic(now.0.saturating_add(EVERY));
-        Self { next_at, from: BEGINNING, reading: None, has_met_any }
+    fn after(now: Monotonic, found_damage: bool) -> Self {
+        let next_at = Monotonic(now.0.saturating_add(RECHECK_INTERVAL));
+        Self { next_at, from: BEGINNING, reader: None, found_damage }
     }
 
     /// Returns when the next recheck is due, or `None` if the last one found nothing to check.
-    pub(super) fn wanted_at(&self) -> Option<Monotonic> {
-        self.has_met_any.then_some(self.next_at)
+    pub(super) fn due_at(&self) -> Option<Monotonic> {
+        self.found_damage.then_some(self.next_at)
     }
 
     /// Continues the recheck if it is due. Returns the bytes read, or `None` if there is nothing to read now.
@@ -48,27 +48,27 @@ impl SecondLook {
         if now < self.next_at {
             return None;
         }
-        if self.reading.is_none() {
-            self.reading = self.next(engine);
+        if self.reader.is_none() {
+            self.reader = self.next(engine);
         }
-        let Some(reading) = &mut self.reading else {
+        let Some(reader) = &mut self.reader else {
             *self = Self::after(now, self.from != BEGINNING);
             return None;
         };
-        let piece = reading.step(engine, budget_bytes);
-        if piece.is_done {
-            self.reading = None;
+        let result = reader.step(engine, budget_bytes);
+        if result.is_done {
+            self.reader = None;
         }
-        Some(piece.bytes)
+        Some(result.bytes)
     }
 
     /// Returns the next corrupt range that lies in a segment.
-    fn next(&mut self, engine: &Engine) -> Option<Reading> {
+    fn next(&mut self, engine: &Engine) -> Option<ScrubReader> {
         loop {
             let (log, from) = self.from;
             let logs = engine.logs.read();
-            let mut behind = logs.range(log..).map(|(_, core)| core);
-            let damaged = behind.find(|core| load(&core.first_damaged).get() < i64::MAX).cloned();
+            let mut remaining = logs.range(log..).map(|(_, core)| core);
+            let damaged = remaining.find(|core| load(&core.first_damaged).get() < i64::MAX).cloned();
             drop(logs);
             let core = damaged?;
             let from = if core.id == log { from } else { Offset::ZERO };
@@ -78,8 +78,8 @@ impl SecondLook {
                 continue;
             };
             self.from = (core.id, range.from.advance(1));
-            if let Some(reading) = Reading::of_damage(engine, &core, range) {
-                return Some(reading);
+            if let Some(reader) = ScrubReader::for_damaged_range(engine, &core, range) {
+                return Some(reader);
             }
         }
     }

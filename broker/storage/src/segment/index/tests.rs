@@ -8,28 +8,28 @@ const INTERVAL: u64 = 100;
 
 /// Offset, position, bytes, max timestamp of each batch.
 #[derive(Clone, Copy, Debug)]
-struct Written {
+struct BatchInfo {
     offset: i64,
     position: u64,
     bytes: u64,
     timestamp_ms: i64,
 }
 
-fn lay_out(shapes: &[(i64, u64, i64)]) -> Vec<Written> {
+fn lay_out(shapes: &[(i64, u64, i64)]) -> Vec<BatchInfo> {
     let (mut offset, mut position) = (BASE.get(), 0);
     let mut written = Vec::new();
     for (records, bytes, timestamp_ms) in shapes {
-        written.push(Written { offset, position, bytes: *bytes, timestamp_ms: *timestamp_ms });
+        written.push(BatchInfo { offset, position, bytes: *bytes, timestamp_ms: *timestamp_ms });
         offset += records;
         position += bytes;
     }
     written
 }
 
-fn indexed(batches: &[Written]) -> Index {
+fn indexed(batches: &[BatchInfo]) -> Index {
     let mut index = Index::new(BASE, INTERVAL);
     for batch in batches {
-        index.note(Offset(batch.offset), batch.position, batch.timestamp_ms, 7);
+        index.record(Offset(batch.offset), batch.position, batch.timestamp_ms, 7);
     }
     index
 }
@@ -50,10 +50,10 @@ fn empty_index_allocates_no_memory_and_points_at_the_start() {
 #[test]
 fn batches_beyond_32_bits_are_not_indexed() {
     let mut index = Index::new(BASE, INTERVAL);
-    index.note(Offset(1_000), 0, 1, 7);
-    index.note(Offset(1_001), 500, 2, 7);
-    index.note(Offset(1_000 + (1 << 40)), 900, 3, 7);
-    index.note(Offset(1_001 + (1 << 40)), 1 << 40, 4, 7);
+    index.record(Offset(1_000), 0, 1, 7);
+    index.record(Offset(1_001), 500, 2, 7);
+    index.record(Offset(1_000 + (1 << 40)), 900, 3, 7);
+    index.record(Offset(1_001 + (1 << 40)), 1 << 40, 4, 7);
     assert_eq!(index.position_for_offset(Offset(i64::MAX)), 500);
     assert_eq!(index.position_for_timestamp(4), 500);
     assert_eq!(index.max_timestamp_ms(), 4);
@@ -132,7 +132,7 @@ proptest! {
         let mut index = indexed(&batches);
         let from = index.truncate(end);
         for batch in batches[..kept].iter().filter(|batch| batch.position >= from) {
-            index.note(Offset(batch.offset), batch.position, batch.timestamp_ms, 7);
+            index.record(Offset(batch.offset), batch.position, batch.timestamp_ms, 7);
         }
         let mut expected = indexed(&batches[..kept]);
         expected.last_append_ms = index.last_append_ms;
@@ -161,7 +161,7 @@ proptest! {
         let mut index = Index::new(BASE, INTERVAL);
         let tail = index.decode_tail(&mut Cursor::new(&bytes));
         prop_assert!(tail.is_err() || index.len() * ENTRY_BYTES <= bytes.len());
-        let file = Index::decode_file(&seal(bytes), BASE, INTERVAL);
+        let file = Index::decode_file(&append_checksum(bytes), BASE, INTERVAL);
         prop_assert!(file.is_err(), "random bytes do not begin with the magic");
     }
 }

@@ -6,9 +6,9 @@ use cairn_disk::DiskResult;
 use cairn_record::{Batch, BatchBuilder, BatchOptions};
 
 /// A segment in memory.
-struct Memory(Vec<u8>);
+struct MemorySegment(Vec<u8>);
 
-impl Pages for Memory {
+impl Pages for MemorySegment {
     fn len(&self) -> DiskResult<u64> {
         Ok(self.0.len() as u64)
     }
@@ -33,9 +33,9 @@ fn batch(base: i64, records: usize, value: &[u8]) -> Vec<u8> {
     batch.stamp(base, 3, None).to_bytes().to_vec()
 }
 
-fn segment(batches: &[Vec<u8>], end: i64, gapless: bool) -> (Memory, Stretch) {
+fn segment(batches: &[Vec<u8>], end: i64, gapless: bool) -> (MemorySegment, ByteRange) {
     let bytes = batches.concat();
-    let stretch = Stretch {
+    let byte_range = ByteRange {
         position: 0,
         offset: Offset(0),
         limit: bytes.len() as u64,
@@ -44,18 +44,18 @@ fn segment(batches: &[Vec<u8>], end: i64, gapless: bool) -> (Memory, Stretch) {
         end: Offset(end),
         paging: Paging::Read,
     };
-    (Memory(bytes), stretch)
+    (MemorySegment(bytes), byte_range)
 }
 
 /// Returns the position of the first corruption, and the offset and position where reading resumes.
-fn found(file: &Memory, whole: Stretch) -> Option<(u64, (Offset, u64))> {
-    let mut walk = Walk::new(file, whole);
+fn find_corruption(file: &MemorySegment, byte_range: ByteRange) -> Option<(u64, (Offset, u64))> {
+    let mut walk = Walk::new(file, byte_range);
     loop {
-        match walk.peek_whole() {
-            Ok(Some(header)) => walk.pass(&header),
+        match walk.peek_verified() {
+            Ok(Some(header)) => walk.advance(&header),
             Ok(None) => return None,
             Err(crate::segment::scan::WalkError::Bad(bad)) => {
-                return Some((bad.position, readable_behind(file, whole, &bad, |_| None)));
+                return Some((bad.position, find_next_readable(file, byte_range, &bad, |_| None)));
             }
             Err(error) => panic!("{error:?}"),
         }
@@ -67,17 +67,17 @@ fn flipped_bit_at_any_position_loses_only_one_batch() {
     // A record value that is itself a batch must not be mistaken for one.
     let inner = batch(5, 1, b"inner");
     let batches = [batch(0, 2, b"a"), batch(2, 3, &inner), batch(5, 1, b"c"), batch(6, 4, b"d")];
-    let (from, behind) = (batches[0].len(), (batches[0].len() + batches[1].len()) as u64);
-    let (mut file, whole) = segment(&batches, 10, true);
-    assert!(found(&file, whole).is_none());
+    let (from, resume_position) = (batches[0].len(), (batches[0].len() + batches[1].len()) as u64);
+    let (mut file, byte_range) = segment(&batches, 10, true);
+    assert!(find_corruption(&file, byte_range).is_none());
     for at in from..from + batches[1].len() {
         for bit in [0, 3, 7] {
             file.0[at] ^= 1 << bit;
-            match found(&file, whole) {
+            match find_corruption(&file, byte_range) {
                 // No checksum covers the leader epoch; the log's epoch cache detects that corruption.
                 None => assert!((from + 12..from + 16).contains(&at), "byte {at}, bit {bit}"),
                 Some(found) => {
-                    assert_eq!(found, (from as u64, (Offset(5), behind)), "byte {at}, bit {bit}");
+                    assert_eq!(found, (from as u64, (Offset(5), resume_position)), "byte {at}, bit {bit}");
                 }
             }
             file.0[at] ^= 1 << bit;
@@ -88,21 +88,25 @@ fn flipped_bit_at_any_position_loses_only_one_batch() {
 #[test]
 fn reading_resumes_at_segment_end_if_no_intact_batch_follows() {
     let batches = [batch(0, 2, b"a"), batch(2, 3, b"b"), batch(5, 1, b"c")];
-    let (mut file, whole) = segment(&batches, 6, true);
+    let (mut file, byte_range) = segment(&batches, 6, true);
     let from = batches[0].len();
     file.0[from..].fill(0);
-    assert_eq!(found(&file, whole), Some((from as u64, (Offset(6), whole.limit))));
+    assert_eq!(find_corruption(&file, byte_range), Some((from as u64, (Offset(6), byte_range.limit))));
 }
 
 #[test]
 fn reading_resumes_across_an_offset_gap_after_corruption() {
     let batches = [batch(1, 2, b"a"), batch(7, 3, b"b"), batch(20, 1, b"c"), batch(24, 1, b"d")];
-    let (mut file, whole) = segment(&batches, 30, false);
-    let (from, behind) = (batches[0].len(), (batches[0].len() + batches[1].len()) as u64);
+    let (mut file, byte_range) = segment(&batches, 30, false);
+    let (from, resume_position) = (batches[0].len(), (batches[0].len() + batches[1].len()) as u64);
     // If the length is corrupt, the offsets up to the next batch may have belonged to the corrupt batch.
     for (at, to) in [(from + 9, 20), (from + 50, 10), (from + 65, 10)] {
         file.0[at] ^= 1;
-        assert_eq!(found(&file, whole), Some((from as u64, (Offset(to), behind))), "byte {at}");
+        assert_eq!(
+            find_corruption(&file, byte_range),
+            Some((from as u64, (Offset(to), resume_position))),
+            "byte {at}"
+        );
         file.0[at] ^= 1;
     }
 }

@@ -6,12 +6,12 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 
 /// Reusable buffers. Allocating fresh memory would cost as much as filling the page cache.
-pub(super) struct Pool {
+pub(super) struct BufferPool {
     buffer_bytes: usize,
     free: Mutex<Vec<AlignedBuffer>>,
 }
 
-impl Pool {
+impl BufferPool {
     pub(super) fn new(buffer_bytes: usize) -> Self {
         Self { buffer_bytes, free: Mutex::default() }
     }
@@ -27,14 +27,14 @@ impl Pool {
 }
 
 /// A run of file bytes that starts on a block boundary.
-pub(super) struct Piece {
+pub(super) struct Chunk {
     pub(super) position: u64,
     length: usize,
     buffer: AlignedBuffer,
-    pool: Arc<Pool>,
+    pool: Arc<BufferPool>,
 }
 
-impl Piece {
+impl Chunk {
     pub(super) fn bytes(&self) -> &[u8] {
         self.buffer.as_slice().split_at(self.length).0
     }
@@ -62,46 +62,51 @@ impl Piece {
 }
 
 /// Bytes appended to a file that are not written yet.
-pub(super) struct Tail {
+pub(super) struct WriteBuffer {
     block_bytes: usize,
     end: u64,
     /// The previous piece's bytes in its partial last block.
-    begun_block: Vec<u8>,
-    filling: Option<Piece>,
+    partial_block: Vec<u8>,
+    filling: Option<Chunk>,
 }
 
-impl Tail {
+impl WriteBuffer {
     /// Creates an empty tail at `position`, which must be a block boundary.
     pub(super) fn at(position: u64, block_bytes: usize) -> Self {
-        Self { block_bytes, end: position, begun_block: Vec::new(), filling: None }
+        Self { block_bytes, end: position, partial_block: Vec::new(), filling: None }
     }
 
     /// Appends as many bytes as fit and returns their number.
-    pub(super) fn append(&mut self, pool: &Arc<Pool>, position: u64, bytes: &[u8]) -> DiskResult<usize> {
+    pub(super) fn append(
+        &mut self,
+        pool: &Arc<BufferPool>,
+        position: u64,
+        bytes: &[u8],
+    ) -> DiskResult<usize> {
         assert!(position == self.end, "an append at byte {position} to a tail that ends at {}", self.end);
-        let piece = match &mut self.filling {
-            Some(piece) => piece,
+        let chunk = match &mut self.filling {
+            Some(chunk) => chunk,
             None => {
                 let (buffer, pool) = (pool.take(self.block_bytes)?, Arc::clone(pool));
-                let position = self.end - self.begun_block.len() as u64;
-                let piece = self.filling.insert(Piece { position, length: 0, buffer, pool });
-                piece.extend(&self.begun_block);
-                piece
+                let position = self.end - self.partial_block.len() as u64;
+                let chunk = self.filling.insert(Chunk { position, length: 0, buffer, pool });
+                chunk.extend(&self.partial_block);
+                chunk
             }
         };
-        let count = piece.extend(bytes);
+        let count = chunk.extend(bytes);
         self.end += count as u64;
         Ok(count)
     }
 
     pub(super) fn is_half_full(&self) -> bool {
-        self.filling.as_ref().is_some_and(|piece| 2 * piece.length >= piece.buffer.as_slice().len())
+        self.filling.as_ref().is_some_and(|chunk| 2 * chunk.length >= chunk.buffer.as_slice().len())
     }
 
     /// Takes the piece to write, or returns `None` if nothing was appended since the last call.
-    pub(super) fn take(&mut self) -> Option<Piece> {
-        let piece = self.filling.take()?;
-        piece.bytes().chunks_exact(self.block_bytes).remainder().clone_into(&mut self.begun_block);
-        Some(piece)
+    pub(super) fn take(&mut self) -> Option<Chunk> {
+        let chunk = self.filling.take()?;
+        chunk.bytes().chunks_exact(self.block_bytes).remainder().clone_into(&mut self.partial_block);
+        Some(chunk)
     }
 }

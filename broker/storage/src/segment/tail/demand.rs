@@ -1,6 +1,6 @@
 //! Decides which logs get a tail: those with a high append rate and no recent reads. Does no I/O.
 
-use crate::options::TailOptions;
+use crate::options::WriteBufferOptions;
 use cairn_base::clock::Monotonic;
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 
 /// The recent append and read activity of one log.
 #[derive(Debug, Default)]
-pub(crate) struct Demand {
+pub(crate) struct LogActivity {
     is_read: bool,
     /// Time of the first append after the last read. It stands in for the read's time, so that readers need not read
     /// the clock.
@@ -19,14 +19,14 @@ pub(crate) struct Demand {
     busy_at: Option<Monotonic>,
 }
 
-impl Demand {
+impl LogActivity {
     /// Records a read, whether or not it returns records.
     pub(crate) fn on_read(&mut self) {
         self.is_read = true;
     }
 
     /// Records an append of `bytes`. Returns whether it should bypass the page cache.
-    pub(crate) fn on_append(&mut self, bytes: u64, now: Monotonic, options: &TailOptions) -> bool {
+    pub(crate) fn on_append(&mut self, bytes: u64, now: Monotonic, options: &WriteBufferOptions) -> bool {
         if std::mem::take(&mut self.is_read) {
             self.read_at = Some(now);
         }
@@ -47,26 +47,26 @@ mod tests {
     use super::*;
 
     /// Appends `kibibytes` ten times per second, and returns the seconds in which every append bypassed the page cache.
-    fn uncached(demand: &mut Demand, seconds: std::ops::Range<u64>, kibibytes: u64) -> Vec<u64> {
+    fn uncached(activity: &mut LogActivity, seconds: std::ops::Range<u64>, kibibytes: u64) -> Vec<u64> {
         let mut append = |tenth: u64| {
             let now = Monotonic(Duration::from_millis(100 * tenth));
-            demand.on_append(kibibytes << 10, now, &TailOptions::default())
+            activity.on_append(kibibytes << 10, now, &WriteBufferOptions::default())
         };
         seconds.filter(|second| (0..10).filter(|tenth| append(10 * second + tenth)).count() == 10).collect()
     }
 
     #[test]
     fn log_bypasses_the_cache_continuously_while_its_append_rate_is_high() {
-        let mut demand = Demand::default();
-        assert!(uncached(&mut demand, 0..100, 100).is_empty());
-        assert_eq!(uncached(&mut demand, 100..104, 110), [101, 102, 103]);
-        assert_eq!(uncached(&mut demand, 104..200, 100), [104]);
+        let mut activity = LogActivity::default();
+        assert!(uncached(&mut activity, 0..100, 100).is_empty());
+        assert_eq!(uncached(&mut activity, 100..104, 110), [101, 102, 103]);
+        assert_eq!(uncached(&mut activity, 104..200, 100), [104]);
     }
 
     #[test]
     fn read_keeps_appends_in_the_cache_for_a_minute() {
-        let mut demand = Demand::default();
-        demand.on_read();
-        assert_eq!(uncached(&mut demand, 1000..1062, 2000), [1060, 1061]);
+        let mut activity = LogActivity::default();
+        activity.on_read();
+        assert_eq!(uncached(&mut activity, 1000..1062, 2000), [1060, 1061]);
     }
 }

@@ -5,7 +5,7 @@
 //! A failed write of a tail is permanent: every later write and sync fails too. The tail's data is then read from
 //! memory.
 
-use super::buffer::{Piece, Pool, Tail};
+use super::buffer::{BufferPool, Chunk, WriteBuffer};
 use bytes::Bytes;
 use cairn_disk::{DiskError, DiskErrorKind, DiskFile, DiskResult};
 use parking_lot::Mutex;
@@ -17,60 +17,69 @@ use std::{
     },
 };
 
-const NO_TAIL: u64 = u64::MAX;
+const NO_BUFFER: u64 = u64::MAX;
 
 /// A file that may have a tail. Without a tail, the overhead is one atomic load.
-pub(crate) struct TailedFile {
+pub(crate) struct DirectWriteFile {
     file: Arc<dyn DiskFile>,
-    /// Held while a tail is started, written or ended. Locked before `tail`.
+    /// Held while a tail is started, written or ended. Locked before `write_buffer`.
     writing: Mutex<Option<Failure>>,
     /// Never held during disk I/O, so appends continue while a piece is written.
-    tail: Mutex<Option<Tail>>,
+    write_buffer: Mutex<Option<WriteBuffer>>,
     /// Bytes below this position are in the file and will not be rewritten. Changed only under `writing`.
-    tail_from: AtomicU64,
+    buffered_from: AtomicU64,
     #[cfg(feature = "planted-bugs")]
-    sync_forgets_tail: bool,
+    sync_skips_buffer: bool,
 }
 
 struct Failure {
     error: DiskError,
-    /// All data from `tail_from` on, in order.
-    pieces: Vec<Piece>,
+    /// All data from `buffered_from` on, in order.
+    chunks: Vec<Chunk>,
 }
 
-impl TailedFile {
+impl DirectWriteFile {
     pub(crate) fn new(file: Arc<dyn DiskFile>) -> Self {
         Self {
             file,
             writing: Mutex::new(None),
-            tail: Mutex::new(None),
-            tail_from: AtomicU64::new(NO_TAIL),
+            write_buffer: Mutex::new(None),
+            buffered_from: AtomicU64::new(NO_BUFFER),
             #[cfg(feature = "planted-bugs")]
-            sync_forgets_tail: false,
+            sync_skips_buffer: false,
         }
     }
 
     #[cfg(feature = "planted-bugs")]
-    pub(crate) fn planted(self, sync_forgets_tail: bool) -> Self {
-        Self { sync_forgets_tail, ..self }
+    pub(crate) fn planted(self, sync_skips_buffer: bool) -> Self {
+        Self { sync_skips_buffer, ..self }
     }
 
-    pub(super) fn has_tail(&self) -> bool {
-        self.tail_from.load(Ordering::Acquire) != NO_TAIL
+    pub(super) fn has_buffer(&self) -> bool {
+        self.buffered_from.load(Ordering::Acquire) != NO_BUFFER
     }
 
     pub(super) fn is_half_full(&self) -> bool {
-        self.tail.lock().as_ref().is_some_and(Tail::is_half_full)
+        self.write_buffer.lock().as_ref().is_some_and(WriteBuffer::is_half_full)
     }
 
     /// Appends to the tail. Calls must not overlap, and `position` must be the end of the data written so far.
-    pub(super) fn append(&self, pool: &Arc<Pool>, mut position: u64, parts: &[&[u8]]) -> DiskResult<()> {
+    pub(super) fn append(
+        &self,
+        pool: &Arc<BufferPool>,
+        mut position: u64,
+        parts: &[&[u8]],
+    ) -> DiskResult<()> {
         for mut rest in parts.iter().copied() {
             while !rest.is_empty() {
-                let taken = self.tail.lock().as_mut().map(|tail| tail.append(pool, position, rest));
+                let taken = self
+                    .write_buffer
+                    .lock()
+                    .as_mut()
+                    .map(|write_buffer| write_buffer.append(pool, position, rest));
                 let count = match taken.transpose()? {
-                    None => self.begin_tail(position, rest)?,
-                    Some(0) => self.write_tail().map(|()| 0)?,
+                    None => self.start_buffer(position, rest)?,
+                    Some(0) => self.flush_buffer().map(|()| 0)?,
                     Some(count) => count,
                 };
                 (position, rest) = (position + count as u64, rest.split_at(count).1);
@@ -81,7 +90,7 @@ impl TailedFile {
 
     /// Starts a tail, which must begin on a block boundary. Writes any bytes before the boundary through the page cache
     /// instead, and returns their number.
-    fn begin_tail(&self, position: u64, bytes: &[u8]) -> DiskResult<usize> {
+    fn start_buffer(&self, position: u64, bytes: &[u8]) -> DiskResult<usize> {
         let failure = self.writing.lock();
         check(&failure)?;
         let block_bytes = self.file.block_bytes();
@@ -89,76 +98,78 @@ impl TailedFile {
         if count > 0 {
             self.file.write_at(position, &[bytes.split_at(count).0])?;
         } else {
-            self.tail_from.store(position, Ordering::Release);
-            *self.tail.lock() = Some(Tail::at(position, block_bytes));
+            self.buffered_from.store(position, Ordering::Release);
+            *self.write_buffer.lock() = Some(WriteBuffer::at(position, block_bytes));
         }
         Ok(count)
     }
 
     /// Writes the buffered bytes with direct I/O. The tail stays active.
-    pub(super) fn write_tail(&self) -> DiskResult<()> {
+    pub(super) fn flush_buffer(&self) -> DiskResult<()> {
         let mut failure = self.writing.lock();
         check(&failure)?;
-        let Some(mut piece) = self.tail.lock().as_mut().and_then(Tail::take) else { return Ok(()) };
-        let (block_bytes, end) = (self.file.block_bytes(), piece.position + piece.bytes().len() as u64);
-        let written = self.file.write_uncached(piece.position, piece.blocks(block_bytes));
-        self.after_write(&mut failure, piece, written)?;
-        self.tail_from.store(end - end % block_bytes as u64, Ordering::Release);
+        let Some(mut chunk) = self.write_buffer.lock().as_mut().and_then(WriteBuffer::take) else {
+            return Ok(());
+        };
+        let (block_bytes, end) = (self.file.block_bytes(), chunk.position + chunk.bytes().len() as u64);
+        let written = self.file.write_uncached(chunk.position, chunk.blocks(block_bytes));
+        self.after_write(&mut failure, chunk, written)?;
+        self.buffered_from.store(end - end % block_bytes as u64, Ordering::Release);
         Ok(())
     }
 
     /// Writes the buffered bytes to the page cache and ends the tail.
-    pub(super) fn end_tail(&self) -> DiskResult<()> {
-        if !self.has_tail() {
+    pub(super) fn close_buffer(&self) -> DiskResult<()> {
+        if !self.has_buffer() {
             return Ok(());
         }
         let mut failure = self.writing.lock();
         check(&failure)?;
-        let tail = self.tail.lock().take();
-        if let Some(piece) = tail.and_then(|mut tail| tail.take()) {
-            let written = self.file.write_at(piece.position, &[piece.bytes()]);
-            self.after_write(&mut failure, piece, written)?;
+        let write_buffer = self.write_buffer.lock().take();
+        if let Some(chunk) = write_buffer.and_then(|mut write_buffer| write_buffer.take()) {
+            let written = self.file.write_at(chunk.position, &[chunk.bytes()]);
+            self.after_write(&mut failure, chunk, written)?;
         }
-        self.tail_from.store(NO_TAIL, Ordering::Release);
+        self.buffered_from.store(NO_BUFFER, Ordering::Release);
         Ok(())
     }
 
     fn after_write(
         &self,
         failure: &mut Option<Failure>,
-        piece: Piece,
+        chunk: Chunk,
         written: DiskResult<()>,
     ) -> DiskResult<()> {
         match written {
-            Ok(()) => piece.recycle(),
+            Ok(()) => chunk.recycle(),
             Err(error) => {
-                let later = self.tail.lock().take().and_then(|mut tail| tail.take());
+                let later = self.write_buffer.lock().take().and_then(|mut write_buffer| write_buffer.take());
                 // Report a permanent failure, because a caller would treat lack of space as retryable.
                 let error = DiskError { kind: DiskErrorKind::Failed, ..error };
-                *failure = Some(Failure { error, pieces: [piece].into_iter().chain(later).collect() });
+                *failure = Some(Failure { error, chunks: [chunk].into_iter().chain(later).collect() });
             }
         }
         check(failure)
     }
 
     /// Returns how many bytes of the range lie before the tail.
-    fn before_tail(&self, position: u64, length: usize) -> usize {
-        count_below(self.tail_from.load(Ordering::Acquire), position, length)
+    fn bytes_before_buffer(&self, position: u64, length: usize) -> usize {
+        count_below(self.buffered_from.load(Ordering::Acquire), position, length)
     }
 
     /// Ends the tail if the range overlaps it. Returns how much of the range is in the file: all of it, unless a write
     /// failed.
     fn make_readable(&self, position: u64, length: usize) -> usize {
-        let is_there = self.before_tail(position, length) == length || self.end_tail().is_ok();
-        if is_there { length } else { self.before_tail(position, length) }
+        let is_in_file = self.bytes_before_buffer(position, length) == length || self.close_buffer().is_ok();
+        if is_in_file { length } else { self.bytes_before_buffer(position, length) }
     }
 
     /// Fills `buffer` from the data whose write failed, starting at `position`. Returns the number of bytes copied.
     fn read_failed(&self, position: u64, buffer: &mut [u8]) -> usize {
         let mut filled = 0;
-        for piece in self.writing.lock().iter().flat_map(|failure| &failure.pieces) {
-            let passed = count_below(position + filled as u64, piece.position, piece.bytes().len());
-            let (bytes, room) = (piece.bytes().split_at(passed).1, buffer.split_at_mut(filled).1);
+        for chunk in self.writing.lock().iter().flat_map(|failure| &failure.chunks) {
+            let skipped = count_below(position + filled as u64, chunk.position, chunk.bytes().len());
+            let (bytes, room) = (chunk.bytes().split_at(skipped).1, buffer.split_at_mut(filled).1);
             let count = bytes.len().min(room.len());
             room.split_at_mut(count).0.copy_from_slice(bytes.split_at(count).0);
             filled += count;
@@ -176,7 +187,7 @@ fn count_below(limit: u64, position: u64, length: usize) -> usize {
     usize::try_from(limit.saturating_sub(position)).map_or(length, |count| count.min(length))
 }
 
-impl DiskFile for TailedFile {
+impl DiskFile for DirectWriteFile {
     fn path(&self) -> &Path {
         self.file.path()
     }
@@ -188,12 +199,12 @@ impl DiskFile for TailedFile {
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> DiskResult<usize> {
         let (in_file, failed) = buffer.split_at_mut(self.make_readable(position, buffer.len()));
         let count = self.file.read_at(position, in_file)?;
-        let goes_on = count == in_file.len() && !failed.is_empty();
-        Ok(if goes_on { count + self.read_failed(position + count as u64, failed) } else { count })
+        let has_unwritten = count == in_file.len() && !failed.is_empty();
+        Ok(if has_unwritten { count + self.read_failed(position + count as u64, failed) } else { count })
     }
 
     fn write_at(&self, position: u64, parts: &[&[u8]]) -> DiskResult<()> {
-        self.end_tail()?;
+        self.close_buffer()?;
         self.file.write_at(position, parts)
     }
 
@@ -202,16 +213,16 @@ impl DiskFile for TailedFile {
     }
 
     fn set_len(&self, length: u64) -> DiskResult<()> {
-        self.end_tail()?;
+        self.close_buffer()?;
         self.file.set_len(length)
     }
 
     fn sync_data(&self) -> DiskResult<()> {
         #[cfg(feature = "planted-bugs")]
-        if self.sync_forgets_tail {
+        if self.sync_skips_buffer {
             return self.file.sync_data();
         }
-        self.write_tail()?;
+        self.flush_buffer()?;
         self.file.sync_data()
     }
 
@@ -233,7 +244,7 @@ impl DiskFile for TailedFile {
     }
 
     fn is_resident(&self, position: u64, length: usize) -> DiskResult<bool> {
-        Ok(self.before_tail(position, length) == length && self.file.is_resident(position, length)?)
+        Ok(self.bytes_before_buffer(position, length) == length && self.file.is_resident(position, length)?)
     }
 
     fn prefault(&self, position: u64, length: usize) -> DiskResult<()> {

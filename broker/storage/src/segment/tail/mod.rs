@@ -11,36 +11,36 @@ mod buffer;
 mod demand;
 mod file;
 
-pub(crate) use demand::Demand;
-pub(crate) use file::TailedFile;
+pub(crate) use demand::LogActivity;
+pub(crate) use file::DirectWriteFile;
 
-use crate::options::TailOptions;
-use buffer::Pool;
+use crate::options::WriteBufferOptions;
+use buffer::BufferPool;
 use cairn_base::clock::Monotonic;
 use cairn_disk::{DiskFile as _, DiskResult};
 use parking_lot::Mutex;
 use std::{path::Path, sync::Arc, time::Duration};
 
 /// A tail ends after this long without an append.
-const QUIET: Duration = Duration::from_secs(1);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The files of one store that may have a tail.
-pub(crate) struct Tails {
+pub(crate) struct WriteBuffers {
     files_max: usize,
-    pool: Arc<Pool>,
-    seats: Mutex<Vec<Arc<Seat>>>,
+    pool: Arc<BufferPool>,
+    leases: Mutex<Vec<Arc<BufferLease>>>,
 }
 
 /// A buffer lease: permission for a file to have a tail. It is not revoked while a caller holds a reference to it.
-pub(crate) struct Seat {
-    file: Arc<TailedFile>,
+pub(crate) struct BufferLease {
+    file: Arc<DirectWriteFile>,
     /// Keeps alive the handle through which other code finds the file. A newly opened handle would not see the tail.
     _handle: Arc<dyn Send + Sync>,
-    pool: Arc<Pool>,
+    pool: Arc<BufferPool>,
     used_at: Mutex<Monotonic>,
 }
 
-impl Seat {
+impl BufferLease {
     /// Appends to the file's tail. The file must have space allocated up to the end of the last block.
     ///
     /// # Errors
@@ -50,35 +50,40 @@ impl Seat {
     }
 }
 
-impl Tails {
-    pub(crate) fn new(options: &TailOptions) -> Self {
-        let pool = Arc::new(Pool::new(options.buffer_bytes));
-        Self { files_max: options.files_max, pool, seats: Mutex::default() }
+impl WriteBuffers {
+    pub(crate) fn new(options: &WriteBufferOptions) -> Self {
+        let pool = Arc::new(BufferPool::new(options.buffer_bytes));
+        Self { files_max: options.files_max, pool, leases: Mutex::default() }
     }
 
     /// Returns the lease for one append to this file, or `None` if other files hold all leases. A file keeps its lease,
     /// because switching between cached and direct writes costs more than either.
-    pub(crate) fn seat(
+    pub(crate) fn lease(
         &self,
-        file: &Arc<TailedFile>,
+        file: &Arc<DirectWriteFile>,
         handle: Arc<dyn Send + Sync>,
         now: Monotonic,
-    ) -> Option<Arc<Seat>> {
-        let mut seats = self.seats.lock();
-        if let Some(seat) = seats.iter().find(|seat| Arc::ptr_eq(&seat.file, file)) {
-            *seat.used_at.lock() = now;
-            return Some(Arc::clone(seat));
+    ) -> Option<Arc<BufferLease>> {
+        let mut leases = self.leases.lock();
+        if let Some(lease) = leases.iter().find(|lease| Arc::ptr_eq(&lease.file, file)) {
+            *lease.used_at.lock() = now;
+            return Some(Arc::clone(lease));
         }
-        if seats.len() >= self.files_max {
+        if leases.len() >= self.files_max {
             return None;
         }
         let (file, pool) = (Arc::clone(file), Arc::clone(&self.pool));
-        seats.push(Arc::new(Seat { file, _handle: handle, pool, used_at: Mutex::new(now) }));
-        seats.last().cloned()
+        leases.push(Arc::new(BufferLease { file, _handle: handle, pool, used_at: Mutex::new(now) }));
+        leases.last().cloned()
     }
 
-    fn files_where(&self, is_wanted: impl Fn(&Seat) -> bool) -> Vec<Arc<TailedFile>> {
-        self.seats.lock().iter().filter(|seat| is_wanted(seat)).map(|seat| Arc::clone(&seat.file)).collect()
+    fn files_where(&self, is_wanted: impl Fn(&BufferLease) -> bool) -> Vec<Arc<DirectWriteFile>> {
+        self.leases
+            .lock()
+            .iter()
+            .filter(|lease| is_wanted(lease))
+            .map(|lease| Arc::clone(&lease.file))
+            .collect()
     }
 
     /// Ends the tail of the segment at `path`, so that all appended data is in the file. Call before opening a segment
@@ -86,8 +91,8 @@ impl Tails {
     ///
     /// # Errors
     /// A write of its tail has failed.
-    pub(crate) fn end_at(&self, path: &Path) -> DiskResult<()> {
-        self.files_where(|seat| seat.file.path() == path).iter().try_for_each(|file| file.end_tail())
+    pub(crate) fn close_buffer_of(&self, path: &Path) -> DiskResult<()> {
+        self.files_where(|lease| lease.file.path() == path).iter().try_for_each(|file| file.close_buffer())
     }
 
     /// Writes half-full tails, so that appends need not wait for that, and ends idle ones. Returns whether any leases
@@ -96,16 +101,19 @@ impl Tails {
     /// # Errors
     /// A write of a tail has failed, now or earlier on behalf of a reader.
     pub(crate) fn maintain(&self, now: Monotonic) -> DiskResult<bool> {
-        let is_quiet = |seat: &Seat| now.since(*seat.used_at.lock()) >= QUIET;
-        self.files_where(|seat| seat.file.is_half_full()).iter().try_for_each(|file| file.write_tail())?;
-        self.files_where(is_quiet).iter().try_for_each(|file| file.end_tail())?;
-        let mut seats = self.seats.lock();
-        let is_over =
-            |seat: &mut Arc<Seat>| is_quiet(seat) && Arc::get_mut(seat).is_some() && !seat.file.has_tail();
+        let is_idle = |lease: &BufferLease| now.since(*lease.used_at.lock()) >= IDLE_TIMEOUT;
+        self.files_where(|lease| lease.file.is_half_full())
+            .iter()
+            .try_for_each(|file| file.flush_buffer())?;
+        self.files_where(is_idle).iter().try_for_each(|file| file.close_buffer())?;
+        let mut leases = self.leases.lock();
+        let is_expired = |lease: &mut Arc<BufferLease>| {
+            is_idle(lease) && Arc::get_mut(lease).is_some() && !lease.file.has_buffer()
+        };
         // Closing an unlinked file is slow, so do it after releasing the lock.
-        let _closed_later: Vec<_> = seats.extract_if(.., is_over).collect();
-        let left = seats.len();
-        drop(seats);
+        let _closed_later: Vec<_> = leases.extract_if(.., is_expired).collect();
+        let left = leases.len();
+        drop(leases);
         self.pool.shrink_to(2 * left);
         Ok(left > 0)
     }

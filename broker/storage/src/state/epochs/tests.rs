@@ -50,16 +50,16 @@ fn assign_drops_entries_of_a_discarded_history() {
 #[test]
 fn an_epoch_ends_where_the_next_begins() {
     let cache = cache(&[(2, 5), (4, 10), (7, 30)]);
-    let ask = |epoch| {
+    let lookup = |epoch| {
         cache.end_offset_for(LeaderEpoch(epoch), Offset(44)).map(|(epoch, end)| (epoch.get(), end.get()))
     };
-    assert_eq!(ask(0), Some((0, 5)), "below the first");
-    assert_eq!(ask(2), Some((2, 10)));
-    assert_eq!(ask(3), Some((2, 10)), "an epoch in which nothing was written");
-    assert_eq!(ask(4), Some((4, 30)));
-    assert_eq!(ask(6), Some((4, 30)));
-    assert_eq!(ask(7), Some((7, 44)), "the latest");
-    assert_eq!(ask(8), None, "above the latest");
+    assert_eq!(lookup(0), Some((0, 5)), "below the first");
+    assert_eq!(lookup(2), Some((2, 10)));
+    assert_eq!(lookup(3), Some((2, 10)), "an epoch in which nothing was written");
+    assert_eq!(lookup(4), Some((4, 30)));
+    assert_eq!(lookup(6), Some((4, 30)));
+    assert_eq!(lookup(7), Some((7, 44)), "the latest");
+    assert_eq!(lookup(8), None, "above the latest");
     assert_eq!(EpochCache::default().end_offset_for(LeaderEpoch(0), Offset(0)), None);
 }
 
@@ -69,9 +69,9 @@ fn truncation_at_either_end_removes_epochs() {
     for (end, expected) in
         [(31, vec![(2, 5), (4, 10), (7, 30)]), (30, vec![(2, 5), (4, 10)]), (10, vec![(2, 5)]), (0, vec![])]
     {
-        let mut cut = full.clone();
-        cut.truncate_from_end(Offset(end));
-        assert_eq!(pairs(&cut), expected, "end {end}");
+        let mut truncated = full.clone();
+        truncated.truncate_from_end(Offset(end));
+        assert_eq!(pairs(&truncated), expected, "end {end}");
     }
     for (start, expected) in [
         (4, vec![(2, 5), (4, 10), (7, 30)]),
@@ -79,9 +79,9 @@ fn truncation_at_either_end_removes_epochs() {
         (10, vec![(4, 10), (7, 30)]),
         (99, vec![(7, 99)]),
     ] {
-        let mut cut = full.clone();
-        cut.truncate_from_start(Offset(start));
-        assert_eq!(pairs(&cut), expected, "start {start}");
+        let mut truncated = full.clone();
+        truncated.truncate_from_start(Offset(start));
+        assert_eq!(pairs(&truncated), expected, "start {start}");
     }
 }
 
@@ -96,20 +96,20 @@ fn empty_cache_allocates_no_memory() {
 
 #[test]
 fn invalid_encodings_are_rejected() {
-    let refused = |entries: &[(i32, i64)]| {
-        let mut bytes = count_of(entries.len()).to_vec();
+    let decode_error = |entries: &[(i32, i64)]| {
+        let mut bytes = encode_count(entries.len()).to_vec();
         for (epoch, start) in entries {
             bytes.extend_from_slice(&epoch.to_le_bytes());
             bytes.extend_from_slice(&start.to_le_bytes());
         }
         EpochCache::decode(&mut Cursor::new(&bytes)).unwrap_err().detail
     };
-    assert!(refused(&[(-1, 0)]).contains("negative"));
-    assert!(refused(&[(1, -1)]).contains("negative"));
-    assert!(refused(&[(1, 0), (1, 5)]).contains("increase"));
-    assert!(refused(&[(1, 5), (2, 5)]).contains("increase"));
-    let lying = u32::MAX.to_le_bytes();
-    assert!(EpochCache::decode(&mut Cursor::new(&lying)).unwrap_err().detail.contains("count"));
+    assert!(decode_error(&[(-1, 0)]).contains("negative"));
+    assert!(decode_error(&[(1, -1)]).contains("negative"));
+    assert!(decode_error(&[(1, 0), (1, 5)]).contains("increase"));
+    assert!(decode_error(&[(1, 5), (2, 5)]).contains("increase"));
+    let oversized_count = u32::MAX.to_le_bytes();
+    assert!(EpochCache::decode(&mut Cursor::new(&oversized_count)).unwrap_err().detail.contains("count"));
 }
 
 /// An operation on a log that affects its epochs.

@@ -3,7 +3,7 @@
 //! the batches.
 
 use super::{ANY_ID, BATCHES_MAX, CachedBatch, Producer, Producers};
-use crate::decode::{Cursor, DecodeError, count_of, seal, unseal};
+use crate::decode::{Cursor, DecodeError, append_checksum, encode_count, verify_checksum};
 use cairn_base::ids::Offset;
 use std::collections::VecDeque;
 
@@ -26,15 +26,15 @@ impl Producers {
         out.push(FILE_VERSION);
         out.extend_from_slice(&end.get().to_le_bytes());
         self.encode_since(Offset::ZERO, &mut out);
-        seal(out)
+        append_checksum(out)
     }
 
     /// Decodes a snapshot file of the state at log end offset `end`.
     ///
     /// # Errors
     /// The file is corrupt, has another version or is for another offset.
-    pub(crate) fn decode_snapshot(sealed: &[u8], end: Offset) -> Result<Self, DecodeError> {
-        let mut bytes = Cursor::new(unseal(sealed)?);
+    pub(crate) fn decode_snapshot(file: &[u8], end: Offset) -> Result<Self, DecodeError> {
+        let mut bytes = Cursor::new(verify_checksum(file)?);
         if bytes.array()? != FILE_MAGIC {
             return Err(bytes.error("this is not a producer snapshot"));
         }
@@ -65,7 +65,7 @@ impl Producers {
                 out.extend_from_slice(&id.to_le_bytes());
             }
         }
-        out.extend_from_slice(&count_of(changed().count()));
+        out.extend_from_slice(&encode_count(changed().count()));
         for (id, producer) in changed() {
             out.extend_from_slice(&id.to_le_bytes());
             encode_producer(producer, out);

@@ -32,22 +32,22 @@ fn at(offset: i64, header: BatchHeader) -> BatchHeader {
     BatchHeader { base_offset: offset, ..header }
 }
 
-fn expected_sequence(result: Result<Verdict, AppendError>) -> i32 {
+fn expected_sequence(result: Result<SequenceCheck, AppendError>) -> i32 {
     match result {
         Err(AppendError::OutOfOrderSequence { expected, .. }) => expected,
         other => panic!("{other:?}"),
     }
 }
 
-fn duplicate_of(result: Result<Verdict, AppendError>) -> (i64, i64) {
+fn duplicate_of(result: Result<SequenceCheck, AppendError>) -> (i64, i64) {
     match result {
-        Ok(Verdict::Duplicate { base_offset, end_offset, .. }) => (base_offset.get(), end_offset.get()),
+        Ok(SequenceCheck::Duplicate { base_offset, end_offset, .. }) => (base_offset.get(), end_offset.get()),
         other => panic!("{other:?}"),
     }
 }
 
-fn is_new(result: Result<Verdict, AppendError>) -> bool {
-    matches!(result, Ok(Verdict::Append))
+fn is_new(result: Result<SequenceCheck, AppendError>) -> bool {
+    matches!(result, Ok(SequenceCheck::Append))
 }
 
 #[test]
@@ -56,14 +56,14 @@ fn facts_describe_the_newest_batch() {
     producers.record(&at(0, header(9, 0, 0, 3)), 100);
     producers.record(&at(3, header(9, 0, 3, 2)), 200);
     producers.record(&at(5, header(4, 2, 0, 1)), 300);
-    let facts = |producer_id, epoch, last_sequence, recorded_ms| ProducerFacts {
+    let info = |producer_id, epoch, last_sequence, recorded_ms| ProducerInfo {
         producer_id,
         epoch,
         last_sequence: Some(last_sequence),
         recorded_ms,
         transaction_start: None,
     };
-    assert_eq!(producers.facts(), [facts(4, 2, 0, 300), facts(9, 0, 4, 200)]);
+    assert_eq!(producers.describe(), [info(4, 2, 0, 300), info(9, 0, 4, 200)]);
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn expiry_keeps_the_highest_forgotten_id_from_level_2_on() {
     assert_eq!(producers.expire(1_500, 500), 0, "exactly as old as allowed");
     assert!(!producers.may_have_forgotten(0));
     assert_eq!(producers.expire(1_501, 500), 1);
-    assert!(!producers.know(8) && !producers.is_empty(), "the forgotten id must be stored");
+    assert!(!producers.contains(8) && !producers.is_empty(), "the forgotten id must be stored");
     for (level, flag, is_bounded) in [(FeatureLevel(2), 2, true), (FeatureLevel::FIRST, 1, false)] {
         producers.limit_to(level);
         let file = producers.encode_snapshot(Offset(1));
@@ -167,10 +167,10 @@ fn duplicate_returns_the_original_append_time() {
     let mut producers = Producers::default();
     let stamped = BatchHeader { attributes: 1 << 3, max_timestamp_ms: 77, ..header(7, 0, 0, 1) };
     producers.record(&stamped, 0);
-    let verdict = producers.check(&header(7, 0, 0, 1), false).unwrap();
+    let result = producers.check(&header(7, 0, 0, 1), false).unwrap();
     let expected =
-        Verdict::Duplicate { base_offset: Offset(0), end_offset: Offset(1), append_time_ms: Some(77) };
-    assert_eq!(verdict, expected);
+        SequenceCheck::Duplicate { base_offset: Offset(0), end_offset: Offset(1), append_time_ms: Some(77) };
+    assert_eq!(result, expected);
 }
 
 #[test]
@@ -241,12 +241,12 @@ proptest! {
             let repeated = (back > 0).then(|| mine.len().checked_sub(back)).flatten().map(|index| mine[index]);
             let sent = repeated.map_or(header(id, epoch, next, records), |old| BatchHeader { base_offset: 0, ..old });
             match (live.check(&sent, false), repeated) {
-                (Ok(Verdict::Append), None) => {
+                (Ok(SequenceCheck::Append), None) => {
                     let end = log.last().map_or(0, BatchHeader::next_offset);
                     log.push(at(end, sent));
                     live.record(&at(end, sent), 1);
                 }
-                (Ok(Verdict::Duplicate { base_offset, end_offset, .. }), Some(old)) => {
+                (Ok(SequenceCheck::Duplicate { base_offset, end_offset, .. }), Some(old)) => {
                     prop_assert!(back <= BATCHES_MAX);
                     prop_assert_eq!((base_offset.get(), end_offset.get()), (old.base_offset, old.next_offset()));
                 }
@@ -290,23 +290,25 @@ fn state_as_of_an_offset_substitutes_for_deleted_batches() {
         producers.record(&at(offset, batch), 100);
     }
     producers.record(&at(4, header(3, 0, 0, 1)), 100);
-    let known = producers.known_at(Offset(3), 9);
-    let facts: Vec<_> = known.facts().iter().map(|facts| (facts.producer_id, facts.last_sequence)).collect();
+    let known = producers.as_of(Offset(3), 9);
+    let facts: Vec<_> =
+        known.describe().iter().map(|facts| (facts.producer_id, facts.last_sequence)).collect();
     assert_eq!(facts, [(1, Some(1)), (2, Some(0))]);
     assert!(!known.reaches_beyond(Offset(3)));
-    let newest = producers.known_at(Offset(4), 1);
+    let newest = producers.as_of(Offset(4), 1);
     assert!(
-        newest.may_have_forgotten(1) && newest.know(2) && !newest.know(1),
+        newest.may_have_forgotten(1) && newest.contains(2) && !newest.contains(1),
         "the newest producer is kept and the others count as forgotten"
     );
 
     // A replica that starts at offset 3 and records the rest of the log has the same state as the original.
-    let mut copy = Producers::decode_snapshot(&known.encode_snapshot(Offset(3)), Offset(3)).expect("whole");
-    copy.record(&at(3, header(2, 0, 1, 1)), 100);
-    copy.record(&at(4, header(3, 0, 0, 1)), 100);
-    assert_eq!(copy, producers);
+    let mut replica =
+        Producers::decode_snapshot(&known.encode_snapshot(Offset(3)), Offset(3)).expect("whole");
+    replica.record(&at(3, header(2, 0, 1, 1)), 100);
+    replica.record(&at(4, header(3, 0, 0, 1)), 100);
+    assert_eq!(replica, producers);
     assert_eq!(
-        duplicate_of(copy.check(&header(1, 0, 0, 2), true)),
+        duplicate_of(replica.check(&header(1, 0, 0, 2), true)),
         (0, 2),
         "a retry is detected although its batch is deleted"
     );
@@ -314,6 +316,6 @@ fn state_as_of_an_offset_substitutes_for_deleted_batches() {
     // So does a state rebuilt from the remaining batches and completed with the earlier state.
     let mut built = Producers::default();
     built.record(&at(3, header(2, 0, 1, 1)), 100);
-    built.complete(producers.known_at(Offset(4), usize::MAX));
-    assert_eq!(built, producers.known_at(Offset(4), usize::MAX));
+    built.merge(producers.as_of(Offset(4), usize::MAX));
+    assert_eq!(built, producers.as_of(Offset(4), usize::MAX));
 }

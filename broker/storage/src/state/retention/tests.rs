@@ -3,14 +3,14 @@
 use super::*;
 use proptest::prelude::*;
 
-fn segments(bytes: &[u64]) -> Vec<SegmentFacts> {
-    let facts = |(index, bytes): (usize, &u64)| SegmentFacts {
+fn segments(bytes: &[u64]) -> Vec<SegmentInfo> {
+    let info = |(index, bytes): (usize, &u64)| SegmentInfo {
         end: Offset((index as i64 + 1) * 10),
         bytes: *bytes,
         max_timestamp_ms: 1_000 + index as i64,
         last_append_ms: 2_000 + index as i64,
     };
-    bytes.iter().enumerate().map(facts).collect()
+    bytes.iter().enumerate().map(info).collect()
 }
 
 fn rules(retention_bytes: Option<u64>, retention_ms: Option<i64>) -> LogOptions {
@@ -40,7 +40,7 @@ fn size_limit_deletes_oldest_segments_while_enough_remains() {
 #[test]
 fn age_limit_stops_at_the_first_unexpired_segment() {
     let mut segments = segments(&[1, 1, 1, 1]);
-    let at = |segments: &[SegmentFacts], now| {
+    let at = |segments: &[SegmentInfo], now| {
         start_after_retention(segments, &rules(None, Some(500)), ALL_COMMITTED, now).map(Offset::get)
     };
     assert_eq!(at(&segments, Some(1_500)), None, "exactly as old as allowed");

@@ -41,7 +41,7 @@ fn report_rises_only_with_a_checkpoint_and_falls_with_a_truncation() {
     let (store, log) = start(directory.path());
     write_deleted_key(&log);
     store.sync().expect("synced");
-    log.note_high_watermark(log.durable());
+    log.record_high_watermark(log.durable());
     while log.compacted_to() == Offset::ZERO {
         store.engine().compact().expect("a step");
     }

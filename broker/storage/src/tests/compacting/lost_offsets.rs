@@ -12,7 +12,7 @@ fn offsets_lost_between_segments_stay_lost_and_later_tombstones_are_kept() {
     let options = StoreOptions { scrub, ..options() };
     let (store, _) = open_with(&directory.path().join("data"), CommitDriver::Stepped, options);
     let log = store.create_log(LOG, Offset::ZERO, compacted()).expect("created");
-    let place = |records: &[(i64, &str, Option<&str>)]| {
+    let append_at = |records: &[(i64, &str, Option<&str>)]| {
         // Each record gets its own segment, which compaction may merge.
         log.set_options(LogOptions { segment_bytes: 1, ..compacted() });
         for (base, key, value) in records {
@@ -22,7 +22,7 @@ fn offsets_lost_between_segments_stay_lost_and_later_tombstones_are_kept() {
         }
         log.set_options(compacted());
     };
-    place(&[
+    append_at(&[
         (0, "a", Some("0")),
         (1, "b", Some("1")),
         (8, "a", None),
@@ -33,14 +33,14 @@ fn offsets_lost_between_segments_stay_lost_and_later_tombstones_are_kept() {
     let core = Arc::clone(&engine.logs.read()[&LOG]);
     let mut state = core.state.lock();
     let hole = Hole { from: lost.0, to: lost.1, segment: Offset(1), position: state.segments[1].bytes };
-    assert!(state.note_damage(hole.range(&engine.files, LOG)));
+    assert!(state.record_damage(hole.range(&engine.files, LOG)));
     state.holes.push(hole);
     engine.publish(&core, &state);
     drop(state);
     set_floor(&log, i64::MAX);
 
     compact(&store, &log);
-    place(&[(11, "e", Some("11")), (12, "f", Some("12"))]);
+    append_at(&[(11, "e", Some("11")), (12, "f", Some("12"))]);
     compact(&store, &log);
     let status = store.status();
     assert!(status.compaction.rounds > 1 && status.scrub.passes > 1, "{status:?}");

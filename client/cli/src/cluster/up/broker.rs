@@ -1,6 +1,6 @@
 //! Locates, starts, monitors and stops one broker process.
 
-use super::{SHORT_LIFE, START_AGAIN_AFTER, ports::Ports};
+use super::{CRASH_LOOP_UPTIME, RESTART_DELAY, ports::Ports};
 use crate::{failure::Failure, stopwatch::Stopwatch};
 use serde_json::{Value, json};
 use std::{
@@ -14,9 +14,9 @@ use tokio::process::{Child, Command};
 
 const NAME: &str = "cairn-broker";
 /// Longer than a broker needs to transfer leadership and flush.
-const STOPS_WITHIN: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of log lines that an error message quotes.
-const LAST_LINES: usize = 5;
+const LOG_TAIL_LINES: usize = 5;
 
 /// The path of the broker executable.
 #[derive(Clone, Debug)]
@@ -25,10 +25,10 @@ pub(super) struct Program(PathBuf);
 impl Program {
     /// Looks for the executable next to this program, then on the `PATH`.
     pub(super) fn find() -> Result<Self, Failure> {
-        let beside = std::env::current_exe().ok().map(|path| path.with_file_name(NAME));
+        let sibling = std::env::current_exe().ok().map(|path| path.with_file_name(NAME));
         let path = std::env::var_os("PATH").unwrap_or_default();
         let on_path = std::env::split_paths(&path).map(|directory| directory.join(NAME));
-        let found = beside.into_iter().chain(on_path).find(|program| program.is_file());
+        let found = sibling.into_iter().chain(on_path).find(|program| program.is_file());
         found.map(Self).ok_or_else(|| {
             Failure::failed(format!("cannot find {NAME} next to this program or on the PATH"))
                 .advise("build it with: cargo build --release -p cairn-broker")
@@ -41,18 +41,18 @@ impl Program {
 pub(super) struct Broker {
     pub(super) number: u16,
     /// The number of consecutive exits that came soon after startup.
-    pub(super) short_lives: u32,
+    pub(super) early_exits: u32,
     program: Program,
     arguments: Vec<OsString>,
     addresses: Value,
     log: PathBuf,
-    life: Life,
+    state: ProcessState,
 }
 
 #[derive(Debug)]
-enum Life {
+enum ProcessState {
     Running(Child, Stopwatch),
-    Ended(Stopwatch),
+    Exited(Stopwatch),
 }
 
 impl Broker {
@@ -76,9 +76,9 @@ impl Broker {
             "http_address": ports.http(number),
         });
         let log = data.join(format!("broker-{number}.log"));
-        let life = Life::Ended(Stopwatch::start());
+        let state = ProcessState::Exited(Stopwatch::start());
         let program = program.clone();
-        let mut broker = Self { number, short_lives: 0, program, arguments, addresses, log, life };
+        let mut broker = Self { number, early_exits: 0, program, arguments, addresses, log, state };
         broker.spawn()?;
         Ok(broker)
     }
@@ -99,22 +99,22 @@ impl Broker {
         });
         let failed =
             |error: io::Error| Failure::failed(format!("cannot start broker {}: {error}", self.number));
-        self.life = Life::Running(child.map_err(failed)?, Stopwatch::start());
+        self.state = ProcessState::Running(child.map_err(failed)?, Stopwatch::start());
         Ok(())
     }
 
     /// Polls the process. Returns a description of its exit, once per exit. A later call restarts the broker after the
     /// delay.
-    pub(super) fn look(&mut self) -> Result<Option<String>, Failure> {
-        match &mut self.life {
-            Life::Running(child, since) => {
+    pub(super) fn poll_exit(&mut self) -> Result<Option<String>, Failure> {
+        match &mut self.state {
+            ProcessState::Running(child, since) => {
                 let Ok(Some(status)) = child.try_wait() else { return Ok(None) };
-                self.short_lives = if since.elapsed() < SHORT_LIFE { self.short_lives + 1 } else { 0 };
-                self.life = Life::Ended(Stopwatch::start());
+                self.early_exits = if since.elapsed() < CRASH_LOOP_UPTIME { self.early_exits + 1 } else { 0 };
+                self.state = ProcessState::Exited(Stopwatch::start());
                 Ok(Some(format!("exited ({status})")))
             }
-            Life::Ended(since) => {
-                if since.elapsed() >= START_AGAIN_AFTER {
+            ProcessState::Exited(since) => {
+                if since.elapsed() >= RESTART_DELAY {
                     self.spawn()?;
                 }
                 Ok(None)
@@ -123,22 +123,22 @@ impl Broker {
     }
 
     /// Closes the broker's standard input, which makes it shut down cleanly.
-    pub(super) fn ask_to_stop(&mut self) {
-        if let Life::Running(child, _) = &mut self.life {
+    pub(super) fn request_stop(&mut self) {
+        if let ProcessState::Running(child, _) = &mut self.state {
             drop(child.stdin.take());
         }
     }
 
-    /// Waits for the process to exit, at most `STOPS_WITHIN`.
-    pub(super) async fn stopped(&mut self) {
-        if let Life::Running(child, _) = &mut self.life {
-            let _ = tokio::time::timeout(STOPS_WITHIN, child.wait()).await;
+    /// Waits for the process to exit, at most `STOP_TIMEOUT`.
+    pub(super) async fn wait_for_exit(&mut self) {
+        if let ProcessState::Running(child, _) = &mut self.state {
+            let _ = tokio::time::timeout(STOP_TIMEOUT, child.wait()).await;
         }
     }
 
     /// Kills the process if it is still running.
     pub(super) async fn kill(&mut self) {
-        if let Life::Running(child, _) = &mut self.life {
+        if let ProcessState::Running(child, _) = &mut self.state {
             let _ = child.kill().await;
         }
     }
@@ -150,10 +150,10 @@ impl Broker {
 
     /// The last lines of the broker's log, for an error message.
     #[expect(clippy::disallowed_methods, reason = "reads a diagnostic log, not broker data")]
-    pub(super) fn last_words(&self) -> String {
+    pub(super) fn log_tail(&self) -> String {
         let log = fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
-        let last = lines.get(lines.len().saturating_sub(LAST_LINES)..).unwrap_or_default();
+        let last = lines.get(lines.len().saturating_sub(LOG_TAIL_LINES)..).unwrap_or_default();
         format!("last log lines of broker {}:\n{}\n", self.number, last.join("\n"))
     }
 }

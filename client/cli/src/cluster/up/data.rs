@@ -19,14 +19,14 @@ pub(super) struct DataDirectory {
 impl DataDirectory {
     /// Creates the chosen directory if it is missing, or a temporary one if none was chosen.
     pub(super) fn at(chosen: Option<&Path>) -> Result<Self, Failure> {
-        let own = || {
-            let place = std::env::temp_dir();
-            remove_orphans(&place);
-            place.join(format!("{PREFIX}{}", std::process::id()))
+        let temporary = || {
+            let parent = std::env::temp_dir();
+            remove_orphans(&parent);
+            parent.join(format!("{PREFIX}{}", std::process::id()))
         };
-        let path = chosen.map_or_else(own, Path::to_path_buf);
-        let made = fs::DirBuilder::new().recursive(true).create(&path).and_then(|()| path.canonicalize());
-        match made {
+        let path = chosen.map_or_else(temporary, Path::to_path_buf);
+        let created = fs::DirBuilder::new().recursive(true).create(&path).and_then(|()| path.canonicalize());
+        match created {
             Ok(path) => Ok(Self { path, is_kept: chosen.is_some() }),
             Err(error) => Err(Failure::failed(format!("cannot create '{}': {error}", path.display()))),
         }
@@ -51,17 +51,18 @@ impl Drop for DataDirectory {
 }
 
 /// Removes temporary directories whose process has exited. Does nothing if `/proc` is unavailable.
-fn remove_orphans(place: &Path) {
-    let _ = orphans(place, Path::new("/proc")).map(|orphans| orphans.iter().try_for_each(fs::remove_dir_all));
+fn remove_orphans(parent: &Path) {
+    let _ =
+        orphans(parent, Path::new("/proc")).map(|orphans| orphans.iter().try_for_each(fs::remove_dir_all));
 }
 
 #[expect(clippy::disallowed_methods, reason = "the directory for temporary files; no broker data")]
-fn orphans(place: &Path, processes: &Path) -> io::Result<Vec<PathBuf>> {
+fn orphans(parent: &Path, processes: &Path) -> io::Result<Vec<PathBuf>> {
     if !processes.join("self").exists() {
         return Ok(Vec::new());
     }
     let mut orphans = Vec::new();
-    for entry in fs::read_dir(place)? {
+    for entry in fs::read_dir(parent)? {
         let entry = entry?;
         let name = entry.file_name();
         let process = name.to_str().and_then(|name| name.strip_prefix(PREFIX));
@@ -78,28 +79,28 @@ mod tests {
 
     #[test]
     fn only_directories_of_exited_processes_are_orphans() {
-        let place = tempfile::tempdir().unwrap();
+        let parent = tempfile::tempdir().unwrap();
         let processes = tempfile::tempdir().unwrap();
         for name in ["cairn-cluster-7", "cairn-cluster-8", "cairn-cluster-x", "other-8"] {
-            fs::create_dir(place.path().join(name)).unwrap();
+            fs::create_dir(parent.path().join(name)).unwrap();
         }
-        assert!(orphans(place.path(), processes.path()).unwrap().is_empty(), "/proc is unavailable");
+        assert!(orphans(parent.path(), processes.path()).unwrap().is_empty(), "/proc is unavailable");
         fs::create_dir(processes.path().join("self")).unwrap();
         fs::create_dir(processes.path().join("7")).unwrap();
-        let found = orphans(place.path(), processes.path()).unwrap();
-        assert_eq!(found, [place.path().join("cairn-cluster-8")]);
+        let found = orphans(parent.path(), processes.path()).unwrap();
+        assert_eq!(found, [parent.path().join("cairn-cluster-8")]);
     }
 
     #[test]
     fn chosen_directory_is_kept_and_temporary_one_is_removed() {
-        let place = tempfile::tempdir().unwrap();
-        let chosen = place.path().join("a/b");
+        let parent = tempfile::tempdir().unwrap();
+        let chosen = parent.path().join("a/b");
         drop(DataDirectory::at(Some(&chosen)).unwrap());
         assert!(chosen.exists());
-        let own = DataDirectory::at(None).unwrap();
-        let path = own.path().to_owned();
+        let temporary = DataDirectory::at(None).unwrap();
+        let path = temporary.path().to_owned();
         assert!(path.exists());
-        drop(own);
+        drop(temporary);
         assert!(!path.exists());
     }
 }

@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, TcpListener};
 const BASE_DEFAULT: u16 = 9092;
 const STEP: u16 = 10;
 /// The distance between the port ranges that are tried.
-const ELSEWHERE: u16 = 1000;
+const RANGE_STEP: u16 = 1000;
 const ATTEMPTS: u16 = 20;
 // Offsets from a broker's Kafka port.
 const GRPC: u16 = 3;
@@ -21,14 +21,14 @@ pub(super) struct Ports {
 }
 
 impl Ports {
-    /// Finds a range in which every port is free. Tries the requested range first, then higher ones if `may_move` is set.
-    pub(super) fn free(base: Option<u16>, brokers: u16, may_move: bool) -> Result<Self, Failure> {
+    /// Finds a range in which every port is free. Tries the requested range first, then higher ones if `may_shift` is set.
+    pub(super) fn find_free(base: Option<u16>, brokers: u16, may_shift: bool) -> Result<Self, Failure> {
         let first = Self { base: base.unwrap_or(BASE_DEFAULT), brokers };
         let Err(taken) = first.check() else { return Ok(first) };
-        let further = (1..ATTEMPTS)
-            .map(|attempt| Self { base: first.base.saturating_add(attempt * ELSEWHERE), brokers });
-        let mut further = further.filter(|ports| may_move && ports.check().is_ok());
-        further.next().ok_or_else(|| {
+        let candidates = (1..ATTEMPTS)
+            .map(|attempt| Self { base: first.base.saturating_add(attempt * RANGE_STEP), brokers });
+        let mut candidates = candidates.filter(|ports| may_shift && ports.check().is_ok());
+        candidates.next().ok_or_else(|| {
             Failure::failed(format!("port {taken} is in use"))
                 .advise("stop the process that uses it, or choose other ports with --base-port PORT")
                 .detail("port", taken)
@@ -104,7 +104,7 @@ mod tests {
     fn port_in_use_is_named_in_the_error() {
         let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let base = taken.local_addr().unwrap().port();
-        let refused = Ports::free(Some(base), 1, false).unwrap_err();
-        assert!(refused.message.contains(&base.to_string()), "{}", refused.message);
+        let failure = Ports::find_free(Some(base), 1, false).unwrap_err();
+        assert!(failure.message.contains(&base.to_string()), "{}", failure.message);
     }
 }

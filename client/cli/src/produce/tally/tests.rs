@@ -20,7 +20,7 @@ fn tally(outcomes: Vec<Result<Delivered, ProduceError>>) -> Tally {
     let mut tally = Tally::default();
     for (line, outcome) in (1..).zip(outcomes) {
         tally.lines_sent = line;
-        tally.settle(line, outcome);
+        tally.record(line, outcome);
     }
     tally
 }
@@ -28,18 +28,18 @@ fn tally(outcomes: Vec<Result<Delivered, ProduceError>>) -> Tally {
 #[test]
 fn succeeds_only_if_all_input_is_acknowledged() {
     let good = tally(vec![delivered(), delivered()]);
-    assert!(good.failure("t", &Stop::End).is_none());
-    assert!(Tally::default().failure("t", &Stop::End).is_none());
-    assert_eq!(good.failure("t", &Stop::Interrupted).unwrap().exit, Exit::Interrupted);
+    assert!(good.failure("t", &StopReason::End).is_none());
+    assert!(Tally::default().failure("t", &StopReason::End).is_none());
+    assert_eq!(good.failure("t", &StopReason::Interrupted).unwrap().exit, Exit::Interrupted);
     for bad in [timed_out(), unknown()] {
-        assert!(tally(vec![delivered(), bad]).failure("t", &Stop::End).is_some());
+        assert!(tally(vec![delivered(), bad]).failure("t", &StopReason::End).is_some());
     }
 }
 
 #[test]
 fn counts_and_first_lines_appear_in_text_and_json() {
     let tally = tally(vec![delivered(), timed_out(), unknown(), timed_out(), delivered()]);
-    let failure = tally.failure("t", &Stop::Undelivered).unwrap();
+    let failure = tally.failure("t", &StopReason::Undelivered).unwrap();
     assert_eq!(failure.exit, Exit::OutcomeUnknown);
     let text = failure.text();
     assert!(text.starts_with("error: line 2: not delivered within 1s"), "{text}");
@@ -57,7 +57,8 @@ fn counts_and_first_lines_appear_in_text_and_json() {
 #[test]
 fn overlong_line_error_names_line_limit_and_remedy() {
     let error = InputError::LineTooLong { line_bytes_max: 1_048_588 };
-    let failure = tally(vec![delivered()]).failure("orders", &Stop::Input { number: 2, error }).unwrap();
+    let failure =
+        tally(vec![delivered()]).failure("orders", &StopReason::Input { number: 2, error }).unwrap();
     assert_eq!(failure.exit, Exit::Failed);
     let text = failure.text();
     assert!(
@@ -71,7 +72,7 @@ fn overlong_line_error_names_line_limit_and_remedy() {
 fn a_record_too_large_for_the_client_gets_the_same_remedy() {
     let error =
         ProduceError::RecordTooLarge { batch_bytes: 9, limit: ProduceError::TOPIC_LIMIT, limit_bytes: 8 };
-    let failure = Tally::default().failure("orders", &Stop::NotSent { number: 1, error }).unwrap();
+    let failure = Tally::default().failure("orders", &StopReason::NotSent { number: 1, error }).unwrap();
     let text = failure.text();
     assert!(text.starts_with("error: line 1: record is too large: a batch of 9 bytes"), "{text}");
     assert!(text.contains("cairn topic alter orders --config max.message.bytes=BYTES"), "{text}");
@@ -80,8 +81,8 @@ fn a_record_too_large_for_the_client_gets_the_same_remedy() {
 #[test]
 fn cause_sets_the_exit_code_unless_an_outcome_is_unknown() {
     let missing = || ProduceError::UnknownTopic { topic: "t".into() };
-    let stop = Stop::NotSent { number: 1, error: missing() };
+    let stop = StopReason::NotSent { number: 1, error: missing() };
     assert_eq!(Tally::default().failure("t", &stop).unwrap().exit, Exit::NotFound);
-    let stop = Stop::NotSent { number: 2, error: missing() };
+    let stop = StopReason::NotSent { number: 2, error: missing() };
     assert_eq!(tally(vec![unknown()]).failure("t", &stop).unwrap().exit, Exit::OutcomeUnknown);
 }

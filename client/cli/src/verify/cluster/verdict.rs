@@ -5,17 +5,17 @@ use crate::{
     failure::Failure,
     history::Anomaly,
     table,
-    workload::{Refusals, Report, WorkloadOptions},
+    workload::{ErrorCounts, Report, WorkloadOptions},
 };
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
 
 /// The number of anomalies printed per kind.
-const SHOWN: usize = 3;
+const EXAMPLES_PER_KIND: usize = 3;
 
 /// The outcome of one run.
 #[derive(Debug)]
-pub(super) struct Verdict {
+pub(super) struct RunOutcome {
     pub(super) options: WorkloadOptions,
     pub(super) replicas: u32,
     pub(super) duration: Duration,
@@ -25,7 +25,7 @@ pub(super) struct Verdict {
     pub(super) anomalies: Vec<Anomaly>,
 }
 
-impl Verdict {
+impl RunOutcome {
     fn by_name(&self) -> BTreeMap<&'static str, Vec<&Anomaly>> {
         let mut kinds: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for anomaly in &self.anomalies {
@@ -36,7 +36,7 @@ impl Verdict {
 
     /// Returns a failure if the run did not pass.
     pub(super) fn failure(&self) -> Option<Failure> {
-        let refused: u64 = self.report.consume_errors.values().sum();
+        let errors: u64 = self.report.consume_errors.values().sum();
         if !self.anomalies.is_empty() {
             let count = self.anomalies.len();
             let advice =
@@ -45,10 +45,10 @@ impl Verdict {
                 Failure::failed(format!("{count} anomalies")).advise(advice).detail("anomalies", count),
             );
         }
-        if refused > 0 {
-            let message = format!("consumers got an error or stalled {}", table::counted(refused, "time"));
+        if errors > 0 {
+            let message = format!("consumers got an error or stalled {}", table::counted(errors, "time"));
             let advice = "check the cluster with: cairn cluster status";
-            return Some(Failure::failed(message).advise(advice).detail("refused", refused));
+            return Some(Failure::failed(message).advise(advice).detail("refused", errors));
         }
         (self.report.acknowledged == 0).then(|| {
             Failure::failed("nothing was acknowledged, so nothing was checked")
@@ -59,7 +59,7 @@ impl Verdict {
     pub(super) fn json(&self) -> Value {
         let (options, report) = (&self.options, &self.report);
         let kinds = self.by_name().into_iter().map(|(name, found)| {
-            let first: Vec<_> = found.iter().take(SHOWN).map(ToString::to_string).collect();
+            let first: Vec<_> = found.iter().take(EXAMPLES_PER_KIND).map(ToString::to_string).collect();
             json!({ "name": name, "count": found.len(), "first": first })
         });
         json!({
@@ -75,7 +75,7 @@ impl Verdict {
             "failed": report.failed,
             "unknown": report.unknown,
             "read": self.read,
-            "slowest_answer_ms": millis(report.slowest_answer),
+            "slowest_answer_ms": millis(report.max_ack_latency),
             "longest_silence_ms": millis(report.longest_silence),
             "produce_errors": report.produce_errors,
             "consume_errors": report.consume_errors,
@@ -112,14 +112,14 @@ impl Verdict {
             text,
             "longest time without an acknowledgement {:.2} s, slowest response {:.2} s",
             report.longest_silence.as_secs_f64(),
-            report.slowest_answer.as_secs_f64()
+            report.max_ack_latency.as_secs_f64()
         );
-        for (who, refusals) in [
+        for (role, errors) in [
             ("producers", &report.produce_errors),
             ("consumers", &report.consume_errors),
             ("group members", &report.group_errors),
         ] {
-            text.push_str(&refusals_text(who, refusals));
+            text.push_str(&errors_text(role, errors));
         }
         text.push_str(&self.findings());
         text
@@ -133,7 +133,7 @@ impl Verdict {
         let mut text = String::new();
         for (name, found) in self.by_name() {
             let _ = writeln!(text, "\n{name}: {}", found.len());
-            for anomaly in found.iter().take(SHOWN) {
+            for anomaly in found.iter().take(EXAMPLES_PER_KIND) {
                 let _ = writeln!(text, "  {anomaly}");
             }
         }
@@ -141,12 +141,12 @@ impl Verdict {
     }
 }
 
-fn refusals_text(who: &str, refusals: &Refusals) -> String {
+fn errors_text(role: &str, errors: &ErrorCounts) -> String {
     let mut text = String::new();
-    for (reason, count) in refusals {
+    for (reason, count) in errors {
         let _ = writeln!(
             text,
-            "{who} got an error {}: {}",
+            "{role} got an error {}: {}",
             table::counted(*count, "time"),
             table::printable(reason)
         );
@@ -163,8 +163,8 @@ mod tests {
     use super::*;
     use crate::history::RecordId;
 
-    fn verdict(acknowledged: u64, anomalies: Vec<Anomaly>) -> Verdict {
-        Verdict {
+    fn outcome(acknowledged: u64, anomalies: Vec<Anomaly>) -> RunOutcome {
+        RunOutcome {
             options: WorkloadOptions::to("t"),
             replicas: 3,
             duration: Duration::from_secs(60),
@@ -176,24 +176,24 @@ mod tests {
 
     #[test]
     fn run_is_clean_only_with_acknowledged_records_and_no_findings() {
-        assert!(verdict(9, vec![]).failure().is_none());
-        assert_eq!(verdict(9, vec![]).json()["verdict"], "clean");
-        assert!(verdict(9, vec![]).text().contains("\nok: "));
-        assert!(verdict(0, vec![]).failure().is_some());
-        let mut refused = verdict(9, vec![]);
-        refused.report.consume_errors.insert("nothing more".into(), 1);
-        assert!(refused.failure().is_some() && !refused.text().contains("ok:"));
-        assert!(refused.text().contains("consumers got an error 1 time: nothing more"), "{}", refused.text());
+        assert!(outcome(9, vec![]).failure().is_none());
+        assert_eq!(outcome(9, vec![]).json()["verdict"], "clean");
+        assert!(outcome(9, vec![]).text().contains("\nok: "));
+        assert!(outcome(0, vec![]).failure().is_some());
+        let mut failed = outcome(9, vec![]);
+        failed.report.consume_errors.insert("nothing more".into(), 1);
+        assert!(failed.failure().is_some() && !failed.text().contains("ok:"));
+        assert!(failed.text().contains("consumers got an error 1 time: nothing more"), "{}", failed.text());
     }
 
     #[test]
     fn anomalies_are_counted_by_kind_with_examples() {
         let lost = |number| Anomaly::LostWrite { id: RecordId { producer: 1, number }, acknowledged: (0, 7) };
-        let verdict = verdict(9, (0..5).map(lost).collect());
-        let text = verdict.text();
+        let outcome = outcome(9, (0..5).map(lost).collect());
+        let text = outcome.text();
         assert!(text.contains("lost-write: 5\n  record 0 of producer 1 was acknowledged at 0/7"), "{text}");
-        assert_eq!(text.matches("was acknowledged at").count(), SHOWN);
-        assert_eq!(verdict.json()["anomalies"][0]["count"], 5);
-        assert_eq!(verdict.failure().map(|failure| failure.exit), Some(crate::exit::Exit::Failed));
+        assert_eq!(text.matches("was acknowledged at").count(), EXAMPLES_PER_KIND);
+        assert_eq!(outcome.json()["anomalies"][0]["count"], 5);
+        assert_eq!(outcome.failure().map(|failure| failure.exit), Some(crate::exit::Exit::Failed));
     }
 }

@@ -5,17 +5,17 @@ use crate::simulator::view::View;
 use anyhow::{Result, ensure};
 
 pub(super) fn check(view: &mut View<'_>) -> Result<()> {
-    view.each(|view, replica| {
+    view.for_each_replica(|view, replica| {
         let record = &view.record;
         let is_candidate = record.isr.contains(replica.broker) || record.elr.contains(replica.broker);
         if !is_candidate || !replica.is_registered {
             return Ok(());
         }
-        let (counted, committed) =
-            (replica.counted(record.durability_of(replica.broker)), view.truth.high_watermark);
+        let (replicated, committed) =
+            (replica.replicated_offset(record.durability_of(replica.broker)), view.oracle.high_watermark);
         ensure!(
-            counted >= committed,
-            "b{} may lead but has replicated only {counted}, the committed offset is {committed}",
+            replicated >= committed,
+            "b{} may lead but has replicated only {replicated}, the committed offset is {committed}",
             replica.broker
         );
         view.compare(replica, committed)

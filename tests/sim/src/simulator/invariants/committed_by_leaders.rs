@@ -5,8 +5,8 @@ use crate::simulator::view::View;
 use anyhow::{Result, bail};
 
 pub(super) fn check(view: &mut View<'_>) -> Result<()> {
-    view.each(|view, replica| {
-        let (from, to) = (view.truth.high_watermark, replica.status.high_watermark);
+    view.for_each_replica(|view, replica| {
+        let (from, to) = (view.oracle.high_watermark, replica.status.high_watermark);
         if !replica.status.leading || to <= from {
             return Ok(());
         }
@@ -15,9 +15,9 @@ pub(super) fn check(view: &mut View<'_>) -> Result<()> {
             bail!("b{} commits {from} to {to}, and cannot read it", replica.broker);
         };
         for header in headers.iter().filter(|header| header.base_offset >= from.get()) {
-            view.truth.commit(header)?;
+            view.oracle.commit(header)?;
         }
-        view.truth.high_watermark = to;
+        view.oracle.high_watermark = to;
         Ok(())
     })
 }

@@ -6,18 +6,19 @@ use anyhow::{Result, ensure};
 use std::collections::BTreeSet;
 
 /// The check reads every replica's whole log, so it runs at one change in so many, and whenever a replica starts or stops.
-const EVERY: u64 = 16;
+const CHECK_EVERY: u64 = 16;
 
 pub(super) fn check(view: &mut View<'_>) -> Result<()> {
-    let (changes, running) = &mut view.truth.deleted_keys_checked;
+    let (changes, running) = &mut view.oracle.deleted_keys_checked;
     *changes += 1;
-    let is_due = std::mem::replace(running, view.replicas.len()) != *running || changes.is_multiple_of(EVERY);
+    let is_due =
+        std::mem::replace(running, view.replicas.len()) != *running || changes.is_multiple_of(CHECK_EVERY);
     if is_due { check_now(view) } else { Ok(()) }
 }
 
 pub(in crate::simulator) fn check_now(view: &View<'_>) -> Result<()> {
-    let truth = &*view.truth;
-    let deleted: Vec<_> = truth.newest.iter().filter(|(_, base)| truth.is_tombstone(**base)).collect();
+    let oracle = &*view.oracle;
+    let deleted: Vec<_> = oracle.newest.iter().filter(|(_, base)| oracle.is_tombstone(**base)).collect();
     if deleted.is_empty() {
         return Ok(());
     }
@@ -27,14 +28,14 @@ pub(in crate::simulator) fn check_now(view: &View<'_>) -> Result<()> {
     }
     for (key, tombstone) in deleted {
         let has_passed = |replica: &Replica| replica.status.high_watermark.get() > *tombstone;
-        let lacking = logs.iter().filter(|(replica, batches)| {
+        let without_tombstone = logs.iter().filter(|(replica, batches)| {
             has_passed(replica)
                 && replica.status.log_start.get() <= *tombstone
                 && !batches.contains(tombstone)
         });
-        let lacking: Vec<_> = lacking.map(|(replica, _)| replica.broker).collect();
+        let without_tombstone: Vec<_> = without_tombstone.map(|(replica, _)| replica.broker).collect();
         for (replica, batches) in &logs {
-            let is_value = |base: &&i64| truth.key_at(**base) == Some(*key) && !truth.is_tombstone(**base);
+            let is_value = |base: &&i64| oracle.key_at(**base) == Some(*key) && !oracle.is_tombstone(**base);
             let value = batches.range(..tombstone).find(is_value);
             let Some(value) = value.filter(|_| !batches.contains(tombstone)) else { continue };
             let broker = replica.broker;
@@ -45,10 +46,10 @@ pub(in crate::simulator) fn check_now(view: &View<'_>) -> Result<()> {
             // The floor does not wait for a log that is left from an earlier assignment, or was cut by a recorded loss.
             let record = &view.record;
             let is_awaited =
-                record.replicas.contains(broker) && !record.adding.contains(broker) && truth.losses == 0;
+                record.replicas.contains(broker) && !record.adding.contains(broker) && oracle.losses == 0;
             ensure!(
-                !is_awaited || lacking.is_empty(),
-                "b{broker} has key {key} at {value}, and {lacking:?} dropped its tombstone at {tombstone}"
+                !is_awaited || without_tombstone.is_empty(),
+                "b{broker} has key {key} at {value}, and {without_tombstone:?} dropped its tombstone at {tombstone}"
             );
         }
     }
@@ -60,8 +61,9 @@ fn committed_batches(view: &View<'_>, replica: &Replica) -> Result<Option<BTreeS
     let start = replica.status.log_start;
     let Some(headers) = replica.headers(start, replica.status.log_end)? else { return Ok(None) };
     let is_committed =
-        |base, epoch| view.truth.committed.get(&base).is_some_and(|one| one.leader_epoch == epoch);
-    let batches =
-        headers.iter().filter(|one| one.record_count > 0 && is_committed(one.base_offset, one.leader_epoch));
-    Ok(Some(batches.map(|one| one.base_offset).filter(|base| *base >= start.get()).collect()))
+        |base, epoch| view.oracle.committed.get(&base).is_some_and(|header| header.leader_epoch == epoch);
+    let batches = headers
+        .iter()
+        .filter(|header| header.record_count > 0 && is_committed(header.base_offset, header.leader_epoch));
+    Ok(Some(batches.map(|header| header.base_offset).filter(|base| *base >= start.get()).collect()))
 }

@@ -5,13 +5,13 @@ use crate::simulator::view::View;
 use anyhow::{Result, ensure};
 
 pub(super) fn check(view: &mut View<'_>) -> Result<()> {
-    for (batch, produced) in std::mem::take(&mut view.truth.fresh_acknowledgements) {
-        let place = view.truth.places.get(&batch);
+    for (batch, produced) in std::mem::take(&mut view.oracle.unchecked_acks) {
+        let committed_at = view.oracle.offsets.get(&batch);
         let base = produced.base_offset.get();
         ensure!(
-            place == Some(&base) && produced.end_offset <= view.truth.high_watermark,
-            "{batch:?} was acknowledged at {base}; committed is {place:?}, up to {}",
-            view.truth.high_watermark
+            committed_at == Some(&base) && produced.end_offset <= view.oracle.high_watermark,
+            "{batch:?} was acknowledged at {base}; committed is {committed_at:?}, up to {}",
+            view.oracle.high_watermark
         );
     }
     Ok(())

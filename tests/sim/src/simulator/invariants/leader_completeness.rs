@@ -4,13 +4,13 @@ use crate::simulator::view::View;
 use anyhow::{Result, ensure};
 
 pub(super) fn check(view: &mut View<'_>) -> Result<()> {
-    view.each(|view, replica| {
+    view.for_each_replica(|view, replica| {
         let status = &replica.status;
-        let is_named = view.record.leader == Some(replica.broker);
-        if !is_named || !status.leading || status.leader_epoch != view.record.leader_epoch {
+        let is_elected = view.record.leader == Some(replica.broker);
+        if !is_elected || !status.leading || status.leader_epoch != view.record.leader_epoch {
             return Ok(());
         }
-        let committed = view.truth.high_watermark;
+        let committed = view.oracle.high_watermark;
         ensure!(
             status.log_end >= committed,
             "b{} leads and ends at {}, committed is {committed}",

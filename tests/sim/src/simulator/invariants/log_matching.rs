@@ -4,8 +4,8 @@ use crate::simulator::view::View;
 use anyhow::Result;
 
 pub(super) fn check(view: &mut View<'_>) -> Result<()> {
-    view.each(|view, replica| {
-        let to = replica.status.high_watermark.min(view.truth.high_watermark);
+    view.for_each_replica(|view, replica| {
+        let to = replica.status.high_watermark.min(view.oracle.high_watermark);
         view.compare(replica, to)
     })
 }

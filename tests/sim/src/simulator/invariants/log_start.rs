@@ -5,25 +5,25 @@ use crate::simulator::view::View;
 use anyhow::{Result, ensure};
 
 pub(super) fn check(view: &mut View<'_>) -> Result<()> {
-    view.each(|view, replica| {
+    view.for_each_replica(|view, replica| {
         let status = &replica.status;
-        let (start, allowed) = (status.log_start, view.truth.deleted_below);
+        let (start, allowed) = (status.log_start, view.oracle.delete_requested_to);
         ensure!(
             start <= allowed,
             "b{} starts at {start}, but deletion was requested only up to {allowed}",
             replica.broker
         );
-        let is_named = view.record.leader == Some(replica.broker);
+        let is_elected = view.record.leader == Some(replica.broker);
         // After a recorded data loss, the leader may still have records that other replicas deleted.
-        if is_named
+        if is_elected
             && status.leading
             && status.leader_epoch == view.record.leader_epoch
             && view.record.loss_events.is_empty()
         {
-            let told = view.truth.deleted_to;
+            let acknowledged = view.oracle.delete_acked_to;
             ensure!(
-                start >= told,
-                "b{} leads with log start {start}, but deletion was acknowledged up to {told}",
+                start >= acknowledged,
+                "b{} leads with log start {start}, but deletion was acknowledged up to {acknowledged}",
                 replica.broker
             );
         }

@@ -6,11 +6,11 @@ use anyhow::Result;
 
 pub(super) fn check(view: &mut View<'_>) -> Result<()> {
     let events = &view.record.loss_events;
-    let Some(event) = events.last().filter(|_| events.len() > view.truth.losses) else { return Ok(()) };
+    let Some(event) = events.last().filter(|_| events.len() > view.oracle.losses) else { return Ok(()) };
     let elected = view.replicas.iter().find(|replica| replica.broker == event.replica);
     if let Some(end) = elected.map(|replica| replica.status.log_end) {
-        view.truth.losses = events.len();
-        view.truth.lose_from(end);
+        view.oracle.losses = events.len();
+        view.oracle.lose_from(end);
     }
     Ok(())
 }

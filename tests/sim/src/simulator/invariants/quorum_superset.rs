@@ -5,7 +5,7 @@ use crate::simulator::view::View;
 use anyhow::{Result, ensure};
 
 pub(super) fn check(view: &mut View<'_>) -> Result<()> {
-    view.each(|view, replica| {
+    view.for_each_replica(|view, replica| {
         let (record, status) = (&view.record, &replica.status);
         let is_current = record.leader == Some(replica.broker) && status.leader_epoch == record.leader_epoch;
         let minimum = usize::try_from(record.min_isr)?;
@@ -14,10 +14,10 @@ pub(super) fn check(view: &mut View<'_>) -> Result<()> {
         }
         let complete = record.isr.union(&record.elr);
         ensure!(
-            complete.is_subset(&status.awaited),
+            complete.is_subset(&status.maximal_isr),
             "b{} leads and waits for {:?} only",
             replica.broker,
-            status.awaited
+            status.maximal_isr
         );
         Ok(())
     })

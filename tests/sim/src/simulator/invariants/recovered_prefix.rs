@@ -7,8 +7,8 @@ use cairn_record::BatchHeader;
 use std::collections::BTreeMap;
 
 pub(super) fn check(view: &mut View<'_>) -> Result<()> {
-    view.each(|view, replica| {
-        let Some(before) = view.remembered.remove(&(replica.broker, view.id)) else { return Ok(()) };
+    view.for_each_replica(|view, replica| {
+        let Some(before) = view.snapshots.remove(&(replica.broker, view.id)) else { return Ok(()) };
         let (start, end) = (replica.log.start(), replica.log.end());
         ensure!(
             end >= before.durable,
@@ -17,27 +17,28 @@ pub(super) fn check(view: &mut View<'_>) -> Result<()> {
             before.durable
         );
         ensure!(
-            start >= before.told_start,
+            start >= before.reported_start,
             "I32: b{} recovers log start {start}, but had reported log start {} to its leader",
             replica.broker,
-            before.told_start
+            before.reported_start
         );
         let Some(found) = replica.headers(start, end)? else { return Ok(()) };
-        let was: Vec<_> = before
+        let previous: Vec<_> = before
             .headers
             .iter()
             .filter(|header| header.next_offset() > start.get() && header.next_offset() <= end.get())
             .copied()
             .collect();
         // If an advance of the start offset was not synced, the oldest batches reappear.
-        let first = was.first().map_or(i64::MAX, |first| first.base_offset);
-        let found_too: Vec<_> = found.iter().filter(|header| header.base_offset >= first).copied().collect();
+        let first = previous.first().map_or(i64::MAX, |first| first.base_offset);
+        let recovered: Vec<_> = found.iter().filter(|header| header.base_offset >= first).copied().collect();
         // Recovery undoes a compaction that was not checkpointed. The log then has more batches, but none past its old
         // end.
         let end_of = |headers: &[BatchHeader]| headers.last().map(BatchHeader::next_offset);
         ensure!(
-            view.truth.may_be_left(&was, &found_too) && end_of(&found_too) <= end_of(&before.headers),
-            "b{} recovers {found_too:?}, it had {was:?}",
+            view.oracle.may_be_compacted_from(&previous, &recovered)
+                && end_of(&recovered) <= end_of(&before.headers),
+            "b{} recovers {recovered:?}, it had {previous:?}",
             replica.broker
         );
         if start.get() == 0 { check_producers(replica, &found) } else { Ok(()) }
@@ -53,7 +54,7 @@ fn check_producers(replica: &Replica, headers: &[BatchHeader]) -> Result<()> {
         .log
         .producers()
         .iter()
-        .map(|facts| (facts.producer_id, (facts.epoch, facts.last_sequence)))
+        .map(|producer| (producer.producer_id, (producer.epoch, producer.last_sequence)))
         .collect();
     ensure!(
         known == expected,

@@ -12,7 +12,7 @@ const FLAG_LAST: u8 = 2;
 /// Field positions in the file header.
 mod head {
     use std::ops::Range;
-    pub(super) const LAP: Range<usize> = 16..24;
+    pub(super) const GENERATION: Range<usize> = 16..24;
     pub(super) const BLOCK_BYTES: Range<usize> = 32..36;
     pub(super) const FIRST_SEQUENCE: Range<usize> = 40..48;
     pub(super) const CHAIN: Range<usize> = 48..56;
@@ -24,38 +24,38 @@ mod frame {
     pub(super) const CHECKSUM: Range<usize> = 0..4;
     pub(super) const LENGTH: Range<usize> = 4..8;
     pub(super) const CHAIN: Range<usize> = 12..16;
-    pub(super) const LAP: Range<usize> = 16..24;
+    pub(super) const GENERATION: Range<usize> = 16..24;
     pub(super) const SEQUENCE: Range<usize> = 24..32;
     pub(super) const SYNCED: Range<usize> = 56..64;
 }
 
 /// Rewrites a whole journal file. Leaves bytes that it cannot parse unchanged.
-pub(super) fn rejuvenate(file: &mut [u8]) {
-    let lap = number(file, head::LAP);
-    let block = usize::try_from(number(file, head::BLOCK_BYTES)).unwrap_or(0);
-    let (mut sequence, mut chain) = (number(file, head::FIRST_SEQUENCE), number(file, head::CHAIN));
-    if lap == 0 || block == 0 {
+pub(super) fn restamp_stale_frames(file: &mut [u8]) {
+    let generation = read_field(file, head::GENERATION);
+    let block = usize::try_from(read_field(file, head::BLOCK_BYTES)).unwrap_or(0);
+    let (mut sequence, mut chain) = (read_field(file, head::FIRST_SEQUENCE), read_field(file, head::CHAIN));
+    if generation == 0 || block == 0 {
         return;
     }
     let (mut position, mut in_group) = (HEADER_BYTES.next_multiple_of(block), false);
-    while let Some(frame) = whole_frame(file, position) {
+    while let Some(frame) = valid_frame(file, position) {
         let flags = frame.get(FLAGS).copied().unwrap_or(0);
-        let frame_lap = number(frame, frame::LAP);
-        let follows = frame_lap == lap && number(frame, frame::SEQUENCE) == sequence;
-        if (flags & FLAG_FIRST != 0) == in_group || (!follows && frame_lap >= lap) {
+        let frame_generation = read_field(frame, frame::GENERATION);
+        let follows = frame_generation == generation && read_field(frame, frame::SEQUENCE) == sequence;
+        if (flags & FLAG_FIRST != 0) == in_group || (!follows && frame_generation >= generation) {
             return;
         }
         if !follows {
-            let synced = number(frame, frame::SYNCED).min(sequence);
-            put(frame, frame::LAP, lap);
-            put(frame, frame::SEQUENCE, sequence);
-            put(frame, frame::SYNCED, synced);
-            put(frame, frame::CHAIN, chain);
+            let synced = read_field(frame, frame::SYNCED).min(sequence);
+            write_field(frame, frame::GENERATION, generation);
+            write_field(frame, frame::SEQUENCE, sequence);
+            write_field(frame, frame::SYNCED, synced);
+            write_field(frame, frame::CHAIN, chain);
             let checksum = crc32(frame.get(4..).unwrap_or_default());
-            put(frame, frame::CHECKSUM, u64::from(checksum));
+            write_field(frame, frame::CHECKSUM, u64::from(checksum));
         }
         sequence += 1;
-        chain = number(frame, frame::CHECKSUM);
+        chain = read_field(frame, frame::CHECKSUM);
         let end = position + frame.len();
         in_group = flags & FLAG_LAST == 0;
         position = if in_group { end } else { end.next_multiple_of(block) };
@@ -63,19 +63,19 @@ pub(super) fn rejuvenate(file: &mut [u8]) {
 }
 
 /// The frame at a position, if its checksum is right.
-fn whole_frame(file: &mut [u8], position: usize) -> Option<&mut [u8]> {
-    let length = usize::try_from(number(file.get(position..)?, frame::LENGTH)).ok()?;
+fn valid_frame(file: &mut [u8], position: usize) -> Option<&mut [u8]> {
+    let length = usize::try_from(read_field(file.get(position..)?, frame::LENGTH)).ok()?;
     let frame = file.get_mut(position..position.checked_add(length.max(FRAME_HEADER_BYTES))?)?;
-    let stored = number(frame, frame::CHECKSUM);
+    let stored = read_field(frame, frame::CHECKSUM);
     (u64::from(crc32(frame.get(4..)?)) == stored && length >= FRAME_HEADER_BYTES).then_some(frame)
 }
 
-fn number(bytes: &[u8], range: Range<usize>) -> u64 {
+fn read_field(bytes: &[u8], range: Range<usize>) -> u64 {
     let field = bytes.get(range).unwrap_or_default();
     field.iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte))
 }
 
-fn put(bytes: &mut [u8], range: Range<usize>, value: u64) {
+fn write_field(bytes: &mut [u8], range: Range<usize>, value: u64) {
     let field = bytes.get_mut(range).unwrap_or_default();
     for (to, from) in field.iter_mut().zip(value.to_le_bytes()) {
         *to = from;

@@ -1,6 +1,6 @@
 //! Recovery on a full disk needs no space for deleted records.
 
-use super::full_ring::{Nobody, batch};
+use super::full_ring::{NoopListener, batch};
 use anyhow::Result;
 use cairn_base::{
     clock::SystemClock,
@@ -35,7 +35,7 @@ fn open(disk: &FaultyDisk) -> Result<(Store, RecoveryReport), OpenError> {
         options,
         clock: SystemClock::shared(),
         driver: CommitDriver::Stepped,
-        listener: Arc::new(Nobody),
+        listener: Arc::new(NoopListener),
     };
     Store::open(setup)
 }

@@ -16,28 +16,28 @@ use std::{path::PathBuf, sync::Arc};
 
 const LOG: LogId = LogId(1);
 
-struct Nobody;
+struct NoopListener;
 
-impl StoreListener for Nobody {
+impl StoreListener for NoopListener {
     fn durable_advanced(&self, _advances: &[(LogId, Offset)]) {}
     fn store_failed(&self, _failure: &StoreFailure) {}
 }
 
-fn opened(disk: &FaultyDisk) -> Result<(Store, RecoveryReport)> {
+fn open_store(disk: &FaultyDisk) -> Result<(Store, RecoveryReport)> {
     Ok(Store::open(StoreSetup {
         disk: disk.shared(),
         path: PathBuf::from("/store"),
         options: StoreOptions::default(),
         clock: SystemClock::shared(),
         driver: CommitDriver::Stepped,
-        listener: Arc::new(Nobody),
+        listener: Arc::new(NoopListener),
     })?)
 }
 
 #[test]
 fn log_truncated_before_its_first_checkpoint_survives_power_loss() -> Result<()> {
     let disk = FaultyDisk::new(1);
-    let (store, _) = opened(&disk)?;
+    let (store, _) = open_store(&disk)?;
     let log = store.create_log(LOG, Offset(0), LogOptions::default())?;
     for _ in 0..3 {
         let mut builder = BatchBuilder::new(BatchOptions::default());
@@ -46,7 +46,7 @@ fn log_truncated_before_its_first_checkpoint_survives_power_loss() -> Result<()>
     }
     log.truncate(Offset(2))?;
     store.checkpoint()?;
-    let (store, report) = opened(&disk.crash(CrashPolicy::NOTHING, &mut ChaCha8Rng::seed_from_u64(1)))?;
+    let (store, report) = open_store(&disk.crash(CrashPolicy::NOTHING, &mut ChaCha8Rng::seed_from_u64(1)))?;
     ensure!(report.problems.is_empty(), "{:?}", report.problems);
     ensure!(store.log(LOG).context("the log is missing")?.end() == Offset(2));
     Ok(())

@@ -23,18 +23,18 @@ use uuid::Uuid;
 const DIRECTORY: &str = "/broker";
 const ID: Uuid = Uuid::from_u128(1);
 
-struct NoListener;
+struct NoopListener;
 
-impl StoreListener for NoListener {
+impl StoreListener for NoopListener {
     fn durable_advanced(&self, _advances: &[(LogId, Offset)]) {}
     fn store_failed(&self, _failure: &StoreFailure) {}
 }
 
 /// Collects what a power cut at each call might leave.
-struct PowerCuts(Mutex<(ChaCha8Rng, Vec<FaultyDisk>)>);
+struct CrashImages(Mutex<(ChaCha8Rng, Vec<FaultyDisk>)>);
 
-impl Observer for PowerCuts {
-    fn called(&self, disk: &FaultyDisk, _call: &Call<'_>) {
+impl Observer for CrashImages {
+    fn on_call(&self, disk: &FaultyDisk, _call: &Call<'_>) {
         let (random, disks) = &mut *self.0.lock();
         for policy in [CrashPolicy::NOTHING, CrashPolicy::EVERYTHING, CrashPolicy::sample(random)] {
             disks.push(disk.crash(policy, random));
@@ -78,7 +78,7 @@ fn stopped_broker() -> Result<FaultyDisk> {
         options: StoreOptions::default(),
         clock: SystemClock::shared(),
         driver: CommitDriver::Stepped,
-        listener: Arc::new(NoListener),
+        listener: Arc::new(NoopListener),
     })?;
     partitions.close()?;
     Ok(disk)
@@ -99,13 +99,13 @@ fn generation_after_start(disk: &FaultyDisk) -> Result<Generation> {
 #[test]
 fn power_cut_during_a_quorum_recovery_leaves_the_old_or_the_new_metadata() -> Result<()> {
     let disk = stopped_broker()?;
-    let cuts = Arc::new(PowerCuts(Mutex::new((ChaCha8Rng::seed_from_u64(1), Vec::new()))));
+    let images = Arc::new(CrashImages(Mutex::new((ChaCha8Rng::seed_from_u64(1), Vec::new()))));
     let options = RecoveryOptions::default();
     let recovery = Recovery::prepare(disk.shared(), SystemClock::shared(), Path::new(DIRECTORY), &options)?;
-    disk.set_observer(Some(cuts.clone()));
+    disk.set_observer(Some(images.clone()));
     recovery.apply()?;
     disk.set_observer(None);
-    let (random, disks) = &mut *cuts.0.lock();
+    let (random, disks) = &mut *images.0.lock();
     let mut found = [0, 0];
     for (number, crashed) in disks.drain(..).enumerate() {
         let generation = generation_after_start(&crashed).with_context(|| format!("power cut {number}"))?;

@@ -1,21 +1,21 @@
 //! Reads, writes, lengths, allocation, direct I/O and slices of one file.
 
-use super::{Place, everywhere};
+use super::{Fixture, on_every_disk};
 use cairn_disk::{AlignedBuffer, Caching, DiskErrorKind, DiskFile, OpenMode, read_file, replace_file};
 use std::{path::Path, sync::Arc};
 
-fn create(place: &Place, name: &str) -> Arc<dyn DiskFile> {
-    place.disk.open(&place.at(name), OpenMode::CreateNew, Caching::Buffered).unwrap()
+fn create(fixture: &Fixture, name: &str) -> Arc<dyn DiskFile> {
+    fixture.disk.open(&fixture.path(name), OpenMode::CreateNew, Caching::Buffered).unwrap()
 }
 
-fn content(place: &Place, path: &Path) -> Vec<u8> {
-    read_file(&*place.disk, path, 1 << 20).unwrap()
+fn content(fixture: &Fixture, path: &Path) -> Vec<u8> {
+    read_file(&*fixture.disk, path, 1 << 20).unwrap()
 }
 
 #[test]
 fn written_bytes_read_back_and_gaps_read_as_zeros() {
-    everywhere(|place| {
-        let file = create(place, "a");
+    on_every_disk(|fixture| {
+        let file = create(fixture, "a");
         assert!(file.is_empty().unwrap());
         file.write_at(5_000, &[b"hello", b"", b" world"]).unwrap();
         assert_eq!(file.len().unwrap(), 5_011);
@@ -30,25 +30,25 @@ fn written_bytes_read_back_and_gaps_read_as_zeros() {
         assert_eq!(file.read_at(5_011, &mut buffer).unwrap(), 0);
         assert_eq!(file.read_at(1 << 40, &mut buffer).unwrap(), 0);
         file.write_at(5_003, &[b"LO"]).unwrap();
-        assert_eq!(&content(place, &place.at("a"))[5_000..], b"helLO world");
+        assert_eq!(&content(fixture, &fixture.path("a"))[5_000..], b"helLO world");
     });
 }
 
 #[test]
 fn vectored_write_concatenates_its_parts() {
-    everywhere(|place| {
-        let file = create(place, "a");
+    on_every_disk(|fixture| {
+        let file = create(fixture, "a");
         let parts: Vec<Vec<u8>> = (0..3_000_u32).map(|part| part.to_le_bytes().to_vec()).collect();
         let slices: Vec<&[u8]> = parts.iter().map(Vec::as_slice).collect();
         file.write_at(7, &slices).unwrap();
-        assert_eq!(content(place, &place.at("a"))[7..], parts.concat());
+        assert_eq!(content(fixture, &fixture.path("a"))[7..], parts.concat());
     });
 }
 
 #[test]
 fn allocation_extends_with_zeros_and_changes_no_byte() {
-    everywhere(|place| {
-        let file = create(place, "a");
+    on_every_disk(|fixture| {
+        let file = create(fixture, "a");
         file.write_at(0, &[b"kept"]).unwrap();
         file.allocate(0, 10_000).unwrap();
         assert_eq!(file.len().unwrap(), 10_000);
@@ -60,7 +60,7 @@ fn allocation_extends_with_zeros_and_changes_no_byte() {
             "allocation must not shrink the file, and zero bytes must not grow it"
         );
         file.sync_data().unwrap();
-        let bytes = content(place, &place.at("a"));
+        let bytes = content(fixture, &fixture.path("a"));
         assert_eq!(&bytes[..4], b"kept");
         assert!(bytes[4..].iter().all(|byte| *byte == 0));
     });
@@ -68,13 +68,13 @@ fn allocation_extends_with_zeros_and_changes_no_byte() {
 
 #[test]
 fn truncated_bytes_do_not_reappear() {
-    everywhere(|place| {
-        let file = create(place, "a");
+    on_every_disk(|fixture| {
+        let file = create(fixture, "a");
         file.write_at(0, &[&[7; 9_000]]).unwrap();
         file.set_len(100).unwrap();
         assert_eq!(file.len().unwrap(), 100);
         file.set_len(9_000).unwrap();
-        let bytes = content(place, &place.at("a"));
+        let bytes = content(fixture, &fixture.path("a"));
         assert!(bytes[..100].iter().all(|byte| *byte == 7));
         assert!(bytes[100..].iter().all(|byte| *byte == 0));
     });
@@ -82,22 +82,22 @@ fn truncated_bytes_do_not_reappear() {
 
 #[test]
 fn a_file_open_for_reading_cannot_be_written() {
-    everywhere(|place| {
-        create(place, "a").write_at(0, &[b"x"]).unwrap();
-        let file = place.disk.open(&place.at("a"), OpenMode::Read, Caching::Buffered).unwrap();
+    on_every_disk(|fixture| {
+        create(fixture, "a").write_at(0, &[b"x"]).unwrap();
+        let file = fixture.disk.open(&fixture.path("a"), OpenMode::Read, Caching::Buffered).unwrap();
         assert_eq!(file.write_at(0, &[b"y"]).unwrap_err().kind, DiskErrorKind::Failed);
         assert!(file.set_len(0).is_err());
-        assert_eq!(content(place, &place.at("a")), b"x");
+        assert_eq!(content(fixture, &fixture.path("a")), b"x");
     });
 }
 
 #[test]
 fn slices_stay_valid_after_growth_removal_and_close() {
-    everywhere(|place| {
-        let file = create(place, "a");
+    on_every_disk(|fixture| {
+        let file = create(fixture, "a");
         file.allocate(0, 1 << 16).unwrap();
         file.write_at(4_090, &[b"across pages"]).unwrap();
-        assert_eq!(file.path(), place.at("a"));
+        assert_eq!(file.path(), fixture.path("a"));
         file.prefault(4_090, 12).unwrap();
         assert!(file.is_resident(4_090, 12).unwrap());
         let slice = file.slice(4_090, 12).unwrap();
@@ -106,7 +106,7 @@ fn slices_stay_valid_after_growth_removal_and_close() {
         assert_eq!(file.slice(3, 0).unwrap().len(), 0);
         assert!(file.slice(1 << 16, 1).is_err(), "a slice past the end must fail");
         assert!(file.slice((1 << 16) - 1, 2).is_err());
-        place.disk.remove_file(&place.at("a")).unwrap();
+        fixture.disk.remove_file(&fixture.path("a")).unwrap();
         drop(file);
         assert_eq!(&slice[..], b"across pages");
     });
@@ -114,9 +114,9 @@ fn slices_stay_valid_after_growth_removal_and_close() {
 
 #[test]
 fn direct_io_requires_whole_aligned_blocks() {
-    everywhere(|place| {
-        let path = place.at("direct");
-        let file = place.disk.open(&path, OpenMode::CreateNew, Caching::Direct).unwrap();
+    on_every_disk(|fixture| {
+        let path = fixture.path("direct");
+        let file = fixture.disk.open(&path, OpenMode::CreateNew, Caching::Direct).unwrap();
         let block = file.block_bytes();
         assert!(block >= 4096 && block.is_multiple_of(4096));
         let mut buffer = AlignedBuffer::new(2 * block).unwrap();
@@ -140,28 +140,29 @@ fn direct_io_requires_whole_aligned_blocks() {
 
 #[test]
 fn small_file_is_replaced_completely_and_reads_are_size_limited() {
-    everywhere(|place| {
+    on_every_disk(|fixture| {
         for text in ["first", "second and longer", "3"] {
-            replace_file(&*place.disk, &place.root, "meta", text.as_bytes()).unwrap();
-            assert_eq!(content(place, &place.at("meta")), text.as_bytes());
-            assert!(!place.disk.exists(&place.at("meta.tmp")).unwrap());
+            replace_file(&*fixture.disk, &fixture.root, "meta", text.as_bytes()).unwrap();
+            assert_eq!(content(fixture, &fixture.path("meta")), text.as_bytes());
+            assert!(!fixture.disk.exists(&fixture.path("meta.tmp")).unwrap());
         }
-        replace_file(&*place.disk, &place.root, "meta", &[0; 100]).unwrap();
-        let error = read_file(&*place.disk, &place.at("meta"), 99).unwrap_err();
+        replace_file(&*fixture.disk, &fixture.root, "meta", &[0; 100]).unwrap();
+        let error = read_file(&*fixture.disk, &fixture.path("meta"), 99).unwrap_err();
         assert_eq!(error.kind, DiskErrorKind::TooLarge);
     });
 }
 
 #[test]
 fn uncached_write_is_visible_to_cached_readers_and_ignores_a_reused_name() {
-    everywhere(|place| {
-        let create = || place.disk.open(&place.at("file"), OpenMode::CreateNew, Caching::Buffered).unwrap();
+    on_every_disk(|fixture| {
+        let create =
+            || fixture.disk.open(&fixture.path("file"), OpenMode::CreateNew, Caching::Buffered).unwrap();
         let file = create();
         file.allocate(0, 3 * 4096).unwrap();
         file.write_at(0, &[&[1; 5000]]).unwrap();
         file.prefault(0, 3 * 4096).unwrap();
         let held = file.slice(0, 4096).unwrap();
-        place.disk.remove_file(&place.at("file")).unwrap();
+        fixture.disk.remove_file(&fixture.path("file")).unwrap();
         let successor = create();
         let mut blocks = AlignedBuffer::new(2 * 4096).unwrap();
         blocks.as_mut_slice().fill(2);

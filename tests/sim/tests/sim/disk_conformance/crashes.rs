@@ -11,7 +11,7 @@ use std::{
     sync::Arc,
 };
 
-const ANY: CrashPolicy = CrashPolicy { data_kept: 0.5, names_kept: 0.5 };
+const ANY: CrashPolicy = CrashPolicy { data_kept: 0.5, entries_kept: 0.5 };
 
 fn random() -> ChaCha8Rng {
     ChaCha8Rng::seed_from_u64(7)
@@ -105,7 +105,7 @@ fn lost_directory_loses_its_contents() {
     disk.create_dir(Path::new("/d")).unwrap();
     create(&disk, "/d/a").write_at(0, &[&[1; PAGE_BYTES]]).unwrap();
     disk.sync_dir(Path::new("/d")).unwrap();
-    let lost = CrashPolicy { data_kept: 1.0, names_kept: 0.0 };
+    let lost = CrashPolicy { data_kept: 1.0, entries_kept: 0.0 };
     assert_eq!(pages(&disk.crash(lost, &mut random()), "/d/a"), None);
 }
 
@@ -118,8 +118,8 @@ fn rename_leaves_the_old_or_the_new_file() {
     let mut random = random();
     let mut seen = BTreeSet::new();
     for _ in 0..100 {
-        let cut = disk.crash(ANY, &mut random);
-        seen.insert((pages(&cut, "/a"), pages(&cut, "/b")));
+        let crashed = disk.crash(ANY, &mut random);
+        seen.insert((pages(&crashed, "/a"), pages(&crashed, "/b")));
     }
     let (old, new) = ((Some(vec![1]), Some(vec![2])), (Some(vec![2]), None));
     assert_eq!(seen, BTreeSet::from([old, new]));
@@ -133,8 +133,8 @@ fn rename_between_directories_is_atomic() {
     disk.rename(Path::new("/a"), Path::new("/d/a")).unwrap();
     let mut random = random();
     for _ in 0..100 {
-        let cut = disk.crash(ANY, &mut random);
-        assert_ne!(pages(&cut, "/a").is_some(), pages(&cut, "/d/a").is_some());
+        let crashed = disk.crash(ANY, &mut random);
+        assert_ne!(pages(&crashed, "/a").is_some(), pages(&crashed, "/d/a").is_some());
     }
     disk.sync_dir(Path::new("/")).unwrap();
     assert_eq!(pages(&disk.crash(CrashPolicy::NOTHING, &mut random), "/d/a"), Some(vec![1]));
@@ -146,11 +146,7 @@ fn replacing_a_small_file_leaves_the_old_or_the_new_content() {
     for failing in 1..=6 {
         let disk = FaultyDisk::new(failing);
         replace_file(&disk, Path::new("/"), "meta", b"old").unwrap();
-        disk.set_fault(Some(Fault {
-            call: disk.calls() + failing,
-            kind: FaultKind::Eio,
-            from_then_on: true,
-        }));
+        disk.set_fault(Some(Fault { call: disk.calls() + failing, kind: FaultKind::Eio, persistent: true }));
         let done = replace_file(&disk, Path::new("/"), "meta", b"new").is_ok();
         for _ in 0..50 {
             let content = disk.crash(ANY, &mut random).content(Path::new("/meta")).unwrap();
@@ -166,7 +162,7 @@ fn a_failed_sync_drops_pages_and_the_next_one_does_not_bring_them_back() {
         let disk = FaultyDisk::new(seed);
         let file = durable_file(&disk, "/a", &[1, 1]);
         file.write_at(0, &[&[2; 2 * PAGE_BYTES]]).unwrap();
-        disk.set_fault(Some(Fault { call: disk.calls() + 1, kind: FaultKind::Eio, from_then_on: false }));
+        disk.set_fault(Some(Fault { call: disk.calls() + 1, kind: FaultKind::Eio, persistent: false }));
         assert_eq!(file.sync_data().unwrap_err().kind, DiskErrorKind::Failed);
         assert_eq!(pages(&disk, "/a"), Some(vec![2, 2]), "readers see no difference");
         file.sync_data().unwrap();
@@ -182,7 +178,7 @@ fn a_failed_write_may_have_written_any_of_its_pages() {
     for seed in 0..50 {
         let disk = FaultyDisk::new(seed);
         let file = durable_file(&disk, "/a", &[1, 1]);
-        disk.set_fault(Some(Fault { call: disk.calls() + 1, kind: FaultKind::Enospc, from_then_on: false }));
+        disk.set_fault(Some(Fault { call: disk.calls() + 1, kind: FaultKind::Enospc, persistent: false }));
         let error = file.write_at(0, &[&[2; 2 * PAGE_BYTES]]).unwrap_err();
         assert_eq!(error.kind, DiskErrorKind::NoSpace);
         outcomes.insert(pages(&disk, "/a"));
@@ -196,8 +192,8 @@ fn full_disk_rejects_allocation_until_space_is_freed() {
     disk.set_capacity(Some(4 * PAGE_BYTES as u64));
     let file = create(&disk, "/a");
     file.allocate(0, 3 * PAGE_BYTES as u64).unwrap();
-    let refused = file.allocate(0, 5 * PAGE_BYTES as u64).unwrap_err();
-    assert_eq!(refused.kind, DiskErrorKind::NoSpace);
+    let rejected = file.allocate(0, 5 * PAGE_BYTES as u64).unwrap_err();
+    assert_eq!(rejected.kind, DiskErrorKind::NoSpace);
     assert_eq!(file.len().unwrap(), 3 * PAGE_BYTES as u64, "a rejected allocation must change nothing");
     assert_eq!(disk.free_bytes(Path::new("/")).unwrap(), PAGE_BYTES as u64);
     let other = create(&disk, "/b");
@@ -218,12 +214,12 @@ fn overwriting_a_live_slice_panics() {
     let slice = file.slice(10, 20).unwrap();
     file.write_at(30, &[b"behind it"]).unwrap();
     file.write_at(0, &[b"in front"]).unwrap();
-    for wrong in
+    for overwrite in
         [&(|| file.write_at(29, &[b"x"])) as &dyn Fn() -> _, &|| file.write_at(10, &[&[1; 1]]), &|| {
             file.set_len(29)
         }]
     {
-        assert!(catch_unwind(AssertUnwindSafe(wrong)).is_err());
+        assert!(catch_unwind(AssertUnwindSafe(overwrite)).is_err());
     }
     drop(slice);
     file.write_at(10, &[b"nobody looks any more"]).unwrap();
@@ -250,8 +246,8 @@ fn same_seed_gives_the_same_history() {
             let position = random.random_range(0..20_u64) * 1_000;
             file.write_at(position, &[&[random.random(); 700]]).unwrap();
         }
-        let cut = disk.crash(ANY, &mut random);
-        (cut.content(Path::new("/a")).ok(), disk.calls(), disk.changes())
+        let crashed = disk.crash(ANY, &mut random);
+        (crashed.content(Path::new("/a")).ok(), disk.calls(), disk.mutations())
     };
     assert_eq!(run(5), run(5));
     assert_ne!(run(5), run(6));

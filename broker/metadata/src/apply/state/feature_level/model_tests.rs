@@ -82,7 +82,7 @@ impl World {
         }
     }
 
-    fn take(&mut self, step: Step) -> Checked {
+    fn apply_step(&mut self, step: Step) -> Checked {
         match step {
             Step::Restart(broker, build) => self.restart(broker, build)?,
             Step::Kill(broker) => self.kill(broker),
@@ -124,7 +124,7 @@ impl World {
 
     fn kill(&mut self, broker: u32) {
         if self.running.remove(&BrokerId(broker)).is_some() {
-            self.liveness.dropped(0, BrokerId(broker), NOW);
+            self.liveness.record_disconnect(0, BrokerId(broker), NOW);
             self.cluster.fence(broker);
         }
     }
@@ -159,7 +159,7 @@ impl World {
             let (epoch, applied) = (self.cluster.epoch(broker.get()), self.cluster.state.index);
             let heartbeat =
                 Heartbeat { broker: *broker, epoch, applied, disk: DiskCondition::Healthy, level_max };
-            self.liveness.heard(0, heartbeat, NOW);
+            self.liveness.record_heartbeat(0, heartbeat, NOW);
         }
     }
 
@@ -194,7 +194,7 @@ fn explore(plant: fn(&mut ClusterState)) -> Result<u32, String> {
     let raised = Cell::new(0);
     let result = runner.run(&prop::collection::vec(step(), 40..100), |steps| {
         let mut world = World::new(plant);
-        steps.into_iter().try_for_each(|step| world.take(step))?;
+        steps.into_iter().try_for_each(|step| world.apply_step(step))?;
         raised.set(raised.get() + u32::from(world.cluster.state.feature_level > FeatureLevel::FIRST));
         Ok(())
     });

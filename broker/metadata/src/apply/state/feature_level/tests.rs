@@ -28,7 +28,7 @@ fn reports(cluster: &Cluster, levels: &[u32]) -> Liveness {
             disk: DiskCondition::Healthy,
             level_max: FeatureLevel(*level),
         };
-        liveness.heard(broker.into(), heartbeat, NOW);
+        liveness.record_heartbeat(broker.into(), heartbeat, NOW);
     }
     liveness
 }
@@ -53,7 +53,7 @@ fn stopped_broker_or_unregistered_voter_holds_the_level() {
     let (voters, mut liveness) = (ids(&[1, 2, 3]), reports(&cluster, &[2, 2, 2]));
     assert_eq!(plan_level(&cluster.state, &ids(&[1, 2, 4]), &liveness, NOW), None);
     assert_eq!(plan_level(&cluster.state, &[], &liveness, NOW), None, "the voters are not known yet");
-    liveness.dropped(3, BrokerId(3), NOW);
+    liveness.record_disconnect(3, BrokerId(3), NOW);
     cluster.fence(3);
     assert_eq!(plan_level(&cluster.state, &voters, &liveness, NOW), None);
     cluster.apply(Command::RemoveBroker { broker: BrokerId(3) }).expect("it holds no replicas");

@@ -2,60 +2,62 @@
 //! the leader, but the store defers it until the snapshot is on disk. A voter that crashes in between keeps its old log
 //! and snapshot.
 
-use super::{Known, LogStore, SPACE_RETRY, offset_of, unwritten};
+use super::{LogStore, LogStoreState, SPACE_RETRY, offset_of, write_error};
 use crate::raft::codec::types::{LogId, StorageError, next_index};
 use cairn_base::ids::Offset;
 use cairn_storage::DeletionCause;
 
-impl Known {
+impl LogStoreState {
     /// The purge point that the Raft core requested, if it has not been applied on disk yet.
-    fn uncut(&self) -> Option<LogId> {
+    fn pending_purge(&self) -> Option<LogId> {
         self.purged.filter(|purged| purged.index >= next_index(self.record.purged.as_ref()))
     }
 }
 
 impl LogStore {
     /// Records that the Raft core no longer needs the entries up to and including `id`.
-    pub(super) fn cut_behind(&self, id: LogId) -> Result<(), StorageError> {
+    pub(super) fn request_purge(&self, id: LogId) -> Result<(), StorageError> {
         {
-            let mut known = self.inner.known.lock();
-            if known.purged.is_some_and(|purged| purged.index >= id.index) {
+            let mut state = self.inner.state.lock();
+            if state.purged.is_some_and(|purged| purged.index >= id.index) {
                 return Ok(());
             }
-            known.purged = Some(id);
-            if next_index(known.last.as_ref()) <= id.index {
-                known.last = Some(id);
+            state.purged = Some(id);
+            if next_index(state.last.as_ref()) <= id.index {
+                state.last = Some(id);
             }
         }
-        self.cut()
+        self.purge_if_covered()
     }
 
     /// Records that a snapshot on disk covers the entries up to and including `last`.
-    pub(crate) fn note_snapshot(&self, last: Option<LogId>) -> Result<(), StorageError> {
+    pub(crate) fn record_snapshot(&self, last: Option<LogId>) -> Result<(), StorageError> {
         {
-            let mut known = self.inner.known.lock();
-            known.kept = known.kept.max(last);
+            let mut state = self.inner.state.lock();
+            state.snapshot_last = state.snapshot_last.max(last);
         }
-        self.cut()
+        self.purge_if_covered()
     }
 
-    fn cut(&self) -> Result<(), StorageError> {
+    fn purge_if_covered(&self) -> Result<(), StorageError> {
         let due = {
-            let known = self.inner.known.lock();
-            known.uncut().filter(|uncut| uncut.index < next_index(known.kept.as_ref()))
+            let state = self.inner.state.lock();
+            state
+                .pending_purge()
+                .filter(|pending_purge| pending_purge.index < next_index(state.snapshot_last.as_ref()))
         };
         let Some(id) = due else { return Ok(()) };
-        self.change_record(|record| record.purged = Some(id)).map_err(unwritten)?;
+        self.update_record(|record| record.purged = Some(id)).map_err(write_error)?;
         let log = &self.inner.parts.log;
         let start = Offset(offset_of(&id).get() + 1).min(log.end());
-        log.advance_start(start, DeletionCause::Snapshot).map_err(unwritten)
+        log.advance_start(start, DeletionCause::Snapshot).map_err(write_error)
     }
 
     /// Waits while some entries exist only in a snapshot that is not yet on disk. Until then this voter must not
     /// acknowledge them or append after them, because recovery could not read past the gap.
-    pub(crate) async fn without_gap(&self) {
-        let is_gap = |uncut: LogId| offset_of(&uncut) >= self.inner.parts.log.end();
-        while self.inner.known.lock().uncut().is_some_and(is_gap) {
+    pub(crate) async fn wait_for_snapshot(&self) {
+        let is_gap = |pending_purge: LogId| offset_of(&pending_purge) >= self.inner.parts.log.end();
+        while self.inner.state.lock().pending_purge().is_some_and(is_gap) {
             tokio::time::sleep(SPACE_RETRY).await;
         }
     }

@@ -1,6 +1,6 @@
 //! A recovered voter beside a majority of old voters that still has a quorum of its own.
 
-use super::{Cluster, allocate, in_time, strangers::registration, voter};
+use super::{Cluster, allocate, strangers::registration, voter, with_timeout};
 use crate::{JoinError, join, raft};
 use cairn_base::ids::{BrokerEpoch, ClusterId, MetadataIndex};
 use cairn_metadata::{Generation, Registration};
@@ -10,7 +10,7 @@ use uuid::Uuid;
 #[tokio::test(flavor = "multi_thread")]
 async fn old_quorum_is_not_followed_and_is_fenced_once_it_reaches_a_recovered_voter() {
     let mut cluster = Cluster::formed(1..=3).await;
-    cluster.agree().await;
+    cluster.wait_for_convergence().await;
     cluster.kill(3).await;
     let setup = cluster.setup(&voter(3), cluster.directories[&3].path());
     let stored = raft::read_stored(&setup).expect("readable");
@@ -19,7 +19,7 @@ async fn old_quorum_is_not_followed_and_is_fenced_once_it_reaches_a_recovered_vo
     raft::reset(&setup, &stored, &state).expect("written");
 
     // Broker 3 reaches the old voters, but they cannot reach it. Its messages must not fence them.
-    cluster.network.wall_in(&voter(3).address);
+    cluster.network.block_inbound(&voter(3).address);
     let recovered = cluster.start(3).await;
     for _ in 0..5 {
         allocate(&cluster.running[&1]).await.expect("the old quorum goes on");
@@ -31,14 +31,14 @@ async fn old_quorum_is_not_followed_and_is_fenced_once_it_reaches_a_recovered_vo
     let known = Some(ClusterId(Uuid::from_u128(1)));
     let newer = Registration { disk_epoch: Some(BrokerEpoch(state.index.get() + 1)), ..registration(4) };
     let (new, timeout) = (ClusterId(Uuid::nil()), Duration::from_millis(100));
-    let refused = join(&cluster.running[&1], newer, known, new, timeout).await;
-    assert!(matches!(refused, Err(JoinError::OlderQuorum { .. })), "{refused:?}");
+    let rejected = join(&cluster.running[&1], newer, known, new, timeout).await;
+    assert!(matches!(rejected, Err(JoinError::OlderQuorum { .. })), "{rejected:?}");
     assert!(cluster.running.values().all(|handle| handle.fatal().borrow().is_none()));
 
-    cluster.network.remove_walls();
+    cluster.network.unblock_inbound();
     for old in [1, 2] {
         let mut fatal = cluster.running[&old].fatal();
-        let failure = in_time(fatal.wait_for(Option::is_some)).await.expect("it runs").clone();
+        let failure = with_timeout(fatal.wait_for(Option::is_some)).await.expect("it runs").clone();
         assert!(failure.is_some_and(|failure| failure.to_string().contains("this voter is fenced")));
     }
     assert_eq!(allocate(&recovered).await.expect("accepted"), 10);

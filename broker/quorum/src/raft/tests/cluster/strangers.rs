@@ -8,44 +8,48 @@ use cairn_metadata::{Endpoints, Registration};
 #[tokio::test(flavor = "multi_thread")]
 async fn second_process_with_a_voters_id_does_not_take_its_vote() {
     let cluster = Cluster::formed(1..=3).await;
-    cluster.works_everywhere().await;
+    cluster.assert_all_can_commit().await;
     let leader = cluster.leader().await;
     let follower = (1..=3).find(|broker| *broker != leader).expect("two others");
-    for doubled in [follower, leader] {
+    for duplicated in [follower, leader] {
         let directory = tempfile::tempdir().expect("a directory");
-        let me = Voter { broker: BrokerId(doubled), address: format!("second-{doubled}") };
+        let me = Voter { broker: BrokerId(duplicated), address: format!("second-{duplicated}") };
         let second = cluster.open(&me, directory.path()).await;
         let node = second.shared().node().id;
-        let taken = in_time(membership::replace(cluster.running[&leader].shared(), node, me, true)).await;
-        assert!(matches!(taken, Err(MembershipError::Refused(_))), "{taken:?}");
+        let replaced =
+            with_timeout(membership::replace(cluster.running[&leader].shared(), node, me, true)).await;
+        assert!(matches!(replaced, Err(MembershipError::Rejected(_))), "{replaced:?}");
         let mut fatal = second.fatal();
-        let told = in_time(fatal.wait_for(Option::is_some)).await.expect("it runs").clone();
-        assert!(told.is_some_and(|told| told.to_string().contains("--broker-id")), "it ends, and says why");
+        let failure = with_timeout(fatal.wait_for(Option::is_some)).await.expect("it runs").clone();
+        assert!(
+            failure.is_some_and(|failure| failure.to_string().contains("--broker-id")),
+            "it ends, and says why"
+        );
         for handle in cluster.running.values() {
-            assert!(handle.shared().node().votes());
+            assert!(handle.shared().node().is_voter());
         }
         let closed = tokio::task::spawn_blocking(move || second.close()).await.expect("no panic");
         assert!(closed.is_err(), "it had failed");
     }
-    cluster.works_everywhere().await;
+    cluster.assert_all_can_commit().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn voter_that_lost_its_disk_rejoins_at_another_address() {
     let mut cluster = Cluster::formed(1..=3).await;
-    cluster.works_everywhere().await;
+    cluster.assert_all_can_commit().await;
     cluster.kill(2).await;
     let directory = tempfile::tempdir().expect("a directory");
     let moved = Voter { broker: BrokerId(2), address: "elsewhere".into() };
     let second = cluster.open(&moved, directory.path()).await;
-    in_time(async {
-        while !second.shared().node().votes() {
+    with_timeout(async {
+        while !second.shared().node().is_voter() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     })
     .await;
     cluster.running.insert(2, second);
-    cluster.works_everywhere().await;
+    cluster.assert_all_can_commit().await;
 }
 
 pub(super) fn registration(broker: u32) -> Registration {
@@ -67,16 +71,16 @@ pub(super) fn registration(broker: u32) -> Registration {
 /// Joins with a directory that belongs to a cluster already.
 async fn rejoin(metadata: &Handle, broker: u32, known: u128) -> Result<Joined, JoinError> {
     let (known, new) = (ClusterId(Uuid::from_u128(known)), ClusterId(Uuid::from_u128(9)));
-    in_time(join(metadata, registration(broker), Some(known), new, Duration::from_secs(15))).await
+    with_timeout(join(metadata, registration(broker), Some(known), new, Duration::from_secs(15))).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_of_another_cluster_is_not_registered() {
     let mut cluster = Cluster::formed(1..=3).await;
-    let stranger = cluster.start(4).await;
-    let refused = rejoin(&stranger, 4, 2).await;
-    assert!(matches!(refused, Err(JoinError::OtherCluster { .. })), "{refused:?}");
-    cluster.works_everywhere().await;
+    let foreign = cluster.start(4).await;
+    let rejected = rejoin(&foreign, 4, 2).await;
+    assert!(matches!(rejected, Err(JoinError::OtherCluster { .. })), "{rejected:?}");
+    cluster.assert_all_can_commit().await;
     assert!(cluster.running[&1].image().brokers.is_empty(), "nothing is known of it");
     // This broker has no image yet when it tries to join.
     let known = cluster.start(5).await;
@@ -90,6 +94,6 @@ async fn broker_of_a_forgotten_cluster_gets_an_error() {
     for broker in 1..=3 {
         cluster.start(broker).await;
     }
-    let refused = rejoin(&cluster.running[&2], 2, 1).await;
-    assert!(matches!(refused, Err(JoinError::MetadataLost { .. })), "{refused:?}");
+    let rejected = rejoin(&cluster.running[&2], 2, 1).await;
+    assert!(matches!(rejected, Err(JoinError::MetadataLost { .. })), "{rejected:?}");
 }

@@ -17,14 +17,14 @@ async fn removed_voters_do_not_block_a_returning_majority() {
     tokio::time::sleep(Duration::from_secs(4)).await;
     cluster.start(others[2]).await;
     cluster.start(others[3]).await;
-    cluster.works_everywhere().await;
+    cluster.assert_all_can_commit().await;
     for broker in 1..=5 {
         cluster.kill(broker).await;
     }
     for broker in 1..=5 {
         cluster.start(broker).await;
     }
-    cluster.works_everywhere().await;
+    cluster.assert_all_can_commit().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -42,7 +42,7 @@ async fn removed_voter_with_a_higher_term_follows_and_can_be_added_again() {
     }
     cluster.network.isolate(&voter(removed).address, false);
     let term = cluster.running[&leader].quorum().borrow().term;
-    cluster.works_everywhere().await;
+    cluster.assert_all_can_commit().await;
     cluster.kill(removed).await;
     let restarted = cluster.start(removed).await;
     let allocated = tokio::time::timeout(Duration::from_secs(4), allocate(&restarted)).await;
@@ -50,12 +50,12 @@ async fn removed_voter_with_a_higher_term_follows_and_can_be_added_again() {
         allocated.is_ok_and(|allocated| allocated.is_ok()),
         "the restarted broker finds the leader quickly and gets the outcome"
     );
-    cluster.works_everywhere().await;
+    cluster.assert_all_can_commit().await;
     assert_eq!(cluster.running[&leader].quorum().borrow().term, term, "the term did not change");
     cluster.add(removed).await;
-    cluster.works_everywhere().await;
+    cluster.assert_all_can_commit().await;
     cluster.kill(leader).await;
-    cluster.works_everywhere().await;
+    cluster.assert_all_can_commit().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -64,7 +64,7 @@ async fn live_voter_cannot_be_removed_if_the_rest_has_no_majority() {
     let leader = cluster.leader().await;
     let others: Vec<u32> = (1..=3).filter(|broker| *broker != leader).collect();
     cluster.kill(others[0]).await;
-    let refused = in_time(async {
+    let rejected = with_timeout(async {
         loop {
             match cluster.running[&cluster.leader().await].remove_voter(BrokerId(others[1])).await {
                 Err(MembershipError::NotLeader) => tokio::time::sleep(Duration::from_millis(50)).await,
@@ -72,24 +72,24 @@ async fn live_voter_cannot_be_removed_if_the_rest_has_no_majority() {
             }
         }
     });
-    let Err(MembershipError::Refused(why)) = refused.await else { panic!("nothing could be decided") };
-    assert!(why.contains(&format!("remove-voter {})", others[0])), "{why}");
-    cluster.works_everywhere().await;
+    let Err(MembershipError::Rejected(reason)) = rejected.await else { panic!("nothing could be decided") };
+    assert!(reason.contains(&format!("remove-voter {})", others[0])), "{reason}");
+    cluster.assert_all_can_commit().await;
     cluster.remove(others[0]).await;
-    cluster.works_everywhere().await;
+    cluster.assert_all_can_commit().await;
     let mut quorum = cluster.running[&leader].quorum();
-    in_time(quorum.wait_for(|view| view.voters.len() == 2)).await.expect("it runs");
+    with_timeout(quorum.wait_for(|view| view.voters.len() == 2)).await.expect("it runs");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_completes_an_interrupted_voter_change() {
     let cluster = Cluster::formed(1..=3).await;
-    cluster.works_everywhere().await;
+    cluster.assert_all_can_commit().await;
     let leader = cluster.leader().await;
     let removed = (1..=3).find(|broker| *broker != leader).expect("two others");
-    let gone = cluster.running[&removed].shared().node().id;
+    let removed_node = cluster.running[&removed].shared().node().id;
     let node = cluster.running[&leader].shared().node();
-    let next: BTreeSet<_> = node.members().voter_ids().filter(|id| *id != gone).collect();
+    let next: BTreeSet<_> = node.members().voter_ids().filter(|id| *id != removed_node).collect();
     // The caller of a change also drives its second step. Dropping the future leaves that step undone.
     let mut change = Box::pin(node.raft.change_membership(next.clone(), false));
     assert!(poll_fn(|context| Poll::Ready(change.as_mut().poll(context).is_pending())).await);
@@ -97,8 +97,8 @@ async fn leader_completes_an_interrupted_voter_change() {
     let mut metrics = node.raft.metrics();
     let finished = metrics
         .wait_for(|metrics| *metrics.membership_config.membership().get_joint_config() == [next.clone()]);
-    in_time(finished).await.expect("it runs");
-    cluster.works_everywhere().await;
+    with_timeout(finished).await.expect("it runs");
+    cluster.assert_all_can_commit().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -111,15 +111,15 @@ async fn unlisted_voter_regains_its_vote_with_an_empty_directory() {
     cluster.kill(4).await;
     cluster.wipe(4);
     let fourth = cluster.start(4).await;
-    in_time(async {
-        while !fourth.shared().node().votes() {
+    with_timeout(async {
+        while !fourth.shared().node().is_voter() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     })
     .await;
-    cluster.works_everywhere().await;
+    cluster.assert_all_can_commit().await;
     cluster.kill(1).await;
-    cluster.works_everywhere().await;
+    cluster.assert_all_can_commit().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -135,7 +135,7 @@ async fn voter_killed_while_joining_a_single_voter_does_not_lead() {
     record.write(&*cluster.disk, &first.path().join("metadata")).expect("written");
     cluster.directories.insert(2, first);
     let node = cluster.start(2).await.shared().node();
-    assert_eq!((node.id, node.alone, node.is_leader()), (second, false, false));
+    assert_eq!((node.id, node.is_single_voter, node.is_leader()), (second, false, false));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -148,11 +148,11 @@ async fn single_voter_survives_add_voter_cancelled_at_any_point() {
         form(&first).await;
         cluster.start(2).await;
         let (mut adding, mut polled) = (Box::pin(first.add_voter(voter(2))), 0);
-        is_done = in_time(poll_fn(|context| {
+        is_done = with_timeout(poll_fn(|context| {
             polled += 1;
             match adding.as_mut().poll(context) {
                 Poll::Pending if polled < polls => Poll::Pending,
-                answer => Poll::Ready(answer.is_ready()),
+                result => Poll::Ready(result.is_ready()),
             }
         }))
         .await;

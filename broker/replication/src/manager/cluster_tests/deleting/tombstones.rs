@@ -33,22 +33,22 @@ impl Scenario {
     fn write(&mut self, key: &str, value: Option<&str>) {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.append(1000, Some(key.as_bytes()), value.map(str::as_bytes), &[]).expect("it fits");
-        let answer = self.cluster.produce(self.partition, Acks::All, builder.finish().expect("a batch"));
-        self.cluster.settle();
-        base(&answer);
+        let response = self.cluster.produce(self.partition, Acks::All, builder.finish().expect("a batch"));
+        self.cluster.run_until_idle();
+        base_offset(&response);
     }
 
     /// Writes the tombstone, and a record that closes its segment.
     fn delete_key(&mut self) {
         self.write("deleted", None);
-        self.cluster.pass_time(Duration::from_millis(200));
+        self.cluster.advance_time(Duration::from_millis(200));
         self.write("other", Some("value"));
     }
 
     /// Runs background work for several times `delete.retention.ms`. Nothing is produced.
     fn idle(&mut self) {
         for _ in 0..40 {
-            self.cluster.pass_time(Duration::from_millis(100));
+            self.cluster.advance_time(Duration::from_millis(100));
             for member in self.cluster.members.values() {
                 member.replicas.maintain();
             }
@@ -62,7 +62,7 @@ impl Scenario {
     fn stop(&mut self, broker: u32) {
         self.cluster.kill(broker);
         self.cluster.fence(broker);
-        self.cluster.settle();
+        self.cluster.run_until_idle();
     }
 
     fn reassign(&mut self, replicas: &[u32]) {
@@ -71,8 +71,8 @@ impl Scenario {
         let partition_epoch = self.cluster.record(partition).partition_epoch;
         let command = Command::ReassignPartition { partition, partition_epoch, replicas };
         self.cluster.propose(command).expect("accepted");
-        self.cluster.follow_images();
-        self.cluster.settle();
+        self.cluster.apply_images();
+        self.cluster.run_until_idle();
     }
 
     #[track_caller]
@@ -84,7 +84,9 @@ impl Scenario {
                 let records = batch.records(DecompressLimit { bytes_max: 1 << 20 }).expect("records");
                 let records = records.map(|record| record.expect("a record"));
                 found.extend(
-                    records.filter(|one| one.key.as_deref() == Some(b"deleted")).map(|one| one.value),
+                    records
+                        .filter(|record| record.key.as_deref() == Some(b"deleted"))
+                        .map(|record| record.value),
                 );
             }
             let found: Vec<_> = found.iter().map(|value| value.as_deref()).collect();
@@ -118,20 +120,20 @@ fn single_broker_drops_a_tombstone_after_its_retention_across_a_restart() {
 #[test]
 fn tombstone_waits_for_an_absent_replica_across_a_leader_change() {
     let mut scenario = Scenario::new(3);
-    let [leader, other, away] = scenario.replicas()[..] else { panic!("three replicas") };
-    scenario.stop(away);
+    let [leader, other, absent] = scenario.replicas()[..] else { panic!("three replicas") };
+    scenario.stop(absent);
     scenario.delete_key();
     scenario.idle();
     scenario.assert_holds(&[leader, other], &TOMBSTONE);
     let (partition, to) = (scenario.partition, Some(BrokerId(other)));
     let partition_epoch = scenario.cluster.record(partition).partition_epoch;
     scenario.cluster.propose(Command::MoveLeader { partition, partition_epoch, to }).expect("in sync");
-    scenario.cluster.follow_images();
+    scenario.cluster.apply_images();
     scenario.idle();
     scenario.assert_holds(&[leader, other], &TOMBSTONE);
-    scenario.cluster.boot(away);
-    scenario.cluster.settle();
-    scenario.assert_holds(&[away], &[Some("value"), None]);
+    scenario.cluster.boot(absent);
+    scenario.cluster.run_until_idle();
+    scenario.assert_holds(&[absent], &[Some("value"), None]);
     scenario.idle();
     scenario.assert_gone_everywhere();
 }
@@ -139,25 +141,25 @@ fn tombstone_waits_for_an_absent_replica_across_a_leader_change() {
 #[test]
 fn replica_that_is_removed_and_added_again_while_absent_starts_from_empty() {
     let mut scenario = Scenario::new(4);
-    let [leader, other, away] = scenario.replicas()[..] else { panic!("three replicas") };
+    let [leader, other, absent] = scenario.replicas()[..] else { panic!("three replicas") };
     let added = (1..=4).find(|broker| !scenario.replicas().contains(broker)).expect("a fourth broker");
-    scenario.stop(away);
+    scenario.stop(absent);
     scenario.delete_key();
     scenario.idle();
     scenario.reassign(&[leader, other, added]);
     scenario.idle();
     scenario.assert_gone_everywhere();
     // It registers, and acts on its first image only after it is assigned again.
-    let epoch = scenario.cluster.arrive(away);
-    let member = scenario.cluster.members.remove(&away).expect("it runs");
-    scenario.cluster.propose(Command::UnfenceBroker { broker: BrokerId(away), epoch }).expect("unfenced");
-    scenario.reassign(&[leader, other, away]);
-    scenario.cluster.members.insert(away, member);
-    scenario.cluster.follow_images();
-    scenario.assert_holds(&[away], &VALUE);
-    scenario.cluster.join(leader, away);
+    let epoch = scenario.cluster.start_fenced(absent);
+    let member = scenario.cluster.members.remove(&absent).expect("it runs");
+    scenario.cluster.propose(Command::UnfenceBroker { broker: BrokerId(absent), epoch }).expect("unfenced");
+    scenario.reassign(&[leader, other, absent]);
+    scenario.cluster.members.insert(absent, member);
+    scenario.cluster.apply_images();
+    scenario.assert_holds(&[absent], &VALUE);
+    scenario.cluster.connect(leader, absent);
     scenario.idle();
-    assert!(scenario.replicas().contains(&away));
+    assert!(scenario.replicas().contains(&absent));
     scenario.assert_gone_everywhere();
 }
 
@@ -193,9 +195,9 @@ fn rolled_back_replica_starts_from_empty_also_after_all_brokers_restarted() {
 #[expect(clippy::disallowed_methods, reason = "a test corrupts a file of a stopped broker")]
 fn follower_keeps_its_records_while_the_leader_is_corrupt() {
     let mut scenario = Scenario::new(3);
-    let [leader, other, away] = scenario.replicas()[..] else { panic!("three replicas") };
+    let [leader, other, absent] = scenario.replicas()[..] else { panic!("three replicas") };
     scenario.write("kept", Some("only here"));
-    scenario.stop(away);
+    scenario.stop(absent);
     scenario.delete_key();
     scenario.idle();
     scenario.stop(other);
@@ -214,9 +216,9 @@ fn follower_keeps_its_records_while_the_leader_is_corrupt() {
     scenario.cluster.boot(leader);
     let log = scenario.cluster.member(leader).replicas.log(scenario.partition).expect("a log");
     assert!(log.read(Offset(1), log.end(), 1 << 20, Residency::MayBlock).is_err());
-    scenario.cluster.boot(away);
-    scenario.cluster.settle();
-    scenario.assert_holds(&[away], &[Some("value"), None]);
+    scenario.cluster.boot(absent);
+    scenario.cluster.run_until_idle();
+    scenario.assert_holds(&[absent], &[Some("value"), None]);
 }
 
 /// Its earlier report must not count for what it copies afterwards.
@@ -231,7 +233,7 @@ fn replica_that_lost_its_disk_holds_the_floor_back_again() {
     scenario.stop(wiped);
     std::fs::remove_dir_all(scenario.cluster.directory.path().join(wiped.to_string())).expect("removed");
     scenario.cluster.boot(wiped);
-    scenario.cluster.settle();
+    scenario.cluster.run_until_idle();
     assert_eq!(log.cleaning().floor, Offset::ZERO);
     scenario.idle();
     scenario.assert_gone_everywhere();

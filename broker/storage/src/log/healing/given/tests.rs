@@ -13,7 +13,7 @@ fn batch(base: i64, records: usize, epoch: i32) -> Vec<u8> {
 }
 
 /// Offsets 10 to 20 are missing; epoch 2 begins at 15, epoch 5 at 20.
-fn taken(batches: &[Vec<u8>], to: i64, change: impl FnOnce(&mut Rules<'_>)) -> Result<usize, String> {
+fn validate(batches: &[Vec<u8>], to: i64, change: impl FnOnce(&mut Rules<'_>)) -> Result<usize, String> {
     let mut epochs = EpochCache::default();
     for (epoch, start) in [(1, 0), (2, 15), (5, 20)] {
         epochs.assign(LeaderEpoch(epoch), Offset(start));
@@ -25,7 +25,7 @@ fn taken(batches: &[Vec<u8>], to: i64, change: impl FnOnce(&mut Rules<'_>)) -> R
         first_base_min: Offset(10),
         epoch_before: None,
         #[cfg(feature = "planted-bugs")]
-        is_blind: false,
+        skips_validation: false,
     };
     change(&mut rules);
     let mut epochs_from_start = epochs.clone();
@@ -33,21 +33,21 @@ fn taken(batches: &[Vec<u8>], to: i64, change: impl FnOnce(&mut Rules<'_>)) -> R
     if rules.first_base_min < Offset(10) {
         rules.epochs = &epochs_from_start;
     }
-    let lacking = Lacking { from: Offset(10), to: Offset(20) };
-    let found = batches_of(batches.concat().into(), Offset(to), lacking, rules);
+    let missing_range = MissingRange { from: Offset(10), to: Offset(20) };
+    let found = validate_batches(batches.concat().into(), Offset(to), missing_range, rules);
     found.map(|batches| batches.len()).map_err(|error| error.to_string())
 }
 
 #[test]
 fn only_complete_batches_at_the_missing_offsets_are_accepted() {
     let all = [batch(10, 5, 1), batch(15, 5, 2)];
-    assert_eq!(taken(&all, 20, |_| {}), Ok(2));
-    assert_eq!(taken(&all[..1], 15, |_| {}), Ok(1), "the rest comes later");
-    assert!(taken(&all[..1], 20, |_| {}).is_err(), "the end is missing");
-    assert!(taken(&all[1..], 20, |_| {}).is_err(), "the beginning is missing");
-    assert!(taken(&[batch(10, 11, 1)], 20, |_| {}).is_err(), "the batch extends past the range");
+    assert_eq!(validate(&all, 20, |_| {}), Ok(2));
+    assert_eq!(validate(&all[..1], 15, |_| {}), Ok(1), "the rest comes later");
+    assert!(validate(&all[..1], 20, |_| {}).is_err(), "the end is missing");
+    assert!(validate(&all[1..], 20, |_| {}).is_err(), "the beginning is missing");
+    assert!(validate(&[batch(10, 11, 1)], 20, |_| {}).is_err(), "the batch extends past the range");
     assert!(
-        taken(&[batch(10, 5, 1), batch(15, 5, 1)], 20, |_| {}).is_err(),
+        validate(&[batch(10, 5, 1), batch(15, 5, 1)], 20, |_| {}).is_err(),
         "the batch's epoch had already ended"
     );
 }
@@ -55,22 +55,22 @@ fn only_complete_batches_at_the_missing_offsets_are_accepted() {
 #[test]
 fn compacted_log_allows_gaps_but_not_wrong_order_or_epochs() {
     let gaps = |rules: &mut Rules<'_>| rules.may_have_gaps = true;
-    assert_eq!(taken(&[batch(12, 1, 1), batch(17, 2, 2)], 20, gaps), Ok(2));
-    assert_eq!(taken(&[], 20, gaps), Ok(0));
-    assert!(taken(&[batch(17, 2, 2), batch(12, 1, 1)], 20, gaps).is_err());
-    assert!(taken(&[batch(12, 1, 2)], 20, gaps).is_err());
+    assert_eq!(validate(&[batch(12, 1, 1), batch(17, 2, 2)], 20, gaps), Ok(2));
+    assert_eq!(validate(&[], 20, gaps), Ok(0));
+    assert!(validate(&[batch(17, 2, 2), batch(12, 1, 1)], 20, gaps).is_err());
+    assert!(validate(&[batch(12, 1, 2)], 20, gaps).is_err());
 }
 
 #[test]
 fn log_starting_inside_a_batch_accepts_that_batch() {
     let begins = |rules: &mut Rules<'_>| rules.first_base_min = Offset(8);
-    assert_eq!(taken(&[batch(8, 7, 1), batch(15, 5, 2)], 20, begins), Ok(2));
-    assert!(taken(&[batch(8, 7, 1), batch(15, 5, 2)], 20, |_| {}).is_err());
+    assert_eq!(validate(&[batch(8, 7, 1), batch(15, 5, 2)], 20, begins), Ok(2));
+    assert!(validate(&[batch(8, 7, 1), batch(15, 5, 2)], 20, |_| {}).is_err());
     assert!(
-        taken(&[batch(7, 8, 1), batch(15, 5, 2)], 20, begins).is_err(),
+        validate(&[batch(7, 8, 1), batch(15, 5, 2)], 20, begins).is_err(),
         "the batch overlaps the previous one"
     );
-    assert!(taken(&[batch(8, 2, 1), batch(10, 5, 1), batch(15, 5, 2)], 20, begins).is_err());
+    assert!(validate(&[batch(8, 2, 1), batch(10, 5, 1), batch(15, 5, 2)], 20, begins).is_err());
 }
 
 #[test]
@@ -78,11 +78,11 @@ fn unknown_epochs_are_accepted_if_frames_are_missing() {
     let missing = |rules: &mut Rules<'_>| rules.epochs_may_be_missing = true;
     // This log has no entry for epoch 3.
     let unseen = [batch(10, 5, 1), batch(15, 2, 2), batch(17, 3, 3)];
-    assert!(taken(&unseen, 20, |_| {}).is_err());
-    assert_eq!(taken(&unseen, 20, missing), Ok(3));
-    assert!(taken(&[batch(10, 5, 3), batch(15, 5, 2)], 20, missing).is_err(), "epochs never decrease");
+    assert!(validate(&unseen, 20, |_| {}).is_err());
+    assert_eq!(validate(&unseen, 20, missing), Ok(3));
+    assert!(validate(&[batch(10, 5, 3), batch(15, 5, 2)], 20, missing).is_err(), "epochs never decrease");
     assert!(
-        taken(&[batch(10, 10, 6)], 20, missing).is_err(),
+        validate(&[batch(10, 10, 6)], 20, missing).is_err(),
         "the epoch is above that of the following batch"
     );
 }

@@ -7,22 +7,22 @@ use parking_lot::Mutex;
 use std::{ops::Range, path::Path};
 
 /// An in-memory file and its unreadable byte range.
-struct Memory(Mutex<Vec<u8>>, Range<usize>);
+struct MemoryFile(Mutex<Vec<u8>>, Range<usize>);
 
-impl Memory {
+impl MemoryFile {
     fn range(&self, position: u64, length: usize) -> DiskResult<Range<usize>> {
         let from = usize::try_from(position).expect("small");
         let is_lost = from < self.1.end && self.1.start < from + length;
-        if is_lost { Err(self.failed()) } else { Ok(from..from + length) }
+        if is_lost { Err(self.read_error()) } else { Ok(from..from + length) }
     }
 
-    fn failed(&self) -> DiskError {
+    fn read_error(&self) -> DiskError {
         let (kind, path, detail) = (DiskErrorKind::Failed, self.path().to_path_buf(), "lost".to_string());
         DiskError { kind, operation: "read", path, detail }
     }
 }
 
-impl DiskFile for Memory {
+impl DiskFile for MemoryFile {
     fn path(&self) -> &Path {
         Path::new("memory")
     }
@@ -32,9 +32,9 @@ impl DiskFile for Memory {
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> DiskResult<usize> {
         let range = self.range(position, buffer.len())?;
         let content = self.0.lock();
-        let there = content.get(range.start..range.end.min(content.len())).unwrap_or_default();
-        buffer[..there.len()].copy_from_slice(there);
-        Ok(there.len())
+        let available = content.get(range.start..range.end.min(content.len())).unwrap_or_default();
+        buffer[..available.len()].copy_from_slice(available);
+        Ok(available.len())
     }
     fn write_at(&self, position: u64, parts: &[&[u8]]) -> DiskResult<()> {
         let (bytes, from) = (parts.concat(), usize::try_from(position).expect("small"));
@@ -64,7 +64,7 @@ impl DiskFile for Memory {
     }
     fn prefault(&self, position: u64, length: usize) -> DiskResult<()> {
         let range = self.range(position, length)?;
-        if range.end <= self.0.lock().len() { Ok(()) } else { Err(self.failed()) }
+        if range.end <= self.0.lock().len() { Ok(()) } else { Err(self.read_error()) }
     }
 }
 
@@ -73,8 +73,8 @@ fn only_the_unreadable_page_is_lost() {
     let bytes = (4 << 20) + 3 * PAGE_BYTES + 100;
     let content: Vec<u8> = (0..bytes).map(|at| u8::try_from(at % 251 + 1).expect("a byte")).collect();
     for lost in [0..0, PAGE_BYTES..2 * PAGE_BYTES, bytes - 100..bytes] {
-        let source = Memory(Mutex::new(content.clone()), lost.clone());
-        let target = Memory(Mutex::new(vec![0; bytes]), 0..0);
+        let source = MemoryFile(Mutex::new(content.clone()), lost.clone());
+        let target = MemoryFile(Mutex::new(vec![0; bytes]), 0..0);
         copy_prefix(&source, &target, bytes as u64).expect("copied");
         let mut expected = content.clone();
         expected[lost.clone()].fill(0);
@@ -85,8 +85,8 @@ fn only_the_unreadable_page_is_lost() {
 #[test]
 fn short_source_is_padded_with_zeros() {
     let (mut content, bytes) = (vec![7; 2 * PAGE_BYTES + 100], 4 * PAGE_BYTES);
-    let source = Memory(Mutex::new(content.clone()), 0..0);
-    let target = Memory(Mutex::new(vec![0; bytes]), 0..0);
+    let source = MemoryFile(Mutex::new(content.clone()), 0..0);
+    let target = MemoryFile(Mutex::new(vec![0; bytes]), 0..0);
     copy_prefix(&source, &target, bytes as u64).expect("copied");
     content.resize(bytes, 0);
     assert!(*target.0.lock() == content);

@@ -22,14 +22,14 @@ fn batch(base: i64, pairs: &[Pair], transactional: bool) -> Batch {
     Batch::parse(sent.stamp(base, 1, None).to_bytes()).expect("parses")
 }
 
-fn round(noted: &[(&str, i64)], known_to: i64) -> Round {
+fn round(entries: &[(&str, i64)], known_to: i64) -> Round {
     let mut newest = OffsetMap::new(1 << 16, 1_000);
-    for (key, offset) in noted {
-        newest.note(key.as_bytes(), Offset(*offset));
+    for (key, offset) in entries {
+        newest.insert(key.as_bytes(), Offset(*offset));
     }
     Round {
         newest,
-        known_to: Offset(known_to),
+        mapped_to: Offset(known_to),
         now_ms: Some(50_000),
         delete_retention_ms: 10_000,
         keeps_tombstones: false,
@@ -38,13 +38,13 @@ fn round(noted: &[(&str, i64)], known_to: i64) -> Round {
 }
 
 /// Offsets of the records that are left.
-fn left(round: &Round, batch: &Batch) -> Vec<i64> {
-    let rest = match round.fate(batch).expect("readable") {
+fn kept_offsets(round: &Round, batch: &Batch) -> Vec<i64> {
+    let rest = match round.filter_batch(batch).expect("readable") {
         Retained::Whole => batch.clone(),
         Retained::Rewritten(rest) => rest,
         Retained::Nothing => return Vec::new(),
     };
-    rest.records(DECOMPRESSED).expect("records").map(|record| record.expect("a record").offset).collect()
+    rest.records(DECOMPRESS_LIMIT).expect("records").map(|record| record.expect("a record").offset).collect()
 }
 
 const VALUE: Option<&str> = Some("value");
@@ -53,52 +53,56 @@ const VALUE: Option<&str> = Some("value");
 fn only_superseded_records_are_dropped() {
     let pairs = [(Some("a"), VALUE), (Some("b"), VALUE), (None, VALUE), (Some("c"), VALUE)];
     let batch = batch(10, &pairs, false);
-    assert_eq!(left(&round(&[("a", 20), ("b", 11), ("c", 5)], 30), &batch), [11, 12, 13]);
-    assert_eq!(left(&round(&[], 30), &batch), [10, 11, 12, 13]);
+    assert_eq!(kept_offsets(&round(&[("a", 20), ("b", 11), ("c", 5)], 30), &batch), [11, 12, 13]);
+    assert_eq!(kept_offsets(&round(&[], 30), &batch), [10, 11, 12, 13]);
     assert_eq!(
-        left(&round(&[("a", 20)], 10), &batch),
+        kept_offsets(&round(&[("a", 20)], 10), &batch),
         [10, 11, 12, 13],
         "the batch is past the range that the map covers"
     );
-    assert_eq!(left(&round(&[("a", 11), ("b", 12), ("c", 20)], 30), &batch), [12]);
+    assert_eq!(kept_offsets(&round(&[("a", 11), ("b", 12), ("c", 20)], 30), &batch), [12]);
 }
 
 #[test]
 fn records_of_transactions_stay_and_supersede_nothing() {
     let batch = batch(10, &[(Some("a"), VALUE)], true);
-    assert!(!Round::looks_into(&batch));
-    assert_eq!(left(&round(&[("a", 20)], 30), &batch), [10]);
+    assert!(!Round::is_compactable(&batch));
+    assert_eq!(kept_offsets(&round(&[("a", 20)], 30), &batch), [10]);
 }
 
 #[test]
 fn a_tombstone_stays_until_its_horizon_has_passed() {
     let with_tombstone = batch(10, &[(Some("a"), None), (Some("b"), VALUE)], false);
     let mut first = round(&[("a", 10), ("b", 11)], 30);
-    let Retained::Rewritten(stamped) = first.fate(&with_tombstone).expect("readable") else {
+    let Retained::Rewritten(stamped) = first.filter_batch(&with_tombstone).expect("readable") else {
         panic!("the batch must get a delete horizon")
     };
     assert_eq!((stamped.header().has_delete_horizon(), stamped.header().base_timestamp_ms), (true, 60_000));
     let mut later = round(&[], 30);
     for (now_ms, offsets) in [(Some(59_999), vec![10, 11]), (None, vec![10, 11]), (Some(60_000), vec![11])] {
         later.now_ms = now_ms;
-        assert_eq!(left(&later, &stamped), offsets, "at {now_ms:?}");
+        assert_eq!(kept_offsets(&later, &stamped), offsets, "at {now_ms:?}");
     }
     for (floor, offsets) in [(10, vec![10, 11]), (11, vec![11])] {
         later.floor = Offset(floor);
-        assert_eq!(left(&later, &stamped), offsets, "with the floor at {floor}");
+        assert_eq!(kept_offsets(&later, &stamped), offsets, "with the floor at {floor}");
     }
     later.keeps_tombstones = true;
-    assert_eq!(left(&later, &stamped), [10, 11], "earlier data was not examined");
+    assert_eq!(kept_offsets(&later, &stamped), [10, 11], "earlier data was not examined");
     // No delete horizon is set while the records that the tombstone deletes may remain.
     first.keeps_tombstones = true;
-    assert_eq!(first.fate(&with_tombstone), Ok(Retained::Whole));
-    assert_eq!(round(&[], 11).fate(&with_tombstone), Ok(Retained::Whole), "the map ends inside the batch");
-    let unsure = Round { now_ms: None, ..round(&[], 30) };
-    assert_eq!(unsure.fate(&with_tombstone), Ok(Retained::Whole));
+    assert_eq!(first.filter_batch(&with_tombstone), Ok(Retained::Whole));
+    assert_eq!(
+        round(&[], 11).filter_batch(&with_tombstone),
+        Ok(Retained::Whole),
+        "the map ends inside the batch"
+    );
+    let without_clock = Round { now_ms: None, ..round(&[], 30) };
+    assert_eq!(without_clock.filter_batch(&with_tombstone), Ok(Retained::Whole));
 }
 
 #[test]
 fn empty_batch_is_dropped() {
     let empty = batch(10, &[(Some("a"), VALUE)], false).emptied();
-    assert_eq!(round(&[], 30).fate(&empty), Ok(Retained::Nothing));
+    assert_eq!(round(&[], 30).filter_batch(&empty), Ok(Retained::Nothing));
 }

@@ -1,12 +1,12 @@
 //! The beginning and the end of a job: which segments it covers, and how far the log counts as compacted afterwards.
 
-use super::{Job, Rewriting};
+use super::{Job, RewriteGroup};
 use crate::{
     engine::{Engine, LogCore},
     log::rewrite::Source,
     maintenance::compact::{
         Tombstones,
-        choose::{Due, drop_limit},
+        choose::{Candidate, drop_limit},
         fate::Round,
         offset_map::OffsetMap,
         recent::RecentBatches,
@@ -21,26 +21,26 @@ impl Job {
     pub(in crate::maintenance::compact) fn begin(
         engine: &Engine,
         core: Arc<LogCore>,
-        due: Due,
+        due: Candidate,
         now_ms: Option<i64>,
     ) -> Option<Self> {
-        let Due { end, is_survey, .. } = due;
+        let Candidate { end, is_survey, .. } = due;
         // No append is in flight while a round closes the active segment.
-        let changing = core.changing.lock();
+        let write_guard = core.write_lock.lock();
         let mut state = core.state.lock();
         let delete_retention_ms = state.options.compaction.as_ref()?.delete_retention_ms;
         let is_covered = |segment: &&Segment| segment.base < end && (is_survey || segment.end <= end);
         let sources: Vec<Source> = state.segments.iter().take_while(is_covered).map(Source::of).collect();
-        let known_to = sources.last()?.end;
+        let mapped_to = sources.last()?.end;
         state.roll_due |= !is_survey && sources.len() == state.segments.len();
         let compacted_to = state.compacted_to.max(state.start);
         let keys_from = if is_survey { compacted_to } else { compacted_to.max(state.cleaning.resume_at) };
         let (segment_bytes_max, rewinds) = (state.options.segment_bytes, state.cleaning.rewinds);
         let floor = drop_limit(&state, core.cleaning.get());
-        drop((state, changing));
+        drop((state, write_guard));
         let (log, segments) = (core.id, sources.len());
-        tracing::debug!(%log, from = %keys_from, to = %known_to, %floor, segments, is_survey, "compaction begins");
-        let records_max = u64::try_from(known_to.get().saturating_sub(keys_from.get())).unwrap_or(0);
+        tracing::debug!(%log, from = %keys_from, to = %mapped_to, %floor, segments, is_survey, "compaction begins");
+        let records_max = u64::try_from(mapped_to.get().saturating_sub(keys_from.get())).unwrap_or(0);
         let newest = OffsetMap::new(engine.options.compaction.memory_bytes, records_max);
         Some(Self {
             core,
@@ -51,26 +51,26 @@ impl Job {
             rewinds,
             tombstones: Tombstones::default(),
             segment_bytes_max,
-            round: Round { newest, known_to, now_ms, delete_retention_ms, keeps_tombstones: false, floor },
+            round: Round { newest, mapped_to, now_ms, delete_retention_ms, keeps_tombstones: false, floor },
             recent: RecentBatches::default(),
-            reading: None,
+            reader: None,
             collecting: Some(0),
-            left_alone: BTreeSet::new(),
+            skipped_sources: BTreeSet::new(),
             is_map_full: false,
-            rewriting: Rewriting { from: 0, at: 0, output: None, is_changed: false },
+            rewriting: RewriteGroup { from: 0, at: 0, output: None, is_changed: false },
         })
     }
 
     /// Records the result of a complete round. The log counts as compacted only up to the first segment that the round skipped,
     /// because that segment may still hold records that later keys supersede.
     pub(super) fn finish(&mut self, engine: &Engine) {
-        let _changing = self.core.changing.lock();
+        let _write_guard = self.core.write_lock.lock();
         let mut state = self.core.state.lock();
         if state.closed || state.cleaning.rewinds != self.rewinds {
             return;
         }
-        let to = self.round.known_to;
-        let skipped = self.left_alone.first().and_then(|at| self.sources.get(*at));
+        let to = self.round.mapped_to;
+        let skipped = self.skipped_sources.first().and_then(|at| self.sources.get(*at));
         let complete_to = match skipped {
             _ if self.is_resumed => Offset::ZERO,
             Some(skipped) => skipped.id.base.min(to),
@@ -83,6 +83,6 @@ impl Job {
         // With a full map, a round from `compacted_to` would get no further than this one.
         state.cleaning.resume_at = if self.is_map_full { to } else { Offset::ZERO };
         state.cleaning.tombstones = Some(std::mem::take(&mut self.tombstones));
-        engine.touch(self.core.id, &mut state);
+        engine.mark_dirty(self.core.id, &mut state);
     }
 }

@@ -1,29 +1,29 @@
 //! A job that only reads: it finds the tombstones in the compacted part of a log. The summary of them is not stored, so a log
 //! needs a survey after a restart or a repair, unless a round is due anyway.
 
-use super::{Job, Progress, Round, Stop};
+use super::{Interruption, Job, Progress, Round};
 use crate::engine::Engine;
 use cairn_base::ids::Offset;
 use std::sync::atomic::Ordering;
 
 impl Job {
     /// Reads one batch, or ends a segment or the survey.
-    pub(super) fn survey(&mut self, engine: &Engine, used_bytes: &mut u64) -> Result<Progress, Stop> {
+    pub(super) fn survey(&mut self, engine: &Engine, used_bytes: &mut u64) -> Result<Progress, Interruption> {
         let Some(source) = self.sources.get(self.rewriting.at).copied() else { return Ok(self.end_survey()) };
         let batch = match self.next_batch(engine, &source, Offset(i64::MIN)) {
             Ok(Some(batch)) => batch,
             Ok(None) => {
-                (self.reading, self.rewriting.at) = (None, self.rewriting.at + 1);
+                (self.reader, self.rewriting.at) = (None, self.rewriting.at + 1);
                 return Ok(Progress::Working);
             }
             // No round would drop the tombstones after corrupt or transactional records.
-            Err(Stop::Damaged(_)) => return Ok(self.end_survey()),
+            Err(Interruption::Damaged(_)) => return Ok(self.end_survey()),
             Err(stop) => return Err(stop),
         };
         *used_bytes += batch.total_bytes() as u64;
-        engine.compactor.done.bytes_read.fetch_add(batch.total_bytes() as u64, Ordering::Relaxed);
+        engine.compactor.counters.bytes_read.fetch_add(batch.total_bytes() as u64, Ordering::Relaxed);
         let is_compacted = batch.header().base_offset < self.keys_from.get();
-        if is_compacted && Round::looks_into(&batch) && self.tombstones.add_batch(&batch).is_ok() {
+        if is_compacted && Round::is_compactable(&batch) && self.tombstones.add_batch(&batch).is_ok() {
             return Ok(Progress::Working);
         }
         Ok(self.end_survey())
